@@ -104,12 +104,17 @@ def dramatiq_and_huey_run_jobs(server):
     run(sys.executable, APPS / "task_queues.py", server.port)
 
 
+def limited_site(port):
+    """A client of a site that allows three requests."""
+    site = flask.Flask("site")
+    Limiter(get_remote_address, app=site, default_limits=["3 per hour"], storage_uri=f"redis://127.0.0.1:{port}")
+    site.add_url_rule("/", view_func=lambda: "welcome")
+    return site.test_client()
+
+
 @scenario()
 def flask_limiter_refuses_the_fourth_request(server):
-    site = flask.Flask("site")
-    Limiter(get_remote_address, app=site, default_limits=["3 per hour"], storage_uri=f"redis://127.0.0.1:{server.port}")
-    site.add_url_rule("/", view_func=lambda: "welcome")
-    with site.test_client() as client:
+    with limited_site(server.port) as client:
         equal([client.get("/").status_code for _ in range(5)], [200, 200, 200, 429, 429])
 
 
@@ -138,6 +143,11 @@ def bullmq_runs_jobs(server):
 def express_redlock_and_bull_work(server):
     """Sessions and a rate limit; locks; jobs."""
     run("node", HERE / "node/web.mjs", server.port)
+
+
+@scenario()
+def nextjs_caches_and_revalidates_pages(server):
+    run("node", HERE / "nextjs/cache.mjs", server.port)
 
 
 @scenario()
@@ -241,3 +251,54 @@ def rq_loses_no_job_when_a_node_is_killed(_server):
 def bullmq_loses_no_job_when_a_node_is_killed(_server):
     with balanced_cluster() as (port, leader):
         run("node", HERE / "node/bullmq.mjs", port, leader.process.pid)
+
+
+@scenario(only_marline=True)
+def django_keeps_sessions_locks_and_messages_when_a_node_is_killed(_server):
+    with balanced_cluster() as (port, leader):
+        run(sys.executable, APPS / "django_site.py", port, leader.process.pid)
+
+
+@scenario(only_marline=True)
+def laravel_keeps_sessions_and_locks_when_a_node_is_killed(_server):
+    with balanced_cluster() as (port, leader):
+        run("php", APPS / "laravel.php", port, leader.process.pid)
+
+
+@scenario(only_marline=True)
+def express_and_redlock_keep_sessions_limits_and_locks_when_a_node_is_killed(_server):
+    with balanced_cluster() as (port, leader):
+        run("node", HERE / "node/web.mjs", port, leader.process.pid)
+
+
+@scenario(only_marline=True)
+def nextjs_keeps_its_cache_when_a_node_is_killed(_server):
+    with balanced_cluster() as (port, leader):
+        run("node", HERE / "nextjs/cache.mjs", port, leader.process.pid)
+
+
+@scenario(only_marline=True)
+def flask_limiter_and_redis_py_keep_limits_and_locks_when_a_node_is_killed(_server):
+    with balanced_cluster() as (port, leader), limited_site(port) as site, redis.Redis(port=port) as client:
+        with client.lock("lock", timeout=100) as lock:
+            equal([site.get("/").status_code for _ in range(2)], [200, 200])
+            leader.process.kill()
+            check(lock.owned() and not client.lock("lock").acquire(blocking=False), "the lock is lost")
+            equal([site.get("/").status_code for _ in range(2)], [200, 429])
+
+
+@scenario(only_marline=True)
+def sidekiq_loses_no_job_when_a_node_is_killed(server):
+    executed, enqueued = server.home / "executed", server.home / "enqueued"
+
+    def numbers(path):
+        return {line.split()[0] for line in path.read_text().splitlines()} if path.exists() else set()
+    with balanced_cluster() as (port, leader):
+        url = f"redis://127.0.0.1:{port}"
+        with worker("sidekiq", "-r", "./sidekiq_appends.rb", "-c", 2, REDIS_URL=url):
+            with worker("ruby", "sidekiq_appends.rb", executed, enqueued, REDIS_URL=url):
+                eventually(lambda: len(numbers(executed)) > KILLER, "no jobs run", 30)
+                leader.process.kill()
+                goal = len(numbers(enqueued)) + KILLER
+                eventually(lambda: len(numbers(enqueued)) > goal, "no jobs are enqueued after the kill", 30)
+            eventually(lambda: numbers(enqueued) <= numbers(executed), "jobs are missing", 40)

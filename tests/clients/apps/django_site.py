@@ -1,6 +1,9 @@
-"""django_site.py PORT: Django's caches, sessions and locks, and channel layers. A failed assertion exits with 1."""
+"""django_site.py PORT [PID]: Django's caches, sessions and locks, and channel layers. A failed assertion exits with 1.
+The process PID is killed while they are in use."""
 
 import asyncio
+import os
+import signal
 import sys
 
 import django
@@ -63,7 +66,28 @@ async def use_channels():
             assert numbers == list(range(10)), numbers
 
 
+async def keep_state():
+    """A session, a counter, a lock and a message outlast the killed process."""
+    from django.contrib.sessions.backends.cache import SessionStore
+    from django.core.cache import cache
+    session, layer = SessionStore(), RedisChannelLayer(hosts=[("127.0.0.1", PORT)])
+    session["user"] = "Ada"
+    session.save()
+    cache.set("orders", 1)
+    await layer.send("mail", {"type": "welcome"})
+    with cache.lock("report", timeout=100):
+        assert cache.incr("orders") == 2
+        for victim in sys.argv[2:]:
+            os.kill(int(victim), signal.SIGKILL)
+        assert SessionStore(session.session_key)["user"] == "Ada"
+        assert not cache.lock("report", blocking=False).acquire()
+        assert cache.incr("orders") == 3
+    assert await asyncio.wait_for(layer.receive("mail"), 20) == {"type": "welcome"}
+    cache.clear()
+
+
 configure()
+asyncio.run(keep_state())
 use_caches()
 use_sessions()
 asyncio.run(use_channels())

@@ -1,5 +1,6 @@
 <?php
-// laravel.php PORT: Laravel's cache, locks, rate limiter, sessions and queue. A failed assertion exits with 255.
+// laravel.php PORT [PID]: Laravel's cache, locks, rate limiter, sessions and queue. A failed assertion exits with 255.
+// The process PID is killed while a session and a lock exist.
 error_reporting(E_ALL & ~E_DEPRECATED);
 require "Illuminate/autoload.php";
 
@@ -16,8 +17,10 @@ function equal($actual, $expected, $what) {
 }
 
 $container = new Container;
-$redis = new RedisManager($container, "phpredis", ["default" => ["host" => "127.0.0.1", "port" => (int) $argv[1]]]);
-$cache = new Repository(new RedisStore($redis, "cache:"));
+// As in Laravel's default configuration, the cache has a database of its own.
+$server = ["host" => "127.0.0.1", "port" => (int) $argv[1]];
+$redis = new RedisManager($container, "phpredis", ["default" => $server, "cache" => $server + ["database" => 1]]);
+$cache = new Repository(new RedisStore($redis, "cache:", "cache"));
 
 $cache->put("user", ["name" => "Ada"], 60);
 equal($cache->get("user"), ["name" => "Ada"], "a cached value");
@@ -30,17 +33,24 @@ $lock = $cache->lock("order", 10);
 equal($lock->get(), true, "a free lock");
 equal($cache->lock("order", 10)->get(), false, "a lock that is held");
 equal($lock->release(), true, "release");
-equal($cache->lock("order", 10)->get(), true, "a released lock");
+equal($cache->lock("order", 100)->get(), true, "a released lock");
 
 $limiter = new RateLimiter($cache);
 $allowed = array_map(fn() => $limiter->attempt("login", 3, fn() => true), range(1, 5));
 equal($allowed, [true, true, true, false, false], "attempts");
 
-$handler = new CacheBasedSessionHandler($cache, 10);
+$handler = new CacheBasedSessionHandler(new Repository(new RedisStore($redis, "session:")), 10);
 $session = new Store("session", $handler);
 $session->start();
 $session->put("cart", [3, 4]);
 $session->save();
+if (isset($argv[2])) {
+    posix_kill((int) $argv[2], 9);
+}
+equal($cache->get("user"), ["name" => "Ada"], "a value that is kept");
+equal($cache->lock("order", 10)->get(), false, "a lock that is kept");
+$cache->clear();
+equal($cache->get("user"), null, "a value after cache:clear");
 $later = new Store("session", $handler, $session->getId());
 $later->start();
 equal($later->get("cart"), [3, 4], "a session that is read back");

@@ -1,5 +1,5 @@
-// node web.mjs PORT: sessions and a rate limit of Express, locks of Redlock, and a job of Bull.
-// A failed assertion exits with 1.
+// node web.mjs PORT [PID]: sessions and a rate limit of Express, locks of Redlock, and a job of Bull.
+// The process PID is killed while a session and a lock exist. A failed assertion exits with 1.
 import assert from "node:assert/strict";
 import Bull from "bull";
 import { RedisStore as SessionStore } from "connect-redis";
@@ -11,7 +11,7 @@ import { RedisStore as LimitStore } from "rate-limit-redis";
 import { createClient } from "redis";
 import Redlock from "redlock";
 
-const port = Number(process.argv[2]);
+const [port, victim] = process.argv.slice(2).map(Number);
 
 async function web() {
   const client = await createClient({ url: `redis://127.0.0.1:${port}` }).connect();
@@ -29,13 +29,15 @@ async function web() {
   const first = await fetch(url);
   assert.equal(await first.text(), "1");
   const headers = { cookie: first.headers.get("set-cookie").split(";")[0] };
+  if (victim) process.kill(victim, "SIGKILL");
   for (const visits of ["2", "3"]) assert.equal(await (await fetch(url, { headers })).text(), visits);
   assert.equal((await fetch(url, { headers })).status, 429);
 }
 
-async function redlock() {
+async function redlock(whileLocked) {
   const redlock = new Redlock([new Redis(port)], { retryCount: 0 });
-  const lock = await redlock.acquire(["resource"], 10_000);
+  const lock = await redlock.acquire(["resource"], 100_000);
+  await whileLocked();
   await assert.rejects(redlock.acquire(["resource"], 10_000));
   await (await lock.extend(20_000)).unlock();
   await (await redlock.acquire(["resource"], 10_000)).unlock();
@@ -48,7 +50,6 @@ async function bull() {
   assert.deepEqual(await Promise.all(jobs.map((job) => job.finished())), [2, 3, 4]);
 }
 
-await web();
-await redlock();
+await redlock(web);
 await bull();
 process.exit(0);
