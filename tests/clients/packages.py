@@ -12,14 +12,18 @@ from harness import Skip, check, contains, equal, run, scenario
 from server import ROOT, free_port, marline_binary
 
 
+def build_package():
+    """Returns its path. It is not compressed, which takes minutes with the SQL engine."""
+    output = run("env", f"MARLINE_BIN={marline_binary()}", "DPKG_DEB_COMPRESSOR_TYPE=none", ROOT / "scripts/package", timeout=120)
+    return ROOT / re.search(r"in '(.*\.deb)'", output)[1]
+
+
 @scenario(only_marline=True)
 def debian_package_is_installed_and_removed(server):
     """In a directory of its own, with the options of the unit."""
     if not os.path.exists("/usr/bin/dpkg-deb"):
         raise Skip("this system has no dpkg")
-    output = subprocess.run([ROOT / "scripts/package"], env={**os.environ, "MARLINE_BIN": marline_binary()}, check=True,
-                            capture_output=True, text=True, cwd=ROOT).stdout
-    package = ROOT / re.search(r"in '(.*\.deb)'", output)[1]
+    package = build_package()
     root = server.home / "root"
     for folder in ("info", "updates"):
         (root / "var/lib/dpkg" / folder).mkdir(parents=True)
@@ -85,8 +89,7 @@ def container_image_runs_a_node(server):
     (base / "bin").mkdir(exist_ok=True)
     shutil.copy(shutil.which("sh"), base / "bin/sh")
     (base / "tmp").mkdir()
-    subprocess.run([ROOT / "scripts/package"], env={**os.environ, "MARLINE_BIN": marline_binary()}, check=True,
-                   capture_output=True, cwd=ROOT)
+    build_package()
     container = buildah("from", "scratch")
     buildah("copy", container, base, "/")
     buildah("commit", container, "localhost/base")

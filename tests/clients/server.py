@@ -4,6 +4,8 @@
 run against redis-server, which shows whether a test or Marline is wrong.
 """
 
+import contextlib
+import itertools
 import os
 import pathlib
 import shutil
@@ -54,28 +56,29 @@ def is_redis():
     return marline_binary() == REDIS
 
 
+def candidate_ports():
+    """Ports below those of outgoing connections, which could take the port of a server that is restarted. No port is
+    another one + 100 or + 200. Each process begins at another place."""
+    ports = [port for port in range(10_200, 32_400) if port % 300 < 100]
+    return itertools.islice(itertools.cycle(ports), os.getpid() * 997 % len(ports), None)
+
+
+CANDIDATE_PORTS = candidate_ports()
+
+
 def free_port():
     """A free port for which port + 100 and port + 200 are free as well, for HTTP and SQL."""
-    for _ in range(100):
-        with socket.socket() as first, socket.socket() as second, socket.socket() as third:
-            first.bind(("127.0.0.1", 0))
-            port = first.getsockname()[1]
-            if port > 65000:
-                continue
-            try:
-                second.bind(("127.0.0.1", port + 100))
-                third.bind(("127.0.0.1", port + 200))
-            except OSError:
-                continue
+    for port in itertools.islice(CANDIDATE_PORTS, 1000):
+        with contextlib.suppress(OSError):
+            for offset in (0, 100, 200):
+                with socket.socket() as probe:
+                    probe.bind(("127.0.0.1", port + offset))
             return port
-    raise RuntimeError("no free pair of ports")
+    raise RuntimeError("no free ports")
 
 
 def free_ports(count):
-    ports = set()
-    while len(ports) < count:
-        ports.add(free_port())
-    return sorted(ports)
+    return sorted(free_port() for _ in range(count))
 
 
 class Server:
