@@ -1,4 +1,4 @@
-//! What the node tells its engine: JSON in the environment variable `MARLINE_SQL`.
+//! The configuration from the node: JSON in the environment variable `MARLINE_SQL`.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -6,6 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value as Json;
+
+/// Temporary files may take this many times as much space as the memory: the node needs the disk as well.
+const DISK_FACTOR: u64 = 10;
 
 /// See the module.
 pub struct Config {
@@ -40,6 +43,11 @@ pub struct TlsFiles {
 }
 
 impl Config {
+    /// The limit of temporary files in bytes: of all operators together, and of each result.
+    pub fn disk_bytes(&self) -> u64 {
+        DISK_FACTOR * self.memory as u64
+    }
+
     /// Reads the configuration.
     ///
     /// # Errors

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use datafusion::arrow::array::{
-    ArrayRef, Float64Array, Int64Array, RecordBatch, RecordBatchOptions, StringArray,
+    ArrayRef, BinaryArray, Float64Array, Int64Array, RecordBatch, RecordBatchOptions, StringArray,
     TimestampMillisecondArray,
 };
 use datafusion::arrow::buffer::{Buffer, NullBuffer, OffsetBuffer, ScalarBuffer};
@@ -37,7 +37,6 @@ use datafusion_distributed::{
     DistributedLeafExec, RouteTasksEvent, RouteTasksEventResponse, ScaleUpLeafNodeEvent,
     ScaleUpLeafNodeEventResponse,
 };
-use datafusion_proto::physical_plan::{PhysicalExtensionCodec, PhysicalProtoConverterExtension};
 use serde_json::{Value as Json, json};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use url::Url;
@@ -48,8 +47,8 @@ use crate::node::Connection;
 const QUEUE_BYTES: usize = 32 << 20;
 /// Time between two attempts to read a shard that has no leader or is being saved.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// Attempts until a shard without a leader is an error: ten seconds.
-const LEADER_ATTEMPTS: usize = 200;
+/// Attempts until the query is planned again, for another leader: a second.
+const LEADER_ATTEMPTS: usize = 20;
 
 /// The socket of the node beside this process, and a directory for files.
 #[derive(Debug, Clone)]
@@ -140,6 +139,14 @@ fn prefix_of(filter: &Expr) -> Option<String> {
     }
 }
 
+/// Whether a scan of keys makes use of a filter.
+pub fn pushdown(filter: &Expr) -> TableProviderFilterPushDown {
+    match prefix_of(filter) {
+        Some(_) => TableProviderFilterPushDown::Inexact,
+        None => TableProviderFilterPushDown::Unsupported,
+    }
+}
+
 #[async_trait]
 impl TableProvider for Keys {
     fn schema(&self) -> SchemaRef {
@@ -154,11 +161,7 @@ impl TableProvider for Keys {
         &self,
         filters: &[&Expr],
     ) -> Result<Vec<TableProviderFilterPushDown>> {
-        let support = |filter: &&Expr| match prefix_of(filter) {
-            Some(_) => TableProviderFilterPushDown::Inexact,
-            None => TableProviderFilterPushDown::Unsupported,
-        };
-        Ok(filters.iter().map(support).collect())
+        Ok(filters.iter().copied().map(pushdown).collect())
     }
 
     async fn scan(
@@ -179,7 +182,7 @@ impl TableProvider for Keys {
             db: self.db,
             readers: self.readers.clone(),
             homes: self.homes.clone(),
-            partitions: session.config().target_partitions().max(2),
+            partitions: session.config().target_partitions(),
         })?))
     }
 }
@@ -194,7 +197,7 @@ struct Scan {
     db: u64,
     readers: Vec<String>,
     homes: Vec<(Url, Vec<u64>)>,
-    /// Parts that are read at the same time, at least two: a plan whose scan has one part is not distributed.
+    /// Parts that are read at the same time.
     partitions: usize,
 }
 
@@ -266,6 +269,28 @@ impl KeysExec {
             scan,
             properties: Arc::new(properties),
         })
+    }
+
+    /// One task for each node that leads a shard. At least two: a single one would run where the query was received.
+    fn tasks(&self) -> usize {
+        self.scan.homes.len().max(2)
+    }
+
+    /// Appends the plan node for another engine.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(self.scan.to_json().to_string().into_bytes());
+    }
+
+    /// The plan node that [`encode`](Self::encode) has written.
+    ///
+    /// # Errors
+    /// The bytes are malformed.
+    pub fn decode(bytes: &[u8]) -> Result<Arc<dyn ExecutionPlan>> {
+        let json = serde_json::from_slice(bytes).ok();
+        match json.as_ref().and_then(Scan::of_json) {
+            Some(scan) => Ok(Arc::new(KeysExec::new(scan)?)),
+            None => internal_err!("a malformed scan of keys"),
+        }
     }
 }
 
@@ -510,48 +535,33 @@ fn text_column(bytes: &mut &[u8], rows: usize, nulls: Option<NullBuffer>) -> Res
     let ends = ends.iter().map(|end| i32::from_le_bytes(*end));
     let offsets: Vec<i32> = [0].into_iter().chain(ends).collect();
     let text = take(bytes, offsets.last().copied().unwrap_or_default() as usize)?;
-    let ranges = offsets
-        .windows(2)
-        .map(|pair| pair[0] as usize..pair[1] as usize)
-        .collect::<Vec<_>>();
-    let buffer = OffsetBuffer::new(ScalarBuffer::from(offsets));
-    Ok(
-        match StringArray::try_new(buffer, Buffer::from(text), nulls.clone()) {
-            Ok(column) => Arc::new(column),
-            Err(_) => {
-                let value = |(row, range): (usize, std::ops::Range<usize>)| {
-                    let is_null = nulls.as_ref().is_some_and(|nulls| nulls.is_null(row));
-                    (!is_null).then(|| String::from_utf8_lossy(&text[range]))
-                };
-                Arc::new(
-                    ranges
-                        .into_iter()
-                        .enumerate()
-                        .map(value)
-                        .collect::<StringArray>(),
-                )
-            }
-        },
-    )
+    let offsets = OffsetBuffer::new(ScalarBuffer::from(offsets));
+    let column = BinaryArray::try_new(offsets, Buffer::from(text), nulls)?;
+    let lossy = |_| {
+        column
+            .iter()
+            .map(|value| value.map(String::from_utf8_lossy))
+            .collect()
+    };
+    Ok(Arc::new(
+        StringArray::try_from_binary(column.clone()).unwrap_or_else(lossy),
+    ))
 }
 
-/// As many tasks as there are nodes that lead a shard. At least two: a single one would run where the query was received.
+/// The number of tasks of a scan.
 pub fn desired_tasks(
     event: DesiredTaskCountEvent,
 ) -> Option<Result<DesiredTaskCountEventResponse>> {
     let keys = event.plan.downcast_ref::<KeysExec>()?;
-    let tasks = keys.scan.homes.len().max(2);
-    Some(Ok(DesiredTaskCountEventResponse::desired(tasks)))
+    Some(Ok(DesiredTaskCountEventResponse::desired(keys.tasks())))
 }
 
 /// Gives each task the shards of one home. There may be more tasks: the others read nothing.
 pub fn split(event: ScaleUpLeafNodeEvent) -> Option<Result<ScaleUpLeafNodeEventResponse>> {
     let keys = event.plan.downcast_ref::<KeysExec>()?;
     let split = || {
-        if event.task_count < keys.scan.homes.len() {
-            return exec_err!(
-                "keys of several nodes cannot be combined with compressed files in one step: decompress them"
-            );
+        if event.task_count < keys.tasks() {
+            return internal_err!("the plan has too few tasks to read keys beside their leaders");
         }
         let mut homes = keys.scan.homes.iter();
         let tasks = (0..event.task_count).map(|_| {
@@ -599,40 +609,5 @@ pub fn route(event: RouteTasksEvent) -> Option<Result<RouteTasksEventResponse>> 
     match found {
         Err(error) => Some(Err(error)),
         Ok(_) => urls.map(|urls| Ok(RouteTasksEventResponse::new(urls))),
-    }
-}
-
-/// Sends [`KeysExec`] to other engines.
-#[derive(Debug)]
-pub struct Codec;
-
-impl PhysicalExtensionCodec for Codec {
-    fn try_decode(
-        &self,
-        bytes: &[u8],
-        _: &[Arc<dyn ExecutionPlan>],
-        _: &TaskContext,
-        _: &dyn PhysicalProtoConverterExtension,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
-        let scan = serde_json::from_slice(bytes)
-            .ok()
-            .and_then(|json| Scan::of_json(&json));
-        let Some(scan) = scan else {
-            return internal_err!("a malformed scan of keys");
-        };
-        Ok(Arc::new(KeysExec::new(scan)?))
-    }
-
-    fn try_encode(
-        &self,
-        plan: Arc<dyn ExecutionPlan>,
-        bytes: &mut Vec<u8>,
-        _: &dyn PhysicalProtoConverterExtension,
-    ) -> Result<()> {
-        let Some(keys) = plan.downcast_ref::<KeysExec>() else {
-            return internal_err!("{} cannot be sent to other engines", plan.name());
-        };
-        bytes.extend(keys.scan.to_json().to_string().into_bytes());
-        Ok(())
     }
 }

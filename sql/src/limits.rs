@@ -1,61 +1,88 @@
 //! Limits of this process: it must never be a burden for the node beside it.
 
+use std::io::{self, Write};
+use std::sync::mpsc;
 use std::time::Duration;
 
-/// Time between two checks of the memory.
+use rustix::time::{ClockId, clock_gettime};
+use tokio::runtime::Handle;
+
+/// Time between two checks.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The exit code when the memory is exceeded.
 const EXIT_MEMORY: i32 = 3;
 /// The exit code when operations occupy all threads.
 const EXIT_STUCK: i32 = 4;
-/// Time after which that is the case.
-const STUCK: Duration = Duration::from_secs(5);
+/// Processor time of each thread after which that is the case. Time in which other processes run does not count.
+const STUCK_SECONDS: i64 = 5;
 
-/// Gives this process the lowest priority, ends it together with the node, and ends it when it uses more than `memory`
-/// bytes. DataFusion keeps most operations below that; those that it cannot are ended here.
+/// Gives this thread and all later ones the lowest priority, and ends the process together with the node.
 ///
 /// # Errors
 /// The system's.
-pub fn apply(memory: usize) -> Result<(), std::io::Error> {
-    rustix::process::nice(19)?;
+pub fn apply() -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
         use rustix::process::{Signal, set_parent_process_death_signal};
+        use thread_priority::{NormalThreadSchedulePolicy, ThreadPriority, ThreadSchedulePolicy};
+
         set_parent_process_death_signal(Some(Signal::KILL))?;
-        std::thread::spawn(move || {
-            while resident().is_none_or(|bytes| bytes <= memory) {
-                std::thread::sleep(INTERVAL);
-            }
+        // With a nice value alone, a thread keeps its processor for milliseconds after the node has woken up (sched(7)).
+        // Some sandboxes reject the policy; queries work without it.
+        let idle = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Idle);
+        let _ = thread_priority::set_thread_priority_and_policy(
+            thread_priority::thread_native_id(),
+            ThreadPriority::Min,
+            idle,
+        );
+    }
+    rustix::process::nice(19)?;
+    Ok(())
+}
+
+/// Starts the thread that sends heartbeats to the node, on the standard output. Call it before [`apply`], so that it
+/// also runs on a busy machine, and send the runtime to it afterwards.
+///
+/// The thread ends the process if it uses more than `memory` bytes, or if no thread takes another task. DataFusion can
+/// neither limit nor cancel some operations, such as a function that returns very long texts.
+pub fn start_watchdog(memory: usize) -> mpsc::Sender<Handle> {
+    let (sender, runtimes) = mpsc::channel::<Handle>();
+    let tick = move || {
+        if resident().is_some_and(|bytes| bytes > memory) {
             eprintln!(
                 "marline-sql: a query needs more than sql-memory, {} MiB",
                 memory >> 20
             );
             std::process::exit(EXIT_MEMORY);
-        });
-    }
-    Ok(())
-}
-
-/// Ends this process when no thread has taken a task for [`STUCK`]. Some operations cannot be cancelled: a join without a
-/// condition may compute for minutes after its client has left.
-pub fn end_when_stuck(runtime: tokio::runtime::Handle) {
+        }
+        if io::stdout().write_all(b"\n").is_err() {
+            // The node has ended.
+            std::process::exit(0);
+        }
+        std::thread::sleep(INTERVAL);
+    };
     std::thread::spawn(move || {
+        let Ok(runtime) = runtimes.recv() else { return };
+        let used_seconds = || clock_gettime(ClockId::ProcessCPUTime).tv_sec;
         loop {
-            let (done, answer) = std::sync::mpsc::channel();
-            runtime.spawn(async move { done.send(()) });
-            if answer.recv_timeout(STUCK).is_err() {
-                eprintln!("marline-sql: a query that cannot be cancelled occupies all threads");
-                std::process::exit(EXIT_STUCK);
+            let deadline = used_seconds() + STUCK_SECONDS * runtime.metrics().num_workers() as i64;
+            let probe = runtime.spawn(async {});
+            tick();
+            while !probe.is_finished() {
+                if used_seconds() > deadline {
+                    eprintln!("marline-sql: a query that cannot be cancelled occupies all threads");
+                    std::process::exit(EXIT_STUCK);
+                }
+                tick();
             }
-            std::thread::sleep(INTERVAL);
         }
     });
+    sender
 }
 
-/// Bytes of memory that this process uses.
-#[cfg(target_os = "linux")]
+/// Bytes of memory that this process uses, without the pages of its program. `None`: the system has no `/proc`.
 fn resident() -> Option<usize> {
     let text = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: usize = text.split(' ').nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size())
+    let pages = |field| text.split(' ').nth(field)?.parse::<usize>().ok();
+    Some(pages(1)?.saturating_sub(pages(2)?) * rustix::param::page_size())
 }

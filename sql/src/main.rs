@@ -8,17 +8,24 @@
 //! spreads them over the engines of all nodes. Each reads the keys of the node beside it, and files that all nodes have.
 //!
 //! - [`node`]: the connection to the node. [`query`]: from the text of a query to its result.
-//! - [`tables`]: what the names in a query stand for. [`files`], [`keys`]: reading them.
+//! - [`tables`]: what the names in a query stand for. [`files`], [`text`], [`parquet`], [`keys`]: reading them.
+//! - [`session`]: how DataFusion is set up for an attempt.
 //! - [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`limits`]: of this process.
 
 mod config;
 mod files;
+mod gathered;
 mod keys;
 mod limits;
 mod node;
 mod output;
+mod parquet;
 mod query;
+mod schema;
+mod session;
+mod statement;
 mod tables;
+mod text;
 mod workers;
 
 use std::error::Error;
@@ -42,18 +49,18 @@ fn main() {
 
 fn run() -> Result<(), Box<dyn Error>> {
     let config = Config::read()?;
-    limits::apply(config.memory)?;
+    let watchdog = limits::start_watchdog(config.memory);
+    limits::apply()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_stack_size(STACK_BYTES)
         .enable_all()
         .build()?;
-    limits::end_when_stuck(runtime.handle().clone());
+    watchdog.send(runtime.handle().clone())?;
     runtime.block_on(async {
         let engine = Arc::new(Engine::new(config)?);
-        for _ in 1..QUERIES_MAX {
+        for _ in 0..QUERIES_MAX {
             tokio::spawn(query::serve(Arc::clone(&engine)));
         }
-        tokio::spawn(query::serve(Arc::clone(&engine)));
         workers::serve(engine).await
     })
 }

@@ -19,14 +19,23 @@ use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::arrow::json::WriterBuilder as JsonWriter;
 use datafusion::arrow::json::writer::LineDelimited;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
-use datafusion::common::{Result, exec_datafusion_err};
+use datafusion::common::{Result, exec_datafusion_err, exec_err};
+use datafusion::parquet::arrow::ArrowWriter;
+use datafusion::parquet::basic::Compression;
+use datafusion::parquet::file::properties::WriterProperties;
 use tempfile::SpooledTempFile;
 use tokio::sync::mpsc::Sender;
+
+use crate::config::Config;
 
 /// Results up to this size are kept in memory, in bytes.
 const MEMORY_BYTES: usize = 8 << 20;
 /// Bytes that are sent at a time.
 const CHUNK_BYTES: usize = 256 << 10;
+/// Characters to which the cells of a table are padded at most. Longer values are complete, but not aligned.
+const WIDTH_MAX: usize = 200;
+/// Rows of a Parquet file that are encoded together, in memory.
+const ROW_GROUP_ROWS: usize = 128 << 10;
 
 /// The format of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,12 +80,14 @@ pub struct Writer {
     count: usize,
     /// What is kept until the result is complete.
     kept: Option<SpooledTempFile>,
+    kept_bytes_max: u64,
     steps: Sender<Step>,
 }
 
 impl Writer {
     /// `rows`: the format that the client has requested.
     pub fn new(
+        config: &Config,
         connection: Connection,
         rows: Option<Rows>,
         schema: SchemaRef,
@@ -94,7 +105,9 @@ impl Writer {
             schema,
             widths: Vec::new(),
             count: 0,
-            kept: (!is_text).then(|| SpooledTempFile::new(MEMORY_BYTES)),
+            kept: (!is_text)
+                .then(|| tempfile::spooled_tempfile_in(MEMORY_BYTES, &config.directory)),
+            kept_bytes_max: config.disk_bytes(),
             steps,
         }
     }
@@ -149,11 +162,25 @@ impl Writer {
         Ok(())
     }
 
-    async fn pass(&mut self, bytes: Vec<u8>) -> Result<()> {
-        match &mut self.kept {
-            Some(kept) => Ok(kept.write_all(&bytes)?),
-            None => send(&self.steps, bytes).await,
+    async fn pass(&mut self, mut bytes: Vec<u8>) -> Result<()> {
+        let Some(kept) = &mut self.kept else {
+            for chunk in bytes.chunks(CHUNK_BYTES) {
+                send(&self.steps, chunk.to_vec()).await?;
+            }
+            return Ok(());
+        };
+        let len = kept.stream_position()?;
+        if len > self.kept_bytes_max {
+            let mebibytes = self.kept_bytes_max >> 20;
+            return exec_err!(
+                "the result is longer than {mebibytes} MiB: use INTO 'file', or HELLO LINE"
+            );
         }
+        if self.connection == Connection::Json && !bytes.is_empty() {
+            bytes =
+                continue_json(self.rows, &String::from_utf8_lossy(&bytes), len == 0).into_bytes();
+        }
+        Ok(kept.write_all(&bytes)?)
     }
 
     /// Ends the result. Returns the number of rows.
@@ -185,31 +212,32 @@ impl Writer {
             (_, Rows::Resp) => (format!("*{}\r\n", self.count + 1), ""),
             (Connection::Resp2, _) => (format!("${len}\r\n"), "\r\n"),
             (Connection::Resp3, _) => (format!("={}\r\ntxt:", len + 4), "\r\n"),
-            _ => (String::new(), "\n"),
+            (_, Rows::Json) => ("[".to_owned(), "]\n"),
+            _ => ("\"".to_owned(), "\"\n"),
         };
         kept.rewind()?;
         send(&self.steps, head.into_bytes()).await?;
-        if self.connection == Connection::Json {
-            let mut text = String::new();
-            kept.read_to_string(&mut text)?;
-            let text = match self.rows {
-                Rows::Json => format!("[{}]", text.trim_end().replace('\n', ",")),
-                _ => serde_json::Value::from(text).to_string(),
-            };
-            send(&self.steps, text.into_bytes()).await?;
-        } else {
-            loop {
-                let mut chunk = vec![0; CHUNK_BYTES];
-                let len = kept.read(&mut chunk)?;
-                if len == 0 {
-                    break;
-                }
-                chunk.truncate(len);
-                send(&self.steps, chunk).await?;
+        loop {
+            let mut chunk = vec![0; CHUNK_BYTES];
+            let len = kept.read(&mut chunk)?;
+            if len == 0 {
+                break;
             }
+            chunk.truncate(len);
+            send(&self.steps, chunk).await?;
         }
         send(&self.steps, tail.as_bytes().to_vec()).await
     }
+}
+
+/// Lines of a result as the next part of an array of JSON, or of a string.
+fn continue_json(rows: Rows, lines: &str, is_first: bool) -> String {
+    if rows == Rows::Json {
+        let separator = if is_first { "" } else { "," };
+        return format!("{separator}{}", lines.trim_end().replace('\n', ","));
+    }
+    let quoted = serde_json::Value::from(lines).to_string();
+    quoted[1..quoted.len() - 1].to_owned()
 }
 
 async fn send(steps: &Sender<Step>, bytes: Vec<u8>) -> Result<()> {
@@ -240,7 +268,21 @@ fn put_bulk(text: &str, out: &mut Vec<u8>) {
     out.extend(format!("${}\r\n{text}\r\n", text.len()).into_bytes());
 }
 
-fn formatters(batch: &RecordBatch) -> Result<Vec<ArrayFormatter<'_>>> {
+/// A function that returns whether the value in a column and a row is NULL.
+pub fn nulls(batch: &RecordBatch) -> impl Fn(usize, usize) -> bool {
+    let nulls: Vec<_> = batch.columns().iter().map(Array::logical_nulls).collect();
+    move |column, row| {
+        nulls[column]
+            .as_ref()
+            .is_some_and(|nulls| nulls.is_null(row))
+    }
+}
+
+/// For each column, what converts its values to text.
+///
+/// # Errors
+/// A type has no text.
+pub fn formatters(batch: &RecordBatch) -> Result<Vec<ArrayFormatter<'_>>> {
     static OPTIONS: FormatOptions<'static> = FormatOptions::new();
     let columns = batch.columns().iter();
     Ok(columns
@@ -281,21 +323,25 @@ fn write_rows(
             }
         }
         Rows::Resp => {
-            let columns = formatters(batch)?;
+            let (columns, is_null) = (formatters(batch)?, nulls(batch));
             for row in 0..batch.num_rows() {
                 out.extend(format!("*{}\r\n", columns.len()).into_bytes());
-                for (column, text) in batch.columns().iter().zip(&columns) {
+                for (column, text) in columns.iter().enumerate() {
                     let text = || text.value(row).to_string();
                     let is_resp3 = connection == Connection::Resp3;
-                    match column.data_type() {
-                        _ if column.is_null(row) => {
+                    match batch.column(column).data_type() {
+                        _ if is_null(column, row) => {
                             out.extend_from_slice(if is_resp3 { b"_\r\n" } else { b"$-1\r\n" })
+                        }
+                        // An integer of RESP is signed.
+                        DataType::UInt64 if text().parse::<i64>().is_err() => {
+                            put_bulk(&text(), out)
                         }
                         kind if kind.is_integer() => {
                             out.extend(format!(":{}\r\n", text()).into_bytes())
                         }
                         kind if kind.is_floating() && is_resp3 => {
-                            out.extend(format!(",{}\r\n", text()).into_bytes())
+                            out.extend(format!(",{}\r\n", text().to_ascii_lowercase()).into_bytes())
                         }
                         DataType::Boolean if is_resp3 => {
                             out.extend_from_slice(if text() == "true" {
@@ -335,12 +381,17 @@ fn widths(schema: &SchemaRef, first: Option<&RecordBatch>) -> Result<Vec<usize>>
     let mut widths: Vec<usize> = schema
         .fields()
         .iter()
-        .map(|field| field.name().chars().count())
+        .map(|field| field.name().chars().count().min(WIDTH_MAX))
         .collect();
     if let Some(batch) = first {
         for (width, column) in widths.iter_mut().zip(formatters(batch)?) {
             for row in 0..batch.num_rows() {
-                *width = (*width).max(cell(&column.value(row).to_string()).chars().count());
+                *width = (*width).max(
+                    cell(&column.value(row).to_string())
+                        .chars()
+                        .count()
+                        .min(WIDTH_MAX),
+                );
             }
         }
     }
@@ -377,8 +428,13 @@ fn write_line(cells: impl Iterator<Item = (String, bool)>, widths: &[usize], out
 pub struct FileWriter {
     file: tempfile::NamedTempFile,
     target: std::path::PathBuf,
-    rows: Rows,
+    format: FileFormat,
     count: usize,
+}
+
+enum FileFormat {
+    Text(Rows),
+    Parquet(Box<ArrowWriter<std::fs::File>>),
 }
 
 impl FileWriter {
@@ -387,35 +443,37 @@ impl FileWriter {
     /// # Errors
     /// The name is a path, has no known format, or exists.
     pub fn new(directory: &Path, name: &str, schema: &SchemaRef) -> Result<FileWriter> {
-        let rows = match name.rsplit_once('.') {
-            _ if name.contains('/') => {
-                return Err(exec_datafusion_err!(
-                    "INTO '{name}': a name without a directory is expected"
-                ));
-            }
-            Some((_, "csv")) => Rows::Csv,
-            Some((_, "json" | "jsonl" | "ndjson")) => Rows::Json,
-            _ => {
-                return Err(exec_datafusion_err!(
-                    "INTO '{name}': a name with .csv or .json is expected"
-                ));
-            }
-        };
+        if name.contains('/') {
+            return exec_err!("INTO '{name}': a name without a directory is expected");
+        }
         let target = directory.join(name);
         if target.exists() {
-            return Err(exec_datafusion_err!("{} exists", target.display()));
+            return exec_err!("{} exists", target.display());
         }
         let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        if rows == Rows::Csv {
-            CsvWriter::new()
-                .with_header(true)
-                .build(&mut file)
-                .write(&RecordBatch::new_empty(schema.clone()))?;
-        }
+        let format = match name.rsplit_once('.') {
+            Some((_, "csv")) => {
+                let mut writer = CsvWriter::new().with_header(true).build(&mut file);
+                writer.write(&RecordBatch::new_empty(schema.clone()))?;
+                FileFormat::Text(Rows::Csv)
+            }
+            Some((_, "json" | "jsonl" | "ndjson")) => FileFormat::Text(Rows::Json),
+            Some((_, "parquet")) => {
+                let properties = WriterProperties::builder()
+                    .set_compression(Compression::SNAPPY)
+                    .set_max_row_group_row_count(Some(ROW_GROUP_ROWS));
+                let writer =
+                    ArrowWriter::try_new(file.reopen()?, schema.clone(), Some(properties.build()))?;
+                FileFormat::Parquet(Box::new(writer))
+            }
+            _ => {
+                return exec_err!("INTO '{name}': a name with .csv, .json or .parquet is expected");
+            }
+        };
         Ok(FileWriter {
             file,
             target,
-            rows,
+            format,
             count: 0,
         })
     }
@@ -425,10 +483,15 @@ impl FileWriter {
     /// # Errors
     /// The disk's.
     pub fn add(&mut self, batch: &RecordBatch) -> Result<()> {
-        let mut bytes = Vec::new();
-        write_rows(self.rows, Connection::Line, batch, &[], &mut bytes)?;
         self.count += batch.num_rows();
-        Ok(self.file.write_all(&bytes)?)
+        match &mut self.format {
+            FileFormat::Parquet(writer) => Ok(writer.write(batch)?),
+            FileFormat::Text(rows) => {
+                let mut bytes = Vec::new();
+                write_rows(*rows, Connection::Line, batch, &[], &mut bytes)?;
+                Ok(self.file.write_all(&bytes)?)
+            }
+        }
     }
 
     /// Publishes the file. Returns the number of rows.
@@ -436,6 +499,9 @@ impl FileWriter {
     /// # Errors
     /// The disk's, or the file exists by now.
     pub fn finish(self) -> Result<usize> {
+        if let FileFormat::Parquet(writer) = self.format {
+            writer.close()?;
+        }
         self.file.as_file().sync_all()?;
         let target = self.target.display().to_string();
         let published = self.file.persist_noclobber(&self.target);

@@ -12,45 +12,50 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::common::{DataFusionError, Result, exec_datafusion_err, exec_err, plan_err};
-use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::context::SQLOptions;
 use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
-use datafusion::prelude::{DataFrame, SessionConfig, SessionContext};
-use datafusion_distributed::{DistributedExt, SessionStateBuilderExt, Worker, display_plan_ascii};
+use datafusion::prelude::DataFrame;
+use datafusion_distributed::{Worker, display_plan_ascii};
 use futures::{FutureExt, StreamExt};
 use serde_json::Value as Json;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::task::JoinSet;
-use url::Url;
 
 use crate::config::Config;
+use crate::files::InputFile;
 use crate::node::{self, Reply};
-use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
-use crate::workers::{self, Channels, Members};
-use crate::{files, keys, tables};
+use crate::output::{self, Connection, FileWriter, Step, Writer};
+use crate::session::{Cluster, Session, Strategy};
+use crate::statement::{Statement, Target, split_word};
+use crate::tables;
+use crate::workers::Channels;
 
-/// Attempts to run a query. An engine that was lost is back after a second.
-const ATTEMPTS_MAX: usize = 8;
+/// Time for which a query is repeated after its first failure. A node replaces an engine that hangs after ten seconds.
+const RETRY_TIME: Duration = Duration::from_secs(15);
+/// Attempts during which an engine was lost: the query itself may be the cause.
+const LOSSES_MAX: usize = 3;
 /// Time before a connection to the node is tried again, and before a query without a leader is.
 const PAUSE: Duration = Duration::from_millis(300);
 /// Steps that may wait for the node.
 const STEPS_AHEAD: usize = 4;
-/// What exceeds the memory may take this many times as much space on the disk, which the node needs as well.
-const DISK_FACTOR: u64 = 10;
-/// Bytes of files for each thread that are worth another node: less is read sooner than the parts are combined.
-const TASK_BYTES: usize = 128 << 20;
+/// Parts of the messages of tonic if another engine cannot be reached or stops answering.
+const CONNECTION_ERRORS: [&str; 4] = [
+    "code: '",
+    "transport error",
+    "h2 protocol error",
+    "tcp connect error",
+];
 /// Keys that are written at a time.
 const KEYS_AT_ONCE: usize = 500;
 
 /// What all queries share.
 pub struct Engine {
-    /// What the node has told.
+    /// The configuration from the node.
     pub config: Config,
     /// Memory and files for operations that exceed it.
     pub runtime: Arc<RuntimeEnv>,
@@ -61,16 +66,16 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// An engine without queries. Operators that sort and group may use three quarters of the memory.
+    /// An engine without queries. Operators that sort and group may use two thirds of the memory.
     ///
     /// # Errors
     /// A file for TLS cannot be read.
     pub fn new(config: Config) -> Result<Engine, Box<dyn Error>> {
-        let pool = FairSpillPool::new(config.memory / 4 * 3);
+        let pool = FairSpillPool::new(config.memory / 3 * 2);
         let runtime = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(pool))
             .with_temp_file_path(&config.directory)
-            .with_max_temp_directory_size(DISK_FACTOR * config.memory as u64);
+            .with_max_temp_directory_size(config.disk_bytes());
         Ok(Engine {
             runtime: runtime.build_arc()?,
             channels: Channels::new(&config)?,
@@ -186,8 +191,14 @@ async fn run_next(engine: &Arc<Engine>, node: &mut node::Connection) -> io::Resu
     reply.map(drop).map_err(io::Error::other)
 }
 
-/// An error for people: the cause, without what DataFusion says about itself.
+/// An error for people: the cause, without DataFusion's prefixes.
 fn message(error: &DataFusionError) -> String {
+    if let DataFusionError::ResourcesExhausted(cause) = error.find_root() {
+        return format!(
+            "the query needs more than sql-memory: {}",
+            cause.replace('\n', " ")
+        );
+    }
     let text = error.find_root().to_string();
     let names = [
         "Error during planning: ",
@@ -207,71 +218,6 @@ fn message(error: &DataFusionError) -> String {
         .next()
         .unwrap_or_default()
         .replace('\n', " ")
-}
-
-/// Where a result goes.
-enum Target {
-    Client,
-    File(String),
-    Keys(String),
-}
-
-/// A query with its options.
-struct Statement {
-    rows: Option<Rows>,
-    target: Target,
-    sql: String,
-}
-
-/// The first word of a text, and the rest.
-fn split_word(text: &str) -> (&str, &str) {
-    let text = text.trim_start();
-    text.split_once(char::is_whitespace).unwrap_or((text, ""))
-}
-
-impl Statement {
-    /// `[AS <TABLE|CSV|JSON>] [INTO <'file'|key:prefix>] query`
-    fn parse(text: &str) -> Result<Statement> {
-        let mut statement = Statement {
-            rows: None,
-            target: Target::Client,
-            sql: String::new(),
-        };
-        let mut rest = text;
-        loop {
-            let (word, after) = split_word(rest);
-            let (value, after) = split_word(after);
-            match word.to_ascii_uppercase().as_str() {
-                "AS" => {
-                    statement.rows = Some(match value.to_ascii_uppercase().as_str() {
-                        "TABLE" => Rows::Table,
-                        "CSV" => Rows::Csv,
-                        "JSON" => Rows::Json,
-                        _ => return plan_err!("AS must be followed by TABLE, CSV or JSON"),
-                    });
-                }
-                "INTO" => {
-                    let file = value
-                        .strip_prefix('\'')
-                        .and_then(|value| value.strip_suffix('\''));
-                    statement.target = match (file, value.strip_prefix("key:")) {
-                        (Some(file), _) => Target::File(file.to_owned()),
-                        (None, Some(prefix)) => Target::Keys(prefix.to_owned()),
-                        _ => return plan_err!("INTO must be followed by 'file' or key:prefix"),
-                    };
-                }
-                _ => break,
-            }
-            rest = after;
-        }
-        rest.trim()
-            .trim_end_matches(';')
-            .clone_into(&mut statement.sql);
-        if statement.sql.is_empty() {
-            return plan_err!("a query is missing, for example: SQL SELECT count(*) FROM keys");
-        }
-        Ok(statement)
-    }
 }
 
 async fn run(engine: Arc<Engine>, request: Request, steps: Sender<Step>) -> Result<()> {
@@ -308,7 +254,9 @@ async fn define(
     steps: &Sender<Step>,
 ) -> Result<()> {
     let (action, rest) = split_word(rest);
-    let (name, definition) = split_word(rest);
+    let (name, definition) = split_word(rest.trim_end().trim_end_matches(';'));
+    // As names in a query.
+    let name = &*name.to_ascii_lowercase();
     let sent = |_| exec_datafusion_err!("the client has left");
     let command = |words: &[&str]| {
         Step::Commands(vec![
@@ -349,8 +297,6 @@ async fn define(
             let mut tables = request.tables.clone();
             if is_new {
                 tables.insert(name.to_owned(), definition.trim().to_owned());
-                // An invalid definition is an error now, and not when the table is used.
-                tables::parse(&SessionContext::new().state(), definition).await?;
             }
             let described = Request {
                 text: String::new(),
@@ -365,6 +311,14 @@ async fn define(
                 sql,
             };
             if is_new {
+                // An invalid definition must not replace a valid one.
+                let session =
+                    Session::new(engine, &Cluster::read(engine).await?, Strategy::default())?;
+                let files =
+                    tables::register(&engine.config, &session, &described, &statement.sql).await?;
+                if files.is_empty() {
+                    return plan_err!("{name} is the name of a built-in table");
+                }
                 let code = format!("#!sql name={name}\n{}", definition.trim());
                 steps
                     .send(command(&["FUNCTION", "LOAD", "REPLACE", &code]))
@@ -379,156 +333,60 @@ async fn define(
     }
 }
 
-/// The engines that take part, and those beside the leaders of the shards.
-struct Cluster {
-    own: Url,
-    members: Vec<Url>,
-    /// Empty if one of them does not answer: then no keys can be read.
-    homes: Vec<(Url, Vec<u64>)>,
-}
-
-impl Cluster {
-    async fn read(engine: &Engine) -> Result<Cluster> {
-        let mut node = node::Connection::open(&engine.config.socket).await?;
-        let text = node.call(&[b"REPL", b"SQL", b"CLUSTER"]).await?;
-        let text = text.map_err(|text| exec_datafusion_err!("{text}"))?;
-        let json: Json = serde_json::from_slice(&text)
-            .map_err(|error| DataFusionError::External(error.into()))?;
-        let nodes = json["nodes"].as_array().into_iter().flatten();
-        let url = |node: &Json| {
-            Some((
-                node["id"].as_u64()?,
-                workers::url(&engine.config, node["address"].as_str()?)?,
-            ))
-        };
-        let urls: BTreeMap<u64, Url> = nodes.filter_map(url).collect();
-        let own = json["own"].as_u64().and_then(|own| urls.get(&own));
-        let own = own
-            .cloned()
-            .ok_or_else(|| exec_datafusion_err!("the node does not belong to its cluster yet"))?;
-        let mut homes: BTreeMap<Url, Vec<u64>> = BTreeMap::new();
-        for (shard, leader) in (0..).zip(json["leaders"].as_array().into_iter().flatten()) {
-            let home = leader.as_u64().and_then(|leader| urls.get(&leader));
-            let home =
-                home.ok_or_else(|| exec_datafusion_err!("TRYAGAIN shard {shard} has no leader"))?;
-            homes.entry(home.clone()).or_default().push(shard);
-        }
-        Ok(Cluster {
-            own,
-            members: urls.into_values().collect(),
-            homes: homes.into_iter().collect(),
-        })
-    }
-}
-
-/// Runs a query, and again if an engine is lost while the client has received nothing.
+/// Runs a query. While the client has received nothing, it is repeated if an engine or a leader is lost, or if
+/// another [`Strategy`] may succeed.
 async fn attempt_until_done(
     engine: &Arc<Engine>,
     request: &Request,
     statement: &Statement,
     steps: &Sender<Step>,
 ) -> Result<()> {
-    let (mut attempt, mut is_alone) = (1, false);
+    let (mut strategy, mut losses, mut first_failure) = (Strategy::default(), 0, None);
     loop {
+        let mut cluster = Cluster::read(engine).await?;
+        if first_failure.is_some() {
+            cluster.retain(engine.channels.answering(&cluster.members).await);
+        }
+        let session = Session::new(engine, &cluster, strategy)?;
         let mut has_sent = false;
-        let cluster = Cluster::read(engine).await;
-        let result = match cluster {
-            Err(error) => Err((error, Vec::new())),
-            Ok(mut cluster) => {
-                if attempt > 1 {
-                    cluster.members = engine.channels.answering(&cluster.members).await;
-                    if !cluster
-                        .homes
-                        .iter()
-                        .all(|(url, _)| cluster.members.contains(url))
-                    {
-                        cluster.homes.clear();
-                    }
-                }
-                let members = cluster.members.clone();
-                let run = execute(
-                    engine,
-                    request,
-                    statement,
-                    steps,
-                    cluster,
-                    is_alone,
-                    &mut has_sent,
-                );
-                run.await.map_err(|error| (error, members))
-            }
-        };
-        let Err((error, members)) = result else {
+        let Err(error) = execute(engine, request, statement, steps, &session, &mut has_sent).await
+        else {
             return Ok(());
         };
         let text = error.to_string();
-        let is_planner_error = text.starts_with("Internal error") && !is_alone;
-        let is_lost = text.contains("TRYAGAIN")
-            || engine.channels.answering(&members).await.len() < members.len();
-        if has_sent || attempt == ATTEMPTS_MAX || !(is_planner_error || is_lost) {
+        // Errors of connections between engines arrive as text.
+        let is_lost = CONNECTION_ERRORS.iter().any(|part| text.contains(part));
+        losses += usize::from(is_lost);
+        if is_lost && (has_sent || losses == LOSSES_MAX) {
+            return exec_err!(
+                "the SQL engine of another node was lost during the query: the log of that node has the reason"
+            );
+        }
+        if has_sent {
             return Err(error);
         }
-        is_alone = is_planner_error;
-        attempt += 1;
-        tokio::time::sleep(PAUSE).await;
+        if is_lost || text.contains("TRYAGAIN") {
+            if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_TIME && !is_lost {
+                return Err(error);
+            }
+            tokio::time::sleep(PAUSE).await;
+        } else {
+            strategy = strategy.after(&error).ok_or(error)?;
+        }
     }
-}
-
-/// A session with the tables of a query. `is_alone`: other engines take no part.
-fn context(engine: &Arc<Engine>, cluster: &Cluster, is_alone: bool) -> Result<SessionContext> {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let mut config = SessionConfig::new()
-        .with_target_partitions(processors)
-        .with_information_schema(true);
-    config.set_extension(Arc::new(keys::Local(
-        engine.config.socket.clone(),
-        engine.config.directory.clone(),
-    )));
-    let mut builder = SessionStateBuilder::new()
-        .with_default_features()
-        .with_config(config)
-        .with_runtime_env(Arc::clone(&engine.runtime));
-    if !is_alone && cluster.members.len() > 1 {
-        builder = builder
-            .with_distributed_worker_resolver(Members(cluster.members.clone()))
-            .with_distributed_channel_resolver(engine.channels.clone())
-            .with_distributed_planner()
-            .with_distributed_user_codec(keys::Codec)
-            .with_distributed_desired_task_count_handler(keys::desired_tasks)
-            .with_distributed_desired_task_count_handler(files::keep_compressed)
-            .with_distributed_scale_up_leaf_node_handler(keys::split)
-            .with_distributed_scale_up_leaf_node_handler(files::split_whole)
-            .with_distributed_route_tasks_handler(keys::route)
-            .with_distributed_local_worker_context(
-                workers::worker(engine).to_local_worker_context(cluster.own.clone()),
-            )
-            .with_distributed_file_scan_config_bytes_per_partition(TASK_BYTES)?
-            .with_distributed_metrics_collection(false)?;
-    }
-    let mut context = SessionContext::new_with_state(builder.build());
-    datafusion_functions_json::register_all(&mut context)?;
-    Ok(context)
 }
 
 /// `has_sent`: set when the client receives a part of the result.
 async fn execute(
-    engine: &Arc<Engine>,
+    engine: &Engine,
     request: &Request,
     statement: &Statement,
     steps: &Sender<Step>,
-    cluster: Cluster,
-    is_alone: bool,
+    session: &Session,
     has_sent: &mut bool,
 ) -> Result<()> {
-    let context = context(engine, &cluster, is_alone)?;
-    let files = tables::register(
-        &engine.config,
-        &context,
-        request,
-        &cluster.homes,
-        &statement.sql,
-    )
-    .await?;
+    let files = tables::register(&engine.config, session, request, &statement.sql).await?;
+    let check_files = || files.iter().try_for_each(InputFile::check);
     let (first, explained) = split_word(&statement.sql);
     let is_explained = first.eq_ignore_ascii_case("EXPLAIN");
     // Only queries: no statement may read, write or configure anything else.
@@ -541,7 +399,7 @@ async fn execute(
     } else {
         &statement.sql
     };
-    let rows = context.sql_with_options(sql, allowed).await?;
+    let rows = session.context.sql_with_options(sql, allowed).await?;
     let sent = |_| exec_datafusion_err!("the client has left");
     if is_explained {
         let plan = rows.create_physical_plan().await?;
@@ -554,13 +412,19 @@ async fn execute(
     let count = match &statement.target {
         Target::Client => {
             let schema = Arc::new(rows.schema().as_arrow().clone());
-            let mut writer = Writer::new(request.connection, statement.rows, schema, steps.clone());
+            let mut writer = Writer::new(
+                &engine.config,
+                request.connection,
+                statement.rows,
+                schema,
+                steps.clone(),
+            );
             let mut batches = rows.execute_stream().await?;
             while let Some(batch) = batches.next().await {
                 writer.add(&batch?).await?;
                 *has_sent = writer.has_sent();
             }
-            files.iter().try_for_each(files::Known::check)?;
+            check_files()?;
             *has_sent = true;
             writer.finish().await?;
             return Ok(());
@@ -577,10 +441,14 @@ async fn execute(
             while let Some(batch) = batches.next().await {
                 writer.add(&batch?)?;
             }
-            files.iter().try_for_each(files::Known::check)?;
+            check_files()?;
             writer.finish()?
         }
-        Target::Keys(prefix) => write_keys(rows, prefix, steps, has_sent).await?,
+        Target::Keys(prefix) => {
+            let count = write_keys(rows, prefix, steps, has_sent).await?;
+            check_files()?;
+            count
+        }
     };
     steps
         .send(Step::Rows(output::count_reply(request.connection, count)))
@@ -618,44 +486,25 @@ async fn write_keys(
 }
 
 fn commands(batch: &RecordBatch, names: &[String], prefix: &str) -> Result<Vec<Vec<Vec<u8>>>> {
-    let options = FormatOptions::new();
-    let columns = batch
-        .columns()
-        .iter()
-        .map(|column| ArrayFormatter::try_new(column, &options));
-    let columns: Vec<_> = columns.collect::<std::result::Result<_, _>>()?;
-    let row = |row: usize| {
-        let key = format!("{prefix}{}", columns[0].value(row));
-        let mut words = vec![b"HSET".to_vec(), key.into_bytes()];
-        for (name, column) in names.iter().zip(&columns).skip(1) {
-            words.extend([
-                name.clone().into_bytes(),
-                column.value(row).to_string().into_bytes(),
-            ]);
+    let columns = output::formatters(batch)?;
+    let nulls = output::nulls(batch);
+    let text =
+        |column: usize, row| (!nulls(column, row)).then(|| columns[column].value(row).to_string());
+    let mut commands = Vec::new();
+    for row in 0..batch.num_rows() {
+        let Some(name) = text(0, row) else {
+            return exec_err!(
+                "INTO key:{prefix}: {} is NULL in a row, so its key has no name",
+                names[0]
+            );
+        };
+        let mut words = vec![b"HSET".to_vec(), format!("{prefix}{name}").into_bytes()];
+        for (column, name) in names.iter().enumerate().skip(1) {
+            words.extend(
+                [name.clone(), text(column, row).unwrap_or_default()].map(String::into_bytes),
+            );
         }
-        words
-    };
-    Ok((0..batch.num_rows()).map(row).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn options_precede_the_query() {
-        let parse = |text| Statement::parse(text).expect(text);
-        let statement = parse("as csv INTO 'a.csv' SELECT 1;");
-        assert_eq!(
-            (statement.rows, statement.sql.as_str()),
-            (Some(Rows::Csv), "SELECT 1")
-        );
-        assert!(matches!(statement.target, Target::File(name) if name == "a.csv"));
-        assert!(
-            matches!(parse("INTO key:x: SELECT 1").target, Target::Keys(prefix) if prefix == "x:")
-        );
-        for text in ["", "AS XML SELECT 1", "INTO a SELECT 1", "AS CSV"] {
-            assert!(Statement::parse(text).is_err(), "{text}");
-        }
+        commands.push(words);
     }
+    Ok(commands)
 }

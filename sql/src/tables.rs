@@ -10,13 +10,14 @@ use datafusion::catalog::TableProvider;
 use datafusion::common::{Result, TableReference, exec_err, plan_datafusion_err, plan_err};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{DdlStatement, LogicalPlan};
-use datafusion::prelude::SessionContext;
-use url::Url;
+use tokio::task::block_in_place;
 
 use crate::config::Config;
-use crate::files::{self, Known};
+use crate::files::{self, InputFile};
 use crate::keys::Keys;
 use crate::query::Request;
+use crate::session::Session;
+use crate::{parquet, text};
 
 /// Registers the tables that a query names. Returns the files that it reads.
 ///
@@ -24,11 +25,11 @@ use crate::query::Request;
 /// There is no such table or file.
 pub async fn register(
     config: &Config,
-    context: &SessionContext,
+    session: &Session,
     request: &Request,
-    homes: &[(Url, Vec<u64>)],
     sql: &str,
-) -> Result<Vec<Known>> {
+) -> Result<Vec<InputFile>> {
+    let Session { context, homes, .. } = session;
     let state = context.state();
     let dialect = state.config().options().sql_parser.dialect;
     let statement = state.sql_to_statement(sql, &dialect)?;
@@ -39,21 +40,29 @@ pub async fn register(
         if is_function || reference.schema() == Some("information_schema") {
             continue;
         }
-        let table: Arc<dyn TableProvider> =
-            match Keys::new(name, request.db, &request.readers, homes) {
-                Some(_) if reference.schema().is_none() && homes.is_empty() => {
-                    return exec_err!(
-                        "TRYAGAIN the SQL engine beside the leader of a shard does not answer"
-                    );
-                }
-                Some(keys) if reference.schema().is_none() => Arc::new(keys),
-                _ => {
-                    let (pattern, schema) = find(&state, request, &reference).await?;
-                    let (table, files) = files::table(config, &state, &pattern, schema).await?;
-                    all.extend(files);
-                    table
-                }
-            };
+        let table: Arc<dyn TableProvider> = match Keys::new(
+            name,
+            request.db,
+            &request.readers,
+            homes,
+        ) {
+            Some(_) if reference.schema().is_none() && homes.is_empty() => {
+                return exec_err!(
+                    "TRYAGAIN a shard has no leader, or the SQL engine beside it does not answer"
+                );
+            }
+            Some(keys) if reference.schema().is_none() => session.keys(keys)?,
+            _ => {
+                let (pattern, schema) = find(&state, request, &reference).await?;
+                let files = block_in_place(|| files::find(config, &pattern))?;
+                let table = match text::format::extension(&files[0].path).as_str() {
+                    "parquet" => parquet::table(&state, &files, schema).await?,
+                    _ => Arc::new(block_in_place(|| text::table(&files, schema))?),
+                };
+                all.extend(files);
+                table
+            }
+        };
         context.register_table(TableReference::bare(name), table)?;
     }
     Ok(all)

@@ -10,13 +10,17 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use datafusion::common::{Result, exec_datafusion_err};
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::{Result, exec_datafusion_err, internal_err};
 use datafusion::error::DataFusionError;
-use datafusion::execution::SessionState;
+use datafusion::execution::{SessionState, TaskContext};
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion_distributed::{
-    ChannelResolver, DistributedExt, GetWorkerInfoRequest, Worker, WorkerChannel,
-    WorkerPlanRewriteEvent, WorkerQueryContext, WorkerResolver, grpc,
+    ChannelResolver, DistributedExt, DistributedLeafExec, GetWorkerInfoRequest, Worker,
+    WorkerChannel, WorkerPlanRewriteEvent, WorkerPlanRewriteEventResponse, WorkerQueryContext,
+    WorkerResolver, grpc,
 };
+use datafusion_proto::physical_plan::{PhysicalExtensionCodec, PhysicalProtoConverterExtension};
 use tonic::codegen::http::HeaderValue;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{
@@ -27,8 +31,10 @@ use tower::ServiceBuilder;
 use url::Url;
 
 use crate::config::Config;
+use crate::keys::{self, KeysExec};
+use crate::parquet;
 use crate::query::Engine;
-use crate::{files, keys};
+use crate::text::scan::{self, TextExec};
 
 /// The header with the secret.
 const TOKEN: &str = "x-marline-token";
@@ -158,11 +164,9 @@ fn new_worker(engine: &Arc<Engine>) -> Worker {
                 engine.config.directory.clone(),
             )));
             let channels = engine.channels.clone();
-            let check = move |event: WorkerPlanRewriteEvent<'_>| {
-                files::check_on_worker(&engine.config, event)
-            };
+            let check = move |event: WorkerPlanRewriteEvent<'_>| check_files(&engine.config, event);
             let builder = builder
-                .with_distributed_user_codec(keys::Codec)
+                .with_distributed_user_codec(Codec)
                 .with_distributed_channel_resolver(channels)
                 .with_distributed_worker_plan_rewrite_handler(check);
             let mut state = builder.build();
@@ -173,6 +177,67 @@ fn new_worker(engine: &Arc<Engine>) -> Worker {
     Worker::from_session_builder(build)
         .with_runtime_env(Arc::clone(&engine.runtime))
         .with_version(VERSION)
+}
+
+/// Checks that this node has the files of a task, and may read them.
+fn check_files(
+    config: &Config,
+    event: WorkerPlanRewriteEvent,
+) -> Result<WorkerPlanRewriteEventResponse> {
+    let checked = event.plan.apply(|plan| {
+        let leaf = plan.downcast_ref::<DistributedLeafExec>();
+        for plan in leaf.map_or(std::slice::from_ref(plan), |leaf| leaf.variants()) {
+            scan::check_files(config, plan)?;
+            parquet::check_files(config, plan)?;
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+    checked.map_err(|error| {
+        exec_datafusion_err!(
+            "on the node with the engine {}: {}",
+            config.listen,
+            error.message()
+        )
+    })?;
+    Ok(WorkerPlanRewriteEventResponse::new(event.plan))
+}
+
+/// Sends Marline's own plan nodes to other engines, each after a byte for its kind.
+#[derive(Debug)]
+pub struct Codec;
+
+impl PhysicalExtensionCodec for Codec {
+    fn try_decode(
+        &self,
+        bytes: &[u8],
+        _: &[Arc<dyn ExecutionPlan>],
+        _: &TaskContext,
+        _: &dyn PhysicalProtoConverterExtension,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        match bytes {
+            [b'K', rest @ ..] => KeysExec::decode(rest),
+            [b'T', rest @ ..] => TextExec::decode(rest),
+            _ => internal_err!("an unknown plan node"),
+        }
+    }
+
+    fn try_encode(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        bytes: &mut Vec<u8>,
+        _: &dyn PhysicalProtoConverterExtension,
+    ) -> Result<()> {
+        if let Some(keys) = plan.downcast_ref::<KeysExec>() {
+            bytes.push(b'K');
+            keys.encode(bytes);
+            Ok(())
+        } else if let Some(text) = plan.downcast_ref::<TextExec>() {
+            bytes.push(b'T');
+            text.encode(bytes)
+        } else {
+            internal_err!("{} cannot be sent to other engines", plan.name())
+        }
+    }
 }
 
 /// Accepts tasks of the other engines until the process ends.

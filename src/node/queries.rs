@@ -55,7 +55,7 @@ pub enum Task {
 
 /// The client of a query.
 #[derive(Clone, Copy)]
-struct Asker {
+struct ReplyTo {
     conn: ConnId,
     /// Whether it wants no reply.
     is_silent: bool,
@@ -75,7 +75,7 @@ pub struct Running {
 
 /// A query.
 struct Query {
-    client: Asker,
+    client: ReplyTo,
     /// What the engine receives.
     description: Vec<u8>,
     /// Whether an engine was lost while it ran.
@@ -119,6 +119,16 @@ impl Queries {
             Task::Scan(scan) => Some(&mut **scan),
             _ => None,
         })
+    }
+
+    /// Removes the first query that may begin. Repeated queries run one at a time: one of them may have ended the
+    /// engine, and must not end the others again.
+    fn take_next(&mut self) -> Option<Query> {
+        let is_repeated = |task: &Task| matches!(task, Task::Query(it) if it.query.is_repeated);
+        let is_repeating = self.engines.values().any(is_repeated);
+        let may_begin = |query: &Query| !(is_repeating && query.is_repeated);
+        let at = self.waiting.iter().position(may_begin)?;
+        self.waiting.remove(at)
     }
 
     fn query_of(&mut self, client: ConnId) -> Option<(ConnId, &mut Running)> {
@@ -185,7 +195,7 @@ pub fn submit(ctx: &mut Context<'_, '_, '_>, text: &[u8]) -> Flow {
         "tables": tables,
     });
     let query = Query {
-        client: Asker {
+        client: ReplyTo {
             conn: client.conn,
             is_silent: client.modes.replies != ReplyMode::On,
             is_typed,
@@ -232,7 +242,7 @@ fn assign(node: &mut Node, conn: ConnId, query: Query) -> Vec<u8> {
 /// REPL SQL NEXT: the next query.
 pub fn next(ctx: &mut Context<'_, '_, '_>) -> Flow {
     let queries = &mut ctx.node.waiting.queries;
-    match queries.waiting.pop_front() {
+    match queries.take_next() {
         Some(query) => {
             let description = assign(ctx.node, ctx.conn, query);
             ctx.reply.bulk(&description);

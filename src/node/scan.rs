@@ -1,13 +1,16 @@
 //! Reading all keys of a shard for SQL, as of one moment, while other clients are served.
 //!
 //! ```text
-//!   REPL SQL SCAN ─▶ a snapshot begins ─▶ a slice in each turn ─▶ blocks ─▶ another thread: columns
-//!   REPL SQL FETCH ◀──────────────────────────────────────────────────────────────┘
+//!   REPL SQL SCAN ─▶ a snapshot begins ─▶ a short block in each turn ─▶ columns ─▶ queue of batches
+//!   REPL SQL FETCH ◀───────────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! It is a snapshot like those for the disk and for other nodes: one at a time per shard, and the others wait for it.
 //! So the engine reads as fast as it can, whatever the query does with the rows.
+//!
+//! Only long blocks are converted on another thread: a second busy thread would take the processor from clients.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::access::user::User;
@@ -21,9 +24,11 @@ use super::context::{Context, Flow, Wait};
 use super::message::{Message, TaskResult};
 
 /// Bytes that may wait for the engine before the next slice is taken.
-const AHEAD_BYTES_MAX: usize = 4 << 20;
-/// Bytes of entries that are converted at a time, or up to one block more.
-const BATCH_BYTES: usize = 1 << 20;
+const AHEAD_BYTES_MAX: usize = 1 << 20;
+/// Bytes of columns in one reply, or up to one block more.
+const BATCH_BYTES: usize = 64 << 10;
+/// Longer blocks, which contain a long value, are converted on another thread.
+const INLINE_BYTES_MAX: usize = 32 << 10;
 /// The error if this node does not lead the shard, or has lost the replica in between.
 pub const MOVED: &str = "TRYAGAIN another node leads the shard";
 
@@ -33,8 +38,8 @@ pub struct Scan {
     pub shard: u16,
     /// Converts blocks, unless another thread is doing that.
     converter: Option<Converter>,
-    blocks: Vec<Vec<u8>>,
-    bytes: usize,
+    batches: VecDeque<Vec<u8>>,
+    /// Whether the snapshot has ended.
     is_complete: bool,
     is_scheduled: bool,
     /// Whether the engine waits for the next columns.
@@ -46,6 +51,15 @@ pub struct Scan {
 struct Converter {
     reader: ColumnReader,
     selection: Selection,
+}
+
+impl Converter {
+    /// Adds the rows of a block. Returns a batch if it is full or the last one.
+    fn convert(&mut self, block: &[u8], is_last: bool) -> Option<Vec<u8>> {
+        let read = self.reader.read(block, &|key| self.selection.contains(key));
+        read.expect("a snapshot gathers valid blocks");
+        (is_last || self.reader.bytes() >= BATCH_BYTES).then(|| self.reader.take())
+    }
 }
 
 /// The keys that are converted.
@@ -70,8 +84,7 @@ impl Scan {
         Scan {
             shard,
             converter: Some(Converter { reader, selection }),
-            blocks: Vec::new(),
-            bytes: 0,
+            batches: VecDeque::new(),
             is_complete: false,
             is_scheduled: false,
             is_awaited: false,
@@ -91,54 +104,25 @@ pub fn fetch(ctx: &mut Context<'_, '_, '_>) -> Flow {
     Flow::Wait(Wait::FOR_TASK)
 }
 
-/// Takes the next slice if few blocks are left, and converts blocks if the engine waits for them.
+/// Replies if the engine waits for a batch, and schedules the next slice if few batches are left.
 pub fn advance(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     let Some(scan) = node.waiting.queries.scan(conn) else {
         return;
     };
+    let is_idle = scan.converter.is_some() && !scan.is_scheduled;
     let has_more = !scan.is_complete && !scan.is_lost;
-    if has_more && !scan.is_scheduled && scan.bytes < AHEAD_BYTES_MAX {
+    if scan.is_awaited && (!scan.batches.is_empty() || is_idle && !has_more) {
+        scan.is_awaited = false;
+        let result = match scan.is_lost {
+            true => TaskResult::Error(MOVED.to_owned()),
+            false => TaskResult::Bulk(scan.batches.pop_front().unwrap_or_default()),
+        };
+        net.post(conn, Message::Done(result));
+    }
+    if is_idle && has_more && scan.batches.iter().map(Vec::len).sum::<usize>() < AHEAD_BYTES_MAX {
         scan.is_scheduled = true;
         net.call_later(Duration::ZERO, move |cx| take_slice(cx, conn));
     }
-    if !scan.is_awaited || has_more && scan.bytes < BATCH_BYTES {
-        return;
-    }
-    let Some(mut converter) = scan.converter.take() else {
-        return;
-    };
-    if scan.is_lost || scan.blocks.is_empty() {
-        let result = match scan.is_lost {
-            true => TaskResult::Error(MOVED.to_owned()),
-            false => TaskResult::Bulk(Vec::new()),
-        };
-        scan.converter = Some(converter);
-        scan.is_awaited = false;
-        return net.post(conn, Message::Done(result));
-    }
-    let (mut count, mut bytes) = (0, 0);
-    while count < scan.blocks.len() && bytes < BATCH_BYTES {
-        bytes += scan.blocks[count].len();
-        count += 1;
-    }
-    scan.bytes -= bytes;
-    let blocks: Vec<Vec<u8>> = scan.blocks.drain(..count).collect();
-    let convert = move || {
-        let selection = &converter.selection;
-        let columns = converter
-            .reader
-            .read(&blocks, &|key| selection.contains(key));
-        (converter, columns)
-    };
-    net.defer_to_thread(convert, move |cx, (converter, columns)| {
-        let Some(scan) = cx.app.waiting.queries.scan(conn) else {
-            return;
-        };
-        scan.converter = Some(converter);
-        scan.is_awaited = false;
-        let result = columns.map_or_else(TaskResult::Error, TaskResult::Bulk);
-        cx.net.post(conn, Message::Done(result));
-    });
 }
 
 fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
@@ -146,17 +130,24 @@ fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
         return;
     };
     scan.is_scheduled = false;
-    if scan.is_lost {
+    let Some(mut converter) = scan.converter.take_if(|_| !scan.is_lost) else {
         return advance(cx.app, &mut cx.net, conn);
+    };
+    let (block, is_last) = cx.app.engine.keyspace.next_scan_block(scan.shard);
+    scan.is_complete = is_last;
+    let is_long = block.len() > INLINE_BYTES_MAX;
+    let convert = move || (converter.convert(&block, is_last), converter);
+    let enqueue = move |cx: &mut Cx<'_, Node>, (batch, converter): (Option<Vec<u8>>, Converter)| {
+        if let Some(scan) = cx.app.waiting.queries.scan(conn) {
+            scan.converter = Some(converter);
+            scan.batches.extend(batch);
+        }
+        advance(cx.app, &mut cx.net, conn);
+    };
+    match is_long {
+        true => cx.net.defer_to_thread(convert, enqueue),
+        false => enqueue(cx, convert()),
     }
-    let shard = scan.shard;
-    let (blocks, is_complete) = cx.app.engine.keyspace.next_snapshot_blocks(shard);
-    if let Some(scan) = cx.app.waiting.queries.scan(conn) {
-        scan.bytes += blocks.iter().map(Vec::len).sum::<usize>();
-        scan.blocks.extend(blocks);
-        scan.is_complete = is_complete;
-    }
-    advance(cx.app, &mut cx.net, conn);
 }
 
 /// Ends a scan that may be incomplete.

@@ -2,11 +2,15 @@
 //!
 //! It is started when the node is ready, and again when it has ended. It ends with the node. Its configuration is JSON
 //! in its environment, which other users of the machine cannot read. It connects to a Unix socket in a directory of its
-//! own, where it also keeps what exceeds its memory.
+//! own, where it also keeps what exceeds its memory. It writes heartbeats to its standard output, and is killed if
+//! they stop.
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -33,6 +37,8 @@ const CONFIGURATION: &str = "MARLINE_SQL";
 const READY_INTERVAL: Duration = Duration::from_millis(200);
 /// Time after which the engine is started again.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
+/// Time without a heartbeat after which the engine is killed.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest path of a Unix socket on Linux and macOS, in bytes.
 const SOCKET_PATH_MAX: usize = 100;
 
@@ -141,7 +147,7 @@ fn configuration(node: &Node, directory: &Path) -> String {
     let configuration = json!({
         "socket": directory.join("socket"),
         "directory": directory,
-        "listen": format!("{}:{port}", node.lifecycle.listening.ip()),
+        "listen": SocketAddr::new(node.lifecycle.listening.ip(), port).to_string(),
         "token": hex.collect::<String>(),
         "tls": tls,
         "memory": options.sql.memory,
@@ -155,10 +161,8 @@ fn configuration(node: &Node, directory: &Path) -> String {
 /// Runs the engine until the node ends.
 fn run(launch: &Launch, configuration: &str) {
     loop {
-        let mut command = Command::new(&launch.program);
-        command.env(CONFIGURATION, configuration);
-        let ended = command.spawn().and_then(|mut process| process.wait());
-        let how = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
+        let how =
+            supervise(&launch.program, configuration).unwrap_or_else(|error| error.to_string());
         launch
             .remote
             .call(move |cx| queries::on_engine_exit(cx, &how));
@@ -168,4 +172,22 @@ fn run(launch: &Launch, configuration: &str) {
         )]
         std::thread::sleep(RESTART_PAUSE);
     }
+}
+
+/// Runs the engine until it exits or hangs. Returns the reason, for the log.
+fn supervise(program: &Path, configuration: &str) -> io::Result<String> {
+    let (mut heartbeats, output) = UnixStream::pair()?;
+    heartbeats.set_read_timeout(Some(HEARTBEAT_TIMEOUT))?;
+    let mut process = Command::new(program)
+        .env(CONFIGURATION, configuration)
+        .stdout(OwnedFd::from(output))
+        .spawn()?;
+    if io::copy(&mut heartbeats, &mut io::sink()).is_ok() {
+        return Ok(process.wait()?.to_string());
+    }
+    process.kill()?;
+    process.wait()?;
+    Ok(format!(
+        "killed after {HEARTBEAT_TIMEOUT:?} without a heartbeat"
+    ))
 }

@@ -93,8 +93,9 @@ impl Column {
 /// Converts the blocks of one scan.
 pub struct ColumnReader {
     table: Table,
-    /// Numbers of the requested columns.
-    columns: Vec<usize>,
+    /// The requested columns, each with its number, and the rows that are not taken yet.
+    columns: Vec<(usize, Column)>,
+    rows: u32,
     /// What has expired at this time is left out, in Unix milliseconds.
     at_ms: u64,
     /// The last list, and how many of its elements were read: a long one is in several blocks.
@@ -130,53 +131,70 @@ impl Table {
 impl ColumnReader {
     /// Reads these columns of a table, as of `at_ms`. `None`: there is no such column.
     pub fn new(table: Table, columns: Vec<usize>, at_ms: u64) -> Option<ColumnReader> {
-        let is_valid = columns.iter().all(|&column| column < table.kinds().len());
-        is_valid.then(|| ColumnReader {
+        let column = |number: usize| {
+            let kind = *table.kinds().get(number)?;
+            Some((
+                number,
+                Column {
+                    kind,
+                    ..Column::default()
+                },
+            ))
+        };
+        Some(ColumnReader {
             table,
-            columns,
+            columns: columns.into_iter().map(column).collect::<Option<_>>()?,
+            rows: 0,
             at_ms,
             list: (Vec::new(), 0),
         })
     }
 
-    /// The rows of the keys in these blocks that `is_selected` accepts.
+    /// Adds the rows of the keys in a block that `is_selected` accepts.
     ///
     /// # Errors
-    /// A block is malformed.
+    /// The block is malformed.
     pub fn read(
         &mut self,
-        blocks: &[Vec<u8>],
+        block: &[u8],
         is_selected: &dyn Fn(&[u8]) -> bool,
-    ) -> Result<Vec<u8>, String> {
-        let kinds = self.table.kinds();
-        let column = |&column: &usize| Column {
-            kind: kinds[column],
-            ..Column::default()
-        };
-        let mut columns: Vec<Column> = self.columns.iter().map(column).collect();
-        let mut rows = 0_u32;
-        let needed = self.columns.clone();
+    ) -> Result<(), String> {
+        let (mut columns, mut rows) = (std::mem::take(&mut self.columns), self.rows);
         let mut add = |cells: [Cell<'_>; COLUMNS_MAX]| {
             rows += 1;
-            let wanted = needed.iter().zip(&mut columns);
-            wanted.for_each(|(&number, column)| column.push(cells[number]));
+            for (number, column) in &mut columns {
+                column.push(cells[*number]);
+            }
         };
-        for block in blocks {
-            read_block(block, &mut |_, key, entry| {
-                let kind = entry.encoding.value_type();
-                let is_in = self.table.value_type().is_none_or(|wanted| wanted == kind);
-                if is_in && !is_expired(entry.expire_at_ms, self.at_ms) && is_selected(key) {
-                    self.add_rows(key, entry, &mut add);
-                }
-                true
-            })?;
-        }
-        let mut out = rows.to_le_bytes().to_vec();
-        for column in columns {
+        let result = read_block(block, &mut |_, key, entry| {
+            let kind = entry.encoding.value_type();
+            let is_in = self.table.value_type().is_none_or(|wanted| wanted == kind);
+            if is_in && !is_expired(entry.expire_at_ms, self.at_ms) && is_selected(key) {
+                self.add_rows(key, entry, &mut add);
+            }
+            true
+        });
+        (self.columns, self.rows) = (columns, rows);
+        result.map(drop)
+    }
+
+    /// Bytes of the rows that are not taken yet; at least one for each row.
+    pub fn bytes(&self) -> usize {
+        let bytes = |(_, it): &(usize, Column)| 1 + it.nulls.len() + it.fixed.len() + it.text.len();
+        self.rows as usize + self.columns.iter().map(bytes).sum::<usize>()
+    }
+
+    /// Removes the rows and returns them in the format of the module.
+    pub fn take(&mut self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(size_of::<u32>() + self.bytes());
+        out.extend(std::mem::take(&mut self.rows).to_le_bytes());
+        for (_, column) in &mut self.columns {
             out.push(column.kind);
-            out.extend([column.nulls, column.fixed, column.text].concat());
+            out.append(&mut column.nulls);
+            out.append(&mut column.fixed);
+            out.append(&mut column.text);
         }
-        Ok(out)
+        out
     }
 
     fn ttl(&self, expire_at_ms: Option<u64>) -> Cell<'static> {

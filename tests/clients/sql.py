@@ -30,9 +30,9 @@ def engine():
 
 
 @contextlib.contextmanager
-def sql_cluster(home, nodes=3, shards=3):
+def sql_cluster(home, nodes=3, shards=3, options=()):
     """A cluster whose nodes have an engine, which may read `home`."""
-    options = ["--sql-engine", engine(), "--sql-directories", home, "--sql-output", home]
+    options = ["--sql-engine", engine(), "--sql-directories", home, "--sql-output", home, *options]
     with Cluster(options, places=[("127.0.0.1", ())] * nodes, shards=shards) as cluster:
         for node in cluster.nodes:
             eventually(lambda node=node: not isinstance(node.call("SQL", "SELECT 1"), ErrorReply), "no engine", 30)
@@ -282,3 +282,160 @@ def a_query_ends_when_its_client_leaves(server):
             time.sleep(0.2)
         time.sleep(5)
         equal(node.call("EXISTS", "left:1"), 0, "keys that a cancelled query has written")
+
+
+@scenario(only_marline=True, seconds=120)
+def malformed_rows_are_counted_and_reported_with_file_and_line(server):
+    """Also in a part of a file that begins in its middle."""
+    row = "1," + "x" * 97 + "\n"
+    cases = {
+        "long.csv": ("a,b\n" + row * 400_000 + "1,2,3\n" + row + "one,2\n", "2 malformed rows, in lines 400002, 400004"),
+        "early.csv": ("a,b\r\n1\r\n\r\n1,2\r\n3\r\n", "2 malformed rows, in lines 2, 5"),
+        "breaks.csv.gz": ("a,b\n" + '1,"x\ny"\n' * 2000 + "z,2\n", "1 malformed row, in line 4002"),
+        "quote.csv": ('a,b\n1,5" disk\n2,"open\n3,x\n', "1 malformed row, in line 3: a quote is not closed"),
+        "late.json": ('{"a": 1}\n' * 2000 + '{"a": \n{"a": 2}\nnothing\n', "2 malformed rows, in lines 2001, 2003"),
+        "early.json": ('{"a": 1}\n{a}\n', "1 malformed row, in line 2"),
+        "many.csv": ("a,b\n" + "1\n" * 5000, "at least 1000 malformed rows, in lines 2, 3, 4")}
+    with sql_cluster(server.home) as cluster:
+        for name, (text, error) in cases.items():
+            (server.home / name).write_bytes(gzip.compress(text.encode()) if name.endswith(".gz") else text.encode())
+            fails(cluster.nodes[0], f"SELECT sum(a) FROM '{name}'", f"{name}: {error}")
+        for name in ("broken.log.gz", "broken.parquet"):
+            (server.home / name).write_text("neither compressed nor in columns")
+            fails(cluster.nodes[0], f"SELECT count(*) FROM '{name}'", f"{name}: ")
+
+
+@scenario(only_marline=True, seconds=120)
+def no_line_or_value_of_a_file_is_dropped(server):
+    """Empty lines, any bytes, columns that begin late, and rotated logs, which all nodes read."""
+    home, draw = server.home, random.Random(3)
+    (home / "odd.log").write_bytes(b"a\n\n\x01\x02\xff\r\nlast")
+    (home / "late.csv").write_text("\ufeffa,b\n" + "1,\n" * 2000 + "2,x\n")
+    lines = "".join(f"{draw.randbytes(50).hex()}\n" for _ in range(50_000)).encode()
+    (home / "web.log").write_bytes(lines * 3)
+    for number in range(1, 6):
+        (home / f"web.log.{number}.gz").write_bytes(gzip.compress(lines, 1))
+    with sql_cluster(home) as cluster:
+        node = cluster.nodes[0]
+        equal(rows(ask(node, "SELECT * FROM 'odd.log'")), [["a"], [""], ["\x01\x02\ufffd"], ["last"]], "lines")
+        equal(rows(ask(node, "SELECT sum(a), max(b) FROM 'late.csv'")), [[2002, "x"]], "a late value")
+        query = "SELECT count(*), count(DISTINCT line) FROM 'web.log*'"
+        equal(rows(ask(node, query)), [[400_000, 50_000]], "rotated logs")
+        contains(typed(node, f"SQL EXPLAIN {query}"), "DistributedExec")
+
+
+@scenario(only_marline=True, seconds=120)
+def a_file_that_is_replaced_during_a_query_is_an_error(server):
+    """The new file is longer, as one that has only grown."""
+    path, text = server.home / "big.log", ("x" * 999 + "\n") * 100_000
+    path.write_text(text)
+    with sql_cluster(server.home, nodes=1, shards=1) as cluster, cluster.nodes[0].connect() as client:
+        client.send(b"HELLO LINE\nSQL SELECT * FROM 'big.log'\nQUIT\n")
+        client.read_bytes(10_000)
+        path.write_text("first\n" + text)
+        contains(client.socket.makefile("rb").read()[-300:].decode(), "big.log: the file has changed during the query")
+
+
+@scenario(only_marline=True, seconds=180)
+def keys_are_complete_in_every_kind_of_plan(server):
+    """Unions, subqueries, and plans that run in one task, through nodes that lead the keys and through others."""
+    (server.home / "names.csv.gz").write_bytes(gzip.compress(b"name\nk1\nk2\nnone\n"))
+    counts = {
+        "(SELECT key FROM keys UNION ALL SELECT key FROM sets)": 110,
+        "(SELECT key FROM keys UNION ALL SELECT 'x')": 101,
+        "(SELECT key FROM keys UNION ALL SELECT name FROM 'names.csv.gz')": 103,
+        "keys JOIN 'names.csv.gz' ON key = name": 2,
+        "keys WHERE key LIKE 'k%' AND key NOT IN (SELECT member FROM sets)": 89,
+        "keys WHERE key > (SELECT max(member) FROM sets)": 10,
+        "keys a JOIN keys b ON a.key = 'k' || b.value": 99,
+        "keys FULL JOIN range(3) r ON length(key) < r.value": 102,
+        "keys, range(3)": 300,
+        "keys WHERE key LIKE 'nothing%'": 0,
+        "(SELECT row_number() OVER (ORDER BY key) AS n FROM keys) WHERE n > 90": 10,
+        "(WITH RECURSIVE r AS (SELECT 0 AS n UNION ALL SELECT n + 1 FROM r JOIN sets ON member = 'k' || n) "
+        "SELECT * FROM r)": 11}
+    for shards in (1, 3):
+        with sql_cluster(server.home, shards=shards) as cluster:
+            with cluster.nodes[0].connect() as client:
+                list(client.pipeline([("SET", f"k{number}", number) for number in range(99)]))
+                client.call("SADD", "s", *(f"k{number}" for number in range(10)))
+            for node in cluster.nodes:
+                for source, count in counts.items():
+                    equal(rows(ask(node, f"SELECT count(*) FROM {source}")), [[count]], f"{shards} shards, {source}")
+
+
+@scenario(only_marline=True, seconds=120)
+def errors_of_queries_reveal_no_files_of_other_directories(server):
+    home = server.home / "files"
+    home.mkdir()
+    (server.home / "secret-name").touch()
+    with sql_cluster(home, nodes=1, shards=1) as cluster:
+        for pattern in (f"{server.home}/s*", f"{server.home}/absent", "../s*", "../absent", ".*/s*", ".?/absent"):
+            reply = cluster.nodes[0].call("SQL", f"SELECT * FROM '{pattern}'")
+            equal(str(reply), f"ERR {pattern} is in no directory of --sql-directories")
+
+
+@scenario(only_marline=True, seconds=120)
+def results_and_definitions_are_kept_exactly(server):
+    with sql_cluster(server.home, nodes=1, shards=1) as cluster:
+        node = cluster.nodes[0]
+        equal(rows(ask(node, "SELECT NULL, 18446744073709551615")), [[None, "18446744073709551615"]])
+        contains(typed(node, "SQL SELECT repeat('x', 70000) AS a, 1 AS b"), "x" * 70_000 + " | 1")
+        queries = ["SELECT * FROM range(20000)", "SELECT * FROM range(0)", "AS CSV SELECT * FROM range(20000)"]
+        text = run("nc", "-N", node.host, node.port, input="HELLO JSON\n" + "".join(f"SQL {it}\n" for it in queries))
+        equal([json.loads(line) for line in text.splitlines()[1:]], [
+            [{"value": number} for number in range(20_000)], [], "".join(f"{it}\n" for it in ("value", *range(20_000)))])
+        equal(ask(node, "SELECT value, ' into x' AS s FROM range(5) INTO 'a b.parquet';"), 5)
+        equal(ask(node, "SELECT * into key:n: FROM 'a b.parquet'"), 5)
+        equal(node.call("HGET", "n:4", "s"), b" into x")
+        fails(node, "SELECT NULL AS a, 1 INTO key:n:", "a is NULL")
+        fails(node, "SELECT 1 INTO a", "INTO must be followed")
+        fails(node, "AS XML SELECT 1", "AS must be followed")
+        fails(node, "AS CSV", "a query is missing")
+        contains(typed(node, "TABLE ADD Numbers 'a b.parquet'"), "Int64")
+        contains(typed(node, "TABLE ADD numbers 'mistyped.csv'"), "no file matches")
+        contains(typed(node, "TABLE ADD keys 'a b.parquet'"), "built-in table")
+        equal(rows(ask(node, "SELECT sum(value) FROM Numbers")), [[10]], "the first definition")
+
+
+@scenario(only_marline=True, seconds=120)
+def a_join_that_exceeds_the_memory_uses_the_disk(server):
+    side = "(SELECT value * 7919 % 2000003 AS n, lpad(CAST(value AS VARCHAR), 120, 'x') AS text FROM range(2000003))"
+    with sql_cluster(server.home, nodes=1, shards=1, options=("--sql-memory", "256mb")) as cluster:
+        query = f"SELECT count(*), sum(length(a.text || b.text)) FROM {side} a JOIN {side} b USING (n)"
+        equal(rows(ask(cluster.nodes[0], query)), [[2_000_003, 240 * 2_000_003]])
+
+
+@scenario(only_marline=True, seconds=120)
+def a_query_that_takes_too_much_memory_ends_alone(server):
+    """Functions allocate without a limit, so the engine exits."""
+    with sql_cluster(server.home, nodes=1, shards=1, options=("--sql-memory", "128mb")) as cluster:
+        node = cluster.nodes[0]
+        with node.connect() as client:
+            client.send(encode(["SQL", "SELECT sum(value % 2) FROM range(300000000)"]))
+            fails(node, "SELECT max(repeat('x' || value, 30000)) FROM range(100000)", "the SQL engine has ended")
+            equal(rows(client.read_reply()), [[150_000_000]], "the other query")
+        contains(node.log_text(), "a query needs more than sql-memory")
+
+
+@scenario(only_marline=True, seconds=120)
+def a_query_that_takes_too_long_ends_alone(server):
+    with sql_cluster(server.home, nodes=1, shards=1, options=("--sql-timeout", "2")) as cluster:
+        node, before = cluster.nodes[0], engines(cluster)
+        fails(node, "SELECT sum(a.value % 7 * b.value) FROM range(3000000) a, range(3000000) b", "sql-timeout")
+        equal(rows(ask(node, "SELECT 1")), [[1]])
+        equal(engines(cluster), before, "the process of the engine")
+
+
+@scenario(only_marline=True, seconds=180)
+def queries_survive_an_engine_that_hangs_and_a_killed_leader(server):
+    with sql_cluster(server.home, shards=1) as cluster:
+        leader = cluster.busiest_leader()
+        other = next(node for node in cluster.nodes if node is not leader)
+        equal(other.call("SET", "k", "v"), "OK")
+        equal(rows(ask(other, "SELECT key FROM keys")), [["k"]])
+        os.kill(engines(cluster)[leader.number - 1], signal.SIGSTOP)
+        equal(rows(ask(other, "SELECT key FROM keys")), [["k"]], "beside an engine that hangs")
+        eventually(lambda: "without a heartbeat" in leader.log_text(), "the engine was not replaced", 30)
+        leader.kill()
+        equal(rows(ask(other, "SELECT key FROM keys")), [["k"]], "after the leader was killed")

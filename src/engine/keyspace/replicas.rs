@@ -19,6 +19,8 @@ use super::Keyspace;
 const SLICE_ENTRIES: usize = 250;
 /// Bytes of a snapshot block before compression.
 const BLOCK_BYTES: usize = 256 << 10;
+/// Bytes in a block of a scan, or up to one entry more.
+const SCAN_BLOCK_BYTES: usize = 16 << 10;
 
 impl Keyspace {
     /// The meta shard, if the node belongs to a cluster.
@@ -185,11 +187,26 @@ impl Keyspace {
     }
 
     /// Starts a snapshot of the keys of one database in a shard that begin with `prefix`. Returns the index of the last
-    /// applied entry. Its blocks follow from [`next_snapshot_blocks`](Self::next_snapshot_blocks).
+    /// applied entry. Its blocks follow from [`next_scan_block`](Self::next_scan_block).
     pub fn begin_scan(&mut self, number: u16, db: u8, prefix: &[u8]) -> u64 {
         let shard = self.shard_mut(number);
         shard.store_mut().begin_scan(db, prefix);
         shard.applied().index
+    }
+
+    /// The next block of a scan, which may be empty, and whether it is the last one.
+    pub fn next_scan_block(&mut self, number: u16) -> (Vec<u8>, bool) {
+        let store = self.shard_mut(number).store_mut();
+        if store.snapshot_bytes() < SCAN_BLOCK_BYTES {
+            store.advance_snapshot(SLICE_ENTRIES);
+        }
+        let block = store.take_snapshot_block(SCAN_BLOCK_BYTES);
+        let is_last = !store.is_snapshotting();
+        if is_last {
+            let freed = store.take_deferred_free();
+            self.defer_free(freed);
+        }
+        (block, is_last)
     }
 
     /// Whether a snapshot of a shard is being taken.

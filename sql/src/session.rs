@@ -1,0 +1,258 @@
+//! DataFusion, set up for one attempt to run a query.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use datafusion::catalog::TableProvider;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::{DataFusionError, Result, exec_datafusion_err};
+use datafusion::config::ConfigOptions;
+use datafusion::execution::SessionStateBuilder;
+use datafusion::execution::memory_pool::MemoryConsumer;
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::coop::CooperativeExec;
+use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
+use datafusion::prelude::{SessionConfig, SessionContext};
+use datafusion_distributed::{DistributedExt, SessionStateBuilderExt};
+use serde_json::Value as Json;
+use url::Url;
+
+use crate::gathered::Gathered;
+use crate::keys::{self, Keys};
+use crate::node;
+use crate::query::Engine;
+use crate::text::scan;
+use crate::workers::{self, Codec, Members};
+
+/// Bytes of Parquet for each thread that are worth another node: less is read sooner than the parts are combined.
+const PARQUET_TASK_BYTES: usize = 128 << 20;
+/// Bytes from another engine that may wait for the query.
+const RECEIVED_BYTES_MAX: usize = 4 << 20;
+/// Rows in a batch if memory is short: a merge holds a batch of each sorted file.
+const SORTED_BATCH_ROWS: usize = 1024;
+/// Bytes that each sort reserves for that merge.
+const MERGE_BYTES: usize = 1 << 20;
+
+/// The engines that take part, and those beside the leaders of the shards.
+pub struct Cluster {
+    own: Url,
+    /// The engines that take part.
+    pub members: Vec<Url>,
+    /// Empty if a shard has no leader with an engine: then no keys can be read.
+    homes: Vec<(Url, Vec<u64>)>,
+}
+
+impl Cluster {
+    /// Requests the members and the leaders from the node.
+    ///
+    /// # Errors
+    /// The node cannot be reached, or has not joined its cluster.
+    pub async fn read(engine: &Engine) -> Result<Cluster> {
+        let mut node = node::Connection::open(&engine.config.socket).await?;
+        let text = node.call(&[b"REPL", b"SQL", b"CLUSTER"]).await?;
+        let text = text.map_err(|text| exec_datafusion_err!("{text}"))?;
+        let json: Json = serde_json::from_slice(&text)
+            .map_err(|error| DataFusionError::External(error.into()))?;
+        let nodes = json["nodes"].as_array().into_iter().flatten();
+        let url = |node: &Json| {
+            Some((
+                node["id"].as_u64()?,
+                workers::url(&engine.config, node["address"].as_str()?)?,
+            ))
+        };
+        let urls: BTreeMap<u64, Url> = nodes.filter_map(url).collect();
+        let own = json["own"].as_u64().and_then(|own| urls.get(&own));
+        let own = own
+            .cloned()
+            .ok_or_else(|| exec_datafusion_err!("the node does not belong to its cluster yet"))?;
+        let mut homes: BTreeMap<Url, Vec<u64>> = BTreeMap::new();
+        for (shard, leader) in (0..).zip(json["leaders"].as_array().into_iter().flatten()) {
+            let home = leader.as_u64().and_then(|leader| urls.get(&leader));
+            let Some(home) = home else {
+                homes.clear();
+                break;
+            };
+            homes.entry(home.clone()).or_default().push(shard);
+        }
+        Ok(Cluster {
+            own,
+            members: urls.into_values().collect(),
+            homes: homes.into_iter().collect(),
+        })
+    }
+
+    /// Leaves out all other engines than these.
+    pub fn retain(&mut self, members: Vec<Url>) {
+        if !self.homes.iter().all(|(url, _)| members.contains(url)) || !members.contains(&self.own)
+        {
+            self.homes.clear();
+        }
+        self.members = members;
+    }
+}
+
+/// How a query is planned. The default is the fastest way; the others work where it fails.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Strategy {
+    /// Whether this engine computes alone. The others only read their keys.
+    is_local: bool,
+    /// Whether joins sort and merge their inputs, which can use the disk. Hash tables cannot.
+    sorts_joins: bool,
+}
+
+impl Strategy {
+    /// The strategy that may avoid an error of this one.
+    pub fn after(self, error: &DataFusionError) -> Option<Strategy> {
+        let next = match error.find_root() {
+            DataFusionError::ResourcesExhausted(_) => Strategy {
+                sorts_joins: true,
+                is_local: self.is_local || self.sorts_joins,
+            },
+            DataFusionError::Internal(_) | DataFusionError::NotImplemented(_) => Strategy {
+                is_local: true,
+                ..self
+            },
+            _ => self,
+        };
+        (next != self).then_some(next)
+    }
+}
+
+/// See the module.
+pub struct Session {
+    /// Plans and runs the query.
+    pub context: SessionContext,
+    /// The engines beside leaders, and their shards; empty if no keys can be read.
+    pub homes: Vec<(Url, Vec<u64>)>,
+    /// Reads keys on all engines, if `context` runs on this one alone.
+    gatherer: Option<SessionContext>,
+}
+
+impl Session {
+    /// A session without tables.
+    ///
+    /// # Errors
+    /// DataFusion rejects a setting.
+    pub fn new(engine: &Arc<Engine>, cluster: &Cluster, strategy: Strategy) -> Result<Session> {
+        let local = || build(configure(engine, strategy));
+        let distributed = || build(distribute(engine, cluster, configure(engine, strategy))?);
+        let (context, gatherer) = match (cluster.members.len() > 1, strategy.is_local) {
+            (false, _) => (local()?, None),
+            (true, false) => (distributed()?, None),
+            (true, true) => (local()?, Some(distributed()?)),
+        };
+        Ok(Session {
+            context,
+            homes: cluster.homes.clone(),
+            gatherer,
+        })
+    }
+
+    /// The table through which this session reads keys.
+    ///
+    /// # Errors
+    /// DataFusion cannot plan the scan.
+    pub fn keys(&self, keys: Keys) -> Result<Arc<dyn TableProvider>> {
+        Ok(match &self.gatherer {
+            Some(gatherer) => Arc::new(Gathered(gatherer.read_table(Arc::new(keys))?)),
+            None => Arc::new(keys),
+        })
+    }
+}
+
+fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let local = keys::Local(
+        engine.config.socket.clone(),
+        engine.config.directory.clone(),
+    );
+    // A plan with a single partition is not distributed.
+    let mut config = SessionConfig::new()
+        .with_target_partitions(processors.max(2))
+        .with_information_schema(true)
+        .with_extension(Arc::new(local));
+    if strategy.sorts_joins {
+        config = config
+            .with_batch_size(SORTED_BATCH_ROWS)
+            .with_sort_spill_reservation_bytes(MERGE_BYTES);
+        config.options_mut().optimizer.prefer_hash_join = false;
+        // The pool is divided among the operators that have begun. Unused shares keep the first side of a join from
+        // taking the memory that the second one needs.
+        let share = |_| {
+            MemoryConsumer::new("later sorts")
+                .with_can_spill(true)
+                .register(&engine.runtime.memory_pool)
+        };
+        let shares: Vec<_> = (0..2 * config.target_partitions()).map(share).collect();
+        config.set_extension(Arc::new(shares));
+    }
+    SessionStateBuilder::new()
+        .with_default_features()
+        .with_config(config)
+        .with_runtime_env(Arc::clone(&engine.runtime))
+        .with_physical_optimizer_rule(Arc::new(CancellableJoins))
+}
+
+fn distribute(
+    engine: &Arc<Engine>,
+    cluster: &Cluster,
+    builder: SessionStateBuilder,
+) -> Result<SessionStateBuilder> {
+    builder
+        .with_distributed_worker_resolver(Members(cluster.members.clone()))
+        .with_distributed_channel_resolver(engine.channels.clone())
+        .with_distributed_planner()
+        .with_distributed_user_codec(Codec)
+        .with_distributed_desired_task_count_handler(keys::desired_tasks)
+        .with_distributed_desired_task_count_handler(scan::desired_tasks)
+        .with_distributed_scale_up_leaf_node_handler(keys::split)
+        .with_distributed_scale_up_leaf_node_handler(scan::split)
+        .with_distributed_route_tasks_handler(keys::route)
+        .with_distributed_local_worker_context(
+            workers::worker(engine).to_local_worker_context(cluster.own.clone()),
+        )
+        .with_distributed_file_scan_config_bytes_per_partition(PARQUET_TASK_BYTES)?
+        .with_distributed_worker_connection_buffer_budget_bytes(RECEIVED_BYTES_MAX)?
+        // Each side of a union runs in all tasks, so that its keys are read beside their leaders.
+        .with_distributed_children_isolator_unions(false)?
+        .with_distributed_metrics_collection(false)
+}
+
+fn build(builder: SessionStateBuilder) -> Result<SessionContext> {
+    let mut context = SessionContext::new_with_state(builder.build());
+    datafusion_functions_json::register_all(&mut context)?;
+    Ok(context)
+}
+
+/// Lets joins yield their thread between batches. DataFusion yields only in scans, and a join can compute for minutes
+/// on a single batch of its input.
+#[derive(Debug)]
+struct CancellableJoins;
+
+impl PhysicalOptimizerRule for CancellableJoins {
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        _: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        plan.transform_up(|plan| {
+            let is_join = plan.is::<CrossJoinExec>()
+                || plan.is::<NestedLoopJoinExec>()
+                || plan.is::<HashJoinExec>();
+            Ok(match is_join {
+                true => Transformed::yes(Arc::new(CooperativeExec::new(plan)) as _),
+                false => Transformed::no(plan),
+            })
+        })
+        .data()
+    }
+
+    fn name(&self) -> &str {
+        "CancellableJoins"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,106 @@
+//! What Marline adds to the text of a query: `AS format` before it, and `INTO target`.
+
+use datafusion::common::{Result, plan_err};
+
+use crate::output::Rows;
+
+/// Where a result goes.
+pub enum Target {
+    /// To the client.
+    Client,
+    /// To a new file with this name.
+    File(String),
+    /// To hashes with this prefix.
+    Keys(String),
+}
+
+/// A query with its options.
+pub struct Statement {
+    /// The format of the result; `None`: that of the connection.
+    pub rows: Option<Rows>,
+    /// Where the result goes.
+    pub target: Target,
+    /// The text for DataFusion.
+    pub sql: String,
+}
+
+/// The first word of a text, and the rest.
+pub fn split_word(text: &str) -> (&str, &str) {
+    let text = text.trim_start();
+    text.split_once(char::is_whitespace).unwrap_or((text, ""))
+}
+
+impl Statement {
+    /// Parses `[AS <TABLE|CSV|JSON>] query`, with `INTO <'file'|key:prefix>` before, in or after the query.
+    ///
+    /// # Errors
+    /// An option is invalid, or the query is missing.
+    pub fn parse(text: &str) -> Result<Statement> {
+        let (target, text) = take_target(text.trim().trim_end_matches(';'))?;
+        let (rows, sql) = match split_word(&text) {
+            (word, rest) if word.eq_ignore_ascii_case("AS") => {
+                let (format, sql) = split_word(rest);
+                let rows = match format.to_ascii_uppercase().as_str() {
+                    "TABLE" => Rows::Table,
+                    "CSV" => Rows::Csv,
+                    "JSON" => Rows::Json,
+                    _ => return plan_err!("AS must be followed by TABLE, CSV or JSON"),
+                };
+                (Some(rows), sql.trim())
+            }
+            _ => (None, text.trim()),
+        };
+        if sql.is_empty() {
+            return plan_err!("a query is missing, for example: SQL SELECT count(*) FROM keys");
+        }
+        Ok(Statement {
+            rows,
+            target,
+            sql: sql.to_owned(),
+        })
+    }
+}
+
+/// The target of a query, and the text without its clause.
+fn take_target(text: &str) -> Result<(Target, String)> {
+    let is_insert = split_word(text).0.eq_ignore_ascii_case("INSERT");
+    let Some(at) = find_keyword(text, "INTO").filter(|_| !is_insert) else {
+        return Ok((Target::Client, text.to_owned()));
+    };
+    let value = text[at + "INTO".len()..].trim_start();
+    let file = value
+        .strip_prefix('\'')
+        .and_then(|value| value.split_once('\''));
+    let (word, after) = split_word(value);
+    let (target, after) = match (file, word.strip_prefix("key:")) {
+        (Some((name, after)), _) => (Target::File(name.to_owned()), after),
+        (None, Some(prefix)) => (Target::Keys(prefix.to_owned()), after),
+        (None, None) => return plan_err!("INTO must be followed by 'file' or key:prefix"),
+    };
+    Ok((target, format!("{} {after}", &text[..at])))
+}
+
+/// The offset of a keyword outside of quotes and comments.
+fn find_keyword(text: &str, keyword: &str) -> Option<usize> {
+    const ENCLOSURES: [(&str, &str); 6] = [
+        ("'", "'"),
+        ("\"", "\""),
+        ("`", "`"),
+        ("$$", "$$"),
+        ("--", "\n"),
+        ("/*", "*/"),
+    ];
+    let mut rest = text;
+    loop {
+        let first = rest.chars().next()?;
+        let after = rest.trim_start_matches(|c: char| c.is_alphanumeric() || "_.".contains(c));
+        let word = &rest[..rest.len() - after.len()];
+        if word.eq_ignore_ascii_case(keyword) {
+            return Some(text.len() - rest.len());
+        }
+        rest = match ENCLOSURES.iter().find(|(start, _)| rest.starts_with(start)) {
+            Some((start, end)) => rest[start.len()..].split_once(end)?.1,
+            None => &rest[word.len().max(first.len_utf8())..],
+        };
+    }
+}

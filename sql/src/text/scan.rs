@@ -1,0 +1,369 @@
+//! The plan node that reads text files.
+//!
+//! The bytes of all files, one after the other, are divided into equal parts: one for each partition of each task. A
+//! line belongs to the part with its first byte, a file that cannot be divided to the part with its middle.
+
+use std::io::BufReader;
+use std::ops::Range;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::error::ArrowError;
+use datafusion::arrow::ipc::reader::StreamReader;
+use datafusion::arrow::ipc::writer::StreamWriter;
+use datafusion::catalog::Session;
+use datafusion::common::stats::Precision;
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::common::{Result, Statistics, internal_datafusion_err};
+use datafusion::datasource::{TableProvider, TableType};
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::logical_expr::Expr;
+use datafusion::physical_expr::{EquivalenceProperties, Partitioning, PhysicalExpr};
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType, SchedulingType};
+use datafusion::physical_plan::statistics::StatisticsArgs;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
+use datafusion_distributed::{
+    DesiredTaskCountEvent, DesiredTaskCountEventResponse, DistributedLeafExec,
+    ScaleUpLeafNodeEvent, ScaleUpLeafNodeEventResponse,
+};
+use futures::StreamExt;
+use serde_json::json;
+
+use super::format::{self, BATCH_BYTES, BUFFER_BYTES, Batches, Decoder, Format};
+use super::quotes::{Balanced, Quotes};
+use super::{DIVIDED_BYTES_MIN, malformed};
+use crate::config::Config;
+use crate::files::{self, InputFile};
+
+/// Bytes of text for each thread that are worth another node.
+const TASK_BYTES: u64 = 16 << 20;
+/// Bytes of text in a compressed byte, estimated.
+const COMPRESSION_RATIO: u64 = 5;
+
+/// A file of a table.
+#[derive(Debug, Clone)]
+pub struct TextFile {
+    /// The file.
+    pub file: InputFile,
+    /// Whether it can be read from any line on.
+    pub is_divisible: bool,
+}
+
+/// A table of text files.
+#[derive(Debug, Clone)]
+pub struct TextTable {
+    /// Its format and columns.
+    pub decoder: Decoder,
+    /// At least one file.
+    pub files: Arc<[TextFile]>,
+    /// The estimated length of a row; at least 1.
+    pub row_bytes: usize,
+}
+
+impl TextTable {
+    /// The estimated length of the uncompressed files.
+    fn text_bytes(&self) -> u64 {
+        let bytes = |TextFile { file, .. }: &TextFile| match format::compression(&file.path)
+            .is_compressed()
+        {
+            true => file.bytes * COMPRESSION_RATIO,
+            false => file.bytes,
+        };
+        self.files.iter().map(bytes).sum()
+    }
+
+    /// The files and their ranges of bytes that belong to one of `parts` parts.
+    fn part(&self, part: usize, parts: usize) -> Vec<(TextFile, Range<u64>)> {
+        let total: u64 = self.files.iter().map(|text| text.file.bytes).sum();
+        let len = total.div_ceil(parts as u64);
+        let own = len * part as u64..len * (part as u64 + 1);
+        let (mut pieces, mut start) = (Vec::new(), 0);
+        for text in self.files.iter() {
+            let end = start + text.file.bytes;
+            let range = match text.is_divisible {
+                true => own.start.clamp(start, end) - start..own.end.clamp(start, end) - start,
+                false if own.contains(&start.midpoint(end)) => 0..text.file.bytes,
+                false => 0..0,
+            };
+            if !range.is_empty() {
+                pieces.push((text.clone(), range));
+            }
+            start = end;
+        }
+        pieces
+    }
+}
+
+#[async_trait]
+impl TableProvider for TextTable {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.decoder.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    async fn scan(
+        &self,
+        session: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        _: &[Expr],
+        _: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let mut table = self.clone();
+        let all = || (0..self.decoder.schema.fields().len()).collect();
+        table.decoder.columns = projection.cloned().unwrap_or_else(all);
+        let partitions = match self.text_bytes() < DIVIDED_BYTES_MIN {
+            true => 1,
+            false => session.config().target_partitions(),
+        };
+        TextExec::plan(table, 0..partitions, partitions)
+    }
+}
+
+/// Reads some parts of a table, each as a partition.
+#[derive(Debug)]
+pub struct TextExec {
+    table: TextTable,
+    own: Range<usize>,
+    /// The number of parts of all tasks together.
+    parts: usize,
+    properties: Arc<PlanProperties>,
+}
+
+impl TextExec {
+    fn plan(table: TextTable, own: Range<usize>, parts: usize) -> Result<Arc<dyn ExecutionPlan>> {
+        let schema = table.decoder.schema.project(&table.decoder.columns)?;
+        let properties = PlanProperties::new(
+            EquivalenceProperties::new(Arc::new(schema)),
+            Partitioning::UnknownPartitioning(own.len()),
+            EmissionType::Incremental,
+            Boundedness::Bounded,
+        );
+        let properties = Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative));
+        Ok(Arc::new(TextExec {
+            table,
+            own,
+            parts,
+            properties,
+        }))
+    }
+
+    /// Appends the plan node for another engine: a line of JSON, then the schema in Arrow's format.
+    ///
+    /// # Errors
+    /// Arrow cannot encode the schema.
+    pub fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
+        let TextTable {
+            decoder,
+            files,
+            row_bytes,
+        } = &self.table;
+        let describe = |TextFile { file, is_divisible }: &TextFile| {
+            json!([
+                file.path.to_string_lossy(),
+                file.bytes,
+                file.fingerprint,
+                is_divisible
+            ])
+        };
+        let files: Vec<_> = files.iter().map(describe).collect();
+        let fields = json!([files, decoder.columns, row_bytes, self.own, self.parts]);
+        out.extend(format!("{fields}\n").into_bytes());
+        Ok(StreamWriter::try_new(out, &decoder.schema)?.finish()?)
+    }
+
+    /// The plan node that [`encode`](Self::encode) has written.
+    ///
+    /// # Errors
+    /// The bytes are malformed.
+    pub fn decode(bytes: &[u8]) -> Result<Arc<dyn ExecutionPlan>> {
+        let malformed = || internal_datafusion_err!("a malformed scan of files");
+        let (line, schema) =
+            bytes.split_at(memchr::memchr(b'\n', bytes).ok_or_else(malformed)? + 1);
+        let (files, columns, row_bytes, own, parts): (Vec<_>, _, _, _, _) =
+            serde_json::from_slice(line).map_err(|_| malformed())?;
+        let file = |(path, bytes, fingerprint, is_divisible)| TextFile {
+            file: InputFile {
+                path,
+                bytes,
+                fingerprint,
+                modified: None,
+            },
+            is_divisible,
+        };
+        let files: Arc<[TextFile]> = files.into_iter().map(file).collect();
+        let decoder = Decoder {
+            format: Format::of(&files.first().ok_or_else(malformed)?.file.path),
+            schema: StreamReader::try_new(schema, None)?.schema(),
+            columns,
+        };
+        TextExec::plan(
+            TextTable {
+                decoder,
+                files,
+                row_bytes,
+            },
+            own,
+            parts,
+        )
+    }
+}
+
+impl DisplayAs for TextExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (files, schema) = (&self.table.files, self.schema());
+        write!(f, "TextExec: {}", files[0].file.path.display())?;
+        if files.len() > 1 {
+            write!(f, " and {} more", files.len() - 1)?;
+        }
+        let columns: Vec<_> = schema
+            .fields()
+            .iter()
+            .map(|field| field.name().as_str())
+            .collect();
+        let (first, last) = (self.own.start + 1, self.own.end);
+        write!(
+            f,
+            ", parts {first} to {last} of {}, columns [{}]",
+            self.parts,
+            columns.join(", ")
+        )
+    }
+}
+
+impl ExecutionPlan for TextExec {
+    fn name(&self) -> &str {
+        "TextExec"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        &self.properties
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        Vec::new()
+    }
+
+    fn apply_expressions(
+        &self,
+        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+
+    fn with_new_children(
+        self: Arc<Self>,
+        _: Vec<Arc<dyn ExecutionPlan>>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self)
+    }
+
+    /// With this estimate, a join keeps its smaller side in memory.
+    fn statistics_from_inputs(
+        &self,
+        _: &[Arc<Statistics>],
+        args: &StatisticsArgs,
+    ) -> Result<Arc<Statistics>> {
+        let parts = args.partition().map_or(self.own.len(), |_| 1);
+        let rows = self.table.text_bytes() as usize / self.table.row_bytes * parts / self.parts;
+        Ok(Arc::new(
+            Statistics::new_unknown(&self.schema()).with_num_rows(Precision::Inexact(rows + 1)),
+        ))
+    }
+
+    fn execute(
+        &self,
+        partition: usize,
+        context: Arc<TaskContext>,
+    ) -> Result<SendableRecordBatchStream> {
+        let decoder = self.table.decoder.clone();
+        let rows =
+            (BATCH_BYTES / self.table.row_bytes).clamp(1, context.session_config().batch_size());
+        let pieces = self.table.part(self.own.start + partition, self.parts);
+        let batches = pieces
+            .into_iter()
+            .flat_map(move |(text, range)| read(decoder.clone(), text, range, rows));
+        // Other queries, and the cancellation of this one, get their turn after each batch.
+        let batches = futures::stream::iter(batches).then(|batch| async {
+            tokio::task::yield_now().await;
+            batch
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(
+            self.schema(),
+            batches,
+        )))
+    }
+}
+
+/// The rows that begin in a range of a file, in batches of up to `rows`. An error is the last item.
+fn read(
+    decoder: Decoder,
+    text: TextFile,
+    range: Range<u64>,
+    rows: usize,
+) -> impl Iterator<Item = Result<RecordBatch>> {
+    let open = || -> Result<Batches<'static>, ArrowError> {
+        let mut input = format::open(&text.file, range.clone())?;
+        if let (Format::Csv(delimiter), false) = (decoder.format, text.is_divisible) {
+            input = Box::new(BufReader::with_capacity(
+                BUFFER_BYTES,
+                Balanced(input, Quotes::new(delimiter)),
+            ));
+        }
+        decoder.batches(input, range.start == 0, rows)
+    };
+    let mut batches = Some(open().unwrap_or_else(|cause| Box::new(std::iter::once(Err(cause)))));
+    std::iter::from_fn(move || {
+        let error = match batches.as_mut()?.next() {
+            Some(Ok(batch)) => return Some(Ok(batch)),
+            Some(Err(cause)) => Some(tokio::task::block_in_place(|| {
+                malformed::report(&decoder, &text.file, &cause)
+            })),
+            None => text.file.check().err(),
+        };
+        batches = None;
+        error.map(Err)
+    })
+}
+
+/// The number of nodes that a scan is worth.
+pub fn desired_tasks(
+    event: DesiredTaskCountEvent,
+) -> Option<Result<DesiredTaskCountEventResponse>> {
+    let scan = event.plan.downcast_ref::<TextExec>()?;
+    let tasks = scan.table.text_bytes() / (TASK_BYTES * scan.parts as u64) + 1;
+    Some(Ok(DesiredTaskCountEventResponse::desired(tasks as usize)))
+}
+
+/// Gives each task its parts.
+pub fn split(event: ScaleUpLeafNodeEvent) -> Option<Result<ScaleUpLeafNodeEventResponse>> {
+    let TextExec { table, parts, .. } = event.plan.downcast_ref()?;
+    let task = |task| {
+        TextExec::plan(
+            table.clone(),
+            task * parts..(task + 1) * parts,
+            event.task_count * parts,
+        )
+    };
+    let tasks: Result<Vec<_>> = (0..event.task_count).map(task).collect();
+    let leaf = tasks.and_then(|tasks| DistributedLeafExec::try_new(Arc::clone(event.plan), tasks));
+    Some(leaf.map(|leaf| ScaleUpLeafNodeEventResponse::new(Arc::new(leaf))))
+}
+
+/// If `plan` reads text files, checks that this node has them and may read them.
+///
+/// # Errors
+/// One is missing, differs from the file for which the query was planned, or is outside of the allowed directories.
+pub fn check_files(config: &Config, plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
+    let scan = plan.downcast_ref::<TextExec>();
+    for TextFile { file, .. } in scan.into_iter().flat_map(|scan| scan.table.files.iter()) {
+        files::resolve(config, &file.path).map_err(|cause| files::error(&file.path, cause))?;
+        file.check()?;
+    }
+    Ok(())
+}
