@@ -191,9 +191,9 @@ impl Keyspace {
 
     /// Prefetches memory that an operation on the key at `location` will need; see
     /// [`Databases::prefetch`](crate::store::databases::Databases::prefetch).
-    pub fn prefetch(&self, location: Location, step: Step) {
+    pub fn prefetch(&self, location: Location, step: Step) -> bool {
         let store = self.shards[location.shard].store();
-        store.prefetch(location.db, location.hash, step);
+        store.prefetch(location.db, location.hash, step)
     }
 
     /// Adds an operation to the open entry of the shard that holds `slot`.

@@ -82,8 +82,7 @@ pub fn prefetch_forwarded(node: &Node, frame: &[u8]) -> usize {
 }
 
 fn prefetch(keyspace: &Keyspace, locations: &[Option<Location>]) {
-    for step in Step::ALL {
-        let locations = locations.iter().flatten();
-        locations.for_each(|&location| keyspace.prefetch(location, step));
-    }
+    Step::take_all(&locations.iter().flatten(), |&location, step| {
+        keyspace.prefetch(location, step)
+    });
 }

@@ -375,10 +375,9 @@ impl Shard {
             rest = &rest[used..];
         }
         if self.prefetched.len() > 1 {
-            for step in Step::ALL {
-                let hashes = self.prefetched.iter();
-                hashes.for_each(|&hash| self.store.prefetch(0, hash, step));
-            }
+            Step::take_all(&self.prefetched.iter(), |&hash, step| {
+                self.store.prefetch(0, hash, step)
+            });
         }
     }
 

@@ -214,7 +214,10 @@ impl<'a> View<'a> {
     }
 
     /// The elements in this range, which must exist.
-    pub(super) fn elements(self, range: Range<usize>) -> impl Iterator<Item = Element<'a>> {
+    pub(super) fn elements(
+        self,
+        range: Range<usize>,
+    ) -> impl ExactSizeIterator<Item = Element<'a>> {
         self.items
             .iter(range)
             .map(move |record| self.element(record))
@@ -255,7 +258,8 @@ impl<'a> View<'a> {
                 let mut count = 0;
                 for record in Records(bytes) {
                     let (other, value) = split_flat(kind, record);
-                    if other == name {
+                    // Names often differ only at their end.
+                    if other.last() == name.last() && other == name {
                         return Ok(found(count, value, record));
                     }
                     count += 1;
@@ -518,6 +522,7 @@ impl Collection {
         let record = [hash, &head[..len], name, value];
         match found {
             Ok(at) => self.items.replace(at, &record),
+            Err(_) if hash.is_empty() => self.items.insert(usize::MAX, &record),
             Err(at) => self.items.insert(at, &record),
         }
         found.is_err() || is_expired(old_ms, self.at_ms)

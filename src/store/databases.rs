@@ -191,10 +191,8 @@ impl Databases {
 
     /// See [`Store::prefetch`].
     #[inline]
-    pub fn prefetch(&self, db: u8, hash: KeyHash, step: Step) {
-        if let Some(store) = self.get(db) {
-            store.prefetch(hash, step);
-        }
+    pub fn prefetch(&self, db: u8, hash: KeyHash, step: Step) -> bool {
+        self.get(db).is_some_and(|store| store.prefetch(hash, step))
     }
 
     /// See [`Store::lookup`].

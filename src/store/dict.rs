@@ -163,16 +163,19 @@ impl Dict {
 
     /// See [`Store::prefetch`](super::Store::prefetch).
     #[inline]
-    pub(super) fn prefetch(&self, hash: u64, step: Step) {
+    pub(super) fn prefetch(&self, hash: u64, step: Step) -> bool {
         let index = self.table_of(hash).index();
-        match step {
-            Step::Index => index.prefetch(hash),
-            Step::Entry => {
-                if let Some(at) = index.guess(hash) {
-                    self.heap.prefetch(at);
-                }
-            }
+        if step == Step::Index {
+            index.prefetch(hash);
+            return true;
         }
+        index.guess(hash).is_some_and(|at| match step {
+            Step::Entry => {
+                self.heap.prefetch(at);
+                self.heap.has_outside()
+            }
+            _ => self.heap.prefetch_outside(at, step).is_some(),
+        })
     }
 
     #[inline]

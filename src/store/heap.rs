@@ -30,10 +30,10 @@
 use prefetch_index::prefetch_index;
 use slab::Slab;
 
-use super::Entry;
 use super::collection::Large;
 use super::entry::{self, Body, Head, Label};
 use super::long::Long;
+use super::{Entry, Step};
 use crate::shared::{DEFERRED_FREE_BYTES_MIN, Shared};
 use crate::testing::buggify::{self, Size};
 
@@ -51,6 +51,8 @@ const ALONE: u8 = CLASSES as u8;
 const UNUSED: u8 = ALONE + 1;
 /// Bytes of a cache line.
 const LINE_BYTES: usize = 64;
+/// Bytes of an entry that are prefetched: a small collection is searched from its start to its end.
+const PREFETCH_BYTES_MAX: usize = 8 * LINE_BYTES;
 /// First byte of a free slot.
 const FREE: u8 = 0xFF;
 /// End of the list of free slots; not a valid position.
@@ -154,15 +156,36 @@ impl Heap {
         }
     }
 
-    /// Fetches the slot at `at` into the cache, at most its first two lines.
+    /// Fetches the slot at `at` into the cache, at most [`PREFETCH_BYTES_MAX`].
     #[inline]
     pub(super) fn prefetch(&self, at: u32) {
         let (number, position) = split(at);
         let page = &self.pages[number];
         let begin = position * UNIT_BYTES;
-        let len = (units_of(page.class) * UNIT_BYTES).min(LINE_BYTES);
-        prefetch_index(&page.bytes, begin);
+        let len = (units_of(page.class) * UNIT_BYTES).min(PREFETCH_BYTES_MAX);
+        for line in 0..len.div_ceil(LINE_BYTES) {
+            prefetch_index(&page.bytes, begin + line * LINE_BYTES);
+        }
         prefetch_index(&page.bytes, begin + len - 1);
+    }
+
+    /// Whether any value is outside of the pages.
+    pub(super) fn has_outside(&self) -> bool {
+        !self.outside.is_empty()
+    }
+
+    /// Takes a step after [`Step::Entry`]. `None`: the entry has no large collection.
+    pub(super) fn prefetch_outside(&self, at: u32, step: Step) -> Option<()> {
+        let large = self.outside(Head::read(self.get(at)).outside()?).large()?;
+        for tree in [&large.items, &large.names] {
+            match step {
+                Step::Index | Step::Entry => {}
+                Step::Trees => prefetch_index(std::slice::from_ref(tree), 0),
+                Step::Roots => tree.prefetch_root(),
+                Step::Records => tree.prefetch_ends(),
+            }
+        }
+        Some(())
     }
 
     #[inline]

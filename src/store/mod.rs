@@ -130,11 +130,31 @@ pub enum Step {
     Index,
     /// The entry that most likely belongs to the key.
     Entry,
+    /// The trees of a large collection.
+    Trees,
+    /// Their roots.
+    Roots,
+    /// Their first and last records.
+    Records,
 }
 
 impl Step {
-    /// All steps, in the order in which they must be taken.
-    pub const ALL: [Step; 2] = [Step::Index, Step::Entry];
+    /// Takes the steps in their order, each for all keys, while `prefetch` returns true for one of them.
+    #[inline]
+    pub fn take_all<K>(
+        keys: &(impl Iterator<Item = K> + Clone),
+        prefetch: impl Fn(K, Step) -> bool,
+    ) {
+        use Step::{Entry, Index, Records, Roots, Trees};
+        for step in [Index, Entry, Trees, Roots, Records] {
+            if !keys
+                .clone()
+                .fold(false, |more, key| more | prefetch(key, step))
+            {
+                return;
+            }
+        }
+    }
 }
 
 /// The dictionary of one shard.
@@ -349,9 +369,10 @@ impl Store {
 
     /// Fetches memory into the processor's cache that an operation on the key with this hash needs. The address of the
     /// entry is in the index: take the first step for several keys, so that their fetches overlap, then the second.
+    /// Returns whether the next step may fetch more.
     #[inline]
-    pub fn prefetch(&self, hash: KeyHash, step: Step) {
-        self.dict.prefetch(hash.0, step);
+    pub fn prefetch(&self, hash: KeyHash, step: Step) -> bool {
+        self.dict.prefetch(hash.0, step)
     }
 
     /// The entry of `key`, unless it has expired. Does not update the access time.

@@ -71,7 +71,8 @@ pub(super) fn field_value<'b>(bytes: &'b mut [u8], field: &[u8]) -> Option<&'b m
         let (field_len, field_at) = varint(bytes, begin);
         let value_at = field_at + field_len;
         at = begin + len;
-        if field_len == field.len() && bytes[field_at..value_at] == *field {
+        let other = &bytes[field_at..value_at];
+        if other.last() == field.last() && other == field {
             return Some(&mut bytes[value_at..at]);
         }
     }
@@ -95,7 +96,7 @@ pub(super) fn replace(bytes: &mut Vec<u8>, at: usize, old: usize, record: Parts<
     resize(bytes, at, old, new);
     let payload = record.iter().map(|part| part.len()).sum();
     let mut next = write_varint(bytes, at, payload);
-    for part in record {
+    for part in record.iter().filter(|part| !part.is_empty()) {
         bytes[next..next + part.len()].copy_from_slice(part);
         next += part.len();
     }

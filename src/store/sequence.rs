@@ -89,6 +89,7 @@ pub(super) struct Iter<'a> {
 impl<'a> Iterator for Iter<'a> {
     type Item = &'a [u8];
 
+    #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
         let index = self.range.next()?;
         if let Items::Tree(tree) = self.items

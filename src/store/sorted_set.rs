@@ -114,11 +114,16 @@ pub(super) fn range(
     let Some(all) = visit.collection() else {
         return reply.array(0);
     };
-    let found = members(all, page_of(all, range, page), page.is_reversed);
-    let found = found
-        .into_iter()
-        .map(|(member, score)| (member, score_of(score)));
-    put_members(found, with_scores, reply);
+    let positions = page_of(all, range, page);
+    let scored = |(member, score)| (member, if with_scores { score_of(score) } else { 0.0 });
+    match page.is_reversed {
+        false => put_members(all.elements(positions).map(scored), with_scores, reply),
+        true => put_members(
+            members(all, positions, true).into_iter().map(scored),
+            with_scores,
+            reply,
+        ),
+    }
 }
 
 pub(super) fn count(visit: &mut Visit<'_, '_>, range: SortedRange<'_>, reply: &mut Reply<'_>) {

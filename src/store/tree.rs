@@ -12,11 +12,13 @@
 //! Nodes are shared: a clone takes constant time, and the next change of either tree copies the nodes on its path only.
 //! So a snapshot, COPY, or another thread can have all of a collection while it changes.
 //!
-//! Invariants: no node is empty except the leaf of an empty tree; two neighbouring nodes that a removal has shrunk are
+//! Invariants: no node is empty; two neighbouring nodes that a removal has shrunk are
 //! joined if they fill half a node together.
 
 use std::ops::Range;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
+
+use prefetch_index::prefetch_index;
 
 use super::records::{self, Parts, Records};
 
@@ -27,9 +29,9 @@ const CHILDREN_MAX: usize = 64;
 const OVERHEAD_DIVISOR: usize = 6;
 
 /// See the module.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Tree {
-    root: Child,
+    root: Option<Child>,
     bytes: usize,
 }
 
@@ -48,22 +50,6 @@ enum Node {
     Inner(Vec<Child>),
 }
 
-/// The root of all trees without records.
-static EMPTY: LazyLock<Arc<Node>> = LazyLock::new(|| Arc::new(Node::Leaf(Vec::new())));
-
-impl Default for Tree {
-    fn default() -> Tree {
-        Tree {
-            root: Child {
-                first: 0,
-                node: EMPTY.clone(),
-                len: 0,
-            },
-            bytes: 0,
-        }
-    }
-}
-
 /// The first eight bytes of a record, big-endian; `None` if it is shorter.
 #[inline]
 fn first_bytes(record: &[u8]) -> Option<u64> {
@@ -74,7 +60,22 @@ fn first_bytes(record: &[u8]) -> Option<u64> {
 impl Tree {
     /// Number of records.
     pub(super) fn len(&self) -> usize {
-        self.root.len
+        self.root.as_ref().map_or(0, |root| root.len)
+    }
+
+    /// Fetches the root into the cache.
+    pub(super) fn prefetch_root(&self) {
+        if let Some(root) = &self.root {
+            prefetch_index(std::slice::from_ref(&*root.node), 0);
+        }
+    }
+
+    /// Fetches the first and the last record into the cache, if the tree is a single leaf.
+    pub(super) fn prefetch_ends(&self) {
+        if let Some(Node::Leaf(bytes)) = self.root.as_ref().map(|root| &*root.node) {
+            prefetch_index(bytes, 0);
+            prefetch_index(bytes, bytes.len() - 1);
+        }
     }
 
     /// Bytes of memory, estimated.
@@ -84,7 +85,10 @@ impl Tree {
 
     /// The leaf with record number `index`, and the number of its first record.
     pub(super) fn leaf(&self, index: usize) -> (usize, Records<'_>) {
-        let (mut child, mut begin) = (&self.root, 0);
+        let Some(mut child) = self.root.as_ref() else {
+            return (0, Records(&[]));
+        };
+        let mut begin = 0;
         loop {
             match &*child.node {
                 Node::Leaf(records) => return (begin, Records(records)),
@@ -113,7 +117,10 @@ impl Tree {
             Some(first) if child.first != first => child.first < first,
             _ => before(child.first_record()),
         };
-        let (mut child, mut count) = (&self.root, 0);
+        let Some(mut child) = self.root.as_ref() else {
+            return (0, None);
+        };
+        let mut count = 0;
         loop {
             match &*child.node {
                 Node::Leaf(records) => {
@@ -151,11 +158,13 @@ impl Tree {
 
     /// Replaces one record or none.
     fn put(&mut self, old: Range<usize>, record: Parts<'_>) {
-        let (right, removed) = self.root.put(old, record);
+        let root = self
+            .root
+            .get_or_insert_with(|| Child::new(Node::Leaf(Vec::new())));
+        let (right, removed) = root.put(old, record);
         self.bytes = self.bytes + records::len(record) - removed;
         if let Some(right) = right {
-            let left = std::mem::replace(&mut self.root, Child::new(Node::Leaf(Vec::new())));
-            self.root = Child::new(Node::Inner(vec![left, right]));
+            *root = Child::new(Node::Inner(vec![root.clone(), right]));
         }
     }
 
@@ -163,13 +172,15 @@ impl Tree {
     pub(super) fn remove(&mut self, range: Range<usize>) {
         if range.len() == self.len() {
             *self = Tree::default();
-        } else if !range.is_empty() {
-            self.bytes -= self.root.remove(range);
         }
-        while let Node::Inner(children) = &*self.root.node
+        let Some(root) = self.root.as_mut().filter(|_| !range.is_empty()) else {
+            return;
+        };
+        self.bytes -= root.remove(range);
+        while let Node::Inner(children) = &*root.node
             && let [only] = &children[..]
         {
-            self.root = only.clone();
+            *root = only.clone();
         }
     }
 }
@@ -408,7 +419,7 @@ mod tests {
                 }
             }
             assert_eq!(records(&tree), model);
-            assert_eq!(tree.bytes, tree.root.bytes());
+            assert_eq!(tree.bytes, tree.root.as_ref().map_or(0, Child::bytes));
             let copy = tree.clone();
             tree.remove(0..tree.len() / 2);
             assert_eq!(records(&copy), model);

@@ -489,8 +489,14 @@ impl<'o> Reply<'o> {
         }
     }
 
+    #[inline]
     fn length(&mut self, mark: u8, len: usize) {
-        self.mark_and_number(mark, len);
+        let digit = |number: usize| b'0' + number as u8;
+        match len {
+            0..10 => self.out.extend([mark, digit(len)]),
+            10..100 => self.out.extend([mark, digit(len / 10), digit(len % 10)]),
+            _ => self.mark_and_number(mark, len),
+        }
         self.end_line();
     }
 
