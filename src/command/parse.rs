@@ -120,7 +120,27 @@ pub(super) fn database(number: i64) -> Result<u8, ArgumentError> {
     let db = u8::try_from(number)
         .ok()
         .filter(|&db| db < config::DATABASES);
-    db.ok_or(ArgumentError::new("ERR DB index is out of range"))
+    db.ok_or(ArgumentError::new(NO_SUCH_DATABASE))
+}
+
+/// The error of a command that names a database which does not exist.
+pub const NO_SUCH_DATABASE: &str = "ERR DB index is out of range";
+
+/// Whether a command names a database that exists only with a higher value of the option `databases` than `count`.
+#[inline]
+pub fn exceeds_databases(spec: &CommandSpec, args: Args<'_>, count: u8) -> bool {
+    if count == config::DATABASES {
+        return false;
+    }
+    let first = match spec.name {
+        "select" | "swapdb" => 1,
+        "move" => 2,
+        "copy" => 3,
+        _ => return false,
+    };
+    args.skip(first)
+        .iter()
+        .any(|word| integer(word).and_then(database).is_ok_and(|db| db >= count))
 }
 
 /// The database that SELECT selects.

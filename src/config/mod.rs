@@ -132,6 +132,8 @@ pub struct Options {
     pub auth_failures_max: u32,
     /// Length of the queue of connections that are not accepted yet.
     pub backlog: u32,
+    /// Number of databases that clients can name, up to [`DATABASES`].
+    pub databases: u8,
     /// Time after which an idle client is disconnected; `None`: never.
     pub idle_timeout: Option<Duration>,
     /// Silence after which TCP keepalive probes are sent; `None`: never.
@@ -263,6 +265,7 @@ impl Options {
             auth_timeout: seconds("auth-timeout"),
             auth_failures_max: unsigned("auth-max-failures") as u32,
             backlog: unsigned("tcp-backlog") as u32,
+            databases: unsigned("databases") as u8,
             idle_timeout: seconds("timeout"),
             keepalive: seconds("tcp-keepalive"),
             argument_bytes_max: size("proto-max-bulk-len"),

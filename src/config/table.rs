@@ -82,7 +82,7 @@ pub const EVICTION_POLICIES: [&str; 8] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 70] = [
+pub static SETTINGS: [Setting; 77] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -140,11 +140,18 @@ pub static SETTINGS: [Setting; 70] = [
     row("sql-timeout", "0", Integer(0, 31_536_000), Startup, "seconds after which a query is cancelled; 0: never"),
     row("log-format", "text", Choice(&["text", "json"]), Startup, "format of the log: text, or a line of JSON for each message"),
     row("shutdown-timeout", "10", Integer(0, 3_600), Runtime, "seconds that a shutdown waits for clients to read their replies"),
+    row("databases", "16", Integer(1, 16), Startup, "number of databases that clients can select; the same on all nodes"),
     row("appendonly", "no", YesNo, Fixed, "there is no append-only file; see data and sync"),
     row("save", "", Text, Fixed, "see snapshot-interval"),
     row("dir", "", Text, Fixed, "see data"),
     row("dbfilename", "", Text, Fixed, "see data"),
-    row("databases", "16", Integer(16, 16), Fixed, "there are 16 databases"),
+    row("hash-max-listpack-entries", "128", Integer(128, 128), Fixed, "fields of a compact hash"),
+    row("hash-max-listpack-value", "64", Integer(64, 64), Fixed, "bytes of a field or value of a compact hash"),
+    row("set-max-intset-entries", "512", Integer(512, 512), Fixed, "members of a compact set of integers"),
+    row("set-max-listpack-entries", "128", Integer(128, 128), Fixed, "members of another compact set"),
+    row("set-max-listpack-value", "64", Integer(64, 64), Fixed, "bytes of a member of a compact set"),
+    row("zset-max-listpack-entries", "128", Integer(128, 128), Fixed, "members of a compact sorted set"),
+    row("zset-max-listpack-value", "64", Integer(64, 64), Fixed, "bytes of a member of a compact sorted set"),
     row("io-threads", "1", Integer(1, 1), Fixed, "commands run on one thread"),
     row("hz", "10", Integer(10, 10), Fixed, "periodic tasks run every 100 ms"),
     row("cluster-enabled", "no", YesNo, Fixed, "yes on a member of a cluster"),

@@ -24,6 +24,7 @@ use crate::command::encode::Change;
 use crate::command::glob::Glob;
 use crate::command::op::{Action, Effect, Event, Op};
 use crate::config::DATABASES;
+use crate::engine::overlay::Overlay;
 use crate::shard::NO_REPLICA;
 use crate::shard::fragment;
 use crate::shard::recovery::Recovery;
@@ -117,6 +118,7 @@ struct OpenEntries {
     /// Indices of shards with proposals, in the order of their first proposal.
     shards: Vec<usize>,
     bytes: usize,
+    spare_overlay: Option<Box<Overlay>>,
 }
 
 /// The regular visits to all shards in turn.
@@ -230,6 +232,11 @@ impl Keyspace {
             shard_bytes: self.open.shards.iter().map(bytes).collect(),
             bytes: self.open.bytes,
         }
+    }
+
+    /// The empty overlay that the last transaction or script has left for the next one.
+    pub(super) fn spare_overlay(&mut self) -> &mut Option<Box<Overlay>> {
+        &mut self.open.spare_overlay
     }
 
     /// Discards what was proposed since `savepoint`.

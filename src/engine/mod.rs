@@ -30,6 +30,7 @@ mod clock;
 pub mod eviction;
 pub mod keyspace;
 pub mod log_writer;
+mod overlay;
 pub mod proposal;
 pub mod recovery;
 pub mod snapshots;

@@ -13,22 +13,20 @@ mod collections;
 mod execute;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 use crate::command::data::{BitOperator, Command, Counted, Many};
 use crate::command::encode::Change;
 use crate::command::op::{Action, Encoding, Event, Op, Set, SetAnswer, SetExpiry};
 use crate::command::spec::{CommandSpec, flag};
-use crate::config::DATABASES;
 use crate::shared::Shared;
 use crate::slot;
-use crate::store::databases::Databases;
 use crate::store::{Entry, HashSeed, WRONG_TYPE};
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
 use super::batches::{Changes, ChangesAnswer, PendingWork};
 use super::keyspace::Keyspace;
+use super::overlay::Overlay;
 
 /// Whether the changes of a command depend on keys that it does not change one by one. No change to its keys may be
 /// pending when it is proposed.
@@ -120,7 +118,7 @@ pub struct Proposal<'k> {
     /// The shard that the commands are restricted to.
     only: Option<u16>,
     /// For a transaction with a command that [reads before it writes](reads_before_write).
-    overlay: Option<Overlay>,
+    overlay: Option<Box<Overlay>>,
     /// The combined values of a BITOP, if they are known.
     combined: Option<&'k [u8]>,
     /// Slots of the changes of the present command.
@@ -143,16 +141,16 @@ impl<'k> Proposal<'k> {
 
     /// Lets each command see the changes of the commands before it. `seed` is the node's hash seed: a client that knew
     /// the seed could choose keys that collide.
-    pub fn with_overlay(self, seed: HashSeed) -> Self {
-        Proposal {
-            overlay: Some(Overlay::new(seed)),
-            ..self
-        }
+    pub fn with_overlay(mut self, seed: HashSeed) -> Self {
+        let spare = self.keyspace.spare_overlay().take();
+        self.overlay = spare.or_else(|| Some(Box::new(Overlay::new(seed))));
+        self
     }
 
     /// Sets the result of [`combine`] for the values of a BITOP.
-    pub fn with_combined(self, combined: Option<&'k [u8]>) -> Self {
-        Proposal { combined, ..self }
+    pub fn with_combined(mut self, combined: Option<&'k [u8]>) -> Self {
+        self.combined = combined;
+        self
     }
 
     /// Bytes proposed since the last batch.
@@ -289,14 +287,18 @@ impl<'k> Proposal<'k> {
         if let Some(overlay) = &mut self.overlay {
             let mut unread = Vec::new();
             let mut reply = Reply::new(&mut unread, ReplyFormat::Resp2);
-            overlay.apply(op, self.keyspace, self.at_ms, &mut reply);
+            let lookup = |db| self.keyspace.lookup(db, op.key, self.at_ms);
+            overlay.apply(op, lookup, self.at_ms, &mut reply);
         }
     }
 
     /// The entry of a key as it will be when this command is applied.
     fn lookup(&self, db: u8, key: &[u8]) -> Option<Entry<'_>> {
         match &self.overlay {
-            Some(overlay) => overlay.lookup(db, key, self.keyspace, self.at_ms),
+            Some(overlay) => match overlay.below(db, key) {
+                Some(below) => self.keyspace.lookup(below, key, self.at_ms),
+                None => overlay.store.lookup(db, key, self.at_ms),
+            },
             None => self.keyspace.lookup(db, key, self.at_ms),
         }
     }
@@ -307,7 +309,10 @@ impl<'k> Proposal<'k> {
         let entry = self.lookup(db, key)?;
         let (expire_at_ms, encoding) = (entry.expire_at_ms, entry.encoding);
         let value = match &mut self.overlay {
-            Some(overlay) => overlay.share(db, key, self.keyspace, at_ms),
+            Some(overlay) => match overlay.below(db, key) {
+                Some(below) => self.keyspace.share(below, key, at_ms),
+                None => overlay.store.share(db, key, at_ms),
+            },
             None => self.keyspace.share(db, key, at_ms),
         };
         Some(Content {
@@ -430,89 +435,12 @@ impl<'k> Proposal<'k> {
     }
 }
 
-/// The keys of a transaction after the commands so far.
-struct Overlay {
-    seed: HashSeed,
-    /// Created for the first change.
-    store: Option<Databases>,
-    /// By database: keys that were copied into `store` or changed there.
-    keys: [BTreeSet<Box<[u8]>>; DATABASES as usize],
-    /// By database: which one of the keyspace has its other keys; `None`: they were deleted.
-    below: [Option<u8>; DATABASES as usize],
-}
-
-impl Overlay {
-    fn new(seed: HashSeed) -> Overlay {
-        Overlay {
-            seed,
-            store: None,
-            keys: Default::default(),
-            below: std::array::from_fn(|db| Some(db as u8)),
+impl Drop for Proposal<'_> {
+    fn drop(&mut self) {
+        if let Some(mut overlay) = self.overlay.take() {
+            overlay.reset();
+            *self.keyspace.spare_overlay() = Some(overlay);
         }
-    }
-
-    /// The database of the keyspace that has this key; `None`: the key is here, or does not exist.
-    fn below(&self, db: u8, key: &[u8]) -> Option<u8> {
-        let is_here = self.keys[usize::from(db)].contains(key);
-        self.below[usize::from(db)].filter(|_| !is_here)
-    }
-
-    fn lookup<'o>(
-        &'o self,
-        db: u8,
-        key: &[u8],
-        keyspace: &'o Keyspace,
-        at_ms: u64,
-    ) -> Option<Entry<'o>> {
-        match self.below(db, key) {
-            Some(below) => keyspace.lookup(below, key, at_ms),
-            None => self.store.as_ref()?.lookup(db, key, at_ms),
-        }
-    }
-
-    fn share(&mut self, db: u8, key: &[u8], keyspace: &mut Keyspace, at_ms: u64) -> Option<Shared> {
-        match self.below(db, key) {
-            Some(below) => keyspace.share(below, key, at_ms),
-            None => self.store.as_mut()?.share(db, key, at_ms),
-        }
-    }
-
-    fn change_all(&mut self, change: &Change<'_>) {
-        match *change {
-            Change::Flush => {
-                *self = Overlay {
-                    below: Default::default(),
-                    ..Overlay::new(self.seed)
-                };
-            }
-            Change::FlushDatabase(db) => {
-                drop(self.store.as_mut().map(|store| store.clear_one(db)));
-                let db = usize::from(db);
-                self.keys[db].clear();
-                self.below[db] = None;
-            }
-            Change::SwapDatabases(one, other) => {
-                if let Some(store) = &mut self.store {
-                    store.swap(one, other);
-                }
-                let (one, other) = (one.into(), other.into());
-                self.keys.swap(one, other);
-                self.below.swap(one, other);
-            }
-            Change::One(_) | Change::Reply(..) | Change::Transaction(_) => {}
-        }
-    }
-
-    fn apply(&mut self, op: &Op<'_>, keyspace: &Keyspace, at_ms: u64, reply: &mut Reply<'_>) {
-        let below = self.below(op.db, op.key);
-        let store = self.store.get_or_insert_with(|| Databases::new(self.seed));
-        if let Some(below) = below
-            && let Some(entry) = keyspace.lookup(below, op.key, at_ms)
-        {
-            store.copy_entry(op.db, op.key, entry, at_ms);
-        }
-        self.keys[usize::from(op.db)].insert(op.key.into());
-        store.apply(op, at_ms, reply);
     }
 }
 

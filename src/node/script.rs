@@ -21,6 +21,7 @@ use crate::command::spec::{CommandSpec, Group, flag};
 use crate::command::{resolve, table};
 use crate::engine::batches::{Batches, Changes, ChangesAnswer, PendingWork};
 use crate::engine::proposal::{Proposal, Space};
+use crate::reactor::timer::Nanos;
 use crate::script::library::NO_WRITES;
 use crate::script::{Commands, Program, Scripts, Stop, shebang};
 use crate::slot;
@@ -186,6 +187,22 @@ pub(super) struct Surroundings<'s> {
     pub(super) common_version: u32,
     /// Whether commands of the same client are pending, which a command on all keys must see.
     pub(super) has_pending: bool,
+    /// The option `databases`.
+    pub(super) databases: u8,
+    /// Reads the monotonic clock.
+    pub(super) clock: &'s dyn Fn() -> Nanos,
+    /// See [`time_max`].
+    pub(super) time_max: Nanos,
+}
+
+/// The time after which a script is stopped. In a cluster it is shorter than an election timeout, because the node
+/// sends no heartbeats meanwhile. Otherwise it is Redis's `busy-reply-threshold`.
+pub(super) fn time_max(is_clustered: bool) -> Nanos {
+    if is_clustered {
+        700_000_000
+    } else {
+        5_000_000_000
+    }
 }
 
 /// Runs a script that begins in the database `db`, and proposes its changes. Also returns whether it has run a command
@@ -212,6 +229,7 @@ pub(super) fn execute(
         slots: call.slots().collect(),
         messages: Vec::new(),
         has_read: false,
+        deadline: None,
         random: fastrand::Rng::with_seed(around.random),
     };
     let mut out = Vec::new();
@@ -247,11 +265,23 @@ struct Running<'r, 'k> {
     messages: Vec<OwnedArgs>,
     /// Whether it has run a command that only reads.
     has_read: bool,
+    /// Set at the first check, which short scripts never reach.
+    deadline: Option<Nanos>,
     /// Decides what the commands choose.
     random: fastrand::Rng,
 }
 
 impl Commands for Running<'_, '_> {
+    fn is_overdue(&mut self) -> bool {
+        let now = (self.around.clock)();
+        now > *self.deadline.get_or_insert(now + self.around.time_max)
+    }
+
+    fn is_allowed(&self, args: Args<'_>) -> Option<bool> {
+        let spec = resolve::command(args).filter(|spec| spec.takes(args.len()))?;
+        Some(self.check_rights(spec, args).is_ok())
+    }
+
     fn execute(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> bool {
         match self.attempt(args, reply) {
             Ok(is_free) => is_free,
@@ -267,34 +297,7 @@ impl Running<'_, '_> {
     /// Executes a command. Returns false if it uses a key that another command is changing.
     fn attempt(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> Result<bool, Vec<u8>> {
         let failed = |text: &str| Err(text.as_bytes().to_vec());
-        let Some(spec) = resolve::command(args) else {
-            return failed(match is_known(args) {
-                true => WRONG_ARITY,
-                false => "ERR Unknown Redis command called from script",
-            });
-        };
-        if !spec.takes(args.len()) {
-            return failed(WRONG_ARITY);
-        }
-        let is_simple = matches!(
-            spec.id,
-            CommandId::Ping
-                | CommandId::Echo
-                | CommandId::Select
-                | CommandId::Publish
-                | CommandId::Spublish
-                | CommandId::Time
-        );
-        if spec.parser.is_none() && !is_simple || spec.is(flag::NOSCRIPT) {
-            return failed("ERR This Redis command is not allowed from script");
-        }
-        if spec.is(flag::WRITE) && self.call.is_readonly {
-            return failed("ERR Write commands are not allowed from read-only scripts.");
-        }
-        if let Some(text) = missing_feature(self.around.common_version, self.db, spec, args) {
-            return failed(text);
-        }
-        self.check_rights(spec, args)?;
+        let spec = self.admit(args)?;
         let time = Time {
             random: self.random.u64(..),
             ..self.around.time
@@ -332,6 +335,43 @@ impl Running<'_, '_> {
         self.has_read |= spec.is(flag::READONLY);
         (self.proposal).execute(self.db, &command, time.random, reply);
         Ok(true)
+    }
+
+    /// The specification of a command, if this script may run it.
+    fn admit(&self, args: Args<'_>) -> Result<&'static CommandSpec, Vec<u8>> {
+        let failed = |text: &str| Err(text.as_bytes().to_vec());
+        let Some(spec) = resolve::command(args) else {
+            return failed(match is_known(args) {
+                true => WRONG_ARITY,
+                false => "ERR Unknown Redis command called from script",
+            });
+        };
+        if !spec.takes(args.len()) {
+            return failed(WRONG_ARITY);
+        }
+        let is_simple = matches!(
+            spec.id,
+            CommandId::Ping
+                | CommandId::Echo
+                | CommandId::Select
+                | CommandId::Publish
+                | CommandId::Spublish
+                | CommandId::Time
+        );
+        if spec.parser.is_none() && !is_simple || spec.is(flag::NOSCRIPT) {
+            return failed("ERR This Redis command is not allowed from script");
+        }
+        if spec.is(flag::WRITE) && self.call.is_readonly {
+            return failed("ERR Write commands are not allowed from read-only scripts.");
+        }
+        if let Some(text) = missing_feature(self.around.common_version, self.db, spec, args) {
+            return failed(text);
+        }
+        self.check_rights(spec, args)?;
+        if parse::exceeds_databases(spec, args, self.around.databases) {
+            return failed(parse::NO_SUCH_DATABASE);
+        }
+        Ok(spec)
     }
 
     fn check_rights(&self, spec: &CommandSpec, args: Args<'_>) -> Result<(), Vec<u8>> {

@@ -1,5 +1,7 @@
 //! Commands that write: checked, latched and added to the next batch. [`answer`](super::answer) finishes them.
 
+use std::cell::RefCell;
+
 use crate::command::data::{Command, Many};
 use crate::command::encode::{Change, Transaction};
 use crate::command::id::CommandId;
@@ -291,13 +293,12 @@ pub fn write_script(
     if is_overloaded(ctx) {
         return Flow::Locked;
     }
-    let slots = part.slots();
-    if !latch(ctx, slots.clone(), &[]) {
+    if !latch(ctx, part.slots(), &[]) {
         return wait_for_keys(ctx);
     }
     let work = match propose_parts(ctx, std::slice::from_ref(&part), true) {
         Ok(works) => works.into_iter().next().unwrap_or(PendingWork::Exec(0)),
-        Err(reason) => return on_not_proposed(ctx, reason, slots),
+        Err(reason) => return on_not_proposed(ctx, reason, part.slots()),
     };
     let flags = flags(ctx);
     let typed = (flags & TIMED != 0).then(|| Box::new(slowlog::shorten(part.args)));
@@ -354,21 +355,11 @@ fn propose_parts(
     let (holder, random) = (ctx.latch_holder(), ctx.net.random());
     let has_pending = ctx.forwarded.is_none() && ctx.client().pending.count > 0;
     let common_version = ctx.node.common_version();
-    let is_kept = common_version >= KEPT_REPLIES_VERSION && parts.iter().all(Part::is_single_write);
-    let kept = ctx.request.id.filter(|_| is_kept);
-    let shard = shard_of_parts(ctx.node, parts);
-    let node = &mut *ctx.node;
+    let savepoint = ctx.node.engine.keyspace.savepoint();
+    propose_kept_reply(ctx, parts);
+    let time_max = script::time_max(ctx.node.is_clustered());
+    let (node, net) = (&mut *ctx.node, RefCell::new(&mut *ctx.net));
     let engine = &mut node.engine;
-    let savepoint = engine.keyspace.savepoint();
-    if let Some(id) = kept {
-        let transaction = Transaction {
-            id,
-            is_resp3: ctx.reply.format() == ReplyFormat::Resp3,
-            count: parts.len() as u64,
-        };
-        let change = Change::Transaction(transaction);
-        engine.keyspace.propose_change(Some(shard), &change);
-    }
     let (time, at_ms, seed) = (engine.time(), engine.at_ms(), engine.hash_seed());
     let only = ctx.forwarded.map(|forwarded| forwarded.shard);
     let mut proposal = Proposal::new(&mut engine.keyspace, at_ms, only);
@@ -385,7 +376,10 @@ fn propose_parts(
         random,
         format: ctx.reply.format(),
         common_version,
+        databases: node.config.options.databases,
         has_pending,
+        clock: &|| net.borrow_mut().clock(),
+        time_max,
     };
     let (mut works, mut read) = (Vec::with_capacity(parts.len()), Vec::new());
     for part in parts {
@@ -414,12 +408,30 @@ fn propose_parts(
                 continue;
             }
         };
+        drop(proposal);
         engine.keyspace.rollback_to(&savepoint);
         return Err(reason);
     }
+    drop(proposal);
     let note = |keys: Args<'_>| invalidation::on_read(ctx.node, ctx.conn, keys.iter());
     read.into_iter().for_each(note);
     Ok(works)
+}
+
+/// If a transaction has an id, proposes that the replicas keep its reply.
+fn propose_kept_reply(ctx: &mut Context<'_, '_, '_>, parts: &[Part<'_>]) {
+    if let Some(id) = ctx.request.id
+        && ctx.node.common_version() >= KEPT_REPLIES_VERSION
+        && parts.iter().all(Part::is_single_write)
+    {
+        let change = Change::Transaction(Transaction {
+            id,
+            is_resp3: ctx.reply.format() == ReplyFormat::Resp3,
+            count: parts.len() as u64,
+        });
+        let shard = shard_of_parts(ctx.node, parts);
+        (ctx.node.engine.keyspace).propose_change(Some(shard), &change);
+    }
 }
 
 /// Rejects a write, after the pending replies of its client.

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! A script has no access to files, processes or other scripts, and cannot change its environment (`prelude.lua`). It
-//! may execute [`INSTRUCTIONS_MAX`] instructions and use [`MEMORY_BYTES_MAX`] bytes. Its random numbers
-//! are the same after each start, as in Redis.
+//! may execute [`INSTRUCTIONS_MAX`] instructions and use [`MEMORY_BYTES_MAX`] bytes, until its caller finds it
+//! overdue. Its random numbers are the same after each start, as in Redis.
 
 mod bits;
 pub mod functions;
@@ -23,7 +23,8 @@ use std::fmt;
 use std::rc::Rc;
 
 use mlua::{
-    Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, Variadic, VmState,
+    Function, HookTriggers, IntoLua, Lua, LuaOptions, MultiValue, StdLib, Table, Value, Variadic,
+    VmState,
 };
 
 use scoped_tls_hkt::scoped_thread_local;
@@ -37,9 +38,11 @@ use functions::Functions;
 /// Instructions of the virtual machine that one run may take: less than a second.
 const INSTRUCTIONS_MAX: u64 = 50_000_000;
 /// Instructions between two checks.
-const INSTRUCTIONS_CHECKED: u32 = 10_000;
+const INSTRUCTIONS_CHECKED: u32 = 500;
 /// What a command counts, in instructions.
 const COMMAND_INSTRUCTIONS: u64 = 100;
+/// Initial capacity for a command and for its reply.
+const COMMAND_BYTES: usize = 128;
 /// Memory of all scripts and their values.
 const MEMORY_BYTES_MAX: usize = 256 << 20;
 /// Scripts that were sent with EVAL and are kept for EVALSHA.
@@ -52,6 +55,12 @@ const RANDOM_SEED: u64 = 0x1234_abcd_330e;
 pub trait Commands {
     /// Executes a command and replies. Returns false if the script must stop.
     fn execute(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> bool;
+
+    /// Whether the script has used up its time.
+    fn is_overdue(&mut self) -> bool;
+
+    /// Whether the user may run a command; `None`: there is no such command.
+    fn is_allowed(&self, args: Args<'_>) -> Option<bool>;
 }
 
 scoped_thread_local! {
@@ -86,11 +95,14 @@ impl Run {
         self.is_resp3.set(false);
     }
 
-    /// Counts instructions. Returns an error if there were too many.
+    /// Counts instructions. Returns an error if there were too many, or if they took too long.
     fn count(&self, instructions: u64) -> mlua::Result<()> {
         let count = self.instructions.get() + instructions;
         self.instructions.set(count);
-        if count > INSTRUCTIONS_MAX {
+        let is_checked =
+            count % u64::from(INSTRUCTIONS_CHECKED) < instructions && COMMANDS.is_set();
+        if count > INSTRUCTIONS_MAX || is_checked && COMMANDS.with(|commands| commands.is_overdue())
+        {
             self.stop.set(self.stop.get().or(Some(Stop::TooLong)));
         }
         match self.stop.get() {
@@ -381,16 +393,21 @@ impl Machine {
         commands: &mut dyn Commands,
     ) -> mlua::Result<(bool, Value)> {
         self.present.begin();
-        let strings = |args: Args<'_>| {
-            let strings = args.iter().map(|argument| self.lua.create_string(argument));
-            let strings: mlua::Result<Vec<_>> = strings.collect();
-            self.lua.create_sequence_from(strings?)
-        };
+        let strings = |args: Args<'_>| self.lua.create_sequence_from(args.iter().map(Text));
         without_limit(&self.lua, || {
             let (keys, arguments) = (strings(keys)?, strings(arguments)?);
             self.lua.set_memory_limit(MEMORY_BYTES_MAX)?;
             COMMANDS.set(commands, || self.run.call((callback, keys, arguments)))
         })
+    }
+}
+
+/// Bytes that become a string.
+struct Text<'t>(&'t [u8]);
+
+impl IntoLua for Text<'_> {
+    fn into_lua(self, lua: &Lua) -> mlua::Result<Value> {
+        lua.create_string(self.0).map(Value::String)
     }
 }
 
@@ -403,16 +420,9 @@ fn without_limit<R>(lua: &Lua, create: impl FnOnce() -> mlua::Result<R>) -> mlua
     created
 }
 
-/// Executes a command of a script. An error reply is raised.
-fn execute(
-    lua: &Lua,
-    run: &Run,
-    values: &MultiValue,
-    commands: &mut dyn Commands,
-) -> mlua::Result<Value> {
-    run.count(COMMAND_INSTRUCTIONS)?;
-    let len = |value: &Value| value.as_string().map_or(0, |text| text.as_bytes().len());
-    let mut request = OwnedArgs::with_capacity(values.len(), values.iter().map(len).sum());
+/// The command that a script has passed as arguments.
+fn request(values: &MultiValue) -> mlua::Result<OwnedArgs> {
+    let mut request = OwnedArgs::with_capacity(values.len(), COMMAND_BYTES);
     for value in values {
         match value {
             Value::String(text) => request.push(&text.as_bytes()),
@@ -428,12 +438,21 @@ fn execute(
         let text = "ERR Please specify at least one argument for this redis lib call";
         return Err(ErrorReply::raise(text.as_bytes()));
     }
+    Ok(request)
+}
+
+/// Executes a command of a script. An error reply is raised.
+fn execute(lua: &Lua, run: &Run, values: &MultiValue) -> mlua::Result<Value> {
+    run.count(COMMAND_INSTRUCTIONS)?;
+    let request = request(values)?;
     let format = match run.is_resp3.get() {
         true => ReplyFormat::Resp3,
         false => ReplyFormat::Resp2,
     };
-    let mut out = Vec::new();
-    if !commands.execute(request.args(), &mut Reply::new(&mut out, format)) {
+    let mut out = Vec::with_capacity(COMMAND_BYTES);
+    if !COMMANDS
+        .with(|commands| commands.execute(request.args(), &mut Reply::new(&mut out, format)))
+    {
         run.stop.set(Some(Stop::ByCaller));
         return Err(mlua::Error::runtime("stopped"));
     }
@@ -555,12 +574,17 @@ fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     };
     redis.set("sha1hex", lua.create_function(sha1hex)?)?;
     let state = Rc::clone(run);
-    let call = move |lua: &Lua, values: MultiValue| {
-        without_limit(lua, || {
-            COMMANDS.with(|commands| execute(lua, &state, &values, commands))
+    let call =
+        move |lua: &Lua, values: MultiValue| without_limit(lua, || execute(lua, &state, &values));
+    redis.set("call", lua.create_function(call)?)?;
+    let check = |_: &Lua, values: MultiValue| {
+        let request = request(&values)?;
+        let is_allowed = COMMANDS.with(|commands| commands.is_allowed(request.args()));
+        is_allowed.ok_or_else(|| {
+            ErrorReply::raise(b"ERR Invalid command passed to redis.acl_check_cmd()")
         })
     };
-    redis.set("call", lua.create_function(call)?)?;
+    redis.set("acl_check_cmd", lua.create_function(check)?)?;
     let state = Rc::clone(run);
     let log = move |_: &Lua, (level, texts): (i64, Variadic<mlua::LuaString>)| {
         state.count(COMMAND_INSTRUCTIONS)?;

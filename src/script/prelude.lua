@@ -106,6 +106,7 @@ function globals.load(read, name)
 end
 
 function string.rep(text, count)
+  if type(text) == "number" then text = tostring(text) end
   if #text * count > REPEATED_BYTES_MAX then error("resulting string too large", 2) end
   return #text == 0 and "" or rep(text, count)
 end

@@ -7,6 +7,14 @@ use super::*;
 struct Echo;
 
 impl Commands for Echo {
+    fn is_overdue(&mut self) -> bool {
+        false
+    }
+
+    fn is_allowed(&self, _: Args<'_>) -> Option<bool> {
+        Some(true)
+    }
+
     fn execute(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> bool {
         match args.at(0) {
             b"STOP" => return false,

@@ -6,6 +6,7 @@
 //! | bulk string | string | bulk string |
 //! | array | table `{1, 2}` | array, up to the first nil |
 //! | status, error | `{ok = text}`, `{err = text}` | status, error |
+//! | map, set, double | `{map = {a = 1}}`, `{set = {a = true}}`, `{double = 1.5}` | map, set, double |
 //! | nil | `false`, or nil after `redis.setresp(3)` | nil |
 //! | | `true` | 1, or true after `redis.setresp(3)` |
 
@@ -32,6 +33,7 @@ pub(super) fn read(lua: &Lua, reply: &[u8], is_resp3: bool) -> mlua::Result<Valu
     let line = &reply[1.min(reply.len())..line_end];
     match (reply.first(), number::parse_i64(line)) {
         (Some(b':'), Some(number)) => return Ok(Value::Number(number as f64)),
+        (Some(b'$'), Some(-1)) => return Ok(Value::Boolean(false)),
         (Some(b'$'), Some(len @ 0..)) => {
             let text = reply.get(line_end + 2..line_end + 2 + len as usize);
             return Ok(Value::String(lua.create_string(text.unwrap_or_default())?));
@@ -78,6 +80,17 @@ fn convert(lua: &Lua, value: &decode::Value, is_resp3: bool) -> mlua::Result<Val
             }
             with_field("map", Value::Table(map))
         }
+        Read::Set(members) => {
+            let set = lua.create_table()?;
+            for member in members {
+                set.raw_set(convert(lua, member, is_resp3)?, true)?;
+            }
+            with_field("set", Value::Table(set))
+        }
+        Read::Double(text) => {
+            let number = String::from_utf8_lossy(text).parse().unwrap_or(f64::NAN);
+            with_field("double", Value::Number(number))
+        }
         _ => string(value.text().unwrap_or_default().as_bytes()),
     }
 }
@@ -110,8 +123,18 @@ fn write_table(table: &Table, is_resp3: bool, depth: usize, reply: &mut Reply<'_
     if let Value::String(text) = field("ok") {
         return reply.simple(&text.to_string_lossy().replace(['\r', '\n'], " "));
     }
-    if let Value::Number(number) = field("double") {
-        return reply.double(number);
+    match field("double") {
+        Value::Number(number) => return reply.double(number),
+        Value::Integer(number) => return reply.double(number as f64),
+        _ => {}
+    }
+    if let Value::Table(set) = field("set") {
+        let pairs: Vec<(Value, Value)> = set.pairs().filter_map(Result::ok).collect();
+        reply.set(pairs.len());
+        for (member, _) in &pairs {
+            write(member, is_resp3, depth + 1, reply);
+        }
+        return;
     }
     if let Value::Table(map) = field("map") {
         let pairs: Vec<(Value, Value)> = map.pairs().filter_map(Result::ok).collect();

@@ -28,14 +28,7 @@ const QUICK_BYTES_MAX: usize = 4096;
 
 /// Runs one request of `request_bytes` bytes.
 pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usize) -> Flow {
-    let found = match look_up(ctx, args.at(0)) {
-        Some(spec) if resolve::has_subcommand(spec, args) => {
-            resolve::subcommand(spec, args).map_err(|text| (Some(spec), text))
-        }
-        Some(spec) if spec.takes(args.len()) => Ok(spec),
-        Some(spec) => Err((Some(spec), resolve::wrong_arity(spec).into_bytes())),
-        None => Err((None, resolve::unknown(args))),
-    };
+    let found = find(ctx, args);
     // Only commands on keys can be part of a batch; all others run after the pending replies.
     let is_on_keys = matches!(found, Ok(spec)
         if spec.is(flag::WRITE | flag::READONLY) && spec.group != Group::Scripting
@@ -98,6 +91,27 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
         ctx.node.record_command_latency(spec, took_us);
     }
     flow
+}
+
+/// The error of an invalid request, and its command if that is known.
+type Invalid = (Option<&'static CommandSpec>, Vec<u8>);
+
+/// The command of a request.
+#[inline]
+fn find(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<&'static CommandSpec, Invalid> {
+    match look_up(ctx, args.at(0)) {
+        Some(spec) if resolve::has_subcommand(spec, args) => {
+            resolve::subcommand(spec, args).map_err(|text| (Some(spec), text))
+        }
+        Some(spec) if !spec.takes(args.len()) => {
+            Err((Some(spec), resolve::wrong_arity(spec).into_bytes()))
+        }
+        Some(spec) if parse::exceeds_databases(spec, args, ctx.node.config.options.databases) => {
+            Err((Some(spec), parse::NO_SUCH_DATABASE.into()))
+        }
+        Some(spec) => Ok(spec),
+        None => Err((None, resolve::unknown(args))),
+    }
 }
 
 /// The attempt and the id of a valid REPL ONCE.

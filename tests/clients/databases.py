@@ -174,3 +174,12 @@ def databases_of_a_cluster_are_on_every_node(_server):
         equal([client.call("SELECT", 7), client.call("MGET", "k", "only:7"), client.call("FLUSHDB"), client.call("DBSIZE")],
               ["OK", [b"7", b"v"], "OK", 0])
         equal(sorted(contents(client)), [0, 15])
+
+
+@scenario(options=("--databases", "2"))
+def the_option_databases_limits_every_command_that_names_one(server):
+    with server.connect() as client:
+        equal(pipeline(client, [["SET", "5", "v"], ["COPY", "5", "6", "DB", 1], ["SELECT", 1]]), ["OK", 1, "OK"])
+        for command in (["SELECT", 2], ["MOVE", "6", 2], ["COPY", "6", "7", "DB", 2], ["SWAPDB", 0, 2],
+                        ["EVAL", "return redis.call('SELECT', 2)", 0]):
+            contains(error(client, *command), "DB index is out of range")

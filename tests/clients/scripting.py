@@ -135,3 +135,36 @@ def replicas_have_the_changes_of_scripts(_server):
         equal([client.call("EVAL", text, 0) for _ in range(20)], [None] * 20)
         check(not isinstance(client.call("EVAL", "return redis.call('TIME')", 0), ErrorReply), "TIME")
         cluster.wait_until_equal()
+
+
+@scenario()
+def scripts_receive_and_return_the_types_of_resp3(server):
+    server.call("SADD", "s", "m")
+    server.call("ZADD", "z", 2, "m")
+    for text, expected in {"redis.call('SMEMBERS', 's').set.m": 1, "redis.call('SMEMBERS', 's')": [b"m"],
+                           "redis.call('ZSCORE', 'z', 'm').double": 2, "{double = 3}": b"3",
+                           "string.rep(0, 3)": b"000"}.items():
+        equal(server.call("EVAL", f"redis.setresp(3) return {text}", 0), expected, text)
+
+
+@scenario()
+def a_script_can_check_the_rights_of_its_user(server):
+    equal(server.call("ACL", "SETUSER", "app", "on", ">secret", "~a*", "+eval", "+get"), "OK")
+    with server.connect() as client:
+        client.call("AUTH", "app", "secret")
+        *replies, unknown = [client.call("EVAL", "return redis.acl_check_cmd(unpack(ARGV))", 0, *command.split())
+                             for command in ("GET a", "GET b", "DEL a", "NOTHING")]
+    equal(replies, [1, None, None])
+    contains(str(unknown), "Invalid command passed to redis.acl_check_cmd()")
+
+
+@scenario(only_marline=True)
+def a_script_with_few_but_slow_instructions_is_stopped(_server):
+    """By the number of their instructions, these would run for hours."""
+    with Cluster() as cluster:
+        node = cluster.busiest_leader()
+        node.call("SETRANGE", "long", 8 << 20, "x")
+        for step in ("redis.call('BITCOUNT', 'long')", "text:upper()"):
+            text = f"local text = string.rep('x', 100000) redis.call('SET', 'k', 1) while true do {step} end"
+            contains(str(node.call("EVAL", text, 0)), "ran too long")
+        equal(node.call("EXISTS", "k"), 0)

@@ -21,7 +21,8 @@ impl Proposal<'_> {
         match command {
             Command::One(op) if op.action.is_write() => {
                 if let Some(overlay) = &mut self.overlay {
-                    overlay.apply(op, self.keyspace, self.at_ms, reply);
+                    let lookup = |db| self.keyspace.lookup(db, op.key, self.at_ms);
+                    overlay.apply(op, lookup, self.at_ms, reply);
                 }
                 let slot = slot::of_key(op.key);
                 self.slots.push(slot);
@@ -59,7 +60,9 @@ impl Proposal<'_> {
                 let command = Command::One(Op { db, action, ..*op });
                 (self.keyspace).read(&command, db, self.at_ms, || 0, reply, changes);
             }
-            None => overlay.apply(op, self.keyspace, self.at_ms, reply),
+            None => {
+                overlay.store.apply(op, self.at_ms, reply);
+            }
         }
     }
 
@@ -171,7 +174,7 @@ impl Proposal<'_> {
         };
         found.retain(|key| !overlay.keys[usize::from(db)].contains(key));
         let glob = Glob::new(pattern);
-        if let Some(store) = overlay.store.as_ref().and_then(|all| all.get(db)) {
+        if let Some(store) = overlay.store.get(db) {
             store.for_each(at_ms, &mut |key, _| {
                 if glob.matches(key) {
                     found.push(key.into());
@@ -192,7 +195,7 @@ impl Proposal<'_> {
             let changed = changed.filter(|key| self.keyspace.exists(below, key, 0));
             self.keyspace.size(below) - changed.count()
         });
-        let store = overlay.store.as_ref().and_then(|all| all.get(db));
+        let store = overlay.store.get(db);
         unchanged + store.map_or(0, Store::len)
     }
 }
