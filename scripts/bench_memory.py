@@ -42,17 +42,29 @@ RANDOM_KEYS = 1_000_000
 HANDSHAKES_PER_SECOND, HANDSHAKES = 1000, 10_000
 
 
-def server(binary=None):
-    return Server(binary, ["--maxclients", 2 * IDLE_CONNECTIONS], prefix=["taskset", "-c", SERVER_CORE])
+def add_options(parser):
+    parser.add_argument("--peers", nargs="+", default=["redis-server"], metavar="PROGRAM",
+                        help="other servers; each row has the best of them (redis-server)")
 
 
-def servers():
-    return {"Redis": server(REDIS), "Marline": server()}
+def server(binary=None, **environment):
+    return Server(binary, ["--maxclients", 2 * IDLE_CONNECTIONS], prefix=["taskset", "-c", SERVER_CORE],
+                  environment=environment)
+
+
+def servers(benchmark):
+    return {**{program: server(REDIS, REDIS_SERVER=program) for program in benchmark.options.peers}, "Marline": server()}
+
+
+def least_and_own(figures):
+    """The least figure of the other servers, and Marline's."""
+    *peers, marline = figures.values()
+    return min(peers), marline
 
 
 def throughput(benchmark):
     os.sched_setaffinity(0, {int(LOAD_CORE)})
-    with running(servers()) as both:
+    with running(servers(benchmark)) as both:
         for one in both.values():
             one.call("SET", "key:__rand_int__", "xxx")
             one.call("SET", "key:000000000000", "xxx")
@@ -133,7 +145,7 @@ def types(benchmark):
              ["LPUSH", f"list:{number}", "element"], ["RPOP", f"list:{number}"], ["SADD", f"set:{number}", f"m{number}"],
              ["ZADD", f"zset:{number}", number, "member5"], ["ZRANGE", f"zset:{number}", "0", "9"],
              ["XADD", f"stream:{number}", "*", "field", "value"]]
-    with running(servers()) as both:
+    with running(servers(benchmark)) as both:
         for one in both.values():
             for kind in ("hash", "list", "set", "zset", "stream"):
                 fill_type(one, kind, count)
@@ -144,13 +156,16 @@ def types(benchmark):
 
 
 def scripts(benchmark):
-    """What releases a lock; the keys do not exist."""
+    """What releases a lock: if the keys do not exist, and after the same script has set them."""
     os.sched_setaffinity(0, {int(LOAD_CORE)})
     text = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
-    with running(servers()) as both:
+    with running(servers(benchmark)) as both:
         for pipeline in (1, 16):
             measure = benchmark.redis_benchmark(both, ["EVAL", text, "1", "key:__rand_int__", "x"], pipeline, "-r", "100000")
             benchmark.compare(f"EVAL, compare and delete, P={pipeline}", both, measure)
+        command = ["EVAL", f"redis.call('SET', KEYS[1], ARGV[1]) {text}", "1", "key:__rand_int__", "x"]
+        measure = benchmark.redis_benchmark(both, command, 16, "-r", "100000")
+        benchmark.compare("EVAL, set, compare and delete, P=16", both, measure)
 
 
 def start_handshakes(port, until):
@@ -227,26 +242,26 @@ def http(benchmark):
 
 def memory(benchmark):
     bytes_per_key, keys = {}, benchmark.options.keys
-    for name, one in servers().items():
+    for name, one in servers(benchmark).items():
         with running({name: one}):
             before = one.memory()
             fill(one, keys)
             time.sleep(1)
             bytes_per_key[name] = (one.memory() - before) / keys
-    redis, marline = bytes_per_key.values()
+    redis, marline = least_and_own(bytes_per_key)
     benchmark.row(f"memory per key, {keys:,} keys", f"{redis:.1f} bytes", f"{marline:.1f} bytes",
                   f"{marline / redis:.2f}x")
 
 
 def collections_of(benchmark, what, fill_one, count):
     bytes_each = {}
-    for name, one in servers().items():
+    for name, one in servers(benchmark).items():
         with running({name: one}):
             before = one.memory()
             fill_one(one)
             time.sleep(1)
             bytes_each[name] = (one.memory() - before) / count
-    peer, marline = bytes_each.values()
+    peer, marline = least_and_own(bytes_each)
     benchmark.row(what, f"{peer:.1f} bytes", f"{marline:.1f} bytes", f"{marline / peer:.2f}x")
 
 
@@ -263,7 +278,7 @@ def all_collections(benchmark):
 def idle(benchmark):
     """Each connection sends one PING before."""
     bytes_per_connection = {}
-    for name, one in servers().items():
+    for name, one in servers(benchmark).items():
         with running({name: one}):
             before = one.memory()
             connections = [one.connect() for _ in range(IDLE_CONNECTIONS)]
@@ -275,7 +290,7 @@ def idle(benchmark):
             bytes_per_connection[name] = (one.memory() - before) / IDLE_CONNECTIONS
             for connection in connections:
                 connection.close()
-    redis, marline = bytes_per_connection.values()
+    redis, marline = least_and_own(bytes_per_connection)
     benchmark.row(f"memory per idle connection, {IDLE_CONNECTIONS:,} connections", f"{redis:,.0f} bytes",
                   f"{marline:,.0f} bytes", f"{marline / redis:.2f}x")
 
@@ -294,4 +309,4 @@ def loop(benchmark):
 if __name__ == "__main__":
     main("scripts/bench", __doc__, {"throughput": throughput, "tls": tls, "rights": rights, "scripts": scripts, "types": types,
                                     "attack": attack, "http": http, "memory": memory, "collections": all_collections,
-                                    "idle": idle, "loop": loop})
+                                    "idle": idle, "loop": loop}, add_options=add_options)

@@ -53,9 +53,13 @@ class Benchmark:
         return {name: [statistics.median(column) for column in zip(*rows)] for name, rows in results.items()}
 
     def compare(self, load, servers, measure):
-        """Adds a row. `measure(server)` returns (commands per second, CPU nanoseconds of the server per command)."""
+        """Adds a row. `measure(server)` returns (commands per second, CPU nanoseconds of the server per command).
+        The last server is compared with the one of the others that takes the least CPU time."""
         medians = self.alternate({name: lambda server=server: measure(server) for name, server in servers.items()})
-        (rate, cpu), (marline_rate, marline_cpu) = medians.values()
+        _, (marline_rate, marline_cpu) = medians.popitem()
+        name, (rate, cpu) = min(medians.items(), key=lambda item: item[1][1])
+        if len(medians) > 1:
+            load += f" ({name})"
         self.row(load, f"{rate:,.0f}/s, CPU {cpu:,.0f} ns", f"{marline_rate:,.0f}/s, CPU {marline_cpu:,.0f} ns",
                  f"{marline_rate / rate:.2f}x, CPU {cpu / marline_cpu:.2f}x")
 
