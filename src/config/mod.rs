@@ -223,7 +223,6 @@ impl Options {
             let reason = "argument must be an IP address or a host name, for example 127.0.0.1";
             ("bind", reason.to_owned())
         })?;
-        let insecure = values.get("insecure") == "yes";
         let announce = Some(values.get("announce")).filter(|text| !text.is_empty());
         let announce = announce.map(parse_address).transpose();
         let path = |name: &str| Some(values.get(name)).filter(|path| !path.is_empty());
@@ -239,7 +238,7 @@ impl Options {
             bind,
             unix_socket: unix_socket(values)?,
             announce: announce.map_err(|reason| ("announce", reason))?,
-            insecure,
+            insecure: values.get("insecure") == "yes",
             password_file: password_file.map(PathBuf::from),
             users: users.map(PathBuf::from),
             token_keys: path("token-keys").map(PathBuf::from),

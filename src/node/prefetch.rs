@@ -10,7 +10,7 @@ use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::command::table;
 use crate::config::KEY_BYTES_MAX;
 use crate::engine::keyspace::{Keyspace, Location};
-use crate::store::Step;
+use crate::store::prefetch::Step;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Limits, Parser, Progress};
 

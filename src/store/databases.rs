@@ -16,9 +16,10 @@ use crate::config::DATABASES;
 use crate::shared::Shared;
 use crate::wire::reply::{Reply, ReplyFormat};
 
+use super::prefetch::Step;
 use super::recent_replies::RecentReplies;
 use super::usage::Tracking;
-use super::{DeferredFree, Entry, HashSeed, KeyHash, Source, Step, Store, read_entries};
+use super::{DeferredFree, Entry, HashSeed, KeyHash, Source, Store, read_entries};
 
 /// First byte of a block that is not from database 0. No entry begins with it.
 const MARK: u8 = 0x80;

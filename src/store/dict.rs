@@ -17,9 +17,10 @@
 use super::entry::{self, Head};
 use super::heap::Heap;
 use super::long::Long;
+use super::prefetch::Step;
 use super::snapshot::{Budget, Snapshot};
 use super::table::{ENTRIES_MAX, INDEX_BYTES_PER_KEY, Item, Table, Tally, hash_of};
-use super::{Entry, HashSeed, Step};
+use super::{Entry, HashSeed};
 use crate::shared::Shared;
 
 /// A directory has at most 2^24 cells (64 MiB), enough for 3.7 billion keys, more than a heap can hold.

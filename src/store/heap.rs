@@ -30,10 +30,11 @@
 use prefetch_index::prefetch_index;
 use slab::Slab;
 
+use super::Entry;
 use super::collection::Large;
 use super::entry::{self, Body, Head, Label};
 use super::long::Long;
-use super::{Entry, Step};
+use super::prefetch::Step;
 use crate::shared::{DEFERRED_FREE_BYTES_MIN, Shared};
 use crate::testing::buggify::{self, Size};
 

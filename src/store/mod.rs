@@ -40,6 +40,7 @@ pub mod lcs;
 mod list;
 mod long;
 pub mod multi_key;
+pub mod prefetch;
 mod recent_replies;
 mod records;
 mod scan;
@@ -122,40 +123,6 @@ impl HashSeed {
 /// The hash of a key in one store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyHash(u64);
-
-/// The memory that [`Store::prefetch`] fetches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// The line of the index in which the search begins.
-    Index,
-    /// The entry that most likely belongs to the key.
-    Entry,
-    /// The trees of a large collection.
-    Trees,
-    /// Their roots.
-    Roots,
-    /// Their first and last records.
-    Records,
-}
-
-impl Step {
-    /// Takes the steps in their order, each for all keys, while `prefetch` returns true for one of them.
-    #[inline]
-    pub fn take_all<K>(
-        keys: &(impl Iterator<Item = K> + Clone),
-        prefetch: impl Fn(K, Step) -> bool,
-    ) {
-        use Step::{Entry, Index, Records, Roots, Trees};
-        for step in [Index, Entry, Trees, Roots, Records] {
-            if !keys
-                .clone()
-                .fold(false, |more, key| more | prefetch(key, step))
-            {
-                return;
-            }
-        }
-    }
-}
 
 /// The dictionary of one shard.
 pub struct Store {
@@ -371,7 +338,7 @@ impl Store {
     /// entry is in the index: take the first step for several keys, so that their fetches overlap, then the second.
     /// Returns whether the next step may fetch more.
     #[inline]
-    pub fn prefetch(&self, hash: KeyHash, step: Step) -> bool {
+    pub fn prefetch(&self, hash: KeyHash, step: prefetch::Step) -> bool {
         self.dict.prefetch(hash.0, step)
     }
 
