@@ -56,7 +56,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::wire::quote::{Unbalanced, split_line};
+use crate::wire::quote::{Unbalanced, split_command};
 
 use connection::ConnectionError;
 use options::{Mode, Options, Parsed};
@@ -171,7 +171,7 @@ impl Failure {
 /// Splits a line into arguments, with Redis's quoting.
 fn split_args(line: &[u8]) -> Result<Vec<Vec<u8>>, Unbalanced> {
     let (mut text, mut ranges) = (Vec::new(), Vec::new());
-    split_line(line, &mut text, &mut ranges)?;
+    split_command(line, &mut text, &mut ranges)?;
     let args = ranges.into_iter().map(|range| text[range].to_vec());
     Ok(args.collect())
 }

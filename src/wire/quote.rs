@@ -22,13 +22,33 @@ pub fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c)
 }
 
-/// Splits a line into arguments. Argument `i` is `text[ranges[i]]`; both buffers are cleared first. What follows `SQL`
-/// or `TABLE` is one argument.
+/// Splits a line into arguments. Argument `i` is `text[ranges[i]]`; both buffers are cleared first.
 ///
 /// # Errors
 /// A quote is not closed, or its closing quote is not followed by a blank.
 pub fn split_line(
     line: &[u8],
+    text: &mut Vec<u8>,
+    ranges: &mut Vec<Range<usize>>,
+) -> Result<(), Unbalanced> {
+    split(line, &[], text, ranges)
+}
+
+/// As [`split_line`], for a command: the text after `SQL` or `TABLE` is one argument.
+///
+/// # Errors
+/// As [`split_line`].
+pub fn split_command(
+    line: &[u8],
+    text: &mut Vec<u8>,
+    ranges: &mut Vec<Range<usize>>,
+) -> Result<(), Unbalanced> {
+    split(line, &VERBATIM, text, ranges)
+}
+
+fn split(
+    line: &[u8],
+    verbatim: &[&[u8]],
     text: &mut Vec<u8>,
     ranges: &mut Vec<Range<usize>>,
 ) -> Result<(), Unbalanced> {
@@ -46,7 +66,7 @@ pub fn split_line(
         at = take_argument(line, at, text)?;
         ranges.push(start..text.len());
         let is_first = ranges.len() == 1;
-        if is_first && VERBATIM.iter().any(|name| text.eq_ignore_ascii_case(name)) {
+        if is_first && verbatim.iter().any(|name| text.eq_ignore_ascii_case(name)) {
             let start = text.len();
             text.extend_from_slice(line[at..].trim_ascii());
             ranges.extend((start < text.len()).then_some(start..text.len()));
@@ -239,6 +259,16 @@ mod tests {
         assert_eq!(split(b"'open\\'"), None);
         assert_eq!(split(b"\"a\\"), None);
         assert_eq!(split(b""), args(&[]));
+    }
+
+    #[test]
+    fn only_commands_keep_the_text_after_sql() {
+        let line = b"sQl 'a  b' c ";
+        assert_eq!(split(line), args(&["sQl", "a  b", "c"]));
+        let (mut text, mut ranges) = (Vec::new(), Vec::new());
+        split_command(line, &mut text, &mut ranges).unwrap();
+        assert_eq!(text, b"sQl'a  b' c");
+        assert_eq!(ranges, [0..3, 3..11]);
     }
 
     #[test]

@@ -401,7 +401,7 @@ impl Parser {
     fn split(&mut self, line: &[u8]) -> Result<(), ProtocolError> {
         self.is_unquoted = memchr::memchr2(b'"', b'\'', line).is_some();
         if self.is_unquoted {
-            return quote::split_line(line, &mut self.unquoted, &mut self.ranges)
+            return quote::split_command(line, &mut self.unquoted, &mut self.ranges)
                 .map_err(|quote::Unbalanced| ProtocolError::UnbalancedQuotes);
         }
         self.ranges.clear();
