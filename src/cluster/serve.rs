@@ -142,7 +142,8 @@ fn run_or_reject(
         return false;
     }
     let mut out = std::mem::take(&mut node.scratch.forwarded);
-    let mut ctx = Context::new(node, net, Reply::new(&mut out, format), link);
+    let reply = Reply::new(&mut out, format).with_bytes_max(node.config.options.output_bytes_max);
+    let mut ctx = Context::new(node, net, reply, link);
     ctx.db = db;
     ctx.request.bytes = request.args.iter().map(<[u8]>::len).sum();
     ctx.request.is_repeated = flags & REPEATED != 0;
@@ -155,6 +156,7 @@ fn run_or_reject(
         client: 0,
     });
     let flow = run(&mut ctx, request);
+    ctx.reply.fail_if_over_limit(0);
     match flow {
         Flow::Pending | Flow::Locked => {}
         Flow::Continue => answer::respond(node, link, id, Response::Reply(&out)),

@@ -36,7 +36,7 @@ use crate::store::hyperloglog_ops;
 use crate::store::prefetch::Step;
 use crate::store::{Entry, HashSeed, KeyHash, Store, lcs, multi_key, sort, stream};
 use crate::topology::map::META;
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
 use memory::Removed;
@@ -310,7 +310,7 @@ impl Keyspace {
         let mut swapped = None;
         for index in self.range_of(only) {
             let mut unread = Vec::new();
-            let mut reply = Reply::new(&mut unread, ReplyFormat::Resp2);
+            let mut reply = Reply::discarded(&mut unread);
             match self.shards[index].apply_next(&mut reply, |_, _| {}) {
                 Some(Applied::Flushed(freed)) => self.removed.waiting.push(*freed),
                 Some(Applied::Swapped(one, other)) => swapped = Some((one, other)),
@@ -608,7 +608,7 @@ impl Keyspace {
             Counted::Exists | Counted::Del => Action::Exists,
         };
         let mut unread = Vec::new();
-        let mut reply = Reply::new(&mut unread, ReplyFormat::Resp2);
+        let mut reply = Reply::discarded(&mut unread);
         self.read_one(&Op { db, key, action }, at_ms, &mut reply, changes);
         found
     }

@@ -7,7 +7,7 @@ use crate::command::op::{Action, Op};
 use crate::config::DATABASES;
 use crate::store::databases::Databases;
 use crate::store::{Entry, HashSeed};
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::Reply;
 
 /// A store that takes more memory is not kept for the next transaction.
 const KEPT_BYTES_MAX: usize = 2 << 20;
@@ -41,10 +41,7 @@ impl Overlay {
             .filter(|(_, keys)| !keys.is_empty())
         {
             while let Some(key) = &keys.pop_last() {
-                let (action, reply) = (
-                    Action::Del,
-                    &mut Reply::new(&mut unread, ReplyFormat::Resp2),
-                );
+                let (action, reply) = (Action::Del, &mut Reply::discarded(&mut unread));
                 self.store.apply(&Op { db, key, action }, 0, reply);
             }
             drop(self.store.take_deferred_free());

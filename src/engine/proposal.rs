@@ -21,7 +21,7 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::shared::Shared;
 use crate::slot;
 use crate::store::{Entry, HashSeed, WRONG_TYPE};
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
 use super::batches::{Changes, ChangesAnswer, PendingWork};
@@ -286,7 +286,7 @@ impl<'k> Proposal<'k> {
     fn record(&mut self, op: &Op<'_>) {
         if let Some(overlay) = &mut self.overlay {
             let mut unread = Vec::new();
-            let mut reply = Reply::new(&mut unread, ReplyFormat::Resp2);
+            let mut reply = Reply::discarded(&mut unread);
             let lookup = |db| self.keyspace.lookup(db, op.key, self.at_ms);
             overlay.apply(op, lookup, self.at_ms, &mut reply);
         }

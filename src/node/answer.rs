@@ -327,6 +327,7 @@ fn put_in_order(
         match outcome {
             Outcome::NotLeader => reject_forwarded(ctx.node, ctx.conn, last.shard, number),
             _ => {
+                ctx.reply.fail_if_over_limit(begin);
                 let reply = Response::Reply(ctx.reply.written_from(begin));
                 respond(ctx.node, ctx.conn, number, reply);
             }
@@ -491,7 +492,7 @@ fn apply_changes(ctx: &mut Context<'_, '_, '_>, changes: &Changes) {
     let (mut deleted, mut unread, mut swaps) = (0, Vec::new(), Vec::new());
     for &slot in &changes.slots {
         unread.clear();
-        let mut reply = Reply::new(&mut unread, ReplyFormat::Resp2);
+        let mut reply = Reply::discarded(&mut unread);
         if slot == slot::ALL {
             let swapped = engine.keyspace.apply_flush(None);
             swapped.into_iter().for_each(|it| swaps.push(it));

@@ -39,7 +39,7 @@ use crate::shard::section::{self, Section};
 use crate::shard::{NO_REPLICA, Shard};
 use crate::store::HashSeed;
 use crate::topology::map::{META, shard_name};
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::Reply;
 
 const USAGE: &str = "\
 Usage: marline check DIR [--encryption-keys FILE] [--verbose]
@@ -352,7 +352,7 @@ fn summary(meta: &Meta) -> String {
 fn apply_committed(mut shard: Shard) -> Shard {
     shard.process_ready(None, 1);
     let mut ignored = Vec::new();
-    let mut reply = Reply::new(&mut ignored, ReplyFormat::Resp2);
+    let mut reply = Reply::discarded(&mut ignored);
     while shard.apply_next(&mut reply, |_, _| {}).is_some() {}
     shard
 }

@@ -47,7 +47,7 @@ use crate::reactor::limits::{Limits, ListenOptions};
 use crate::reactor::net::Net;
 use crate::shard::TICK_NANOS;
 use crate::testing::buggify::{self, Size};
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::Reply;
 
 use session::SessionFactory;
 
@@ -179,7 +179,7 @@ fn log_loading(node: &Node) {
 /// Breaks watches and sends notifications for expired keys.
 fn report_expired(cx: &mut Cx<'_, Node>) {
     let mut unread = Vec::new();
-    let reply = Reply::new(&mut unread, ReplyFormat::Resp2);
+    let reply = Reply::discarded(&mut unread);
     let mut ctx = Context::new(cx.app, &mut cx.net, reply, ConnId::NONE);
     notifications::report_changes(&mut ctx);
 }

@@ -47,7 +47,7 @@ use crate::store::databases::Databases;
 use crate::store::prefetch::Step;
 use crate::store::usage::Tracking;
 use crate::store::{DeferredFree, Entry, HashSeed, KeyHash, Source};
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::Reply;
 use group::Group;
 use members::Members;
 use meta::Part;
@@ -396,7 +396,7 @@ impl Shard {
             && self.next_committed().is_some_and(|(at, _)| at == index)
         {
             unread.clear();
-            let mut reply = Reply::new(&mut unread, ReplyFormat::Resp2);
+            let mut reply = Reply::discarded(&mut unread);
             if let Some(Applied::Flushed(all)) = self.apply_next(&mut reply, &mut touched) {
                 dropped(*all);
             }

@@ -28,7 +28,7 @@ use crate::store::HashSeed;
 use crate::store::databases::Databases;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::shard_name;
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::Reply;
 
 /// A shard that is being restored.
 pub struct Recovery {
@@ -307,7 +307,7 @@ impl Recovery {
             match change {
                 Change::One(op) => {
                     self.unread.clear();
-                    let mut reply = Reply::new(&mut self.unread, ReplyFormat::Resp2);
+                    let mut reply = Reply::discarded(&mut self.unread);
                     match self.store.keeps_next_reply() {
                         true => self.store.apply_kept(&op, at_ms, &mut reply),
                         false => self.store.apply(&op, at_ms, &mut reply),

@@ -167,10 +167,10 @@ impl Databases {
     pub fn apply_kept(&mut self, op: &Op<'_>, at_ms: u64, reply: &mut Reply<'_>) -> Effect {
         let is_resp3 = self.replies.open().is_some_and(|it| it.is_resp3);
         let format = [ReplyFormat::Resp2, ReplyFormat::Resp3][usize::from(is_resp3)];
-        let mut text = Vec::new();
-        let effect = self.apply(op, at_ms, &mut Reply::new(&mut text, format));
-        self.replies.add_part(&text, at_ms);
-        reply.raw(&text);
+        let (effect, text) = reply.tee(format, RecentReplies::REPLY_BYTES_MAX, |reply| {
+            self.apply(op, at_ms, reply)
+        });
+        self.replies.add_part(text.as_deref(), at_ms);
         effect
     }
 
@@ -394,7 +394,7 @@ mod tests {
             expire_at_ms: None,
         };
         let mut unread = Vec::new();
-        let mut reply = Reply::new(&mut unread, ReplyFormat::Resp2);
+        let mut reply = Reply::discarded(&mut unread);
         databases.apply(&Op { db, key, action }, 0, &mut reply);
     }
 

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::command::encode::Transaction;
+use crate::wire::reply::REPLY_TOO_LONG;
 
 /// How long a reply is kept, in milliseconds: longer than any wait for a new leader.
 const KEPT_MS: u64 = 60_000;
@@ -23,12 +24,22 @@ pub(super) struct RecentReplies {
     /// Time and id of each, the oldest first.
     order: VecDeque<(u64, u64)>,
     bytes: usize,
-    /// The transaction that is being applied, and its reply so far.
-    open: Option<(Transaction, Vec<u8>)>,
+    /// The transaction that is being applied, and its reply so far, unless that is too long.
+    open: Option<(Transaction, Option<Vec<u8>>)>,
 }
 
 impl RecentReplies {
+    /// An error is kept in place of a longer reply, which would displace all others.
+    pub(super) const REPLY_BYTES_MAX: usize = BYTES_MAX / 2;
+
+    fn add_too_long(&mut self, id: u64, at_ms: u64) {
+        self.add(id, format!("-{REPLY_TOO_LONG}\r\n").as_bytes(), at_ms);
+    }
+
     pub(super) fn add(&mut self, id: u64, reply: &[u8], at_ms: u64) {
+        if reply.len() > Self::REPLY_BYTES_MAX {
+            return self.add_too_long(id, at_ms);
+        }
         self.bytes += reply.len() + OVERHEAD;
         self.order.push_back((at_ms, id));
         if let Some(old) = self.by_id.insert(id, reply.into()) {
@@ -45,7 +56,7 @@ impl RecentReplies {
 
     pub(super) fn begin(&mut self, transaction: Transaction) {
         let text = format!("*{}\r\n", transaction.count).into_bytes();
-        self.open = Some((transaction, text));
+        self.open = Some((transaction, Some(text)));
     }
 
     /// The transaction that is being applied, if its reply is to be kept.
@@ -54,16 +65,22 @@ impl RecentReplies {
         self.open.as_ref().map(|(transaction, _)| *transaction)
     }
 
-    /// Adds the reply to the next operation of the transaction.
-    pub(super) fn add_part(&mut self, reply: &[u8], at_ms: u64) {
+    /// Adds the reply to the next operation of the transaction; `None`: it is too long.
+    pub(super) fn add_part(&mut self, reply: Option<&[u8]>, at_ms: u64) {
         let Some((mut transaction, mut text)) = self.open.take() else {
             return;
         };
-        text.extend_from_slice(reply);
+        match (&mut text, reply) {
+            (Some(text), Some(reply)) if text.len() + reply.len() <= Self::REPLY_BYTES_MAX => {
+                text.extend_from_slice(reply);
+            }
+            _ => text = None,
+        }
         transaction.count = transaction.count.saturating_sub(1);
-        match transaction.count {
-            0 => self.add(transaction.id, &text, at_ms),
-            _ => self.open = Some((transaction, text)),
+        match (transaction.count, text) {
+            (0, Some(text)) => self.add(transaction.id, &text, at_ms),
+            (0, None) => self.add_too_long(transaction.id, at_ms),
+            (_, text) => self.open = Some((transaction, text)),
         }
     }
 
@@ -77,6 +94,15 @@ impl RecentReplies {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_reply_is_kept_as_an_error_and_displaces_no_other() {
+        let mut replies = RecentReplies::default();
+        replies.add(1, b"one", 1);
+        replies.add(2, &vec![0; BYTES_MAX], 1);
+        assert_eq!(replies.get(1), Some(&b"one"[..]));
+        assert!(replies.get(2).unwrap().starts_with(b"-ERR"));
+    }
 
     #[test]
     fn old_replies_are_removed() {
@@ -93,9 +119,11 @@ mod tests {
             (replies.get(1), replies.get(3)),
             (None, Some(&b"three"[..]))
         );
-        replies.add(4, &vec![0; BYTES_MAX], KEPT_MS + 2);
-        assert!(replies.by_id.is_empty() && replies.order.is_empty());
-        assert_eq!(replies.bytes, 0);
+        for id in [4, 5] {
+            replies.add(id, &vec![0; BYTES_MAX / 2], KEPT_MS + 2);
+        }
+        assert_eq!((replies.by_id.len(), replies.order.len()), (1, 1));
+        assert_eq!(replies.bytes, BYTES_MAX / 2 + OVERHEAD);
     }
 
     #[test]
@@ -106,9 +134,9 @@ mod tests {
             is_resp3: false,
             count: 2,
         });
-        replies.add_part(b":1\r\n", 1);
+        replies.add_part(Some(b":1\r\n"), 1);
         assert!(replies.open().is_some() && replies.get(id).is_none());
-        replies.add_part(b"+OK\r\n", 1);
+        replies.add_part(Some(b"+OK\r\n"), 1);
         assert!(replies.open().is_none());
         assert_eq!(replies.get(id), Some(&b"*2\r\n:1\r\n+OK\r\n"[..]));
     }

@@ -8,9 +8,13 @@ use crate::command::op::{Encoding, ValueType};
 use crate::command::operands::Page;
 use crate::command::parse::{as_c_string, double};
 use crate::command::sort::{Pattern, Sort};
+use crate::config::VALUE_BYTES_MAX;
 use crate::wire::reply::Reply;
 
 const NOT_NUMBERS: &str = "ERR One or more scores can't be converted into double";
+const TOO_LARGE: &str = "ERR the result of SORT is too large";
+/// Values that all GET patterns may produce together.
+const VALUES_MAX: usize = 1 << 25;
 
 /// The result: elements, or what GET has found, `None` for absent keys.
 pub type Sorted<'e> = Vec<Option<&'e [u8]>>;
@@ -18,7 +22,7 @@ pub type Sorted<'e> = Vec<Option<&'e [u8]>>;
 /// Sorts. `lookup` finds a key at the time `at_ms`.
 ///
 /// # Errors
-/// The key has another type, or a number is compared that is none.
+/// The key has another type, a compared value is not a number, or the result is too large.
 pub fn sorted<'e>(
     sort: &Sort<'_>,
     lookup: &dyn Fn(&[u8]) -> Option<Entry<'e>>,
@@ -42,6 +46,9 @@ pub fn sorted<'e>(
             all.skip(sort.page.offset).take(sort.page.limit).collect()
         }
     };
+    if page.len() * sort.get.len() > VALUES_MAX {
+        return Err(TOO_LARGE);
+    }
     let values = |element| {
         sort.get
             .iter()
@@ -161,11 +168,18 @@ pub fn reply<'e>(
 }
 
 /// The result as a list to store. Absent values become empty ones.
-pub fn to_list(found: &Sorted<'_>) -> (Encoding, Vec<u8>) {
+///
+/// # Errors
+/// The list would be longer than the longest value.
+pub fn to_list(found: &Sorted<'_>) -> Result<(Encoding, Vec<u8>), &'static str> {
+    let bytes: usize = found.iter().flatten().map(|value| value.len()).sum();
+    if bytes > VALUE_BYTES_MAX {
+        return Err(TOO_LARGE);
+    }
     let mut list = Collection::empty(ValueType::List, Vec::new());
     let values = found.iter().map(|value| value.unwrap_or_default());
     values.for_each(|value| list.insert(usize::MAX, value));
     let (view, mut flat) = (list.view(), Vec::new());
     view.flatten(0..view.len(), &mut flat);
-    (view.encoding, flat)
+    Ok((view.encoding, flat))
 }

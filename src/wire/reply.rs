@@ -21,6 +21,9 @@ use base64::Engine;
 use super::{number, quote};
 use crate::shared::{Insertion, SharedSlice};
 
+/// The error that replaces a reply above a limit.
+pub const REPLY_TOO_LONG: &str = "ERR the command was executed, but its reply is too long";
+
 /// The format of a connection's replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReplyFormat {
@@ -79,8 +82,13 @@ impl<'o> Reply<'o> {
         }
     }
 
-    /// Omits strings that would make the buffer longer than `bytes_max`. The connection will be closed for its output
-    /// limit, so such a reply is not worth building.
+    /// A writer for a reply that no client receives, e.g. on a follower. It omits all strings.
+    pub fn discarded(out: &'o mut Vec<u8>) -> Self {
+        Reply::new(out, ReplyFormat::Resp2).with_bytes_max(0)
+    }
+
+    /// Omits strings that would make the buffer longer than `bytes_max`: a short command can request a long value many
+    /// times. See [`is_over_limit`](Self::is_over_limit).
     pub fn with_bytes_max(self, bytes_max: usize) -> Self {
         Reply { bytes_max, ..self }
     }
@@ -134,6 +142,32 @@ impl<'o> Reply<'o> {
     /// Returns true if a string was omitted: the reply must not be sent.
     pub fn is_over_limit(&self) -> bool {
         self.is_over_limit
+    }
+
+    /// If a string was omitted, replaces everything after the first `len` bytes by an error.
+    pub fn fail_if_over_limit(&mut self, len: usize) {
+        if std::mem::take(&mut self.is_over_limit) {
+            self.truncate(len);
+            self.error(REPLY_TOO_LONG);
+        }
+    }
+
+    /// Appends a reply that `write` builds, and returns a copy of it; `None` if it exceeds both the limit of this
+    /// writer and `kept_max` bytes.
+    pub fn tee<R>(
+        &mut self,
+        format: ReplyFormat,
+        kept_max: usize,
+        write: impl FnOnce(&mut Reply<'_>) -> R,
+    ) -> (R, Option<Vec<u8>>) {
+        let mut text = Vec::new();
+        let mut copy = Reply::new(&mut text, format).with_bytes_max(self.bytes_max.max(kept_max));
+        let (result, is_whole) = (write(&mut copy), !copy.is_over_limit);
+        self.is_over_limit |= !is_whole;
+        if !self.would_exceed_limit(&text) {
+            self.raw(&text);
+        }
+        (result, is_whole.then_some(text))
     }
 
     /// The current format.

@@ -43,7 +43,7 @@ impl Proposal<'_> {
     /// SORT with STORE.
     pub(super) fn sort(&mut self, sort: &Sort<'_>) -> ChangesAnswer {
         let found = sort::sorted(sort, &|key| self.lookup(self.db, key), self.at_ms);
-        let found = found.map(|found| (found.len(), sort::to_list(&found)));
+        let found = found.and_then(|found| Ok((found.len(), sort::to_list(&found)?)));
         let to = sort.to.unwrap_or_default();
         self.store_members(to, found, Event::SortStore)
     }
