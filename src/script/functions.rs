@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use mlua::{Function as Callback, Table, Value};
+use mlua::{RegistryKey, Table, Value};
 
 use super::library::{self, Libraries};
 use super::{Machine, Purpose, Stop};
@@ -21,7 +21,7 @@ pub struct Function {
     pub description: Option<Vec<u8>>,
     /// Bits of its [flags](library::flag_names).
     pub flags: u8,
-    pub(super) callback: Callback,
+    pub(super) callback: RegistryKey,
 }
 
 /// A library that was loaded.
@@ -201,10 +201,11 @@ impl Functions {
 impl Machine {
     /// Runs the code of a library, which registers its functions.
     fn load(&self, text: &[u8]) -> Result<Vec<Function>, String> {
-        self.present.begin();
+        self.begin();
+        self.lua.expire_registry_values();
         let text = self.lua.create_string(text);
         let loaded = text.and_then(|text| self.compile.call::<(Option<Table>, Value)>(text));
-        if self.present.stop.get() == Some(Stop::TooLong) {
+        if self.present.budget.stop.get() == Some(Stop::TooLong) {
             return Err("ERR Error registering functions: ERR FUNCTION LOAD timeout".to_owned());
         }
         match loaded {

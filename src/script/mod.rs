@@ -5,16 +5,21 @@
 //! ```
 //!
 //! A script has no access to files, processes or other scripts, and cannot change its environment (`prelude.lua`). It
-//! may execute [`INSTRUCTIONS_MAX`] instructions and use [`MEMORY_BYTES_MAX`] bytes, until its caller finds it
-//! overdue. Its random numbers are the same after each start, as in Redis.
+//! has a [budget] of instructions and time, and may use [`MEMORY_BYTES_MAX`] bytes. Its random numbers are the same
+//! after each start, as in Redis.
+//!
+//! Rust can hold only about 8,000 strings, tables and functions of a machine at once. Elements of tables are therefore
+//! converted one at a time, and compiled scripts are kept in Lua's registry.
 
 mod bits;
+mod budget;
 pub mod functions;
 mod json;
 pub mod library;
 mod msgpack;
 mod number;
 mod pack;
+mod pattern;
 mod value;
 
 use std::cell::Cell;
@@ -23,8 +28,8 @@ use std::fmt;
 use std::rc::Rc;
 
 use mlua::{
-    Function, HookTriggers, IntoLua, Lua, LuaOptions, MultiValue, StdLib, Table, Value, Variadic,
-    VmState,
+    Function, HookTriggers, IntoLua, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table,
+    Value, Variadic, VmState,
 };
 
 use scoped_tls_hkt::scoped_thread_local;
@@ -33,16 +38,13 @@ use crate::config::REDIS_VERSION;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
+use budget::{Budget, INSTRUCTIONS_CHECKED};
 use functions::Functions;
 
-/// Instructions of the virtual machine that one run may take: less than a second.
-const INSTRUCTIONS_MAX: u64 = 50_000_000;
-/// Instructions between two checks.
-const INSTRUCTIONS_CHECKED: u32 = 500;
 /// What a command counts, in instructions.
-const COMMAND_INSTRUCTIONS: u64 = 100;
-/// Initial capacity for a command and for its reply.
-const COMMAND_BYTES: usize = 128;
+const COMMAND_INSTRUCTIONS: usize = 100;
+/// Buffers of a command and its reply that are longer are not kept for the next one.
+const KEPT_BYTES_MAX: usize = 64 << 10;
 /// Memory of all scripts and their values.
 const MEMORY_BYTES_MAX: usize = 256 << 20;
 /// Scripts that were sent with EVAL and are kept for EVALSHA.
@@ -80,8 +82,9 @@ pub enum Stop {
 /// The state of the present run.
 #[derive(Default)]
 struct Run {
-    stop: Cell<Option<Stop>>,
-    instructions: Cell<u64>,
+    budget: Rc<Budget>,
+    /// Empty buffers for a command and its reply.
+    buffers: Cell<(OwnedArgs, Vec<u8>)>,
     /// The generator of `drand48`.
     random: Cell<u64>,
     /// Whether the script receives replies in RESP3.
@@ -89,28 +92,6 @@ struct Run {
 }
 
 impl Run {
-    fn begin(&self) {
-        self.stop.set(None);
-        self.instructions.set(0);
-        self.is_resp3.set(false);
-    }
-
-    /// Counts instructions. Returns an error if there were too many, or if they took too long.
-    fn count(&self, instructions: u64) -> mlua::Result<()> {
-        let count = self.instructions.get() + instructions;
-        self.instructions.set(count);
-        let is_checked =
-            count % u64::from(INSTRUCTIONS_CHECKED) < instructions && COMMANDS.is_set();
-        if count > INSTRUCTIONS_MAX || is_checked && COMMANDS.with(|commands| commands.is_overdue())
-        {
-            self.stop.set(self.stop.get().or(Some(Stop::TooLong)));
-        }
-        match self.stop.get() {
-            Some(_) => Err(mlua::Error::runtime("stopped")),
-            None => Ok(()),
-        }
-    }
-
     fn seed(&self, seed: i64) {
         self.random.set((seed as u64 & 0xffff_ffff) << 16 | 0x330e);
     }
@@ -151,7 +132,7 @@ pub enum Program {
 
 struct Script {
     text: Box<[u8]>,
-    compiled: Function,
+    compiled: RegistryKey,
 }
 
 /// All scripts of a node.
@@ -272,7 +253,7 @@ impl Scripts {
     /// Runs a script, which [`add`](Self::add) has returned, or a function, and replies with its result.
     ///
     /// # Errors
-    /// It was stopped: nothing was written to `reply`.
+    /// It was stopped: the caller discards `reply`, which may be incomplete.
     pub fn run(
         &self,
         program: &Program,
@@ -296,16 +277,24 @@ impl Scripts {
             reply.error(program.absent_text());
             return Ok(());
         };
-        let result = machine.run(callback, [keys, arguments], commands);
-        if let Some(stop) = machine.present.stop.get() {
-            return Err(stop);
-        }
-        match result {
-            Ok((true, value)) => value::reply(&value, machine.present.is_resp3.get(), reply),
-            Ok((false, error)) => reply.error_bytes(&describe(&error, name)),
-            Err(error) => reply.error(&format!("ERR {error} script: {name}")),
-        }
-        Ok(())
+        let Run {
+            budget, is_resp3, ..
+        } = &*machine.present;
+        COMMANDS.set(commands, || {
+            let result = machine.run(callback, [keys, arguments]);
+            if let Some(stop) = budget.stop.get() {
+                return Err(stop);
+            }
+            match result {
+                Ok((true, value)) => {
+                    let write = || value::reply(&value, is_resp3.get(), budget, reply);
+                    without_limit(&machine.lua, write).map_err(|_| Stop::TooLong)?;
+                }
+                Ok((false, error)) => reply.error_bytes(&describe(&error, name)),
+                Err(error) => reply.error(&format!("ERR {error} script: {name}")),
+            }
+            Ok(())
+        })
     }
 }
 
@@ -349,10 +338,10 @@ impl Machine {
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         let present = Rc::new(Run::default());
         present.random.set(RANDOM_SEED);
-        let counted = Rc::clone(&present);
+        let budget = Rc::clone(&present.budget);
         let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_CHECKED);
         lua.set_global_hook(triggers, move |_, _| {
-            counted.count(INSTRUCTIONS_CHECKED.into())?;
+            budget.count(INSTRUCTIONS_CHECKED as usize)?;
             Ok(VmState::Continue)
         })?;
         let native = native(&lua, &present)?;
@@ -370,14 +359,28 @@ impl Machine {
         })
     }
 
-    fn compile(&self, text: &[u8]) -> Result<Function, String> {
+    /// Prepares a compilation or a run.
+    fn begin(&self) {
+        self.present.budget.reset();
+        self.present.is_resp3.set(false);
+        // Lua 5.1 collects no garbage when an allocation fails: that of one script would fail all later ones.
+        if self.lua.used_memory() > MEMORY_BYTES_MAX / 2
+            && let Err(error) = without_limit(&self.lua, || self.lua.gc_collect())
+        {
+            log::warn!("cannot free the memory of scripts: {error}");
+        }
+    }
+
+    fn compile(&self, text: &[u8]) -> Result<RegistryKey, String> {
         let failed = |reason: &str| format!("ERR Error compiling script (new function): {reason}");
-        self.present.begin();
+        self.begin();
+        self.lua.expire_registry_values();
         let text = match text.strip_prefix(b"#!") {
             Some(rest) => self.lua.create_string([b"--", rest].concat()),
             None => self.lua.create_string(text),
         };
-        let compiled = text.and_then(|text| self.compile.call::<(Option<Function>, Value)>(text));
+        let compiled =
+            text.and_then(|text| self.compile.call::<(Option<RegistryKey>, Value)>(text));
         match compiled {
             Ok((Some(function), _)) => Ok(function),
             Ok((None, reason)) => Err(failed(&reason.to_string().unwrap_or_default())),
@@ -388,16 +391,15 @@ impl Machine {
     /// Returns whether the script or function has ended without an error, and its result or the error.
     fn run(
         &self,
-        callback: &Function,
+        callback: &RegistryKey,
         [keys, arguments]: [Args<'_>; 2],
-        commands: &mut dyn Commands,
     ) -> mlua::Result<(bool, Value)> {
-        self.present.begin();
+        self.begin();
         let strings = |args: Args<'_>| self.lua.create_sequence_from(args.iter().map(Text));
         without_limit(&self.lua, || {
             let (keys, arguments) = (strings(keys)?, strings(arguments)?);
             self.lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-            COMMANDS.set(commands, || self.run.call((callback, keys, arguments)))
+            self.run.call((callback, keys, arguments))
         })
     }
 }
@@ -420,46 +422,56 @@ fn without_limit<R>(lua: &Lua, create: impl FnOnce() -> mlua::Result<R>) -> mlua
     created
 }
 
-/// The command that a script has passed as arguments.
-fn request(values: &MultiValue) -> mlua::Result<OwnedArgs> {
-    let mut request = OwnedArgs::with_capacity(values.len(), COMMAND_BYTES);
+/// Appends the command that a script has passed as arguments.
+fn read_request(values: MultiValue, budget: &Budget, request: &mut OwnedArgs) -> mlua::Result<()> {
     for value in values {
         match value {
-            Value::String(text) => request.push(&text.as_bytes()),
+            Value::String(text) => {
+                let text = text.as_bytes();
+                budget.count_text(text.len())?;
+                request.push(&text);
+            }
             Value::Integer(number) => request.push(number.to_string().as_bytes()),
-            Value::Number(number) => request.push(number::general(*number, 17).as_bytes()),
+            Value::Number(number) => request.push(number::general(number, 17).as_bytes()),
             _ => {
                 let text = "ERR Lua redis lib command arguments must be strings or integers";
                 return Err(ErrorReply::raise(text.as_bytes()));
             }
         }
     }
-    if values.is_empty() {
+    if request.args().is_empty() {
         let text = "ERR Please specify at least one argument for this redis lib call";
         return Err(ErrorReply::raise(text.as_bytes()));
     }
-    Ok(request)
+    Ok(())
 }
 
 /// Executes a command of a script. An error reply is raised.
-fn execute(lua: &Lua, run: &Run, values: &MultiValue) -> mlua::Result<Value> {
-    run.count(COMMAND_INSTRUCTIONS)?;
-    let request = request(values)?;
+fn execute(lua: &Lua, run: &Run, values: MultiValue) -> mlua::Result<Value> {
+    run.budget.count(COMMAND_INSTRUCTIONS)?;
+    let (mut request, mut out) = run.buffers.take();
+    read_request(values, &run.budget, &mut request)?;
     let format = match run.is_resp3.get() {
         true => ReplyFormat::Resp3,
         false => ReplyFormat::Resp2,
     };
-    let mut out = Vec::with_capacity(COMMAND_BYTES);
-    if !COMMANDS
-        .with(|commands| commands.execute(request.args(), &mut Reply::new(&mut out, format)))
-    {
-        run.stop.set(Some(Stop::ByCaller));
+    let mut reply = Reply::new(&mut out, format).with_bytes_max(MEMORY_BYTES_MAX);
+    if !COMMANDS.with(|commands| commands.execute(request.args(), &mut reply)) {
+        run.budget.stop.set(Some(Stop::ByCaller));
         return Err(mlua::Error::runtime("stopped"));
     }
-    match out.strip_prefix(b"-") {
-        Some(text) => Err(ErrorReply::raise(text.trim_ascii_end())),
-        None => value::read(lua, &out, run.is_resp3.get()),
+    reply.fail_if_over_limit(0);
+    if let Some(text) = out.strip_prefix(b"-") {
+        return Err(ErrorReply::raise(text.trim_ascii_end()));
     }
+    run.budget.count_text(out.len())?;
+    let value = value::read(lua, &out, run.is_resp3.get());
+    if request.bytes() + out.len() <= KEPT_BYTES_MAX {
+        request.clear();
+        out.clear();
+        run.buffers.set((request, out));
+    }
+    value
 }
 
 /// The error reply that `redis.call` raises.
@@ -501,7 +513,7 @@ fn text(error: &Value) -> Option<(String, bool)> {
 
 /// An error at the present line of the script.
 fn failed<T>(lua: &Lua, reason: &str) -> mlua::Result<T> {
-    let place = place(lua).unwrap_or_default();
+    let place = place(lua).unwrap_or_else(|| "user_script".to_owned());
     Err(mlua::Error::runtime(format!("{place}: {reason}")))
 }
 
@@ -509,7 +521,7 @@ fn failed<T>(lua: &Lua, reason: &str) -> mlua::Result<T> {
 fn native(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     let native = lua.create_table()?;
     let state = Rc::clone(run);
-    let is_stopped = lua.create_function(move |_, ()| Ok(state.stop.get().is_some()))?;
+    let is_stopped = lua.create_function(move |_, ()| Ok(state.budget.stop.get().is_some()))?;
     native.set("is_stopped", is_stopped)?;
     let text = |_: &Lua, error: Value| Ok(text(&error).unzip());
     native.set("text", lua.create_function(text)?)?;
@@ -527,7 +539,7 @@ fn native(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
         };
         match low <= high {
             true => Ok(Value::Number(
-                (drawn * (high - low + 1) as f64).floor() + low as f64,
+                (drawn * (high as f64 - low as f64 + 1.0)).floor() + low as f64,
             )),
             false => failed(lua, "bad argument to 'random' (interval is empty)"),
         }
@@ -539,10 +551,11 @@ fn native(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
         Ok(())
     })?;
     native.set("seed", seed)?;
+    native.set("dry_run", run.budget.function(lua, pattern::dry_run)?)?;
     native.set("bit", bits::library(lua)?)?;
-    native.set("cjson", json::library(lua)?)?;
-    native.set("cmsgpack", msgpack::library(lua)?)?;
-    native.set("struct", pack::library(lua)?)?;
+    native.set("cjson", json::library(lua, &run.budget)?)?;
+    native.set("cmsgpack", msgpack::library(lua, &run.budget)?)?;
+    native.set("struct", pack::library(lua, &run.budget)?)?;
     native.set("redis", redis(lua, run)?)?;
     Ok(native)
 }
@@ -575,19 +588,20 @@ fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     redis.set("sha1hex", lua.create_function(sha1hex)?)?;
     let state = Rc::clone(run);
     let call =
-        move |lua: &Lua, values: MultiValue| without_limit(lua, || execute(lua, &state, &values));
+        move |lua: &Lua, values: MultiValue| without_limit(lua, || execute(lua, &state, values));
     redis.set("call", lua.create_function(call)?)?;
-    let check = |_: &Lua, values: MultiValue| {
-        let request = request(&values)?;
+    let check = |_: &Lua, budget: &Budget, values: MultiValue| {
+        let mut request = OwnedArgs::default();
+        read_request(values, budget, &mut request)?;
         let is_allowed = COMMANDS.with(|commands| commands.is_allowed(request.args()));
         is_allowed.ok_or_else(|| {
             ErrorReply::raise(b"ERR Invalid command passed to redis.acl_check_cmd()")
         })
     };
-    redis.set("acl_check_cmd", lua.create_function(check)?)?;
-    let state = Rc::clone(run);
-    let log = move |_: &Lua, (level, texts): (i64, Variadic<mlua::LuaString>)| {
-        state.count(COMMAND_INSTRUCTIONS)?;
+    redis.set("acl_check_cmd", run.budget.function(lua, check)?)?;
+    let log = |_: &Lua, budget: &Budget, (level, texts): (i64, Variadic<mlua::LuaString>)| {
+        let bytes: usize = texts.iter().map(|text| text.as_bytes().len()).sum();
+        budget.count(COMMAND_INSTRUCTIONS + bytes)?;
         let texts: Vec<String> = texts.iter().map(mlua::LuaString::to_string_lossy).collect();
         let level = match level {
             0 | 1 => log::Level::Debug,
@@ -598,7 +612,7 @@ fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
         log::log!(level, "script: {}", texts.join(" ").escape_debug());
         Ok(())
     };
-    redis.set("log", lua.create_function(log)?)?;
+    redis.set("log", run.budget.function(lua, log)?)?;
     let state = Rc::clone(run);
     let set_resp = move |_: &Lua, version: i64| match version {
         2 | 3 => {

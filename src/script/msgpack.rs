@@ -1,51 +1,60 @@
 //! The library `cmsgpack`: MessagePack (<https://github.com/msgpack/msgpack/blob/master/spec.md>), as lua-cmsgpack
 //! writes it.
 
+use std::rc::Rc;
+
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
+use super::budget::Budget;
 use super::failed;
+use super::value::count_pairs;
 
 /// Depth of tables; deeper ones are written as nil.
 const DEPTH_MAX: usize = 16;
 const MALFORMED: &str = "Bad data format in input.";
 const CUT: &str = "Missing bytes in input.";
 
-pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
+pub(super) fn library(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    let pack = |lua: &Lua, values: MultiValue| {
+    let pack = |lua: &Lua, budget: &Budget, values: MultiValue| {
         let mut out = Vec::new();
         for value in &values {
-            write(value, 0, &mut out)?;
+            write(budget, value, 0, &mut out)?;
         }
         lua.create_string(&out)
     };
-    library.set("pack", lua.create_function(pack)?)?;
-    let unpack = |lua: &Lua, text: LuaString| {
-        let (_, values) = read_all(lua, &text.as_bytes(), usize::MAX)?;
+    library.set("pack", budget.function(lua, pack)?)?;
+    let unpack = |lua: &Lua, budget: &Budget, text: LuaString| {
+        let (_, values) = read_all(lua, budget, &text.as_bytes(), usize::MAX)?;
         Ok(MultiValue::from_vec(values))
     };
-    library.set("unpack", lua.create_function(unpack)?)?;
+    library.set("unpack", budget.function(lua, unpack)?)?;
     // Both return the place of the next value first, or -1.
-    let unpack_some = |lua: &Lua, text: LuaString, limit: usize, from: Option<usize>| {
-        let (text, from) = (text.as_bytes(), from.unwrap_or_default());
-        let Some(rest) = text.get(from..) else {
-            return failed(lua, "Start offset greater than input length.");
+    let unpack_some =
+        |lua: &Lua, budget: &Budget, text: LuaString, limit: usize, from: Option<usize>| {
+            let (text, from) = (text.as_bytes(), from.unwrap_or_default());
+            let Some(rest) = text.get(from..) else {
+                return failed(lua, "Start offset greater than input length.");
+            };
+            let (used, mut values) = read_all(lua, budget, rest, limit)?;
+            let next = match used == rest.len() {
+                true => -1,
+                false => (from + used) as i64,
+            };
+            values.insert(0, Value::Integer(next));
+            Ok(MultiValue::from_vec(values))
         };
-        let (used, mut values) = read_all(lua, rest, limit)?;
-        let next = match used == rest.len() {
-            true => -1,
-            false => (from + used) as i64,
+    let unpack_one = move |lua: &Lua, budget: &Budget, (text, from): (LuaString, Option<usize>)| {
+        unpack_some(lua, budget, text, 1, from)
+    };
+    library.set("unpack_one", budget.function(lua, unpack_one)?)?;
+    let unpack_limit =
+        move |lua: &Lua,
+              budget: &Budget,
+              (text, limit, from): (LuaString, usize, Option<usize>)| {
+            unpack_some(lua, budget, text, limit, from)
         };
-        values.insert(0, Value::Integer(next));
-        Ok(MultiValue::from_vec(values))
-    };
-    let unpack_one =
-        move |lua: &Lua, (text, from): (LuaString, Option<usize>)| unpack_some(lua, text, 1, from);
-    library.set("unpack_one", lua.create_function(unpack_one)?)?;
-    let unpack_limit = move |lua: &Lua, (text, limit, from): (LuaString, usize, Option<usize>)| {
-        unpack_some(lua, text, limit, from)
-    };
-    library.set("unpack_limit", lua.create_function(unpack_limit)?)?;
+    library.set("unpack_limit", budget.function(lua, unpack_limit)?)?;
     Ok(library)
 }
 
@@ -97,7 +106,8 @@ fn write_integer(number: i64, out: &mut Vec<u8>) {
     }
 }
 
-fn write(value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
+fn write(budget: &Budget, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
+    budget.count_value(value)?;
     match value {
         Value::Boolean(value) => out.push(0xc2 | u8::from(*value)),
         Value::Integer(number) => write_integer(*number, out),
@@ -115,21 +125,21 @@ fn write(value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
             out.extend_from_slice(&text);
         }
         Value::Table(table) if depth < DEPTH_MAX => {
-            let pairs = table.pairs::<Value, Value>();
-            let pairs: mlua::Result<Vec<(Value, Value)>> = pairs.collect();
-            let (pairs, len) = (pairs?, table.raw_len());
-            let is_place = |(key, _): &(Value, Value)| matches!(key, Value::Integer(at) if (1..=len as i64).contains(at));
-            if pairs.len() == len && pairs.iter().all(is_place) {
+            let (len, mut is_array) = (table.raw_len(), true);
+            let count = count_pairs(table, budget, |key| {
+                is_array &= key.as_usize().is_some_and(|at| (1..=len).contains(&at));
+            })?;
+            if is_array && count == len {
                 write_len(len, (0x90, 16), [0, 0xdc, 0xdd], out);
                 for at in 1..=len {
-                    write(&table.raw_get(at)?, depth + 1, out)?;
+                    write(budget, &table.raw_get(at)?, depth + 1, out)?;
                 }
             } else {
-                write_len(pairs.len(), (0x80, 16), [0, 0xde, 0xdf], out);
-                for (key, value) in &pairs {
-                    write(key, depth + 1, out)?;
-                    write(value, depth + 1, out)?;
-                }
+                write_len(count, (0x80, 16), [0, 0xde, 0xdf], out);
+                table.for_each(|key, value| {
+                    write(budget, &key, depth + 1, out)?;
+                    write(budget, &value, depth + 1, out)
+                })?;
             }
         }
         _ => out.push(0xc0),
@@ -138,10 +148,15 @@ fn write(value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
 }
 
 /// Reads up to `limit` values. Returns how many bytes they take.
-fn read_all(lua: &Lua, text: &[u8], limit: usize) -> mlua::Result<(usize, Vec<Value>)> {
+fn read_all(
+    lua: &Lua,
+    budget: &Budget,
+    text: &[u8],
+    limit: usize,
+) -> mlua::Result<(usize, Vec<Value>)> {
     let (mut rest, mut values) = (text, Vec::new());
     while !rest.is_empty() && values.len() < limit {
-        match read(lua, &mut rest, 0)? {
+        match read(lua, budget, &mut rest, 0)? {
             Ok(value) => values.push(value),
             Err(reason) => return failed(lua, reason),
         }
@@ -200,7 +215,13 @@ fn read_head<'t>(text: &mut &'t [u8]) -> Result<Read<'t>, &'static str> {
     })
 }
 
-fn read(lua: &Lua, text: &mut &[u8], depth: usize) -> mlua::Result<Result<Value, &'static str>> {
+fn read(
+    lua: &Lua,
+    budget: &Budget,
+    text: &mut &[u8],
+    depth: usize,
+) -> mlua::Result<Result<Value, &'static str>> {
+    budget.count_text(0)?;
     if depth > 100 {
         return Ok(Err(MALFORMED));
     }
@@ -218,15 +239,15 @@ fn read(lua: &Lua, text: &mut &[u8], depth: usize) -> mlua::Result<Result<Value,
         Read::Array(len) => {
             let table = lua.create_table()?;
             for at in 1..=len {
-                table.raw_set(at, valid!(read(lua, text, depth + 1)?))?;
+                table.raw_set(at, valid!(read(lua, budget, text, depth + 1)?))?;
             }
             Value::Table(table)
         }
         Read::Map(len) => {
             let table = lua.create_table()?;
             for _ in 0..len {
-                let key = valid!(read(lua, text, depth + 1)?);
-                table.raw_set(key, valid!(read(lua, text, depth + 1)?))?;
+                let key = valid!(read(lua, budget, text, depth + 1)?);
+                table.raw_set(key, valid!(read(lua, budget, text, depth + 1)?))?;
             }
             Value::Table(table)
         }

@@ -1,7 +1,10 @@
 //! The library `struct`: values in the layout of C (<https://www.inf.puc-rio.br/~roberto/struct/>).
 
+use std::rc::Rc;
+
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
+use super::budget::{Budget, VALUE_INSTRUCTIONS};
 use super::failed;
 
 /// Longest integer, in bytes.
@@ -85,12 +88,17 @@ fn parse(format: &[u8]) -> Result<Vec<(Field, bool, usize)>, String> {
     Ok(fields)
 }
 
-pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
+fn fields(lua: &Lua, budget: &Budget, format: &[u8]) -> mlua::Result<Vec<(Field, bool, usize)>> {
+    budget.count(format.len() * VALUE_INSTRUCTIONS)?;
+    parse(format).or_else(|reason| failed(lua, &reason))
+}
+
+pub(super) fn library(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    library.set("pack", lua.create_function(pack)?)?;
-    library.set("unpack", lua.create_function(unpack)?)?;
-    let size = |lua: &Lua, format: LuaString| {
-        let fields = parse(&format.as_bytes()).or_else(|reason| failed(lua, &reason))?;
+    library.set("pack", budget.function(lua, pack)?)?;
+    library.set("unpack", budget.function(lua, unpack)?)?;
+    let size = |lua: &Lua, budget: &Budget, format: LuaString| {
+        let fields = fields(lua, budget, &format.as_bytes())?;
         let mut end: usize = 0;
         for (field, _, align) in fields {
             end = end.next_multiple_of(align);
@@ -104,7 +112,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         }
         Ok(end)
     };
-    library.set("size", lua.create_function(size)?)?;
+    library.set("size", budget.function(lua, size)?)?;
     Ok(library)
 }
 
@@ -116,8 +124,12 @@ fn put(mut bytes: Vec<u8>, is_big_endian: bool, out: &mut Vec<u8>) {
     out.append(&mut bytes);
 }
 
-fn pack(lua: &Lua, (format, values): (LuaString, Variadic<Value>)) -> mlua::Result<LuaString> {
-    let fields = parse(&format.as_bytes()).or_else(|reason| failed(lua, &reason))?;
+fn pack(
+    lua: &Lua,
+    budget: &Budget,
+    (format, values): (LuaString, Variadic<Value>),
+) -> mlua::Result<LuaString> {
+    let fields = fields(lua, budget, &format.as_bytes())?;
     let (mut out, mut values) = (Vec::new(), values.into_iter());
     for (field, is_big_endian, align) in fields {
         out.resize(out.len().next_multiple_of(align), 0);
@@ -126,6 +138,7 @@ fn pack(lua: &Lua, (format, values): (LuaString, Variadic<Value>)) -> mlua::Resu
             continue;
         }
         let value = values.next().unwrap_or_default();
+        budget.count_value(&value)?;
         let number = lua.coerce_number(value.clone())?;
         let text = lua.coerce_string(value)?;
         match (field, number, text) {
@@ -161,9 +174,10 @@ fn pack(lua: &Lua, (format, values): (LuaString, Variadic<Value>)) -> mlua::Resu
 
 fn unpack(
     lua: &Lua,
+    budget: &Budget,
     (format, text, from): (LuaString, LuaString, Option<usize>),
 ) -> mlua::Result<MultiValue> {
-    let fields = parse(&format.as_bytes()).or_else(|reason| failed(lua, &reason))?;
+    let fields = fields(lua, budget, &format.as_bytes())?;
     let text = text.as_bytes();
     let (mut at, mut values) = (from.unwrap_or(1).max(1) - 1, Vec::new());
     for (field, is_big_endian, align) in fields {
@@ -185,38 +199,18 @@ fn unpack(
             return failed(lua, "data string too short");
         };
         at += bytes.len() + usize::from(field == Field::Text);
-        let mut ordered = bytes.to_vec();
-        if is_big_endian {
-            ordered.reverse();
-        }
-        let whole = |len: usize| {
-            let mut whole = ordered.clone();
-            whole.resize(len, 0);
-            whole
+        let append = |bits: u64, &byte: &u8| bits << 8 | u64::from(byte);
+        let bits = || match is_big_endian {
+            true => bytes.iter().fold(0, append),
+            false => bytes.iter().rfold(0, append),
         };
         values.push(match field {
             Field::Padding => continue,
             Field::Text | Field::Bytes(_) => Value::String(lua.create_string(bytes)?),
-            Field::Float => {
-                let bits = whole(4)
-                    .iter()
-                    .rev()
-                    .fold(0, |bits, &byte| bits << 8 | u32::from(byte));
-                Value::Number(f32::from_bits(bits).into())
-            }
-            Field::Double => {
-                let bits = whole(8)
-                    .iter()
-                    .rev()
-                    .fold(0, |bits, &byte| bits << 8 | u64::from(byte));
-                Value::Number(f64::from_bits(bits))
-            }
+            Field::Float => Value::Number(f32::from_bits(bits() as u32).into()),
+            Field::Double => Value::Number(f64::from_bits(bits())),
             Field::Integer(len, is_signed) => {
-                let bits = whole(8)
-                    .iter()
-                    .take(8)
-                    .rev()
-                    .fold(0, |bits, &byte| bits << 8 | u64::from(byte));
+                let bits = bits();
                 let unused = 64 - 8 * len.min(8) as u32;
                 Value::Number(match is_signed {
                     true => ((bits << unused).cast_signed() >> unused) as f64,

@@ -6,9 +6,14 @@ local native = ...
 local error, type, tostring, select, next, rawset, rawget = error, type, tostring, select, next, rawset, rawget
 local pcall, xpcall, setmetatable, getmetatable, setfenv = pcall, xpcall, setmetatable, getmetatable, setfenv
 local pairs, ipairs, loadstring, byte, concat, rep = pairs, ipairs, loadstring, string.byte, table.concat, string.rep
-local resume, collectgarbage = coroutine.resume, collectgarbage
+local resume, collectgarbage, unpack, tonumber = coroutine.resume, collectgarbage, unpack, tonumber
+local insert, remove = table.insert, table.remove
+local find, match, gmatch, gsub, dry_run = string.find, string.match, string.gmatch, string.gsub, native.dry_run
 -- Longest string that string.rep makes: a loop in C cannot be interrupted.
 local REPEATED_BYTES_MAX = 64 * 1024 * 1024
+-- No array that fits into the memory of scripts has a larger index. With larger ones, `unpack` overflows its count of
+-- results (CVE-2025-46817), and `table.insert` shifts absent elements for minutes.
+local INDEX_MAX = 2 ^ 24
 
 -- By protected table: its contents.
 local protected = setmetatable({}, { __mode = "k" })
@@ -30,10 +35,16 @@ local function unless_stopped(...)
   return ...
 end
 
+-- An error of a function that is wrapped here names the line of the script.
+local function relocated(reason)
+  local text = type(reason) == "string" and match(reason, "^prelude:%d+(: .*)")
+  return text and (native.place() or "user_script") .. text or reason
+end
+
 -- An error table, or an error of a native function, becomes its text when it is caught.
 local function caught(ok, reason, ...)
   if not ok then
-    reason = native.text(reason) or type(reason) == "table" and rawget(reason, "err") or reason
+    reason = native.text(reason) or type(reason) == "table" and rawget(reason, "err") or relocated(reason)
   end
   return unless_stopped(ok, reason, ...)
 end
@@ -42,7 +53,7 @@ local globals = {
   assert = assert, bit = protect(native.bit), cjson = protect(native.cjson),
   cmsgpack = protect(native.cmsgpack), struct = protect(native.struct), error = error, ipairs = ipairs,
   math = math, rawequal = rawequal, rawget = rawget, select = select, string = string, table = table,
-  tonumber = tonumber, tostring = tostring, type = type, unpack = unpack, _VERSION = _VERSION,
+  tonumber = tonumber, tostring = tostring, type = type, _VERSION = _VERSION,
 }
 local absent = {
   __index = function(_, name)
@@ -60,7 +71,21 @@ getmetatable("").__metatable = false
 
 function globals.pcall(...) return caught(pcall(...)) end
 
-function globals.xpcall(f, handler, ...) return unless_stopped(xpcall(f, handler, ...)) end
+-- The handler of the error that stops a script would run without a count of its instructions.
+function globals.xpcall(f, handler)
+  return unless_stopped(xpcall(f, function(reason) return native.is_stopped() or handler(relocated(reason)) end))
+end
+
+local function check_index(index, reason)
+  index = tonumber(index) or 0
+  if not (-INDEX_MAX < index and index < INDEX_MAX) then error(reason) end
+end
+
+function globals.unpack(t, first, last)
+  if first then check_index(first, "too many results to unpack") end
+  check_index(last or type(t) == "table" and #t, "too many results to unpack")
+  return unpack(t, first, last)
+end
 
 function globals.next(t, key) return next(protected[t] or t, key) end
 
@@ -112,6 +137,27 @@ function string.rep(text, count)
 end
 string.dump = nil
 
+function string.find(...) dry_run("find", ...) return find(...) end
+function string.match(...) dry_run("match", ...) return match(...) end
+function string.gmatch(...) dry_run("gmatch", ...) return gmatch(...) end
+function string.gsub(...) dry_run("gsub", ...) return gsub(...) end
+string.gfind = string.gmatch
+
+local function check_shift(t, position)
+  check_index(position, "position out of bounds")
+  check_index(type(t) == "table" and #t, "position out of bounds")
+end
+
+function table.insert(...)
+  if select("#", ...) == 3 then check_shift(...) end
+  insert(...)
+end
+
+function table.remove(t, position)
+  if position then check_shift(t, position) end
+  return remove(t, position)
+end
+
 math.random, math.randomseed = native.random, native.seed
 coroutine.resume = function(...) return unless_stopped(resume(...)) end
 globals.coroutine = protect(coroutine)
@@ -149,18 +195,18 @@ globals.redis = protect(redis)
 
 local function handler(reason)
   local text, is_reply = native.text(reason)
-  if is_reply then
-    reason = { err = text }
-  elseif type(reason) ~= "table" then
-    reason = { err = "ERR " .. (text or tostring(reason)) }
+  if type(reason) == "table" then
+    text = rawget(reason, "err")
+  elseif not is_reply then
+    text = "ERR " .. (text or tostring(relocated(reason)))
   end
-  reason.place = native.place()
-  return reason
+  return { err = text, place = native.place() }
 end
 
 -- Compiles a script. Returns nil and the reason if it is invalid.
 local function compile(text)
-  local chunk, reason = loadstring(text, "@user_script")
+  -- After a blank, the text is never taken for bytecode.
+  local chunk, reason = loadstring(" " .. text, "@user_script")
   return chunk and setfenv(chunk, environment), reason
 end
 

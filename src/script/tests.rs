@@ -25,6 +25,10 @@ impl Commands for Echo {
                 reply.nil();
                 reply.simple("fine");
             }
+            b"MANY" => {
+                reply.array(20_000);
+                (0..20_000).for_each(|_| reply.bulk(b"x"));
+            }
             _ => reply.error("ERR not known"),
         }
         true
@@ -51,6 +55,10 @@ fn results_are_replies() {
     let mut scripts = Scripts::default();
     for (text, expected) in [
         ("return 3.99", "3"),
+        (
+            "for i = 1, 99 do assert(cjson.decode(('%.17g'):format(i / 7e-3)) == i / 7e-3) end",
+            "null",
+        ),
         ("return {1, 'two', {3}, nil, 5}", r#"[1,"two",[3]]"#),
         ("return redis.call('ECHO', 1.5)", r#""1.5""#),
         ("return redis.call('LIST')", r#"[7,null,"fine"]"#),
@@ -127,6 +135,15 @@ fn a_script_that_takes_too_much_is_stopped() {
         "while true do pcall(function() while true do end end) end",
         "local f = function() while true do end end while true do coroutine.resume(coroutine.create(f)) end",
         "while true do redis.call('ECHO', 'x') end",
+        "local f = function() while true do end end xpcall(f, f)",
+        "local t = {} t[1], t[2] = t, t return t",
+        "local t = {} for i = 1, 60 do t = {t, t} end return cjson.encode(t)",
+        "local t = {} for i = 1, 60 do t[i] = t end return cmsgpack.pack(t)",
+        "return ('a'):rep(100):find(('a*'):rep(20) .. 'b')",
+        "return ('a'):rep(100):match(('a-'):rep(20) .. 'b', -99)",
+        "return ('a'):rep(1e6):gsub('%bab', '')",
+        "return ('a'):rep(1e6):gfind('a+b')()",
+        "return ('a'):rep(3e6):find(('a'):rep(1e6) .. 'b', 1, true)",
     ] {
         assert_eq!(run(&mut scripts, text), Err(Stop::TooLong), "{text}");
     }
@@ -135,7 +152,97 @@ fn a_script_that_takes_too_much_is_stopped() {
     let greedy = "local t = {} for i = 1, 1e6 do t[i] = ('x'):rep(1e6) .. i end";
     let reply = run(&mut scripts, greedy).unwrap();
     assert!(reply.contains("memory"), "{reply}");
-    assert_eq!(run(&mut scripts, "return 1").as_deref(), Ok("1"));
+    assert_eq!(
+        run(&mut scripts, "return #('x'):rep(1e7)").as_deref(),
+        Ok("10000000")
+    );
+}
+
+#[test]
+fn tables_with_many_strings_are_converted_whole() {
+    let mut scripts = Scripts::default();
+    for (result, count) in [
+        ("t", 20_000),
+        ("redis.call('MANY')", 20_000),
+        ("{map = t}", 20_000),
+        ("{set = set}", 20_000),
+        ("cjson.decode(cjson.encode(t))", 20_000),
+        ("cmsgpack.unpack(cmsgpack.pack(t))", 20_000),
+        ("{set = cmsgpack.unpack(cmsgpack.pack(set))}", 20_000),
+        ("redis.call('ECHO', unpack(t, 1, 7900))", 1),
+    ] {
+        let fill = "local t, set = {}, {} for i = 1, 20000 do t[i] = 'x' set['x' .. i] = true end";
+        let reply = run(&mut scripts, &format!("{fill} return {result}")).unwrap();
+        assert_eq!(reply.matches("\"x").count(), count, "{result}");
+    }
+}
+
+#[test]
+fn many_scripts_and_functions_can_be_loaded() {
+    let mut scripts = Scripts::default();
+    for number in 0..10_000 {
+        let text = format!("return {number}");
+        scripts.add(text.as_bytes(), false).unwrap();
+    }
+    assert_eq!(run(&mut scripts, "return 9999").as_deref(), Ok("9999"));
+    for number in 0..100 {
+        let body = "for i = 1, 100 do redis.register_function('f' .. i, function() end) end";
+        let code = format!("#!lua name=l{number}\n{body}");
+        let added = scripts
+            .functions
+            .add(&mut Libraries::new(), code.as_bytes(), false);
+        added.unwrap();
+    }
+}
+
+#[test]
+fn arguments_that_would_crash_lua_are_errors() {
+    let mut scripts = Scripts::default();
+    for (text, expected) in [
+        (
+            "unpack({}, 0, 2147483647)",
+            "user_script:1: too many results",
+        ),
+        (
+            "unpack({}, -2147483648, 1)",
+            "user_script:1: too many results",
+        ),
+        (
+            "string.find(('a'):rep(3e5), ('a?'):rep(3e5))",
+            "pattern too complex",
+        ),
+        (
+            "string.find(nil, 'a')",
+            "user_script:1: bad argument #1 to 'find'",
+        ),
+        (
+            "string.gsub('a', '[a', '')",
+            "user_script:1: malformed pattern",
+        ),
+        ("table.insert({}, -2147483647, 1)", "out of bounds"),
+        ("cmsgpack.unpack(('\\161a'):rep(20000))", "stack"),
+        (
+            "struct.unpack(('c1'):rep(20000), ('a'):rep(20000))",
+            "stack",
+        ),
+    ] {
+        let reply = run(&mut scripts, text).unwrap();
+        assert!(reply.contains(expected), "{text}: {reply}");
+    }
+    let near_the_limit = "local t = {} for i = 1, 8000 do t[i] = 'x' end
+        for n = 7970, 8000 do for _, f in ipairs({redis.call, cmsgpack.pack, struct.pack}) do
+            pcall(function() f('LIST', unpack(t, 1, n)) end)
+            pcall(function() f({{{'x'}}}, unpack(t, 1, n)) end)
+        end end return 1";
+    assert_eq!(run(&mut scripts, near_the_limit).as_deref(), Ok("1"));
+}
+
+#[test]
+fn bytecode_is_rejected() {
+    let lua = Lua::new();
+    let bytecode = lua.load("return 1").into_function().unwrap().dump(true);
+    let reason = Scripts::default().add(&bytecode, true).unwrap_err();
+    assert!(reason.contains("unexpected symbol"), "{reason}");
 }
 
 #[test]

@@ -10,19 +10,31 @@
 //! | nil | `false`, or nil after `redis.setresp(3)` | nil |
 //! | | `true` | 1, or true after `redis.setresp(3)` |
 
-use mlua::{Lua, Table, Value};
+use mlua::{IntoLua, Lua, Table, Value};
 
 use crate::wire::decode::{Decoder, Limits};
 use crate::wire::reply::Reply;
 use crate::wire::{decode, number};
 
+use super::budget::Budget;
+
 /// Depth of tables in a reply.
 const DEPTH_MAX: usize = 100;
 
-/// An error of `redis.pcall`.
-pub(super) fn error(lua: &Lua, text: &[u8]) -> mlua::Result<Value> {
-    let table = lua.create_table()?;
-    table.raw_set("err", lua.create_string(text)?)?;
+/// A table with one field.
+fn with_field(lua: &Lua, name: &str, value: impl IntoLua) -> mlua::Result<Value> {
+    lua.create_table_from([(name, value)]).map(Value::Table)
+}
+
+/// An array with these values.
+pub(super) fn array(
+    lua: &Lua,
+    values: impl ExactSizeIterator<Item = mlua::Result<Value>>,
+) -> mlua::Result<Value> {
+    let table = lua.create_table_with_capacity(values.len(), 0)?;
+    for (at, value) in values.enumerate() {
+        table.raw_seti(at + 1, value?)?;
+    }
     Ok(Value::Table(table))
 }
 
@@ -33,6 +45,7 @@ pub(super) fn read(lua: &Lua, reply: &[u8], is_resp3: bool) -> mlua::Result<Valu
     let line = &reply[1.min(reply.len())..line_end];
     match (reply.first(), number::parse_i64(line)) {
         (Some(b':'), Some(number)) => return Ok(Value::Number(number as f64)),
+        (Some(b'+'), _) => return with_field(lua, "ok", lua.create_string(line)?),
         (Some(b'$'), Some(-1)) => return Ok(Value::Boolean(false)),
         (Some(b'$'), Some(len @ 0..)) => {
             let text = reply.get(line_end + 2..line_end + 2 + len as usize);
@@ -47,107 +60,128 @@ pub(super) fn read(lua: &Lua, reply: &[u8], is_resp3: bool) -> mlua::Result<Valu
     decoder.feed(reply);
     match decoder.next_value() {
         Ok(Some(value)) => convert(lua, &value, is_resp3),
-        _ => error(lua, b"ERR malformed reply"),
+        _ => with_field(lua, "err", "ERR malformed reply"),
     }
 }
 
 fn convert(lua: &Lua, value: &decode::Value, is_resp3: bool) -> mlua::Result<Value> {
     use decode::Value as Read;
-    let with_field = |name: &str, value: Value| {
-        let table = lua.create_table()?;
-        table.raw_set(name, value)?;
-        Ok(Value::Table(table))
-    };
     let string = |text: &[u8]| lua.create_string(text).map(Value::String);
     match value {
-        Read::Simple(text) => with_field("ok", string(text)?),
-        Read::Error(text) => error(lua, text),
+        Read::Simple(text) => with_field(lua, "ok", string(text)?),
+        Read::Error(text) => with_field(lua, "err", string(text)?),
         Read::Int(number) => Ok(Value::Number(*number as f64)),
         Read::Bulk(text) => string(text),
         Read::Nil if is_resp3 => Ok(Value::Nil),
         Read::Nil => Ok(Value::Boolean(false)),
-        Read::Array(values) => {
-            let values: mlua::Result<Vec<Value>> = values
-                .iter()
-                .map(|value| convert(lua, value, is_resp3))
-                .collect();
-            Ok(Value::Table(lua.create_sequence_from(values?)?))
-        }
+        Read::Array(values) => array(lua, values.iter().map(|it| convert(lua, it, is_resp3))),
         Read::Map(pairs) => {
             let map = lua.create_table()?;
             for (key, value) in pairs {
                 map.raw_set(convert(lua, key, is_resp3)?, convert(lua, value, is_resp3)?)?;
             }
-            with_field("map", Value::Table(map))
+            with_field(lua, "map", Value::Table(map))
         }
         Read::Set(members) => {
             let set = lua.create_table()?;
             for member in members {
                 set.raw_set(convert(lua, member, is_resp3)?, true)?;
             }
-            with_field("set", Value::Table(set))
+            with_field(lua, "set", Value::Table(set))
         }
         Read::Double(text) => {
             let number = String::from_utf8_lossy(text).parse().unwrap_or(f64::NAN);
-            with_field("double", Value::Number(number))
+            with_field(lua, "double", Value::Number(number))
         }
         _ => string(value.text().unwrap_or_default().as_bytes()),
     }
 }
 
-/// Replies with the result of a script.
-pub(super) fn reply(value: &Value, is_resp3: bool, reply: &mut Reply<'_>) {
-    write(value, is_resp3, 0, reply);
+/// Replies with the result of a script. After an error, the reply is incomplete.
+pub(super) fn reply(
+    value: &Value,
+    is_resp3: bool,
+    budget: &Budget,
+    reply: &mut Reply<'_>,
+) -> mlua::Result<()> {
+    Writer {
+        is_resp3,
+        budget,
+        reply,
+    }
+    .write(value, 0)
 }
 
-fn write(value: &Value, is_resp3: bool, depth: usize, reply: &mut Reply<'_>) {
-    match value {
-        Value::String(text) => reply.bulk(&text.as_bytes()),
-        Value::Integer(number) => reply.int(*number),
-        Value::Number(number) => reply.int(*number as i64),
-        Value::Boolean(value) if is_resp3 => reply.boolean(*value),
-        Value::Boolean(true) => reply.int(1),
-        Value::Table(_) if depth == DEPTH_MAX => {
-            reply.error("ERR reached lua stack limit");
+struct Writer<'w, 'o> {
+    is_resp3: bool,
+    budget: &'w Budget,
+    reply: &'w mut Reply<'o>,
+}
+
+impl Writer<'_, '_> {
+    fn write(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
+        self.budget.count_value(value)?;
+        match value {
+            Value::String(text) => self.reply.bulk(&text.as_bytes()),
+            Value::Integer(number) => self.reply.int(*number),
+            Value::Number(number) => self.reply.int(*number as i64),
+            Value::Boolean(value) if self.is_resp3 => self.reply.boolean(*value),
+            Value::Boolean(true) => self.reply.int(1),
+            Value::Table(_) if depth == DEPTH_MAX => {
+                self.reply.error("ERR reached lua stack limit");
+            }
+            Value::Table(table) => self.write_table(table, depth + 1)?,
+            _ => self.reply.nil(),
         }
-        Value::Table(table) => write_table(table, is_resp3, depth, reply),
-        _ => reply.nil(),
+        Ok(())
+    }
+
+    fn write_table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+        let budget = self.budget;
+        let field = |name: &str| {
+            let value = table.raw_get(name)?;
+            budget.count_value(&value).map(|()| value)
+        };
+        let as_number = |value: Value| value.as_number().or(value.as_integer().map(|it| it as f64));
+        if let Value::String(text) = field("err")? {
+            self.reply.error_bytes(&text.as_bytes());
+        } else if let Value::String(text) = field("ok")? {
+            self.reply
+                .simple(&text.to_string_lossy().replace(['\r', '\n'], " "));
+        } else if let Some(number) = as_number(field("double")?) {
+            self.reply.double(number);
+        } else if let Value::Table(set) = field("set")? {
+            self.reply.set(count_pairs(&set, budget, |_| ())?);
+            set.for_each(|member, _: Value| self.write(&member, depth))?;
+        } else if let Value::Table(map) = field("map")? {
+            self.reply.map(count_pairs(&map, budget, |_| ())?);
+            map.for_each(|key, value| {
+                self.write(&key, depth)?;
+                self.write(&value, depth)
+            })?;
+        } else {
+            let len = table.sequence_values::<bool>().count();
+            budget.count(len)?;
+            self.reply.array(len);
+            for at in 1..=len {
+                self.write(&table.raw_get(at)?, depth)?;
+            }
+        }
+        Ok(())
     }
 }
 
-fn write_table(table: &Table, is_resp3: bool, depth: usize, reply: &mut Reply<'_>) {
-    let field = |name: &str| table.raw_get::<Value>(name).unwrap_or_default();
-    if let Value::String(text) = field("err") {
-        return reply.error_bytes(&text.as_bytes());
-    }
-    if let Value::String(text) = field("ok") {
-        return reply.simple(&text.to_string_lossy().replace(['\r', '\n'], " "));
-    }
-    match field("double") {
-        Value::Number(number) => return reply.double(number),
-        Value::Integer(number) => return reply.double(number as f64),
-        _ => {}
-    }
-    if let Value::Table(set) = field("set") {
-        let pairs: Vec<(Value, Value)> = set.pairs().filter_map(Result::ok).collect();
-        reply.set(pairs.len());
-        for (member, _) in &pairs {
-            write(member, is_resp3, depth + 1, reply);
-        }
-        return;
-    }
-    if let Value::Table(map) = field("map") {
-        let pairs: Vec<(Value, Value)> = map.pairs().filter_map(Result::ok).collect();
-        reply.map(pairs.len());
-        for (key, value) in &pairs {
-            write(key, is_resp3, depth + 1, reply);
-            write(value, is_resp3, depth + 1, reply);
-        }
-        return;
-    }
-    let values = (1..).map(|at: i64| table.raw_get::<Value>(at).unwrap_or_default());
-    let values: Vec<Value> = values.take_while(|value| !value.is_nil()).collect();
-    reply.array(values.len());
-    let values = values.iter();
-    values.for_each(|value| write(value, is_resp3, depth + 1, reply));
+/// The number of keys of a table, each of which is passed to `inspect`.
+pub(super) fn count_pairs(
+    table: &Table,
+    budget: &Budget,
+    mut inspect: impl FnMut(&Value),
+) -> mlua::Result<usize> {
+    let mut count = 0;
+    table.for_each(|key, _: bool| {
+        count += 1;
+        inspect(&key);
+        budget.count(1)
+    })?;
+    Ok(count)
 }

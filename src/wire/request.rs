@@ -236,6 +236,12 @@ impl OwnedArgs {
         self.ranges.push(start..self.text.len());
     }
 
+    /// Removes all arguments.
+    pub fn clear(&mut self) {
+        self.text.clear();
+        self.ranges.clear();
+    }
+
     /// Borrows the arguments.
     pub fn args(&self) -> Args<'_> {
         Args {

@@ -2,7 +2,8 @@
 
 import select
 
-from harness import check, equal, scenario
+from cluster import Cluster
+from harness import check, contains, equal, scenario
 from resp import encode
 from server import eventually
 
@@ -97,3 +98,29 @@ def a_pipeline_keeps_its_order_around_long_commands(server):
         replies = ["OK", "OK", 1_999, "OK", b"", [b"b"], "OK", 2 * MIB, "OK", b"\x0f\x0f", 0, 2]
         for _ in range(5):
             equal(list(client.pipeline(commands)), replies)
+
+
+@scenario(only_marline=True)
+def no_node_builds_a_reply_that_repeats_a_value_without_limit(_server):
+    """Each command asks for 1 GiB: of the leader, and with HGETEX also of the followers and of a recovery."""
+    with Cluster(options=("--client-output-limit", "8mb")) as cluster:
+        leader = cluster.busiest_leader()
+        follower = next(node for node in cluster.nodes if node is not leader)
+        equal([leader.call("HSET", "h", "f", "x" * MIB), leader.call("SADD", "s", "x" * MIB)], [1, 1])
+        fields = ["f"] * 1024
+        write = ["HGETEX", "h", "EX", 1000, "FIELDS", len(fields), *fields]
+        with follower.connect() as client:
+            for commands in ([["HMGET", "h", *fields]], [write], [["MULTI"], write, ["EXEC"]]):
+                contains(str(list(client.pipeline(commands))[-1]), "its reply is too long")
+            contains(str(client.call("SORT", "s", "ALPHA", *["GET", "#"] * 1024, "STORE", "l")), "too large")
+        follower.kill()
+        follower.start()
+        cluster.wait_until_equal()
+        for node in cluster.nodes:
+            check(node.memory("VmHWM") < 256 * MIB, f"{node} has used {node.memory('VmHWM') // MIB} MiB")
+
+
+@scenario(only_marline=True)
+def a_script_gets_an_error_for_a_reply_above_its_memory(server):
+    server.call("SETRANGE", "k", 8 * MIB, "x")
+    contains(str(server.call("EVAL", "return redis.call('MGET', unpack(KEYS))", 100, *["k"] * 100)), "reply is too long")
