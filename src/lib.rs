@@ -1,5 +1,8 @@
 //! Marline: a distributed key-value store and data processor that you drive by typing lines.
 //!
+//! The API consists of [`client`], [`reactor`] and the replies in [`wire::decode`]. The other modules are public only
+//! for the binary and the tests: they are hidden here, and change without notice.
+//!
 //! The modules are declared from the lowest layer to the highest. A module imports only from lower layers, never from
 //! another module of its own layer; `tests/layers.rs` reads this file and fails on any other import.
 //!
@@ -15,7 +18,7 @@
 //!  L4   topology/                    the cluster map and its changes
 //!  L3   store/  client/  access/     deterministic apply(operation, time) -> reply; the Rust client library; users and
 //!                                    their rights
-//!  L2   command/  tls/               the command table; arguments <-> commands <-> log records; certificates
+//!  L2   command/  script/  tls/      the command table; arguments <-> commands <-> log records; Lua; certificates
 //!  L1   reactor/  wire/  disk/  slot the event loop; the text protocol; files; key -> slot -> shard
 //!  L0   named  shared  config       enums with names; long values without copies; options, defaults and limits;
 //!       testing/                     failpoints for tests
@@ -23,38 +26,60 @@
 
 // L0
 #[macro_use]
+#[doc(hidden)]
 pub mod named;
+#[doc(hidden)]
 pub mod config;
+#[doc(hidden)]
 pub mod shared;
+#[doc(hidden)]
 pub mod testing;
 // L1
+#[doc(hidden)]
 pub mod disk;
 pub mod reactor;
+#[doc(hidden)]
 pub mod slot;
 pub mod wire;
 // L2
+#[doc(hidden)]
 pub mod command;
+#[doc(hidden)]
 pub mod script;
+#[doc(hidden)]
 pub mod tls;
 // L3
+#[doc(hidden)]
 pub mod access;
 pub mod client;
+#[doc(hidden)]
 pub mod store;
 // L4
+#[doc(hidden)]
 pub mod topology;
 // L5
+#[doc(hidden)]
 pub mod shard;
 // L6
+#[doc(hidden)]
 pub mod data;
 // L7
+#[doc(hidden)]
 pub mod balance;
+#[doc(hidden)]
 pub mod cli;
+#[doc(hidden)]
 pub mod engine;
+#[doc(hidden)]
 pub mod offline;
 // L8
+#[doc(hidden)]
 pub mod jobs;
+#[doc(hidden)]
 pub mod node;
 // L9
+#[doc(hidden)]
 pub mod cluster;
 // L10
+#[doc(hidden)]
 pub mod server;

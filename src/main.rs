@@ -19,8 +19,10 @@
 //! marline token [options]      creates a token with which clients authenticate
 //! ```
 
+use std::alloc::System;
 use std::process::exit;
 
+use cap::Cap;
 use marline::balance;
 use marline::cli::{self, Tool};
 use marline::jobs;
@@ -28,7 +30,12 @@ use marline::offline;
 use marline::server::process::{self, EXIT_USAGE};
 use marline::server::{log_output, manual};
 
+/// Counts the bytes that are allocated.
+#[global_allocator]
+static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
+
 fn main() {
+    marline::node::process::register_allocator(&ALLOCATOR);
     let args: Vec<String> = std::env::args().skip(1).collect();
     let (command, rest) = match args.split_first() {
         Some((first, rest)) if !first.starts_with('-') => (first.as_str(), rest),

@@ -2,16 +2,21 @@
 
 use std::alloc::System;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use cap::Cap;
 
-/// Counts the bytes that are allocated.
-#[global_allocator]
-static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
+static ALLOCATOR: OnceLock<&'static Cap<System>> = OnceLock::new();
 
-/// Bytes of allocated memory.
+/// Registers the global allocator, which counts the bytes for `maxmemory`. The binary declares it: a library that did
+/// would force it on every program that only wants the client.
+pub fn register_allocator(allocator: &'static Cap<System>) {
+    ALLOCATOR.get_or_init(|| allocator);
+}
+
+/// Bytes of allocated memory; 0 if no allocator is registered.
 pub fn allocated_bytes() -> usize {
-    ALLOCATOR.allocated()
+    ALLOCATOR.get().map_or(0, |allocator| allocator.allocated())
 }
 
 /// Bytes that this process can still write to the disk of `directory`; `None`: unknown.

@@ -12,10 +12,17 @@
 //! Deliberately absent: commands, keys and sockets.
 
 pub mod decode;
+#[doc(hidden)]
 pub mod encode;
+#[doc(hidden)]
 pub mod http;
+#[doc(hidden)]
 pub mod number;
+#[doc(hidden)]
 pub mod quote;
+#[doc(hidden)]
 pub mod rdb;
+#[doc(hidden)]
 pub mod reply;
+#[doc(hidden)]
 pub mod request;
