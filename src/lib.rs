@@ -1,7 +1,7 @@
 //! Marline: a distributed key-value store and data processor that you drive by typing lines.
 //!
-//! The API consists of [`client`], [`reactor`] and the replies in [`wire::decode`]. The other modules are public only
-//! for the binary and the tests: they are hidden here, and change without notice.
+//! The API consists of [`client`], [`reactor`], [`tls::read_client`] and [`wire::decode`]. The other modules are public
+//! only for the binary and the tests: they are hidden here, and change without notice.
 //!
 //! The modules are declared from the lowest layer to the highest. A module imports only from lower layers, never from
 //! another module of its own layer; `tests/layers.rs` reads this file and fails on any other import.
@@ -46,7 +46,6 @@ pub mod wire;
 pub mod command;
 #[doc(hidden)]
 pub mod script;
-#[doc(hidden)]
 pub mod tls;
 // L3
 #[doc(hidden)]

@@ -4,6 +4,7 @@
 //! later replies would be matched to the wrong command.
 
 use std::io::{self, ErrorKind, Write};
+use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use super::builder::Builder;
@@ -119,4 +120,45 @@ fn remaining(begun: Instant, timeout: Duration) -> Result<Duration, Cause> {
         Duration::ZERO => Err(Cause::Timeout(timeout)),
         remaining => Ok(remaining),
     }
+}
+
+/// Connects to the first reachable address of `name`.
+///
+/// # Errors
+/// Those of [`Stream::connect`].
+#[deprecated(note = "use `stream::Stream::connect`")]
+pub fn dial(name: impl ToSocketAddrs, timeout: Duration) -> io::Result<TcpStream> {
+    Ok(Stream::connect(name, timeout)?.socket)
+}
+
+/// State of a connection on which no reply is expected.
+#[deprecated(note = "use `stream::IdleState`")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Idle {
+    /// Open, without input.
+    Quiet,
+    /// There is unexpected input.
+    Input,
+    /// The peer has closed it.
+    Gone,
+}
+
+/// Returns the state of a connection on which no reply is expected, without waiting.
+#[deprecated(note = "use `stream::Stream::probe`")]
+#[expect(deprecated, reason = "its result is deprecated with it")]
+pub fn look(stream: &TcpStream) -> Idle {
+    match stream
+        .try_clone()
+        .map(|socket| Stream::from(socket).probe())
+    {
+        Ok(IdleState::Idle) => Idle::Quiet,
+        Ok(IdleState::HasInput) => Idle::Input,
+        Ok(IdleState::Closed) | Err(_) => Idle::Gone,
+    }
+}
+
+/// Whether a read or write ended by a timeout or a signal, and can be repeated.
+#[deprecated(note = "`stream::Stream::receive` returns 0 in these cases")]
+pub fn is_pause(error: &io::Error) -> bool {
+    is_interrupted(error)
 }

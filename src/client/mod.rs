@@ -49,7 +49,7 @@
 mod batch;
 pub mod builder;
 mod calls;
-mod connection;
+pub mod connection;
 pub mod error;
 pub mod pipeline;
 pub mod stream;

@@ -33,7 +33,7 @@ pub enum IdleState {
 /// A connection to a node.
 #[derive(Debug)]
 pub struct Stream {
-    socket: TcpStream,
+    pub(super) socket: TcpStream,
     tls: Option<Box<Encrypted>>,
 }
 

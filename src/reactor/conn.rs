@@ -24,6 +24,11 @@ use super::protocol::{Protocol, Reason};
 use super::timer::{NEVER, Nanos, after_ms};
 use super::transport::Transport;
 
+/// The protocol has paused reading.
+pub(super) const PAUSED_BY_PROTOCOL: u8 = 1;
+/// A policy around the protocol has paused reading.
+pub(super) const PAUSED_BY_POLICY: u8 = 2;
+
 /// State of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
@@ -91,8 +96,8 @@ pub(super) struct Conn<A: App> {
     /// Bytes discarded while lingering.
     pub(super) discarded: u32,
     generation: u32,
-    /// Whether the protocol has paused reading.
-    pub(super) is_paused: bool,
+    /// Why reading is paused: `PAUSED_BY` bits.
+    pub(super) paused: u8,
     /// A readable edge arrived, and no read has emptied the socket since.
     pub(super) readable: bool,
     /// No write was short since the last writable edge.
@@ -135,7 +140,7 @@ impl<A: App> Conn<A> {
             made_at: NEVER,
             discarded: 0,
             generation: 0,
-            is_paused: false,
+            paused: 0,
             readable: false,
             writable: phase != Phase::Connecting,
             peer_closed: false,
@@ -160,7 +165,7 @@ impl<A: App> Conn<A> {
     /// Returns true if a read may return something.
     pub(super) fn should_read(&self) -> bool {
         let is_reading = match self.phase {
-            Phase::Open => !self.is_paused,
+            Phase::Open => self.paused == 0,
             Phase::Handshaking | Phase::Lingering => true,
             _ => false,
         };

@@ -77,7 +77,8 @@
 //!   and [`timer`].
 //! - [`line`](mod@line), [`reconnect`]: reusable protocols and factories.
 //! - [`backend`]: the interface to the operating system, implemented by [`mio_backend`] with [`pool`], and by the
-//!   simulated network in `tests/simulation`.
+//!   simulated network of [`sim`].
+//! - [`policy`]: limits, timeouts and throttling for the connections of any factory.
 //! - [`transport`] and `handshake`: encrypted connections.
 //! - `core`, `conn`, `output`: the state. `port`, `connector`, `input`, `flush`, `close`: the phases of a turn.
 //!
@@ -116,11 +117,13 @@ pub mod line;
 pub mod mio_backend;
 pub mod net;
 mod output;
+pub mod policy;
 pub mod pool;
 mod port;
 pub mod protocol;
 pub mod reconnect;
 pub mod remote;
+pub mod sim;
 pub mod stats;
 pub mod timer;
 pub mod transport;
@@ -223,6 +226,12 @@ impl<B: Backend, A: App> Reactor<B, A> {
     pub fn next_wake(&mut self) -> Option<Nanos> {
         let now = self.backend.now();
         self.core.next_wake(now)
+    }
+
+    /// The former name of [`resource_usage`](Self::resource_usage).
+    #[deprecated(note = "renamed to `resource_usage`")]
+    pub fn holdings(&self) -> ResourceUsage {
+        self.resource_usage()
     }
 
     /// The resources in use.

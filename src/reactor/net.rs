@@ -18,7 +18,7 @@ use rustls::ClientConfig;
 
 use super::app::{App, Cx};
 use super::backend::{Backend, Lane, Lookup, NO_ADDRESS, Raw};
-use super::conn::{Congestion, End, Phase};
+use super::conn::{Congestion, End, PAUSED_BY_PROTOCOL, Phase};
 use super::connector::{Connector, Target};
 use super::core::{Core, Stopping};
 use super::id::{ConnId, ConnectorId, PortId};
@@ -143,6 +143,12 @@ impl<'a, A: App> Net<'a, A> {
         self.is_disconnecting_of(self.me)
     }
 
+    /// The former name of [`is_disconnecting`](Self::is_disconnecting).
+    #[deprecated(note = "renamed to `is_disconnecting`")]
+    pub fn is_losing(&self) -> bool {
+        self.is_disconnecting()
+    }
+
     /// [`is_disconnecting`](Self::is_disconnecting) of another connection.
     pub fn is_disconnecting_of(&self, id: ConnId) -> bool {
         let conn = self.core.conns.get(id);
@@ -191,15 +197,24 @@ impl<'a, A: App> Net<'a, A> {
 
     /// [`pause_reading`](Self::pause_reading) for another connection.
     pub fn pause_reading_of(&mut self, id: ConnId) {
-        if let Some(conn) = self.core.conns.get_mut(id) {
-            conn.is_paused = true;
-        }
+        self.pause(id, PAUSED_BY_PROTOCOL);
     }
 
     /// [`resume_reading`](Self::resume_reading) for another connection, e.g. from a timer.
     pub fn resume_reading_of(&mut self, id: ConnId) {
+        self.resume(id, PAUSED_BY_PROTOCOL);
+    }
+
+    /// Pauses input for one of the `PAUSED_BY` reasons, which are independent of each other.
+    pub(super) fn pause(&mut self, id: ConnId, reason: u8) {
         if let Some(conn) = self.core.conns.get_mut(id) {
-            conn.is_paused = false;
+            conn.paused |= reason;
+        }
+    }
+
+    pub(super) fn resume(&mut self, id: ConnId, reason: u8) {
+        if let Some(conn) = self.core.conns.get_mut(id) {
+            conn.paused &= !reason;
             self.core.enqueue(id);
         }
     }

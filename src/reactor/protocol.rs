@@ -72,7 +72,14 @@ pub trait Factory<A: App> {
 
     /// The message for a connection refused because of a limit: this factory's own, or
     /// [`Limits::connections_max`](super::limits::Limits). `None` closes it without a message.
-    fn refusal_message(&mut self, _peer: SocketAddr) -> Option<&[u8]> {
+    fn refusal_message(&mut self, peer: SocketAddr) -> Option<&[u8]> {
+        #[expect(deprecated, reason = "older factories implement it")]
+        self.refused(peer)
+    }
+
+    /// The former name of [`refusal_message`](Self::refusal_message), which calls it by default.
+    #[deprecated(note = "renamed to `refusal_message`")]
+    fn refused(&mut self, _peer: SocketAddr) -> Option<&[u8]> {
         None
     }
 }

@@ -10,7 +10,9 @@
 //! Deliberately absent: client certificates. Clients authenticate with a password, nodes with the cluster secret, whose
 //! proof is bound to the TLS connection.
 
+#[doc(hidden)]
 pub mod create;
+#[doc(hidden)]
 pub mod expiry;
 
 use std::path::Path;
@@ -38,6 +40,7 @@ const PLAINTEXT_REPLY: &[u8] =
 
 /// Algorithms, random numbers and time for TLS.
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct Environment {
     /// The algorithms and the source of random numbers.
     pub provider: Arc<CryptoProvider>,
@@ -60,6 +63,7 @@ impl Default for Environment {
     deprecated,
     reason = "it lacks post-quantum algorithms, whose library takes minutes to build"
 )]
+#[doc(hidden)]
 pub fn algorithms() -> CryptoProvider {
     ring::default_provider()
 }
@@ -69,6 +73,7 @@ pub fn algorithms() -> CryptoProvider {
 /// # Errors
 /// A file cannot be read or is invalid, others can access the key, or the certificate is not valid now. The text begins
 /// with the path.
+#[doc(hidden)]
 pub fn read(files: &TlsFiles) -> Result<TlsConfig, String> {
     let shown = files.key.display();
     require_private(&files.key)?;
@@ -97,6 +102,7 @@ pub fn read(files: &TlsFiles) -> Result<TlsConfig, String> {
 ///
 /// # Errors
 /// The certificate or the key is invalid, or they do not belong together.
+#[doc(hidden)]
 pub fn configure(
     environment: &Environment,
     chain: Vec<CertificateDer<'static>>,

@@ -32,9 +32,9 @@ use self::clock::Clock;
 use self::faults::Retry;
 use self::queue::Queue;
 use self::sockets::Sockets;
-use super::net::Faults;
-use marline::reactor::backend::{Job, Raw, Ready};
-use marline::reactor::timer::Nanos;
+use super::Faults;
+use crate::reactor::backend::{Job, Raw, Ready};
+use crate::reactor::timer::Nanos;
 
 mod clock;
 mod faults;

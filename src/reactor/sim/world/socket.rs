@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
 use super::{Event, FIRST_PORT, Socket, State, World};
-use marline::reactor::backend::{AcceptError, Raw, Ready};
+use crate::reactor::backend::{AcceptError, Raw, Ready};
 
 impl World {
     /// Returns true if a poll of `node` would report events or a wake-up.

@@ -4,7 +4,7 @@
 //! [`Clock::network_time_of`] is the inverse, rounded up: at the returned time the clock has reached the requested
 //! value, so a timer is due.
 
-use marline::reactor::timer::Nanos;
+use crate::reactor::timer::Nanos;
 
 const MILLION: u128 = 1_000_000;
 

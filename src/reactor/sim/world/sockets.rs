@@ -1,7 +1,7 @@
 //! The table of sockets. Their numbers are never reused, so the node of a closed socket is still known.
 
 use super::Socket;
-use marline::reactor::backend::Raw;
+use crate::reactor::backend::Raw;
 
 /// All sockets, open and closed.
 #[derive(Default)]

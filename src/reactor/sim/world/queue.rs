@@ -8,7 +8,7 @@ use std::collections::BinaryHeap;
 use slab::Slab;
 
 use super::Event;
-use marline::reactor::timer::Nanos;
+use crate::reactor::timer::Nanos;
 
 /// Time of an event, its sequence number, and its slot.
 type Key = Reverse<(Nanos, u64, usize)>;

@@ -1,4 +1,4 @@
-//! Injected faults of the simulated network, in addition to the random ones of [`Faults`](crate::net::Faults).
+//! Injected faults of the simulated network, in addition to the random ones of [`Faults`](crate::reactor::sim::Faults).
 //!
 //! Some faults hold events: a cut or clogged link, a paused node, stalled threads. Held events are processed in their
 //! original order when nothing holds them any more, those of a cut link with the next retransmission. A clog and a
@@ -13,9 +13,9 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
 use super::{Event, RETRANSMIT_NANOS, State, World, receiver};
-use crate::net::DRIFT_MAX_PPM;
-use marline::reactor::backend::Raw;
-use marline::reactor::timer::Nanos;
+use crate::reactor::backend::Raw;
+use crate::reactor::sim::DRIFT_MAX_PPM;
+use crate::reactor::timer::Nanos;
 
 /// How long a sender retransmits without an answer.
 const RETRY_TIMEOUT_NANOS: Nanos = 15_000_000_000;
