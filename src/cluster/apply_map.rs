@@ -24,6 +24,8 @@ use super::{handshake, links, snapshot_send, time};
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Key of the first cluster map in the meta shard.
 pub const FIRST_MAP_KEY: &[u8] = b"first-map";
+/// The same key in a cluster that release 4606e55 has created.
+pub const OLD_FIRST_MAP_KEY: &[u8] = b"founding";
 
 /// The operation that stores a text in the meta shard.
 pub fn put_text<'o>(key: &'o [u8], text: &'o [u8]) -> Op<'o> {
@@ -111,7 +113,7 @@ pub fn enter_cluster(
     });
 }
 
-fn persist_identity(files: &Files, shards: u16, seed: HashSeed) -> io::Result<()> {
+pub(super) fn persist_identity(files: &Files, shards: u16, seed: HashSeed) -> io::Result<()> {
     let unreadable = |damage: Damage| io::Error::other(damage.to_string());
     let stored = identity::read(files.disk.clone()).map_err(unreadable)?;
     if (stored.shards, stored.seed) == (shards, seed) {

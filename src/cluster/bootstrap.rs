@@ -180,7 +180,8 @@ fn send_first_map(cx: &mut Cx<'_, Node>, id: LinkId) {
 
 /// The first map, if this node has a replica of the meta shard.
 fn first_map(node: &Node) -> Option<Map> {
-    apply_map::read_map(node, FIRST_MAP_KEY).and_then(Result::ok)
+    let mut keys = [FIRST_MAP_KEY, apply_map::OLD_FIRST_MAP_KEY].into_iter();
+    keys.find_map(|key| apply_map::read_map(node, key))?.ok()
 }
 
 /// A node without a cluster repeats its plan, and asks all nodes that it is connected to, until it gets a map. A node

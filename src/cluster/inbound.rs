@@ -17,7 +17,7 @@ use crate::wire::number;
 use crate::wire::request::Args;
 
 use super::links::{self, FRAME_BYTES_MAX};
-use super::{apply_map, bootstrap, membership, time};
+use super::{apply_map, bootstrap, hash_seed, membership, time};
 
 /// REPL OPEN: the node sends its messages and requests on this connection from now on. Those on former ones must not
 /// run after newer ones. What this node has sent to it may not arrive any more either.
@@ -157,7 +157,10 @@ pub fn join(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 
 /// REPL MAP: the hash seed of the cluster, and its latest map.
 pub fn map(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    with_map(ctx, args, apply_map::on_map)
+    with_map(ctx, args, |ctx, map, seed| {
+        hash_seed::on_map(ctx, &map, seed);
+        apply_map::on_map(ctx, map, seed);
+    })
 }
 
 /// REPL BOOTSTRAP: the hash seed of the cluster, and its first map.

@@ -22,7 +22,7 @@
 //! - [`bootstrap`]: from a list of addresses to a cluster; [`apply_map`], [`membership`]: nodes join and leave;
 //!   [`leader_transfer`]: leaders move to where the map wants them; [`users`]: ACL SETUSER and DELUSER;
 //!   [`functions`]: libraries of functions; [`changed_map`]: the replies.
-//! - [`time`]: the time by which keys expire.
+//! - [`time`]: the time by which keys expire; [`hash_seed`]: the order in which SCAN returns them.
 //! - [`health`]: the state of the cluster in the log.
 //! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
 
@@ -34,6 +34,7 @@ pub mod changed_map;
 pub mod forward;
 pub mod functions;
 pub mod handshake;
+pub mod hash_seed;
 pub mod health;
 pub mod inbound;
 pub mod leader_transfer;
@@ -134,6 +135,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let batches = &node.engine.batches;
     node.waiting.latches.retry(batches, &mut cx.net);
     snapshot_receive::tick(cx.app);
+    hash_seed::tick(cx.app);
     fail_after_lost_leadership(cx.app);
     leader_transfer::advance(cx.app);
     let Some(peers) = &mut cx.app.peers else {

@@ -256,6 +256,11 @@ impl<T: 'static> Engine<T> {
         self.hash_seed
     }
 
+    /// Sets the seed of new hash tables. The caller rehashes the shards.
+    pub fn set_hash_seed(&mut self, seed: HashSeed) {
+        self.hash_seed = seed;
+    }
+
     /// Whether data are being loaded.
     pub fn is_loading(&self) -> bool {
         self.startup.is_loading()

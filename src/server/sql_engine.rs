@@ -3,17 +3,17 @@
 //! It is started when the node is ready, and again when it has ended. It ends with the node. Its configuration is JSON
 //! in its environment, which other users of the machine cannot read. It connects to a Unix socket in a directory of its
 //! own, where it also keeps what exceeds its memory. It writes heartbeats to its standard output, and is killed if
-//! they stop.
+//! they stop, or if the hash seed changes, from which its token is derived.
 
 use std::fs::{self, DirBuilder};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ring::hmac::{self, HMAC_SHA256, Key};
@@ -25,6 +25,7 @@ use crate::reactor::Reactor;
 use crate::reactor::app::Cx;
 use crate::reactor::mio_backend::MioBackend;
 use crate::reactor::remote::Remote;
+use crate::store::HashSeed;
 
 use super::session::SessionFactory;
 use super::unix_socket;
@@ -39,6 +40,8 @@ const READY_INTERVAL: Duration = Duration::from_millis(200);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// Time without a heartbeat after which the engine is killed.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time between two checks whether the hash seed has changed.
+const SEED_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest path of a Unix socket on Linux and macOS, in bytes.
 const SOCKET_PATH_MAX: usize = 100;
 
@@ -126,11 +129,35 @@ fn start_when_ready(cx: &mut Cx<'_, Node>, launch: Arc<Launch>) {
         return;
     }
     let configuration = configuration(cx.app, &launch.directory);
+    let (sender, updates) = mpsc::channel();
+    if cx.app.is_clustered() {
+        watch_seed(
+            cx,
+            cx.app.engine.hash_seed(),
+            launch.directory.clone(),
+            sender,
+        );
+    }
     #[expect(
         clippy::disallowed_methods,
         reason = "this thread only waits for the process"
     )]
-    std::thread::spawn(move || run(&launch, &configuration));
+    std::thread::spawn(move || run(&launch, configuration, &updates));
+}
+
+/// Sends a new configuration whenever the hash seed differs from the `known` one.
+fn watch_seed(
+    cx: &mut Cx<'_, Node>,
+    known: HashSeed,
+    directory: PathBuf,
+    updates: mpsc::Sender<String>,
+) {
+    let seed = cx.app.engine.hash_seed();
+    if seed == known || updates.send(configuration(cx.app, &directory)).is_ok() {
+        cx.net.call_later(SEED_INTERVAL, move |cx| {
+            watch_seed(cx, seed, directory, updates);
+        });
+    }
 }
 
 /// What the engine needs to know. The token proves to the engines of other nodes that it belongs to the cluster.
@@ -159,10 +186,10 @@ fn configuration(node: &Node, directory: &Path) -> String {
 }
 
 /// Runs the engine until the node ends.
-fn run(launch: &Launch, configuration: &str) {
+fn run(launch: &Launch, mut configuration: String, updates: &mpsc::Receiver<String>) {
     loop {
-        let how =
-            supervise(&launch.program, configuration).unwrap_or_else(|error| error.to_string());
+        let how = supervise(&launch.program, &mut configuration, updates)
+            .unwrap_or_else(|error| error.to_string());
         launch
             .remote
             .call(move |cx| queries::on_engine_exit(cx, &how));
@@ -174,20 +201,32 @@ fn run(launch: &Launch, configuration: &str) {
     }
 }
 
-/// Runs the engine until it exits or hangs. Returns the reason, for the log.
-fn supervise(program: &Path, configuration: &str) -> io::Result<String> {
+/// Runs the engine until it exits, hangs or gets another configuration. Returns the reason, for the log.
+fn supervise(
+    program: &Path,
+    configuration: &mut String,
+    updates: &mpsc::Receiver<String>,
+) -> io::Result<String> {
     let (mut heartbeats, output) = UnixStream::pair()?;
     heartbeats.set_read_timeout(Some(HEARTBEAT_TIMEOUT))?;
     let mut process = Command::new(program)
-        .env(CONFIGURATION, configuration)
+        .env(CONFIGURATION, &configuration)
         .stdout(OwnedFd::from(output))
         .spawn()?;
-    if io::copy(&mut heartbeats, &mut io::sink()).is_ok() {
-        return Ok(process.wait()?.to_string());
-    }
+    let reason = loop {
+        match heartbeats.read(&mut [0; 64]) {
+            Ok(0) => return Ok(process.wait()?.to_string()),
+            Err(error) if error.kind() != ErrorKind::Interrupted => {
+                break format!("killed after {HEARTBEAT_TIMEOUT:?} without a heartbeat");
+            }
+            _ => {}
+        }
+        if let Some(latest) = updates.try_iter().last() {
+            *configuration = latest;
+            break "stopped because the hash seed has changed".to_owned();
+        }
+    };
     process.kill()?;
     process.wait()?;
-    Ok(format!(
-        "killed after {HEARTBEAT_TIMEOUT:?} without a heartbeat"
-    ))
+    Ok(reason)
 }

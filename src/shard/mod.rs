@@ -171,6 +171,24 @@ impl Shard {
         shard
     }
 
+    /// Changes the hash seed, and with it every [`KeyHash`]. No snapshot may be in progress.
+    pub fn rehash(&mut self, seed: HashSeed) {
+        self.store.rehash(seed);
+        // Missing hashes of closed entries are computed when they are applied.
+        self.prefetched.clear();
+        for entry in &mut self.proposed {
+            entry.keys = Default::default();
+        }
+        self.open_keys.clear();
+        let mut rest = self.open.get(STAMP_BYTES..).unwrap_or_default();
+        while let Ok((change, used)) = encode::decode(rest) {
+            if let Change::One(op) = change {
+                self.open_keys.push(self.store.hash(op.key));
+            }
+            rest = &rest[used..];
+        }
+    }
+
     /// Adds an operation to the open entry.
     pub fn propose(&mut self, op: &Op<'_>) {
         self.begin_entry();

@@ -76,6 +76,19 @@ impl Databases {
         }
     }
 
+    /// The hash seed.
+    pub fn seed(&self) -> HashSeed {
+        self.seed
+    }
+
+    /// Changes the hash seed. Hashes every key, and copies no value. No snapshot may be in progress.
+    pub fn rehash(&mut self, seed: HashSeed) {
+        self.seed = seed;
+        for store in &mut self.stores {
+            store.dict.rehash(seed);
+        }
+    }
+
     /// A database; `None` if it has never had a key.
     #[inline]
     pub fn get(&self, db: u8) -> Option<&Store> {

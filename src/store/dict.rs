@@ -88,6 +88,21 @@ impl Dict {
         dict
     }
 
+    /// Rebuilds the tables for another seed. The entries stay where they are.
+    pub(super) fn rehash(&mut self, seed: HashSeed) {
+        assert!(self.snapshot.is_none(), "a snapshot is in progress");
+        let old = std::mem::replace(self, Dict::with_capacity(seed, self.keys()));
+        // The new tables have the snapshot number 0, so the next snapshot ignores the marks of their entries.
+        (self.heap, self.totals, self.snapshots) = (old.heap, old.totals, old.snapshots + 2);
+        for table in old.groups.into_iter().flatten() {
+            for at in table.addresses() {
+                let place = self.make_room(self.place_of_hash(hash_of(at, &self.heap, seed)));
+                table_mut(&mut self.groups, place.table)
+                    .take_over(&table, place.hash, at, &self.heap);
+            }
+        }
+    }
+
     /// Returns the dictionary and leaves an empty one.
     pub(super) fn take(&mut self) -> Dict {
         std::mem::replace(self, Dict::new(self.seed))

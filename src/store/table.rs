@@ -380,19 +380,24 @@ impl Table {
         let bit = 1u64 << (63 - self.depth);
         let mut halves = [0; 2].map(|_| Table::new(self.depth + 1, self.snapshot));
         for at in self.index.addresses() {
-            let bytes = heap.get(at);
-            let head = Head::read(bytes);
-            let hash = seed.hash(head.key(bytes));
-            let half = &mut halves[usize::from(hash & bit != 0)];
-            half.count_expiry(None, head.expiry(bytes));
-            half.count_fields(Encoding::Plain, head.encoding(), || Some(self.earliest_ms));
-            half.index.insert(hash, at);
-            half.keys += 1;
+            let hash = hash_of(at, heap, seed);
+            halves[usize::from(hash & bit != 0)].take_over(self, hash, at, heap);
         }
         let [lower, upper] = halves;
         assert_eq!(lower.len() + upper.len(), self.len());
         *self = lower;
         upper
+    }
+
+    /// Adds the entry at `at` of a table that is being dissolved.
+    #[inline]
+    pub(super) fn take_over(&mut self, from: &Table, hash: u64, at: u32, heap: &Heap) {
+        let bytes = heap.get(at);
+        let head = Head::read(bytes);
+        self.count_expiry(None, head.expiry(bytes));
+        self.count_fields(Encoding::Plain, head.encoding(), || Some(from.earliest_ms));
+        self.index.insert(hash, at);
+        self.keys += 1;
     }
 }
 
