@@ -5,6 +5,7 @@
 //! marline cli [options] …      sends commands to a node
 //! marline backup [options] …   fetches a backup of a node or cluster, or verifies one
 //! marline import [options] …   imports a backup, a data directory or a Redis dump
+//! marline restore FILE …       creates a data directory from a backup
 //! marline leave [options] …    removes a node from its cluster
 //! marline check [options] …    verifies a data directory
 //! marline balance --nodes …    one address for a cluster
@@ -49,6 +50,7 @@ fn main() {
         "backup" => cli::run(Tool::Backup, rest),
         "leave" => cli::run(Tool::Leave, rest),
         "doctor" => cli::run(Tool::Doctor, rest),
+        "restore" => offline::restore::run(rest),
         "check" => offline::check::run(rest),
         "balance" => {
             let format = std::env::var("MARLINE_LOG_FORMAT").unwrap_or_default();

@@ -14,6 +14,7 @@ use std::time::Duration;
 use getopts::{Fail, Matches, ParsingStyle};
 
 use super::Tool;
+use crate::config::renamed;
 use crate::config::table;
 use crate::wire::number::{parse_i64, parse_u64};
 
@@ -155,7 +156,7 @@ pub(super) fn parse(
     environment: impl Fn(&str) -> Option<String>,
 ) -> Result<Parsed, String> {
     let grammar = grammar(tool);
-    let matches = grammar.parse(args).map_err(|error| match &error {
+    let matches = renamed::parse_flags(&grammar, args).map_err(|error| match &error {
         Fail::UnrecognizedOption(name) if table::secret_file(name).is_some() => {
             format!("{name}: {PUBLIC_PASSWORD}")
         }

@@ -10,6 +10,7 @@
 
 pub mod address;
 pub mod memory;
+pub mod renamed;
 pub mod table;
 pub mod values;
 

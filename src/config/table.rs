@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use super::REPLICAS_MAX;
+use super::{REPLICAS_MAX, renamed};
 
 /// One option.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ pub static SETTINGS: [Setting; 77] = [
     row("http-port", "", OptionalInteger(0, 65_535), Startup, "port for HTTP; 0 disables it; empty: port + 100 if the node listens on a loopback address, else none"),
     row("http-hosts", "", Text, Startup, "names under which HTTP clients may call the node, besides its addresses, localhost and the announced name; * allows all"),
     row("unix-socket", "", Text, Startup, "path of a Unix socket to listen on as well"),
-    row("unix-socket-perm", "", Text, Startup, "file mode of the Unix socket, for example 770: who may write may connect; empty: as the umask says"),
+    row("unix-socket-perm", "", Text, Startup, "file mode of the Unix socket, for example 770: connecting needs write permission; empty: set by the umask"),
     row("announce", "", Text, Startup, "address for clients and other nodes, host:port, if it is not the one that the node listens on"),
     row("insecure", "no", YesNo, Startup, "accept clients of other hosts without a password"),
     row("password-file", "", Text, Startup, "file whose first line is the password of the default user"),
@@ -159,7 +159,7 @@ pub static SETTINGS: [Setting; 77] = [
     row("requirepass", "", Text, Fixed, "see password-file"),
     row("daemonize", "no", YesNo, Fixed, "the node runs in the foreground"),
     row("lazyfree-lazy-user-flush", "yes", YesNo, Fixed, "flushing never blocks"),
-    row("supervised", "no", YesNo, Fixed, "no supervisor is notified"),
+    row("supervised", "no", YesNo, Fixed, "systemd is notified whenever NOTIFY_SOCKET is set"),
 ];
 
 /// Names under which a secret may be given by mistake, as in Redis, and the option with the file to use instead.
@@ -181,8 +181,9 @@ pub fn secret_file(name: &str) -> Option<&'static str> {
     found.map(|&(_, option)| option)
 }
 
-/// Position and row of an option; upper and lower case are equal.
+/// Position and row of an option, also by an old name; upper and lower case are equal.
 pub fn find(name: &str) -> Option<(usize, &'static Setting)> {
+    let name = renamed::option(name).unwrap_or(name);
     SETTINGS
         .iter()
         .enumerate()

@@ -9,6 +9,7 @@
 
 use std::fmt;
 
+use super::renamed;
 use super::table::{self, Mutability, SETTINGS, Setting, ValueType};
 
 /// The source of a value.
@@ -160,6 +161,7 @@ impl Values {
         variables: &[(String, String)],
         read: impl Fn(&str) -> Result<String, String>,
     ) -> Result<(), Invalid> {
+        let mut with_old_names = Vec::new();
         for (variable, text) in variables {
             let Some(name) = variable.strip_prefix("MARLINE_") else {
                 continue;
@@ -183,7 +185,18 @@ impl Values {
                 })?,
                 false => text.clone(),
             };
-            self.set(&name, content.lines().next().unwrap_or(""), origin)?;
+            let value = content.lines().next().unwrap_or("");
+            match renamed::option(&name) {
+                Some(_) => with_old_names.push((name, value.to_owned(), origin)),
+                None => self.set(&name, value, origin)?,
+            }
+        }
+        // The variable with the current name has precedence, unless it is empty.
+        for (name, value, origin) in with_old_names {
+            let current = table::find(&name).map(|(index, _)| &self.values[index]);
+            if !matches!(current, Some((value, Origin::Environment(_))) if !value.is_empty()) {
+                self.set(&name, &value, origin)?;
+            }
         }
         Ok(())
     }

@@ -10,6 +10,8 @@
 //! Each node encrypts its section with its own keyring. The number is never encrypted, so that an incomplete copy is
 //! detected without keys.
 //!
+//! A backup of release 4606e55 is a single section with all shards, whose number is 0.
+//!
 //! A backup is independent of the number of shards and of the hash seed: its readers want keys, not shards.
 
 use std::collections::BTreeSet;
@@ -62,7 +64,7 @@ pub struct Section {
 pub struct Backup {
     /// Length of the file.
     pub bytes: u64,
-    /// Number of shards.
+    /// Number of shards; 0 if a backup of release 4606e55 was not decrypted.
     pub shards: u16,
     /// Its sections.
     pub sections: Vec<Section>,
@@ -117,10 +119,9 @@ pub fn read(
     let (mut at, mut count, mut sections, mut libraries) = (0, 0, Vec::new(), Vec::new());
     loop {
         let (mut reader, meta) = open(disk, name, at, keyrings)?;
-        let (shards, of_all) = ((reader.number() >> 32) as u16, reader.number() as u16);
-        if shards == 0 {
+        let Some((shards, of_all)) = count_shards(&reader, &meta, sections.is_empty()) else {
             return Err(Damage::new(name, at, "this is not a backup"));
-        }
+        };
         let mut parts = None;
         if reader.is_readable() {
             let meta = Meta::decode(&meta).map_err(|reason| Damage::new(name, at, reason))?;
@@ -157,6 +158,20 @@ pub fn read(
                 Err(reason) => Err(Damage::new(name, at, reason)),
             };
         }
+    }
+}
+
+/// The numbers of shards in a section and in its cluster; both 0 if they are encrypted. `None` for other files.
+fn count_shards(reader: &SnapshotReader, meta: &[u8], is_first: bool) -> Option<(u16, u16)> {
+    match reader.number() {
+        0 if !is_first => None,
+        0 if !reader.is_readable() => Some((0, 0)),
+        0 => {
+            let Meta { shards, parts } = Meta::decode(meta).ok()?;
+            let has_all = shards > 0 && parts.iter().map(|part| part.shard).eq(0..shards);
+            has_all.then_some((shards, shards))
+        }
+        number => Some(((number >> 32) as u16, number as u16)).filter(|(shards, _)| *shards > 0),
     }
 }
 
@@ -201,7 +216,7 @@ impl Backup {
 }
 
 /// Opens the section at `offset` with the keyring that has its key.
-fn open(
+pub(super) fn open(
     disk: &Arc<dyn Disk>,
     name: &str,
     offset: u64,

@@ -35,6 +35,8 @@ pub const BALLAST_BYTES: u64 = 32 << 20;
 /// Directory of the backups, in the data directory.
 pub const BACKUPS: &str = "backups";
 
+/// The ballast of release 4606e55. It is removed like a temporary file.
+const OLD_BALLAST: &str = "reserve";
 const SNAPSHOT: &str = "snapshot-";
 const SEGMENT: &str = "wal-";
 const PREALLOCATED: &str = "spare-";
@@ -116,6 +118,7 @@ pub fn kind(name: &str) -> Kind {
         USERS => return Kind::Users,
         FUNCTIONS => return Kind::Functions,
         BALLAST => return Kind::Ballast,
+        OLD_BALLAST => return Kind::Temporary,
         _ => {}
     }
     if let Some((shard, index)) = parse_snapshot_name(name) {

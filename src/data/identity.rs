@@ -6,7 +6,10 @@
 //!   shards 16                                            number of shards
 //!   node 3f9c…                                           id of the node
 //!   seed 00c0ffee00c0ffee 00c0ffee00c0ffee               hash seed of the stores
+//!   restored                                             optional: every shard has a snapshot, from a backup
 //! ```
+//!
+//! While a [restore](super::restore) is incomplete, the text is `restoring`.
 //!
 //! The seed is that of the cluster: a node that joins one takes it before its first replica. Then it never changes,
 //! because a SCAN follows the order of the hashes, and a snapshot in that order loads three times as fast. It must only
@@ -15,6 +18,7 @@
 //! Invariant: the identity exists whenever other data exist, so data without it are damaged. It is never encrypted: it
 //! contains no secret, and it must be readable without the keyring.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -23,9 +27,12 @@ use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{Damage, Disk};
 
-use super::files::IDENTITY;
+use super::files::{self, IDENTITY, MAP};
 use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
+
+const RESTORING: &str = "restoring\n";
+const RESTORED: &str = "restored\n";
 
 /// The identity of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,8 +50,28 @@ pub struct Identity {
 /// # Errors
 /// The disk's.
 pub fn write(disk: Arc<dyn Disk>, entropy: &mut Entropy, identity: &Identity) -> io::Result<()> {
-    let Identity { shards, node, seed } = identity;
-    let text = format!("shards {shards}\nnode {node}\nseed {seed}\n");
+    write_text(disk, entropy, &encode(identity))
+}
+
+/// Replaces the identity by a mark that keeps nodes from starting.
+pub(super) fn begin_restore(disk: Arc<dyn Disk>, entropy: &mut Entropy) -> io::Result<()> {
+    write_text(disk, entropy, RESTORING)
+}
+
+/// Writes the identity of a directory that has a snapshot of every shard, and no log yet.
+pub(super) fn end_restore(
+    disk: Arc<dyn Disk>,
+    entropy: &mut Entropy,
+    identity: &Identity,
+) -> io::Result<()> {
+    write_text(disk, entropy, &(encode(identity) + RESTORED))
+}
+
+fn encode(Identity { shards, node, seed }: &Identity) -> String {
+    format!("shards {shards}\nnode {node}\nseed {seed}\n")
+}
+
+fn write_text(disk: Arc<dyn Disk>, entropy: &mut Entropy, text: &str) -> io::Result<()> {
     failpoint::reach(Point::IdentityBegun);
     let writer = SnapshotWriter::create(disk, IDENTITY, None, entropy, text.as_bytes())?;
     writer.finish().map(drop)
@@ -53,12 +80,18 @@ pub fn write(disk: Arc<dyn Disk>, entropy: &mut Entropy, identity: &Identity) ->
 /// Reads the identity.
 ///
 /// # Errors
-/// It is missing or damaged.
+/// It is missing or damaged, or the directory lacks a part of the backup that was restored into it.
 pub fn read(disk: Arc<dyn Disk>) -> Result<Identity, Damage> {
     let damage = |reason: &str| Damage::new(IDENTITY, 0, reason);
+    let directory = Arc::clone(&disk);
     let (mut reader, meta) = SnapshotReader::open(disk, IDENTITY, &|_| None)?;
     reader.next(&mut Vec::new())?;
     let text = String::from_utf8_lossy(&meta);
+    if text == RESTORING {
+        return Err(damage(
+            "a restore was interrupted: repeat marline restore with --force",
+        ));
+    }
     let field = |name: &str| {
         text.lines()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))
@@ -70,5 +103,25 @@ pub fn read(disk: Arc<dyn Disk>) -> Result<Identity, Damage> {
     let seed = field("seed")
         .and_then(|text| text.parse().ok())
         .ok_or_else(|| damage("the hash seed is missing or invalid"))?;
+    if text.ends_with(RESTORED) {
+        require_snapshots(&*directory, shards).map_err(|reason| damage(&reason))?;
+    }
     Ok(Identity { shards, node, seed })
+}
+
+/// Checks a restored directory. It may have no log that shows the loss of a snapshot, so the shard would start empty.
+fn require_snapshots(disk: &dyn Disk, shards: u16) -> Result<(), String> {
+    let listed = disk.list().map_err(|error| error.to_string())?;
+    // The replicas of a member come and go.
+    if listed.iter().any(|file| file.name == MAP) {
+        return Ok(());
+    }
+    let snapshots = listed
+        .iter()
+        .filter_map(|file| files::parse_snapshot_name(&file.name));
+    let saved: BTreeSet<u16> = snapshots.map(|(shard, _)| shard).collect();
+    match (0..shards).find(|shard| !saved.contains(shard)) {
+        Some(shard) => Err(format!("the restored snapshot of shard {shard} is missing")),
+        None => Ok(()),
+    }
 }

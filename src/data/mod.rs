@@ -4,7 +4,7 @@
 //! - [`identity`]: the node and the number of shards that the directory belongs to.
 //! - [`map_file`]: the last known cluster map; [`users_file`], [`libraries_file`]: users and functions.
 //! - [`loading`]: from files to shards.
-//! - [`backup`]: files with all shards of a node or cluster.
+//! - [`backup`]: files with all shards of a node or cluster; [`restore`]: from a backup to a directory.
 //! - [`opening`]: from paths to locked directories and keyrings.
 //!
 //! Both the running node and the offline tools use this module.
@@ -16,4 +16,5 @@ pub mod libraries_file;
 pub mod loading;
 pub mod map_file;
 pub mod opening;
+pub mod restore;
 pub mod users_file;

@@ -13,10 +13,13 @@
 //! In the keyring file ids ascend. The CRC32C covers the line up to the last space:
 //!
 //! ```text
-//!   # Marline keys: …
+//!   # Marline encryption keys. …
 //!   1 2026-11-23T20:10:00Z <64 hex digits> <CRC32C, 8 hex digits>
 //!   2 2027-01-02T03:04:05Z <64 hex digits> <CRC32C, 8 hex digits>      the active key: it encrypts new files
 //! ```
+//!
+//! Comments, blank lines and the kind of white space have no meaning: administrators edit the file, and paste it from
+//! password managers. This is format 1; a later one has the line `format NUMBER` before its keys.
 //!
 //! The checksum distinguishes a corrupted line, which can be repaired from a copy of the keyring, from a wrong key.
 //! The file is replaced atomically ([`publish`]). No message contains a key, neither an error nor `Debug` output.
@@ -44,7 +47,10 @@ pub const TAG_BYTES: usize = 16;
 /// Bytes of a key.
 pub const KEY_BYTES: usize = 32;
 
-/// The first line of every keyring file, a part of its format.
+/// The latest format of keyring files.
+pub const KEYRING_VERSION: u16 = 1;
+
+/// The first line of a keyring file. Never reword it: release 1480b58 rejects a file with any other.
 const KEYRING_TITLE: &str = "# Marline encryption keys. This file is enough to decrypt the data. Keep a copy, but not beside the data.\n";
 const KEYRING_BYTES_MAX: usize = 1 << 20;
 
@@ -138,15 +144,38 @@ impl Keyring {
         }
         let text = std::str::from_utf8(&bytes[..length])
             .map_err(|error| damage(error.valid_up_to(), "not valid UTF-8"))?;
-        let Some(lines) = text.strip_prefix(KEYRING_TITLE) else {
-            return Err(damage(0, "not a keyring file"));
-        };
-        let (mut keys, mut at): (Vec<Key>, usize) = (Vec::new(), KEYRING_TITLE.len());
-        for (index, line) in lines.split_inclusive('\n').enumerate() {
-            let previous = keys.last().map_or(0, |key| key.id);
-            let key = Key::parse(line, previous)
-                .map_err(|reason| damage(at, &format!("line {}: {reason}", index + 2)))?;
-            keys.push(key);
+        let (mut keys, mut at): (Vec<Key>, usize) = (Vec::new(), 0);
+        for (index, line) in text.split_inclusive('\n').enumerate() {
+            let invalid = |reason: &str| damage(at, &format!("line {}: {reason}", index + 1));
+            let fields: Vec<&str> = line
+                .trim_start_matches('\u{feff}')
+                .split_whitespace()
+                .collect();
+            match fields[..] {
+                [] => {}
+                [first, ..] if first.starts_with('#') => {
+                    // One flipped bit can turn a key into a comment, and the next rotation would drop it.
+                    let is_key =
+                        |word: &&str| word.len() == 2 * KEY_BYTES && decode_hex(word).is_some();
+                    if fields.iter().any(is_key) {
+                        return Err(invalid(
+                            "a comment contains a key: give the key a line of its own, or delete it",
+                        ));
+                    }
+                }
+                ["format", version] => match version.parse() {
+                    Ok(..=KEYRING_VERSION) => {}
+                    Ok(version) => return Err(Damage::newer(name, version, KEYRING_VERSION)),
+                    Err(_) => return Err(invalid("the format is not a number")),
+                },
+                _ if index == 0 && fields.len() != 4 => {
+                    return Err(damage(0, "not a keyring file"));
+                }
+                _ => {
+                    let previous = keys.last().map_or(0, |key| key.id);
+                    keys.push(Key::parse(&fields, previous).map_err(invalid)?);
+                }
+            }
             at += line.len();
         }
         match keys.is_empty() {
@@ -249,11 +278,10 @@ impl Key {
         format!("{line} {sum:08x}\n")
     }
 
-    /// Parses a line. `previous` is the id of the line before, 0 for the first. The reason for a failure never quotes
-    /// the line.
-    fn parse(line: &str, previous: u32) -> Result<Key, &'static str> {
-        let whole = line.strip_suffix('\n').ok_or("the file ends here")?;
-        let fields: Vec<&str> = whole.split(' ').collect();
+    /// Parses the fields of a line. `previous` is the id of the key before, 0 for the first. The reason for a failure
+    /// never quotes the line.
+    fn parse(fields: &[&str], previous: u32) -> Result<Key, &'static str> {
+        let whole = Zeroizing::new(fields.join(" "));
         let [id, created, hex, sum] = fields[..] else {
             return Err("expected 4 fields: id, time, key, checksum");
         };
@@ -279,7 +307,7 @@ impl Key {
             created_ms,
             secret,
         };
-        match key.line() == line {
+        match key.line().trim_end() == *whole {
             true => Ok(key),
             false => Err("not in canonical form"),
         }

@@ -17,7 +17,8 @@ use super::Damage;
 
 /// Bytes of a header.
 pub const HEADER_BYTES: usize = 64;
-/// Version of the formats that this program writes.
+/// Version of the formats that this program writes: of the header and of all that follows it, down to the tags of
+/// operations. Any addition that an earlier release cannot read raises it; `tests/releases/formats.rs` checks that.
 pub const VERSION: u16 = 1;
 /// Bytes of a salt.
 pub const SALT_BYTES: usize = 16;
@@ -98,10 +99,7 @@ impl Header {
         }
         let (version, reader) = (u16_at(8), u16_at(10));
         if reader > VERSION {
-            let reason = format!(
-                "format {version} needs a reader of format {reader}; this program reads up to {VERSION}"
-            );
-            return Err(Damage::new(file, 8, reason));
+            return Err(Damage::newer(file, version, VERSION));
         }
         Ok(Header {
             kind,

@@ -79,6 +79,8 @@ pub fn fill_with_zeros(disk: &dyn Disk, name: &str, part: Range<u64>) -> io::Res
     disk.sync(name)
 }
 
+const NEWER: &str = "written by a newer version";
+
 /// A file that is corrupted, incomplete or unreadable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
@@ -100,6 +102,19 @@ impl Damage {
         }
     }
 
+    /// A file of format `version`, which a program that reads formats up to `supported` must not interpret.
+    pub fn newer(file: &str, version: u16, supported: u16) -> Damage {
+        let reason = format!(
+            "{NEWER} of Marline (format {version}; this program reads up to {supported}): upgrade this program"
+        );
+        Damage::new(file, 0, reason)
+    }
+
+    /// Whether the file was rejected only because of its [version](Self::newer).
+    pub fn is_newer(&self) -> bool {
+        self.reason.starts_with(NEWER)
+    }
+
     /// A failed read at a position in a file.
     fn unreadable(file: &str, offset: u64, error: &io::Error) -> Damage {
         Damage::new(file, offset, format!("cannot be read: {error}"))
@@ -108,7 +123,10 @@ impl Damage {
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at byte {}: {}", self.file, self.offset, self.reason)
+        match self.is_newer() {
+            true => write!(f, "{}: {}", self.file, self.reason),
+            false => write!(f, "{} at byte {}: {}", self.file, self.offset, self.reason),
+        }
     }
 }
 

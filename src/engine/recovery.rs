@@ -525,6 +525,11 @@ impl<T: 'static> Engine<T> {
         let Some(Loading { options, .. }) = &self.startup.loading else {
             return;
         };
+        if damage.is_newer() {
+            return self.fail(format!(
+                "cannot load the data: {damage}. Nothing was changed"
+            ));
+        }
         let (directory, address) = (&options.directory, &options.address);
         self.fail(format!(
             "cannot load the data: {damage}. Nothing was changed. All damage: marline check {directory}. To restore a \

@@ -124,12 +124,12 @@ impl Check {
         self.log(&mut findings)?;
         for file in &listed {
             match files::kind(&file.name) {
-                Kind::Identity
-                | Kind::Map
-                | Kind::Users
-                | Kind::Functions
-                | Kind::Segment
-                | Kind::Snapshot(..) => {}
+                Kind::Identity | Kind::Segment | Kind::Snapshot(..) => {}
+                Kind::Map | Kind::Users | Kind::Functions => {
+                    if let Err(damage) = read::verify(Arc::clone(&self.disk), &file.name, None) {
+                        findings.damage(&damage);
+                    }
+                }
                 Kind::Preallocated => findings.other_file(file, "space for the log"),
                 Kind::Ballast => findings.other_file(file, "space for when the disk is full"),
                 Kind::Temporary => findings.other_file(file, LEFTOVER),

@@ -3,9 +3,10 @@
 //! - [`certificates`]: `marline tls init DIR` creates the certificates of a cluster.
 //! - [`check`]: `marline check DIR` verifies a data directory.
 //! - [`demo`]: `marline demo` starts three nodes and kills one.
+//! - [`restore`]: `marline restore FILE --data DIR` creates a data directory from a backup.
 //! - [`verify`]: `marline backup --verify FILE` verifies a backup and prints its contents.
 //!
-//! The last two open files like a node: the directory is locked, and a keyring must be private. `check` also loads
+//! The tools open files like a node: the directory is locked, and a keyring must be private. `check` also loads
 //! shards like a node at startup, so that a node can start from everything that it accepts. Results are printed to
 //! stdout, one on a line, and errors of the tool itself to stderr.
 //!
@@ -16,6 +17,7 @@
 pub mod certificates;
 pub mod check;
 pub mod demo;
+pub mod restore;
 pub mod token;
 pub mod verify;
 
@@ -26,6 +28,7 @@ use std::sync::Arc;
 
 use getopts::{Matches, Options};
 
+use crate::config::renamed;
 use crate::data::opening;
 use crate::disk::Disk;
 use crate::disk::encryption::{KEY_BYTES, Keyring};
@@ -86,9 +89,8 @@ fn parse_arguments(
     args: &[String],
 ) -> Result<Matches, i32> {
     grammar.optflag("", "help", "print this help");
-    let matches = grammar
-        .parse(args)
-        .map_err(|error| usage_error(tool, &error))?;
+    let matches =
+        renamed::parse_flags(&grammar, args).map_err(|error| usage_error(tool, &error))?;
     if matches.opt_present("help") {
         print(&grammar.usage(usage));
         return Err(EXIT_OK);

@@ -81,6 +81,7 @@ pub(super) fn summary(backup: &Backup) -> String {
     let shards = backup.shards;
     let stamps = backup.parts().map(|part| part.applied.at_ms);
     match backup.encrypted() {
+        Some(_) if shards == 0 => "an unknown number of shards".to_owned(),
         Some(_) => format!("{shards} shards"),
         None => {
             let at = date::format(stamps.max().unwrap_or(0));

@@ -14,6 +14,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::access::token::TokenKeys;
+use crate::config::renamed;
 use crate::config::values::{self, Values};
 use crate::config::{Options, UnixSocket};
 use crate::data::files::Files;
@@ -48,6 +49,7 @@ Usage: marline [node] [options]               run a node
        marline backup HOST:PORT FILE          back up a running node or cluster
        marline backup --verify FILE           verify a backup
        marline import HOST:PORT PATH          restore a backup; import a data directory or a Redis dump
+       marline restore FILE --data DIR        create the data directory of a standalone node from a backup
        marline feed KEY                       append lines of stdin, a file or connections to a stream
        marline check DIR                      verify a data directory
        marline leave HOST:PORT                remove a node from its cluster
@@ -89,7 +91,7 @@ fn print_and_exit(text: &str) -> ! {
 /// Runs a node with these command-line arguments until it stops.
 pub fn run(args: &[String]) -> ! {
     let flags = values::flags();
-    let matches = flags.parse(args).unwrap_or_else(|error| {
+    let matches = renamed::parse_flags(&flags, args).unwrap_or_else(|error| {
         let error = values::flag_error(&error);
         fail(EXIT_USAGE, format!("{error}\nTry: marline --help"))
     });

@@ -9,6 +9,7 @@ use getopts::Matches;
 
 use crate::access::token::TokenKeys;
 use crate::cluster::handshake;
+use crate::config::renamed;
 use crate::config::table::Mutability;
 use crate::config::values::{self, Invalid, Origin, Values};
 use crate::config::{Options, TlsFiles};
@@ -80,7 +81,7 @@ impl Reload {
     }
 
     fn reload_config(&self, remote: &Remote<Node>) {
-        let matches = values::flags().parse(&self.args);
+        let matches = renamed::parse_flags(&values::flags(), &self.args);
         match matches.map(|matches| gather(&matches)) {
             Ok(Ok(values)) => remote.call(move |cx| apply(cx.app, &values)),
             Ok(Err(error)) => log::error!("the configuration is unchanged: {error}"),

@@ -2,6 +2,7 @@
 
 use crate::command::glob::Glob;
 use crate::config::Options;
+use crate::config::renamed;
 use crate::config::table;
 use crate::config::values::{Origin, Values};
 use crate::node::context::{Context, Flow, Observer};
@@ -18,12 +19,23 @@ pub fn get(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     let is_wanted = |name: &str| globs.iter().any(|glob| glob.matches(name.as_bytes()));
     let all = it.node.config.values.iter();
     let wanted = all.filter(|(setting, ..)| is_wanted(setting.name));
+    // As with the hidden options of Redis, no wildcard matches an old name.
+    let is_named = |name: &&str| {
+        args.skip(2)
+            .iter()
+            .any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let old_names = renamed::OPTIONS
+        .iter()
+        .map(|&(old, _)| old)
+        .filter(is_named);
     let found: Vec<(&str, &str)> = wanted
         .map(|(setting, value, _)| match setting.name {
             "notify-keyspace-events" => (setting.name, key_events.as_str()),
             "cluster-enabled" if is_clustered => (setting.name, "yes"),
             name => (name, value),
         })
+        .chain(old_names.map(|name| (name, it.node.config.values.get(name))))
         .collect();
     reply.map(found.len());
     for (name, value) in found {

@@ -9,6 +9,7 @@ use crate::cluster::forward;
 use crate::command::parse;
 use crate::config::REDIS_VERSION;
 use crate::config::VALUE_BYTES_MAX;
+use crate::config::renamed;
 use crate::disk::encryption::require_private;
 use crate::node::context::Observer;
 use crate::node::memory::used_bytes;
@@ -63,7 +64,9 @@ struct InfoWriter {
 
 impl InfoWriter {
     fn add(&mut self, name: &str, value: impl Display) {
-        self.text.push_str(&format!("{name}:{value}\r\n"));
+        for name in renamed::field_names(name) {
+            self.text.push_str(&format!("{name}:{value}\r\n"));
+        }
     }
 
     /// Adds a number of bytes, and the same in a readable unit.

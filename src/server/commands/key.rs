@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use crate::config::renamed;
 use crate::data::files::{Files, Keys};
 use crate::disk::encryption::Keyring;
 use crate::disk::header::{HEADER_BYTES, Header, Kind};
@@ -88,7 +89,8 @@ fn count_files(files: &Files, keys: &Keys) -> io::Result<TaskResult> {
     }
     if let Some(plaintext) = counts.remove(&0) {
         let facts = vec![("files", plaintext.to_string())];
-        fields.push(("unencrypted".to_owned(), facts));
+        let names = renamed::field_names("unencrypted");
+        fields.extend(names.map(|name| (name.to_owned(), facts.clone())));
     }
     Ok(TaskResult::Fields(fields))
 }

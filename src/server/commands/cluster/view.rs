@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::config::address::Address;
+use crate::config::renamed;
 use crate::slot::{self, SLOTS};
 use crate::topology::map::{Map, NodeId};
 use crate::wire::reply::Reply;
@@ -339,7 +340,9 @@ impl View {
         let state = if is_ok { "ok" } else { "fail" };
         let mut text = format!("cluster_state:{state}\r\n");
         for (name, value) in facts {
-            text.push_str(&format!("{name}:{value}\r\n"));
+            for name in renamed::field_names(name) {
+                text.push_str(&format!("{name}:{value}\r\n"));
+            }
         }
         text
     }

@@ -1,0 +1,130 @@
+//! Turns a backup into the data directory of a standalone node.
+//!
+//! ```text
+//!   identity := restoring   from now on no node starts here
+//!   remove the old data     not users, backups or unknown files
+//!   snapshot-…, functions   copied block by block, so the data need not fit into memory
+//!   identity := a new one   from now on a node starts here
+//! ```
+//!
+//! Each step is durable before the next. After a crash, nodes reject the directory and the restore can be repeated.
+
+use std::io;
+use std::sync::Arc;
+
+use crate::disk::encryption::Keyring;
+use crate::disk::snapshot_file::write::SnapshotWriter;
+use crate::disk::{DIRECTORY, Disk};
+use crate::shard::SOLE_REPLICA;
+use crate::shard::members::Members;
+use crate::shard::meta::{CONTINUES, Meta, Part};
+
+use super::backup::{self, Backup};
+use super::files::{self, FUNCTIONS, Files, Kind};
+use super::identity::{self, Identity};
+use super::loading::LIBRARIES;
+use super::users_file;
+
+/// A backup that was verified and decrypted.
+pub struct Source {
+    /// Its directory.
+    pub disk: Arc<dyn Disk>,
+    /// Its file name.
+    pub name: String,
+    /// The keyrings of its sections.
+    pub keyrings: Vec<Arc<Keyring>>,
+    /// What [`backup::read`] has returned.
+    pub backup: Backup,
+}
+
+/// Replaces the data in `target`. Returns the names of the files in it that are not Marline's.
+///
+/// # Errors
+/// A disk's, or the backup has changed.
+pub fn restore(source: &Source, target: &Files, identity: &Identity) -> io::Result<Vec<String>> {
+    let (disk, entropy) = (|| Arc::clone(&target.disk), &mut (target.entropy)());
+    // A backup has no users. Without the stored ones, the node would accept clients without a password.
+    let users = users_file::read_stored(target).map_err(io::Error::other)?;
+    identity::begin_restore(disk(), entropy)?;
+    users_file::write(disk(), entropy, &users)?;
+    let unknown = clear(&*target.disk)?;
+    let mut offset = 0;
+    for section in &source.backup.sections {
+        offset = copy_section(source, offset, section.parts.as_deref(), target)?;
+    }
+    identity::end_restore(disk(), entropy, identity)?;
+    Ok(unknown)
+}
+
+/// Removes the data and the cluster map. Returns the names of unknown files.
+fn clear(disk: &dyn Disk) -> io::Result<Vec<String>> {
+    let mut unknown = Vec::new();
+    for file in disk.list()? {
+        match files::kind(&file.name) {
+            Kind::Identity | Kind::Users => {}
+            Kind::Unknown => unknown.push(file.name),
+            Kind::Map
+            | Kind::Functions
+            | Kind::Segment
+            | Kind::Preallocated
+            | Kind::Snapshot(..)
+            | Kind::Ballast
+            | Kind::Temporary => disk.remove(&file.name)?,
+        }
+    }
+    disk.sync(DIRECTORY)?;
+    Ok(unknown)
+}
+
+/// Writes a snapshot of each shard of the section at `offset`. Returns the offset of the next section.
+fn copy_section(
+    source: &Source,
+    offset: u64,
+    verified: Option<&[Part]>,
+    target: &Files,
+) -> io::Result<u64> {
+    let changed = || io::Error::other(format!("{} has changed since it was verified", source.name));
+    let create = |name: &str, key, meta: &[u8]| {
+        SnapshotWriter::create(
+            Arc::clone(&target.disk),
+            name,
+            key,
+            &mut (target.entropy)(),
+            meta,
+        )
+    };
+    let opened = backup::open(&source.disk, &source.name, offset, &source.keyrings);
+    let (mut reader, meta) = opened.map_err(io::Error::other)?;
+    let meta = Meta::decode(&meta)
+        .ok()
+        .filter(|meta| Some(&*meta.parts) == verified);
+    let Meta { shards, parts } = meta.ok_or_else(changed)?;
+    let mut next = |block: &mut Vec<u8>| reader.next(block).map_err(io::Error::other);
+    let mut block = Vec::new();
+    let mut tag = next(&mut block)?;
+    if tag == Some(LIBRARIES) {
+        create(FUNCTIONS, None, &block)?.finish()?;
+        tag = next(&mut block)?;
+    }
+    for part in parts {
+        let (shard, name) = (
+            u32::from(part.shard),
+            files::snapshot_name(part.shard, part.applied.index),
+        );
+        let parts = vec![Part {
+            replica: SOLE_REPLICA,
+            members: Members::from_voters(&[SOLE_REPLICA]),
+            ..part
+        }];
+        let mut writer = create(&name, target.active_key(), &Meta { shards, parts }.encode())?;
+        while let Some(of_shard) = tag.filter(|tag| tag & !CONTINUES == shard) {
+            writer.block(of_shard, &block)?;
+            tag = next(&mut block)?;
+        }
+        writer.finish()?;
+    }
+    match tag {
+        None => Ok(reader.position()),
+        Some(_) => Err(changed()),
+    }
+}
