@@ -1,0 +1,17 @@
+//! What earlier releases wrote and offered keeps working. `tests/upgrade/record.py` has recorded it from their
+//! binaries in `tests/golden/releases`: if a test here fails, the code is wrong, not the recording.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "tests of real processes"
+)]
+
+mod api_1480b58;
+mod api_4606e55;
+mod data;
+mod formats;
+mod hash_seed;
+mod names;
+mod restore;
+mod sandbox;
