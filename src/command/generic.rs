@@ -27,7 +27,7 @@ macro_rules! generic_commands {
             "Updates the access time of keys; returns how many exist.",
         Type(generic::type_of) "type" 2 [READONLY FAST] ONE Keyspace "1.0.0"
             "key"
-            "Returns the type of a value: string, list, set, zset, hash or none.",
+            "Returns the type of a value: string, list, set, zset, hash, stream or none.",
         Rename(generic::rename) "rename" 3 [WRITE] TWO Keyspace "1.0.0"
             "key newkey"
             "Renames a key, replacing the one that has the new name.",
@@ -105,7 +105,7 @@ macro_rules! generic_commands {
             "Returns the encoding of a value, such as int, embstr, raw or listpack.",
         ObjectFreq(generic::frequency) "object|freq" 3 [READONLY] SECOND Keyspace "4.0.0"
             "key"
-            "Access frequency: not tracked, so always an error.",
+            "Returns the access counter of a key; needs a maxmemory-policy with lfu.",
         ObjectIdletime(generic::idle_time) "object|idletime" 3 [READONLY] SECOND Keyspace "2.2.3"
             "key"
             "Returns the seconds since the last access to a key.",

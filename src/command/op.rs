@@ -80,6 +80,13 @@ macro_rules! define_actions {
             $($(#[$doc])+ $write $({ $($field: $type),+ })?,)+
         }
 
+        /// Tag, variant of [`Action`], and the names and types of the fields of each operation in the log. The table in
+        /// docs/file-formats.md is generated from it.
+        pub const LOG_OPERATIONS: &[(u8, &str, &[&str])] = &[
+            (SET, "Set", &["set: Set"]),
+            $(($tag, stringify!($write), &[$($(concat!(stringify!($field), ": ", stringify!($type))),+)?]),)+
+        ];
+
         const _: () = assert!($(0 < $tag && $tag < 0x80)&&+, "tags are 0x01 to 0x7f");
 
         impl<'a> Action<'a> {

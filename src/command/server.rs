@@ -10,7 +10,7 @@ macro_rules! server_commands {
             "Lists the subcommands.",
         Xgroup "xgroup" -2 [] NONE None "5.0.0"
             ""
-            "Changes the groups of consumers of a stream.",
+            "Manages the consumer groups of a stream.",
         XgroupHelp "xgroup|help" 2 [LOADING] NONE Stream "5.0.0"
             ""
             "Lists the subcommands.",
@@ -103,7 +103,7 @@ macro_rules! server_commands {
             "Selects the database of the connection, 0 to 15.",
         Acl "acl" -2 [] NONE None "6.0.0"
             ""
-            "Manages users and their rights.",
+            "Manages users and their permissions.",
         AclCat "acl|cat" -2 [NOSCRIPT LOADING] NONE Server "6.0.0"
             "[category]"
             "Returns the categories of commands, or the commands of a category.",
@@ -199,7 +199,7 @@ macro_rules! server_commands {
             "Returns the options of client-side caching for this connection.",
         ClientUnblock "client|unblock" -3 [ADMIN NOSCRIPT LOADING] NONE Connection "5.0.0"
             "client-id [TIMEOUT|ERROR]"
-            "Ends the WAIT of a client, as if its time were over or with an error; returns 1 or 0.",
+            "Ends the blocking command or WAIT of a client, as a timeout or with an error; returns 1 or 0.",
         ClientUnpause "client|unpause" 2 [ADMIN NOSCRIPT LOADING] NONE Connection "6.2.0"
             ""
             "Ends CLIENT PAUSE.",
@@ -307,7 +307,7 @@ macro_rules! server_commands {
             "Replication: messages between nodes, and the state of their shards.",
         ReplAddress "repl|address" 4 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "name address"
-            "Between nodes: the present address of a member, if the cluster map has an older one.",
+            "Between nodes: the current address of a member, if the cluster map has an older one.",
         ReplBootstrap "repl|bootstrap" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "seed-and-map"
             "Between nodes: the hash seed of the cluster and its first map, sent to the members of a new cluster.",
@@ -436,7 +436,7 @@ macro_rules! server_commands {
             "Returns statistics of the allocator.",
         MemoryPurge "memory|purge" 2 [] NONE Server "4.0.0"
             ""
-            "Accepted without effect: freed memory is returned automatically.",
+            "Accepted without effect: the allocator decides when freed memory is returned to the system.",
         MemoryStats "memory|stats" 2 [] NONE Server "4.0.0"
             ""
             "Returns memory usage by purpose.",
@@ -493,7 +493,7 @@ macro_rules! server_commands {
             "Calls a function that only reads.",
         Function "function" -2 [] NONE None "7.0.0"
             ""
-            "Libraries of Lua functions, which FCALL calls.",
+            "Manages function libraries, whose Lua functions FCALL calls.",
         FunctionDelete "function|delete" 3 [WRITE NOSCRIPT] NONE Scripting "7.0.0"
             "library-name"
             "Deletes a library.",

@@ -56,7 +56,7 @@ macro_rules! stream_commands {
             "Gives entries that have been pending for long to another consumer, and returns them.",
         XgroupCreate(stream::create_group) "xgroup|create" -5 [WRITE DENYOOM] SECOND Stream "5.0.0"
             "key group id|$ [MKSTREAM] [ENTRIESREAD entries-read]"
-            "Creates a group of consumers.",
+            "Creates a consumer group.",
         XgroupSetid(stream::set_group_id) "xgroup|setid" -5 [WRITE] SECOND Stream "5.0.0"
             "key group id|$ [ENTRIESREAD entries-read]"
             "Sets the last id that a group has received.",
