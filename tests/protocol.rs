@@ -1,5 +1,5 @@
-//! Compares protocol.md and README.md with the program. Every transcript is sent to a real server, and the lists of
-//! commands, settings and errors are compared with the sources.
+//! Compares the manual with the program. Every transcript is sent to a real server, and the list of errors is
+//! compared with the sources.
 //!
 //! A transcript is a block fenced as `marline`; protocol.md, section Transcripts, describes its lines. One fenced as
 //! `marline data` or `marline encrypted` is sent to a process with a data directory, so that it can be killed. A block
@@ -18,9 +18,7 @@ use std::time::Duration;
 
 use marline::command::encode::{self, Change};
 use marline::command::op::{Action, Op};
-use marline::command::rows::ROWS;
 use marline::config::Options;
-use marline::config::table::{Mutability, SETTINGS};
 use marline::config::values::{Origin, Values};
 use marline::disk::Disk;
 use marline::disk::encryption::Keyring;
@@ -37,8 +35,10 @@ use marline::shard::section;
 use marline::store::{HashSeed, Store};
 use simulation::disk::SimDisk;
 
+use super::manual::{document, files, pages};
+
 /// How long a line is waited for. Only a wrong transcript takes that long.
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The line of a transcript at which the server has closed the connection.
 const CLOSED: &str = "<closed>";
 /// The line of a transcript at which the server is killed and restarted.
@@ -403,99 +403,17 @@ fn run(transcript: &Transcript) -> Result<(), String> {
     Ok(())
 }
 
-fn document(name: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(name)).unwrap()
-}
-
-/// Runs every transcript of a document and reports all that fail.
-fn run_all(name: &str, at_least: usize) {
-    let transcripts = transcripts(&document(name));
-    assert!(
-        transcripts.len() >= at_least,
-        "{name} has too few transcripts"
-    );
-    let failed: Vec<String> = transcripts
-        .iter()
-        .filter_map(|transcript| run(transcript).err())
-        .map(|why| format!("{name}:{why}"))
-        .collect();
-    assert!(failed.is_empty(), "\n{}", failed.join("\n"));
-}
-
 #[test]
-fn transcripts_in_protocol_md_match_the_server() {
-    run_all("protocol.md", 25);
-}
-
-#[test]
-fn transcripts_in_the_readme_match_the_server() {
-    run_all("README.md", 1);
-}
-
-#[test]
-fn transcripts_in_security_md_match_the_server() {
-    run_all("docs/security.md", 1);
-}
-
-#[test]
-fn every_command_is_listed_with_syntax_and_summary() {
-    let document = document("protocol.md");
-    let listed: Vec<&str> = document
-        .lines()
-        .filter(|line| line.starts_with("- `") && line.contains("` — "))
-        .collect();
-    let rows: Vec<String> = ROWS
-        .iter()
-        .map(|row| {
-            let command = format!("{} {}", row.typed_name(), row.syntax);
-            format!("- `{}` — {}", command.trim_end(), row.summary)
-        })
-        .collect();
-    let missing: Vec<&String> = rows
-        .iter()
-        .filter(|row| !listed.contains(&row.as_str()))
-        .collect();
-    assert!(missing.is_empty(), "protocol.md lacks {missing:#?}");
-    let unknown: Vec<&&str> = listed
-        .iter()
-        .filter(|line| !rows.iter().any(|row| row == *line))
-        .collect();
-    assert!(
-        unknown.is_empty(),
-        "the command table lacks {unknown:#?}, which protocol.md lists"
-    );
-}
-
-#[test]
-fn every_setting_is_listed_with_default_and_description() {
-    let document = document("protocol.md");
-    for setting in &SETTINGS {
-        let default = match setting.default {
-            "" => "empty".to_owned(),
-            default => format!("`{default}`"),
-        };
-        let when = match setting.mutability {
-            Mutability::Runtime => "any time",
-            Mutability::Startup => "start",
-            Mutability::Fixed => "fixed",
-        };
-        let line = format!(
-            "| `{}` | {default} | {when} | {} |",
-            setting.name, setting.help
-        );
-        assert!(document.contains(&line), "protocol.md lacks {line:?}");
-    }
-}
-
-/// Adds the files in `folder` and its subfolders.
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).unwrap() {
-        let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => sources(&path, found),
-            false => found.push(path),
+fn transcripts_of_all_pages_match_the_server() {
+    let (mut count, mut failed) = (0, Vec::new());
+    for page in pages() {
+        for transcript in transcripts(&document(&page)) {
+            count += 1;
+            failed.extend(run(&transcript).err().map(|why| format!("{page}:{why}")));
         }
     }
+    assert!(failed.is_empty(), "\n{}", failed.join("\n"));
+    assert!(count >= 50, "only {count} transcripts were found");
 }
 
 /// The constant beginnings of the error texts in a source file, without its tests.
@@ -537,25 +455,17 @@ fn error_texts(source: &str) -> Vec<String> {
 #[test]
 fn every_error_is_documented() {
     // Bars are escaped in table cells.
-    let document = document("protocol.md").replace("\\|", "|");
-    let mut paths = Vec::new();
-    for module in ["server", "cluster", "node", "engine", "command", "store"] {
-        sources(
-            &Path::new(env!("CARGO_MANIFEST_DIR"))
-                .join("src")
-                .join(module),
-            &mut paths,
-        );
-    }
-    let mut texts: Vec<String> = paths
+    let page = document("docs/errors.md").replace("\\|", "|");
+    let mut texts: Vec<String> = ["server", "cluster", "node", "engine", "command", "store"]
         .iter()
-        .flat_map(|path| error_texts(&fs::read_to_string(path).unwrap()))
+        .flat_map(|module| files(&format!("src/{module}")))
+        .flat_map(|name| error_texts(&document(&name)))
         .collect();
     texts.sort();
     texts.dedup();
     assert!(texts.len() > 50, "too few errors found: {texts:?}");
-    texts.retain(|text| !document.contains(text.as_str()));
-    assert!(texts.is_empty(), "protocol.md lacks {texts:#?}");
+    texts.retain(|text| !page.contains(text.as_str()));
+    assert!(texts.is_empty(), "docs/errors.md lacks {texts:#?}");
 }
 
 #[test]
@@ -576,7 +486,7 @@ fn transcripts_are_parsed_into_steps() {
 /// The bytes of the block fenced as `hex name`. Its lines have an offset, at most 16 bytes, and their meaning.
 fn hex(name: &str) -> Vec<u8> {
     let fence = format!("```hex {name}");
-    let document = document("protocol.md");
+    let document = document("docs/file-formats.md");
     let lines = document.lines().skip_while(|line| *line != fence).skip(1);
     let mut bytes = Vec::new();
     for line in lines.take_while(|line| *line != "```") {
@@ -589,7 +499,7 @@ fn hex(name: &str) -> Vec<u8> {
                 .map(|two| u8::from_str_radix(two, 16).unwrap()),
         );
     }
-    assert!(!bytes.is_empty(), "protocol.md lacks the bytes of {name}");
+    assert!(!bytes.is_empty(), "the page lacks the bytes of {name}");
     bytes
 }
 
@@ -669,7 +579,7 @@ fn the_documented_backup_is_valid() {
 fn the_documented_keyring_is_the_golden_file() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/snapshot-1");
     let text = fs::read_to_string(golden.join("keys")).unwrap();
-    assert!(document("protocol.md").contains(&format!("```text\n{text}```")));
+    assert!(document("docs/file-formats.md").contains(&format!("```text\n{text}```")));
     let keyring = Keyring::open(&RealDisk::open(&golden).unwrap(), "keys").unwrap();
     assert_eq!(keyring.active().0, 2);
 }

@@ -40,4 +40,4 @@ groups:
         expr: marline_certificate_days_left < 14
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} ends in {{ $value }} days: see docs/security.md."
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days: see docs/security.md."

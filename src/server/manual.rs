@@ -114,7 +114,7 @@ fn page() -> String {
     section("COMMANDS FOR CLIENTS", groups.trim_end());
     section(
         "SEE ALSO",
-        "/usr/share/doc/marline/protocol.md, /usr/share/doc/marline/operations.md",
+        "/usr/share/doc/marline/README.md, /usr/share/doc/marline/protocol.md",
     );
     page
 }
