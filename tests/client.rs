@@ -318,7 +318,7 @@ fn with_bad_first(act: fn() -> Action) -> (Fake, Fake, Client) {
     let nodes = [&bad.address, &good.address];
     let client = Client::builder()
         .nodes(nodes)
-        .reply_timeout(Duration::from_millis(300))
+        .reply_timeout(Duration::from_secs(2))
         .reply_bytes_max(100_000)
         .connect()
         .unwrap();

@@ -22,6 +22,8 @@ use marline::config::KEY_BYTES_MAX;
 use marline::wire::quote;
 use marline::wire::request::{Args, OwnedArgs};
 
+use crate::settings::seed;
+
 const AT_MS: u64 = 1_700_000_000_000;
 const CONDITIONS: [Option<ExpireCondition>; 7] = [
     None,
@@ -34,14 +36,6 @@ const CONDITIONS: [Option<ExpireCondition>; 7] = [
 ];
 const OVERFLOWS: [Overflow; 3] = [Overflow::Wrap, Overflow::Saturate, Overflow::Fail];
 const OFFSETS: [u64; 4] = [0, 127, 128, 4_294_967_295];
-
-fn seed() -> u64 {
-    let given = std::env::var("MARLINE_SEED").ok();
-    let seed = given.and_then(|text| text.parse().ok());
-    let seed = seed.unwrap_or_else(|| fastrand::u64(..));
-    println!("MARLINE_SEED={seed}");
-    seed
-}
 
 fn sets<'a>(value: &'a [u8], all: &mut Vec<Action<'a>>) {
     for expiry in [SetExpiry::Clear, SetExpiry::Keep, SetExpiry::At(AT_MS)] {

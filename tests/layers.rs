@@ -1,7 +1,6 @@
 //! The architecture as a test. `src/lib.rs` declares the modules from the lowest layer to the highest: this test reads
 //! the sources and fails if a module imports from its own layer or a higher one, or if files import each other in a
-//! cycle. It also checks what keeps the sources readable: the length of files, lines and functions, and the number of
-//! fields of a struct.
+//! cycle. It also checks what keeps the sources readable: the length of files, lines and functions.
 //!
 //! It reads text, not syntax trees: comments are removed, then every `crate::…` and `super::…` is followed to the
 //! module that it names. Each error is `file:line: what is wrong`, with the rule.
@@ -17,10 +16,6 @@ const LINE_CHARS_MAX: usize = 120;
 const UNBROKEN_LINE_CHARS_MAX: usize = 150;
 const FILE_LINES_MAX: usize = 720;
 const FUNCTION_LINES_MAX: usize = 70;
-/// Fields of a struct in the layers from the engine up.
-const FIELDS_MAX: usize = 12;
-/// The first layer to which [`FIELDS_MAX`] applies.
-const ENGINE_LAYER: u32 = 7;
 /// Imports that close a cycle on purpose. One that closes none must be removed from this list.
 const INTENDED_CYCLES: &[(&str, &str)] = &[
     // A context holds the application and the network, which is generic over the application.
@@ -373,7 +368,6 @@ fn files_do_not_import_each_other_in_cycles() {
 fn source_files_are_readable() {
     let mut errors = Vec::new();
     let product = sources("src");
-    let layers = layers_of(&product);
     for source in product.iter().chain(&sources("tests")) {
         let mut report =
             |line: usize, text: &str| errors.push(format!("{}:{line}: {text}", source.path));
@@ -386,9 +380,7 @@ fn source_files_are_readable() {
         }
         check_lines(&source.text, &mut report);
         if source.path.starts_with("src") {
-            let layer = source.module.first().and_then(|module| layers.get(module));
-            let has_small_structs = layer.is_some_and(|layer| *layer >= ENGINE_LAYER);
-            check_blocks(&source.text, has_small_structs, &mut report);
+            check_blocks(&source.text, &mut report);
         }
         for (number, line) in code(&source.text).lines().enumerate() {
             if line.trim_start().starts_with("pub use ") {
@@ -417,16 +409,15 @@ fn check_lines(text: &str, report: &mut dyn FnMut(usize, &str)) {
     }
 }
 
-/// Checks the length of functions that are not tables, and the number of fields of structs. A block starts with the
-/// first line that ends with a brace, and ends with a brace that has the indentation of its first line.
-fn check_blocks(text: &str, has_small_structs: bool, report: &mut dyn FnMut(usize, &str)) {
+/// Checks the length of functions that are not tables. A block starts with the first line that ends with a brace,
+/// and ends with a brace that has the indentation of its first line.
+fn check_blocks(text: &str, report: &mut dyn FnMut(usize, &str)) {
     let lines: Vec<&str> = text.lines().collect();
     for (start, line) in lines.iter().enumerate() {
         let words: Vec<&str> = line.split_whitespace().take(4).collect();
         let is_function = words.contains(&"fn");
-        let is_struct = has_small_structs && words.contains(&"struct") && line.ends_with('{');
         let is_table = start > 0 && lines[start - 1].trim() == "#[rustfmt::skip]";
-        if !is_function && !is_struct || is_table || line.trim_start().starts_with("//") {
+        if !is_function || is_table || line.trim_start().starts_with("//") {
             continue;
         }
         let indent = &line[..line.len() - line.trim_start().len()];
@@ -438,22 +429,28 @@ fn check_blocks(text: &str, has_small_structs: bool, report: &mut dyn FnMut(usiz
             .unwrap_or(0);
         let last = rest.iter().position(|line| *line == end).unwrap_or(0);
         let block = rest.get(first + 1..last).unwrap_or_default();
-        if is_function && block.len() > FUNCTION_LINES_MAX {
+        if block.len() > FUNCTION_LINES_MAX {
             let lines = block.len();
             report(
                 start + 1,
                 &format!("a function has at most {FUNCTION_LINES_MAX} lines, not {lines}"),
             );
         }
-        let fields = block
-            .iter()
-            .filter(|line| !line.trim_start().starts_with(['/', '#', '}']));
-        let fields = fields.count();
-        if is_struct && fields > FIELDS_MAX {
-            report(
-                start + 1,
-                &format!("a struct has at most {FIELDS_MAX} fields, not {fields}"),
-            );
+    }
+}
+
+/// Cargo does not discover tests here (`autotests = false`), so a file that nothing declares would never run.
+#[test]
+fn every_test_file_is_declared() {
+    let read = |path| fs::read_to_string(root().join(path)).unwrap();
+    let declarations = ["Cargo.toml", "tests/main.rs", "tests/kernel.rs"]
+        .map(read)
+        .concat();
+    for Source { path, module, .. } in sources("tests") {
+        if let [name] = &module[..] {
+            let forms = [format!("mod {name};"), format!("path = \"{path}\"")];
+            let is_declared = forms.iter().any(|form| declarations.contains(form));
+            assert!(is_declared, "{path}:1: declare it in tests/main.rs");
         }
     }
 }

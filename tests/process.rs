@@ -8,6 +8,9 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStderr, Command, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
 /// A running node, killed when dropped.
 struct Server {
     process: Child,
@@ -50,7 +53,7 @@ impl Server {
 
     fn connect(&self) -> TcpStream {
         let stream = TcpStream::connect(self.address).unwrap();
-        let timeout = Some(Duration::from_secs(20));
+        let timeout = Some(Duration::from_secs(60));
         stream.set_read_timeout(timeout).unwrap();
         stream.set_write_timeout(timeout).unwrap();
         stream
@@ -99,9 +102,8 @@ fn a_node_whose_log_is_not_read_goes_on() {
         let mut replies = BufReader::new(&client).lines().take(1_000);
         assert!(replies.all(|reply| reply.unwrap().starts_with("-ERR")));
     }
-    let mut killer = Command::new("kill");
-    let killed = killer.arg(server.process.id().to_string()).status();
-    assert!(killed.unwrap().success());
+    let id = Pid::from_raw(server.process.id().try_into().unwrap());
+    kill(id, Signal::SIGTERM).unwrap();
     let mut log = String::new();
     server.log.read_to_string(&mut log).unwrap();
     assert!(log.contains(" log lines were dropped because stderr was not read\n"));

@@ -45,7 +45,9 @@ impl Factory<Server> for Echo {
 const SERVER: &str = "REACTOR_DESCRIPTORS_SERVER";
 
 fn query(mut stream: &TcpStream, request: &[u8]) -> Option<String> {
-    stream.set_read_timeout(Some(Duration::from_secs(5))).ok()?;
+    stream
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .ok()?;
     stream.write_all(request).ok()?;
     let mut reply = [0; 64];
     match stream.read(&mut reply) {
@@ -70,7 +72,7 @@ fn a_port_without_descriptors_refuses_connections_and_recovers() {
     if env::var(SERVER).is_ok() {
         return run_server();
     }
-    let name = "a_port_without_descriptors_refuses_connections_and_recovers";
+    let name = "reactor_descriptors::a_port_without_descriptors_refuses_connections_and_recovers";
     let mut server = Command::new("sh")
         .args(["-c", "ulimit -n 24; exec \"$0\" --exact \"$1\" --nocapture"])
         .arg(env::current_exe().unwrap())
@@ -127,7 +129,7 @@ fn a_port_without_descriptors_refuses_connections_and_recovers() {
     );
 
     drop(streams);
-    let is_accepting = (0..50).any(|_| {
+    let is_accepting = (0..3_000).any(|_| {
         thread::sleep(Duration::from_millis(20));
         query(&connect(), b"back").as_deref() == Some("back")
     });

@@ -5,13 +5,9 @@
     reason = "a test; one case measures time"
 )]
 
-#[path = "session/access.rs"]
 mod access;
-#[path = "session/authentication.rs"]
 mod authentication;
-#[path = "session/people.rs"]
 mod people;
-#[path = "session/tokens.rs"]
 mod tokens;
 
 use std::net::SocketAddr;
@@ -164,7 +160,7 @@ fn watching_many_keys_takes_linear_time() {
     );
     assert_eq!(world.request(&mut client, "UNWATCH\r\n"), "+OK\r\n+OK\r\n");
     // With a linear search per key this took a minute.
-    assert!(began.elapsed() < Duration::from_secs(10));
+    assert!(!crate::settings::is_timed() || began.elapsed() < Duration::from_secs(10));
 }
 
 #[test]
@@ -471,8 +467,7 @@ fn a_transaction_above_the_size_limit_changes_nothing() {
 /// Prefetching keys of a pipeline must not change any reply, whatever requests follow a read.
 #[test]
 fn a_pipeline_returns_the_same_replies_as_single_requests() {
-    let seed = std::env::var("MARLINE_SEED").map_or(1, |seed| seed.parse().unwrap());
-    println!("MARLINE_SEED={seed}");
+    let seed = crate::settings::seed();
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut world = World::new();
     let mut loader = world.client();

@@ -10,16 +10,10 @@ use marline::store::{HashSeed, Store};
 use marline::wire::reply::{Reply, ReplyFormat};
 use marline::wire::request::OwnedArgs;
 
+use crate::settings::seed;
+
 const KEY: &str = "h";
 const BEGIN_MS: u64 = 1_700_000_000_000;
-
-fn seed() -> u64 {
-    let given = std::env::var("MARLINE_SEED").ok();
-    let seed = given.and_then(|text| text.parse().ok());
-    let seed = seed.unwrap_or_else(|| fastrand::u64(..));
-    println!("MARLINE_SEED={seed}");
-    seed
-}
 
 fn apply(store: &mut Store, words: &[String], at_ms: u64) -> (String, Effect) {
     let mut args = OwnedArgs::default();

@@ -13,19 +13,13 @@ use marline::command::op::{
 use marline::store::{HashSeed, Store};
 use marline::wire::reply::{Reply, ReplyFormat};
 
+use crate::settings::seed;
+
 struct Model {
     keys: BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>,
     store: Store,
     random: fastrand::Rng,
     at_ms: u64,
-}
-
-fn seed() -> u64 {
-    let given = std::env::var("MARLINE_SEED").ok();
-    let seed = given.and_then(|text| text.parse().ok());
-    let seed = seed.unwrap_or_else(|| fastrand::u64(..));
-    println!("MARLINE_SEED={seed}");
-    seed
 }
 
 impl Model {

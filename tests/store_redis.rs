@@ -1,6 +1,6 @@
 //! The store against a real Redis 7: random commands, equal replies and equal keyspace events.
 //!
-//! `MARLINE_REDIS=127.0.0.1:6379 cargo test --test store_redis -- --ignored --nocapture`
+//! `MARLINE_REDIS=127.0.0.1:6379 cargo test --test main store_redis:: -- --ignored --nocapture`
 //!
 //! All keys of that server are deleted. `MARLINE_SEED` repeats a run.
 
@@ -325,14 +325,10 @@ fn counted(bytes: &[u8]) -> Events {
 }
 
 #[test]
-#[ignore = "needs a Redis 7 at MARLINE_REDIS"]
+#[ignore = "needs a Redis 7 at MARLINE_REDIS; .ci/run runs it"]
 fn random_commands_answer_as_redis_does() {
     let address = std::env::var("MARLINE_REDIS").expect("MARLINE_REDIS names a Redis 7");
-    let seed = std::env::var("MARLINE_SEED")
-        .ok()
-        .and_then(|text| text.parse().ok());
-    let seed = seed.unwrap_or_else(|| fastrand::u64(..));
-    println!("MARLINE_SEED={seed}");
+    let seed = crate::settings::seed();
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .expect("after 1970");

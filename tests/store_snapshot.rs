@@ -9,20 +9,14 @@ use marline::command::op::{
 use marline::store::{HashSeed, Store};
 use marline::wire::reply::{Reply, ReplyFormat};
 
+use crate::settings::seed;
+
 const NOW_MS: u64 = 1_700_000_000_000;
 
 const _: () = {
     const fn is_send<T: Send>() {}
     is_send::<Store>();
 };
-
-fn seed() -> u64 {
-    let given = std::env::var("MARLINE_SEED").ok();
-    let seed = given.and_then(|text| text.parse().ok());
-    let seed = seed.unwrap_or_else(|| fastrand::u64(..));
-    println!("MARLINE_SEED={seed}");
-    seed
-}
 
 type Contents = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>, Encoding)>;
 

@@ -214,7 +214,7 @@ mod tests {
     fn seed() -> u64 {
         let given = std::env::var("MARLINE_SEED").ok();
         let seed = given.and_then(|text| text.parse().ok());
-        let seed = seed.unwrap_or_else(|| fastrand::u64(..));
+        let seed = seed.unwrap_or(1);
         println!("MARLINE_SEED={seed}");
         seed
     }

@@ -71,7 +71,7 @@ impl Outcome {
 
 fn tool(port: u16, args: &[&str], stdin: &[u8]) -> Outcome {
     let mut child = Command::new(std::env::current_exe().expect("this binary"))
-        .args(["--exact", "run_tool", "--nocapture", "--quiet"])
+        .args(["--exact", "cli::run_tool", "--nocapture", "--quiet"])
         .env(ARGS, args.join(SEPARATOR))
         .env("MARLINE_PORT", port.to_string())
         .env_remove("MARLINE_HOST")

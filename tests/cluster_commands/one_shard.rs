@@ -1,6 +1,6 @@
 //! A cluster with one shard behaves like a single Redis: commands and transactions on any keys, through any node.
 
-use crate::processes::Cluster;
+use super::processes::Cluster;
 
 #[test]
 fn one_shard_serves_any_keys_atomically_through_every_node() {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use marline::disk::Disk;
 use marline::disk::encryption::{Keyring, require_private};
 
-use crate::entropy;
-use crate::memory::MemoryDisk;
+use super::entropy;
+use super::memory::MemoryDisk;
 
 const NAME: &str = "keys";
 /// 2026-11-23T20:10:00Z
@@ -75,7 +75,7 @@ fn debug_output_and_errors_contain_no_key() {
 }
 
 #[test]
-fn every_flipped_bit_and_every_truncation_is_detected() {
+fn no_flipped_bit_and_no_truncation_changes_a_key() {
     let (disk, keyring) = two_keys();
     let whole = disk.content(NAME);
     for at in 0..whole.len() {
@@ -83,16 +83,15 @@ fn every_flipped_bit_and_every_truncation_is_detected() {
             let mut changed = whole.clone();
             changed[at] ^= 1 << bit;
             let read = Keyring::open(&*MemoryDisk::with(NAME, &changed), NAME);
-            assert!(read.is_err(), "byte {at}, bit {bit}");
+            // Comments and white space may change.
+            let is_harmless = read.ok().is_none_or(|read| is_same(&read, &keyring));
+            assert!(is_harmless, "byte {at}, bit {bit}");
         }
         let cut = MemoryDisk::with(NAME, &whole[..at]);
         match Keyring::open(&*cut, NAME) {
             Err(_) => {}
             // The file does not contain the number of keys, so it is valid after any of them.
-            Ok(read) => assert!(
-                whole[at - 1] == b'\n' && !is_same(&read, &keyring),
-                "cut at {at}"
-            ),
+            Ok(_) => assert!(whole[at - 1..=at].contains(&b'\n'), "cut at {at}"),
         }
     }
 }
@@ -111,14 +110,12 @@ fn errors_name_the_line_and_the_cause() {
     let (time, key) = (fields[1], fields[2]);
     let flipped = key.replacen(&key[9..10], if &key[9..10] == "0" { "1" } else { "0" }, 1);
     for (content, reason) in [
-        (String::new(), "not a keyring"),
+        (String::new(), "no key"),
         ("hello\n".to_owned(), "not a keyring"),
         (lines[0].to_owned(), "no key"),
-        (with("\n".to_owned()), "line 3: expected 4 fields"),
-        (
-            with(lines[2].trim_end().to_owned()),
-            "line 3: the file ends",
-        ),
+        (with("2\n".to_owned()), "line 3: expected 4 fields"),
+        (with(format!("# {}", lines[2])), "line 3: a comment"),
+        (with("format x\n".to_owned()), "line 3: the format"),
         (with(checked_line("x", time, key)), "line 3: the id is not"),
         (
             with(checked_line("2", "yesterday", key)),

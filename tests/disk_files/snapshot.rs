@@ -16,8 +16,8 @@ use marline::shard::section::HardState;
 use marline::shard::{AppliedState, SOLE_REPLICA};
 use marline::store::HashSeed;
 
-use crate::entropy;
-use crate::memory::MemoryDisk;
+use super::entropy;
+use super::memory::MemoryDisk;
 
 const NAME: &str = "snapshot";
 const META: &[u8] = b"shard 3 at index 17";
@@ -270,8 +270,7 @@ fn verify_summarizes_a_file_with_and_without_its_key() {
 
 #[test]
 fn random_bytes_are_rejected() {
-    let seed = fastrand::u64(..);
-    println!("seed {seed}");
+    let seed = crate::settings::seed();
     let mut random = fastrand::Rng::with_seed(seed);
     let files = [None, Some(KEY)].map(|key| written(key, &blocks()));
     for _ in 0..3000 {

@@ -4,7 +4,7 @@
 //! commands and records which were acknowledged; [`check`](script::check) starts a node on the disk that a crash has
 //! left, and compares it with an in-memory node that ran the same commands.
 //!
-//! `DURABLE_FULL=1` tests a fault at every call of the disk; the default is a sample that takes seconds. `DURABLE_SEED`
+//! `DURABLE_FULL=1` tests a fault at every call of the disk; the default is a sample that takes seconds. `MARLINE_SEED`
 //! is the seed of all scripts (default: 1). `scripts/soak durable` runs many seeds.
 
 #![allow(unreachable_pub, clippy::unwrap_used, reason = "a test")]
@@ -23,16 +23,11 @@ mod script;
 mod sessions;
 mod world;
 
+use crate::settings::seed;
+
 /// Whether to test every fault instead of a sample.
 fn is_full_run() -> bool {
     std::env::var_os("DURABLE_FULL").is_some()
-}
-
-/// The seed of all random choices.
-fn seed() -> u64 {
-    let text = std::env::var("DURABLE_SEED").unwrap_or_else(|_| "1".to_owned());
-    println!("DURABLE_SEED={text}");
-    text.parse().unwrap()
 }
 
 /// The first `count` seeds derived from [`seed`].

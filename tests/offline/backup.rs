@@ -8,7 +8,7 @@ use marline::disk::encryption::Keyring;
 use marline::disk::{Damage, Disk};
 use simulation::disk::SimDisk;
 
-use crate::world::{World, entropy, keyring, world};
+use super::world::{World, entropy, keyring, world};
 
 /// Reads a backup; returns it with the keys that have an expiry, and those that have none.
 fn read(world: &World, name: &str, keyrings: &[&Keyring]) -> Result<(Backup, [usize; 2]), Damage> {

@@ -7,7 +7,7 @@ use marline::disk::encryption::Keyring;
 use marline::offline::Verdict;
 use simulation::disk::SimDisk;
 
-use crate::world::{SHARDS, World, check, digests_in, keyring, world};
+use super::world::{SHARDS, World, check, digests_in, keyring, world};
 
 fn has(lines: &[String], part: &str) -> bool {
     lines.iter().any(|line| line.contains(part))
@@ -81,7 +81,7 @@ fn encrypted_files_without_keys_are_only_checked_for_their_checksums() {
     );
     assert!(digests_in(&lines).is_empty(), "{lines:#?}");
 
-    let mut random = crate::world::entropy();
+    let mut random = super::world::entropy();
     let other = Keyring::create(&SimDisk::new(5), "keys", 0, &mut random);
     let (verdict, lines) = check(
         &world.disk,

@@ -13,7 +13,7 @@ use marline::disk::encryption::Keyring;
 use marline::disk::real::RealDisk;
 use marline::offline::{check, verify};
 
-use crate::world::{AT_MS, World, keyring, world};
+use super::world::{AT_MS, World, keyring, world};
 
 /// A temporary directory.
 struct Home(PathBuf);
@@ -115,7 +115,7 @@ fn an_encrypted_backup_requires_its_keyring() {
     let (backup, option) = (home.path("data/backups/monday"), "--encryption-keys");
     install(&world(Some(keyring())), &data);
     let disk = RealDisk::open(&home.0).unwrap();
-    let mut random = crate::world::entropy();
+    let mut random = super::world::entropy();
     let mut created = Keyring::create(&disk, "keys", AT_MS, &mut random).unwrap();
     created.rotate(&disk, "keys", AT_MS, &mut random).unwrap();
     Keyring::create(&disk, "other", AT_MS, &mut random).unwrap();

@@ -8,7 +8,7 @@ use marline::reactor::limits::ListenOptions;
 use marline::reactor::protocol::Reason;
 use marline::reactor::reconnect::{Backoff, Reconnecting};
 
-use crate::harness::{ANY, Acts, Env, Pair, Probes, echo};
+use super::harness::{ANY, Acts, Env, Pair, Probes, echo};
 
 const MS: Duration = Duration::from_millis(1);
 

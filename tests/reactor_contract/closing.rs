@@ -5,7 +5,7 @@ use std::time::Duration;
 use marline::reactor::limits::Limits;
 use marline::reactor::protocol::Reason;
 
-use crate::harness::{Acts, Env, Pair, amount, echo, pattern};
+use super::harness::{Acts, Env, Pair, amount, echo, pattern};
 
 pub fn lose_connection_flushes_all_output<E: Env>() {
     let mut pair = Pair::<E>::new();

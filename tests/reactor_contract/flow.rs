@@ -7,7 +7,7 @@ use std::time::Duration;
 use marline::reactor::limits::{Limits, OutputLimits};
 use marline::reactor::protocol::Reason;
 
-use crate::harness::{Acts, Env, Pair, amount, echo, pattern};
+use super::harness::{Acts, Env, Pair, amount, echo, pattern};
 
 pub fn a_stream_keeps_its_order_in_both_directions<E: Env>() {
     let mut pair = Pair::<E>::new();

@@ -10,11 +10,12 @@ use marline::reactor::app::{App, Cx};
 use marline::reactor::backend::Backend;
 use marline::reactor::id::ConnId;
 use marline::reactor::limits::{Limits, ListenOptions};
-use marline::reactor::mio_backend::MioBackend;
 use marline::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
 use marline::reactor::timer::Nanos;
 use marline::reactor::transport::TlsConfig;
 use simulation::net::{Faults, SimBackend, SimNet};
+
+use super::stepped::{Clock, SteppedBackend};
 
 /// Records events for the tests.
 #[derive(Default)]
@@ -291,23 +292,25 @@ pub trait Env: Sized {
     const ROUGH: bool;
 }
 
-/// The kernel's network and time.
-pub struct Kernel;
+/// The kernel's network, with a clock that leaves out the pauses of a busy machine.
+pub struct Kernel(Rc<Clock>);
 
 impl Env for Kernel {
-    type B = MioBackend;
+    type B = SteppedBackend;
     fn new() -> Self {
-        Kernel
+        Kernel(Rc::new(Clock::new()))
     }
-    fn backend(&self) -> MioBackend {
-        MioBackend::with_threads(2, 1).expect("a poll")
+    fn backend(&self) -> SteppedBackend {
+        SteppedBackend::new(Rc::clone(&self.0))
     }
     fn round(&self, _: Option<Nanos>) -> bool {
+        self.0.step(Duration::from_millis(1));
         true
     }
     #[expect(clippy::disallowed_methods, reason = "lets real time pass")]
     fn sleep(&self, time: Duration) {
         std::thread::sleep(time);
+        self.0.step(time);
     }
     fn turn_wait_max(&self) -> Option<Duration> {
         Some(Duration::from_micros(500))

@@ -7,13 +7,14 @@ mod closing;
 mod flow;
 mod harness;
 mod slots;
+mod stepped;
 mod time;
 mod tls;
 
 /// Generates a test of each scenario in one environment.
 macro_rules! tests {
     ($environment:ident: $($module:ident: $($scenario:ident)*;)*) => {
-        $(mod $module { $(#[test] fn $scenario() { crate::$module::$scenario::<crate::harness::$environment>(); })* })*
+        $(mod $module { $(#[test] fn $scenario() { super::super::$module::$scenario::<super::super::harness::$environment>(); })* })*
     };
 }
 

@@ -2,7 +2,7 @@
 
 use marline::reactor::limits::{Limits, ListenOptions};
 
-use crate::harness::{ANY, Acts, Env, Pair, Probes, echo};
+use super::harness::{ANY, Acts, Env, Pair, Probes, echo};
 
 pub fn a_stale_id_does_not_affect_the_new_connection_in_its_slot<E: Env>() {
     let mut pair = Pair::<E>::new();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use marline::reactor::app::Cx;
 use marline::reactor::protocol::Reason;
 
-use crate::harness::{Acts, Env, Log, Pair};
+use super::harness::{Acts, Env, Log, Pair};
 
 const MS: Duration = Duration::from_millis(1);
 

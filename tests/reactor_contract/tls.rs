@@ -12,9 +12,9 @@ use marline::reactor::transport::{TlsConfig, TlsError};
 use marline::tls::{self, create};
 use rustls::{ClientConnection, StreamOwned};
 
-use crate::harness::{Acts, Calm, EncryptedKernel, EncryptedRough, Env, Pair, Probes, echo};
+use super::harness::{Acts, Calm, EncryptedKernel, EncryptedRough, Env, Pair, Probes, echo};
 
-type EncryptedCalm = crate::harness::Encrypted<Calm>;
+type EncryptedCalm = super::harness::Encrypted<Calm>;
 
 #[test]
 fn a_client_without_tls_receives_an_error() {

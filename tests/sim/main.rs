@@ -19,8 +19,8 @@
 //! which every node stops once. A campaign reports which points were reached, and fails if enough seeds have missed
 //! some.
 //!
-//! `scripts/sim --help` describes the options. The simulator is a program and not a test of `cargo test`, so that it
-//! can be built for speed and report its progress.
+//! `scripts/sim --help` describes the options. It builds this file as a program, optimised for speed. The file is also
+//! a module of `tests/main.rs`, where `sim_seeds` runs fixed seeds.
 
 #![allow(unreachable_pub, clippy::unwrap_used, reason = "a test")]
 #![expect(
@@ -29,8 +29,8 @@
 )]
 
 mod caches;
-mod campaign;
-#[expect(dead_code, reason = "its tests run in tests/cluster_sim")]
+pub mod campaign;
+#[allow(dead_code, reason = "its tests run in tests/main.rs")]
 mod history;
 mod invariants;
 mod latched;
@@ -38,15 +38,15 @@ mod models;
 mod nemesis;
 mod nonces;
 mod rights;
-mod run;
+pub mod run;
 mod scan;
 mod shrink;
 mod swarm;
 mod timeline;
 mod workload;
-#[expect(dead_code, reason = "some parts are for tests/cluster_sim")]
-mod world;
-#[expect(dead_code, reason = "its tests run in tests/cluster_sim")]
+#[allow(dead_code, reason = "some parts are for tests/cluster_sim")]
+pub mod world;
+#[allow(dead_code, reason = "its tests run in tests/main.rs")]
 mod zones;
 
 use std::collections::BTreeSet;

@@ -10,7 +10,7 @@
 //! A failed check panics. The panic is caught here and reported with the latest events.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{self, AssertUnwindSafe};
 use std::time::Duration;
@@ -119,12 +119,24 @@ pub struct Failure {
 }
 
 thread_local! {
+    /// Whether this thread is inside [`run`].
+    static IS_RUNNING: Cell<bool> = const { Cell::new(false) };
     static TIMELINE: RefCell<Option<(String, u64)>> = const { RefCell::new(None) };
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Saves the timeline of a world when a check panics.
+/// Saves the timeline of a world when a check panics. Outside of [`run`], prints its seed and events instead.
 pub fn report(world: &World) {
+    if !IS_RUNNING.get() {
+        println!("seed {}, {:?}:", world.plan().seed, world.plan().faults);
+        for event in world.events() {
+            let node = event
+                .node
+                .map_or_else(String::new, |node| format!("node {node}: "));
+            println!("  {:>9.3} s  {node}{}", event.at as f64 / 1e9, event.text);
+        }
+        return println!("{}", world.status());
+    }
     let seconds = world.net.now() / 1_000_000_000;
     TIMELINE.set(Some((timeline::draw(world), seconds)));
 }
@@ -150,10 +162,14 @@ pub fn capture_panics() {
 /// A check has failed.
 pub fn run(options: &RunOptions) -> Result<Outcome, Box<Failure>> {
     let mut faults = 0;
+    IS_RUNNING.set(true);
     let ran = panic::catch_unwind(AssertUnwindSafe(|| simulate(options, &mut faults)));
+    IS_RUNNING.set(false);
     ran.map_err(|_| {
         let (timeline, seconds) = TIMELINE.take().unwrap_or_default();
-        let why = PANIC.take().unwrap_or_default();
+        let why = PANIC
+            .take()
+            .unwrap_or_else(|| "see the panic above".to_owned());
         Box::new(Failure {
             why,
             timeline,

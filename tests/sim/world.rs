@@ -7,15 +7,10 @@
 //!
 //! When a test fails, the seed and the latest events are printed.
 
-#[path = "world/clients.rs"]
 mod clients;
-#[path = "world/failpoints.rs"]
 mod failpoints;
-#[path = "world/faults.rs"]
 mod faults;
-#[path = "world/secrets.rs"]
 mod secrets;
-#[path = "world/status.rs"]
 mod status;
 
 use std::cell::Cell;

@@ -107,8 +107,8 @@ mod tests {
 
     #[test]
     fn changes_encoded_by_raft_are_decoded() {
-        let seed = fastrand::u64(..);
-        println!("seed {seed}");
+        let seed = std::env::var("MARLINE_SEED").map_or(1, |seed| seed.parse().unwrap());
+        println!("MARLINE_SEED={seed}");
         let mut random = fastrand::Rng::with_seed(seed);
         let transitions = [
             ConfChangeTransition::Auto,

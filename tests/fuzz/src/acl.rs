@@ -2,10 +2,11 @@
 //! same rights.
 //!
 //! The input consists of words, separated by newlines: rules, then an empty word, then a command.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::borrow::Cow;
 
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::access::user::{User, join_selectors};
 use marline::access::{password, users};

@@ -1,7 +1,10 @@
 //! Fuzzes the log encoding of changes. Any input decodes to changes or to an error. A decoded change encodes to the
 //! same bytes, can be described as one line, and can be applied.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
+#[cfg(test)]
+use super::marline_fuzz;
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::command::binary::Malformed;
 use marline::command::encode::describe;

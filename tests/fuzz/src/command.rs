@@ -1,6 +1,9 @@
 //! Fuzzes commands from request bytes to the reply: every data command gets exactly one reply, in every format.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
+#[cfg(test)]
+use super::marline_fuzz;
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::command::data::ArgumentError;
 use marline::command::data::{Command, Many, Time};

@@ -5,12 +5,15 @@
 //! switches to the other client, 0xFD lets time pass, 0xFC waits until the node is idle and restarts it, which must not
 //! change its data, and 0xFB cuts the power at once, after which the node must start. At the end the node is restarted
 //! twice.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[cfg(test)]
+use super::marline_fuzz;
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::config::Options;
 use marline::config::values::{Origin, Values};

@@ -2,8 +2,9 @@
 //! input decodes or returns an error, and what was decoded encodes to the same bytes.
 //!
 //! The first byte selects one of the three decoders.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::node::peers::frames;
 use marline::topology::map::Map;

@@ -8,8 +8,11 @@
 //! | 1 | a valid REPL HELLO, or a valid reply to it |
 //! | 2 | a proof of the initiator in another handshake; in its own one, if the stranger answers |
 //! | 3 | a proof of the responder in another handshake |
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
+#[cfg(test)]
+use super::marline_fuzz;
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::access::user::User;
 use marline::config::Options;

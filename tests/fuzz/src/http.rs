@@ -2,8 +2,11 @@
 //! status and its announced length, and the other client is answered.
 //!
 //! The first byte is the position at which the input is cut.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
+#[cfg(test)]
+use super::marline_fuzz;
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::config::Options;
 use marline::config::values::{Origin, Values};

@@ -5,10 +5,13 @@
 //! offsets. Even: the bytes of two segments, tested once as they are and once with valid checksums, chains and sequence
 //! numbers, so that the code after those checks is fuzzed too; the second byte is where the first segment ends, the
 //! third selects records that stay invalid.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::sync::Arc;
 
+#[cfg(test)]
+use super::marline_fuzz;
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::command::encode::Change;
 use marline::data::loading;

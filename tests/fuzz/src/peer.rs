@@ -3,10 +3,11 @@
 //!
 //! The first byte selects the initial state of the replica. The rest is a script: raw bytes of a link, messages with
 //! plausible indices and terms, and the work of a node: ticks, proposals, persisting, applying.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::collections::VecDeque;
 
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::shard::peer::check::{View, check};
 use marline::shard::peer::{self, change};

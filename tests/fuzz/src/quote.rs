@@ -1,6 +1,7 @@
 //! Fuzzes quoting: quoted arguments read back unchanged, and any other line is read or rejected.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::wire::quote::{double_quoted, quoted, split_line};
 

@@ -1,9 +1,10 @@
 //! Fuzzes the reader of Redis dumps (RDB). Any input is read to its end or to an error, with the same result for every
 //! size of reads.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::io::Read;
 
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::wire::rdb::value::Value;
 use marline::wire::rdb::{Event, Rdb, RdbError};

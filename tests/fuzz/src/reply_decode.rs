@@ -1,6 +1,7 @@
 //! Fuzzes the reply decoder: input that arrives in pieces decodes like the same input at once.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::wire::decode::{DecodeError, Decoder, Limits, Value};
 

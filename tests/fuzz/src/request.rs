@@ -1,8 +1,9 @@
 //! Fuzzes the request parser: input that arrives in pieces is parsed like the same input at once.
 //!
 //! The first byte selects the limits, the second the sizes of the pieces.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::wire::request::{Limits, Parser, Progress, ProtocolError};
 

@@ -2,10 +2,13 @@
 //! node must not panic, and its replies must decode as RESP unless a client selected another format.
 //!
 //! The first byte is the seed of the network. In the rest, 0xFE switches to the other client and 0xFD lets time pass.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::time::Duration;
 
+#[cfg(test)]
+use super::marline_fuzz;
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::config::Options;
 use marline::config::values::{Origin, Values};

@@ -1,10 +1,11 @@
 //! Fuzzes snapshot files. Any input is read to its end or to an error. The same input is loaded as shards and as the
 //! identity file of a data directory.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use std::io;
 use std::sync::Arc;
 
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::data::{identity, loading};
 use marline::disk::snapshot_file::BLOCK_BYTES_MAX;

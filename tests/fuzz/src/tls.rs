@@ -2,8 +2,9 @@
 //! send. Neither side may panic, and each gets a beginning of what the other one has sent, nothing else.
 //!
 //! The first byte is the seed of the connection. The rest consists of pairs: an action, and its argument.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::reactor::transport::Transport;
 

@@ -3,11 +3,12 @@
 //!
 //! The first byte selects the case. The rest is a token, in which the bytes 1 to 3 stand for the parts of the recorded
 //! one; or header and claims, separated by a newline, which are signed.
-#![no_main]
+#![cfg_attr(not(test), no_main)]
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::{Algorithm, EncodingKey, crypto};
+#[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::access::token::{Grant, TokenKeys};
 

@@ -8,9 +8,9 @@ use simulation::disk::Fault;
 use simulation::disk::rot::Rot;
 use simulation::failpoints;
 
+use super::super::world::World;
 use super::kinds::FaultKind;
 use super::{Nemesis, Step, passes};
-use crate::world::World;
 
 /// Timeout of CLUSTER FORGET, in nanoseconds.
 const FORGET_NS_MAX: u64 = 10_000_000_000;

@@ -20,9 +20,9 @@ use marline::node::Node;
 use marline::node::status::ReplicaStatus;
 use marline::topology::map::ReplicaId;
 
+use super::super::world::World;
 use super::kinds::FaultKind;
 use super::{Nemesis, Step};
-use crate::world::World;
 
 /// Interval of trigger checks, in nanoseconds.
 const CHECK_NS: u64 = 8_000_000;
