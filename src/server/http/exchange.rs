@@ -96,8 +96,6 @@ enum Stage {
     Compare,
     /// The key is changed if it is still the same.
     Change,
-    /// The connection is prepared for the next request.
-    CleanUp(Response),
 }
 
 /// See the module.
@@ -113,6 +111,8 @@ pub struct Exchange {
     pub is_head: bool,
     /// Whether the connection stays open.
     pub keeps_alive: bool,
+    /// The header `Authorization`.
+    pub authorization: Option<String>,
     action: Action,
     stage: Stage,
 }
@@ -132,6 +132,7 @@ impl Exchange {
             is_resting: false,
             is_head: request.method == Method::Head,
             keeps_alive: request.keeps_alive,
+            authorization: request.headers.authorization.clone(),
             action: found.unwrap_or_else(Action::Respond),
             stage: Stage::Run,
         }
@@ -147,19 +148,29 @@ impl Exchange {
         self.replies.len() == self.expected
     }
 
-    /// The first step of a request with other credentials than the last one.
-    pub fn authenticate(&mut self, authorization: Option<&str>) -> Step {
-        let login = match authorization.map(credentials) {
+    /// The first step in a session that is logged out. `is_open`: the default user needs no password.
+    pub fn authenticate(&mut self, is_open: bool) -> Step {
+        match self.authorization.as_deref().map(credentials) {
+            None if is_open => self.start(),
+            // Before the body reaches the session, which limits the input of unauthenticated clients.
+            None => Step::Respond(json::error(b"NOAUTH Authentication required.")),
             Some(None) => {
                 let reason = "Authorization must be 'Basic …' or 'Bearer TOKEN'";
-                return Step::Respond(problem(401, reason));
+                Step::Respond(problem(401, reason))
             }
-            Some(Some(login)) => Some(login),
-            None => None,
-        };
-        self.stage = Stage::Authenticate;
-        let reset = command(&["RESET"]);
-        Step::Run([reset].into_iter().chain(login).collect())
+            Some(Some(login)) => {
+                self.stage = Stage::Authenticate;
+                Step::Run(vec![login])
+            }
+        }
+    }
+
+    /// The header `Authorization`, if the last step was a successful login with it.
+    pub fn accepted_authorization(&self) -> Option<&str> {
+        match (&self.stage, &self.replies[..]) {
+            (Stage::Authenticate, [Value::Simple(_)]) => self.authorization.as_deref(),
+            _ => None,
+        }
     }
 
     /// The first step.
@@ -189,8 +200,7 @@ impl Exchange {
             Value::Error(text) => Some(text),
             _ => None,
         });
-        match (&mut self.stage, &mut self.action) {
-            (Stage::CleanUp(response), _) => Step::Respond(std::mem::take(response)),
+        match (&self.stage, &mut self.action) {
             (Stage::Run, Action::Commands(_)) => Step::Respond(json::array(&replies)),
             (Stage::Run, Action::Stream(_, interval)) => {
                 Step::Continue(json::array(&replies).body, *interval)
@@ -227,12 +237,6 @@ impl Exchange {
             (_, Action::Key(action)) => Step::Respond(action.response(replies.last())),
             (_, _) => Step::Respond(problem(500, "the request has no response")),
         }
-    }
-
-    /// Runs a last command before the response is sent.
-    pub fn clean_up(&mut self, words: &[&str], response: Response) -> Step {
-        self.stage = Stage::CleanUp(response);
-        Step::Run(vec![command(words)])
     }
 }
 

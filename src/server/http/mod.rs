@@ -7,10 +7,13 @@
 //!
 //! An HTTP connection is a client like any other: each request becomes commands of its [`Session`], so that rights,
 //! limits, forwarding and statistics are the same. The replies are collected instead of sent, and become the response.
-//! Requests of one connection are answered one after the other.
+//! Requests of one connection are answered one after the other. A proxy sends those of many users over one connection,
+//! so no request inherits anything from the previous one.
 //!
 //! - [`routes`]: which commands a request stands for.
 //! - [`exchange`]: from the commands to the response.
+//! - `state`: the login of a request, and the reset after it.
+//! - `read_only`: requests that must change nothing.
 //! - [`json`]: replies and errors as JSON.
 //! - [`metrics`]: INFO for Prometheus.
 //! - [`page`]: the page for browsers.
@@ -19,7 +22,9 @@ pub mod exchange;
 pub mod json;
 pub mod metrics;
 pub mod page;
+mod read_only;
 pub mod routes;
+mod state;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -38,6 +43,7 @@ use crate::wire::reply::ReplyFormat;
 use super::session::{Input, Session, SessionFactory};
 use exchange::{Command, Exchange, Step};
 use routes::Hosts;
+use state::Verified;
 
 /// Silence after which a connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -63,8 +69,8 @@ struct HttpSession {
     /// The request that is being answered.
     exchange: Option<Exchange>,
     decoder: Decoder,
-    /// The credentials of the present user.
-    authorization: Option<String>,
+    /// The credentials that the session is logged in with.
+    verified: Option<Verified>,
     /// When the first byte of the present request arrived, and how many have since.
     began: (Nanos, u64),
     /// Whether the client has closed its side of the connection.
@@ -81,6 +87,9 @@ impl HttpSession {
                 if exchange.is_resting || !self.take_replies(cx, &mut exchange) {
                     self.exchange = Some(exchange);
                     return;
+                }
+                if let Some(header) = exchange.accepted_authorization() {
+                    self.verified = Verified::new(cx, header);
                 }
                 let step = exchange.advance();
                 self.continue_with(cx, exchange, step);
@@ -116,25 +125,22 @@ impl HttpSession {
             None => self
                 .hosts
                 .check(request, own)
-                .and_then(|()| routes::route(request, cx.app)),
+                .and_then(|()| routes::route(request, cx.app))
+                .and_then(|action| read_only::check(request, action)),
         };
-        let authorization = request.headers.authorization.clone();
-        let is_known = authorization == self.authorization;
-        let mut exchange = Exchange::new(request, found);
-        let client = cx.app.clients.get(cx.net.id());
-        let is_authenticated = client.is_some_and(|it| it.connection.login.is_authenticated);
-        let step = match () {
-            () if !exchange.has_commands() => exchange.start(),
-            // Before the body reaches the session, which accepts little of strangers.
-            () if authorization.is_none() && is_known && !is_authenticated => {
-                Step::Respond(json::error(b"NOAUTH Authentication required."))
-            }
-            () if is_known => exchange.start(),
-            () => {
-                let commands = exchange.authenticate(authorization.as_deref());
-                self.authorization = authorization;
-                commands
-            }
+        self.start(cx, Exchange::new(request, found));
+    }
+
+    /// Takes the first step of a request, or of a round of a stream, as the user that its credentials name.
+    fn start(&mut self, cx: &mut Cx<'_, Node>, mut exchange: Exchange) {
+        let header = exchange.authorization.as_deref();
+        let is_valid = |verified: &Verified| verified.is_valid_for(cx, header);
+        let step = if !exchange.has_commands() || self.verified.as_ref().is_some_and(is_valid) {
+            exchange.start()
+        } else {
+            self.verified = None;
+            let is_open = state::log_out(cx);
+            exchange.authenticate(is_open)
         };
         self.continue_with(cx, exchange, step);
     }
@@ -148,22 +154,9 @@ impl HttpSession {
                 self.send(cx, &commands);
             }
             Step::Continue(line, interval) => self.send_line(cx, exchange, &line, interval),
-            Step::Respond(response) => {
-                let client = cx.app.clients.get_mut(cx.net.id());
-                let open = client.and_then(|client| match () {
-                    () if client.modes.db > 0 => Some(&["SELECT", "0"][..]),
-                    () if client.transaction.is_some() => Some(&["DISCARD"][..]),
-                    () if !client.watched.keys.is_empty() => Some(&["UNWATCH"][..]),
-                    () => None,
-                });
-                match open {
-                    Some(command) => {
-                        let step = exchange.clean_up(command, response);
-                        self.continue_with(cx, exchange, step);
-                    }
-                    None => self.respond(cx, &exchange, response),
-                }
-            }
+            // The credentials of a stream are no longer valid, and its status is already sent.
+            Step::Respond(_) if self.is_streaming => cx.net.lose_connection(),
+            Step::Respond(response) => self.respond(cx, &exchange, response),
         }
     }
 
@@ -181,6 +174,7 @@ impl HttpSession {
             cx.net.write(head.as_bytes());
         }
         cx.net.write(line);
+        state::reset(cx);
         self.rest(cx, exchange, interval);
     }
 
@@ -198,8 +192,7 @@ impl HttpSession {
             return self.rest(cx, exchange, CONGESTION_INTERVAL);
         }
         exchange.is_resting = false;
-        let step = exchange.start();
-        self.continue_with(cx, exchange, step);
+        self.start(cx, exchange);
     }
 
     /// Runs commands.
@@ -239,10 +232,7 @@ impl HttpSession {
     }
 
     fn respond(&mut self, cx: &mut Cx<'_, Node>, exchange: &Exchange, response: Response) {
-        if matches!(response.status, 401 | 429) {
-            // The next request authenticates again.
-            self.authorization = None;
-        }
+        state::reset(cx);
         let keeps_alive = exchange.keeps_alive && self.refusal.is_none();
         send(cx, response, !exchange.is_head, keeps_alive);
     }
@@ -312,9 +302,8 @@ impl Protocol<Node> for HttpSession {
         if message == Message::TimeReached
             && let Some(exchange) = self.exchange.take_if(|exchange| exchange.is_resting)
         {
-            return self.continue_stream(cx, exchange);
-        }
-        if message != Message::Replied {
+            self.continue_stream(cx, exchange);
+        } else if message != Message::Replied {
             self.session.message(cx, message);
         }
         if self.exchange.is_some() {
@@ -379,7 +368,7 @@ impl Factory<Node> for HttpFactory {
             input: Input::default(),
             exchange: None,
             decoder: Decoder::new(Limits::default()),
-            authorization: None,
+            verified: None,
             began: (cx.net.now(), 0),
             has_ended: false,
             is_streaming: false,

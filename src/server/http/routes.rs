@@ -5,18 +5,19 @@
 //! | `/v1/kv/KEY` | GET HEAD PUT DELETE | a value as it is, with conditions and `?ttl=SECONDS` |
 //! | `/v1/KEY` | GET POST DELETE | the same in JSON |
 //! | `/v1/keys` | GET | `?prefix=&cursor=&limit=` |
-//! | `/v1/commands` | POST | any commands, in JSON |
+//! | `/v1/commands` | POST | any commands, in JSON; `?readonly=true` rejects changes |
 //! | `/v1/watch` | POST | the same again and again; `?every=SECONDS` |
 //! | `/v1/cluster`, `/v1/nodes` | GET | shards and members |
 //! | `/healthz`, `/livez`, `/readyz`, `/metrics` | GET | for monitoring |
 //! | `/` | GET | the [page] for browsers; this list for programs |
 //! | `/openapi.json` | GET | this list for programs |
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use serde_json::Value as Json;
+use serde_json::value::RawValue;
 
 use crate::command::id::CommandId;
 use crate::command::resolve;
@@ -217,15 +218,15 @@ fn json_key(request: &Request, key: Vec<u8>) -> Result<Action, Response> {
                     "the body must be {\"value\": …}, with \"ttl\" in seconds if it expires",
                 )
             };
-            let body: Json = serde_json::from_slice(&request.body).map_err(|_| invalid())?;
-            let ttl = match body.get("ttl") {
-                None | Some(Json::Null) => None,
-                Some(ttl) => {
-                    let seconds = ttl.as_u64().filter(|&seconds| seconds > 0);
-                    Some(seconds.ok_or_else(invalid)?.to_string().into_bytes())
-                }
+            let body: BTreeMap<String, &RawValue> =
+                serde_json::from_slice(&request.body).map_err(|_| invalid())?;
+            let ttl = match body.get("ttl").map(|ttl| ttl.get()) {
+                None | Some("null") => None,
+                Some(text) if matches!(text.parse(), Ok(1_u64..)) => Some(text.as_bytes().to_vec()),
+                Some(_) => return Err(invalid()),
             };
-            let value = argument(body.get("value").ok_or_else(invalid)?);
+            let value = body.get("value").copied().and_then(argument);
+            let value = value.ok_or_else(invalid)?;
             Change::Set { value, ttl }
         }
         Method::Delete => Change::Delete,
@@ -234,26 +235,29 @@ fn json_key(request: &Request, key: Vec<u8>) -> Result<Action, Response> {
     Ok(key_action(request, key, change, true))
 }
 
-/// A value for a command: a string as it is, `{"base64": …}` decoded, and everything else as JSON text.
-fn argument(value: &Json) -> Vec<u8> {
+/// A value for a command: a string as it is, `{"base64": …}` decoded, and everything else as the JSON text that was
+/// sent. `None`: a string has half of a surrogate pair.
+fn argument(value: &RawValue) -> Option<Vec<u8>> {
     use base64::Engine;
     use base64::engine::general_purpose::STANDARD;
-    let encoded = value.as_object().filter(|fields| fields.len() == 1);
-    let encoded = encoded.and_then(|fields| STANDARD.decode(fields.get("base64")?.as_str()?).ok());
-    match value {
-        Json::String(text) => text.as_bytes().to_vec(),
-        _ => encoded.unwrap_or_else(|| value.to_string().into_bytes()),
+    let text = value.get();
+    if text.starts_with('"') {
+        return serde_json::from_str(text).ok().map(String::into_bytes);
     }
+    let fields: Option<BTreeMap<String, String>> = serde_json::from_str(text).ok();
+    let encoded = fields.filter(|fields| fields.len() == 1);
+    let decoded = encoded.and_then(|fields| STANDARD.decode(fields.get("base64")?).ok());
+    Some(decoded.unwrap_or_else(|| text.as_bytes().to_vec()))
 }
 
-fn query(request: &Request, name: &str) -> Result<Option<Vec<u8>>, Response> {
+pub(super) fn query(request: &Request, name: &str) -> Result<Option<Vec<u8>>, Response> {
     let value = parameter(&request.query, name);
     value.map_err(|rejection| problem(rejection.status, rejection.reason))
 }
 
 fn commands(body: &[u8]) -> Result<Vec<Command>, Response> {
     let invalid = |at: usize, reason: &str| problem(400, &format!("command {at}: {reason}"));
-    let parsed: Result<Vec<Vec<Json>>, _> = serde_json::from_slice(body);
+    let parsed: Result<Vec<Vec<&RawValue>>, _> = serde_json::from_slice(body);
     let parsed = parsed.map_err(|error| {
         let reason = format!(
             "the body must be an array of commands, like [[\"SET\", \"a\", \"1\"]]: {error}"
@@ -262,7 +266,8 @@ fn commands(body: &[u8]) -> Result<Vec<Command>, Response> {
     })?;
     let mut all = Vec::new();
     for (at, words) in parsed.iter().enumerate() {
-        let command: Command = words.iter().map(argument).collect();
+        let command: Option<Command> = words.iter().copied().map(argument).collect();
+        let command = command.ok_or_else(|| invalid(at, "a string is not valid Unicode"))?;
         let mut args = OwnedArgs::default();
         command.iter().for_each(|word| args.push(word));
         if command.is_empty() || command.len() > ARGUMENTS_MAX {

@@ -12,16 +12,16 @@ function element(name, text, className) {
 }
 
 async function run(commands) {
-  const response = await fetch("/v1/commands", { method: "POST", body: JSON.stringify(commands) });
+  const response = await fetch(`/v1/commands?readonly=${!$("unlock").checked}`, { method: "POST", body: JSON.stringify(commands) });
   const reply = await response.json();
-  if (!response.ok) throw new Error(reply.detail);
+  if (!response.ok) throw new Error(reply.detail + (reply.detail.endsWith("read-only") ? ': select "allow changes" first' : ""));
   return reply;
 }
 
 // The replies to the same commands, every second. The response has no end: each line is a round.
 async function* watch(commands) {
   const controller = new AbortController();
-  const response = await fetch("/v1/watch", { method: "POST", body: JSON.stringify(commands), signal: controller.signal });
+  const response = await fetch("/v1/watch?readonly=true", { method: "POST", body: JSON.stringify(commands), signal: controller.signal });
   if (!response.ok) throw new Error((await response.json()).detail);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   for (let text = ""; ;) {
@@ -169,9 +169,9 @@ function showDetails(slow, clients, info) {
   $("log").textContent = log.filter(line => !line.includes("audit:")).slice(-30).reverse().join("\n");
 }
 
-const STATE = [["INFO", "SERVER", "KEYSPACE", "NODES", "LOG"], ["SLOWLOG", "GET", "8"], ["CLIENT", "LIST"], ["CLUSTER", "SLOTS"]];
+const STATE = [["INFO", "SERVER", "KEYSPACE", "NODES"], ["SLOWLOG", "GET", "8"], ["CLIENT", "LIST"], ["CLUSTER", "SLOTS"], ["INFO", "LOG"]];
 
-function show([text, slow, clients, slots]) {
+function show([text, slow, clients, slots, log]) {
   if (text.error) throw new Error(text.error);
   const info = fields(text);
   const databases = Object.entries(info).filter(([name]) => /^db\d+$/.test(name));
@@ -179,7 +179,7 @@ function show([text, slow, clients, slots]) {
   showVerdict(info.marline_verdict, `${number(keys)} keys on this node, port ${info.tcp_port}; Marline ${info.marline_version}`);
   showNodes(info);
   showSlots(slots);
-  showDetails(slow, clients, info);
+  showDetails(slow, clients, log.error ? info : { ...info, ...fields(log) });
   const nodes = Object.entries(info).filter(([name]) => /^node\d+$/.test(name)).map(([, value]) => parts(value));
   const own = nodes.find(node => node.is_this_node === "1");
   // Only leaders know how far the others are.
@@ -234,8 +234,6 @@ async function listLargest(prefix) {
 
 // Commands
 
-let readable = new Set();
-
 function showLock() {
   const isLocked = !$("unlock").checked;
   document.querySelectorAll(".change").forEach(button => { button.disabled = isLocked || $("value").readOnly; });
@@ -248,9 +246,6 @@ const words = line => (line.match(/"(\\.|[^"\\])*"|'[^']*'|\S+/g) || []).map(wor
 async function runTyped(line) {
   const command = words(line);
   if (!command.length) return "";
-  if (!$("unlock").checked && !readable.has(command[0].toLowerCase())) {
-    return `${command[0]} may change something: select "allow changes" first`;
-  }
   return shown((await run([command]))[0]);
 }
 
@@ -276,9 +271,7 @@ async function start() {
   showLock();
   addEventListener("resize", () => charts.forEach(chart => chart.resize()));
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", createCharts);
-  const [past, commands] = await run([["INFO", "HISTORY"], ["ACL", "CAT", "read"]]).catch(() => ["", []]);
-  const harmless = ["info", "ping", "dbsize", "time", "ttl", "pttl", "help", "slowlog", "cluster", "echo"];
-  readable = new Set([...(Array.isArray(commands) ? commands : []), ...harmless]);
+  const [past] = await run([["INFO", "HISTORY"]]).catch(() => [""]);
   if (typeof past === "string") Object.entries(fields(past)).forEach(([second, text]) => addSample(Number(second), parts(text)));
   createCharts();
   for (;;) {
