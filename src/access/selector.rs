@@ -5,7 +5,7 @@ use crate::command::glob::Glob;
 use crate::command::id::CommandId;
 use crate::command::rows::ROWS;
 use crate::command::spec::{CommandSpec, flag};
-use crate::command::{resolve, sort, table};
+use crate::command::{parse, resolve, sort, table};
 use crate::wire::request::Args;
 
 use super::patterns::{KeyPatterns, READ, WRITE};
@@ -267,6 +267,15 @@ impl Selector {
             allowed
                 .any(|(id, word)| *id == spec.id && word.as_bytes().eq_ignore_ascii_case(argument))
         };
+        // INFO LOG contains the audit log, so it also needs the permission for ACL LOG, or `+info|log`.
+        let reads_log =
+            spec.id == CommandId::Info && args.iter().any(|word| parse::is(word, "LOG"));
+        if reads_log
+            && !self.commands[CommandId::AclLog as usize]
+            && !(parse::is(args.at(1), "LOG") && allows_argument())
+        {
+            return Err(Denial::Command);
+        }
         if !self.commands[spec.id as usize] && !spec.is(flag::NO_AUTH) && !allows_argument() {
             return Err(Denial::Command);
         }

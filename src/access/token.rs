@@ -23,8 +23,8 @@
 //! | `pubsub:PATTERN` | `PUBLISH`, `SUBSCRIBE`, … |
 //! | `all` | all |
 //!
-//! A command needs the right of the user and of the token. Commands that concern all keys, such as `SCAN` and
-//! `FLUSHALL`, need `all`.
+//! A command needs the right of the user and of the token. Commands that concern all keys, such as `SCAN`,
+//! `FLUSHALL` and `FUNCTION LOAD`, need `all`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -305,7 +305,7 @@ fn parse_scope(scope: &str) -> Option<User> {
         patterns += &format!(" {prefix}{pattern}");
     }
     // Without commands that return or change keys whatever the patterns are.
-    let exceptions = "-@dangerous -@admin -scan -randomkey -dbsize -cluster -pubsub";
+    let exceptions = "-@dangerous -@admin -scan -randomkey -dbsize -cluster -pubsub -function";
     let rules = format!("on{patterns}{categories} +@connection +@transaction {exceptions}");
     User::parse("token", &rules)
         .ok()

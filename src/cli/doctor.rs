@@ -181,7 +181,7 @@ fn examine_users(state: &State, add: &mut Add<'_>) {
         () if has("~*") && has("+@all") => add(
             Level::Warning,
             "the default user may do everything: an application with its password is an administrator",
-            "ACL SETUSER app on >PASSWORD ~app:* &app:* +@all -@admin -@dangerous, and the same for an administrator; then \
+            "ACL SETUSER app on >PASSWORD ~app:* &app:* +@all -@admin -@dangerous -function, and the same for an administrator; then \
              ACL SETUSER default off",
         ),
         () => {}

@@ -153,10 +153,14 @@ impl Keys {
         if self == Keys::SORTED {
             (count, sorted) = (0, sort::destination(args));
         }
-        let stored = (stored_from..len).filter(move |&at| is_store(args.at(at - 1)));
+        // A key that is named like the option is not the option.
+        let mut is_key = false;
+        let stored = (stored_from..len).filter(move |&at| {
+            is_key = !is_key && is_store(args.at(at - 1));
+            is_key
+        });
         if self == Keys::STREAMS {
-            let is_mark = |word: &[u8]| word.eq_ignore_ascii_case(b"STREAMS");
-            count = args.iter().position(is_mark).unwrap_or(len);
+            count = streams_position(args);
         }
         let number = args
             .get(count)
@@ -176,6 +180,19 @@ impl Keys {
         let in_steps = (first..end).step_by(usize::from(self.step.max(1).unsigned_abs()));
         in_steps.chain(counted).chain(stored).chain(sorted)
     }
+}
+
+/// Position of the option `STREAMS`, or the number of arguments without it. A group or consumer may have that name too.
+fn streams_position(args: Args<'_>) -> usize {
+    let mut at = 1;
+    while let Some(word) = args.get(at) {
+        if word.eq_ignore_ascii_case(b"STREAMS") {
+            return at;
+        }
+        let is_group = word.eq_ignore_ascii_case(b"GROUP");
+        at += if is_group { 3 } else { 1 };
+    }
+    args.len()
 }
 
 /// Groups of commands, as in Redis's documentation.

@@ -1,6 +1,6 @@
 //! Lookups in the command table: by name, by container, by similarity.
 //!
-//! Dispatch, `COMMAND`, `HELP`, the completion of `marline cli` and the test of protocol.md all use the rows of
+//! Dispatch, `COMMAND`, `HELP`, the completion of `marline cli` and the pages in docs/commands all use the rows of
 //! [`rows::ROWS`](super::rows::ROWS).
 
 use std::sync::LazyLock;
@@ -227,6 +227,7 @@ impl CommandSpec {
             } else {
                 "@slow"
             }),
+            self.is(flag::BLOCKING).then_some("@blocking"),
             (admin || self.is(flag::DANGEROUS)).then_some("@dangerous"),
             group.filter(|_| late),
         ];

@@ -1,0 +1,93 @@
+"""Permissions that do not follow from a command's name alone: categories, keys named like options, tokens, the log."""
+
+import shutil
+
+from access import secret_file
+from harness import Skip, check, contains, equal, run, scenario
+from rights import rows
+from server import REDIS, Server
+
+
+def log_in(server, rules):
+    """Returns a connection of a user with these rules."""
+    equal(server.call("ACL", "SETUSER", "app", "reset", "on", "nopass", *rules.split()), "OK")
+    connection = server.connect()
+    equal(connection.call("AUTH", "app", "any"), "OK")
+    return connection
+
+
+def is_denied(connection, line):
+    return "NOPERM" in str(connection.call(*line.split()))
+
+
+@scenario(only_marline=True)
+def names_that_equal_options_hide_no_key(server):
+    """Groups, consumers and keys that are called STREAMS, GROUP or STORE."""
+    for line, keys in {
+        "XREADGROUP GROUP g streams streams other >": "other",
+        "XREADGROUP GROUP streams streams COUNT 1 STREAMS a b > >": "a b",
+        "XREADGROUP NOACK GROUP group group STREAMS streams >": "streams",
+        "XREADGROUP GROUP a b GROUP streams c STREAMS other >": "other",
+        "XREAD STREAMS group streams 0 0": "group streams",
+        "GEORADIUS k 0 0 1 m STORE store ASC": "k store",
+        "GEORADIUSBYMEMBER store store 1 m STOREDIST other": "store other",
+        "SORT store BY store STORE other": "store other",
+    }.items():
+        equal((line, server.call("COMMAND", "GETKEYS", *line.split())), (line, keys.encode().split()))
+    with log_in(server, "~stream* +@all") as app:
+        check(is_denied(app, "XREADGROUP GROUP g streams streams other >"), "another stream can be read")
+        check(not is_denied(app, "XREADGROUP GROUP streams c STREAMS stream1 >"), "its own stream is denied")
+
+
+@scenario(only_marline=True)
+def acl_categories_have_the_members_of_redis(server):
+    """For all commands that both servers have."""
+    with log_in(server, "~* +@all -@blocking") as app:
+        check(is_denied(app, "BLPOP k 0.01"), "-@blocking allows BLPOP")
+        check(not is_denied(app, "LPOP k"), "-@blocking forbids LPOP")
+    if not shutil.which("redis-server"):
+        raise Skip("redis-server is not installed")
+    with Server(REDIS) as redis:
+        ours, theirs = ({row[0].encode() for row in rows(it.call("COMMAND"))} for it in (server, redis))
+        differences = {
+            (category, name)
+            for category in redis.call("ACL", "CAT")
+            for name in set(server.call("ACL", "CAT", category)) ^ set(redis.call("ACL", "CAT", category))
+            if name in ours & theirs
+        }
+    equal(sorted(differences), [])
+
+
+@scenario(only_marline=True)
+def a_token_for_some_keys_allows_no_data_command_without_keys(server):
+    """Every such command of the command table, FUNCTION LOAD and FUNCTION FLUSH among them."""
+    secret = secret_file(server, "keys", "id HS256 issuer a-secret-with-more-than-32-characters\n")
+    server.options += ["--token-keys", secret]
+    server.terminate()
+    server.start()
+    lines = [
+        " ".join((name.split("|") + ["1"] * abs(arity))[: abs(arity)])
+        for name, arity, first, _, _, flags in rows(server.call("COMMAND"))
+        if not first and "movablekeys" not in flags and {"write", "readonly"} & set(flags)
+    ]
+    contains(lines, "function flush")
+    for scope, allowed in (("write:app:1", []), ("readwrite:app:*", []), ("all", lines)):
+        token = run(server.binary, "token", "--user", "app", "--scope", scope, "--ttl", "1h", "--key-file", secret)
+        with log_in(server, "~* +@all") as app:
+            equal(app.call("AUTH", token.strip()), "OK")
+            equal([line for line in lines if not is_denied(app, line)], allowed)
+
+
+@scenario(only_marline=True)
+def the_log_needs_more_than_the_permission_for_info(server):
+    """INFO LOG contains the audit log."""
+    for rules in ("+info +multi", "+@all -@admin", "+info|server +multi"):
+        with log_in(server, rules) as app:
+            check(b"# Log" not in app.call("INFO", "SERVER", "EVERYTHING"), "INFO EVERYTHING has the log")
+            for line in ("INFO LOG", "INFO server log"):
+                check(is_denied(app, line), f"{rules} allows {line}")
+            equal(app.call("MULTI"), "OK")
+            check(is_denied(app, "INFO LOG"), f"{rules} allows INFO LOG in a transaction")
+    for rules in ("+info +acl|log", "+info +info|log", "+info|log"):
+        with log_in(server, rules) as app:
+            contains(app.call("INFO", "LOG"), b"# Log")
