@@ -13,7 +13,7 @@ import time
 
 from local_cluster import (
     NODES, READY_SECONDS, ROOT, Cluster, Failure, binary, colour, green, is_free, leader_problem)
-from server import eventually
+from node_client import eventually, fields
 
 # The first port is one of 8001, 8011, ...
 PORTS = range(8001, 8100, 10)
@@ -117,7 +117,8 @@ def play(cluster, program):
 
     explain("All replicas hold the same data:")
     wait_until_stable(cluster)
-    digests = {call(node, "repl digest | grep -w shard=0")[0] for node in cluster.nodes}
+    # `applied` may grow between the calls: not every log entry changes data.
+    digests = {fields(call(node, "repl digest | grep -w shard=0")[0])["digest"] for node in cluster.nodes}
     if len(digests) > 1:
         raise Failure("the replicas differ")
     print(green("They are equal."))

@@ -18,14 +18,9 @@ import subprocess
 import sys
 import time
 
+from node_client import HOST, ErrorReply, Timeout, call, eventually, fields, wait_while
+
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-sys.path.insert(1, str(ROOT / "tests/clients"))
-sys.dont_write_bytecode = True
-
-from cluster import Unavailable, query_shards  # noqa: E402
-from server import Connection, Timeout, eventually, wait_while  # noqa: E402
-
-HOST = "127.0.0.1"
 # The ports of the balancer, relative to that of node 1; those for HTTP, relative to those for commands.
 BALANCER_OFFSET, HTTP_OFFSET = 999, 100
 NODES, NODES_MAX = 3, 64
@@ -91,8 +86,11 @@ class Status:
     def __init__(self, port, access):
         self.shards, self.error = {}, None
         try:
-            self.shards = query_shards(port, **access)
-        except Unavailable as error:
+            lines = map(fields, call(port, "REPL", "STATUS", timeout=2, **access).splitlines())
+            self.shards = {line["shard"]: line for line in lines}
+        except OSError as error:
+            self.error = f"does not answer ({error})"
+        except ErrorReply as error:
             self.error = str(error)
 
     def led(self):
@@ -140,7 +138,7 @@ class Daemon:
                                        start_new_session=True, env=environment, cwd=self.home)
         self.pid_file.write_text(f"{process.pid}\n")
         # A new process has no command line for a moment.
-        eventually(lambda: self.pid() or process.poll() is not None, f"{self} does not start", 2)
+        eventually(lambda: self.pid() or process.poll() is not None, f"{self} does not start")
 
     def signal(self, number):
         pid = self.pid()
@@ -182,8 +180,9 @@ class Node(Daemon):
 
     def call(self, *command):
         try:
-            with Connection(self.port, READY_SECONDS, **self.access) as connection:
-                return connection.call(*command)
+            return call(self.port, *command, timeout=READY_SECONDS, **self.access)
+        except ErrorReply as error:
+            raise Failure(f"{self} rejects {' '.join(command)}: {error}") from None
         except OSError as error:
             raise Failure(f"{self} does not answer: {error}") from None
 
@@ -454,15 +453,13 @@ class Cluster:
 
         def name():
             """The name of the node in the cluster, None if it is no member."""
-            for line in other.call("CLUSTER", "NODES").decode().splitlines():
+            for line in other.call("CLUSTER", "NODES").splitlines():
                 name, address = line.split()[:2]
                 if address.partition("@")[0] == node.address:
                     return name
             return None
         if name():
-            reply = other.call("CLUSTER", "FORGET", name())
-            if reply != "OK":
-                raise Failure(f"{node} does not leave: {reply}")
+            other.call("CLUSTER", "FORGET", name())
         eventually(lambda: not name(), f"{node} is leaving, but is still a member", MOVE_SECONDS, interval=0.2)
         terminate([node])
         self.members[node.number - 1][1] = "left"

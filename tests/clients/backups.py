@@ -304,11 +304,11 @@ def import_continues_while_leaders_change(_server):
 
 
 class Operator:
-    """Types commands of docs/operations.md, with other ports."""
+    """Types commands of docs/backup.md and docs/cluster.md, with other ports."""
 
     def __init__(self, files):
         self.files, self.ports, self.processes = files, free_ports(3), []
-        self.document = (ROOT / "docs/operations.md").read_text()
+        self.document = (ROOT / "docs/backup.md").read_text() + (ROOT / "docs/cluster.md").read_text()
 
     def parse(self, line):
         contains(self.document, line)

@@ -6,7 +6,7 @@ import resource
 import select
 import time
 
-from harness import Skip, check, contains, equal, scenario
+from harness import Skip, check, check_time, contains, equal, scenario
 from resp import encode
 from server import eventually
 
@@ -215,7 +215,7 @@ def client_that_never_reads_takes_bounded_memory(server):
             for _ in range(40):
                 start = time.monotonic()
                 equal(other.call("PING"), "PONG")
-                check(time.monotonic() - start < 1, "another client had to wait")
+                check_time(time.monotonic() - start < 1, "another client had to wait")
                 check_memory(server, before, 200_000_000)
                 time.sleep(0.05)
 
@@ -287,7 +287,7 @@ def slow_senders_do_not_delay_others(server):
                 client.send(command[at:at + 1])
             start = time.monotonic()
             equal(other.call("PING"), "PONG")
-            check(time.monotonic() - start < 0.5, "another client had to wait")
+            check_time(time.monotonic() - start < 0.5, "another client had to wait")
             time.sleep(0.3)
     for client in slow:
         equal(client.read_reply(), "OK")

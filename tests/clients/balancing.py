@@ -16,7 +16,7 @@ import urllib.request
 import redis
 
 from cluster import Cluster, encrypt
-from harness import check, contains, equal, run, scenario
+from harness import check, check_time, contains, equal, run, scenario
 from server import Connection, eventually, free_port, marline_binary
 
 
@@ -123,7 +123,7 @@ def clients_that_wait_for_replies_share_connections(_server):
         begun = time.monotonic()
         for _ in range(200):
             equal(clients[4].call("GET", "k4"), b"19")
-        check(time.monotonic() - begun < 5, "a client that does not read delays others")
+        check_time(time.monotonic() - begun < 5, "a client that does not read delays others")
         equal(len(clients[3].read_reply()), 30_000_000)
         for client in clients:
             client.close()
@@ -199,9 +199,10 @@ def balancer_encrypts_and_authenticates(_server):
 def reads_through_the_balancer_survive_a_killed_leader(_server):
     """A client may be disconnected while it writes; what was acknowledged is there. Without nodes there is an error, until they
     return."""
-    with Cluster() as cluster, Balancer(cluster.nodes) as balancer:
+    with Cluster() as cluster, Balancer(cluster.nodes) as balancer, contextlib.ExitStack() as stack:
         redis.Redis(port=balancer.port).set("a", "1")
         stopped, failures, reads, written = threading.Event(), [], [], {}
+        stack.callback(stopped.set)
 
         def read(length):
             with Connection(balancer.port) as connection:
@@ -276,6 +277,7 @@ def requests_that_were_given_up_while_a_node_stood_still_are_not_executed(_serve
             connection = node.connect()
             connection.call("PING")
             node.process.send_signal(signal.SIGSTOP)
+            os.waitpid(node.process.pid, os.WUNTRACED)
             connection.send(f"SET {key} 1\r\n".encode())
             connection.reset()
             time.sleep(standstill)
@@ -290,7 +292,7 @@ def a_stopping_balancer_lets_clients_get_their_replies(_server):
     with Cluster() as cluster, Balancer(cluster.nodes) as balancer:
         with Connection(balancer.port) as connection:
             connection.send(b"INCR n\r\n" * 200_000)
-            time.sleep(0.05)
+            connection.receive()
             os.kill(balancer.process.pid, signal.SIGTERM)
             replies = connection.read_to_end()
             equal(replies.count(b"\r\n"), int(cluster.nodes[0].call("GET", "n")), "replies of executed commands")

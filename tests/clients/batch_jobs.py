@@ -13,9 +13,11 @@ import time
 
 from cluster import Cluster
 from harness import check, contains, equal, run, scenario
-from server import ROOT, eventually, marline_binary
+from server import ROOT, eventually, marline_binary, patience
 
 WORDS = "the marline is a line of two strands which sailors wind around a rope".split()
+# Seconds of a `sleep` that is found by its command line, also while other scenarios run.
+LONG = f"1000.{os.getpid()}"
 
 
 def addresses(*nodes):
@@ -61,7 +63,7 @@ def start(nodes, *args, **options):
 
 def finish(process, code=0, timeout=60):
     """The output and the messages of `marline map`."""
-    output, messages = process.communicate(timeout=timeout)
+    output, messages = process.communicate(timeout=patience(timeout))
     equal(process.returncode, code, f"exit code; {messages.decode()}")
     return output.decode(), messages.decode()
 
@@ -198,14 +200,14 @@ def interrupted_jobs_are_resumed_cancelled_and_repeated(server):
                 gate.unlink()
             _, messages = finish(start([server], "--resume", job), code=1)
             contains(messages, "already delivered")
-        with Worker([server], "sleep", "sleep", "1000"):
+        with Worker([server], "sleep", "sleep", LONG):
             process = start([server], "sleep", "--input", path)
             job = job_id(process)
-            eventually(lambda: processes("sleep 1000"), "no program runs")
+            eventually(lambda: processes(f"sleep {LONG}"), "no program runs")
             contains(jobs([server], "cancel", job), "was cancelled")
             _, messages = finish(process, code=1)
             contains(messages, f"{job} was cancelled")
-            eventually(lambda: not processes("sleep 1000"), "the programs are still running")
+            eventually(lambda: not processes(f"sleep {LONG}"), "the programs are still running")
         equal(server.call("XLEN", "marline:tasks:{sleep}"), 0, "tasks")
 
 
@@ -221,7 +223,7 @@ def a_task_is_set_aside_after_three_workers_have_died_with_it(server):
     with directory({"a": "a\n", "b": "b\n"}) as path:
         process = start([server], "cat", "--input", path, "--reduce", "tac")
         job = job_id(process)
-        entry = server.call("XREADGROUP", "GROUP", "workers", "dead", "COUNT", 1, "BLOCK", 5000, "STREAMS", tasks, ">")[0][1][0][0]
+        entry = server.call("XREADGROUP", "GROUP", "workers", "dead", "COUNT", 1, "BLOCK", 60_000, "STREAMS", tasks, ">")[0][1][0][0]
         server.call("XCLAIM", tasks, "workers", "dead", 0, entry, "IDLE", 10_001, "RETRYCOUNT", 3, "JUSTID")
         with Worker([server], "cat", "cat"), Worker([server], "tac", "tac"):
             _, messages = finish(process, code=1)
@@ -239,7 +241,7 @@ def a_worker_that_stops_leaves_a_task_of_which_it_does_not_know(server):
             worker.send(signal.SIGSTOP)
             process = start([server], "cat", "--input", path)
             consumer = f"{os.uname().nodename}:{worker.process.pid}:1"
-            entry = server.call("XREADGROUP", "GROUP", "workers", consumer, "COUNT", 1, "BLOCK", 5000, "STREAMS", tasks, ">")[0][1][0][0]
+            entry = server.call("XREADGROUP", "GROUP", "workers", consumer, "COUNT", 1, "BLOCK", 60_000, "STREAMS", tasks, ">")[0][1][0][0]
             worker.send(signal.SIGTERM)
             worker.send(signal.SIGCONT)
             equal(worker.process.wait(10), 0, "exit code")
@@ -251,11 +253,11 @@ def a_worker_that_stops_leaves_a_task_of_which_it_does_not_know(server):
 
 @scenario(only_marline=True, seconds=60)
 def programs_end_with_a_killed_worker(server):
-    with directory({"a": "a\n"}) as path, Worker([server], "nap", "sh", "-c", "sleep 1001 | sleep 1001") as worker:
+    with directory({"a": "a\n"}) as path, Worker([server], "nap", "sh", "-c", f"sleep {LONG} | sleep {LONG}") as worker:
         process = start([server], "nap", "--input", path)
-        eventually(lambda: len(processes("sleep 1001")) == 2, "the program has not started")
+        eventually(lambda: len(processes(f"sleep {LONG}")) == 2, "the program has not started")
         worker.send(signal.SIGKILL)
-        eventually(lambda: not processes("sleep 1001"), "the program is still running")
+        eventually(lambda: not processes(f"sleep {LONG}"), "the program is still running")
         process.kill()
         process.communicate()
 
@@ -294,14 +296,14 @@ def the_second_signal_ends_running_programs(server):
             eventually(lambda: server.call("XPENDING", "marline:tasks:{short}", "workers")[0] == 1, "no task was taken")
             worker.send(signal.SIGTERM)
             equal(finish(process)[0], "a\n")
-        with Worker([server], "long", "sleep", "1002") as worker:
+        with Worker([server], "long", "sleep", LONG) as worker:
             process = start([server], "long", "--input", path)
-            eventually(lambda: processes("sleep 1002"), "no program runs")
+            eventually(lambda: processes(f"sleep {LONG}"), "no program runs")
             worker.send(signal.SIGTERM)
             eventually(lambda: "a second signal" in worker.text(), "the first signal has no effect")
             worker.send(signal.SIGTERM)
             equal(worker.process.wait(10), 0, "exit code")
-            check(not processes("sleep 1002"), "the program is still running")
+            check(not processes(f"sleep {LONG}"), "the program is still running")
             process.kill()
             process.communicate()
 

@@ -9,7 +9,7 @@ import time
 import redis
 
 from cluster import Cluster
-from harness import check, contains, equal, scenario
+from harness import check, check_time, contains, equal, scenario
 from server import eventually
 
 
@@ -76,7 +76,8 @@ def a_wait_ends_after_its_time_by_request_or_with_the_connection(server):
     with server.connect() as client, server.connect() as other:
         start = time.monotonic()
         equal(client.call("BLPOP", "l", "0.2"), None)
-        check(0.19 < time.monotonic() - start < 2, "it did not wait for its time")
+        check(time.monotonic() - start > 0.19, "the wait ended before its timeout")
+        check_time(time.monotonic() - start < 2, "the wait ended long after its timeout")
         equal(client.call("BRPOPLPUSH", "l", "m", "0.05"), None)
         contains(str(client.call("BLPOP", "l", "-1")), "ERR timeout is negative")
         contains(str(client.call("BLPOP", "l", "x")), "ERR timeout is not a float or out of range")
@@ -95,7 +96,7 @@ def a_wait_ends_after_its_time_by_request_or_with_the_connection(server):
             start = time.monotonic()
             other.call("RPUSH", "l", "a")
             equal(client.read_reply(), [b"l", b"a"])
-            check(time.monotonic() - start < 0.5, "a closed client kept others waiting")
+            check_time(time.monotonic() - start < 0.5, "a closed client kept others waiting")
         other.call("SET", "s", "1")
         contains(str(other.call("BLPOP", "s", "0")), "WRONGTYPE")
 
@@ -150,14 +151,14 @@ def clients_of_all_nodes_wait_in_one_queue_and_survive_the_leader(_server):
             for node in order:
                 clients.append(node.connect())
                 clients[-1].send(request("BLPOP", "queue", 0))
-                time.sleep(0.05)
+                eventually(lambda: blocked_clients(observer) == len(clients), "the client does not wait")
             for number, client in enumerate(clients):
                 observer.call("RPUSH", "queue", str(number))
                 equal(client.read_reply(), [b"queue", str(number).encode()])
             equal(observer.call("LLEN", "queue"), 0)
         for client in clients:
             client.send(request("BLPOP", "queue", 0))
-        time.sleep(0.1)
+        eventually(lambda: blocked_clients(leader) == len(clients), "the clients do not wait")
         survivors = [client for client, node in zip(clients, order) if node is not leader]
         leader.kill()
         start = time.monotonic()

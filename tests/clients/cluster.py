@@ -166,8 +166,14 @@ class Cluster:
 
     def busiest_leader(self):
         """The leader of the shard with the most log entries."""
-        return max(((int(line["index"]), node.number, node) for node in self.running()
-                    for shard, line in node.shards().items() if line["role"] == "leader" and shard != "meta"))[2]
+        claims = []
+
+        def problem():
+            claims.extend((int(line["index"]), node.number, node) for node in self.running()
+                          for shard, line in node.shards().items() if line["role"] == "leader" and shard != "meta")
+            return None if claims else "no shard has a leader"
+        wait_while(problem, START_SECONDS)
+        return max(claims)[2]
 
     def wait_until_caught_up(self):
         """Waits until every shard has a leader and every running node has applied what that leader had committed."""

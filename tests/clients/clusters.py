@@ -10,9 +10,9 @@ from redis.cluster import ClusterNode, LoadBalancingStrategy, RedisCluster
 
 from balancing import Balancer
 from cluster import Cluster, Node
-from harness import HERE, check, contains, equal, run, scenario
+from harness import HERE, check, check_time, contains, equal, run, scenario
 from resp import ErrorReply, encode
-from server import Server, eventually, free_port, marline_binary
+from server import Server, eventually, free_port, marline_binary, patience
 
 KEYS = 400
 # With one shard a cluster has one master, with 16 every node is one.
@@ -80,15 +80,15 @@ def shard_channels_reach_subscribers_on_every_node(_server):
             routed = client.pubsub()
             for channel in channels:
                 routed.ssubscribe(channel)
-            eventually(lambda: client.spublish(channels[0], "first") == 5, "a subscriber is missing")
+            eventually(lambda: all(it.spublish(channel, "first") == 5 for it in plain for channel in channels), "a subscriber is missing")
             for channel in channels:
                 equal([it.spublish(channel, "x") for it in (client, *plain)], [5] * 5)
             expected = sorted([channel.encode() for channel in channels] * 5)
             for subscriber in subscribers:
-                messages = [subscriber.get_message(timeout=10) for _ in range(51)]
-                equal(sorted(it["channel"] for it in messages if it["data"] == b"x"), expected)
+                messages = (it for it in subscriber.listen() if it["data"] != b"first")
+                equal(sorted(next(messages)["channel"] for _ in expected), expected)
             found = []
-            deadline = time.monotonic() + 20
+            deadline = time.monotonic() + patience(20)
             while len(found) < 50 and time.monotonic() < deadline:
                 message = routed.get_sharded_message(ignore_subscribe_messages=True, timeout=0.01)
                 found += [message["channel"]] if message and message["data"] == b"x" else []
@@ -184,7 +184,7 @@ def wait_and_readonly_without_replicas(_server):
         with leader.connect() as direct, follower.connect() as forwarded:
             for client in (direct, forwarded):
                 equal(client.call("SET", "k", "v"), "OK")
-                equal(client.call("WAIT", 2, 5000), 2, "replicas that hold the write")
+                equal(client.call("WAIT", 2, 60_000), 2, "replicas that hold the write")
             slot = direct.call("CLUSTER", "KEYSLOT", "k")
             equal(direct.call("CLUSTER", "COUNTKEYSINSLOT", slot), 1)
             equal(forwarded.call("CLUSTER", "GETKEYSINSLOT", slot, 10), [b"k"])
@@ -193,12 +193,13 @@ def wait_and_readonly_without_replicas(_server):
                 eventually(lambda: client.call("SET", "k", "w") == "OK", "no write succeeds")
                 start = time.monotonic()
                 equal(client.call("WAIT", 2, 300), 1, "replicas that hold the write")
-                check(0.25 < time.monotonic() - start < 2, "WAIT does not keep its timeout")
+                check(time.monotonic() - start > 0.25, "the wait ended before its timeout")
+                check_time(time.monotonic() - start < 2, "the wait ended long after its timeout")
                 check_unblock(client, leader if client is direct else follower)
             leader.kill()
             equal(forwarded.call("READONLY"), "OK")
             equal(forwarded.call("GET", "k"), b"w", "a stale read")
-            contains(forwarded.call("CLUSTER", "INFO"), b"cluster_state:fail")
+            eventually(lambda: b"cluster_state:fail" in forwarded.call("CLUSTER", "INFO"), "the lost leader is not noticed")
             equal(forwarded.call("RESET"), "RESET")
             forwarded.socket.settimeout(1)
             try:
@@ -225,8 +226,11 @@ def cli_cluster_shows_unreachable_nodes(_server):
         rows, summary = cluster_table(second)
         equal([row[2:4] for row in rows], [[node.address, "up"] for node in cluster.nodes], "nodes")
         contains(summary, f"1 shard, {KEYS} keys: every shard has a leader; no replicas to move")
+        # No leader is elected while the second node is down, too.
+        second.kill()
         leader.kill()
         contains(cluster_table(first, fails=True)[1], "no leader")
+        second.start()
         eventually(lambda: first.is_ready() and "meta" in cluster.leaders(), "no new leaders")
         table = json.loads(run(marline_binary(), "cli", "--cluster", "--json", "-p", first.port))
         equal(sorted(node["state"] for node in table["nodes"]), ["unreachable", "up", "up"], "states")

@@ -1,10 +1,12 @@
 """The expiry of hash fields, as since Redis 7.4. The scenarios also run against that version:
 
-    REDIS_SERVER=PATH MARLINE_BIN=tests/clients/redis-wrapper tests/clients/run.py field_expiry
+    REDIS_SERVER=PATH MARLINE_BIN=tests/clients/redis-wrapper scripts/scenarios -k field_expiry
 """
 
 import shutil
 import time
+
+import pytest
 
 from cluster import Cluster
 from harness import Skip, equal, run, scenario
@@ -47,9 +49,9 @@ def fields_expire(server):
     with connect(server) as connection:
         call = connection.call
         equal(call("HSET", "h", "a", 1, "b", 2, "c", 3), 3)
-        equal(call("HPEXPIRE", "h", 60, "FIELDS", 2, "a", "b"), [1, 1])
-        equal(call("HSET", "h", "b", 5), 0)
-        equal(call("HTTL", "h", "FIELDS", 3, "a", "b", "x"), [1, -1, -2])
+        *_, replies = connection.pipeline([["MULTI"], ["HPEXPIRE", "h", 60, "FIELDS", 2, "a", "b"], ["HSET", "h", "b", 5],
+                                           ["HTTL", "h", "FIELDS", 3, "a", "b", "x"], ["EXEC"]])
+        equal(replies, [[1, 1], 0, [1, -1, -2]])
         time.sleep(0.1)
         equal(call("HMGET", "h", "a", "b", "c"), [None, b"5", b"3"])
         equal(call("HEXISTS", "h", "a"), 0)
@@ -77,18 +79,21 @@ def expired_fields_are_removed_and_notified(server):
 @scenario()
 def a_transaction_fails_if_a_field_of_a_watched_hash_expires(server):
     with connect(server) as connection:
-        for pause, expected in ((0.15, None), (0, [b"v"])):
-            connection.call("HSET", "h", "a", "v", "b", "v")
-            connection.call("HPEXPIRE", "h", 100, "FIELDS", 1, "a")
-            connection.call("WATCH", "h")
-            time.sleep(pause)
+        def watch(life_ms):
+            """Whether the watch has begun before the field expired."""
+            *_, exists = connection.pipeline([["UNWATCH"], ["HSET", "h", "a", "v", "b", "v"],
+                                              ["HPEXPIRE", "h", life_ms, "FIELDS", 1, "a"], ["WATCH", "h"], ["HEXISTS", "h", "a"]])
+            return exists
+        for life_ms, expected in ((100, None), (1_000_000, [b"v"])):
+            eventually(lambda: watch(life_ms), "the field expires at once")
+            time.sleep(0.15)
             connection.call("MULTI")
             connection.call("HGET", "h", "b")
             equal(connection.call("EXEC"), expected)
 
 
 @scenario(only_marline=True)
-def field_expiry_survives_restarts_copies_and_serialization(server):
+def field_expiry_survives_restarts_copies_and_serialization(_server):
     with Server(data="data") as durable:
         with connect(durable) as connection:
             contents = fill(connection)
@@ -132,6 +137,7 @@ def field_expiry_survives_backups_and_the_loss_of_a_replica(server):
         cluster.wait_until_equal()
 
 
+@pytest.mark.newer_redis
 @scenario(only_marline=True)
 def expiring_fields_move_between_marline_and_redis(server):
     """By DUMP and RESTORE, if REDIS_SERVER is a version with these commands."""

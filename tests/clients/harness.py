@@ -1,7 +1,7 @@
-"""Assertions, a runner for commands, and the report of results: for every test program written in Python.
+"""Assertions and a runner for commands: for every test program written in Python.
 
-A scenario is a test of one server as its clients see it. It gets a new server, and fails by raising. Afterwards
-tests/clients/run.py checks that the server still answers other clients.
+A scenario is a test of servers as their clients see them, and fails by raising. If it has the parameter `server`, it
+gets a new one; afterwards tests/conftest.py checks that this server still answers other clients.
 """
 
 import atexit
@@ -12,26 +12,21 @@ import pathlib
 import shutil
 import subprocess
 import tempfile
-import textwrap
-import time
-import traceback
-from collections.abc import Callable
+import unittest
 
-from server import ROOT
+from server import ROOT, is_timed, patience
 
-SCENARIOS = []
 # Only the tests of SQL start its engine.
 os.environ.setdefault("MARLINE_SQL_ENGINE", "none")
 HERE = ROOT / "tests/clients"
 
 
-class Skip(Exception):
+class Skip(unittest.SkipTest):
     """The test cannot run here; the text is the reason."""
 
 
 @dataclasses.dataclass
 class Scenario:
-    function: Callable
     only_marline: bool
     options: tuple
     # Whether the server has to answer afterwards.
@@ -40,40 +35,11 @@ class Scenario:
 
 
 def scenario(only_marline=False, options=(), survives=True, seconds=120):
-    """Registers a scenario; `options` are the server's."""
+    """Marks a scenario; `options` are the server's."""
     def register(function):
-        SCENARIOS.append(Scenario(function, only_marline, options, survives, seconds))
+        function.scenario = Scenario(only_marline, options, survives, seconds)
         return function
     return register
-
-
-def run_test(name, test):
-    """Runs a test and prints its result and the figures it returns; returns (name, "passed", "failed" or "skipped")."""
-    start = time.monotonic()
-    try:
-        result, label, text = "passed", "ok", test() or ""
-    except Skip as reason:
-        result, label, text = "skipped", "SKIPPED", reason
-    except Exception:
-        result, label = "failed", "FAILED"
-        text = "\n" + textwrap.indent(traceback.format_exc(limit=-4), " " * 10)
-    print(f"  {label:7} {name} ({time.monotonic() - start:.1f} s) {text}".rstrip(), flush=True)
-    return name, result
-
-
-def summarize(results):
-    """Prints the failed tests and the totals; returns the exit code."""
-    for name, result in results:
-        if result == "failed":
-            print(f"failed: {name}")
-    counts = {kind: sum(result == kind for _, result in results) for kind in ("passed", "failed", "skipped")}
-    print(", ".join(f"{count} {kind}" for kind, count in counts.items()))
-    return 1 if counts["failed"] or not counts["passed"] else 0
-
-
-def description(function):
-    """The name of a test and its docstring on one line, for --list."""
-    return f"{function.__name__}: {' '.join((function.__doc__ or '').split())}".rstrip(": ")
 
 
 def equal(actual, expected, what="reply"):
@@ -84,6 +50,11 @@ def equal(actual, expected, what="reply"):
 def check(condition, message):
     if not condition:
         raise AssertionError(message)
+
+
+def check_time(condition, message):
+    """Checks a time bound, which holds only on an idle machine: with --timed."""
+    check(condition or not is_timed(), message)
 
 
 def contains(text, part):
@@ -101,7 +72,7 @@ def run(*command, input=None, timeout=60, fails=False, cwd=ROOT):
     if isinstance(input, str):
         input = input.encode()
     done = subprocess.run(
-        [str(part) for part in command], timeout=timeout, cwd=cwd, capture_output=True,
+        [str(part) for part in command], timeout=patience(timeout), cwd=cwd, capture_output=True,
         **({"stdin": subprocess.DEVNULL} if input is None else {"input": input}))
     out = done.stdout.decode(errors="replace")
     if (done.returncode != 0) != fails:

@@ -3,7 +3,6 @@
 import base64
 import http.client
 import json
-import random
 import re
 import socket
 import subprocess
@@ -14,7 +13,7 @@ from urllib.parse import quote
 from access import secret_file
 from cluster import Cluster, encrypt
 from harness import HERE, check, contains, equal, run, scenario
-from server import ROOT, Server, eventually
+from server import ROOT, Server, eventually, free_port
 
 
 class Client:
@@ -64,7 +63,7 @@ def keys_over_http(server):
     check(0 < server.call("TTL", "t") <= 100, "the key does not expire")
     equal(client.send("PUT", "/v1/kv/t?ttl=x", b"")[0], 400)
     equal([client.send("PUT", "/v1/kv/new", b"1", If_None_Match="*")[0] for _ in "ab"], [204, 412])
-    equal(client.json("POST", "/v1/user:1", {"value": "Zoë", "ttl": 5}), (200, {"ok": True}))
+    equal(client.json("POST", "/v1/user:1", {"value": "Zoë", "ttl": 500}), (200, {"ok": True}))
     equal(client.json("GET", "/v1/user:1"), (200, {"key": "user:1", "value": "Zoë"}))
     equal(client.json("POST", "/v1/user:1", {"valu": 1})[0], 400)
     commands = [["MSET", "p:1", 1, "p*2", 2], ["INCR", "p:1"], ["GET", "none"], ["GET"], ["MULTI"], ["GET", "p:1"], ["EXEC"]]
@@ -220,10 +219,9 @@ def http_on_a_cluster(_server):
         equal(Client(cluster.nodes[2]).send("PUT", "/v1/kv/n", b"0")[0], 503)
 
 
-@scenario(only_marline=True)
-def responses_are_as_described(_server):
+@scenario(only_marline=True, seconds=240)
+def responses_are_as_described(seed):
     """Generated requests, valid and invalid, get the responses of /openapi.json."""
-    seed = random.randrange(1 << 32)
     with Cluster() as cluster:
         # Any key may have another version than a generated request demands. The last path has no end.
         run(HERE / "../../.venv/bin/schemathesis", "run", f"http://127.0.0.1:{cluster.ports[0] + 100}/openapi.json", "--seed", seed,
@@ -231,7 +229,6 @@ def responses_are_as_described(_server):
             "--request-timeout", 30, "--generation-database", "none", timeout=110)
         for node in cluster.nodes:
             node.check_not_exited()
-    return f"seed {seed}"
 
 
 @scenario(only_marline=True)
@@ -245,9 +242,12 @@ def commands_are_repeated(server):
     contains(rounds[0][1]["error"], "unknown command")
     response.close()
     client.connection.close()
-    count = server.call("GET", "n")
-    time.sleep(1.5)
-    equal(server.call("GET", "n"), count, "the number of rounds after the client has left")
+
+    def has_ended():
+        count = server.call("GET", "n")
+        time.sleep(1.5)
+        return server.call("GET", "n") == count
+    eventually(has_ended, "the rounds continue after the client has left", 1)
     for path, body in (("/v1/watch?every=0", [["PING"]]), ("/v1/watch?every=x", [["PING"]]), ("/v1/watch", [])):
         equal(Client(server).json("POST", path, body)[0], 400)
 
@@ -268,7 +268,7 @@ def page_in_a_browser(_server):
 @scenario(only_marline=True)
 def http_port_is_optional(server):
     """A taken default port is only a warning, a chosen one an error; 0 disables HTTP."""
-    with socket.create_server((server.host, 0)) as taken:
+    with socket.create_server((server.host, free_port() + 100)) as taken:
         port = taken.getsockname()[1]
         with Server(port=port - 100) as other:
             contains(other.log_text(), "no HTTP: cannot listen")

@@ -68,7 +68,7 @@ def import_skips_expired_keys_and_overwrites_existing_ones(server):
     with Server(REDIS) as source, source.connect() as redis, server.connect() as marline:
         for name in ("a", "b"):
             equal(redis.call("SET", name, "of the dump"), "OK")
-        equal(redis.call("SET", "short", "x", "PX", 500), "OK")
+        equal(redis.call("SET", "short", "x", "PX", 5000), "OK")
         equal(redis.call("SAVE"), "OK")
         eventually(lambda: redis.call("EXISTS", "short") == 0, "the key does not expire")
         dump = source.home / "dump.rdb"

@@ -54,17 +54,19 @@ def a_large_value_is_in_memory_once_however_many_clients_read_it(server):
 
 
 def call_while_others_are_served(server, *command):
-    """The reply to `command`, during which another client must get at least one reply."""
-    with server.connect() as client, server.connect() as other:
-        number = client.call("CLIENT", "ID")
-        client.send(encode(command))
-        while True:
-            clients = other.call("CLIENT", "LIST").decode().splitlines()
-            line = next(line for line in clients if line.startswith(f"id={number} "))
+    """The reply to `command`, during which another client must get at least one reply. The command is repeated if it
+    has finished before that: this process may not have run meanwhile."""
+    for _ in range(20):
+        with server.connect() as client, server.connect() as other:
+            number = client.call("CLIENT", "ID")
+            client.send(encode(command))
+            while f" cmd={command[0].lower()} " not in other.call("CLIENT", "LIST", "ID", number).decode():
+                pass
             has_reply = select.select([client.socket], [], [], 0)[0]
-            if f" cmd={command[0].lower()} " in line:
-                check(not has_reply, f"{command[0]} was finished before another client got a reply")
-                return client.read_reply()
+            reply = client.read_reply()
+            if not has_reply:
+                return reply
+    raise AssertionError(f"{command[0]} was finished before another client got a reply")
 
 
 @scenario(only_marline=True)

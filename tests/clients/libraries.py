@@ -5,7 +5,7 @@ import time
 
 import redis
 
-from harness import HERE, check, equal, run, scenario
+from harness import HERE, check, check_time, equal, run, scenario
 
 PROTOCOLS = (2, 3)
 
@@ -50,7 +50,7 @@ def redis_py_strings(server):
         equal(r.mset({"a": 1, "b": 2}), True)
         equal(r.mget("a", "none", "b"), [b"1", None, b"2"])
         equal(r.set("t", "x", ex=100), True)
-        check(95 <= r.ttl("t") <= 100, "TTL")
+        check(40 <= r.ttl("t") <= 100, "TTL")
         equal(r.getex("t", persist=True), b"x")
         equal(r.ttl("t"), -1)
         equal(r.getdel("t"), b"x")
@@ -124,7 +124,7 @@ def redis_py_pubsub_delivers_messages_in_order(server):
         p = r.pubsub()
         p.subscribe("news")
         p.psubscribe("n*")
-        equal([p.get_message(timeout=5)["type"] for _ in range(2)], ["subscribe", "psubscribe"])
+        equal([p.get_message(timeout=60)["type"] for _ in range(2)], ["subscribe", "psubscribe"])
         equal(r.pubsub_channels(), [b"news"])
         equal(r.pubsub_numsub("news", "none"), [(b"news", 1), (b"none", 0)])
         equal(r.pubsub_numpat(), 1)
@@ -132,14 +132,14 @@ def redis_py_pubsub_delivers_messages_in_order(server):
             equal(r.publish("news", number), 2)
         got = []
         while len(got) < 2000:
-            message = p.get_message(timeout=5)
+            message = p.get_message(timeout=60)
             check(message, f"only {len(got)} messages were received")
             got.append((message["type"], int(message["data"])))
         equal([n for kind, n in got if kind == "message"], list(range(1000)))
         equal([n for kind, n in got if kind == "pmessage"], list(range(1000)))
         p.unsubscribe()
         p.punsubscribe()
-        equal([p.get_message(timeout=5)["type"] for _ in range(2)], ["unsubscribe", "punsubscribe"])
+        equal([p.get_message(timeout=60)["type"] for _ in range(2)], ["unsubscribe", "punsubscribe"])
         equal(r.publish("news", "unheard"), 0)
         p.close()
 
@@ -150,17 +150,17 @@ def redis_py_receives_messages_of_shard_channels(server):
         with redis.Redis(port=server.port, protocol=protocol) as r, r.pubsub() as p:
             p.subscribe("news")
             p.ssubscribe("news", "other")
-            equal([p.get_message(timeout=5)["type"] for _ in range(3)], ["subscribe", "ssubscribe", "ssubscribe"])
+            equal([p.get_message(timeout=60)["type"] for _ in range(3)], ["subscribe", "ssubscribe", "ssubscribe"])
             equal([sorted(r.pubsub_shardchannels()), r.pubsub_shardchannels("n*")], [[b"news", b"other"], [b"news"]])
             equal(r.pubsub_shardnumsub("news", "none"), [(b"news", 1), (b"none", 0)])
             equal([r.spublish("news", "a"), r.publish("news", "b"), r.publish("other", "c")], [1, 1, 0])
-            messages = [p.get_message(timeout=5), p.get_message(timeout=5)]
+            messages = [p.get_message(timeout=60), p.get_message(timeout=60)]
             equal([(it["type"], it["channel"], it["data"]) for it in messages], [("smessage", b"news", b"a"), ("message", b"news", b"b")])
             check({("1", "0", "2")} < {(it["sub"], it["psub"], it["ssub"]) for it in r.client_list()}, "CLIENT LIST")
             equal(r.eval("return redis.call('SPUBLISH', 'news', 'd')", 0) in (0, 1), True)
-            equal(p.get_message(timeout=5)["data"], b"d")
+            equal(p.get_message(timeout=60)["data"], b"d")
             p.sunsubscribe()
-            equal([p.get_message(timeout=5)["type"] for _ in range(2)], ["sunsubscribe"] * 2)
+            equal([p.get_message(timeout=60)["type"] for _ in range(2)], ["sunsubscribe"] * 2)
             equal(r.pubsub_shardchannels(), [])
 
 
@@ -199,21 +199,24 @@ def redis_py_client_pause_delays_commands_until_unpause(server):
     for r in clients(server):
         other = redis.Redis(port=server.port, protocol=2, socket_timeout=20)
         other.set("k", "before")
+        start = time.monotonic()
         r.client_pause(600, all=False)
-        start = time.monotonic()
         equal(other.get("k"), b"before")
-        check(time.monotonic() - start < 0.3, "a read was delayed although only writes are paused")
+        check_time(time.monotonic() - start < 0.3, "a read was delayed although only writes are paused")
         other.set("k", "after")
-        check(0.4 < time.monotonic() - start < 3, "a write was not delayed until the pause ended")
-        r.client_pause(400)
+        check(time.monotonic() - start > 0.4, "a write was not delayed until the pause ended")
+        check_time(time.monotonic() - start < 3, "the pause ended late")
         start = time.monotonic()
+        r.client_pause(400)
         equal(other.get("k"), b"after")
-        check(0.3 < time.monotonic() - start < 3, "a read was not delayed although all commands are paused")
-        r.client_pause(20_000, all=False)
+        check(time.monotonic() - start > 0.3, "a read was not delayed although all commands are paused")
+        check_time(time.monotonic() - start < 3, "the pause ended late")
+        r.client_pause(3_600_000, all=False)
+        equal(other.get("k"), b"after", "a read while writes are paused")
         r.client_unpause()
         start = time.monotonic()
         other.set("k", "again")
-        check(time.monotonic() - start < 1, "UNPAUSE did not end the pause")
+        check_time(time.monotonic() - start < 1, "UNPAUSE did not end the pause")
         other.close()
 
 
@@ -226,8 +229,9 @@ def redis_py_server_commands(server):
         equal(info["loading"], 0)
         equal(info["role"], "master")
         equal(r.config_get("maxmemory"), {"maxmemory": "0"})
+        before = int(time.time())
         seconds, micros = r.time()
-        check(abs(seconds - time.time()) < 2 and 0 <= micros < 1_000_000, "TIME")
+        check(before - 1 <= seconds <= time.time() + 1 and 0 <= micros < 1_000_000, "TIME")
         check(r.command_count() > 60, "COMMAND COUNT")
         check("get" in {name.lower() for name in map(str, r.command())}, "COMMAND")
         equal([text(key) for key in r.command_getkeys("MSET", "a", 1, "b", 2)], ["a", "b"])

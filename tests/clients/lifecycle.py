@@ -5,12 +5,12 @@ import signal
 import subprocess
 import time
 
-from harness import check, contains, equal, run, scenario
-from server import eventually, free_port
+from harness import check, check_time, contains, equal, run, scenario
+from server import eventually, free_port, is_redis, patience
 
 
 def exit_code(server, seconds=20):
-    return server.process.wait(seconds)
+    return server.process.wait(patience(seconds))
 
 
 def run_binary(server, command):
@@ -25,7 +25,7 @@ def block_shutdown(server, client):
     """Sends SIGTERM while 100 MB of replies are unread, which delays the end of the process."""
     equal(client.call("SET", "big", "x" * 1_000_000), "OK")
     client.send(b"GET big\r\n" * 100)
-    time.sleep(0.3)
+    client.receive()
     server.process.send_signal(signal.SIGTERM)
 
 
@@ -55,11 +55,12 @@ def second_sigterm_exits_at_once(server):
     """Even while a client that does not read delays the shutdown."""
     with server.connect() as greedy:
         block_shutdown(server, greedy)
-        time.sleep(0.2)
+        eventually(lambda: is_redis() or "stopping: " in server.log_text(), "the first signal has no effect")
         start = time.monotonic()
         server.process.send_signal(signal.SIGTERM)
         exit_code(server, 5)
-        check(time.monotonic() - start < 1.5, "the process ended too late after the second SIGTERM")
+        check(is_redis() or "stopped by a second signal" in server.log_text(), "the process has waited for the client")
+        check_time(time.monotonic() - start < 1.5, "the process ended too late after the second SIGTERM")
 
 
 @scenario(survives=False)
@@ -131,9 +132,10 @@ def help_and_version_exit_with_0(server):
 @scenario()
 def expired_key_is_absent_when_read(server):
     with server.connect() as client:
-        equal(client.call("SET", "k", "v", "PX", 100), "OK")
+        equal(client.call("SET", "k", "v", "PX", 100_000), "OK")
         equal(client.call("GET", "k"), b"v")
-        check(0 < client.call("PTTL", "k") <= 100, "PTTL")
+        check(0 < client.call("PTTL", "k") <= 100_000, "PTTL")
+        equal(client.call("PEXPIRE", "k", 100), 1)
         time.sleep(0.15)
         equal(client.call("GET", "k"), None)
         equal(client.call("PTTL", "k"), -2)
@@ -158,10 +160,10 @@ def keyspace_notifications_arrive_on_both_channels(server):
         listener.send(b"PSUBSCRIBE __key*__:*\r\n")
         listener.read_reply()
         equal(client.call("SET", "k", "v"), "OK")
-        equal(client.call("PEXPIRE", "k", 50), 1)
         equal(client.call("SET", "d", "v"), "OK")
         equal(client.call("DEL", "d"), 1)
-        for key, event in ((b"k", b"set"), (b"k", b"expire"), (b"d", b"set"), (b"d", b"del"), (b"k", b"expired")):
+        equal(client.call("PEXPIRE", "k", 50), 1)
+        for key, event in ((b"k", b"set"), (b"d", b"set"), (b"d", b"del"), (b"k", b"expire"), (b"k", b"expired")):
             equal(listener.read_reply(), [b"pmessage", b"__key*__:*", b"__keyspace@0__:" + key, event])
             equal(listener.read_reply(), [b"pmessage", b"__key*__:*", b"__keyevent@0__:" + event, key])
 

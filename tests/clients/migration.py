@@ -190,16 +190,14 @@ def import_keeps_keys_that_are_extended_while_it_is_late(server):
     with Server(REDIS) as source, source.connect() as redis:
         configure(source, repl_diskless_sync="no")
         for name in ("session", "written", "expired"):
-            equal(redis.call("SET", name, "x", "PX", 1500), "OK")
+            equal(redis.call("SET", name, "x", "PX", 10_000), "OK")
         process = start_import(server, source, "--follow")
         wait_for(server, "imported: 3")
         process.send_signal(signal.SIGSTOP)
-        equal(redis.call("PEXPIRE", "session", 1600), 1)
-        equal(redis.call("SET", "written", "y", "PX", 1600), "OK")
-        time.sleep(1)
-        equal(redis.call("EXPIRE", "session", 1000), 1)
-        equal(redis.call("EXPIRE", "written", 1000), 1)
-        time.sleep(1)
+        commands = [["PEXPIRE", "session", 1600], ["SET", "written", "y", "PX", 1600], ["SET", "last", "z", "PX", 1600],
+                    ["EXPIRE", "session", 1000], ["EXPIRE", "written", 1000]]
+        equal(list(redis.pipeline(commands)), [1, "OK", "OK", 1, 1])
+        eventually(lambda: redis.call("EXISTS", "expired", "last") == 0, "the keys do not expire", 20)
         process.send_signal(signal.SIGCONT)
         process.send_signal(signal.SIGINT)
         equal(process.wait(30), 0, "exit code")
@@ -217,6 +215,7 @@ def import_continues_after_a_lost_connection(server):
             wait_for(server, "the target has all data")
             for _ in range(3):
                 equal(source.call("CLIENT", "KILL", "TYPE", "replica"), 1)
+                eventually(lambda: b"state=online" in source.call("INFO", "replication"), "the import does not connect again")
                 time.sleep(0.5)
         contains(output(server), "continuing after a lost connection")
         compare(server, source)

@@ -67,19 +67,19 @@ def prometheus_watches_a_cluster(_server):
 
 
 @scenario(only_marline=True)
-def demo_loses_nothing_and_leaves_nothing(server):
+def demo_loses_nothing_and_leaves_nothing(tmp_path):
     """Ctrl-C ends it."""
     command = [marline_binary(), "demo"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={"TMPDIR": str(server.home)}) as demo:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={"TMPDIR": str(tmp_path)}) as demo:
         text = ""
         while "Ctrl-C" not in text:
             line = demo.stdout.readline()
             check(line, f"the demo has ended: {text}")
             text += line
         contains(text, ": 0 lost")
-        check(list(server.home.glob("marline-demo-*")), "there is no data")
+        check(list(tmp_path.glob("marline-demo-*")), "there is no data")
         ports = re.findall(r"nc 127.0.0.1 (\d+)", text)
         equal(len(ports), 3, "nodes")
         demo.send_signal(signal.SIGINT)
         equal(demo.wait(30), 0, "exit code")
-    equal(list(server.home.glob("marline-demo-*")), [], "files")
+    equal(list(tmp_path.glob("marline-demo-*")), [], "files")

@@ -1,5 +1,7 @@
 """The Debian package, and what systemd expects of a node."""
 
+import contextlib
+import fcntl
 import json
 import os
 import re
@@ -12,6 +14,14 @@ from harness import Skip, check, contains, equal, run, scenario
 from server import ROOT, free_port, marline_binary
 
 
+@contextlib.contextmanager
+def package_lock():
+    """One scenario at a time uses target/package."""
+    with open(ROOT / "scripts/package") as script:
+        fcntl.flock(script, fcntl.LOCK_EX)
+        yield
+
+
 def build_package():
     """Returns its path. It is not compressed, which takes minutes with the SQL engine."""
     output = run("env", f"MARLINE_BIN={marline_binary()}", "DPKG_DEB_COMPRESSOR_TYPE=none", ROOT / "scripts/package", timeout=120)
@@ -19,12 +29,13 @@ def build_package():
 
 
 @scenario(only_marline=True)
-def debian_package_is_installed_and_removed(server):
+@package_lock()
+def debian_package_is_installed_and_removed(tmp_path):
     """In a directory of its own, with the options of the unit."""
     if not os.path.exists("/usr/bin/dpkg-deb"):
         raise Skip("this system has no dpkg")
     package = build_package()
-    root = server.home / "root"
+    root = tmp_path / "root"
     for folder in ("info", "updates"):
         (root / "var/lib/dpkg" / folder).mkdir(parents=True)
     (root / "var/lib/dpkg/status").touch()
@@ -40,7 +51,7 @@ def debian_package_is_installed_and_removed(server):
     equal(run("bash", "-c", complete).splitlines(), ["balance backup", "--http-port", "incrbyfloat", "--nodes"])
     unit = (root / "usr/lib/systemd/system/marline.service").read_text()
     start = re.search(r"^ExecStart=(.*)$", unit, re.MULTILINE)[1]
-    start = start.replace("/usr/", f"{root}/usr/").replace("/etc/", f"{root}/etc/").replace("${STATE_DIRECTORY}", str(server.home / "data"))
+    start = start.replace("/usr/", f"{root}/usr/").replace("/etc/", f"{root}/etc/").replace("${STATE_DIRECTORY}", str(tmp_path / "data"))
     equal(run(*start.split(), "--check-config").strip(), "the configuration is valid")
     run(*dpkg, "--purge", "marline")
     equal([path for path in root.rglob("*") if path.is_file() and "var/lib/dpkg" not in str(path)], [], "files that are left")
@@ -66,19 +77,20 @@ def systemd_is_notified(server):
 
 
 @scenario(only_marline=True)
-def container_image_runs_a_node(server):
+@package_lock()
+def container_image_runs_a_node(tmp_path):
     """As a user without rights. Instead of Debian, the image is based on some files of this system."""
     if os.geteuid() != 0 or not shutil.which("buildah"):
         raise Skip("buildah is not installed, or needs root")
     environment = {**os.environ, "BUILDAH_ISOLATION": "chroot", "STORAGE_DRIVER": "vfs"}
-    storage = ["buildah", "--root", str(server.home / "images"), "--runroot", str(server.home / "run")]
+    storage = ["buildah", "--root", str(tmp_path / "images"), "--runroot", str(tmp_path / "run")]
 
     def buildah(*arguments):
         done = subprocess.run([*storage, *map(str, arguments)], env=environment, text=True, cwd=ROOT, timeout=100,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         equal(done.returncode, 0, f"buildah {arguments[0]}: {done.stdout}")
         return done.stdout.strip().splitlines()[-1] if done.stdout.strip() else ""
-    base = server.home / "base"
+    base = tmp_path / "base"
     for name in ("sh", "install", "grep", "sleep"):
         program = shutil.which(name)
         libraries = re.findall(r"(/\S+) \(0x", run("ldd", program) + run("ldd", marline_binary()))
@@ -101,6 +113,6 @@ def container_image_runs_a_node(server):
     port, (_, check_command) = free_port(), configuration["Healthcheck"]["Test"]
     command = " ".join(configuration["Entrypoint"])
     text = buildah("run", container, "--", "sh", "-c", f"""export MARLINE_PORT={port} MARLINE_HTTP_PORT=0 MARLINE_INSECURE=yes
-        {command} & for n in 1 2 3 4 5 6 7 8 9 10; do sleep 0.5; {{ {check_command}; }} && break; done
+        {command} & while kill -0 $!; do sleep 0.5; {{ {check_command}; }} && break; done
         marline cli set a 1 && kill $! && wait $! && echo stopped""")
     contains(text, "stopped")

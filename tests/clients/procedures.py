@@ -1,6 +1,7 @@
-"""The procedures of docs/operations.md: their commands are executed on this machine, with other names and ports."""
+"""The procedures of the manual: their commands are executed on this machine, with other names and ports."""
 
 import os
+import random
 import re
 import signal
 import subprocess
@@ -9,14 +10,14 @@ import time
 
 from balancing import Balancer
 from cluster import Cluster, Node
-from harness import check, contains, equal, run, scenario
+from harness import check, check_time, contains, equal, run, scenario
 from server import ROOT, Connection, eventually, free_port, marline_binary
 
 
 def commands(title):
     """The lines of the first block of commands below a title, without comments."""
-    document = (ROOT / "docs/operations.md").read_text()
-    block = re.search(rf"^### {title}\n.*?```sh\n(.*?)```", document, re.DOTALL | re.MULTILINE)[1]
+    document = (ROOT / "docs/cluster.md").read_text() + (ROOT / "docs/backup.md").read_text()
+    block = re.search(rf"^## {title}\n.*?```sh\n(.*?)```", document, re.DOTALL | re.MULTILINE)[1]
     return [re.sub(r"\s+# .*", "", line) for line in block.splitlines()]
 
 
@@ -70,7 +71,7 @@ def rolling_upgrade_without_an_error(_server):
                 node.launch()
                 contains(shell(wait.replace("node-1:8001", node.address)), "every shard has a leader")
         equal(load.errors, [], "errors of clients")
-        check(load.longest < 1, f"a command took {load.longest:.1f} s")
+        check_time(load.longest < 1, f"a command took {load.longest:.1f} s")
         return f"{load.count} commands, at most {load.longest * 1000:.0f} ms"
 
 
@@ -141,7 +142,7 @@ def memory_and_disk_are_as_planned(server):
     with server.connect() as connection:
         for _ in range(3):
             for start in range(0, count, 1000):
-                commands = [["SET", f"key:{number:012}", os.urandom(length)] for number in range(start, start + 1000)]
+                commands = [["SET", f"key:{number:012}", random.randbytes(length)] for number in range(start, start + 1000)]
                 equal(set(connection.pipeline(commands)), {"OK"})
     is_done.append(True)
     observer.join()

@@ -23,7 +23,7 @@ from balancing import Balancer
 from cluster import Cluster
 from harness import HERE, Skip, check, equal, run, scenario
 from resp import encode
-from server import Connection, eventually, wait_while
+from server import Connection, eventually, patience, wait_while
 
 APPS = HERE / "apps"
 sys.path.insert(0, str(APPS))
@@ -70,12 +70,12 @@ def celery_runs_tasks_and_chords(server):
     app = celery_tasks.create_app(server.port)
     with celery_worker(server.port), app:
         results = [celery_tasks.add.delay(number, number) for number in range(50)]
-        equal([result.get(timeout=20) for result in results], [2 * number for number in range(50)])
+        equal([result.get(timeout=patience(20)) for result in results], [2 * number for number in range(50)])
         chord = celery.chord(celery_tasks.add.s(number, 1) for number in range(10))
-        equal(chord(celery_tasks.total.s()).get(timeout=20), 55, "result of a chord")
-        equal(celery_tasks.succeed_later.delay().get(timeout=20), 1, "retries")
-        equal(celery_tasks.add.apply_async((1, 2), countdown=0.5).get(timeout=20), 3, "result of a delayed task")
-        equal([list(reply.values()) for reply in app.control.ping(timeout=5, limit=1)], [[{"ok": "pong"}]])
+        equal(chord(celery_tasks.total.s()).get(timeout=patience(20)), 55, "result of a chord")
+        equal(celery_tasks.succeed_later.delay().get(timeout=patience(20)), 1, "retries")
+        equal(celery_tasks.add.apply_async((1, 2), countdown=0.5).get(timeout=patience(20)), 3, "result of a delayed task")
+        equal([list(reply.values()) for reply in app.control.ping(timeout=60, limit=1)], [[{"ok": "pong"}]])
 
 
 @scenario()
@@ -288,8 +288,8 @@ def flask_limiter_and_redis_py_keep_limits_and_locks_when_a_node_is_killed(_serv
 
 
 @scenario(only_marline=True)
-def sidekiq_loses_no_job_when_a_node_is_killed(server):
-    executed, enqueued = server.home / "executed", server.home / "enqueued"
+def sidekiq_loses_no_job_when_a_node_is_killed(tmp_path):
+    executed, enqueued = tmp_path / "executed", tmp_path / "enqueued"
 
     def numbers(path):
         return {line.split()[0] for line in path.read_text().splitlines()} if path.exists() else set()

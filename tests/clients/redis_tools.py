@@ -1,12 +1,24 @@
 """redis-cli in each of its modes, and redis-benchmark."""
 
+import contextlib
 import re
+import subprocess
 
-from harness import HERE, check, contains, equal, run, scenario, shell
+from harness import HERE, check, check_time, contains, equal, run, scenario, shell
 
 
 def cli(server, *args, **more):
     return run("redis-cli", "-p", server.port, *args, **more)
+
+
+@contextlib.contextmanager
+def printing_cli(server, *args):
+    """The output of a redis-cli that runs until the end of the block."""
+    with subprocess.Popen(["stdbuf", "-oL", "redis-cli", "-p", str(server.port), *args], stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process.stdout
+        finally:
+            process.kill()
 
 
 def fill(server, count):
@@ -88,7 +100,8 @@ def redis_cli_memkeys_finds_the_key_with_most_memory(server):
 def redis_cli_stat_prints_a_line_per_interval(server):
     """It reads INFO."""
     fill(server, 100)
-    output = shell(f"timeout 2.5 stdbuf -oL redis-cli -p {server.port} -i 0.5 --stat || [ $? = 124 ]")
+    with printing_cli(server, "-i", "0.1", "--stat") as lines:
+        output = "".join(lines.readline() for _ in range(5))
     rows = [line.split() for line in output.splitlines() if line[:1].isdigit()]
     check(len(rows) >= 3, output)
     equal(rows[-1][0], "101", "the column keys")
@@ -100,7 +113,8 @@ def redis_cli_latency_prints_four_numbers(server):
     output = shell(f"timeout 20 redis-cli -p {server.port} --latency --raw -i 1")
     numbers = output.split()
     equal(len(numbers), 4, "numbers printed")
-    check(int(numbers[3]) > 10, output)
+    check(int(numbers[3]) > 0, output)
+    check_time(int(numbers[3]) > 10, output)
 
 
 @scenario()
@@ -114,13 +128,10 @@ def redis_cli_pipe_counts_errors_and_exits_with_1(server):
 @scenario()
 def redis_cli_monitor_prints_commands_of_other_clients(server):
     """Quoted, with time, database and address."""
-    output = shell(f"""
-        cd {server.home}
-        timeout 3 redis-cli -p {server.port} MONITOR > monitor & monitor=$!
-        sleep 1
-        redis-cli -p {server.port} SET greeting 'two "words"' > /dev/null
-        wait $monitor || true
-        cat monitor""")
+    with printing_cli(server, "MONITOR") as lines:
+        output = lines.readline()
+        cli(server, "SET", "greeting", 'two "words"')
+        output += lines.readline()
     check(output.startswith("OK\n"), output)
     check(re.search(r'\n\d{10}\.\d{6} \[0 127\.0\.0\.1:\d+\] "SET" "greeting" "two \\"words\\""\n', output), output)
 

@@ -3,11 +3,10 @@
 import os
 import re
 import signal
-import socket
 import subprocess
 
 from harness import check, contains, equal, scenario
-from server import ROOT, eventually, free_port, marline_binary
+from server import LOCAL_CLUSTER_OFFSETS, ROOT, eventually, free_port, marline_binary
 
 # On one machine, the nodes have addresses of their own in place of names.
 HOSTS = {f"node-{number}": f"127.0.77.{number}" for number in (1, 2, 3)}
@@ -27,15 +26,6 @@ def documented_commands(port):
     return re.findall(r"```sh\n(.*?)```", section.replace("8001", str(port)), re.DOTALL)
 
 
-def is_free(port):
-    with socket.socket() as probe:
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-        return True
-
-
 def write_program(path, text):
     path.parent.mkdir(exist_ok=True)
     path.write_text(text)
@@ -43,29 +33,29 @@ def write_program(path, text):
 
 
 @scenario(only_marline=True)
-def documented_commands_secure_three_machines(server):
+def documented_commands_secure_three_machines(tmp_path):
     """At most eight commands. The doctor finds nothing, and no client or node gets in without a secret."""
     port = free_port()
     create, start, use = documented_commands(port)
     lines = (create + start.replace("\\\n", "") + use).splitlines()
     check(len(lines) <= 8, f"{len(lines)} commands")
-    programs = server.home / "programs"
+    programs = tmp_path / "programs"
     write_program(programs / "marline", f'#!/bin/sh\nexec {marline_binary()} "$@"\n')
     write_program(programs / "scp", SCP)
     write_program(programs / "hostname", '#!/bin/sh\nbasename "$PWD"\n')
     environment = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}", "MARLINE_PORT": str(port)}
 
     def run(text, **options):
-        done = subprocess.run(["bash", "-ec", text], cwd=server.home, env=environment, timeout=30, text=True,
+        done = subprocess.run(["bash", "-ec", text], cwd=tmp_path, env=environment, timeout=30, text=True,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **options)
         return done.returncode, done.stdout
     equal(run(create)[0], 0, "exit code of the first commands")
     nodes = []
     try:
         for host in HOSTS.values():
-            with open(server.home / f"log-{host}", "wb") as log:
+            with open(tmp_path / f"log-{host}", "wb") as log:
                 nodes.append(subprocess.Popen(["bash", "-c", f"exec {start.replace('0.0.0.0', host)}"], env=environment, stdout=log,
-                                              stderr=log, cwd=server.home / "machines" / host, stdin=subprocess.DEVNULL))
+                                              stderr=log, cwd=tmp_path / "machines" / host, stdin=subprocess.DEVNULL))
         doctor, cli = use.splitlines()
         eventually(lambda: run(cli) == (0, "OK\n"), "the cluster does not start", 20, interval=0.2)
         # Until all nodes are connected, it reports some as unreachable.
@@ -80,11 +70,10 @@ def documented_commands_secure_three_machines(server):
 
 
 @scenario(only_marline=True)
-def scripts_cluster_starts_a_secured_cluster(server):
+def scripts_cluster_starts_a_secured_cluster(tmp_path):
     """Its other commands work as well."""
-    # Below those that connections get.
-    port = next(port for port in range(21_000, 32_000, 3) if all(map(is_free, range(port, port + 3))))
-    environment = {**os.environ, "MARLINE_CLUSTER_PORT": str(port), "MARLINE_CLUSTER_DIR": str(server.home / "cluster"),
+    port = free_port(LOCAL_CLUSTER_OFFSETS)
+    environment = {**os.environ, "MARLINE_CLUSTER_PORT": str(port), "MARLINE_CLUSTER_DIR": str(tmp_path / "cluster"),
                    "MARLINE_BIN": marline_binary()}
 
     def cluster(*words):

@@ -1,9 +1,10 @@
-"""Starts servers on free ports and talks to them over raw sockets: for all tests, benchmarks and scripts/cluster.
+"""Starts servers on free ports and talks to them over raw sockets: for all tests and benchmarks.
 
 `MARLINE_BIN` names the binary (default: the release build). With `MARLINE_BIN=tests/clients/redis-wrapper` the tests
 run against redis-server, which shows whether a test or Marline is wrong.
 """
 
+import collections
 import contextlib
 import itertools
 import os
@@ -32,9 +33,20 @@ class StartError(RuntimeError):
     """The server exited, or did not answer in time."""
 
 
+def is_timed():
+    """Whether time bounds are checked, as in scripts/soak timed and in benchmarks."""
+    return bool(os.environ.get("MARLINE_TIMED"))
+
+
+def patience(seconds):
+    """How long to wait for something that takes at most `seconds` on an idle machine. Unless time bounds are checked,
+    the limit only ends a test that hangs."""
+    return seconds if is_timed() else max(60, 3 * seconds)
+
+
 def wait_while(problem, seconds, interval=0.02):
     """Polls `problem` until it returns None; returns the seconds that took. Fails with the last problem."""
-    start = time.monotonic()
+    start, seconds = time.monotonic(), patience(seconds)
     while (text := problem()) is not None:
         if time.monotonic() - start > seconds:
             raise Timeout(f"{text} (after {seconds} s)")
@@ -59,20 +71,29 @@ def is_redis():
 def candidate_ports():
     """Ports below those of outgoing connections, which could take the port of a server that is restarted. No port is
     another one + 100 or + 200. Each process begins at another place."""
-    ports = [port for port in range(10_200, 32_400) if port % 300 < 100]
+    ports = [port for port in range(10_200, 31_500) if port % 300 < 100]
     return itertools.islice(itertools.cycle(ports), os.getpid() * 997 % len(ports), None)
 
 
 CANDIDATE_PORTS = candidate_ports()
+# UDP sockets with the numbers of the latest ports. Other processes cannot bind them, so they do not take the port of a
+# server that has not started yet or is restarted.
+RESERVATIONS, RESERVATIONS_MAX = collections.deque(), 64
+# The ports of scripts/cluster, relative to that of node 1: three nodes and the balancer.
+LOCAL_CLUSTER_OFFSETS = (0, 1, 2, 100, 101, 102, 200, 201, 202, 999, 1099)
 
 
-def free_port():
-    """A free port for which port + 100 and port + 200 are free as well, for HTTP and SQL."""
-    for port in itertools.islice(CANDIDATE_PORTS, 1000):
-        with contextlib.suppress(OSError):
-            for offset in (0, 100, 200):
+def free_port(offsets=(0, 100, 200)):
+    """Reserves a free port for which port + 100 and port + 200 are free as well, for HTTP and SQL."""
+    if len(RESERVATIONS) == RESERVATIONS_MAX:
+        RESERVATIONS.popleft().close()
+    for port in itertools.islice(CANDIDATE_PORTS, 5000):
+        with contextlib.suppress(OSError), contextlib.ExitStack() as reservation:
+            for offset in offsets:
+                reservation.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind(("127.0.0.1", port + offset))
                 with socket.socket() as probe:
                     probe.bind(("127.0.0.1", port + offset))
+            RESERVATIONS.append(reservation.pop_all())
             return port
     raise RuntimeError("no free ports")
 
@@ -125,12 +146,12 @@ class Server:
 
     def wait_until_ready(self):
         """Waits until the server answers PING, which it does once its data is loaded."""
-        deadline = time.monotonic() + self.start_seconds
+        deadline = time.monotonic() + patience(self.start_seconds)
         while not self.answers():
             code = self.process.poll()
             if code is not None or time.monotonic() > deadline:
                 self.kill()
-                reason = f"no answer within {self.start_seconds} s" if code is None else f"exit code {code}"
+                reason = f"no answer within {patience(self.start_seconds)} s" if code is None else f"exit code {code}"
                 raise StartError(f"{' '.join(self.command())} did not start: {reason}\n{self.log_text()}")
             time.sleep(0.005)
 
@@ -184,7 +205,7 @@ class Server:
         self.close()
 
     def connect(self, timeout=None):
-        return Connection(self.port, timeout or self.reply_seconds, self.host, self.tls)
+        return Connection(self.port, timeout or patience(self.reply_seconds), self.host, self.tls)
 
     def call(self, *args, timeout=None):
         """The reply to one command on a connection of its own."""

@@ -16,14 +16,14 @@ import time
 from cluster import Cluster
 from harness import Skip, check, contains, equal, run, scenario
 from resp import ErrorReply, encode
-from server import eventually, marline_binary
+from server import eventually, is_timed, marline_binary
 
 DAYS = [f"2026-01-{day:02}" for day in range(1, 11)]
 
 
 def engine():
-    """The engine beside the binary under test."""
-    path = pathlib.Path(marline_binary()).with_name("marline-sql")
+    """The engine in SQL_ENGINE, or the one beside the binary under test."""
+    path = pathlib.Path(os.environ.get("SQL_ENGINE") or pathlib.Path(marline_binary()).with_name("marline-sql"))
     if not path.exists():
         raise Skip("marline-sql is not built: scripts/install sql")
     return path
@@ -33,7 +33,9 @@ def engine():
 def sql_cluster(home, nodes=3, shards=3, options=()):
     """A cluster whose nodes have an engine, which may read `home`."""
     options = ["--sql-engine", engine(), "--sql-directories", home, "--sql-output", home, *options]
-    with Cluster(options, places=[("127.0.0.1", ())] * nodes, shards=shards) as cluster:
+    # An engine has the lowest priority. In a session of its own it still gets a share of a busy machine (autogroup in sched(7)).
+    prefix = () if is_timed() else ("setsid",)
+    with Cluster(options, places=[("127.0.0.1", prefix)] * nodes, shards=shards) as cluster:
         for node in cluster.nodes:
             eventually(lambda node=node: not isinstance(node.call("SQL", "SELECT 1"), ErrorReply), "no engine", 30)
         yield cluster
@@ -81,8 +83,8 @@ def write_visits(home, seed=1):
 
 
 @scenario(only_marline=True, seconds=240)
-def files_and_keys_of_a_cluster_are_queried_from_any_node(server):
-    home = server.home / "files"
+def files_and_keys_of_a_cluster_are_queried_from_any_node(tmp_path):
+    home = tmp_path / "files"
     home.mkdir()
     counts = write_visits(home)
     by_day = "SELECT day, count(*) AS visits FROM 'visits-*.csv' GROUP BY day ORDER BY day"
@@ -132,7 +134,7 @@ def check_keys(cluster):
         person = [json.dumps({"age": number % 50, "city": f"c{number % 4}"}) for number in range(2000)]
         for reply in client.pipeline([("SET", f"user:{number}", text) for number, text in enumerate(person)]):
             equal(reply, "OK")
-        client.call("SET", "other", "x", "EX", "100")
+        client.call("SET", "other", "x", "EX", "10000")
         client.call("HSET", "h", "f", "v", "g", "\n")
         client.call("RPUSH", "l", *map(str, range(3000)))
         client.call("SADD", "s", "m")
@@ -143,7 +145,7 @@ def check_keys(cluster):
     equal([row[:2] for row in rows(ask(other, by_city))], [[f"c{number}", 500] for number in range(4)], "cities")
     equal(rows(ask(other, "SELECT type, count(*) FROM keys GROUP BY 1 ORDER BY 1")),
           [["hash", 1], ["list", 1], ["set", 1], ["stream", 1], ["string", 2001], ["zset", 1]], "types")
-    equal(rows(ask(other, "SELECT ttl BETWEEN 90 AND 100 FROM keys WHERE key = 'other'", 3)), [[True]], "ttl")
+    equal(rows(ask(other, "SELECT ttl BETWEEN 9000 AND 10000 FROM keys WHERE key = 'other'", 3)), [[True]], "ttl")
     equal(rows(ask(other, "SELECT field, value FROM hashes ORDER BY 1")), [["f", "v"], ["g", "\n"]], "hash")
     equal(rows(ask(other, "SELECT count(*), max(position), sum(CAST(value AS INT)) FROM lists")),
           [[3000, 2999, sum(range(3000))]], "list")
@@ -231,9 +233,9 @@ def without_an_engine_sql_names_what_is_missing(server):
 
 
 @scenario(only_marline=True, seconds=120)
-def a_query_sees_all_keys_of_a_shard_at_one_moment(server):
+def a_query_sees_all_keys_of_a_shard_at_one_moment(tmp_path):
     """Amounts are moved between accounts all the time. Their sum never changes."""
-    with sql_cluster(server.home, shards=1) as cluster:
+    with sql_cluster(tmp_path, shards=1) as cluster:
         node, accounts = cluster.nodes[0], 20_000
         with node.connect() as client:
             client.call("MSET", *(word for number in range(accounts) for word in (f"account:{number}", "100")))
@@ -261,9 +263,9 @@ def a_query_sees_all_keys_of_a_shard_at_one_moment(server):
 
 
 @scenario(only_marline=True, seconds=120)
-def a_query_ends_when_its_client_leaves(server):
+def a_query_ends_when_its_client_leaves(tmp_path):
     """A client that reads slowly delays no other one."""
-    with sql_cluster(server.home, nodes=1, shards=1) as cluster:
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
         node = cluster.nodes[0]
         with node.connect() as client:
             client.send(b"HELLO LINE\nSQL SELECT a.value, b.value FROM range(100000) a, range(100000) b\n")
@@ -285,7 +287,7 @@ def a_query_ends_when_its_client_leaves(server):
 
 
 @scenario(only_marline=True, seconds=120)
-def malformed_rows_are_counted_and_reported_with_file_and_line(server):
+def malformed_rows_are_counted_and_reported_with_file_and_line(tmp_path):
     """Also in a part of a file that begins in its middle."""
     row = "1," + "x" * 97 + "\n"
     cases = {
@@ -296,19 +298,19 @@ def malformed_rows_are_counted_and_reported_with_file_and_line(server):
         "late.json": ('{"a": 1}\n' * 2000 + '{"a": \n{"a": 2}\nnothing\n', "2 malformed rows, in lines 2001, 2003"),
         "early.json": ('{"a": 1}\n{a}\n', "1 malformed row, in line 2"),
         "many.csv": ("a,b\n" + "1\n" * 5000, "at least 1000 malformed rows, in lines 2, 3, 4")}
-    with sql_cluster(server.home) as cluster:
+    with sql_cluster(tmp_path) as cluster:
         for name, (text, error) in cases.items():
-            (server.home / name).write_bytes(gzip.compress(text.encode()) if name.endswith(".gz") else text.encode())
+            (tmp_path / name).write_bytes(gzip.compress(text.encode()) if name.endswith(".gz") else text.encode())
             fails(cluster.nodes[0], f"SELECT sum(a) FROM '{name}'", f"{name}: {error}")
         for name in ("broken.log.gz", "broken.parquet"):
-            (server.home / name).write_text("neither compressed nor in columns")
+            (tmp_path / name).write_text("neither compressed nor in columns")
             fails(cluster.nodes[0], f"SELECT count(*) FROM '{name}'", f"{name}: ")
 
 
 @scenario(only_marline=True, seconds=120)
-def no_line_or_value_of_a_file_is_dropped(server):
+def no_line_or_value_of_a_file_is_dropped(tmp_path):
     """Empty lines, any bytes, columns that begin late, and rotated logs, which all nodes read."""
-    home, draw = server.home, random.Random(3)
+    home, draw = tmp_path, random.Random(3)
     (home / "odd.log").write_bytes(b"a\n\n\x01\x02\xff\r\nlast")
     (home / "late.csv").write_text("\ufeffa,b\n" + "1,\n" * 2000 + "2,x\n")
     lines = "".join(f"{draw.randbytes(50).hex()}\n" for _ in range(50_000)).encode()
@@ -325,11 +327,11 @@ def no_line_or_value_of_a_file_is_dropped(server):
 
 
 @scenario(only_marline=True, seconds=120)
-def a_file_that_is_replaced_during_a_query_is_an_error(server):
+def a_file_that_is_replaced_during_a_query_is_an_error(tmp_path):
     """The new file is longer, as one that has only grown."""
-    path, text = server.home / "big.log", ("x" * 999 + "\n") * 100_000
+    path, text = tmp_path / "big.log", ("x" * 999 + "\n") * 100_000
     path.write_text(text)
-    with sql_cluster(server.home, nodes=1, shards=1) as cluster, cluster.nodes[0].connect() as client:
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster, cluster.nodes[0].connect() as client:
         client.send(b"HELLO LINE\nSQL SELECT * FROM 'big.log'\nQUIT\n")
         client.read_bytes(10_000)
         path.write_text("first\n" + text)
@@ -337,9 +339,9 @@ def a_file_that_is_replaced_during_a_query_is_an_error(server):
 
 
 @scenario(only_marline=True, seconds=180)
-def keys_are_complete_in_every_kind_of_plan(server):
+def keys_are_complete_in_every_kind_of_plan(tmp_path):
     """Unions, subqueries, and plans that run in one task, through nodes that lead the keys and through others."""
-    (server.home / "names.csv.gz").write_bytes(gzip.compress(b"name\nk1\nk2\nnone\n"))
+    (tmp_path / "names.csv.gz").write_bytes(gzip.compress(b"name\nk1\nk2\nnone\n"))
     counts = {
         "(SELECT key FROM keys UNION ALL SELECT key FROM sets)": 110,
         "(SELECT key FROM keys UNION ALL SELECT 'x')": 101,
@@ -355,7 +357,7 @@ def keys_are_complete_in_every_kind_of_plan(server):
         "(WITH RECURSIVE r AS (SELECT 0 AS n UNION ALL SELECT n + 1 FROM r JOIN sets ON member = 'k' || n) "
         "SELECT * FROM r)": 11}
     for shards in (1, 3):
-        with sql_cluster(server.home, shards=shards) as cluster:
+        with sql_cluster(tmp_path, shards=shards) as cluster:
             with cluster.nodes[0].connect() as client:
                 list(client.pipeline([("SET", f"k{number}", number) for number in range(99)]))
                 client.call("SADD", "s", *(f"k{number}" for number in range(10)))
@@ -365,19 +367,19 @@ def keys_are_complete_in_every_kind_of_plan(server):
 
 
 @scenario(only_marline=True, seconds=120)
-def errors_of_queries_reveal_no_files_of_other_directories(server):
-    home = server.home / "files"
+def errors_of_queries_reveal_no_files_of_other_directories(tmp_path):
+    home = tmp_path / "files"
     home.mkdir()
-    (server.home / "secret-name").touch()
+    (tmp_path / "secret-name").touch()
     with sql_cluster(home, nodes=1, shards=1) as cluster:
-        for pattern in (f"{server.home}/s*", f"{server.home}/absent", "../s*", "../absent", ".*/s*", ".?/absent"):
+        for pattern in (f"{tmp_path}/s*", f"{tmp_path}/absent", "../s*", "../absent", ".*/s*", ".?/absent"):
             reply = cluster.nodes[0].call("SQL", f"SELECT * FROM '{pattern}'")
             equal(str(reply), f"ERR {pattern} is in no directory of --sql-directories")
 
 
 @scenario(only_marline=True, seconds=120)
-def results_and_definitions_are_kept_exactly(server):
-    with sql_cluster(server.home, nodes=1, shards=1) as cluster:
+def results_and_definitions_are_kept_exactly(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
         node = cluster.nodes[0]
         equal(rows(ask(node, "SELECT NULL, 18446744073709551615")), [[None, "18446744073709551615"]])
         contains(typed(node, "SQL SELECT repeat('x', 70000) AS a, 1 AS b"), "x" * 70_000 + " | 1")
@@ -399,17 +401,17 @@ def results_and_definitions_are_kept_exactly(server):
 
 
 @scenario(only_marline=True, seconds=120)
-def a_join_that_exceeds_the_memory_uses_the_disk(server):
+def a_join_that_exceeds_the_memory_uses_the_disk(tmp_path):
     side = "(SELECT value * 7919 % 2000003 AS n, lpad(CAST(value AS VARCHAR), 120, 'x') AS text FROM range(2000003))"
-    with sql_cluster(server.home, nodes=1, shards=1, options=("--sql-memory", "256mb")) as cluster:
+    with sql_cluster(tmp_path, nodes=1, shards=1, options=("--sql-memory", "256mb")) as cluster:
         query = f"SELECT count(*), sum(length(a.text || b.text)) FROM {side} a JOIN {side} b USING (n)"
         equal(rows(ask(cluster.nodes[0], query)), [[2_000_003, 240 * 2_000_003]])
 
 
 @scenario(only_marline=True, seconds=120)
-def a_query_that_takes_too_much_memory_ends_alone(server):
+def a_query_that_takes_too_much_memory_ends_alone(tmp_path):
     """Functions allocate without a limit, so the engine exits."""
-    with sql_cluster(server.home, nodes=1, shards=1, options=("--sql-memory", "128mb")) as cluster:
+    with sql_cluster(tmp_path, nodes=1, shards=1, options=("--sql-memory", "128mb")) as cluster:
         node = cluster.nodes[0]
         with node.connect() as client:
             client.send(encode(["SQL", "SELECT sum(value % 2) FROM range(300000000)"]))
@@ -419,8 +421,8 @@ def a_query_that_takes_too_much_memory_ends_alone(server):
 
 
 @scenario(only_marline=True, seconds=120)
-def a_query_that_takes_too_long_ends_alone(server):
-    with sql_cluster(server.home, nodes=1, shards=1, options=("--sql-timeout", "2")) as cluster:
+def a_query_that_takes_too_long_ends_alone(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1, options=("--sql-timeout", "2")) as cluster:
         node, before = cluster.nodes[0], engines(cluster)
         fails(node, "SELECT sum(a.value % 7 * b.value) FROM range(3000000) a, range(3000000) b", "sql-timeout")
         equal(rows(ask(node, "SELECT 1")), [[1]])
@@ -428,8 +430,8 @@ def a_query_that_takes_too_long_ends_alone(server):
 
 
 @scenario(only_marline=True, seconds=180)
-def queries_survive_an_engine_that_hangs_and_a_killed_leader(server):
-    with sql_cluster(server.home, shards=1) as cluster:
+def queries_survive_an_engine_that_hangs_and_a_killed_leader(tmp_path):
+    with sql_cluster(tmp_path, shards=1) as cluster:
         leader = cluster.busiest_leader()
         other = next(node for node in cluster.nodes if node is not leader)
         equal(other.call("SET", "k", "v"), "OK")

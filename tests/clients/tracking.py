@@ -15,7 +15,7 @@ from harness import check, contains, equal, scenario
 from resp import ErrorReply, Incomplete, Push, encode, parse
 from server import eventually, is_redis
 
-# A message takes this long at most, and silence this long shows that there is none.
+# Silence this long shows that there is no further message.
 SILENCE_SECONDS = 0.15
 
 
@@ -34,6 +34,17 @@ def read_messages(client, seconds=SILENCE_SECONDS):
     while client.buffer or select.select([client.socket], [], [], seconds)[0]:
         messages.append(client.read_reply())
     return messages
+
+
+def expect_messages(client, expected, what="messages"):
+    """Waits for these messages, however long they take; no other one may follow."""
+    equal([client.read_reply() for _ in expected] + read_messages(client, 0.05), expected, what)
+
+
+def messages_before_ping(client):
+    """The messages about all writes that a single node has acknowledged."""
+    client.send(encode(["PING"]))
+    return list(iter(client.read_reply, "PONG"))
 
 
 def invalidated(*keys):
@@ -67,35 +78,35 @@ def a_client_hears_once_that_a_key_has_changed(server):
             list(other.pipeline([["DEL", "k"], value]))
             client.call("EXISTS", "k")
             check(not isinstance(other.call(*change), ErrorReply), change)
-            equal(read_messages(client, 0.05), [invalidated("k")], change)
+            expect_messages(client, [invalidated("k")], change)
             other.call("DEL", "k")
-            equal(read_messages(client, 0.02), [], change)
+            expect_messages(client, [], change)
         other.call("SET", "k", 1)
         equal([client.call("MGET", "a", "b"), client.call("SET", "b", 1)], [[None, None], "OK"])
-        equal(read_messages(client), [invalidated("b")])
+        expect_messages(client, [invalidated("b")])
         other.call("SELECT", 3)
         other.call("SET", "a", 1)
-        equal(read_messages(client), [invalidated("a")])
+        expect_messages(client, [invalidated("a")])
         equal([client.call("GET", "k"), other.call("SET", "k", 3)], [b"1", "OK"])
-        equal(read_messages(client), [invalidated("k")], "no database has keys of its own")
+        expect_messages(client, [invalidated("k")], "no database has keys of its own")
 
 
 @scenario()
 def expired_and_evicted_keys_and_flushed_databases_are_invalidated(server):
     with tracking(server) as client, server.connect() as other:
-        other.call("SET", "k", 1, "PX", 300)
+        other.call("SET", "k", 1, "PX", 3000)
         equal(client.call("GET", "k"), b"1")
-        equal(read_messages(client, 2), [invalidated("k")])
+        expect_messages(client, [invalidated("k")])
         for command in ("FLUSHDB", "FLUSHALL"):
             client.call("GET", "k")
             equal(other.call(command), "OK")
-            equal(read_messages(client), [ALL])
+            expect_messages(client, [ALL])
             equal(client.call(command), "OK")
-            equal(read_messages(client), [ALL])
+            expect_messages(client, [ALL])
         if not is_redis():
             # Redis forgets it, so that caches keep wrong values.
             equal(other.call("SWAPDB", 0, 1), "OK")
-            equal(read_messages(client), [ALL])
+            expect_messages(client, [ALL])
         equal(info(other, "total_keys", "total_items"), [0, 0])
         other.call("SET", "k", "v" * 100)
         client.call("GET", "k")
@@ -103,7 +114,7 @@ def expired_and_evicted_keys_and_flushed_databases_are_invalidated(server):
         other.call("CONFIG", "SET", "maxmemory", 1)
         other.call("GET", "k")
         other.call("SET", "more", 1)
-        equal(read_messages(client, 1), [invalidated("k")])
+        expect_messages(client, [invalidated("k")])
         other.call("CONFIG", "SET", "maxmemory", 0)
 
 
@@ -111,19 +122,21 @@ def expired_and_evicted_keys_and_flushed_databases_are_invalidated(server):
 def messages_follow_the_reply_of_a_transaction_or_script(server):
     with tracking(server) as client, server.connect() as other:
         equal(list(client.pipeline([["MULTI"], ["GET", "k"], ["SET", "k", 1], ["GET", "other"], ["EXEC"]]))[-1], [None, "OK", None])
-        equal(read_messages(client), [invalidated("k")])
-        equal([other.call("SET", "other", 1), read_messages(client)], ["OK", [invalidated("other")]])
+        expect_messages(client, [invalidated("k")])
+        equal([other.call("SET", "other", 1)], ["OK"])
+        expect_messages(client, [invalidated("other")])
         # The keys of a script count if it reads anything.
         for script, own, others in (("return redis.call('GET', KEYS[1])", [], [invalidated("k")]),
                                     ("return redis.call('SET', KEYS[1], 2)", [], []),
                                     ("redis.call('GET', KEYS[1]) return redis.call('SET', KEYS[1], 2)", [invalidated("k")], []),
                                     ("return redis.call('EXISTS', 'a')", [], [invalidated("k")])):
             client.call("EVAL", script, 1, "k")
-            equal(read_messages(client), own, script)
+            expect_messages(client, own, script)
             other.call("SET", "k", 3)
-            equal(read_messages(client), others, script)
+            expect_messages(client, others, script)
         client.call("EVAL_RO", "return redis.call('GET', KEYS[1])", 1, "k")
-        equal([other.call("SET", "k", 3), read_messages(client)], ["OK", [invalidated("k")]])
+        equal([other.call("SET", "k", 3)], ["OK"])
+        expect_messages(client, [invalidated("k")])
 
 
 @scenario()
@@ -133,7 +146,7 @@ def clients_choose_keys_with_optin_and_optout(server):
             replies = list(client.pipeline(commands))
             check(not isinstance(replies[-1], ErrorReply), replies)
             other.call("SET", "k", 1)
-            messages = read_messages(client, 0.05)
+            messages = messages_before_ping(client)
             check(messages in ([], [invalidated("k")]), messages)
             return bool(messages)
 
@@ -152,9 +165,10 @@ def with_bcast_a_client_hears_of_all_keys_with_its_prefixes(server):
     with tracking(server, "BCAST", "PREFIX", "b", "PREFIX", "a") as client, tracking(server, "BCAST") as all_keys, \
             server.connect() as other:
         other.call("MSET", "b2", 1, "b1", 1, "a", 1, "c", 1)
-        equal(read_messages(client), [invalidated("a"), invalidated("b1", "b2")])
-        equal(read_messages(all_keys), [invalidated("a", "b1", "b2", "c")])
-        equal([client.call("SET", "b1", 1), read_messages(client)], ["OK", [invalidated("b1")]])
+        expect_messages(client, [invalidated("a"), invalidated("b1", "b2")])
+        expect_messages(all_keys, [invalidated("a", "b1", "b2", "c")])
+        equal([client.call("SET", "b1", 1)], ["OK"])
+        expect_messages(client, [invalidated("b1")])
         equal(info(other, "clients", "total_prefixes", "total_keys"), [2, 3, 0])
         flags, redirect, prefixes = client.call("CLIENT", "TRACKINGINFO")
         equal([flags, redirect, prefixes], [(b"flags", [b"on", b"bcast"]), (b"redirect", 0), (b"prefixes", [b"a", b"b"])])
@@ -165,8 +179,9 @@ def with_bcast_a_client_hears_of_all_keys_with_its_prefixes(server):
 def with_noloop_a_client_does_not_hear_of_its_own_changes(server):
     with tracking(server, "NOLOOP") as client, tracking(server, "NOLOOP", "BCAST") as broadcast, server.connect() as other:
         equal([client.call("GET", "k"), client.call("SET", "k", 1), read_messages(client)], [None, "OK", []])
-        equal([client.call("GET", "k"), other.call("SET", "k", 2), read_messages(client)], [b"1", "OK", [invalidated("k")]])
-        equal(read_messages(broadcast), [invalidated("k"), invalidated("k")])
+        equal([client.call("GET", "k"), other.call("SET", "k", 2)], [b"1", "OK"])
+        expect_messages(client, [invalidated("k")])
+        expect_messages(broadcast, [invalidated("k"), invalidated("k")])
         equal([broadcast.call("SET", "k", 1), read_messages(broadcast)], ["OK", []])
 
 
@@ -184,15 +199,15 @@ def messages_can_be_redirected_to_a_subscriber(server):
         equal([client.call("GET", "k"), other.call("SET", "k", 1), read_messages(subscriber)], [None, "OK", []])
         equal(subscriber.call("SUBSCRIBE", "__redis__:invalidate")[0], b"subscribe")
         equal([client.call("GET", "k"), other.call("SET", "k", 1)], [b"1", "OK"])
-        equal(read_messages(subscriber), [message([b"k"])])
+        expect_messages(subscriber, [message([b"k"])])
         other.call("FLUSHALL")
-        equal(read_messages(subscriber), [message(None)])
+        expect_messages(subscriber, [message(None)])
         client.call("HELLO", 3)
         client.call("GET", "k")
         subscriber.close()
         eventually(lambda: f"id={target} " not in other.call("CLIENT", "LIST").decode(), "the connection is not closed")
         other.call("SET", "k", 1)
-        equal(read_messages(client), [Push([b"tracking-redir-broken", target])])
+        expect_messages(client, [Push([b"tracking-redir-broken", target])])
         contains(client.call("CLIENT", "INFO").decode(), " flags=tR ")
         equal(client.call("CLIENT", "TRACKINGINFO")[0], (b"flags", [b"on", b"broken_redirect"]))
 
@@ -206,12 +221,12 @@ def the_number_of_tracked_keys_is_limited(server):
         names = {b"%d" % number for number in range(10)}
         client.send(b"".join(encode(["GET", name]) for name in names))
         eventually(lambda: other.call("PING") and info(other, "total_keys", "total_items") == [2, 2], "too many keys")
-        messages = [message for message in read_messages(client) if message is not None]
+        messages = [message for message in messages_before_ping(client) if message is not None]
         gone = {key for _, keys in messages for key in keys}
         equal([len(messages), len(gone), gone <= names], [8, 8, True])
         for name in names - gone:
             other.call("SET", name, 1)
-        equal({keys[0] for _, keys in read_messages(client)}, names - gone)
+        equal({keys[0] for _, keys in messages_before_ping(client)}, names - gone)
 
 
 @scenario()
@@ -220,7 +235,7 @@ def tracking_ends_with_reset_and_pauses_with_resp2(server):
         def messages():
             client.call("GET", "k")
             other.call("SET", "k", 1)
-            return read_messages(client)
+            return messages_before_ping(client)
 
         equal(messages(), [invalidated("k")])
         client.call("HELLO", 2)
@@ -240,7 +255,7 @@ def a_client_gets_no_names_of_keys_that_it_may_not_read(server):
         client.call("HELLO", 3, "AUTH", "ann", "secret")
         equal(client.call("CLIENT", "TRACKING", "ON", "BCAST"), "OK")
         other.call("MSET", "own:a", 1, "written:a", 1, "other", 1)
-        equal(read_messages(client), [invalidated("own:a")])
+        expect_messages(client, [invalidated("own:a")])
 
 
 @scenario()
@@ -445,10 +460,12 @@ def every_node_of_a_cluster_sends_the_messages(_server):
                     equal([client.call("GET", key), writer.call("GET", key)], [None, None])
                     for command in (["SET", key, 1], ["EVAL", "return redis.call('SET', KEYS[1], 2)", 1, key]):
                         writer.call(*command)
-                        equal([read_messages(client), read_messages(writer)], [[invalidated(key)], []], command)
+                        expect_messages(client, [invalidated(key)], command)
+                        expect_messages(writer, [], command)
                         client.call("GET", key)
                     other.call("DEL", key)
-                    equal([read_messages(client), read_messages(writer) in ([], [invalidated(key)])], [[invalidated(key)], True])
+                    expect_messages(client, [invalidated(key)])
+                    equal(read_messages(writer) in ([], [invalidated(key)]), True)
 
 
 @scenario(only_marline=True)
@@ -460,7 +477,7 @@ def clients_of_a_balancer_stay_with_their_node(_server):
             read_messages(client)
             client.call("GET", "k")
             other.call("SET", "k", 1)
-            equal(read_messages(client), [invalidated("k")])
+            expect_messages(client, [invalidated("k")])
             text = "ERR The client ID you want redirect to does not exist"
             for number in range(1, 9):
                 equal(error(other, "CLIENT", "TRACKING", "ON", "REDIRECT", number), text)

@@ -31,7 +31,7 @@ def clients_connect_through_a_unix_socket(server):
 
 
 @scenario(only_marline=True)
-def a_unix_socket_is_removed_at_exit_and_replaced_after_a_crash(server):
+def a_unix_socket_is_removed_at_exit_and_replaced_after_a_crash(_server):
     """A socket in use stops the start of a second node, with the reason."""
     with Server(options=["--unix-socket", "marline.sock"]) as first:
         path = first.home / "marline.sock"

@@ -26,6 +26,7 @@ import time
 from cluster import Node
 from harness import check
 from resp import ErrorReply
+from server import eventually, patience
 
 WRITERS = 6
 REGISTERS, PAIRS, COUNTERS, EXPIRING = 24, 6, 8, 20
@@ -33,6 +34,8 @@ BATCH_MAX = 12
 REJECTIONS = ("CLUSTERDOWN", "TRYAGAIN", "LOADING", "ERR the node is stopping")
 OK, REJECTED, UNKNOWN, DISCONNECTED = "ok", "rejected", "unknown", "disconnected"
 CONNECT_SECONDS = 60
+# Fewer acknowledged writes are too few for a test.
+WRITES_MIN = 2500
 
 
 class Violation(Exception):
@@ -213,7 +216,7 @@ class Client(threading.Thread):
             for reply in self.connection.pipeline(commands):
                 replies.append(reply)
         except TimeoutError:
-            raise Violation(f"{commands[len(replies)]}: no reply for {Node.reply_seconds} s") from None
+            raise Violation(f"{commands[len(replies)]}: no reply for {patience(Node.reply_seconds)} s") from None
         except OSError:
             self.disconnect()
             self.node_index += 1
@@ -346,12 +349,17 @@ class Load:
         check(not failures, "\n".join(failures[:5]))
 
     def __exit__(self, error, *_):
-        for client in self.clients:
-            client.stopping.set()
+        try:
+            if error is None:
+                eventually(lambda: self.check_clients() or self.model.outcomes[OK] >= WRITES_MIN,
+                           "too few writes are acknowledged", 60)
+        finally:
+            for client in self.clients:
+                client.stopping.set()
         if error is not None:
             return
         for client in self.clients:
-            client.join(Node.reply_seconds + 5)
+            client.join(patience(Node.reply_seconds) + 5)
             check(not client.is_alive(), "a client does not stop")
         self.check_clients()
 
@@ -367,7 +375,5 @@ class Load:
             check(expected is None or values == expected, f"{node} returns other values than the node before")
             expected = values
         cluster.wait_until_equal()
-        acknowledged = self.model.outcomes[OK]
-        check(acknowledged >= 500, f"only {acknowledged} writes were acknowledged: too few for a test")
         reads = sum(reader.reads for reader in self.readers)
         return f"{cluster.shards} shard{'s' if cluster.shards > 1 else ''}, {self.model}, {reads} reads"

@@ -19,7 +19,6 @@ from server import eventually
 
 # Set in the process that runs in the hub's namespace.
 HUB = "MARLINE_TEST_HUB"
-SKIPPED = 77
 HOLDER_SECONDS = "900"
 
 
@@ -33,15 +32,15 @@ def run(*command):
         raise Skip(f"{' '.join(command)}: {(done.stdout + done.stderr).strip()}")
 
 
-def run_in_hub(scenario, seed):
+def run_in_hub(scenario, seed, shards):
     """Runs a scenario in a process with a network namespace of its own; returns the figures it prints."""
     if os.geteuid() != 0:
         raise Skip("network namespaces need root")
     run("unshare", "-n", "true")
-    done = subprocess.run(["unshare", "-n", sys.executable, sys.argv[0], "--seed", str(seed), scenario],
-                          env={**os.environ, HUB: "1"}, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    if done.returncode == SKIPPED:
-        raise Skip(done.stdout.strip())
+    program = f"import scenarios; print(scenarios.{scenario}({seed}, {shards}))"
+    done = subprocess.run(["unshare", "-n", sys.executable, "-c", program],
+                          env={**os.environ, HUB: "1", "PYTHONPATH": os.pathsep.join(sys.path)},
+                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     if done.returncode != 0:
         raise AssertionError(done.stdout)
     return done.stdout.strip()

@@ -15,6 +15,7 @@ from cluster import Cluster
 from harness import Skip, check, equal
 from load import OK, REJECTIONS, Load, outcome, read_values
 from resp import ErrorReply, encode
+from server import patience
 
 WORDS = (pathlib.Path("/usr/share/dict/american-english-huge"), pathlib.Path("/usr/share/dict/words"))
 WORDS_MAX = 100_000
@@ -25,7 +26,7 @@ DEADLINE_SECONDS = 15
 
 def write_all(node, values):
     """Sets {key: value}; retries writes that were not acknowledged, and returns the number of retried batches."""
-    keys, retries, deadline = list(values), 0, time.monotonic() + WRITE_SECONDS
+    keys, retries, deadline = list(values), 0, time.monotonic() + patience(WRITE_SECONDS)
     for start in range(0, len(keys), 1000):
         batch = keys[start:start + 1000]
         while True:
@@ -172,7 +173,7 @@ def commands_fail_without_a_majority(seed, shards):
         third.kill()
         start = time.monotonic()
         commands = [command for key in keys for command in (("SET", key, 1), ("GET", key))]
-        with first.connect(DEADLINE_SECONDS) as connection:
+        with first.connect(patience(DEADLINE_SECONDS)) as connection:
             for command, reply in zip(commands, connection.pipeline(commands)):
                 expected = REJECTIONS if command[0] == "GET" else (*REJECTIONS, "UNKNOWN")
                 check(isinstance(reply, ErrorReply) and reply.startswith(expected), f"{command}: {reply}")
@@ -208,7 +209,7 @@ def increments_are_applied_exactly_once(seed, shards):
 def partitioned_leader_serves_no_stale_reads(seed, shards):
     """Under load, a leader is isolated from the other nodes; later the packets that a follower sends are dropped."""
     if partition.HUB not in os.environ:
-        return partition.run_in_hub("partitioned_leader_serves_no_stale_reads", seed)
+        return partition.run_in_hub("partitioned_leader_serves_no_stale_reads", seed, shards)
     with partition.Network(3) as network, Cluster(["--insecure"], network.places(), shards, secret="partition" * 4) as cluster:
         with Load(cluster, seed) as load:
             load.run(1)

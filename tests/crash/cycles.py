@@ -4,8 +4,9 @@ import random
 import time
 
 from harness import check
-from load import Load, read_database
+from crash.load import Load, read_database
 from model import Model
+from server import eventually
 
 # Fewer acknowledged writes per cycle are too few for a test.
 WRITES_MIN = 100
@@ -72,6 +73,8 @@ def load_and_kill(node, model, rng, statistics):
     commands = SNAPSHOTS + (ROTATIONS if node.keyring else [])
     load = Load(node, model, rng.random(), commands)
     time.sleep(rng.uniform(0.05, 0.9))
+    eventually(lambda: sum(writer.acknowledged for writer in load.writers) >= WRITES_MIN
+               or not all(writer.is_alive() for writer in load.writers), "too few writes are acknowledged")
     code = node.process.poll()
     check(code is None, f"the node exited by itself with code {code}\n{node.log_text()}")
     node.kill()

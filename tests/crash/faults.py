@@ -1,17 +1,18 @@
-"""Disks that fail, are full, or are slow. Each scenario gets the options of run.py."""
+"""Disks that fail, are full, or are slow. Each scenario gets the options of tests/conftest.py."""
 
 import contextlib
 import os
 import pathlib
 import random
+import select
 import statistics
 import subprocess
 import tempfile
 import time
 
 from cycles import Statistics, check_database
-from harness import Skip, check, contains, equal
-from load import Load
+from harness import Skip, check, check_time, contains, equal
+from crash.load import Load
 from model import Model
 from node import Node
 from resp import ErrorReply
@@ -112,7 +113,7 @@ def check_full_disk(node, seed, fill, free):
             equal(one.call("STRLEN", name), FILL_BYTES, f"{name} after the restart")
         equal(one.call("EXISTS", "rejected", "rejected2", f"fill:{len(names)}"), 0, "rejected writes that exist")
         equal(one.call("GET", "space"), b"free")
-    check(waited < 5, f"writes were rejected for {waited:.1f} s after there was space")
+    check_time(waited < 5, f"writes were rejected for {waited:.1f} s after there was space")
     return f"{len(names) * FILL_BYTES >> 20} MiB stored, writes succeed {waited:.1f} s after there is space"
 
 
@@ -197,22 +198,22 @@ def check_reads_during_sync(node):
         node.disk.slow_sync_ms = SLOW_MS
         start = time.monotonic()
         writer.send(b"SET k new\r\n")
-        time.sleep(0.05)
-        latencies = []
-        while time.monotonic() - start < 0.8 * SLOW_MS / 1000:
+        latencies, values = [], []
+        while not select.select([writer.socket], [], [], 0.05)[0]:
             sent = time.monotonic()
-            value = reader.call("GET", "k")
+            values.append(reader.call("GET", "k"))
             latencies.append(time.monotonic() - sent)
             is_synced = time.monotonic() - start > SLOW_MS / 1000
-            check(value == b"old" or is_synced, f"GET returns a value that is not durable: {value}")
-            time.sleep(0.005)
+            check(values[-1] == b"old" or is_synced, f"GET returns a value that is not durable: {values[-1]}")
         equal(writer.read_reply(), "OK")
         seconds = time.monotonic() - start
         node.disk.slow_sync_ms = 0
         check(seconds > 0.9 * SLOW_MS / 1000, f"SET was acknowledged after {seconds:.2f} s, before it was synced")
+        # The first GET may overtake the SET.
+        check(values.count(b"old") > 1, "GETs waited for the disk")
         median, longest = statistics.median(latencies), max(latencies)
-        check(median < 0.1 and longest < 1,
-              f"GETs waited for the disk: {median * 1000:.0f} ms, at most {longest:.2f} s")
+        check_time(median < 0.1 and longest < 1,
+                   f"GETs waited for the disk: {median * 1000:.0f} ms, at most {longest:.2f} s")
         equal(reader.call("GET", "k"), b"new")
         events = reader.call("LATENCY", "LATEST")
         names = [event[0].decode() for event in events if event[3] >= SLOW_MS // 2]

@@ -1,0 +1,138 @@
+"""Runs the `@scenario` functions of tests/clients with pytest, and gives all tests their options, tier and order."""
+
+import inspect
+import os
+import random
+
+import pytest
+
+from harness import HERE, check
+from server import Server, is_redis, marline_binary, patience
+
+# The modules whose scenarios scripts/test runs, and the exceptions, which need system packages or much time.
+CORE = {
+    "access": (),
+    "backups": ("lost_cluster_is_restored_into_a_new_one", "documented_commands_restore_lost_data"),
+    "bad_input": ("ten_thousand_idle_connections_are_served",),
+    "blocking": (),
+    "data_types": ("values_of_all_types_move_between_marline_and_redis",),
+    "databases": (),
+    "eviction": (),
+    "lifecycle": (),
+    "trust": (),
+}
+# Most scenarios wait for elections and timeouts rather than compute. A worker may need 1 GB of memory.
+WORKERS_PER_CPU, WORKERS_MAX = 3, 12
+
+
+def pytest_addoption(parser):
+    add = parser.getgroup("marline").addoption
+    add("--seed", type=int, default=1, help="seed of loads and faults (1)")
+    add("--timed", action="store_true", help="also check time bounds; needs an idle machine, and uses one worker")
+    add("--cycles", type=int, default=25, help="tests/crash: number of kills (25); power failures are a fifth of it")
+    add("--encrypted", action="store_true", help="tests/crash: also encrypt the data in the tests of faulty disks")
+    add("--sync", default="always", choices=["always", "1s", "never"], help="tests/crash: --sync of the killed node")
+
+
+def pytest_configure(config):
+    if config.option.timed:
+        os.environ["MARLINE_TIMED"] = "1"
+
+
+def pytest_report_header(config):
+    return f"server: {marline_binary()}, --seed {config.option.seed}"
+
+
+def pytest_xdist_auto_num_workers(config):
+    cpus = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
+    return 0 if config.option.timed else min(WORKERS_PER_CPU * cpus, WORKERS_MAX)
+
+
+def pytest_collect_file(file_path, parent):
+    # pytest itself collects the files on its command line.
+    if file_path.parent != HERE or file_path.suffix != ".py" or parent.session.isinitpath(file_path):
+        return None
+    # The other modules import libraries that scripts/test does not install.
+    if parent.config.option.markexpr == "core" and file_path.stem not in CORE:
+        return None
+    return None if file_path.match("test_*") else pytest.Module.from_parent(parent, path=file_path)
+
+
+def pytest_pycollect_makeitem(collector, name, obj):
+    module = collector.path.stem
+    if not inspect.isfunction(obj) or not hasattr(obj, "scenario") or obj.__module__ != module:
+        return None
+    item = pytest.Function.from_parent(collector, name=name)
+    item.add_marker(pytest.mark.timeout(patience(obj.scenario.seconds)))
+    item.add_marker(pytest.mark.skipif(obj.scenario.only_marline and is_redis(), reason="only for Marline"))
+    if module in CORE and name not in CORE[module]:
+        item.add_marker("core")
+    if module == "sql":
+        item.add_marker("sql")
+    return item
+
+
+def pytest_collection_modifyitems(config, items):
+    """Long tests begin first, so that the workers end together: by time limit, then clusters before single nodes."""
+    if not os.environ.get("REDIS_SERVER"):
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("newer_redis")])
+        items[:] = [item for item in items if not item.get_closest_marker("newer_redis")]
+    for item in items:
+        if not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(max(600, 20 * config.option.cycles)))
+    items.sort(key=lambda item: (-item.get_closest_marker("timeout").args[0], "server" in item.fixturenames))
+
+
+def pytest_pyfunc_call(pyfuncitem):
+    """Runs a scenario and prints the figures that it returns. Its server must still answer afterwards."""
+    function = pyfuncitem.function
+    if not hasattr(function, "scenario"):
+        return None
+    arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(function).parameters}
+    server = arguments.get("server")
+    try:
+        print(function(**arguments) or "")
+        if server and function.scenario.survives:
+            check(server.is_running, "the server has exited")
+            check(server.call("PING") == "PONG", "the server no longer answers PING")
+    except BaseException:
+        if server:
+            print(f"the server's log ends:\n{server.log_text()[-1500:]}")
+        raise
+    return True
+
+
+def fail_skip_in_ci(report):
+    if report.skipped and os.environ.get("CI"):
+        report.outcome, report.longrepr = "failed", f"a skip is a failure in CI: {report.longrepr}"
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport():
+    return fail_skip_in_ci((yield))
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report():
+    return fail_skip_in_ci((yield))
+
+
+@pytest.fixture(autouse=True)
+def seed(request):
+    """The value of --seed, which also seeds the functions of `random`."""
+    random.seed(request.config.option.seed)
+    return request.config.option.seed
+
+
+@pytest.fixture
+def server(request):
+    """A new node without a data directory."""
+    scenario = getattr(request.function, "scenario", None)
+    with Server(options=scenario.options if scenario else ()) as node:
+        yield node
+
+
+@pytest.fixture
+def _server():
+    """The parameter of scenarios that start their own nodes."""
