@@ -151,14 +151,15 @@ def clients_of_all_nodes_wait_in_one_queue_and_survive_the_leader(_server):
             for node in order:
                 clients.append(node.connect())
                 clients[-1].send(request("BLPOP", "queue", 0))
-                eventually(lambda: blocked_clients(observer) == len(clients), "the client does not wait")
+                wait_until_queued(node, order[:len(clients)].count(node))
             for number, client in enumerate(clients):
                 observer.call("RPUSH", "queue", str(number))
                 equal(client.read_reply(), [b"queue", str(number).encode()])
             equal(observer.call("LLEN", "queue"), 0)
         for client in clients:
             client.send(request("BLPOP", "queue", 0))
-        eventually(lambda: blocked_clients(leader) == len(clients), "the clients do not wait")
+        for node in cluster.nodes:
+            wait_until_queued(node, order.count(node))
         survivors = [client for client, node in zip(clients, order) if node is not leader]
         leader.kill()
         start = time.monotonic()
@@ -172,6 +173,12 @@ def clients_of_all_nodes_wait_in_one_queue_and_survive_the_leader(_server):
         for connection in clients:
             connection.close()
         return f"served {time.monotonic() - start:.1f} s after the leader was killed"
+
+
+def wait_until_queued(node, count):
+    """A node counts its own blocked clients. Its next read reaches the leader after their commands."""
+    eventually(lambda: blocked_clients(node) == count, "the clients are not blocked")
+    equal(node.call("LLEN", "queue"), 0)
 
 
 def succeeds(call):

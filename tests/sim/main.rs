@@ -22,7 +22,7 @@
 //! `scripts/sim --help` describes the options. It builds this file as a program, optimised for speed. The file is also
 //! a module of `tests/main.rs`, where `sim_seeds` runs fixed seeds.
 
-#![allow(unreachable_pub, clippy::unwrap_used, reason = "a test")]
+#![allow(missing_docs, unreachable_pub, clippy::unwrap_used, reason = "a test")]
 #![expect(
     clippy::disallowed_methods,
     reason = "a campaign has threads and reads the clock"
