@@ -109,7 +109,7 @@ impl Channels {
 
     /// Those of `members` that answer within a second.
     pub async fn answering(&self, members: &[Url]) -> Vec<Url> {
-        let asked = members.to_vec().into_iter().map(|url| async move {
+        let asked = members.iter().cloned().map(|url| async move {
             let ask = async {
                 let mut client = self.get_worker_client_for_url(&url).await.ok()?;
                 client.get_worker_info(GetWorkerInfoRequest {}).await.ok()
