@@ -8,9 +8,10 @@
 //!
 //! ```text
 //!       main.rs                      the roles of the binary: node, cli, backup, check, import, leave
-//!  L10  server/                      sessions of clients, command handlers, the main loop
-//!  L9   cluster/                     the cluster protocol: forwarding, membership, snapshots for replicas
-//!  L8   node/  jobs/                 the state of a node, and how commands run on it; programs that share the work
+//!  L11  server/                      sessions of clients, command handlers, the main loop
+//!  L10  cluster/                     the cluster protocol: forwarding, membership, snapshots for replicas
+//!  L9   exec/                        how a command, a transaction or a script runs on the node that leads its keys
+//!  L8   node/  jobs/                 the state of a node; programs that share the work
 //!  L7   engine/  cli/  offline/      shards, log and snapshots without the network; client tools; tools that need no
 //!       balance/                     running node; one address for a cluster
 //!  L6   data/                        the data directory: its files and its identity
@@ -78,7 +79,10 @@ pub mod jobs;
 pub mod node;
 // L9
 #[doc(hidden)]
-pub mod cluster;
+pub mod exec;
 // L10
+#[doc(hidden)]
+pub mod cluster;
+// L11
 #[doc(hidden)]
 pub mod server;

@@ -43,3 +43,4 @@ mod store_fields;
 mod store_model;
 mod store_redis;
 mod store_snapshot;
+mod undo;

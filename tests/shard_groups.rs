@@ -12,7 +12,8 @@ use marline::shard::meta::Part;
 use marline::shard::peer;
 use marline::shard::recovery::Recovery;
 use marline::shard::section;
-use marline::store::HashSeed;
+use marline::store::{HashSeed, Stamp};
+use marline::wire::reply::Reply;
 
 const SEED: HashSeed = HashSeed(1, 2);
 const NODES: u64 = 3;
@@ -193,7 +194,7 @@ impl World {
             one.number += 1;
         }
         while one.shard.next_committed().is_some() {
-            one.shard.apply_entry(|_, _| {}, drop);
+            one.shard.apply_entry(&mut |_, _, _| {});
         }
         one.shard.advance_expiry();
         if one.shard.is_leader() {
@@ -257,12 +258,24 @@ impl World {
             condition: None,
             answer: SetAnswer::Silent,
         };
-        one.shard.propose(&Op {
+        let op = Op {
             db: 0,
             key: key.as_bytes(),
             action: Action::Set(set),
-        });
-        one.shard.propose_entry(self.now)
+        };
+        if !one.shard.is_leader() || !one.shard.has_earlier_terms() {
+            return None;
+        }
+        self.order += 1;
+        let at = Stamp {
+            at_ms: self.now,
+            mark: self.order,
+        };
+        one.shard
+            .execute(&op, at, &mut Reply::discarded(&mut Vec::new()));
+        one.shard
+            .propose()
+            .map(|entries| (entries.last, entries.term))
     }
 
     /// Stops a replica. Records that are being written are lost.

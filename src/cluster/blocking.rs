@@ -1,223 +1,183 @@
-//! Commands that wait for elements: on the leader of their shard, wherever that is. See
-//! [`blocking`](crate::node::blocking).
+//! Blocked clients whose keys another node leads. See [`exec::blocking`](crate::exec::blocking).
 
-use std::time::Duration;
-
-use crate::command::{parse, resolve};
-use crate::node::answer;
-use crate::node::blocking::{BlockedCommand, undo};
-use crate::node::context::{Context, Flow};
-use crate::node::latches::Holder;
-use crate::node::peers::frames::{self, ANY, Response};
+use crate::command::id::CommandId;
+use crate::command::resolve;
+use crate::exec::blocking::inverse;
+use crate::node::blocked::{BlockedCommand, Location};
+use crate::node::peers::frames;
 use crate::node::peers::request::{ForwardedRequest, PendingReply, ReplyTo};
-use crate::node::{Node, write};
+use crate::node::transaction::Watcher;
+use crate::node::{Node, answer};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
-use crate::reactor::timer::Nanos;
 use crate::topology::map::NodeId;
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::{ReplyFormat, encoded};
 
 use super::{forward, route};
 
-/// A command waits on this node, or nowhere (0) because there is no leader. It runs again when another node leads.
-pub fn on_waiting(cx: &mut Cx<'_, Node>, reply: &PendingReply, node: NodeId) {
-    let commands = &cx.app.waiting.blocked.commands;
-    let command = commands
-        .get(&reply.conn)
-        .filter(|command| command.reply.number == reply.number);
-    let Some(&BlockedCommand { until, .. }) = command else {
+fn command_of<'n>(node: &'n mut Node, reply: &PendingReply) -> Option<&'n mut BlockedCommand> {
+    let command = node.waiting.blocked.commands.get_mut(&reply.conn);
+    command.filter(|command| command.reply.number == reply.number)
+}
+
+/// A command waits on the node `leader`.
+pub fn on_waiting(cx: &mut Cx<'_, Node>, reply: &PendingReply, leader: NodeId) {
+    let Some(command) = command_of(cx.app, reply) else {
         return;
     };
-    if let Some(command) = cx.app.waiting.blocked.commands.get_mut(&reply.conn) {
-        command.leader = Some(node);
-    }
-    if until.is_some_and(|until| until <= cx.net.now()) {
-        end(cx, reply.conn, None);
-    }
-}
-
-/// The leader has answered that a client's keys have elements.
-pub fn on_ready(cx: &mut Cx<'_, Node>, client: u64) {
-    if let Some(conn) = cx.app.clients.by_id(client) {
-        retry(cx, conn);
+    command.location = Location::On(leader);
+    command.may_be_served |= reply.command != CommandId::Xread;
+    if command.is_withdrawing {
+        // A leader of an earlier version, which removes no element for a client that waits.
+        abandon(cx, reply.conn);
+    } else if command.is_ending {
+        cx.app.waiting.blocked.due.push(reply.conn);
     }
 }
 
-/// Runs the command of a client again, unless it is running.
-pub fn retry(cx: &mut Cx<'_, Node>, conn: ConnId) {
+/// A command has found no leader in time. It goes on waiting for one, unless it shall end.
+pub fn on_no_leader(cx: &mut Cx<'_, Node>, reply: &PendingReply) {
+    let Some(command) = command_of(cx.app, reply) else {
+        return;
+    };
+    command.location = Location::Nowhere;
+    match (command.is_ending, command.may_be_served) {
+        (true, true) => on_reply(
+            cx,
+            reply.conn,
+            &encoded(reply.format, |it| it.error(answer::UNKNOWN)),
+        ),
+        (true, false) => abandon(cx, reply.conn),
+        (false, _) => {}
+    }
+}
+
+/// Answers a command with nil for which no leader has removed anything, and lets its leader forget it.
+fn abandon(cx: &mut Cx<'_, Node>, conn: ConnId) {
     let Some(command) = cx.app.waiting.blocked.commands.get(&conn) else {
         return;
     };
-    let BlockedCommand {
-        reply,
+    let (format, shard, client) = (
+        command.reply.format,
+        command.shard,
+        command.client.to_le_bytes(),
+    );
+    if let Location::On(_) = command.location {
+        forward::send_own(
+            cx.app,
+            cx.net.now(),
+            shard,
+            false,
+            &[b"UNWATCH", &client, b"B"],
+        );
+    }
+    on_reply(cx, conn, &encoded(format, |reply| reply.nil_array()));
+}
+
+/// The command of a client that waits on another node, with its connection.
+fn waiting(node: &Node, client: u64) -> Option<(ConnId, &BlockedCommand)> {
+    let conn = node.clients.by_id(client)?;
+    let command = node.waiting.blocked.commands.get(&conn)?;
+    matches!(command.location, Location::On(_)).then_some((conn, command))
+}
+
+/// The leader has asked for the command of a client again.
+pub fn on_ready(node: &mut Node, client: u64) {
+    if let Some((conn, _)) = waiting(node, client) {
+        node.waiting.blocked.due.push(conn);
+    }
+}
+
+/// The leader has served the command with this id. If an attempt is running, that gets the same reply.
+pub fn on_served(cx: &mut Cx<'_, Node>, client: u64, id: u64, reply: &[u8]) {
+    if let Some((conn, _)) = waiting(cx.app, client).filter(|(_, command)| command.id == Some(id)) {
+        on_reply(cx, conn, reply);
+    }
+}
+
+/// Sends a client the reply to its blocked command. If it has left, its element is put back where it was.
+pub fn on_reply(cx: &mut Cx<'_, Node>, conn: ConnId, reply: &[u8]) {
+    let Some(&BlockedCommand {
+        reply: pending,
         db,
         shard,
-        id,
         ..
-    } = *command;
-    if command.leader.is_none() {
-        return;
-    }
-    if cx.app.peers.is_some() && !route::runs_here(cx.app, shard) {
-        // An earlier attempt here may have been waiting until its keys are idle. The leader may be this node again.
-        let latches = &mut cx.app.waiting.latches;
-        latches.release(Holder { conn, shard: ANY }, &mut cx.net);
-        let (now, random) = (cx.net.now(), cx.net.random());
-        return forward::send_blocked(cx.app, now, conn, random);
-    }
-    let args = command.args.clone();
-    let (args, mut out) = (args.args(), Vec::new());
-    let Some(spec) = resolve::command(args) else {
-        return;
-    };
-    let mut ctx = Context::new(
-        cx.app,
-        &mut cx.net,
-        Reply::new(&mut out, reply.format),
-        conn,
-    );
-    ctx.db = db;
-    (ctx.request.reserved, ctx.request.id) = (Some(reply), id);
-    let time = ctx.node.engine.time();
-    let flow = match parse::data(spec, args, time, db) {
-        Some(Ok(command)) => write::write(&mut ctx, spec, &command, args),
-        _ => Flow::Continue,
-    };
-    if !matches!(flow, Flow::Locked | Flow::Drain) {
-        let latches = &mut cx.app.waiting.latches;
-        latches.release(Holder { conn, shard: ANY }, &mut cx.net);
-    }
-    if flow == Flow::Continue {
-        cx.app.waiting.blocked.commands.remove(&conn);
-        answer::deliver(cx, conn, reply.number, &out);
-    }
-}
-
-/// A client has left while another node removed an element for it: the element is put back where it was.
-pub fn put_back(node: &mut Node, now: Nanos, request: &ForwardedRequest, reply: &[u8]) {
-    let ReplyTo::Client(pending) = request.reply_to else {
-        return;
-    };
-    let Some(args) = undo(pending.command, reply) else {
-        return;
-    };
-    let shard = node.engine.keyspace.shard_of(args.args().at(1));
-    let request = ForwardedRequest {
-        reply_to: ReplyTo::None,
-        db: request.db,
-        format: ReplyFormat::Resp2,
-        flags: 0,
-        args: frames::encode_args(args.args()),
-    };
-    forward::send(node, now, shard, true, request);
-}
-
-/// Answers a command that waits: with an error, or with nil because its time has passed. Returns false if there is
-/// none. One that is running is answered when the leader has found no element.
-pub fn end(cx: &mut Cx<'_, Node>, conn: ConnId, error: Option<&str>) -> bool {
-    let commands = &cx.app.waiting.blocked.commands;
-    let waits = |command: &&BlockedCommand| command.leader.is_some();
-    let Some(reply) = commands
-        .get(&conn)
-        .filter(waits)
-        .map(|command| command.reply)
+    }) = cx.app.waiting.blocked.commands.get(&conn)
     else {
-        return false;
+        return;
     };
-    cancel(cx, conn);
-    let mut out = Vec::new();
-    match error {
-        Some(text) => Reply::new(&mut out, reply.format).error(text),
-        None => Reply::new(&mut out, reply.format).nil_array(),
+    let reply = answer::end_blocked(cx.app, &mut cx.net, conn, reply);
+    if !cx.net.is_disconnecting_of(conn) {
+        return forward::deliver(cx, &pending, &reply);
     }
-    forward::deliver(cx, &reply, &out);
+    if let Some(args) = inverse(pending.command, pending.format, &reply) {
+        let request = ForwardedRequest {
+            reply_to: ReplyTo::None,
+            db,
+            format: ReplyFormat::Resp2,
+            flags: 0,
+            args: frames::encode_args(args.args()),
+        };
+        forward::send(cx.app, cx.net.now(), shard, true, request);
+    }
+}
+
+/// Sends the blocked command of a client to the leader again. Returns false if it has to run on this node.
+pub fn retry(cx: &mut Cx<'_, Node>, conn: ConnId) -> bool {
+    let command = cx.app.waiting.blocked.commands.get(&conn);
+    let Some(command) = command.filter(|command| command.location != Location::Running) else {
+        return true;
+    };
+    if cx.app.peers.is_none() || route::runs_here(cx.app, command.shard) {
+        return false;
+    }
+    if command.is_ending && !command.may_be_served {
+        abandon(cx, conn);
+    } else {
+        let (now, random) = (cx.net.now(), cx.net.random());
+        forward::send_blocked(cx.app, now, conn, random);
+    }
     true
 }
 
-/// Watches the time of the commands that have begun to wait.
-fn start_timers(cx: &mut Cx<'_, Node>) {
-    for reply in std::mem::take(&mut cx.app.waiting.blocked.started) {
-        let command = cx.app.waiting.blocked.commands.get(&reply.conn);
-        let Some(until) = command.and_then(|command| command.until) else {
-            continue;
-        };
-        let left = Duration::from_nanos(until.saturating_sub(cx.net.now()));
-        let timer = cx.net.call_later(left, move |cx| {
-            let command = cx.app.waiting.blocked.commands.get(&reply.conn);
-            if command.is_some_and(|command| command.reply.number == reply.number) {
-                end(cx, reply.conn, None);
-            }
-        });
-        let timers = &mut cx.app.waiting.blocked.timers;
-        if let Some(previous) = timers.insert(reply.conn, timer) {
-            cx.net.cancel(previous);
-        }
-    }
-}
-
-/// Runs the commands whose keys have elements. Returns true if there were any.
-pub fn process(cx: &mut Cx<'_, Node>) -> bool {
-    if !cx.app.waiting.blocked.started.is_empty() {
-        start_timers(cx);
-    }
-    if cx.app.waiting.blocked.queue.is_empty() {
-        return false;
-    }
-    let (now, engine) = (cx.net.now(), &cx.app.engine);
-    let exists = |key: &(u8, Box<[u8]>)| engine.keyspace.exists(key.0, &key.1, engine.at_ms());
-    let ready = cx.app.waiting.blocked.queue.take_ready(now, exists);
-    for watcher in &ready {
-        match watcher.id {
-            0 => retry(cx, watcher.conn),
-            client => answer::respond(cx.app, watcher.conn, client, Response::Ready),
-        }
-    }
-    !ready.is_empty()
+/// The link to a node is closed: that node no longer knows the commands that wait there.
+pub fn on_link_lost(cx: &mut Cx<'_, Node>, lost: NodeId) {
+    move_away(cx, |_, command| command.location == Location::On(lost));
 }
 
 /// At every tick: commands whose leader was replaced run again.
 pub fn tick(cx: &mut Cx<'_, Node>) {
-    cx.app.waiting.blocked.queue.check_all();
-    let node = &*cx.app;
-    let Some(peers) = &node.peers else { return };
-    let commands = node.waiting.blocked.commands.iter();
-    let has_moved = commands.filter(|(_, command)| {
-        let leader = forward::leader_of(node, command.shard);
-        let waits_on = command.leader;
-        waits_on.is_some() && leader.is_some() && leader != waits_on
-            || waits_on.is_some_and(|id| id != peers.own.node && !peers.is_reachable(id))
-    });
-    let has_moved: Vec<ConnId> = has_moved.map(|(&conn, _)| conn).collect();
-    for conn in has_moved {
-        let watcher = crate::node::transaction::Watcher { conn, id: 0 };
-        cx.app.waiting.blocked.queue.remove(watcher);
-        let command = cx.app.waiting.blocked.commands.get(&conn);
-        if command.is_some_and(|command| resolve::reads_from_last(command.args.args())) {
-            cx.net.lose(conn);
-            continue;
+    move_away(cx, |node, command| {
+        let is_replaced =
+            |by: NodeId| forward::leader_of(node, command.shard).is_some_and(|leader| leader != by);
+        match command.location {
+            Location::Running => false,
+            Location::Nowhere => true,
+            Location::Here => node
+                .peers
+                .as_ref()
+                .is_some_and(|peers| is_replaced(peers.own.node)),
+            Location::On(leader) => is_replaced(leader),
         }
-        retry(cx, conn);
-    }
+    });
 }
 
-/// The client no longer waits: its connection is closed, or its time has passed.
-pub fn cancel(cx: &mut Cx<'_, Node>, conn: ConnId) -> bool {
-    let client = cx.app.clients.get(conn).map_or(0, |client| client.id);
-    let watcher = crate::node::transaction::Watcher { conn, id: 0 };
-    cx.app.waiting.blocked.queue.remove(watcher);
-    if let Some(timer) = cx.app.waiting.blocked.timers.remove(&conn) {
-        cx.net.cancel(timer);
+fn move_away(cx: &mut Cx<'_, Node>, has_moved: impl Fn(&Node, &BlockedCommand) -> bool) {
+    let commands = cx.app.waiting.blocked.commands.iter();
+    let moved = commands.filter(|(_, command)| has_moved(cx.app, command));
+    for conn in moved.map(|(&conn, _)| conn).collect::<Vec<_>>() {
+        let blocked = &mut cx.app.waiting.blocked;
+        blocked
+            .queues
+            .remove_attempts(Watcher { conn, id: 0 }, None);
+        let Some(command) = blocked.commands.get_mut(&conn) else {
+            continue;
+        };
+        let has_waited =
+            std::mem::replace(&mut command.location, Location::Nowhere) != Location::Nowhere;
+        match has_waited && resolve::reads_from_last(command.args.args()) {
+            true => cx.net.lose(conn),
+            false => blocked.due.push(conn),
+        }
     }
-    let Some(command) = cx.app.waiting.blocked.commands.remove(&conn) else {
-        return false;
-    };
-    // It may have been waiting until its keys are idle.
-    let latches = &mut cx.app.waiting.latches;
-    latches.release(Holder { conn, shard: ANY }, &mut cx.net);
-    let own = cx.app.peers.as_ref().map(|peers| peers.own.node);
-    if own.is_some() && command.leader != own {
-        let (now, args) = (cx.net.now(), [&b"UNWATCH"[..], &client.to_le_bytes(), b"B"]);
-        forward::send_own(cx.app, now, command.shard, false, &args);
-    }
-    true
 }

@@ -33,6 +33,7 @@ use crate::command::op::Event;
 use crate::command::parse;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
+use crate::node::held::Notice;
 use crate::node::invalidation;
 use crate::node::notifications::{self, EventClasses};
 use crate::node::peers::Peers;
@@ -48,20 +49,26 @@ use crate::reactor::timer::Nanos;
 use crate::topology::map::{Map, NodeId};
 use crate::wire::number;
 use crate::wire::reply::Reply;
-use crate::wire::request::Args;
+use crate::wire::request::{Args, OwnedArgs};
 
 use super::leader_transfer::IMPAIRED;
-use super::{forward, inbound, script};
+use super::{forward, inbound};
 
 /// How long the answers of other nodes are waited for.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
 
 /// PUBLISH and SPUBLISH. A shard channel is not tied to the nodes of a shard: its subscribers may be on any node.
 pub fn publish(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
-    let receivers = match command {
-        CommandId::Spublish => pubsub::publish_to_shard(ctx, args.at(1), args.at(2)),
-        _ => pubsub::publish(ctx, args.at(1), args.at(2)),
-    };
+    if ctx.in_transaction {
+        // The message follows the commit of its unit.
+        let listeners = &mut ctx.node.listeners;
+        listeners
+            .notices
+            .push(Notice::Published(command, OwnedArgs::copy(args)));
+        ctx.reply.count(listeners.pubsub.count(command, args.at(1)));
+        return Flow::Continue;
+    }
+    let receivers = pubsub::publish_command(ctx, command, args);
     send_to_all(ctx, command, args, receivers, None)
 }
 
@@ -146,7 +153,11 @@ pub fn on_response(cx: &mut Cx<'_, Node>, id: u64, response: Response<'_>) {
             .strip_prefix(b":")
             .and_then(|text| text.strip_suffix(b"\r\n"))
             .and_then(number::parse_i64),
-        Response::NotLeader(_) | Response::Retry | Response::Waiting | Response::Ready => None,
+        Response::NotLeader(_)
+        | Response::Retry
+        | Response::Waiting
+        | Response::Ready
+        | Response::Served(..) => None,
     };
     let peers = cx.app.peers.as_mut();
     if let Some((_, key)) = peers.and_then(|peers| peers.broadcast.requests.remove(&id)) {
@@ -228,7 +239,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             reply.int(1);
         }
         command if parse::is(command, "SCRIPT") => {
-            script::apply_shared(ctx, args);
+            apply_script_command(ctx.node, args);
             reply.int(1);
         }
         command if parse::is(command, "PUBLISH") && args.len() == 3 => {
@@ -240,6 +251,19 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         _ => reply.error("ERR this request cannot be sent to a node"),
     }
     answer::respond(ctx.node, ctx.conn, request.head.id, Response::Reply(&out));
+}
+
+/// Executes the SCRIPT command of another node.
+fn apply_script_command(node: &mut Node, args: Args<'_>) {
+    let subcommand = args.get(1).unwrap_or_default();
+    match args.get(2) {
+        Some(text) if parse::is(subcommand, "LOAD") => {
+            if let Err(reason) = node.scripts.add(text, false) {
+                log::warn!("a script of another node cannot be compiled: {reason}");
+            }
+        }
+        _ => node.scripts.clear(),
+    }
 }
 
 /// Notes what another node listens for.

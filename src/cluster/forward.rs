@@ -18,10 +18,11 @@ use slab::Slab;
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve, table};
-use crate::engine::batches::PendingWork;
+use crate::exec::{account, blocking, call};
 use crate::node::Node;
+use crate::node::blocked::Location;
 use crate::node::context::{Context, Flow};
-use crate::node::message::{self, Pending};
+use crate::node::held::{BLOCKING, FORWARDED, Held, SILENT, WAITED};
 use crate::node::peers::KEPT_REPLIES_VERSION;
 use crate::node::peers::frames::{
     self, ACK_ON_LEADER, FRESH, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATABLE, REPEATED, WAITS,
@@ -29,7 +30,7 @@ use crate::node::peers::frames::{
 use crate::node::peers::gathering::{self, Gathering};
 use crate::node::peers::request::{ForwardedRequest, PendingReply, ReplyTo};
 use crate::node::peers::routes::Kind;
-use crate::node::{answer, blocking, write};
+use crate::node::{answer, invalidation};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -55,7 +56,7 @@ pub fn deliver(cx: &mut Cx<'_, Node>, pending: &PendingReply, reply: &[u8]) {
         && is_unknown_outcome(reply)
         && answer::disconnects_if_unknown(cx.app, pending.conn)
     {
-        return cx.net.lose(pending.conn);
+        return answer::disconnect(cx.app, &mut cx.net, pending.conn);
     }
     if let Some(text) = reply.strip_prefix(b"-") {
         let line = text.split(|&byte| matches!(byte, b'\r' | b'\n')).next();
@@ -87,53 +88,70 @@ pub fn forward(
     args: Args<'_>,
     shard: u16,
 ) -> Flow {
-    if write::is_pipeline_full(ctx) {
-        return Flow::Drain;
-    }
     forward_as(ctx, spec.id, args, shard, spec.is(flag::WRITE))
 }
 
-/// Forwards a command that may wait to the leader of its shard. One with invalid arguments runs here, which returns the
-/// error.
+/// Forwards a script to the leader of its shard, unless it is invalid.
+pub fn forward_script(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    shard: u16,
+) -> Flow {
+    match call::parse(ctx, spec, args) {
+        Ok(call) => {
+            invalidation::on_read(ctx.node, ctx.conn, call.keys.iter());
+            forward_as(
+                ctx,
+                spec.id,
+                call.encode(ctx.node).args(),
+                shard,
+                !call.is_readonly,
+            )
+        }
+        Err(text) => {
+            account::reject(ctx, Some(spec), text.as_bytes());
+            Flow::Continue
+        }
+    }
+}
+
+/// Forwards a command that may wait to the leader of its shard.
 pub fn forward_blocking(
     ctx: &mut Context<'_, '_, '_>,
     spec: &'static CommandSpec,
     args: Args<'_>,
     shard: u16,
 ) -> Flow {
-    if write::is_pipeline_full(ctx) {
-        return Flow::Drain;
-    }
-    match parse::data(spec, args, ctx.node.engine.time(), ctx.db) {
-        Some(Ok(command)) => {
-            let timeout_ms = blocking::timeout_ms(&command).unwrap_or(0);
-            ctx.count(spec.id);
-            blocking::begin(ctx, spec, args, shard, timeout_ms, None);
-            let (now, random, conn) = (ctx.net.now(), ctx.net.random(), ctx.conn);
-            send_blocked(ctx.node, now, conn, random);
-            Flow::Barrier
-        }
-        Some(Err(error)) => {
-            ctx.reply.error_bytes(&error.text);
-            Flow::Continue
-        }
-        None => Flow::Continue,
-    }
+    let command = parse::data(spec, args, ctx.node.engine.time(), ctx.db).and_then(Result::ok);
+    let Some(timeout_ms) = command.as_ref().and_then(blocking::timeout_ms) else {
+        return forward(ctx, spec, args, shard);
+    };
+    blocking::begin(ctx, spec, args, shard, timeout_ms);
+    let (now, random, conn) = (ctx.net.now(), ctx.net.random(), ctx.conn);
+    send_blocked(ctx.node, now, conn, random);
+    Flow::Barrier
 }
 
 /// Sends the command of a client to the leader of its shard. `random`: its id, if it has none.
 pub fn send_blocked(node: &mut Node, now: Nanos, conn: ConnId, random: u64) {
-    let client = node.clients.get(conn).map_or(0, |client| client.id);
     let keeps_replies = node.common_version() >= KEPT_REPLIES_VERSION;
     let Some(command) = node.waiting.blocked.commands.get_mut(&conn) else {
         return;
     };
-    command.leader = None;
+    (command.location, command.is_withdrawing) = (Location::Running, command.is_ending);
     let spec = table::spec(command.reply.command);
-    let is_repeatable = keeps_replies && resolve::removes_elements(spec);
-    let mut args = command.args.clone();
+    let is_repeatable = keeps_replies && (resolve::removes_elements(spec) || command.is_ending);
+    let (client, mut args) = (command.client, command.args.clone());
     let id = *command.id.get_or_insert(random);
-    args.push(&[client.to_le_bytes(), id.to_le_bytes()].concat());
+    args.push(
+        &[
+            &client.to_le_bytes()[..],
+            &id.to_le_bytes(),
+            &[command.is_ending.into()],
+        ]
+        .concat(),
+    );
     let request = ForwardedRequest {
         reply_to: ReplyTo::Client(command.reply),
         db: command.db,
@@ -154,8 +172,9 @@ pub fn forward_as(
     is_write: bool,
 ) -> Flow {
     ctx.count(command);
+    let flags = flags(ctx);
     let reply = ctx.reserve_reply(command);
-    forward_for(ctx, reply, args, shard, is_write);
+    forward_with(ctx, reply, args, (shard, is_write), flags);
     Flow::Pending
 }
 
@@ -231,37 +250,36 @@ pub fn send_own(node: &mut Node, now: Nanos, shard: u16, is_write: bool, args: &
     send(node, now, shard, is_write, request);
 }
 
-/// Forwards the reads among commands of a shard that this node no longer leads. Returns the other commands.
-pub fn retry_reads(node: &mut Node, now: Nanos, commands: Vec<Pending>) -> Vec<Pending> {
-    let (reads, others): (Vec<_>, Vec<_>) = commands.into_iter().partition(|command| {
-        let is_read = matches!(command.work, PendingWork::Run(_));
-        is_read && command.ticket.flags & (message::INNER | message::FORWARDED) == 0
-    });
-    for command in reads {
-        let PendingWork::Run(args) = command.work else {
-            continue;
+/// Forwards the held reads of clients for a shard that this node no longer leads, and removes them from the batch.
+pub fn retry_reads(node: &mut Node, now: Nanos, held: &mut Held) {
+    held.replies.retain(|reply| {
+        let (ticket, details) = (&reply.ticket, reply.details.as_ref());
+        let is_plain = !ticket.has(FORWARDED | BLOCKING | WAITED)
+            && table::spec(ticket.command).parser.is_some();
+        let (Some(args), Some(peers), true) = (
+            details.and_then(|it| it.read.as_ref()),
+            &mut node.peers,
+            is_plain,
+        ) else {
+            return true;
         };
-        let ticket = command.ticket;
-        let has = |flag: u8| ticket.flags & flag != 0;
         let request = ForwardedRequest {
             reply_to: ReplyTo::Client(PendingReply {
                 conn: ticket.conn,
                 number: ticket.number,
-                is_silent: has(message::SILENT),
+                is_silent: ticket.has(SILENT),
                 command: ticket.command,
                 format: ticket.format,
             }),
             db: ticket.db,
             format: ticket.format,
-            flags: if has(message::NO_TOUCH) { NO_TOUCH } else { 0 },
+            flags: 0,
             args: frames::encode_args(args.args()),
         };
-        if let Some(peers) = &mut node.peers {
-            peers.requests.add_early(command.shard, now, request);
-            pump(node, command.shard, false);
-        }
-    }
-    others
+        peers.requests.add_early(ticket.shard, now, request);
+        pump(node, ticket.shard, false);
+        false
+    });
 }
 
 /// The node that leads a shard, as far as this node knows.

@@ -148,7 +148,7 @@ pub fn advance(node: &mut Node) {
         };
         return forward::pump(node, shard, false);
     }
-    let can_begin = engine.batches.is_shard_idle(shard) || engine.is_disk_impaired();
+    let can_begin = engine.is_idle(shard) || engine.is_disk_impaired();
     if can_begin && !engine.keyspace.is_transferring(shard) {
         engine.keyspace.transfer_leader(shard, to);
     }

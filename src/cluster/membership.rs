@@ -35,14 +35,16 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::time::Duration;
 
+use crate::command::encode;
 use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
 use crate::config::address::Address;
-use crate::engine::batches::PendingWork;
+use crate::engine::keyspace::{KeyChanges, View};
+use crate::exec::hold;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::functions::is_change;
-use crate::node::message::{self, Pending};
+
 use crate::node::peers::{Peers, frames};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
@@ -117,7 +119,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 /// Whether this node leads the meta shard and no change is pending there.
 fn can_propose(node: &Node) -> bool {
     let idle = |meta: &Shard| meta.is_leader() && meta.is_fully_applied() && !meta.has_open_entry();
-    node.engine.keyspace.meta().is_some_and(idle) && node.engine.batches.is_shard_idle(META)
+    node.engine.keyspace.meta().is_some_and(idle) && node.engine.is_idle(META)
 }
 
 /// Proposes the map that follows from the present one without a request, if there is one.
@@ -134,10 +136,7 @@ fn propose_next_map(node: &mut Node, map: &Map) {
         false => plan::next(map),
     };
     match next {
-        Some(next) => {
-            let command = message::internal(META, PendingWork::Map);
-            propose(node, map, &next, command);
-        }
+        Some(next) => propose(node, map, &next),
         // A pending change ends with a map of another epoch.
         None => *settled_epoch = Some(map.epoch),
     }
@@ -169,8 +168,25 @@ fn moved_members(peers: &Peers, map: &Map) -> Vec<(NodeId, Address)> {
     found.collect()
 }
 
-/// Proposes `next` as the map after `map`. `command` is finished when it is committed.
-fn propose(node: &mut Node, map: &Map, next: &Map, command: Pending) {
+/// Whether the response to a request for a new cluster map is that map.
+pub fn returns_map(command: CommandId) -> bool {
+    matches!(command, CommandId::ReplSetuser | CommandId::ReplDeluser) || is_change(command)
+}
+
+/// Proposes `next` for another node, whose response follows when it is committed.
+fn propose_for(ctx: &mut Context<'_, '_, '_>, command: CommandId, map: &Map, next: &Map) -> Flow {
+    let running = hold::begin(ctx, command, Some(META), View::Latest, true);
+    propose(ctx.node, map, next);
+    match returns_map(command) {
+        true => ctx.reply.bulk(next.encode().as_bytes()),
+        false => ctx.reply.ok(),
+    }
+    hold::end(ctx, &running);
+    Flow::Continue
+}
+
+/// Proposes `next` as the map after `map`. No node reads it before it is committed.
+fn propose(node: &mut Node, map: &Map, next: &Map) {
     log::info!(
         "proposing the cluster map of epoch {}: {}",
         next.epoch,
@@ -179,8 +195,10 @@ fn propose(node: &mut Node, map: &Map, next: &Map, command: Pending) {
     failpoint::reach(Point::MapProposed);
     let text = next.encode();
     let op = put_text(MAP_KEY, text.as_bytes());
-    node.engine.keyspace.propose_to(META, &op);
-    node.engine.batches.push(command);
+    let (change, at_ms) = (encode::Change::One(op), node.engine.at_ms());
+    node.engine
+        .keyspace
+        .change(META, &change, at_ms, &mut KeyChanges::default());
 }
 
 /// The difference between two maps, for the log.
@@ -245,14 +263,7 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
             ctx.reply.ok();
             Flow::Continue
         }
-        Ok(next) => {
-            let mut command = message::internal(META, PendingWork::Map);
-            command.ticket.conn = ctx.conn;
-            command.ticket.number = ctx.forwarded.map_or(0, |forwarded| forwarded.id);
-            command.ticket.format = ctx.reply.format();
-            propose(ctx.node, &map, &next, command);
-            Flow::Pending
-        }
+        Ok(next) => propose_for(ctx, CommandId::Repl, &map, &next),
         Err(reason) => ctx.error(&format!("ERR {reason}")),
     }
 }
@@ -277,11 +288,7 @@ pub fn decide_on_contents(
             ctx.reply.ok();
             Flow::Continue
         }
-        Ok(next) => {
-            let pending = users::pending(ctx, command);
-            propose(ctx.node, &map, &next, pending);
-            Flow::Pending
-        }
+        Ok(next) => propose_for(ctx, command, &map, &next),
         Err(text) => ctx.error(&text),
     }
 }

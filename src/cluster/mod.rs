@@ -43,7 +43,7 @@ pub mod membership;
 pub mod responses;
 pub mod route;
 pub mod scatter_gather;
-pub mod script;
+
 pub mod serve;
 pub mod snapshot_receive;
 pub mod snapshot_send;
@@ -112,10 +112,10 @@ fn own_identity(node: &Node) -> SelfIdentity {
 
 /// A tick of Raft, if the node belongs to a cluster.
 pub fn tick(cx: &mut Cx<'_, Node>) {
-    blocking::tick(cx);
     if cx.app.peers.is_none() {
         return;
     }
+    blocking::tick(cx);
     // Timeouts and messages below must not overtake what has already arrived.
     process_link_events(cx);
     time::tick(cx);
@@ -130,10 +130,6 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     broadcast::tick(cx);
     snapshot_send::tick(cx);
     transaction::tick(cx.app);
-    // A new leader learns the latest keys without finishing a command.
-    let node = &mut *cx.app;
-    let batches = &node.engine.batches;
-    node.waiting.latches.retry(batches, &mut cx.net);
     snapshot_receive::tick(cx.app);
     hash_seed::tick(cx.app);
     fail_after_lost_leadership(cx.app);
@@ -209,6 +205,7 @@ fn on_link_lost(cx: &mut Cx<'_, Node>, id: LinkId) {
         report_unreachable(&mut cx.app.engine.keyspace, lost);
         snapshot_send::on_link_lost(cx.app, lost);
         responses::on_link_lost(cx, lost);
+        blocking::on_link_lost(cx, lost);
         broadcast::on_link_lost(cx, lost);
         links::reconcile(cx);
     }
@@ -281,7 +278,7 @@ pub fn remove_session(cx: &mut Cx<'_, Node>, conn: ConnId) {
     peers.broadcast.listeners.remove(&conn);
     peers.transfers.impaired.remove(&conn);
     cx.app.listeners.watches.remove_link(conn);
-    cx.app.waiting.blocked.queue.remove_link(conn);
+    cx.app.waiting.blocked.queues.remove_link(conn);
     cx.app.update_recording();
     if is_node {
         // It can no longer report changes.

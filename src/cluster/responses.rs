@@ -41,8 +41,10 @@ pub fn on_frame(cx: &mut Cx<'_, Node>, id: LinkId, frame: &[u8]) {
 }
 
 fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<'_>) {
-    if response == Response::Ready {
-        return blocking::on_ready(cx, id);
+    match response {
+        Response::Ready => return blocking::on_ready(cx.app, id),
+        Response::Served(command, reply) => return blocking::on_served(cx, id, command, reply),
+        _ => {}
     }
     if id & snapshot_send::ID_BIT != 0 {
         return snapshot_send::on_response(cx, id, response);
@@ -78,7 +80,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
             }
             shard
         }),
-        Response::Ready => None,
+        Response::Ready | Response::Served(..) => None,
     };
     if let Some(shard) = shard {
         forward::pump(cx.app, shard, false);
@@ -88,8 +90,10 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
 fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
     match request.reply_to {
         ReplyTo::Client(pending) => {
-            if pending.command == CommandId::Watch {
-                transaction::on_watch_reply(cx, &pending, request, reply);
+            match pending.command {
+                CommandId::Watch => transaction::on_watch_reply(cx, &pending, request, reply),
+                CommandId::Exec => transaction::on_exec_reply(cx.app, &pending, reply),
+                _ => {}
             }
             match pending.command {
                 CommandId::Wait => wait::deliver(cx, &pending, reply),
@@ -99,16 +103,8 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
                 {
                     changed_map::on_response(cx, pending, &request.args, reply);
                 }
-                _ => {
-                    if request.flags & WAITS != 0 {
-                        if cx.app.clients.get(pending.conn).is_none() {
-                            let now = cx.net.now();
-                            return blocking::put_back(cx.app, now, request, reply);
-                        }
-                        cx.app.waiting.blocked.commands.remove(&pending.conn);
-                    }
-                    forward::deliver(cx, &pending, reply);
-                }
+                _ if request.flags & WAITS != 0 => blocking::on_reply(cx, pending.conn, reply),
+                _ => forward::deliver(cx, &pending, reply),
             }
         }
         ReplyTo::Part { gathering, part } => {
@@ -168,7 +164,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let (waiting, undone) = expired.undone.into_iter().partition(waits);
     for request in Vec::into_iter(waiting) {
         if let ReplyTo::Client(reply) = request.reply_to {
-            blocking::on_waiting(cx, &reply, 0);
+            blocking::on_no_leader(cx, &reply);
         }
     }
     fail(cx, undone, NO_LEADER);

@@ -6,8 +6,10 @@ use crate::command::parse;
 use crate::command::sort;
 use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::engine::keyspace::cursor_shard;
+use crate::exec::unit::Place;
+use crate::exec::{account, call};
 use crate::node::context::{Context, Flow};
-use crate::node::{Node, later, peers, read, write};
+use crate::node::{Node, peers};
 use crate::slot;
 use crate::wire::request::Args;
 
@@ -49,67 +51,89 @@ fn has_distant_patterns(node: &Node, args: Args<'_>) -> bool {
     shards > 1 && !sort::pattern_slots(args).all(is_here)
 }
 
-/// Forwards or runs a command on keys. `None`: it concerns no keys, or is a write to a shard that this node leads.
-pub fn route(
-    ctx: &mut Context<'_, '_, '_>,
-    spec: &'static CommandSpec,
-    args: Args<'_>,
-) -> Option<Flow> {
+/// What becomes of a client's command.
+pub enum Route {
+    /// It runs on this node.
+    Here(Place),
+    /// It was forwarded, has to wait, or was rejected.
+    Done(Flow),
+}
+
+fn rejected(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: &str) -> Route {
+    account::reject(ctx, Some(spec), text.as_bytes());
+    Route::Done(Flow::Continue)
+}
+
+/// Decides where a command or script of a client runs, and forwards it if that is another node.
+pub fn route(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Route {
     let shard_of_slot = shard_of_slot(ctx.node, spec, args);
-    if shard_of_slot.is_none() && !spec.is(flag::WRITE | flag::READONLY) {
-        return None;
+    if shard_of_slot.is_none() && !spec.is(flag::WRITE | flag::READONLY) && !spec.is_script() {
+        return Route::Here(Place::Node);
     }
     if let Some(text) = feature_error(ctx.node, ctx.db, spec, args) {
-        return Some(write::reject(ctx, text));
+        return rejected(ctx, spec, text);
     }
     let is_on_all_keys = spec.is_on_all_keys();
-    if spec.keys == Keys::NONE && !is_on_all_keys && shard_of_slot.is_none() {
-        return drain(ctx);
+    if spec.keys == Keys::NONE && !is_on_all_keys && shard_of_slot.is_none() && !spec.is_script() {
+        return Route::Here(Place::Node);
     }
     if has_no_map(ctx.node) {
-        return Some(write::reject(ctx, &bootstrap::waiting_text(ctx.node)));
+        return rejected(ctx, spec, &bootstrap::waiting_text(ctx.node));
     }
     if is_on_all_keys && ctx.node.engine.keyspace.count() > 1 {
         return route_all_keys(ctx, spec, args);
     }
-    let is_write = match spec.id {
-        // XREAD with BLOCK waits where the stream is written.
-        CommandId::Xread => args.iter().any(|word| parse::is(word, "BLOCK")),
-        // They only read unless they have a key to store to.
-        CommandId::Georadius | CommandId::Georadiusbymember | CommandId::Sort => {
-            spec.keys.positions(args).count() > 1
-        }
-        _ => spec.is(flag::WRITE),
+    let is_write = is_write(spec, args);
+    let shard = match spec.is_script() {
+        true => match call::split_arguments(spec.id, args) {
+            Ok([keys, _]) => shard_of_keys(ctx.node, keys.iter())
+                .ok()
+                .map(Option::unwrap_or_default),
+            Err(_) => Some(0),
+        },
+        false => shard_of_slot.or_else(|| shard_of(ctx.node, spec, args)),
     };
-    let Some(shard) = shard_of_slot.or_else(|| shard_of(ctx.node, spec, args)) else {
-        return Some(match scatter_gather::is_divisible(spec.id) {
-            true if write::is_pipeline_full(ctx) || has_any_pending(ctx, is_write) => Flow::Drain,
-            true => scatter_gather::by_keys(ctx, spec, args),
-            false => write::reject(ctx, CROSSSLOT),
-        });
+    let Some(shard) = shard else {
+        return match scatter_gather::is_divisible(spec.id) {
+            true if has_any_pending(ctx, is_write) => Route::Done(Flow::Drain),
+            true => Route::Done(scatter_gather::by_keys(ctx, spec, args)),
+            false => rejected(ctx, spec, CROSSSLOT),
+        };
     };
     if is_write {
         ctx.client().last_write = Some(shard);
     } else if allows_stale_reads(ctx) && !ctx.node.engine.keyspace.is_absent(shard) {
         // READONLY: the local replica answers, after everything that the client has requested before.
-        return Some(match ctx.client().pending.count {
-            0 => {
-                read::read(ctx, spec, args);
-                later::start(ctx, spec)
-            }
-            _ => Flow::Drain,
-        });
+        return match ctx.client().pending.count {
+            0 => Route::Here(Place::Node),
+            _ => Route::Done(Flow::Drain),
+        };
     }
-    if !runs_here(ctx.node, shard) {
-        return Some(match has_pending(ctx, shard) {
-            true => Flow::Drain,
-            false if spec.is(flag::BLOCKING) && is_write => {
-                forward::forward_blocking(ctx, spec, args, shard)
-            }
-            false => forward::forward(ctx, spec, args, shard),
-        });
+    if runs_here(ctx.node, shard) {
+        return Route::Here(Place::Leader(shard));
     }
-    (!is_write).then(|| read::read_as_leader(ctx, spec, args, shard))
+    Route::Done(match has_pending(ctx, shard) {
+        true => Flow::Drain,
+        false if spec.is_script() => forward::forward_script(ctx, spec, args, shard),
+        false if spec.is(flag::BLOCKING) && is_write => {
+            forward::forward_blocking(ctx, spec, args, shard)
+        }
+        false => forward::forward(ctx, spec, args, shard),
+    })
+}
+
+/// Whether a command needs the leader, also after READONLY.
+fn is_write(spec: &CommandSpec, args: Args<'_>) -> bool {
+    match spec.id {
+        // XREAD with BLOCK waits where the stream is written.
+        CommandId::Xread => parse::data(spec, args, Time::default(), 0)
+            .is_some_and(|it| it.is_ok_and(|it| it.runs_on_leader())),
+        // They only read unless they have a key to store to.
+        CommandId::Georadius | CommandId::Georadiusbymember | CommandId::Sort => {
+            spec.keys.positions(args).count() > 1
+        }
+        _ => spec.is(flag::WRITE) || spec.is_script(),
+    }
 }
 
 /// Whether a local replica may answer the reads of the client. What it caches must not be older than the messages that
@@ -124,33 +148,26 @@ fn route_all_keys(
     ctx: &mut Context<'_, '_, '_>,
     spec: &'static CommandSpec,
     args: Args<'_>,
-) -> Option<Flow> {
+) -> Route {
     let cursor_shard = match parse::data(spec, args, ctx.node.engine.time(), ctx.db) {
         Some(Ok(Command::Many(Many::Scan { cursor, .. }))) => Some(cursor_shard(cursor)),
         Some(Ok(_)) => None,
-        _ => return drain(ctx),
+        _ => return Route::Here(Place::Node),
     };
-    if write::is_pipeline_full(ctx) || has_any_pending(ctx, spec.is(flag::WRITE)) {
-        return Some(Flow::Drain);
-    }
-    match cursor_shard {
-        None => Some(scatter_gather::by_shards(ctx, spec, args)),
+    Route::Done(match cursor_shard {
+        _ if has_any_pending(ctx, spec.is(flag::WRITE)) => Flow::Drain,
+        None => scatter_gather::by_shards(ctx, spec, args),
         Some(shard) if shard < ctx.node.engine.keyspace.count() => {
-            Some(forward::forward(ctx, spec, args, shard))
+            forward::forward(ctx, spec, args, shard)
         }
-        Some(_) => drain(ctx),
-    }
+        Some(_) => return Route::Here(Place::Node),
+    })
 }
 
 /// Whether this node leads a shard, and no earlier command is on its way to another one.
 pub fn runs_here(node: &Node, shard: u16) -> bool {
     let is_leader = node.engine.keyspace.is_leader(shard) && !node.is_transferring(shard);
     is_leader && !has_forwarded(node, shard)
-}
-
-/// Lets a command run here, after the pending replies of its client.
-fn drain(ctx: &mut Context<'_, '_, '_>) -> Option<Flow> {
-    (ctx.client().pending.count > 0).then_some(Flow::Drain)
 }
 
 /// Whether the node has no cluster map yet, or no longer a valid one.
@@ -169,7 +186,7 @@ fn has_forwarded(node: &Node, shard: u16) -> bool {
 /// node no longer leads the shard, that command will be forwarded later, and one that is forwarded now would overtake
 /// it.
 pub fn has_pending(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
-    ctx.client().pending.count > 0 && !ctx.node.engine.batches.is_shard_idle(shard)
+    ctx.client().pending.count > 0 && !ctx.node.engine.is_idle(shard)
 }
 
 /// As [`has_pending`] for all shards. Reads may overtake commands of shards that this node leads.

@@ -96,9 +96,9 @@ fn scatter(
     let is_write = spec.is(flag::WRITE);
     ctx.count(spec.id);
     let gathering = Gathering {
+        flags: forward::flags(ctx),
         reply: ctx.reserve_reply(spec.id),
         db: ctx.db,
-        flags: forward::flags(ctx),
         is_write,
         parts_left: 0,
         error: None,

@@ -6,30 +6,30 @@
 //!
 //! ```text
 //!   link ─▶ command ─┬─▶ run ─▶ response
-//!                    ├─▶ keys latched, leadership being transferred, or link congested: parked,
-//!                    │   and with it all later commands of the same link and shard
+//!                    ├─▶ not admitted yet, leadership being transferred, or link congested: parked,
+//!                    │   and with it later commands of the same link and shard, except reads of other clients
 //!                    └─▶ another node leads: rejected
 //! ```
 
 use crate::command::id::CommandId;
-use crate::command::spec::CommandSpec;
-use crate::command::{parse, resolve};
-use crate::node::answer;
-use crate::node::context::{Context, Flow, ForwardedCommand};
-use crate::node::latches::Holder;
+use crate::command::resolve;
+use crate::command::spec::{CommandSpec, flag};
+use crate::exec::call;
+use crate::exec::command::Handle;
+use crate::exec::unit::{self, Place};
+use crate::node::context::{Attempt, Context, Flow, ForwardedCommand};
 use crate::node::peers::forwarded::Lane;
 use crate::node::peers::frames::{
     self, ACK_ON_LEADER, ANY, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATED, Request, Response, WAITS,
 };
-use crate::node::{Node, Scratch};
-use crate::node::{prefetch, read, write};
+use crate::node::{Node, Scratch, answer, prefetch};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
-use super::{broadcast, inbound, membership, script, transaction, wait};
+use super::{broadcast, inbound, membership, transaction, wait};
 
 /// The response to a command that must not be forwarded.
 const NOT_FORWARDABLE: &str = "ERR this command cannot be forwarded";
@@ -41,7 +41,7 @@ pub const NOT_DIRECT: &str = "ERR this command must be sent within REPL FORWARD"
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// REPL FORWARD: a frame of requests.
-pub fn requests(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+pub fn requests(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, handle: Handle) -> Flow {
     if args.at(2).is_empty() {
         // A ping: see the module `links`.
         ctx.reply.bulk(&[]);
@@ -57,7 +57,7 @@ pub fn requests(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         }
         match frames::take_request(&mut rest, &mut ranges) {
             Ok(request) if request.head.shard == ANY => broadcast::serve(ctx, &request),
-            Ok(request) => serve(ctx, &request),
+            Ok(request) => serve(ctx, &request, handle),
             Err(reason) => {
                 log::warn!("closing a node's link: {reason}");
                 return Flow::Close;
@@ -69,58 +69,58 @@ pub fn requests(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 }
 
 /// Runs a command, unless earlier ones of its lane wait.
-fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
+fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) {
     let lane = (ctx.conn, request.head.shard);
     let Some(peers) = &mut ctx.node.peers else {
         return;
     };
     failpoint::reach(Point::CommandReceived);
-    let must_wait = peers.forwarded.on_request(lane, request.head);
-    if must_wait || !attempt(ctx.node, ctx.net, lane, request) {
+    let is_independent = || {
+        let is_read = |spec: &CommandSpec| spec.is(flag::READONLY) && spec.parser.is_some();
+        request.head.flags & NO_WRITE_PENDING != 0
+            && resolve::command(request.args).is_some_and(is_read)
+    };
+    let must_wait = peers
+        .forwarded
+        .on_request(lane, request.head, is_independent);
+    if must_wait || !attempt(ctx.node, ctx.net, lane, request, handle) {
         failpoint::reach(Point::CommandParked);
         if let Some(peers) = &mut ctx.node.peers {
-            peers.forwarded.park(lane, request);
+            peers.forwarded.park(lane, request, is_independent());
         }
     }
 }
 
 /// Runs parked commands that need not wait any longer. Returns true if there were any.
-pub fn resume(cx: &mut Cx<'_, Node>) -> bool {
+pub fn resume(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
     let peers = cx.app.peers.as_mut();
     let Some(peers) = peers.filter(|peers| !peers.forwarded.is_empty()) else {
         return false;
     };
     let mut has_run = false;
-    for (lane, mut commands) in peers.forwarded.take_parked() {
-        while let Some(first) = commands.front()
-            && attempt(cx.app, &mut cx.net, lane, &first.request())
+    cx.app.metrics.end_run(cx.net.clock());
+    for (lane, mut parked) in peers.forwarded.take_parked() {
+        while let Some(first) = parked.commands.front()
+            && attempt(cx.app, &mut cx.net, lane, &first.request(), handle)
         {
-            commands.pop_front();
+            parked.commands.pop_front();
             has_run = true;
         }
         if let Some(peers) = &mut cx.app.peers {
-            peers.forwarded.put_back(lane, commands);
+            peers.forwarded.put_back(lane, parked);
         }
     }
+    cx.app.metrics.end_run(cx.net.clock());
     has_run
 }
 
-/// Runs or rejects a command. Returns false if it has to wait: only then does it keep its latches.
-fn attempt(node: &mut Node, net: &mut Net<'_, Node>, lane: Lane, request: &Request<'_>) -> bool {
-    let is_finished = run_or_reject(node, net, lane, request);
-    if is_finished {
-        let (conn, shard) = lane;
-        let latches = &mut node.waiting.latches;
-        latches.release(Holder { conn, shard }, net);
-    }
-    is_finished
-}
-
-fn run_or_reject(
+/// Runs or rejects a command. Returns false if it has to wait.
+fn attempt(
     node: &mut Node,
     net: &mut Net<'_, Node>,
     lane: Lane,
     request: &Request<'_>,
+    handle: Handle,
 ) -> bool {
     let Head {
         id,
@@ -141,6 +141,13 @@ fn run_or_reject(
     if is_congested || node.is_transferring(shard) {
         return false;
     }
+    let sender = node
+        .clients
+        .get(link)
+        .and_then(|client| client.peer.as_ref());
+    let is_own = sender
+        .zip(peers)
+        .is_some_and(|(sender, peers)| sender.name == peers.own.name);
     let mut out = std::mem::take(&mut node.scratch.forwarded);
     let reply = Reply::new(&mut out, format).with_bytes_max(node.config.options.output_bytes_max);
     let mut ctx = Context::new(node, net, reply, link);
@@ -150,14 +157,15 @@ fn run_or_reject(
     ctx.forwarded = Some(ForwardedCommand {
         id,
         shard,
-        no_touch: flags & NO_TOUCH != 0,
+        is_own,
         ack_on_leader: flags & ACK_ON_LEADER != 0,
         has_writes: flags & NO_WRITE_PENDING == 0,
         client: 0,
     });
-    let flow = run(&mut ctx, request);
+    let flow = run(&mut ctx, request, handle);
     ctx.reply.fail_if_over_limit(0);
     match flow {
+        _ if ctx.is_held => {}
         Flow::Pending | Flow::Locked => {}
         Flow::Continue => answer::respond(node, link, id, Response::Reply(&out)),
         Flow::Close | Flow::Wait(_) | Flow::Paused | Flow::Drain | Flow::Barrier => {
@@ -170,52 +178,51 @@ fn run_or_reject(
     flow != Flow::Locked
 }
 
-fn run(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) -> Flow {
-    let args = request.args;
+fn run(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) -> Flow {
+    let (Head { shard, flags, .. }, mut args) = (request.head, request.args);
     let Some(spec) = resolve::command(args) else {
         ctx.reply.error_bytes(&resolve::unknown(args));
         return Flow::Continue;
     };
+    if flags & WAITS != 0 {
+        read_ids(ctx, args.at(args.len() - 1));
+        args = args.take(args.len() - 1);
+    }
     if let Some(request) = membership::parse(spec.id, args) {
         return membership::decide(ctx, &request);
     }
-    match spec.id {
-        id if answer::returns_map(id) => membership::decide_on_contents(ctx, id, args),
-        CommandId::Wait => wait::serve(ctx, args, request.head.shard),
-        CommandId::Exec => transaction::serve_exec(ctx, args),
-        CommandId::Eval | CommandId::Fcall => script::serve(ctx, args),
+    if flags & NO_TOUCH != 0 {
+        ctx.node.engine.keyspace.set_touching(false);
+    }
+    let flow = match spec.id {
+        id if membership::returns_map(id) => membership::decide_on_contents(ctx, id, args),
+        CommandId::Wait => wait::serve(ctx, args, shard),
+        CommandId::Exec => transaction::serve_exec(ctx, args, handle),
         CommandId::Watch => transaction::serve_watch(ctx, args),
         CommandId::Unwatch => transaction::serve_unwatch(ctx, args),
-        _ => run_on_keys(ctx, spec, request),
+        CommandId::Fcall if call::lacks_library(ctx.node, args) => Flow::Locked,
+        _ if (spec.parser.is_some() || spec.is_script()) && spec.takes(args.len()) => {
+            unit::command(ctx, spec, args, Place::Leader(shard), handle)
+        }
+        _ => ctx.error(NOT_FORWARDABLE),
+    };
+    if flags & NO_TOUCH != 0 {
+        ctx.node.engine.keyspace.set_touching(true);
     }
+    flow
 }
 
-fn run_on_keys(
-    ctx: &mut Context<'_, '_, '_>,
-    spec: &'static CommandSpec,
-    request: &Request<'_>,
-) -> Flow {
-    let (Head { shard, flags, .. }, mut args) = (request.head, request.args);
-    if flags & WAITS != 0 {
-        // Nodes of older versions send no id of the command.
-        let mut ids = args.at(args.len() - 1).chunks_exact(8);
-        let mut id = || Some(u64::from_le_bytes(ids.next()?.try_into().ok()?));
-        args = args.take(args.len() - 1);
-        if let Some(forwarded) = &mut ctx.forwarded {
-            forwarded.client = id().unwrap_or(0);
-        }
-        ctx.request.id = id();
+/// Reads the last argument of a command with the flag [`WAITS`].
+fn read_ids(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) {
+    let (ids, rest) = bytes.as_chunks();
+    let id = |at: usize| ids.get(at).copied().map(u64::from_le_bytes);
+    if let Some(forwarded) = &mut ctx.forwarded {
+        forwarded.client = id(0).unwrap_or(0);
     }
-    match parse::data(spec, args, ctx.node.engine.time(), ctx.db) {
-        Some(Ok(command)) if command.runs_on_leader() => write::write(ctx, spec, &command, args),
-        Some(_) => {
-            ctx.node.engine.keyspace.set_touching(flags & NO_TOUCH == 0);
-            ctx.node.engine.keyspace.restrict(Some(shard));
-            let flow = read::read_as_leader(ctx, spec, args, shard);
-            ctx.node.engine.keyspace.restrict(None);
-            ctx.node.engine.keyspace.set_touching(true);
-            flow
-        }
-        None => ctx.error(NOT_FORWARDABLE),
-    }
+    ctx.request.id = id(1);
+    ctx.request.attempt = match rest {
+        [0] => Attempt::Wait,
+        [_] => Attempt::Withdraw,
+        _ => Attempt::Notify,
+    };
 }

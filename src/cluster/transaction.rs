@@ -16,30 +16,33 @@
 //! - Without watched keys, EXEC has an id of 8 bytes after that number. If the leader is lost, it is repeated, and
 //!   returns the reply that the replicas have kept.
 
-use crate::command::data::{Command, Time};
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::command::{parse, resolve, table};
-use crate::engine::keyspace::DbKey;
-use crate::engine::proposal::Space;
+use crate::engine::keyspace::{DbKey, View};
+use crate::exec::account::{self, Shown};
+use crate::exec::command::Handle;
+use crate::exec::unit::{self, Place};
+use crate::exec::{call, hold};
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
+use crate::node::held::READ;
 use crate::node::invalidation;
-use crate::node::notifications;
+use crate::node::monitor;
 use crate::node::peers::KEPT_REPLIES_VERSION;
 use crate::node::peers::frames;
 use crate::node::peers::request::{ForwardedRequest, PendingReply};
-use crate::node::script::{self, Call};
+
 use crate::node::transaction::{LeaderTerm, Transaction, Watcher};
-use crate::node::write::{self, Part};
+
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::{self, Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::{bootstrap, forward, route, script as cluster_script};
+use super::{bootstrap, forward, route};
 
 /// The error of a key in another shard than those before.
 const CROSSSLOT: &str =
@@ -50,10 +53,6 @@ const ALL_KEYS: &str =
 /// The error of a command that would run on another node than the client's.
 const NOT_HERE: &str =
     "ERR Command not allowed inside a transaction with keys: those may be led by another node";
-
-/// The error of SELECT: the client would not know the result before the reply to EXEC arrives from another node.
-const SELECT: &str =
-    "ERR SELECT of another database is not allowed inside a transaction in a cluster";
 
 /// Checks whether a command can be queued in the client's transaction, and notes its shard there.
 ///
@@ -68,7 +67,7 @@ pub fn check_queued(
         return Ok(());
     }
     let is_on_all_keys = spec.is_on_all_keys();
-    let is_script = script::is_script(spec.id);
+    let is_script = spec.is_script();
     let has_keys = is_on_all_keys
         || is_script
         || spec.keys != Keys::NONE && spec.is(flag::WRITE | flag::READONLY);
@@ -78,16 +77,13 @@ pub fn check_queued(
     if let Some(text) = route::feature_error(ctx.node, ctx.db, spec, args) {
         return Err(text.to_owned());
     }
-    if spec.id == CommandId::Select && parse::selected(args) != Ok(ctx.db) {
-        return Err(SELECT.to_owned());
-    }
     if is_on_all_keys && ctx.node.engine.keyspace.count() > 1 {
         return Err(ALL_KEYS.to_owned());
     }
     let watched = watched_shard(ctx);
     let shard = match has_keys {
         true if is_script => {
-            let [keys, _] = script::split_arguments(spec.id, args)?;
+            let [keys, _] = call::split_arguments(spec.id, args)?;
             let first = route::shard_of_keys(ctx.node, keys.iter())?;
             let transaction = ctx.client().transaction.as_ref();
             let before = transaction.and_then(|transaction| transaction.shard);
@@ -104,7 +100,7 @@ pub fn check_queued(
     };
     let before = transaction.shard.or(watched);
     match (shard, before) {
-        (None, _) if runs_anywhere(spec.id) => {}
+        (None, _) if runs_anywhere(spec) => {}
         (None, None) => transaction.is_local = true,
         (None, Some(_)) => return Err(NOT_HERE.to_owned()),
         (Some(_), _) if transaction.is_local => return Err(NOT_HERE.to_owned()),
@@ -114,17 +110,38 @@ pub fn check_queued(
     Ok(())
 }
 
-/// Whether it does not matter on which node a command without keys runs.
-fn runs_anywhere(command: CommandId) -> bool {
-    matches!(
-        command,
-        CommandId::Ping
-            | CommandId::Echo
-            | CommandId::Publish
-            | CommandId::Spublish
-            | CommandId::Time
-            | CommandId::Select
-    )
+/// Whether a command without keys can run on the leader: it does not concern the connection, and changes no node.
+fn runs_anywhere(spec: &CommandSpec) -> bool {
+    let container = spec.name.split('|').next().unwrap_or_default();
+    let is_report = matches!(
+        spec.id,
+        CommandId::ConfigGet
+            | CommandId::FunctionList
+            | CommandId::FunctionStats
+            | CommandId::FunctionDump
+            | CommandId::SlowlogGet
+            | CommandId::SlowlogLen
+            | CommandId::ClusterKeyslot
+    );
+    is_report
+        || matches!(
+            container,
+            "ping"
+                | "echo"
+                | "publish"
+                | "spublish"
+                | "time"
+                | "select"
+                | "unwatch"
+                | "info"
+                | "pubsub"
+                | "script"
+                | "command"
+                | "memory"
+                | "lastsave"
+                | "role"
+                | "wait"
+        )
 }
 
 /// The shard of the keys that the client watches.
@@ -139,6 +156,9 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction) -> Option<
     ctx.node.peers.as_ref()?;
     let watched = watched_shard(ctx);
     let shard = transaction.shard.or(watched)?;
+    if route::has_pending(ctx, shard) && !ctx.node.engine.keyspace.is_leader(shard) {
+        return Some(Flow::Drain);
+    }
     let mut queued = transaction.queued.iter().map(OwnedArgs::args);
     let is_repeatable = watched.is_none()
         && queued.all(resolve::is_single_write)
@@ -153,36 +173,66 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction) -> Option<
         numbers.extend(request.to_le_bytes());
     }
     let mut args = frames::command(&[b"EXEC", id, &numbers]);
-    let mut command = Vec::new();
-    let login = client.connection.login.clone();
+    let db = ctx.db;
     for queued in transaction.queued.iter().map(OwnedArgs::args) {
-        command.clear();
-        let id = resolve::command(queued).map(|spec| spec.id);
-        match id.filter(|&id| script::is_script(id)) {
-            Some(id) => {
-                let call = script::parse_call(&mut ctx.node.scripts, &login, id, queued);
-                let encoded = match call {
-                    Ok(call) => {
-                        invalidation::on_read(ctx.node, ctx.conn, call.keys.iter());
-                        cluster_script::encode(ctx.node, &call)
-                    }
-                    Err(text) => frames::command(&[b"EVAL", b"e", text.as_bytes()]),
-                };
-                frames::put_args(&mut command, encoded.args());
-            }
-            None => frames::put_args(&mut command, queued),
-        }
-        args.push(&command);
+        args.push(&encode_part(ctx, queued));
     }
+    let selected = Some(std::mem::replace(&mut ctx.db, db)).filter(|&selected| selected != db);
+    ctx.client().pending.selected = selected;
     failpoint::reach(Point::TransactionForwarded);
     // EXEC ends the watches on the leader.
     ctx.client().watched.keys.clear();
     ctx.client().last_write = Some(shard);
     let (exec, args) = (CommandId::Exec, args.args());
-    Some(match is_repeatable {
+    let flow = match is_repeatable {
         true => forward::forward_repeatable(ctx, exec, args, shard),
         false => forward::forward_as(ctx, exec, args, shard, true),
+    };
+    // The next command needs the database.
+    Some(if selected.is_some() {
+        Flow::Barrier
+    } else {
+        flow
     })
+}
+
+/// Accounts for a command of a transaction that is forwarded, and returns it as the leader expects it.
+fn encode_part(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Box<[u8]> {
+    let Some(spec) = resolve::command(args) else {
+        return frames::encode_args(args);
+    };
+    monitor::report(ctx, spec, args);
+    ctx.count(spec.id);
+    match spec.id {
+        CommandId::Select => ctx.db = parse::selected(args).unwrap_or(ctx.db),
+        // A later command may call it. An error is reported by the leader.
+        CommandId::ScriptLoad => drop(ctx.node.scripts.add(args.at(2), true)),
+        _ => {}
+    }
+    match spec.is_script().then(|| call::parse(ctx, spec, args)) {
+        Some(Ok(call)) => {
+            invalidation::on_read(ctx.node, ctx.conn, call.keys.iter());
+            frames::encode_args(call.encode(ctx.node).args())
+        }
+        Some(Err(text)) => {
+            frames::encode_args(frames::command(&[b"EVAL", b"e", text.as_bytes()]).args())
+        }
+        None => frames::encode_args(args),
+    }
+}
+
+/// The reply to EXEC. If the transaction has run, the client has the database that it has selected.
+pub fn on_exec_reply(node: &mut Node, pending: &PendingReply, bytes: &[u8]) {
+    let Some(client) = node.clients.get_mut(pending.conn) else {
+        return;
+    };
+    let is_last = pending.number + 1 == client.pending.queue.assigned();
+    if let Some(db) = client.pending.selected.take_if(|_| is_last)
+        && !reply::is_error(bytes)
+        && *bytes != reply::encoded(pending.format, |it| it.nil_array())
+    {
+        client.modes.db = db;
+    }
 }
 
 /// WATCH. `None`: the node is standalone.
@@ -281,6 +331,14 @@ pub fn serve_watch(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         return ctx.error("ERR malformed WATCH from another node");
     };
     failpoint::reach(Point::WatchServed);
+    let mut running = hold::begin(
+        ctx,
+        CommandId::Watch,
+        Some(forwarded.shard),
+        View::Latest,
+        true,
+    );
+    running.flags = READ;
     let node = &mut *ctx.node;
     let leader_term = leader_term(node, forwarded.shard);
     for key in args.skip(2).iter() {
@@ -291,6 +349,7 @@ pub fn serve_watch(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     }
     node.update_recording();
     ctx.reply.ok();
+    hold::end(ctx, &running);
     Flow::Continue
 }
 
@@ -298,7 +357,13 @@ pub fn serve_watch(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 pub fn serve_unwatch(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     match watcher(ctx, args.at(1)) {
         // The client no longer waits for elements.
-        Some(watcher) if args.len() > 2 => ctx.node.waiting.blocked.queue.remove(watcher),
+        Some(watcher) if args.len() > 2 => drop(
+            ctx.node
+                .waiting
+                .blocked
+                .queues
+                .remove_attempts(watcher, None),
+        ),
         Some(watcher) => end_watch(ctx.node, watcher),
         None => {}
     }
@@ -311,8 +376,8 @@ fn end_watch(node: &mut Node, watcher: Watcher) {
     node.update_recording();
 }
 
-/// EXEC of another node's client: one batch in the shard.
-pub fn serve_exec(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+/// EXEC of another node's client.
+pub fn serve_exec(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, handle: Handle) -> Flow {
     let mut ranges = Vec::new();
     let commands = args.skip(3).iter().map(|mut command| {
         let args = frames::take_args(&mut command, &mut ranges)?;
@@ -327,75 +392,39 @@ pub fn serve_exec(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     };
     let keys = u32::from_le_bytes(keys) as usize;
     let mut queued = commands.iter().map(OwnedArgs::args);
-    if queued.any(|args| cluster_script::lacks_library(ctx.node, args)) {
+    if queued.any(|args| call::lacks_library(ctx.node, args)) {
         return Flow::Locked;
     }
-    // Changes that were applied in this turn may not have broken watches yet.
-    notifications::report_changes(ctx);
-    let watcher = watcher(ctx, args.at(1));
-    let mut watched = Vec::new();
-    if let Some(watcher) = watcher {
-        let engine = &ctx.node.engine;
-        let has_expired = |key: &DbKey, until_ms| engine.has_expired(key, until_ms);
-        let leader_term = leader_term(ctx.node, forwarded.shard);
-        let watches = &ctx.node.listeners.watches;
-        match watches.unbroken_slots(watcher, leader_term, has_expired) {
-            Some(slots) if slots.len() >= keys => watched = slots,
-            _ => {
-                end_watch(ctx.node, watcher);
-                ctx.reply.nil_array();
-                return Flow::Continue;
-            }
-        }
+    // Entries of an earlier leader may still break the watch.
+    if !ctx.node.engine.keyspace.can_execute(forwarded.shard) {
+        return Flow::Locked;
     }
-    failpoint::reach(Point::TransactionServed);
-    let time = ctx.node.engine.time();
-    let scripts = &mut ctx.node.scripts;
-    let parts = parse_queued(&commands, time, ctx.db, |_, args| match args.at(1) {
-        b"e" => Err(String::from_utf8_lossy(args.at(2)).into_owned()),
-        _ => cluster_script::decode(scripts, args, forwarded.shard),
+    let watcher = watcher(ctx, args.at(1));
+    let has_expired = |key: &DbKey, until_ms| ctx.node.engine.has_expired(key, until_ms);
+    let expected = (leader_term(ctx.node, forwarded.shard), keys);
+    let is_unbroken = watcher.is_none_or(|it| {
+        ctx.node
+            .listeners
+            .watches
+            .is_unbroken(it, expected, has_expired)
     });
-    let flow = match write_error(ctx.node, &parts) {
-        Some(text) => ctx.error(text),
-        None => write::write_transaction(ctx, table::spec(CommandId::Exec), &parts, &watched),
-    };
+    failpoint::reach(Point::TransactionServed);
+    let flow = account::call(
+        ctx,
+        table::spec(CommandId::Exec),
+        Shown::Args(args.take(1)),
+        |ctx| match is_unbroken {
+            true => unit::transaction(ctx, &commands, Place::Leader(forwarded.shard), handle),
+            false => {
+                ctx.reply.nil_array();
+                Flow::Continue
+            }
+        },
+    );
     if let Some(watcher) = watcher.filter(|_| flow != Flow::Locked) {
         end_watch(ctx.node, watcher);
     }
     flow
-}
-
-/// The queued commands of a transaction that begins in the database `db`, parsed as of `time`. `parse_script` parses
-/// those that run a script.
-pub fn parse_queued<'q>(
-    queued: &'q [OwnedArgs],
-    time: Time,
-    mut db: u8,
-    mut parse_script: impl FnMut(CommandId, Args<'q>) -> Result<Call<'q>, String>,
-) -> Vec<Part<'q>> {
-    let commands = queued.iter().map(OwnedArgs::args);
-    let parts = commands.filter_map(|args| {
-        let spec = resolve::command(args)?;
-        if spec.id == CommandId::Select {
-            db = parse::selected(args).unwrap_or(db);
-        }
-        let command = parse::data(spec, args, time, db).and_then(Result::ok);
-        Some(Part {
-            spec,
-            args,
-            db,
-            command: command.filter(Command::is_write),
-            script: script::is_script(spec.id).then(|| parse_script(spec.id, args)),
-        })
-    });
-    parts.collect()
-}
-
-/// Why a transaction is rejected now.
-pub fn write_error(node: &Node, parts: &[Part<'_>]) -> Option<&'static str> {
-    let writes = parts.iter().filter(|part| part.may_write());
-    let space = writes.map(|part| Space::of(part.spec, part.command.as_ref()));
-    space.max().and_then(|space| node.write_error(space))
 }
 
 /// At every tick: ends watches of shards that this node no longer leads in the same term. EXEC then returns nil.

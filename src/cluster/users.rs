@@ -13,9 +13,9 @@ use std::borrow::Cow;
 
 use crate::access::users::{self, UserRules};
 use crate::command::id::CommandId;
-use crate::engine::batches::PendingWork;
+
 use crate::node::context::{Context, Flow};
-use crate::node::message::{self, Pending};
+
 use crate::node::peers::frames;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::topology::map::{META, Map};
@@ -75,14 +75,4 @@ fn without(users: &UserRules, names: Args<'_>) -> UserRules {
     let is_named = |name: &String| names.iter().any(|it| it == name.as_bytes());
     users.retain(|name, _| !is_named(name));
     users
-}
-
-/// A command that is finished when the changed map is committed.
-pub fn pending(ctx: &Context<'_, '_, '_>, command: CommandId) -> Pending {
-    let mut pending = message::internal(META, PendingWork::Map);
-    pending.ticket.command = command;
-    pending.ticket.conn = ctx.conn;
-    pending.ticket.number = ctx.forwarded.map_or(0, |forwarded| forwarded.id);
-    pending.ticket.format = ctx.reply.format();
-    pending
 }

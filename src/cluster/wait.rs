@@ -13,10 +13,10 @@ use std::time::Duration;
 use crate::command::id::CommandId;
 use crate::command::parse::integer;
 use crate::node::Node;
+use crate::node::answer;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::Response;
 use crate::node::peers::request::PendingReply;
-use crate::node::{answer, write};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -72,9 +72,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, replicas: i64, ms: u6
         ctx.reply.count(others);
         return Flow::Continue;
     };
-    if write::is_pipeline_full(ctx) {
-        return Flow::Drain;
-    }
+
     ctx.count(CommandId::Wait);
     let reply = ctx.reserve_reply(CommandId::Wait);
     ctx.client().pending.wait = Some(reply);

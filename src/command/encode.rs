@@ -8,6 +8,7 @@
 //!        | 13, database, database              SWAPDB
 //!        | 14, id (fixed), reply as a string   the reply to a command, kept in case the command is repeated
 //!        | 15, id (fixed), RESP3, number       so many operations follow whose replies are kept as that of EXEC
+//!        | 16, kind, database, key, database, key    RENAME (0), MOVE (1) or COPY (2) of the first key to the second
 //! ```
 //!
 //! The fields stand in the order of the table, each as its type is written; see [`field`](super::field). These have
@@ -49,7 +50,7 @@ use super::field::{Field, Line};
 use super::op::{
     Action, BitFieldOp, BitFieldVerb, DATABASE, Encoding, Event, ExpireCondition, FLUSH,
     FLUSH_DATABASE, GetExExpiry, Op, Overflow, REPLY, SWAP_DATABASES, Set, SetAnswer, SetCondition,
-    SetExpiry, TRANSACTION, ValueType,
+    SetExpiry, TRANSACTION, TRANSFER, ValueType,
 };
 use super::operands::{FIELD_EXPIRY_MARK, SCORE_BYTES, score_of};
 use super::stream_id::ID_BYTES;
@@ -77,6 +78,80 @@ pub enum Change<'a> {
     Reply(u64, &'a [u8]),
     /// The beginning of a transaction.
     Transaction(Transaction),
+    /// A key gets the value and the expiry of another one of the same shard.
+    Transfer(Transfer<'a>),
+}
+
+/// RENAME, MOVE or COPY, after its conditions were checked. The destination is replaced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Transfer<'a> {
+    /// The command.
+    pub kind: TransferKind,
+    /// Database and key of the source.
+    pub from: (u8, &'a [u8]),
+    /// Database and key of the destination.
+    pub to: (u8, &'a [u8]),
+}
+
+/// The command of a [`Transfer`], with its code in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TransferKind {
+    /// RENAME, RENAMENX.
+    Rename = 0,
+    /// MOVE.
+    Move = 1,
+    /// COPY.
+    Copy = 2,
+}
+
+impl TransferKind {
+    /// The events of the source, if it is removed, and of the destination.
+    pub fn events(self) -> (Option<Event>, Event) {
+        match self {
+            TransferKind::Rename => (Some(Event::RenameFrom), Event::RenameTo),
+            TransferKind::Move => (Some(Event::MoveFrom), Event::MoveTo),
+            TransferKind::Copy => (None, Event::CopyTo),
+        }
+    }
+}
+
+impl<'a> Transfer<'a> {
+    fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let kind = match reader.byte()? {
+            0 => TransferKind::Rename,
+            1 => TransferKind::Move,
+            2 => TransferKind::Copy,
+            code => {
+                return Err(Malformed::Code {
+                    field: "the kind of a transfer",
+                    code,
+                });
+            }
+        };
+        let mut key = || {
+            let (db, len) = (database(reader)?, reader.key_len()?);
+            Ok((db, reader.bytes(len)?))
+        };
+        Ok(Transfer {
+            kind,
+            from: key()?,
+            to: key()?,
+        })
+    }
+
+    /// Writes commands that a client could send; MOVE fails if the destination exists, which was checked.
+    fn describe(&self, line: &mut Line) {
+        line.word(["RENAME", "MOVE", "COPY"][self.kind as usize]);
+        line.argument(self.from.1);
+        if self.kind != TransferKind::Move {
+            line.argument(self.to.1);
+        }
+        match self.kind {
+            TransferKind::Rename => {}
+            TransferKind::Move => line.number(self.to.0),
+            TransferKind::Copy => line.word(&format!("DB {} REPLACE", self.to.0)),
+        }
+    }
 }
 
 /// A transaction whose reply is kept: it consists of the replies to the next operations.
@@ -96,6 +171,7 @@ impl Change<'_> {
         match self {
             Change::One(op) => op.db,
             Change::FlushDatabase(db) => *db,
+            Change::Transfer(transfer) => transfer.from.0,
             Change::Flush
             | Change::SwapDatabases(..)
             | Change::Reply(..)
@@ -124,6 +200,13 @@ pub fn encode(change: &Change<'_>, out: &mut Vec<u8>) {
             put_fixed(it.id, out);
             out.push(u8::from(it.is_resp3));
             put_number(it.count, out);
+        }
+        Change::Transfer(it) => {
+            out.extend([TRANSFER, it.kind as u8]);
+            for (db, key) in [it.from, it.to] {
+                out.push(db);
+                put_string(key, out);
+            }
         }
     }
 }
@@ -168,6 +251,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Change<'_>, usize), Malformed> {
             is_resp3: reader.code()?,
             count: reader.number()?,
         }),
+        TRANSFER => Change::Transfer(Transfer::decode(&mut reader)?),
         tag => decode_op(0, tag, &mut reader)?,
     };
     Ok((change, bytes.len() - reader.left()))
@@ -225,6 +309,7 @@ pub fn describe(change: &Change<'_>) -> String {
             line.argument(reply);
         }
         Change::Transaction(it) => line.word(&format!("ECHO {}", it.id)),
+        Change::Transfer(transfer) => transfer.describe(&mut line),
     }
     line.into_text()
 }

@@ -53,6 +53,9 @@ pub(super) const REPLY: u8 = 0x14;
 /// Tag of a transaction whose reply is kept.
 pub(super) const TRANSACTION: u8 = 0x15;
 
+/// Tag of RENAME, MOVE and COPY.
+pub(super) const TRANSFER: u8 = 0x16;
+
 /// The type that the value must have for an operation.
 macro_rules! value_type {
     (Any) => {
@@ -116,7 +119,7 @@ macro_rules! define_actions {
             #[deny(unreachable_patterns)]
             pub(super) fn has_tag(tag: u8) -> bool {
                 match tag {
-                    FLUSH | DATABASE | FLUSH_DATABASE | SWAP_DATABASES | REPLY | TRANSACTION => false,
+                    FLUSH | DATABASE | FLUSH_DATABASE | SWAP_DATABASES | REPLY | TRANSACTION | TRANSFER => false,
                     SET $(| $tag)+ => true,
                     _ => false,
                 }

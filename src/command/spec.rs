@@ -47,6 +47,22 @@ impl CommandSpec {
         )
     }
 
+    /// Whether it may read keys that its arguments do not name.
+    pub fn reads_other_keys(&self, args: Args<'_>) -> bool {
+        let has_patterns = self.has_key_patterns() && sort::pattern_slots(args).next().is_some();
+        self.is_on_all_keys() || self.group == Group::Cluster || has_patterns
+    }
+
+    /// Whether it runs a script or a function.
+    #[inline]
+    pub fn is_script(&self) -> bool {
+        use CommandId::{Eval, EvalRo, Evalsha, EvalshaRo, Fcall, FcallRo};
+        matches!(
+            self.id,
+            Eval | EvalRo | Evalsha | EvalshaRo | Fcall | FcallRo
+        )
+    }
+
     /// Whether its arguments may have patterns that name further keys.
     pub fn has_key_patterns(&self) -> bool {
         matches!(self.id, CommandId::Sort | CommandId::SortRo)

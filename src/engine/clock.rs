@@ -64,8 +64,8 @@ impl Clock {
     pub(super) fn keep(&mut self, at_ms: u64) {
         if at_ms > self.earliest() {
             self.floor = (at_ms, self.now);
-            self.at_ms = self.at_ms.max(at_ms);
         }
+        self.at_ms = self.at_ms.max(at_ms);
     }
 
     /// How far time is ahead of the clocks, in milliseconds. 0 if it is only as much as clocks usually differ.

@@ -3,7 +3,7 @@
 //! As in Redis, nothing orders all keys by their use: that would cost memory and time at each access. Instead, a few
 //! keys are sampled for each one that is evicted, and the best candidates so far are kept for the next choices.
 //!
-//! Only keys of shards that this node leads are chosen: their removal is proposed to the log like any other change.
+//! Only keys of shards that this node leads are chosen: their removal is a write like any other.
 
 use std::collections::BTreeSet;
 
@@ -97,7 +97,7 @@ impl Candidates {
             return None;
         }
         let (mut chosen, mut freed) = (BTreeSet::new(), 0);
-        sources.retain(|source| keyspace.shards()[source.shard].is_leader());
+        sources.retain(|source| keyspace.can_execute(source.shard as u16));
         let total = sources.iter().map(|source| source.keys).sum::<usize>();
         if total == 0 {
             return Some(chosen);
@@ -164,7 +164,7 @@ impl Candidates {
             .store()
             .get(best.key.0)?
             .sample_of(&best.key.1, at_ms)?;
-        let is_valid = shard.is_leader() && score(order, &sample) >= best.score;
+        let is_valid = keyspace.can_execute(shard.number()) && score(order, &sample) >= best.score;
         is_valid.then_some((best.key, sample.bytes))
     }
 }

@@ -1,9 +1,7 @@
-//! All shards of a node: which shard holds a key, and commands that read several keys.
+//! All shards of a node: which shard holds a key, and operations on single keys.
 //!
-//! An operation concerns one key and therefore one shard, so that the log of a shard needs no other vocabulary. Writes
-//! are proposed here, handed to Raft with the rest of their batch, and applied when they are committed. Commands that
-//! write several keys are split by [`proposal`](super::proposal), commands that read several keys are split here. The
-//! node has one thread: nothing runs between the first and the last operation of a command.
+//! An operation concerns one key and therefore one shard. A write is executed here at once, handed to Raft with the
+//! rest of its batch, and undone if that is not committed. A read has one of two [views](View).
 //!
 //! - [`keys`]: the command KEYS.
 //! - [`memory`]: how much there is, and what another thread frees.
@@ -17,36 +15,29 @@ pub mod memory;
 pub mod progress;
 pub mod replicas;
 
+use std::cell::Cell;
 use std::ops::Range;
 
-use crate::command::data::{Command, Counted, Many};
 use crate::command::encode::Change;
-use crate::command::glob::Glob;
-use crate::command::op::{Action, Effect, Event, Op};
+use crate::command::op::{Effect, Event, Op};
 use crate::config::DATABASES;
-use crate::engine::overlay::Overlay;
-use crate::shard::NO_REPLICA;
-use crate::shard::fragment;
 use crate::shard::recovery::Recovery;
-use crate::shard::section::ENTRY_BYTES_MAX;
-use crate::shard::{Applied, Shard};
+use crate::shard::{NO_REPLICA, Shard};
 use crate::shared::Shared;
 use crate::slot;
-use crate::store::hyperloglog_ops;
 use crate::store::prefetch::Step;
-use crate::store::{Entry, HashSeed, KeyHash, Store, lcs, multi_key, sort, stream};
+use crate::store::undo_log::{COMMITTED, Mark};
+use crate::store::{DeferredFree, Entry, HashSeed, KeyHash, Stamp};
 use crate::topology::map::META;
 use crate::wire::reply::Reply;
-use crate::wire::request::Args;
 
-use memory::Removed;
-use progress::{DirtyShards, RecordProgress};
+use super::shard_sets::{RecordProgress, ShardSet};
 
 /// Keys that CLUSTER GETKEYSINSLOT examines at a time.
 const SCAN_KEYS: usize = 1_000;
 
 /// Bits of a SCAN cursor that hold the shard.
-const CURSOR_SHARD_BITS: u32 = 14;
+pub(super) const CURSOR_SHARD_BITS: u32 = 14;
 const _: () = assert!(1 << CURSOR_SHARD_BITS == slot::SLOTS as u32);
 
 /// The shard in a SCAN cursor.
@@ -70,6 +61,10 @@ pub struct KeyChanges {
     pub recording: bool,
     /// Changed keys with the effect on each, in order.
     pub keys: Vec<(DbKey, Effect)>,
+    /// Whether all keys may have changed since the caller last reset this.
+    pub has_flushed: bool,
+    /// Databases that were exchanged since the caller last took them.
+    pub swaps: Vec<(u8, u8)>,
     /// Number of changes.
     pub writes: u64,
     /// Number of expired keys.
@@ -83,7 +78,9 @@ pub struct KeyChanges {
 }
 
 impl KeyChanges {
-    fn add(&mut self, db: u8, key: &[u8], effect: Effect) {
+    /// Counts and records the effect on a key.
+    #[inline]
+    pub(super) fn add(&mut self, db: u8, key: &[u8], effect: Effect) {
         if effect == Effect::default() {
             return;
         }
@@ -97,12 +94,14 @@ impl KeyChanges {
     }
 }
 
-/// The proposals of the open batch at one moment, for [`Keyspace::rollback_to`].
-pub struct Savepoint {
-    /// Proposed bytes of each shard in [`OpenEntries::shards`].
-    shard_bytes: Vec<usize>,
-    /// Proposed bytes of all shards.
-    pub bytes: usize,
+/// The state of the keys that a read sees.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum View {
+    /// The committed one: the reply can be sent at once.
+    #[default]
+    Committed,
+    /// That after all writes so far. If it [differs](Keyspace::take_saw_uncommitted), the reply must be held.
+    Latest,
 }
 
 /// Where a key is stored.
@@ -113,13 +112,28 @@ pub struct Location {
     hash: KeyHash,
 }
 
-/// Changes that were proposed since the last batch.
-#[derive(Default)]
-struct OpenEntries {
-    /// Indices of shards with proposals, in the order of their first proposal.
-    shards: Vec<usize>,
+/// The writes that are not committed.
+struct Writes {
+    /// Shards with writes since the last batch, also if these were undone.
+    open: ShardSet,
+    /// The mark of the next write.
+    mark: Mark,
+    /// Bytes of all entries so far, also of those that were undone.
+    logged: u64,
+    /// Bytes of uncommitted entries and their undo records; too many after an undo.
     bytes: usize,
-    spare_overlay: Option<Box<Overlay>>,
+    /// Whether a read has depended on one of them.
+    was_seen: Cell<bool>,
+    /// Shards whose keys are rewound.
+    rewound: Vec<usize>,
+}
+
+/// Memory to be freed on another thread.
+#[derive(Default)]
+struct Removed {
+    waiting: Vec<DeferredFree>,
+    /// Bytes that another thread is freeing.
+    freeing: usize,
 }
 
 /// The regular visits to all shards in turn.
@@ -137,8 +151,9 @@ pub struct Keyspace {
     shards: Vec<Shard>,
     /// Number of data shards.
     data_shards: usize,
-    open: OpenEntries,
-    dirty: DirtyShards,
+    writes: Writes,
+    /// Shards in which Raft may have work.
+    dirty: ShardSet,
     record: RecordProgress,
     /// Shards with messages to other replicas.
     outboxes: Vec<usize>,
@@ -149,8 +164,6 @@ pub struct Keyspace {
     /// By shard: whether a read was requested since the last tick.
     was_read: Vec<bool>,
     sweep: Sweep,
-    /// The shard that commands on all keys are restricted to.
-    only: Option<u16>,
     removed: Removed,
 }
 
@@ -171,15 +184,22 @@ impl Keyspace {
         let has_meta = shards.last().is_some_and(|shard| shard.number() == META);
         Keyspace {
             data_shards: shards.len() - usize::from(has_meta),
-            open: OpenEntries::default(),
-            dirty: DirtyShards::all(shards.len()),
+            writes: Writes {
+                open: ShardSet::empty(shards.len()),
+                mark: COMMITTED + 1,
+                logged: 0,
+                bytes: 0,
+                was_seen: Cell::new(false),
+                rewound: Vec::new(),
+            },
+            dirty: ShardSet::all(shards.len()),
             record: RecordProgress::new(&shards),
             outboxes: Vec::new(),
             committed: Vec::new(),
             installed: Vec::new(),
             was_read: vec![false; shards.len()],
             sweep: Sweep::default(),
-            only: None,
+
             removed: Removed::default(),
             shards,
         }
@@ -199,130 +219,201 @@ impl Keyspace {
         store.prefetch(location.db, location.hash, step)
     }
 
-    /// Adds an operation to the open entry of the shard that holds `slot`.
-    pub fn propose(&mut self, slot: u16, op: &Op<'_>) {
-        let index = self.index_of_slot(slot);
-        self.propose_with(index, |shard| shard.propose(op));
-    }
-
-    fn propose_with(&mut self, index: usize, propose: impl FnOnce(&mut Shard)) {
-        let shard = &mut self.shards[index];
-        if !shard.has_open_entry() {
-            self.open.shards.push(index);
+    /// Executes a write in the shard with this index, which this node leads.
+    #[inline]
+    pub(super) fn write<R>(
+        &mut self,
+        index: usize,
+        at_ms: u64,
+        write: impl FnOnce(&mut Shard, Stamp) -> R,
+    ) -> R {
+        let (shard, writes) = (&mut self.shards[index], &mut self.writes);
+        let (logged, bytes) = (shard.open_bytes(), shard.uncommitted_bytes());
+        let result = write(
+            shard,
+            Stamp {
+                at_ms,
+                mark: writes.mark,
+            },
+        );
+        if shard.open_bytes() > logged {
+            writes.open.add(index);
+            writes.logged += (shard.open_bytes() - logged) as u64;
+            writes.bytes += shard.uncommitted_bytes().saturating_sub(bytes);
         }
-        let before = shard.open_bytes();
-        propose(shard);
-        self.open.bytes += shard.open_bytes() - before;
+        result
     }
 
-    /// Bytes proposed since the last batch.
-    pub fn open_bytes(&self) -> usize {
-        self.open.bytes
-    }
-
-    /// Upper bound of the log record that holds everything proposed since the last batch, in bytes.
-    pub fn record_bytes_max(&self) -> usize {
-        let bytes = self.open.bytes + self.open.shards.len() * ENTRY_BYTES_MAX;
-        bytes + fragment::extra_bytes(self.open.bytes)
-    }
-
-    /// The present state of the open batch.
-    pub fn savepoint(&self) -> Savepoint {
-        let bytes = |&index: &usize| self.shards[index].open_bytes();
-        Savepoint {
-            shard_bytes: self.open.shards.iter().map(bytes).collect(),
-            bytes: self.open.bytes,
-        }
-    }
-
-    /// The empty overlay that the last transaction or script has left for the next one.
-    pub(super) fn spare_overlay(&mut self) -> &mut Option<Box<Overlay>> {
-        &mut self.open.spare_overlay
-    }
-
-    /// Discards what was proposed since `savepoint`.
-    pub fn rollback_to(&mut self, savepoint: &Savepoint) {
-        for index in self.open.shards.drain(savepoint.shard_bytes.len()..) {
-            self.shards[index].rollback_to(0);
-        }
-        for (&index, &bytes) in self.open.shards.iter().zip(&savepoint.shard_bytes) {
-            self.shards[index].rollback_to(bytes);
-        }
-        self.open.bytes = savepoint.bytes;
-    }
-
-    /// Discards everything proposed since the last batch.
-    pub fn rollback_all(&mut self) {
-        self.rollback_to(&Savepoint {
-            shard_bytes: Vec::new(),
-            bytes: 0,
+    /// Executes a change whose reply is not needed, in a shard that this node leads.
+    pub fn change(
+        &mut self,
+        number: u16,
+        change: &Change<'_>,
+        at_ms: u64,
+        changes: &mut KeyChanges,
+    ) {
+        self.write(self.index_of(number), at_ms, |shard, at| {
+            shard.execute_change(change, at, &mut |db, key, effect| {
+                changes.add(db, key, effect)
+            });
         });
     }
 
-    /// Discards what was proposed to one shard since the last batch.
-    pub fn rollback_shard(&mut self, index: usize) {
-        let shard = &mut self.shards[index];
-        self.open.bytes -= shard.open_bytes();
-        shard.rollback_to(0);
-        self.open.shards.retain(|&open| open != index);
+    /// Opens an entry in a shard that this node leads. Its commit proves that this node has led the shard until now.
+    pub fn open_entry(&mut self, number: u16, at_ms: u64) {
+        self.write(self.index_of(number), at_ms, |shard, at| {
+            shard.open_entry(at);
+        });
     }
 
-    /// Proposes a change without a key to one shard, or to every shard.
-    pub fn propose_change(&mut self, only: Option<u16>, change: &Change<'_>) {
-        for index in self.range_of(only) {
-            self.propose_with(index, |shard| shard.propose_change(change));
+    /// Bytes that were added to entries so far. The number changes with every write that has an effect.
+    #[inline]
+    pub fn logged(&self) -> u64 {
+        self.writes.logged
+    }
+
+    /// Whether anything was executed since the last batch.
+    #[inline]
+    pub fn has_open(&self) -> bool {
+        let mut open = self.writes.open.iter();
+        open.any(|index| self.shards[index].has_open_entry())
+    }
+
+    /// Whether a shard may have uncommitted writes.
+    #[inline]
+    pub fn has_uncommitted(&self) -> bool {
+        self.writes.bytes > 0
+    }
+
+    /// Bytes of uncommitted entries and their undo records.
+    #[inline]
+    pub fn uncommitted_bytes(&self) -> usize {
+        self.writes.bytes
+    }
+
+    /// Counts those bytes again, after commits and undos.
+    pub(super) fn count_uncommitted(&mut self) {
+        let shards = self.shards.iter().filter(|shard| shard.has_uncommitted());
+        self.writes.bytes = shards.map(Shard::uncommitted_bytes).sum();
+    }
+
+    /// Number of undo records: the work of a read of all keys in the committed view.
+    pub fn undo_records(&self) -> usize {
+        let shards = self.shards.iter().filter(|shard| shard.has_uncommitted());
+        shards.map(|shard| shard.store().undo_records()).sum()
+    }
+
+    /// Begins a unit whose writes can be [undone together](Self::undo_unit).
+    #[inline]
+    pub fn begin_unit(&mut self) {
+        self.writes.mark += 1;
+    }
+
+    /// Undoes the writes since [`begin_unit`](Self::begin_unit).
+    pub fn undo_unit(&mut self) {
+        for index in self.writes.open.iter() {
+            self.shards[index].undo_unit(self.writes.mark);
+        }
+        self.begin_unit();
+        self.count_uncommitted();
+    }
+
+    /// Whether a read in the latest view has depended on an uncommitted write, since the last call.
+    #[inline]
+    pub fn take_saw_uncommitted(&mut self) -> bool {
+        self.writes.was_seen.take()
+    }
+
+    /// Notes that a reply depends on all writes so far.
+    pub fn see_all(&self) {
+        self.writes.was_seen.set(self.has_uncommitted());
+    }
+
+    /// Notes that a reply depends on the latest state of a key.
+    #[inline]
+    pub(super) fn see(&self, index: usize, db: u8, key: &[u8]) {
+        if !self.writes.was_seen.get() && self.is_pending_in(index, db, key) {
+            self.writes.was_seen.set(true);
         }
     }
 
-    /// Restricts commands on all keys to one shard; `None` lifts the restriction.
-    pub fn restrict(&mut self, number: Option<u16>) {
-        self.only = number;
+    #[inline]
+    fn is_pending_in(&self, index: usize, db: u8, key: &[u8]) -> bool {
+        let (shard, store) = (&self.shards[index], self.shards[index].store());
+        shard.has_uncommitted() && store.is_pending(db, store.hash(key), key)
     }
 
-    fn range_of(&self, only: Option<u16>) -> Range<usize> {
+    /// Whether an uncommitted write has changed a key.
+    pub fn is_pending(&self, db: u8, key: &[u8]) -> bool {
+        self.is_pending_in(self.index_of_key(key), db, key)
+    }
+
+    /// Executes an operation that only reads. In the committed view, [`forward`](Self::forward) must follow.
+    #[inline]
+    pub(super) fn read(
+        &mut self,
+        op: &Op<'_>,
+        view: View,
+        at_ms: u64,
+        reply: &mut Reply<'_>,
+    ) -> Effect {
+        let index = self.index_of_key(op.key);
+        let shard = &self.shards[index];
+        let (hash, mut at) = (shard.store().hash(op.key), Stamp::committed(at_ms));
+        if shard.has_uncommitted() && shard.store().is_pending(op.db, hash, op.key) {
+            at.mark = self.writes.mark;
+            match view {
+                View::Committed => self.rewind(op.db, op.key),
+                View::Latest => self.writes.was_seen.set(true),
+            }
+        }
+        self.shards[index]
+            .store_mut()
+            .run(hash, op, None, at, reply)
+            .0
+    }
+
+    /// Gives a key its committed state until [`forward`](Self::forward).
+    pub(super) fn rewind(&mut self, db: u8, key: &[u8]) {
+        let index = self.index_of_key(key);
+        if self.shards[index].has_uncommitted() {
+            let store = self.shards[index].store_mut();
+            store.rewind(db, store.hash(key), key);
+            self.writes.rewound.push(index);
+        }
+    }
+
+    /// As [`rewind`](Self::rewind), for all keys of the shards with these indices.
+    pub(super) fn rewind_all(&mut self, shards: Range<usize>) {
+        for index in shards {
+            if self.shards[index].has_uncommitted() {
+                self.shards[index].store_mut().rewind_all();
+                self.writes.rewound.push(index);
+            }
+        }
+    }
+
+    /// Gives rewound keys their latest state again.
+    #[inline]
+    pub(super) fn forward(&mut self) {
+        while let Some(index) = self.writes.rewound.pop() {
+            self.shards[index].store_mut().forward();
+        }
+    }
+
+    /// Indices of one data shard, or of all.
+    pub(super) fn range_of(&self, only: Option<u16>) -> Range<usize> {
         only.map_or(0..self.data_shards, |number| {
             let index = self.index_of(number);
             index..index + 1
         })
     }
 
-    /// Indices of the shards that a command on all keys concerns.
-    fn range(&self) -> Range<usize> {
-        self.range_of(self.only)
-    }
-
-    /// Applies the next change in the shard that holds `slot`. Returns true if it deleted a key.
-    pub fn apply_next(
-        &mut self,
-        slot: u16,
-        reply: &mut Reply<'_>,
-        changes: &mut KeyChanges,
-    ) -> bool {
-        let index = self.index_of_slot(slot);
-        let touched = |op: &Op<'_>, effect| changes.add(op.db, op.key, effect);
-        let applied = self.shards[index].apply_next(reply, touched);
-        matches!(applied, Some(Applied::One(effect)) if effect.has(Event::Del))
-    }
-
-    /// Applies the next change in one shard, or in every shard: one without a key. Returns the databases that were
-    /// exchanged.
-    pub fn apply_flush(&mut self, only: Option<u16>) -> Option<(u8, u8)> {
-        let mut swapped = None;
-        for index in self.range_of(only) {
-            let mut unread = Vec::new();
-            let mut reply = Reply::discarded(&mut unread);
-            match self.shards[index].apply_next(&mut reply, |_, _| {}) {
-                Some(Applied::Flushed(freed)) => self.removed.waiting.push(*freed),
-                Some(Applied::Swapped(one, other)) => swapped = Some((one, other)),
-                _ => {}
-            }
-        }
-        swapped
-    }
-
-    /// The entry of `key`, unless it is missing or expired. Does not count as an access.
+    /// The latest entry of `key`, unless it is missing or expired. Does not count as an access.
     pub fn lookup(&self, db: u8, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
-        self.shards[self.index_of_key(key)].lookup(db, key, at_ms)
+        let index = self.index_of_key(key);
+        self.see(index, db, key);
+        self.shards[index].lookup(db, key, at_ms)
     }
 
     /// A reference to the value of `key`, for another thread. Does not count as an access.
@@ -360,17 +451,12 @@ impl Keyspace {
     }
 
     /// Number of keys of a database in these shards, and of those with an expiry time.
-    fn sizes(&self, db: u8, range: Range<usize>) -> [usize; 2] {
+    pub(super) fn sizes(&self, db: u8, range: Range<usize>) -> [usize; 2] {
         let stores = self.shards[range].iter();
         let stores = stores.filter_map(|shard| shard.store().get(db));
         stores.fold([0; 2], |[keys, expiring], store| {
             [keys + store.len(), expiring + store.expiring()]
         })
-    }
-
-    /// Number of keys of a database, including expired ones that have not been removed yet.
-    pub fn size(&self, db: u8) -> usize {
-        self.sizes(db, self.range())[0]
     }
 
     /// Each database that has keys: its number, how many it has, and how many of them expire.
@@ -454,8 +540,12 @@ impl Keyspace {
         slot::shard_of(slot, self.data_shards as u16).into()
     }
 
-    fn index_of_key(&self, key: &[u8]) -> usize {
-        self.index_of_slot(slot::of_key(key))
+    #[inline]
+    pub(super) fn index_of_key(&self, key: &[u8]) -> usize {
+        match self.data_shards {
+            1 => 0,
+            _ => self.index_of_slot(slot::of_key(key)),
+        }
     }
 
     /// Whether a shard that this node leads is [full](crate::store::Store::is_full).
@@ -477,202 +567,5 @@ impl Keyspace {
             changes.add(db, key, effect);
         });
         changes.recording = recording;
-    }
-
-    /// Runs a command that reads the database `db` as of `at_ms`, and writes exactly one reply. `random` is used by
-    /// RANDOMKEY.
-    pub fn read(
-        &mut self,
-        command: &Command<'_>,
-        db: u8,
-        at_ms: u64,
-        random: impl FnOnce() -> u64,
-        reply: &mut Reply<'_>,
-        changes: &mut KeyChanges,
-    ) {
-        match command {
-            Command::One(op) => self.read_one(op, at_ms, reply, changes),
-            Command::Many(many) => self.read_many(many, db, at_ms, random, reply, changes),
-        }
-    }
-
-    fn read_one(
-        &mut self,
-        op: &Op<'_>,
-        at_ms: u64,
-        reply: &mut Reply<'_>,
-        changes: &mut KeyChanges,
-    ) {
-        let index = self.index_of_key(op.key);
-        changes.reads += 1;
-        let effect = self.shards[index].read(op, at_ms, reply);
-        changes.add(op.db, op.key, effect);
-    }
-
-    fn entries(&self, db: u8, keys: Args<'_>, at_ms: u64) -> Vec<Option<Entry<'_>>> {
-        let entry = |key| self.lookup(db, key, at_ms);
-        keys.iter().map(entry).collect()
-    }
-
-    fn read_many(
-        &mut self,
-        many: &Many<'_>,
-        db: u8,
-        at_ms: u64,
-        random: impl FnOnce() -> u64,
-        reply: &mut Reply<'_>,
-        changes: &mut KeyChanges,
-    ) {
-        match *many {
-            Many::Get { keys } => {
-                reply.array(keys.len());
-                for key in keys.iter() {
-                    let action = Action::GetIfString;
-                    self.read_one(&Op { db, key, action }, at_ms, reply, changes);
-                }
-            }
-            Many::Count { what, keys } => {
-                let found = |key: &&[u8]| self.find(what, (db, *key), at_ms, changes);
-                reply.count(keys.iter().filter(found).count());
-            }
-            Many::Lcs { keys, answer } => {
-                lcs::reply_to(keys.map(|key| self.lookup(db, key, at_ms)), answer, reply);
-            }
-            Many::ReadStreams {
-                keys,
-                ref after,
-                count,
-                ..
-            } => {
-                let entries = self.entries(db, keys, at_ms);
-                let streams: Vec<_> = keys.iter().zip(entries).collect();
-                stream::read(&streams, after, count, reply);
-            }
-            Many::Combine(ref combine) => {
-                let entries = self.entries(db, combine.sources, at_ms);
-                multi_key::reply_combined(combine, &entries, reply);
-            }
-            Many::Sort(ref sort) => {
-                sort::reply(sort, &|key| self.lookup(db, key, at_ms), at_ms, reply);
-            }
-            Many::CountElements { keys } => {
-                hyperloglog_ops::reply_to_count(&self.entries(db, keys, at_ms), reply);
-            }
-            Many::Keys { pattern } => put_keys(&self.keys(db, pattern, at_ms), reply),
-            Many::Scan {
-                cursor,
-                pattern,
-                count,
-                of_type,
-            } => {
-                let wanted = (pattern, of_type);
-                self.scan(db, cursor, wanted, count, at_ms, reply);
-            }
-            Many::RandomKey => self.random_key(db, random(), at_ms, reply),
-            Many::DbSize => reply.count(self.size(db)),
-            Many::CountKeysInSlot { slot } => {
-                reply.count(self.keys_of_slot(slot, usize::MAX, at_ms).len());
-            }
-            Many::GetKeysInSlot { slot, count } => {
-                put_keys(&self.keys_of_slot(slot, count, at_ms), reply);
-            }
-            Many::Set { .. }
-            | Many::Rename { .. }
-            | Many::Copy { .. }
-            | Many::Move { .. }
-            | Many::Restore { .. }
-            | Many::BitOp { .. }
-            | Many::MoveMember { .. }
-            | Many::MoveElement { .. }
-            | Many::PopFirst { .. }
-            | Many::StoreRange { .. }
-            | Many::StorePlaces { .. }
-            | Many::MergeElements { .. }
-            | Many::ReadGroup(_)
-            | Many::Flush
-            | Many::FlushDatabase
-            | Many::SwapDatabases { .. } => unreachable!("commands that write are proposed"),
-        }
-    }
-
-    fn find(
-        &mut self,
-        what: Counted,
-        (db, key): (u8, &[u8]),
-        at_ms: u64,
-        changes: &mut KeyChanges,
-    ) -> bool {
-        let found = self.exists(db, key, at_ms);
-        let action = match what {
-            Counted::Touch => Action::Touch,
-            Counted::Exists | Counted::Del => Action::Exists,
-        };
-        let mut unread = Vec::new();
-        let mut reply = Reply::discarded(&mut unread);
-        self.read_one(&Op { db, key, action }, at_ms, &mut reply, changes);
-        found
-    }
-
-    /// `wanted`: a pattern and the name of a type; `count`: about how many keys.
-    fn scan(
-        &self,
-        db: u8,
-        cursor: u64,
-        (pattern, of_type): (Option<&[u8]>, Option<&[u8]>),
-        count: usize,
-        at_ms: u64,
-        reply: &mut Reply<'_>,
-    ) {
-        let mut found: Vec<Box<[u8]>> = Vec::new();
-        let glob = pattern.map(Glob::new);
-        let mut seen = 0;
-        let mut shard = usize::from(cursor_shard(cursor));
-        // A forwarded SCAN reads one shard; its next cursor names the shard after that one all the same.
-        let end = self.range().end;
-        let mut position = cursor >> CURSOR_SHARD_BITS;
-        while shard < end && seen < count {
-            let store = self.shards[shard].store().get(db);
-            position = store.map_or(0, |store| {
-                store.scan(position, count - seen, at_ms, &mut |key| {
-                    seen += 1;
-                    if glob.as_ref().is_none_or(|glob| glob.matches(key)) {
-                        found.push(key.into());
-                    }
-                })
-            });
-            if let (Some(name), Some(store)) = (of_type, store) {
-                let is_wanted = |entry: Entry<'_>| entry.encoding.value_type().is_named(name);
-                found.retain(|key| store.lookup(key, at_ms).is_some_and(is_wanted));
-            }
-            shard += usize::from(position == 0);
-        }
-        let next = match shard >= self.data_shards {
-            true => 0,
-            false => position << CURSOR_SHARD_BITS | shard as u64,
-        };
-        reply.array(2);
-        reply.bulk(itoa::Buffer::new().format(next).as_bytes());
-        reply.array(found.len());
-        found.iter().for_each(|key| reply.bulk(key));
-    }
-
-    fn random_key(&self, db: u8, random: u64, at_ms: u64, reply: &mut Reply<'_>) {
-        let range = self.range();
-        let total = self.sizes(db, range.clone())[0] as u64;
-        let mut nth = random.checked_rem(total).unwrap_or(0);
-        let shards = &self.shards[range];
-        let first = shards.iter().position(|shard| {
-            let len = shard.store().get(db).map_or(0, Store::len) as u64;
-            let is_here = nth < len;
-            nth = nth.saturating_sub(len);
-            is_here
-        });
-        // If a shard holds only expired keys, the next one with a live key is used.
-        let in_order = (0..shards.len()).map(|step| (first.unwrap_or(0) + step) % shards.len());
-        let key = in_order.into_iter().find_map(|shard| {
-            let store = shards[shard].store().get(db)?;
-            store.random_key(random.rotate_left(17), at_ms)
-        });
-        reply.bulk_or_nil(key);
     }
 }

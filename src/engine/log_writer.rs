@@ -342,7 +342,7 @@ impl WriteJob {
     }
 }
 
-impl<T: 'static> Engine<T> {
+impl<T: Default + 'static> Engine<T> {
     /// Starts to use a log whose first record is in `segment`.
     pub(super) fn open_log(&mut self, wal: Wal, segment: u64, last_indices: &[(u16, u64)]) {
         self.log.segments.note(segment, last_indices);

@@ -1,24 +1,23 @@
 //! The engine: all shards of a node, their log and their snapshots. It names no client, no connection and no socket.
 //!
 //! ```text
-//!   caller ── push(command) ─▶ batches ─▶ Raft ─▶ log record of all shards ─▶ disk
-//!     ▲                                    │ ▲ messages                        │ persisted
-//!     └── Event::Finished(commands) ◀── committed ◀─────────────────────────────┘
+//!   caller ─ execute ─▶ store, open entries ─▶ Raft ─▶ log record of all shards ─▶ disk
+//!     ▲    └ hold ────▶ batch                   │ ▲ messages                        │ persisted
+//!     └──── Event::Finished(held) ◀─────── committed ◀──────────────────────────────┘
 //! ```
 //!
 //! The engine does no I/O on the caller's thread beyond small writes, reads no clock and never calls up. Like etcd
 //! raft's `Ready`, [`Engine::poll`] returns one [`Event`] at a time, and the caller acts on it before it polls again.
 //! Work for other threads is an event too: the caller runs the [`Job`] and gives its result to [`Engine::complete`].
 //!
-//! A write is answered when it is as durable as `--sync` demands, on a majority of its shard's replicas, and applied.
-//! Everything that arrives while a record is being written goes into the next record: one sync carries the writes of
-//! many clients (group commit). The record holds the data of all shards, so that a command over several shards of a
-//! standalone node is in the log completely or not at all. Reads do not wait: they see what has been applied; in a
-//! cluster only while the leader's lease is valid.
+//! A write is executed at once, and its reply is held until it is as durable as `--sync` demands, on a majority of its
+//! shard's replicas. If that fails, it is undone. Everything that is executed while a record is being written goes into
+//! the next record: one sync carries the writes of many clients (group commit). The record holds the data of all
+//! shards, so that a command over several shards of a standalone node is in the log completely or not at all.
 //!
 //! - [`keyspace`]: the shards, and which one holds a key.
-//! - [`proposal`]: from commands to changes in the log.
-//! - [`batches`]: commands that wait for the log.
+//! - [`interpreter`]: from data commands to operations on single keys.
+//! - [`batches`]: what waits for the log.
 //! - [`clock`]: the time by which keys expire.
 //! - [`log_writer`]: records on their way to the disk.
 //! - [`snapshots`]: snapshots and backups.
@@ -28,11 +27,12 @@
 pub mod batches;
 mod clock;
 pub mod eviction;
+pub mod interpreter;
 pub mod keyspace;
 pub mod log_writer;
-mod overlay;
-pub mod proposal;
+
 pub mod recovery;
+mod shard_sets;
 pub mod snapshots;
 
 use std::collections::VecDeque;
@@ -48,7 +48,7 @@ use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{META, shard_name};
 
-use batches::{Batches, Committed, PendingCommand};
+use batches::{Batch, Batches, Outcome};
 use clock::Clock;
 use keyspace::{DbKey, KeyChanges, Keyspace};
 use log_writer::LogWriter;
@@ -84,19 +84,6 @@ pub struct Job<T> {
     pub run: Box<dyn FnOnce() -> Completion<T> + Send>,
 }
 
-/// The result of a batch of commands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
-    /// The changes are committed: the caller applies them and answers.
-    Committed,
-    /// Rejected because the disk is full. Nothing was done.
-    NoSpace,
-    /// Another node leads the shard. Nothing was done.
-    NotLeader,
-    /// Another node leads the shard and may have committed the changes.
-    Unknown,
-}
-
 /// A log entry that is applied.
 pub struct AppliedEntry {
     /// Number of the shard.
@@ -119,11 +106,8 @@ pub enum Event<T> {
     WakeAt(Nanos),
     /// Call [`Engine::continue_snapshot`] in the next turn.
     ContinueSnapshot,
-    /// Finish commands: apply their changes if they are committed, and answer.
-    Finished(Vec<PendingCommand<T>>, Outcome),
-    /// Acknowledge the commands with [`PendingCommand::ack_on_leader`], then [give them back](Batches::put_back) to the
-    /// batch with this key.
-    Persisted(usize, Vec<PendingCommand<T>>),
+    /// A batch has ended: release or replace what it holds.
+    Finished(T, Outcome),
     /// An entry of a shard is applied. Only while [`Engine::reports_entries`] is set.
     Applied(AppliedEntry),
     /// The cluster map in the meta shard has changed.
@@ -164,11 +148,11 @@ impl InflightRecord {
     }
 }
 
-/// All shards of a node, their log and their snapshots. `T` is the caller's ticket for a command.
+/// All shards of a node, their log and their snapshots. `T` is what the caller holds back for a batch.
 pub struct Engine<T> {
     /// The shards.
     pub keyspace: Keyspace,
-    /// Commands that wait for the log.
+    /// What waits for the log.
     pub batches: Batches<T>,
     /// The log writer.
     pub log: LogWriter,
@@ -180,18 +164,18 @@ pub struct Engine<T> {
     pub reports_entries: bool,
     startup: Startup,
     record: InflightRecord,
-    /// Shards with committed entries to apply; true: the last pass, after which the shard is finished.
-    applying: VecDeque<(usize, bool)>,
     events: VecDeque<Event<T>>,
     clock: Clock,
     hash_seed: HashSeed,
 }
 
-impl<T: 'static> Engine<T> {
+impl<T: Default + 'static> Engine<T> {
     /// An engine without keys that persists nothing.
     pub fn new(keyspace: Keyspace, hash_seed: HashSeed) -> Engine<T> {
+        let mut batches = Batches::default();
+        batches.set_shards(keyspace.shards().len());
         Engine {
-            batches: Batches::new(keyspace.shards().len()),
+            batches,
             keyspace,
             log: LogWriter::none(),
             snapshots: Snapshots::none(),
@@ -205,7 +189,7 @@ impl<T: 'static> Engine<T> {
                 since: 0,
                 commands: 0,
             },
-            applying: VecDeque::new(),
+
             events: VecDeque::new(),
             clock: Clock::default(),
             hash_seed,
@@ -217,7 +201,7 @@ impl<T: 'static> Engine<T> {
         self.clock.at_ms
     }
 
-    /// Whether a key no longer exists, or the time until which its fields exist has passed.
+    /// Whether a key no longer exists after all writes so far, or the time until which its fields exist has passed.
     pub fn has_expired(&self, (db, key): &DbKey, until_ms: u64) -> bool {
         let at_ms = self.at_ms();
         at_ms > until_ms || !self.keyspace.exists(*db, key, at_ms)
@@ -239,6 +223,10 @@ impl<T: 'static> Engine<T> {
 
     /// Sets the present time, once per turn: this node's own clocks, and the Unix time that is valid in its cluster.
     pub fn set_time(&mut self, now: Nanos, wall_ms: u64, unix_ms: u64) {
+        // Entries that are not committed have this time already.
+        if !self.batches.is_empty() || self.keyspace.has_open() {
+            self.clock.keep(self.clock.at_ms);
+        }
         self.clock.set(now, wall_ms, unix_ms);
         // Reads of a standalone node remove expired keys. In a cluster only time stamps in the log do.
         if !self.batches.is_split() && !self.is_loading() {
@@ -274,7 +262,38 @@ impl<T: 'static> Engine<T> {
     /// Whether no command is pending and the log is at rest.
     pub fn is_at_rest(&self) -> bool {
         let has_record = !self.record.open.is_empty() || self.record.writing.is_some();
-        self.batches.is_empty() && !has_record && self.log.is_at_rest()
+        self.batches.is_empty() && !self.keyspace.has_open() && !has_record && self.log.is_at_rest()
+    }
+
+    /// The batch with the latest uncommitted writes of a shard, to which the caller adds this many commands and bytes.
+    /// `None` if there are no such writes.
+    #[inline]
+    pub fn hold(&mut self, shard: u16, commands: usize, bytes: usize) -> Option<&mut Batch<T>> {
+        let index = self.keyspace.index_of(shard);
+        let is_open = match self.batches.is_split() {
+            true => self.keyspace.shards()[index].has_open_entry(),
+            false => self.keyspace.has_open(),
+        };
+        self.batches.add(index, is_open, commands, bytes)
+    }
+
+    /// Whether a shard has no batch.
+    pub fn is_idle(&self, shard: u16) -> bool {
+        let index = self.keyspace.index_of(shard);
+        !self.batches.is_busy(index) && !self.keyspace.shards()[index].has_open_entry()
+    }
+
+    /// Bytes of uncommitted entries, their undo records, and what is held for them.
+    #[inline]
+    pub fn uncommitted_bytes(&self) -> usize {
+        self.keyspace.uncommitted_bytes() + self.batches.bytes()
+    }
+
+    /// What the next batch holds that waits for this node's log only, if that has its entries.
+    pub fn next_persisted(&mut self) -> Option<&mut T> {
+        let shards = self.keyspace.shards();
+        self.batches
+            .next_persisted(|shard, index| index <= shards[shard].persisted_index())
     }
 
     /// Writes since all shards were last saved.
@@ -401,72 +420,41 @@ impl<T: 'static> Engine<T> {
             if let Some(event) = self.events.pop_front() {
                 return Some(event);
             }
-            if self.is_loading() {
-                return None;
-            }
-            let has_progress = match self.applying.is_empty() {
-                true => self.advance(),
-                false => self.apply_committed(),
-            };
-            if !has_progress {
+            if self.is_loading() || !self.advance() {
                 return None;
             }
         }
     }
 
-    /// Moves pending commands on. Returns true if there was anything to do.
+    /// Moves the batches on. Returns true if there was anything to do.
     fn advance(&mut self) -> bool {
-        self.finish_stalled_reads();
+        for shard in self.keyspace.take_undone() {
+            if self.batches.is_split() {
+                self.discard_open(shard, Outcome::NotLeader);
+            }
+        }
         let has_proposed = self.propose_batches();
         let has_processed = self.process_ready();
         let has_written = self.write_record();
-        self.report_persisted();
         let committed = self.keyspace.take_committed();
-        // A batch over several shards is finished by its last entry. The entries after the others are applied in a
-        // second pass.
-        for is_last_pass in [false, true] {
-            for &shard in &committed {
-                self.applying.push_back((shard, is_last_pass));
-            }
+        committed.iter().for_each(|&shard| self.apply_shard(shard));
+        let has_progress = has_proposed || has_processed || has_written || !committed.is_empty();
+        if has_progress {
+            self.keyspace.count_uncommitted();
         }
-        has_proposed
-            || has_processed
-            || has_written
-            || !committed.is_empty()
-            || !self.events.is_empty()
+        has_progress || !self.events.is_empty()
     }
 
-    fn finish(&mut self, commands: Vec<PendingCommand<T>>, outcome: Outcome) {
-        if !commands.is_empty() {
-            self.events.push_back(Event::Finished(commands, outcome));
-        }
+    /// Ends the open batch of a shard, whose writes were undone.
+    fn discard_open(&mut self, shard: usize, outcome: Outcome) {
+        let held = self.batches.discard_open(shard);
+        self.events.push_back(Event::Finished(held, outcome));
     }
 
-    /// Finishes reads that waited until this node knows that it still leads their shard.
-    fn finish_stalled_reads(&mut self) {
-        for shard in self.batches.stalled_shards() {
-            let number = self.keyspace.shards()[shard].number();
-            let is_leader = self.keyspace.is_leader(number);
-            if is_leader && !self.keyspace.can_read(number, self.clocks(self.clock.now)) {
-                continue;
-            }
-            // Another leader may commit the batches after a read, which must not see them.
-            let last = self.batches.last_serial(shard);
-            let is_due = |serial| is_leader || serial >= last;
-            let reads = self.batches.take_stalled_reads(shard, is_due);
-            let outcome = if is_leader {
-                Outcome::Committed
-            } else {
-                Outcome::NotLeader
-            };
-            self.finish(reads, outcome);
-        }
-    }
-
-    /// Proposes the commands that have gathered, unless a record is being written or the batch is held.
+    /// Proposes the open entries, unless a record is being written or the batch is delayed.
     fn propose_batches(&mut self) -> bool {
         let is_ready = self.record.writing.is_none() && self.log.is_ready();
-        if !self.batches.has_open() || !is_ready || self.batches.is_held(self.clock.now) {
+        if !self.keyspace.has_open() || !is_ready || self.batches.is_delayed(self.clock.now) {
             return false;
         }
         let has_room =
@@ -475,66 +463,31 @@ impl<T: 'static> Engine<T> {
                 Room::Soon => return false,
                 Room::None => false,
             };
-        if !has_room {
-            self.keyspace.rollback_all();
-        }
-        for lane in self.batches.take_busy() {
-            let commands = self.batches.take_lane(lane);
-            match has_room {
-                true => self.propose_lane(lane, commands),
-                false => self.finish(commands, Outcome::NoSpace),
+        let shards = self.keyspace.close_batch();
+        let shards_per_lane = if self.batches.is_split() {
+            1
+        } else {
+            shards.len()
+        };
+        for of_lane in shards.chunks(shards_per_lane.max(1)) {
+            if !has_room {
+                of_lane
+                    .iter()
+                    .for_each(|&shard| self.keyspace.undo_open(shard));
+                self.discard_open(of_lane[0], Outcome::NoSpace);
+                continue;
+            }
+            let propose = |&shard: &usize| Some((shard, self.keyspace.propose(shard)?));
+            match of_lane.iter().map(propose).collect() {
+                Some(entries) => {
+                    failpoint::reach(Point::BatchProposed);
+                    self.batches.propose(of_lane[0], entries);
+                }
+                // Raft accepts nothing while the leadership is being transferred.
+                None => self.discard_open(of_lane[0], Outcome::NotLeader),
             }
         }
         true
-    }
-
-    fn propose_lane(&mut self, lane: usize, commands: Vec<PendingCommand<T>>) {
-        let at_ms = self.clock.at_ms;
-        if !self.batches.is_split() {
-            let entries = self.keyspace.propose_entries(at_ms);
-            return match entries.is_empty() {
-                true => self.finish_reads(lane, commands),
-                false => self.begin_batch(commands, &entries),
-            };
-        }
-        if !self.keyspace.shards()[lane].is_leader() {
-            self.keyspace.rollback_shard(lane);
-            return self.finish(commands, Outcome::NotLeader);
-        }
-        let has_changes = self.keyspace.shards()[lane].has_open_entry();
-        let entries = self.keyspace.propose_entry(lane, at_ms);
-        match entries.is_empty() {
-            // Raft accepts nothing while the leadership is being transferred.
-            true if has_changes => self.finish(commands, Outcome::NotLeader),
-            true => self.finish_reads(lane, commands),
-            false => self.begin_batch(commands, &entries),
-        }
-    }
-
-    fn begin_batch(
-        &mut self,
-        commands: Vec<PendingCommand<T>>,
-        entries: &[keyspace::progress::ProposedEntry],
-    ) {
-        failpoint::reach(Point::BatchProposed);
-        self.batches.begin(commands, entries);
-    }
-
-    /// Commands that change nothing finish after the pending batches of their lane; without any, at once, if this node
-    /// knows that it still leads the shard.
-    fn finish_reads(&mut self, lane: usize, commands: Vec<PendingCommand<T>>) {
-        let Err(commands) = self.batches.join(lane, commands) else {
-            return;
-        };
-        let can_read = !self.batches.is_split() || {
-            let number = self.keyspace.shards()[lane].number();
-            let clocks = self.clocks(self.clock.now);
-            !self.batches.has_stalled_reads(number) && self.keyspace.can_read(number, clocks)
-        };
-        match can_read {
-            true => self.finish(commands, Outcome::Committed),
-            false => self.batches.stall(lane, commands),
-        }
     }
 
     /// Lets Raft process proposals, messages and persisted entries.
@@ -564,11 +517,13 @@ impl<T: 'static> Engine<T> {
         }
     }
 
-    /// Fails all commands that wait for entries of a shard: this node cannot learn their outcome.
+    /// Ends all batches that wait for entries of a shard which this node no longer leads: it cannot learn their outcome.
     pub fn fail_pending(&mut self, shard: u16) {
         let index = self.keyspace.index_of(shard);
-        let commands = self.batches.remove_all(index);
-        self.finish(commands, Outcome::Unknown);
+        while let Some(held) = self.batches.give_up(index) {
+            self.events
+                .push_back(Event::Finished(held, Outcome::Unknown));
+        }
     }
 
     /// Hands the open record to the log writer, if that is ready.
@@ -583,7 +538,7 @@ impl<T: 'static> Engine<T> {
             return false;
         }
         (self.record.writing, self.record.since) = (Some(number), self.clock.now);
-        self.record.commands = self.batches.proposed();
+        self.record.commands = self.batches.proposed_commands();
         let last_indices = self.keyspace.begin_write();
         let is_vote = self.keyspace.take_has_vote();
         failpoint::reach(Point::RecordSubmitted);
@@ -602,96 +557,37 @@ impl<T: 'static> Engine<T> {
         if let Some(sync_ns) = self.log.sync_ns()
             && let Some(until) = self
                 .batches
-                .hold(self.record.commands, self.clock.now, sync_ns)
+                .delay(self.record.commands, self.clock.now, sync_ns)
         {
             self.events.push_back(Event::WakeAt(until));
         }
     }
 
-    /// Reports batches whose entries this node's log has, if their clients wait for this node only.
-    fn report_persisted(&mut self) {
-        let shards = self.keyspace.shards();
-        let is_persisted = |shard: usize, index| index <= shards[shard].persisted_index();
-        while let Some((batch, commands)) = self.batches.take_ack_on_leader(is_persisted) {
-            self.events.push_back(Event::Persisted(batch, commands));
-        }
-    }
-
-    /// Applies committed entries until the caller has to act.
-    fn apply_committed(&mut self) -> bool {
-        while let Some(&(shard, is_last_pass)) = self.applying.front() {
-            if self.apply_shard(shard) {
-                return true;
-            }
-            self.applying.pop_front();
-            if is_last_pass {
-                failpoint::reach(Point::ShardApplied);
-                self.keyspace.finish_apply(shard);
-                let shard = &self.keyspace.shards()[shard];
-                let (at_ms, is_meta) = (shard.applied().at_ms, shard.number() == META);
-                // Keys expire no earlier than in the log.
-                self.clock.keep(at_ms);
-                if is_meta {
-                    self.events.push_back(Event::MapChanged);
-                }
-            }
-        }
-        true
-    }
-
-    /// Applies committed entries of a shard. Returns true if the caller has to apply the next one.
-    fn apply_shard(&mut self, shard: usize) -> bool {
-        while let Some((index, term)) = self.keyspace.next_committed(shard) {
-            if self.reports_entries {
-                self.report_entry(shard);
+    /// Applies the committed entries of a shard, and ends the batches that wait for them.
+    fn apply_shard(&mut self, index: usize) {
+        while let Some(entry) = self.keyspace.shards()[index].next_committed() {
+            let at = (entry.term, entry.index);
+            if self.reports_entries && !entry.is_members {
+                self.events.push_back(Event::Applied(AppliedEntry {
+                    shard: self.keyspace.shards()[index].number(),
+                    index: entry.index,
+                    term: entry.term,
+                    at_ms: entry.at_ms,
+                    changes: entry.changes.clone(),
+                }));
             }
             failpoint::reach(Point::EntryCommitted);
-            match self.batches.on_committed(shard, index, term) {
-                Committed::Unawaited => self.keyspace.apply_entry(shard, &mut self.changes),
-                Committed::Incomplete => return false,
-                Committed::Superseded(commands) => {
-                    self.finish(commands, Outcome::NotLeader);
-                    return true;
-                }
-                Committed::Finished(commands, proposed) => {
-                    self.finish_batch(shard, commands, proposed, term);
-                    return true;
-                }
-            }
+            self.keyspace.apply_entry(index, &mut self.changes);
+            let end = |held, outcome| self.events.push_back(Event::Finished(held, outcome));
+            self.batches.on_applied(index, at, end);
         }
-        false
-    }
-
-    fn report_entry(&mut self, shard: usize) {
-        let shard = &self.keyspace.shards()[shard];
-        let entry = shard.next_entry().filter(|entry| !entry.is_members);
-        let applied = entry.map(|entry| AppliedEntry {
-            shard: shard.number(),
-            index: entry.index,
-            term: entry.term,
-            at_ms: entry.at_ms,
-            changes: entry.changes.clone(),
-        });
-        self.events.extend(applied.map(Event::Applied));
-    }
-
-    /// Finishes a batch whose entries are committed. Its first `proposed` commands precede the entries in the log. The
-    /// reads after them are valid as long as this node leads: only earlier writes can have been acknowledged.
-    fn finish_batch(
-        &mut self,
-        lane: usize,
-        mut commands: Vec<PendingCommand<T>>,
-        proposed: usize,
-        term: u64,
-    ) {
-        if commands.len() > proposed && self.batches.is_split() {
-            let number = self.keyspace.shards()[lane].number();
-            let clocks = self.clocks(self.clock.now);
-            if !self.keyspace.can_read_at_term(number, term, clocks) {
-                let later = commands.split_off(proposed);
-                self.batches.stall(lane, later);
-            }
+        failpoint::reach(Point::ShardApplied);
+        self.keyspace.finish_apply(index);
+        let shard = &self.keyspace.shards()[index];
+        // Keys expire no earlier than in the log.
+        self.clock.keep(shard.applied().at_ms);
+        if shard.number() == META {
+            self.events.push_back(Event::MapChanged);
         }
-        self.finish(commands, Outcome::Committed);
     }
 }

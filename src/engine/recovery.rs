@@ -322,7 +322,7 @@ impl FirstRecord {
     }
 }
 
-impl<T: 'static> Engine<T> {
+impl<T: Default + 'static> Engine<T> {
     /// Starts to load a data directory. Ends with [`Event::Loaded`] or [`Event::Fatal`].
     pub fn load(&mut self, files: Files, options: LoadOptions, now: Nanos) {
         self.clock.now = now;

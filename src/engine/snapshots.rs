@@ -306,7 +306,7 @@ fn remove_older(disk: &dyn Disk, shard: u16, index: u64) -> io::Result<()> {
     disk.sync(DIRECTORY)
 }
 
-impl<T: 'static> Engine<T> {
+impl<T: Default + 'static> Engine<T> {
     /// Queues snapshots that are due and starts the next one.
     pub(super) fn tick_snapshots(&mut self, policy: &Policy) {
         if self.snapshots.files.is_some() && !self.is_loading() {

@@ -15,6 +15,7 @@ use crate::command::table;
 use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
+use crate::testing::buggify::{self, Size};
 use crate::wire::reply::ReplyFormat;
 
 use super::login::Login;
@@ -131,18 +132,19 @@ pub struct Modes {
 pub struct PendingReplies {
     /// Number of commands without a reply.
     pub count: u32,
-    /// Whether a write may be among them.
+    /// Whether one of them may write, or see uncommitted writes.
     pub has_writes: bool,
     /// Bytes of their requests and, estimated, of the replies to reads among them.
     pub bytes: usize,
-    /// Bytes of the longest request.
-    pub longest: usize,
+
     /// Expected length of the reply to a forwarded read, according to the last ones.
     pub forwarded_reply_bytes: Option<usize>,
     /// Their order.
     pub queue: ReplyQueue,
     /// The reply to a WAIT in a cluster, which CLIENT UNBLOCK can send earlier.
     pub wait: Option<PendingReply>,
+    /// The database that a forwarded transaction selects if it runs.
+    pub selected: Option<u8>,
     /// Whether the session waits for a [`Message::Drained`](super::message::Message::Drained).
     pub notify_when_drained: bool,
     /// Replies that the front end of the client has to convert; `None` if they are sent as they are.
@@ -159,6 +161,24 @@ pub struct Unconverted {
 }
 
 impl PendingReplies {
+    /// Whether no further command may run before these replies are sent.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        let count_max = buggify::size(Size::PendingReplies, PENDING_MAX);
+        self.count as usize >= count_max || self.bytes >= PENDING_BYTES_MAX
+    }
+
+    /// Keeps bytes until the replies before them are sent. Returns false if there are none.
+    pub fn keep_behind(&mut self, bytes: &[u8]) -> bool {
+        let is_behind = self.queue.next_number() < self.queue.assigned();
+        if is_behind {
+            let number = self.queue.assign();
+            self.queue.keep(number, bytes);
+            self.bytes += bytes.len() + size_of::<Vec<u8>>();
+        }
+        is_behind
+    }
+
     /// Expected length of the reply to a forwarded read: this node does not know the value.
     pub fn expected_reply_bytes(&self) -> usize {
         let expected = self.forwarded_reply_bytes.unwrap_or(UNKNOWN_REPLY_BYTES);
@@ -181,6 +201,10 @@ pub struct Watched {
     pub is_broken: bool,
 }
 
+/// Commands of one client that may be pending.
+const PENDING_MAX: usize = 4_096;
+/// Bytes of their requests and replies.
+const PENDING_BYTES_MAX: usize = 1 << 20;
 /// Expected length of the first reply to a forwarded read, in bytes.
 const UNKNOWN_REPLY_BYTES: usize = 64 << 10;
 /// Minimum expected length of such replies, in bytes: a long one may follow many short ones.

@@ -5,17 +5,17 @@ use std::io;
 use crate::command::id::CommandId;
 use crate::command::spec::flag;
 use crate::command::table;
-use crate::engine::keyspace::keys::KeysScan;
+use crate::engine::interpreter::{Interpreter, Scope};
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
-use crate::wire::reply::Reply;
+use crate::wire::reply::{Reply, ReplyFormat};
 
 use super::client::Client;
 use super::client::ReplyMode;
-use super::latches::Holder;
+use super::held::{FORWARDED, SILENT, Ticket};
 use super::message::{Message, TaskResult};
-use super::peers::frames::ANY;
+
 use super::peers::request::PendingReply;
 use super::{Node, output};
 
@@ -30,8 +30,7 @@ pub enum Flow {
     Wait(Wait),
     /// CLIENT PAUSE: nothing was done. The command is retried when the pause ends.
     Paused,
-    /// The keys are latched, or the hash of a password is being computed: nothing was done. The command is retried when
-    /// they are free, or when the hash is known.
+    /// The command has to wait for a leader, a lease, memory or the hash of a password: nothing was done. It is retried.
     Locked,
     /// Nothing was done. The command is retried when all pending replies of the client are sent.
     Drain,
@@ -102,8 +101,8 @@ pub struct ForwardedCommand {
     pub id: u64,
     /// The shard that the command is restricted to.
     pub shard: u16,
-    /// Whether it leaves the access time of keys unchanged.
-    pub no_touch: bool,
+    /// Whether this node has forwarded it to itself.
+    pub is_own: bool,
     /// Whether its client waits for the leader only.
     pub ack_on_leader: bool,
     /// Whether its client may wait for a write.
@@ -112,19 +111,29 @@ pub struct ForwardedCommand {
     pub client: u64,
 }
 
-/// How a request is accounted for.
+/// What the leader does for a blocking command without an element.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Attempt {
+    /// It waits, and executes the command when there is one.
+    #[default]
+    Wait,
+    /// It waits, and notifies the node of the client, which is of an earlier version.
+    Notify,
+    /// It replies with nil, and executes nothing: the command has waited long enough.
+    Withdraw,
+}
+
+/// The present request.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct RequestCost {
+pub struct Request {
     /// Its length in bytes; 0 after it was added to the pending ones.
     pub bytes: usize,
-    /// Whether it is timed individually.
-    pub is_timed: bool,
-    /// The place of its reply, if it has waited for elements.
-    pub reserved: Option<PendingReply>,
     /// Its id, with which it may be repeated at another leader.
     pub id: Option<u64>,
     /// Whether it may have been executed before.
     pub is_repeated: bool,
+    /// The kind of attempt, if it blocks.
+    pub attempt: Attempt,
 }
 
 /// What a command that only reports can see.
@@ -147,34 +156,31 @@ pub struct Context<'c, 'n, 'o> {
     pub reply: Reply<'o>,
     /// The connection of the client, or the link of the node that forwarded the command.
     pub conn: ConnId,
-    /// Whether EXEC is running queued commands: none of them may wait, and messages pushed to the same client are
+    /// Whether EXEC or a script is running commands: none of them may wait, and messages pushed to the same client are
     /// gathered in `pushed` until the array of replies is complete.
     pub in_transaction: bool,
+    /// Whether a script is running commands.
+    pub in_script: bool,
     /// The database of the present command.
     pub db: u8,
-    /// How the present request is accounted for.
-    pub request: RequestCost,
+    /// The present request.
+    pub request: Request,
     /// Whether a person may have typed the command: errors then explain more than Redis's.
     pub is_typed: bool,
     /// Messages to send after the reply of EXEC.
     pub pushed: Vec<u8>,
     /// The forwarded command, if it is one.
     pub forwarded: Option<ForwardedCommand>,
-    /// Number and flags of the present command if it is in a batch.
-    pub ticket: Option<(u64, u8)>,
-    /// What remains to be done for the present command, which reads.
-    pub later: Option<Later>,
-}
-
-/// Computes a reply.
-pub type Work = Box<dyn FnOnce(&mut Reply<'_>) + Send>;
-
-/// The long part of a command that reads.
-pub enum Later {
-    /// Compute the reply on another thread.
-    Job(Work),
-    /// Search keys.
-    Keys(Box<KeysScan>),
+    /// Where the reply goes, if the command runs again without its session.
+    pub ticket: Option<Ticket>,
+    /// The scope of the present unit.
+    pub scope: Scope,
+    /// [`Keyspace::logged`](crate::engine::keyspace::Keyspace::logged) when the unit began.
+    pub logged: u64,
+    /// The error of the unit, if it has exceeded a limit and must be undone.
+    pub abort: Option<&'static str>,
+    /// Whether the reply to the last unit was moved to a batch.
+    pub is_held: bool,
 }
 
 impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
@@ -192,13 +198,80 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             conn,
             in_transaction: false,
             db: 0,
-            request: RequestCost::default(),
+            in_script: false,
+            request: Request::default(),
             is_typed: false,
             pushed: Vec::new(),
             forwarded: None,
             ticket: None,
-            later: None,
+            scope: Scope::default(),
+            logged: 0,
+            abort: None,
+            is_held: false,
         }
+    }
+
+    /// The context of a command that runs again without its session. It replies into `out`.
+    pub fn resumed(
+        node: &'c mut Node,
+        net: &'c mut Net<'n, Node>,
+        out: &'o mut Vec<u8>,
+        ticket: Ticket,
+    ) -> Context<'c, 'n, 'o> {
+        let reply =
+            Reply::new(out, ticket.format).with_bytes_max(node.config.options.output_bytes_max);
+        let mut ctx = Context::new(node, net, reply, ticket.conn);
+        (ctx.db, ctx.request.id, ctx.ticket) = (ticket.db, ticket.id, Some(ticket));
+        ctx
+    }
+
+    /// The interpreter of data commands for the present unit, and the reply.
+    #[inline]
+    pub fn interpreter(&mut self) -> (Interpreter<'_>, &mut Reply<'o>) {
+        let (time, engine) = (self.node.engine.time(), &mut self.node.engine);
+        let interpreter = Interpreter {
+            keyspace: &mut engine.keyspace,
+            changes: &mut engine.changes,
+            db: self.db,
+            time,
+            scope: self.scope,
+        };
+        (interpreter, &mut self.reply)
+    }
+
+    /// Where the reply to the present command goes. For a client of this node, the caller assigns the number.
+    #[inline]
+    pub fn ticket(&mut self, command: CommandId, shard: u16) -> Ticket {
+        if let Some(ticket) = self.ticket {
+            return ticket;
+        }
+        let (number, flags) = match self.forwarded {
+            Some(forwarded) => (forwarded.id, FORWARDED),
+            None => (
+                0,
+                if self.client().modes.replies == ReplyMode::On {
+                    0
+                } else {
+                    SILENT
+                },
+            ),
+        };
+        Ticket {
+            conn: self.conn,
+            number,
+            format: self.reply.format(),
+            command,
+            db: self.db,
+            shard,
+            flags,
+            id: self.request.id,
+        }
+    }
+
+    /// Whether the present command runs for a client of this node, in its session.
+    #[inline]
+    pub fn is_in_session(&self) -> bool {
+        self.forwarded.is_none() && self.ticket.is_none()
     }
 
     /// Runs `task` on another thread; the client waits for its result.
@@ -220,14 +293,6 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
         Flow::Continue
     }
 
-    /// The holder of latches for the present command.
-    pub fn latch_holder(&self) -> Holder {
-        Holder {
-            conn: self.conn,
-            shard: self.forwarded.map_or(ANY, |forwarded| forwarded.shard),
-        }
-    }
-
     /// Reserves the place of the reply to the present command, which follows later.
     pub fn reserve_reply(&mut self, command: CommandId) -> PendingReply {
         let bytes = std::mem::take(&mut self.request.bytes);
@@ -235,10 +300,13 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
         let client = self.client();
         client.pending.count += 1;
         client.pending.bytes += bytes;
-        match table::spec(command).is(flag::READONLY) {
-            true => client.pending.bytes += client.pending.expected_reply_bytes(),
-            false => client.pending.has_writes = true,
+        let spec = table::spec(command);
+        if spec.is(flag::READONLY) {
+            client.pending.bytes += client.pending.expected_reply_bytes();
         }
+        // Later reads must not see an earlier state than a command that may see uncommitted writes.
+        let may_see_all = spec.is_on_all_keys() || spec.has_key_patterns() || spec.parser.is_none();
+        client.pending.has_writes |= !spec.is(flag::READONLY) || may_see_all;
         PendingReply {
             conn,
             number: client.pending.queue.assign(),
@@ -268,7 +336,12 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             return;
         }
         if !is_own {
-            self.net.write_to(conn, bytes);
+            // In RESP2, a message must not overtake the reply to the EXEC that has subscribed.
+            let client = self.node.clients.get_mut(conn);
+            let client = client.filter(|client| client.modes.format == ReplyFormat::Resp2);
+            if !client.is_some_and(|client| client.pending.keep_behind(bytes)) {
+                self.net.write_to(conn, bytes);
+            }
         } else if self.in_transaction {
             self.pushed.extend_from_slice(bytes);
         } else {

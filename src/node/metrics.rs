@@ -39,7 +39,7 @@ pub struct CommandStats {
 #[derive(Debug, Default)]
 pub struct Stats {
     by_command: Vec<CommandStats>,
-    /// Commands that ran.
+    /// Commands that ran for clients of this node.
     pub commands: u64,
     /// Commands of clients that another node executed.
     pub forwarded: u64,
@@ -93,14 +93,15 @@ impl Stats {
         }
     }
 
-    fn add_run(&mut self, command: CommandId, count: u64, nanos: u64) {
+    /// Counts calls of a command that took `nanos` together. `is_own`: they are of clients of this node.
+    pub fn add_run(&mut self, (command, is_own): (CommandId, bool), count: u64, nanos: u64) {
         let stats = self.of(command);
         stats.calls += count;
         stats.nanos += nanos;
         let micros = nanos / count.max(1) / 1_000;
         let bucket = (64 - micros.leading_zeros()) as usize;
         stats.histogram[bucket.min(BUCKETS - 1)] += count;
-        self.commands += count;
+        self.commands += if is_own { count } else { 0 };
     }
 }
 
@@ -135,7 +136,8 @@ impl Rate {
 /// The run of commands that is being timed.
 #[derive(Debug, Default)]
 struct Run {
-    command: Option<CommandId>,
+    /// The command, and whether it runs for clients of this node.
+    command: Option<(CommandId, bool)>,
     count: u64,
     since: Nanos,
 }
@@ -161,6 +163,12 @@ pub struct Metrics {
 }
 
 impl Metrics {
+    /// The last reading of the monotonic clock. A session takes one after it has received its requests.
+    #[inline]
+    pub fn clock(&self) -> Nanos {
+        self.run.since
+    }
+
     /// Ends the present run. Returns its duration in nanoseconds.
     pub fn end_run(&mut self, now: Nanos) -> u64 {
         let nanos = now.saturating_sub(self.run.since);
@@ -175,7 +183,9 @@ impl Metrics {
 
 impl Context<'_, '_, '_> {
     /// Counts a command that ran as part of the present run.
+    #[inline]
     pub fn count(&mut self, command: CommandId) {
+        let command = (command, self.forwarded.is_none());
         if self.node.metrics.run.command != Some(command) {
             self.end_run();
             self.node.metrics.run.command = Some(command);

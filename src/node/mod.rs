@@ -1,12 +1,11 @@
-//! The state of one node, and how commands run on it.
+//! The state of one node.
 //!
-//! [`Node`] is shared by all sessions of a reactor. A `SET k v` passes through [`write`] (its changes are proposed to
-//! the engine) and [`answer`] (they are applied and answered); a `GET k` through [`read`]. Everything else here is
-//! state with the operations on it:
+//! [`Node`] is shared by all sessions of a reactor. Commands run in [`exec`](crate::exec); everything here is state with
+//! the operations on it:
 //!
-//! - [`later`], [`combine`]: reads and BITOP that take long. [`script`], [`functions`]: Lua.
-//! - [`client`], [`client_memory`], [`reply_queue`], [`latches`], [`transaction`]: clients, the order of their replies,
-//!   what they wait for.
+//! - [`client`], [`client_memory`], [`reply_queue`], [`answer`], [`transaction`]: clients and the order of their replies.
+//! - [`held`], [`blocked`]: what waits for a commit, and for elements.
+//! - [`functions`]: function libraries. [`memory`]: `maxmemory`.
 //! - [`users`], [`login`], [`passwords`]: their users, rights and passwords.
 //! - [`pubsub`], [`notifications`], [`monitor`], [`tail`]: what clients listen to.
 //! - [`tracking`], [`invalidation`]: what clients have in their caches.
@@ -19,16 +18,17 @@
 //! soon.
 
 pub mod answer;
-pub mod blocking;
+pub mod blocked;
 pub mod client;
 pub mod client_memory;
-pub mod combine;
+
 pub mod context;
 pub mod functions;
+pub mod held;
 pub mod invalidation;
-pub mod latches;
+
 pub mod latency;
-pub mod later;
+
 pub mod login;
 pub mod memory;
 pub mod message;
@@ -43,18 +43,18 @@ pub mod prefetch;
 pub mod process;
 pub mod pubsub;
 pub mod queries;
-pub mod read;
+
 pub mod reply_queue;
 pub mod scan;
-pub mod script;
+
 pub mod slowlog;
 pub mod status;
 pub mod tail;
 pub mod tracking;
 pub mod transaction;
 pub mod users;
-pub mod write;
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::ops::Range;
 
@@ -73,14 +73,14 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::{Nanos, TimerId};
 use crate::script::Scripts;
 use crate::store::HashSeed;
+use crate::wire::reply::Reply;
 use crate::wire::request::Parser;
 
-use blocking::Blocked;
+use blocked::Blocked;
 use client::Clients;
-use latches::Latches;
-use later::Jobs;
+use held::{Held, Notice, Ticket};
 use memory::Memory;
-use message::{Message, TaskResult, Ticket};
+use message::{Message, TaskResult};
 use metrics::Metrics;
 use notifications::EventClasses;
 use passwords::Passwords;
@@ -104,6 +104,8 @@ pub struct Config {
     pub seed: u64,
     /// Clients for which the process has descriptors.
     pub clients_max: usize,
+    /// Bytes of memory that the process may use.
+    pub memory_bytes_max: usize,
 }
 
 /// Progress of a stop.
@@ -161,11 +163,36 @@ pub struct Pause {
     pub timer: TimerId,
 }
 
+/// What a command waits for before it is admitted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stall {
+    /// This node leads the shard, but has not applied the entries of earlier leaders.
+    Log(u16),
+    /// The lease of this shard.
+    Lease(u16),
+    /// The commit of earlier writes, of which there are too many.
+    Commit,
+    /// The next turn.
+    Turn,
+}
+
+/// Computes a reply.
+pub type Work = Box<dyn FnOnce(&mut Reply<'_>) + Send>;
+
+/// Replies to be computed on another thread, one after the other.
+#[derive(Default)]
+pub struct Jobs {
+    /// Those that have not begun.
+    pub waiting: VecDeque<(Ticket, Work)>,
+    /// Whether one is running.
+    pub is_running: bool,
+}
+
 /// Clients that wait for something other than the log.
 #[derive(Default)]
 pub struct Waiting {
-    /// Commands that wait for keys.
-    pub latches: Latches,
+    /// Sessions whose next command is not admitted yet.
+    pub stalled: Vec<(ConnId, Stall)>,
     /// Replies to be computed on another thread.
     pub jobs: Jobs,
     /// The present pause.
@@ -199,6 +226,10 @@ pub struct Listeners {
     pub monitors: Vec<ConnId>,
     /// Clients that follow the log: REPL TAIL.
     pub tails: Tails,
+    /// Whether caches or subscribers, here or on other nodes, need to learn of changed keys.
+    pub wants_changes: bool,
+    /// The notices of the present unit.
+    pub notices: Vec<Notice>,
 }
 
 /// Capacity that a reused buffer keeps, in bytes.
@@ -229,7 +260,7 @@ impl Scratch {
 /// The state of a node.
 pub struct Node {
     /// Shards, log and snapshots.
-    pub engine: Engine<Ticket>,
+    pub engine: Engine<Held>,
     /// Clients.
     pub clients: Clients,
     /// What clients wait for.
@@ -283,6 +314,7 @@ impl Node {
                 options: options.clone(),
                 seed,
                 clients_max: usize::MAX,
+                memory_bytes_max: usize::MAX,
             },
             lifecycle: Lifecycle {
                 stopping: Stopping::No,
@@ -447,11 +479,28 @@ impl Node {
     pub fn update_recording(&mut self) {
         let peers = self.peers.as_ref();
         let has_remote = peers.is_some_and(|peers| !peers.broadcast.listeners.is_empty());
-        self.engine.changes.recording = self.listeners.key_events.is_enabled()
-            || !self.listeners.watches.is_empty()
-            || !self.listeners.tracking.is_empty()
-            || !self.waiting.blocked.queue.is_empty()
-            || has_remote;
+        let listeners = &mut self.listeners;
+        let has_caches = !listeners.tracking.is_empty() || has_remote;
+        let wants_changes = has_caches || listeners.key_events.is_enabled();
+        if !std::mem::replace(&mut listeners.wants_changes, wants_changes) && has_caches {
+            // Uncommitted writes have left no notices, and the next reads do not see them.
+            for shard in 0..self.engine.keyspace.count() {
+                let batch = self.engine.hold(shard, 0, 0);
+                batch
+                    .into_iter()
+                    .for_each(|batch| batch.held.notices.push(Notice::AllChanged));
+            }
+        }
+        self.engine.changes.recording = wants_changes
+            || !listeners.watches.is_empty()
+            || !self.waiting.blocked.queues.is_empty();
+    }
+
+    /// The version of the protocol between nodes that all members of the cluster speak.
+    #[inline]
+    pub fn common_version(&self) -> u32 {
+        let map = self.peers.as_ref().and_then(|peers| peers.map.as_ref());
+        map.map_or(peers::VERSION, |map| map.version)
     }
 
     /// Ends CLIENT PAUSE.

@@ -17,7 +17,9 @@ pub fn report(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>)
     }
     let at_ms = ctx.node.engine.unix_ms();
     let (seconds, micros) = (at_ms / 1000, at_ms % 1000 * 1000);
+    let in_script = ctx.in_script;
     let address = match &ctx.client().connection.peer {
+        _ if in_script => "lua".to_owned(),
         ClientAddress::Tcp(address) => address.to_string(),
         ClientAddress::Unix(path) => format!("unix:{path}"),
     };

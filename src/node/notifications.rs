@@ -5,13 +5,15 @@
 //! watches or caches keys, changes are not recorded and cost nothing. In a cluster, the leader of a shard reports
 //! changes to its keys, also to the nodes that [asked for them](super::peers::broadcast).
 
-use crate::command::op::{Effect, Event};
+use crate::command::op::Event;
 use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
+use crate::wire::reply::Reply;
 
 use super::client::Clients;
 use super::context::Context;
-use super::message::FORWARDED;
+use super::held::Notice;
 use super::tracking::Writer;
 use super::{Node, invalidation, pubsub};
 
@@ -154,50 +156,112 @@ impl EventClasses {
     }
 }
 
-/// Breaks watches, invalidates caches and sends notifications for the recorded changes.
-pub fn report_changes(ctx: &mut Context<'_, '_, '_>) {
-    if ctx.node.engine.changes.keys.is_empty() {
-        return;
+/// Acts on the changes since the last call, which are executed but may not be committed: breaks watches, marks keys for
+/// blocked clients, and adds notices for everything else.
+pub fn collect(node: &mut Node, writer: Writer) {
+    if std::mem::take(&mut node.engine.changes.has_flushed) {
+        node.waiting.blocked.queues.on_all_changed();
+        node.listeners.notices.push(Notice::AllChanged);
+        for databases in std::mem::take(&mut node.engine.changes.swaps) {
+            on_swap(node, databases);
+        }
     }
-    let mut keys = std::mem::take(&mut ctx.node.engine.changes.keys);
-    for (key, effect) in keys.drain(..) {
+    let (listeners, clients) = (&mut node.listeners, &mut node.clients);
+    for (key, effect) in node.engine.changes.keys.drain(..) {
+        node.waiting.blocked.queues.on_change(&key);
         // An expired key did not exist any more when it was found: EXEC checks for that itself.
-        let mut events = effect.events();
-        let has_existed = !events.all(|event| matches!(event, Event::Expired | Event::KeyMiss));
-        let node = &mut *ctx.node;
-        if effect.is_modified() {
-            node.waiting.blocked.queue.on_change(&key);
-        }
-        if effect.is_modified() && has_existed {
-            let clients = &mut node.clients;
-            let break_own = |conn| break_watch(clients, conn);
-            node.listeners.watches.on_change(&key, break_own);
-        }
-        if effect.is_modified() {
-            invalidation::on_change(node, &key.1, writer_of(effect, ctx.conn, ctx.ticket));
-        }
-        if let Some(peers) = &mut node.peers {
-            effect
+        let has_existed = || {
+            !effect
                 .events()
-                .for_each(|event| peers.send_key_event(event, &key));
+                .all(|event| matches!(event, Event::Expired | Event::KeyMiss))
+        };
+        if effect.is_modified() && !listeners.watches.is_empty() && has_existed() {
+            listeners
+                .watches
+                .on_change(&key, |conn| break_watch(clients, conn));
         }
-        if node.listeners.key_events.is_enabled() {
-            effect
-                .events()
-                .for_each(|event| publish_event(ctx, event, key.0, &key.1));
+        if listeners.wants_changes {
+            let has_writer = !effect.has(Event::Expired) && !effect.has(Event::Evicted);
+            let writer = if has_writer { writer } else { Writer::NONE };
+            listeners.notices.push(Notice::Changed(key, effect, writer));
         }
     }
-    ctx.node.engine.changes.keys = keys;
 }
 
-/// The origin of a change; none if the key expired or was evicted.
-fn writer_of(effect: Effect, conn: ConnId, ticket: Option<(u64, u8)>) -> Writer {
-    if effect.has(Event::Expired) || effect.has(Event::Evicted) {
-        return Writer::NONE;
+/// Invalidates the caches that committed notices concern. Precedes the replies to their commands.
+pub fn invalidate(node: &mut Node, notices: &[Notice]) {
+    for notice in notices {
+        match notice {
+            Notice::Changed((_, key), effect, writer) if effect.is_modified() => {
+                invalidation::on_change(node, key, *writer)
+            }
+            Notice::AllChanged => invalidation::on_all_changed(node),
+            Notice::Changed(..) | Notice::Published(..) => {}
+        }
     }
-    let forwarded = ticket.filter(|(_, flags)| flags & FORWARDED != 0);
-    let request = forwarded.map_or(0, |(id, _)| id);
-    Writer { conn, request }
+}
+
+/// Sends the messages and keyspace notifications among committed notices, on all nodes.
+pub fn publish(ctx: &mut Context<'_, '_, '_>, notices: &[Notice]) {
+    for notice in notices {
+        match notice {
+            Notice::Published(command, args) => {
+                pubsub::publish_command(ctx, *command, args.args());
+                ctx.node
+                    .peers
+                    .iter_mut()
+                    .for_each(|peers| peers.send_to_all(args.args()));
+            }
+            Notice::Changed(key, effect, _) => {
+                if let Some(peers) = &mut ctx.node.peers {
+                    effect
+                        .events()
+                        .for_each(|event| peers.send_key_event(event, key));
+                }
+                if ctx.node.listeners.key_events.is_enabled() {
+                    effect
+                        .events()
+                        .for_each(|event| publish_event(ctx, event, key.0, &key.1));
+                }
+            }
+            Notice::AllChanged => {}
+        }
+    }
+}
+
+/// Delivers the collected notices, which depend on no uncommitted write.
+pub fn deliver(ctx: &mut Context<'_, '_, '_>) {
+    let mut notices = std::mem::take(&mut ctx.node.listeners.notices);
+    invalidate(ctx.node, &notices);
+    publish(ctx, &notices);
+    notices.clear();
+    ctx.node.listeners.notices = notices;
+}
+
+/// Reports the changes that no unit has made: expired keys, and entries of an earlier leader.
+pub fn report_committed(node: &mut Node, net: &mut Net<'_, Node>) {
+    if !node.engine.changes.keys.is_empty() {
+        collect(node, Writer::NONE);
+        deliver(&mut Context::new(
+            node,
+            net,
+            Reply::discarded(&mut Vec::new()),
+            ConnId::NONE,
+        ));
+    }
+}
+
+/// Breaks the watches of all keys for which `has_changed` returns true.
+pub fn break_watches(node: &mut Node, has_changed: impl Fn(&Node, &DbKey) -> bool) {
+    for key in node
+        .listeners
+        .watches
+        .keys_where(|key| has_changed(node, key))
+    {
+        node.listeners
+            .watches
+            .on_change(&key, |conn| break_watch(&mut node.clients, conn));
+    }
 }
 
 fn break_watch(clients: &mut Clients, conn: ConnId) {
@@ -207,17 +271,11 @@ fn break_watch(clients: &mut Clients, conn: ConnId) {
 }
 
 /// Breaks watches because two databases were exchanged.
-pub fn on_swap(node: &mut Node, (one, other): (u8, u8)) {
-    node.waiting.blocked.queue.check_all();
-    let (engine, clients) = (&node.engine, &mut node.clients);
-    let exists = |db, key: &[u8]| engine.keyspace.exists(db, key, engine.at_ms());
-    let has_changed = |(db, key): &DbKey| {
-        one != other && [one, other].contains(db) && (exists(one, key) || exists(other, key))
-    };
-    let watches = &mut node.listeners.watches;
-    for key in watches.keys_where(has_changed) {
-        watches.on_change(&key, |conn| break_watch(clients, conn));
-    }
+fn on_swap(node: &mut Node, (one, other): (u8, u8)) {
+    break_watches(node, |node, (db, key)| {
+        let exists = |db| node.engine.keyspace.exists(db, key, node.engine.at_ms());
+        one != other && [one, other].contains(db) && (exists(one) || exists(other))
+    });
 }
 
 /// Publishes the notifications of one event on a key of the database `db` to subscribers on this node.

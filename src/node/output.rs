@@ -1,5 +1,7 @@
 //! Where the replies to a client go: to its connection, or to the front end that converts them (HTTP).
 
+use std::borrow::Cow;
+
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::shared::Insertion;
@@ -44,13 +46,7 @@ pub fn send(
     if out.is_empty() && shared.is_empty() {
         return;
     }
-    let mut copied = 0;
-    for (at, value) in shared {
-        unconverted.bytes.extend_from_slice(&out[copied..at]);
-        unconverted.bytes.extend_from_slice(&value);
-        copied = at;
-    }
-    unconverted.bytes.extend_from_slice(&out[copied..]);
+    unconverted.bytes.extend_from_slice(&joined(out, shared));
     out.clear();
     if unconverted.bytes.len() > unconverted.bytes_max {
         log::warn!(
@@ -60,4 +56,19 @@ pub fn send(
         return net.abort(conn);
     }
     net.post(conn, Message::Replied);
+}
+
+/// `bytes` with long values inserted at their positions.
+pub fn joined(bytes: &[u8], shared: Vec<Insertion>) -> Cow<'_, [u8]> {
+    if shared.is_empty() {
+        return bytes.into();
+    }
+    let (mut all, mut copied) = (Vec::new(), 0);
+    for (at, value) in shared {
+        all.extend_from_slice(&bytes[copied..at]);
+        all.extend_from_slice(&value);
+        copied = at;
+    }
+    all.extend_from_slice(&bytes[copied..]);
+    all.into()
 }

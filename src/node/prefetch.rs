@@ -1,12 +1,10 @@
-//! Prefetching for pipelines of reads.
+//! Prefetching for pipelines.
 //!
-//! A read waits for memory several times in a row; sixteen reads can wait together. Before the next requests run, they
-//! are parsed for their keys, and the memory that these need is fetched into the cache. Whether a request is valid,
-//! allowed or a read at all is decided when it runs.
-//!
-//! Deliberately absent: writes. Their shard prefetches before it applies them.
+//! A command waits for memory several times in a row; sixteen commands can wait together. Before the next requests run, they
+//! are parsed for their keys, and the memory that these need is fetched into the cache. Whether a request is valid or
+//! allowed is decided when it runs.
 
-use crate::command::spec::{CommandSpec, Keys, flag};
+use crate::command::spec::Keys;
 use crate::command::table;
 use crate::config::KEY_BYTES_MAX;
 use crate::engine::keyspace::{Keyspace, Location};
@@ -23,12 +21,11 @@ const KEYS_IN_CACHE: usize = 10_000;
 /// Keys that are prefetched together.
 const KEYS_MAX: usize = 16;
 
-/// Prefetches for the requests at the start of `input`, if the client's last command read keys. Returns the number of
+/// Prefetches for the requests at the start of `input`, if the client's last command had keys. Returns the number of
 /// bytes after which to call it again.
 pub fn prefetch_requests(ctx: &mut Context<'_, '_, '_>, input: &[u8]) -> usize {
     let last = ctx.client().connection.last_command.map(table::spec);
-    let reads_keys = |spec: &&CommandSpec| spec.is(flag::READONLY) && spec.keys != Keys::NONE;
-    let Some(spec) = last.filter(reads_keys) else {
+    let Some(spec) = last.filter(|spec| spec.keys != Keys::NONE) else {
         return input.len();
     };
     let db = ctx.client().modes.db;
@@ -64,12 +61,12 @@ pub fn prefetch_forwarded(node: &Node, frame: &[u8]) -> usize {
     if keyspace.len() < KEYS_IN_CACHE {
         return 0;
     }
-    let is_read = |name: &[u8]| table::find(name).is_some_and(|spec| spec.is(flag::READONLY));
+
     let mut locations = [None; KEYS_MAX];
     let mut rest = frame;
     for location in &mut locations {
         match frames::skim(&mut rest) {
-            Ok(Some((db, [name, key]))) if key.len() <= KEY_BYTES_MAX && is_read(name) => {
+            Ok(Some((db, [_, key]))) if key.len() <= KEY_BYTES_MAX => {
                 *location = Some(keyspace.locate(db, key));
             }
             Ok(_) => {}

@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crate::command::glob::Glob;
+use crate::command::id::CommandId;
 use crate::reactor::id::ConnId;
 use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::request::Args;
 
 use super::client::{SubscriptionKind, Subscriptions};
 use super::context::Context;
@@ -73,6 +75,14 @@ impl PubSub {
         !self.patterns.is_empty() || first.is_some_and(|(channel, _)| channel.starts_with(PREFIX))
     }
 
+    /// The number of receivers of PUBLISH or SPUBLISH on this node.
+    pub fn count(&self, command: CommandId, channel: &[u8]) -> usize {
+        match command {
+            CommandId::Spublish => self.shard_receivers(channel).len(),
+            _ => self.receivers(channel).len(),
+        }
+    }
+
     /// The receivers of a message on `channel`, each with the pattern that matched.
     fn receivers(&self, channel: &[u8]) -> Vec<(ConnId, Option<Box<[u8]>>)> {
         let by_name = self.channels.get(channel).into_iter().flatten();
@@ -95,6 +105,14 @@ impl PubSub {
 pub fn publish(ctx: &mut Context<'_, '_, '_>, channel: &[u8], message: &[u8]) -> usize {
     let receivers = ctx.node.listeners.pubsub.receivers(channel);
     send(ctx, &receivers, b"message", [channel, message])
+}
+
+/// Sends the message of PUBLISH or SPUBLISH to the subscribers on this node. Returns their number.
+pub fn publish_command(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> usize {
+    match command {
+        CommandId::Spublish => publish_to_shard(ctx, args.at(1), args.at(2)),
+        _ => publish(ctx, args.at(1), args.at(2)),
+    }
 }
 
 /// Sends a message to the subscribers of a shard channel on this node. Returns their number.

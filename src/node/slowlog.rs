@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use crate::command::redaction::redact;
-use crate::command::spec::{CommandSpec, flag};
+use crate::command::spec::CommandSpec;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::context::Context;
@@ -37,14 +37,9 @@ pub struct SlowLog {
     next_id: i64,
 }
 
-/// Adds a command to the slow log if it took long enough.
+/// Adds a command to the slow log.
 pub fn record(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>, took_us: u64) {
     let options = &ctx.node.config.options;
-    let threshold = options.slowlog_threshold_us;
-    let is_slow = threshold.is_some_and(|threshold| took_us >= threshold);
-    if !is_slow || spec.is(flag::SKIP_SLOWLOG) {
-        return;
-    }
     let len_max = options.slowlog_len_max;
     let client = ctx.client();
     let (address, client_name) = (client.connection.peer.to_string(), client.name().to_vec());

@@ -38,7 +38,7 @@ impl Node {
     pub fn pending_work(&self) -> Vec<(&'static str, usize)> {
         let mut all = vec![
             ("commands", self.engine.batches.len()),
-            ("latches", self.waiting.latches.len()),
+            ("stalled", self.waiting.stalled.len()),
             ("pauses", self.waiting.paused.len()),
         ];
         if let Some(peers) = &self.peers {
@@ -88,10 +88,11 @@ impl Node {
     }
 
     /// A digest of the live keys of a shard as of the last applied time stamp. Replicas that have applied the same
-    /// entries return the same digest. `None` without a replica.
+    /// entries return the same digest. `None` without a replica, and while it has uncommitted writes.
     pub fn digest(&self, shard: u16) -> Option<u64> {
         let mut replicas = self.engine.keyspace.replicas();
-        let shard = replicas.find(|replica| replica.number() == shard)?;
+        let shard =
+            replicas.find(|replica| replica.number() == shard && !replica.has_uncommitted())?;
         Some(shard.store().digest(shard.applied().at_ms))
     }
 }

@@ -1,10 +1,10 @@
 //! Transactions that clients are typing, and the keys that they watch.
 //!
-//! Commands after MULTI are kept as they were typed and parsed by EXEC. Their changes are in one record of the log and
-//! are applied together: nothing runs in between, and after a crash either all of them exist or none. WATCH makes EXEC
-//! conditional: applying a change to a watched key breaks the watch of every client that has it. EXEC waits for pending
-//! changes to its watched keys, checks the watch, and checks whether a key that existed when the watch began has
-//! expired or was flushed.
+//! Commands after MULTI are kept as they were typed and parsed by EXEC. Their changes are in one record of the log:
+//! nothing runs in between, and after a crash either all of them exist or none. WATCH makes EXEC conditional: executing
+//! a change to a watched key breaks the watch of every client that has it. EXEC checks the watch, and whether a key that
+//! existed when the watch began has expired or was flushed. The reply to WATCH waits for uncommitted writes to its keys,
+//! so that the next read sees them.
 //!
 //! In a cluster, transactions run and watches are kept on the node that leads the shard of their keys: [`Watches`] also
 //! holds those of clients of other nodes.
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
-use crate::slot;
+
 use crate::wire::request::{Args, OwnedArgs};
 
 /// The commands of a client since MULTI.
@@ -153,22 +153,24 @@ impl Watches {
         }
     }
 
-    /// The slots of the keys that a client of another node watches. `None` if the watch is broken: a key was changed or
-    /// has expired, or the shard was led by another node meanwhile. `has_expired`: whether a key that existed, or a
-    /// field of it that expires at this time, no longer exists.
-    pub fn unbroken_slots(
+    /// Whether a client of another node watches at least `count` keys, none of which was changed or has expired, and no
+    /// other node has led the shard meanwhile. `has_expired`: whether a key that existed, or a field of it that expires at
+    /// this time, no longer exists.
+    pub fn is_unbroken(
         &self,
         watcher: Watcher,
-        leader_term: LeaderTerm,
+        (leader_term, count): (LeaderTerm, usize),
         has_expired: impl Fn(&DbKey, u64) -> bool,
-    ) -> Option<Vec<u16>> {
-        let remote = self.remote.get(&watcher)?;
-        let mut keys = remote.keys.iter();
-        let is_one_gone =
-            keys.any(|(key, until)| until.is_some_and(|until_ms| has_expired(key, until_ms)));
-        let is_broken = remote.is_broken || remote.leader_term != leader_term || is_one_gone;
-        let slots = remote.keys.keys().map(|(_, key)| slot::of_key(key));
-        (!is_broken).then(|| slots.collect())
+    ) -> bool {
+        self.remote.get(&watcher).is_some_and(|remote| {
+            let mut keys = remote.keys.iter();
+            let is_one_gone =
+                keys.any(|(key, until)| until.is_some_and(|until_ms| has_expired(key, until_ms)));
+            !remote.is_broken
+                && remote.leader_term == leader_term
+                && !is_one_gone
+                && remote.keys.len() >= count
+        })
     }
 
     /// Ends the watches of a client of another node.

@@ -5,13 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::access::failures::Failures;
+use crate::access::selector::Denial;
 use crate::access::token::{Token, TokenKeys};
 use crate::access::user::{DEFAULT, User};
 use crate::access::users::{UserRules, Users};
 use crate::command::id::CommandId;
+use crate::command::spec::CommandSpec;
 use crate::command::table;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
+use crate::wire::request::Args;
 use crate::wire::request::OwnedArgs;
 
 use super::Node;
@@ -32,12 +35,35 @@ const GROUPING_MS: u64 = 60_000;
 pub struct Denied {
     /// `command`, `key`, `channel` or `auth`.
     pub reason: &'static str,
-    /// `toplevel` or `multi`.
+    /// `toplevel`, `multi` or `lua`.
     pub context: &'static str,
     /// The command, key or channel.
     pub object: Vec<u8>,
     /// The user.
     pub user: String,
+}
+
+impl Denied {
+    /// The denial of a command.
+    pub fn of(
+        denial: Denial,
+        spec: &CommandSpec,
+        args: Args<'_>,
+        context: &'static str,
+        user: String,
+    ) -> Denied {
+        let (reason, object) = match denial {
+            Denial::Command => ("command", spec.name.as_bytes()),
+            Denial::Key(at) | Denial::Pattern(at) => ("key", args.at(at)),
+            Denial::Channel(at) => ("channel", args.at(at)),
+        };
+        Denied {
+            reason,
+            context,
+            object: object.to_vec(),
+            user,
+        }
+    }
 }
 
 /// An entry of `ACL LOG`.

@@ -39,7 +39,6 @@ use crate::shard::section::{self, Section};
 use crate::shard::{NO_REPLICA, Shard};
 use crate::store::HashSeed;
 use crate::topology::map::{META, shard_name};
-use crate::wire::reply::Reply;
 
 const USAGE: &str = "\
 Usage: marline check DIR [--encryption-keys FILE] [--verbose]
@@ -351,9 +350,9 @@ fn summary(meta: &Meta) -> String {
 /// Applies all committed log entries of a shard.
 fn apply_committed(mut shard: Shard) -> Shard {
     shard.process_ready(None, 1);
-    let mut ignored = Vec::new();
-    let mut reply = Reply::discarded(&mut ignored);
-    while shard.apply_next(&mut reply, |_, _| {}).is_some() {}
+    while shard.next_committed().is_some() {
+        shard.apply_entry(&mut |_, _, _| {});
+    }
     shard
 }
 

@@ -29,6 +29,8 @@ const FLAGS: [&str; 5] = [
 ];
 /// The bit of `no-writes`.
 pub const NO_WRITES: u8 = 1;
+/// The bit of `allow-oom`.
+pub const ALLOW_OOM: u8 = 1 << 1;
 
 /// The bit of a flag.
 pub(super) fn flag(name: &str) -> Option<u8> {

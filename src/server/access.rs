@@ -95,18 +95,9 @@ fn note(
     denial: Denial,
     is_queued: bool,
 ) {
-    let (reason, object) = match denial {
-        Denial::Command => ("command", spec.name.as_bytes()),
-        Denial::Key(at) | Denial::Pattern(at) => ("key", args.at(at)),
-        Denial::Channel(at) => ("channel", args.at(at)),
-    };
     let user = ctx.client().connection.login.user.name.clone();
-    let denied = Denied {
-        reason,
-        context: if is_queued { "multi" } else { "toplevel" },
-        object: object.to_vec(),
-        user,
-    };
+    let context = if is_queued { "multi" } else { "toplevel" };
+    let denied = Denied::of(denial, spec, args, context, user);
     if add_to_log(ctx, denied.clone()) == 1 {
         audit::denial(ctx, &denied);
     }

@@ -4,36 +4,33 @@
 //! rights of the user, subscribed client, pause, transaction. A command that is rejected while a transaction is being
 //! typed makes it fail.
 
-use crate::cluster::{route, transaction as cluster_transaction};
+use crate::cluster::route::{self, Route};
+use crate::cluster::transaction as cluster_transaction;
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, Group, flag};
 use crate::command::{parse, resolve, table};
-use crate::node::client::ReplyMode;
-use crate::node::context::{Context, DelayedReply, Flow, Observer, RequestCost, Wait};
-use crate::node::{Node, invalidation, later, monitor, read, script, slowlog, write};
+use crate::exec::account::{self, is_short};
+use crate::exec::admit::OUT_OF_MEMORY;
+use crate::exec::call;
+use crate::exec::unit::{self, Place};
+use crate::node::client::{Client, ReplyMode};
+use crate::node::context::{Context, DelayedReply, Flow, Wait};
+use crate::node::{invalidation, monitor};
 use crate::wire::number;
 use crate::wire::reply::ReplyFormat;
-use crate::wire::request::Args;
+use crate::wire::request::{Args, OwnedArgs};
 
-use super::commands::{cluster, pubsub, transaction};
-use super::handlers::{Handler, handler, only_reports};
+use super::commands::{pubsub, transaction};
+use super::handlers::{handle, only_reports};
 use super::{access, audit};
 
 /// The error of commands before all data are in memory.
 const LOADING: &str = "LOADING Marline is loading the dataset in memory";
-/// The error of commands between nodes.
-const ONLY_NODES: &str = "NOPERM only nodes may send this command, after REPL HELLO";
-/// Longest request that is timed as part of a run, in bytes.
-const QUICK_BYTES_MAX: usize = 4096;
-
 /// Runs one request of `request_bytes` bytes.
 pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usize) -> Flow {
     let found = find(ctx, args);
-    // Only commands on keys can be part of a batch; all others run after the pending replies.
-    let is_on_keys = matches!(found, Ok(spec)
-        if spec.is(flag::WRITE | flag::READONLY) && spec.group != Group::Scripting
-            || script::is_script(spec.id));
-    if ctx.client().pending.count > 0 && !is_on_keys {
+    let client = ctx.client();
+    if client.pending.count > 0 && !found.as_ref().is_ok_and(|spec| may_follow(client, spec)) {
         return Flow::Drain;
     }
     let spec = match found {
@@ -68,7 +65,7 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
     if ctx.node.waiting.pause.is_some() && is_paused(ctx, spec) {
         return Flow::Paused;
     }
-    let is_timed = begin_accounting(ctx, spec, request_bytes);
+    ctx.request.bytes = request_bytes;
     let (before, errors) = (ctx.reply.len(), ctx.reply.errors());
     let flow = match is_plain {
         true => run(ctx, spec, args),
@@ -77,20 +74,22 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
     if audit::is_audited(spec) && !matches!(flow, Flow::Locked | Flow::Drain) {
         audit::command(ctx, spec, args, only_reports(spec));
     }
-    if flow.is_unfinished() {
-        return flow;
-    }
     if ctx.reply.errors() != errors {
-        ctx.count_error(spec.id, before);
         add_syntax(ctx, args, before);
     }
-    ctx.count(spec.id);
-    if is_timed {
-        let took_us = ctx.end_run() / 1_000;
-        slowlog::record(ctx, spec, args, took_us);
-        ctx.node.record_command_latency(spec, took_us);
-    }
     flow
+}
+
+/// Whether a command may run before the pending replies of its client are sent: it is on keys, or part of a transaction.
+fn may_follow(client: &Client, spec: &CommandSpec) -> bool {
+    let is_on_keys =
+        spec.is(flag::WRITE | flag::READONLY) && spec.group != Group::Scripting || spec.is_script();
+    let is_part = match spec.id {
+        CommandId::Multi | CommandId::ReplOnce => true,
+        CommandId::Quit | CommandId::Reset => false,
+        _ => client.transaction.is_some(),
+    };
+    (is_on_keys || is_part) && !client.pending.is_full()
 }
 
 /// The error of an invalid request, and its command if that is known.
@@ -142,33 +141,11 @@ fn once(
     flow
 }
 
-/// Notes how the present request is accounted for. Returns whether it is timed individually.
-fn begin_accounting(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, bytes: usize) -> bool {
-    let is_quick = is_short(spec) && bytes <= QUICK_BYTES_MAX;
-    let is_timed = !is_quick || ctx.node.metrics.times_each;
-    if is_timed {
-        ctx.end_run();
-    }
-    ctx.request = RequestCost {
-        bytes,
-        is_timed,
-        reserved: None,
-        id: ctx.request.id,
-        is_repeated: ctx.request.is_repeated,
-    };
-    is_timed
-}
-
 /// The command with this name. In a pipeline it is most likely the previous one.
 fn look_up(ctx: &mut Context<'_, '_, '_>, name: &[u8]) -> Option<&'static CommandSpec> {
     let last = ctx.client().connection.last_command.map(table::spec);
     last.filter(|spec| is_short(spec) && spec.name.as_bytes().eq_ignore_ascii_case(name))
         .or_else(|| table::find(name).filter(|spec| !spec.is_subcommand()))
-}
-
-/// Whether a command always takes a short time, so that it can be timed as part of a run. No subcommand does.
-fn is_short(spec: &CommandSpec) -> bool {
-    spec.is(flag::FAST) || spec.id == CommandId::Set
 }
 
 /// Whether a request is HTTP: another site's page may be using the client's browser to send commands. Browsers end
@@ -207,16 +184,11 @@ fn reject(ctx: &mut Context<'_, '_, '_>, spec: Option<&CommandSpec>, text: &[u8]
         transaction.is_broken = true;
     }
     invalidation::end_exception(client, spec);
-    let stats = &mut ctx.node.metrics.stats;
-    if let Some(spec) = spec {
-        stats.of(spec.id).rejected += 1;
-    }
-    stats.count_error(text);
     let before = ctx.reply.len();
+    account::reject(ctx, spec, text);
     if spec.is_some_and(|spec| spec.id == CommandId::Exec) {
+        ctx.reply.truncate(before);
         transaction::abort(ctx, text);
-    } else {
-        ctx.reply.error_bytes(text);
     }
     apply_reply_mode(ctx, before);
     Flow::Continue
@@ -247,14 +219,24 @@ fn is_paused(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bool {
         spec.id,
         CommandId::ClientUnpause | CommandId::ClientPause | CommandId::Quit | CommandId::Reset
     );
-    let is_queued = ctx.client().transaction.is_some() && spec.id != CommandId::Exec;
-    let is_write = spec.is(flag::WRITE)
-        || script::is_script(spec.id)
-        || matches!(
-            spec.id,
-            CommandId::Publish | CommandId::Spublish | CommandId::Exec
-        );
-    !is_exempt && !is_queued && (pause.includes_reads || is_write)
+    let may_write = |spec: &CommandSpec| {
+        spec.is(flag::WRITE)
+            || spec.is_script() && !call::only_reads(spec)
+            || matches!(spec.id, CommandId::Publish | CommandId::Spublish)
+    };
+    let is_held_back = match &ctx.client().transaction {
+        Some(transaction) if spec.id == CommandId::Exec => {
+            let mut queued = transaction
+                .queued
+                .iter()
+                .map(OwnedArgs::args)
+                .filter_map(resolve::command);
+            pause.includes_reads || queued.any(may_write)
+        }
+        Some(_) => false,
+        None => pause.includes_reads || may_write(spec),
+    };
+    !is_exempt && is_held_back
 }
 
 /// Runs a command of a client that is subscribed, has begun a transaction, or has set CLIENT REPLY or NO-TOUCH.
@@ -317,6 +299,15 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
     if let Err(text) = cluster_transaction::check_queued(ctx, spec, args) {
         return reject(ctx, Some(spec), text.as_bytes());
     }
+    // In a cluster, the memory of the leader decides, at EXEC.
+    let can_evict = ctx.node.config.options.memory.eviction.is_some();
+    if spec.is(flag::DENYOOM)
+        && !can_evict
+        && ctx.node.peers.is_none()
+        && ctx.node.excess_bytes() > 0
+    {
+        return reject(ctx, Some(spec), OUT_OF_MEMORY.as_bytes());
+    }
     let Some(transaction) = &mut ctx.client().transaction else {
         return Flow::Continue;
     };
@@ -337,96 +328,27 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
     Flow::Continue
 }
 
-/// Runs a command that may run: now, on another node, or as part of the next batch.
+/// Runs a command that may run, on this node or on another one.
+#[inline]
 fn run(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Flow {
-    if !is_reported_later(spec) {
-        monitor::report(ctx, spec, args);
-    }
-    if ctx.is_typed
-        && let Some(Err(error)) = parse::data(spec, args, ctx.node.engine.time(), ctx.db)
-        && error.without_key.is_none()
-    {
-        // Answered here, where `add_syntax` follows, and not in a batch or by another node.
-        if ctx.client().pending.count > 0 {
-            return Flow::Drain;
-        }
-        ctx.reply.error_bytes(&error.text);
-        return Flow::Continue;
-    }
-    if ctx.node.peers.is_some()
-        && let Some(flow) = route::route(ctx, spec, args)
-    {
-        return flow;
-    }
-    if script::is_script(spec.id) {
-        return handle(ctx, spec, args);
-    }
-    match parse::data(spec, args, ctx.node.engine.time(), ctx.db) {
-        Some(_) if is_disabled(ctx.node, spec) => ctx.error(cluster::DISABLED),
-        Some(Ok(command)) if command.runs_on_leader() => write::write(ctx, spec, &command, args),
-        _ if ctx.client().pending.count > 0 => write::read_later(ctx, spec, args, true),
-        Some(Ok(command)) => {
-            read::read_parsed(ctx, &command);
-            later::start(ctx, spec)
-        }
-        Some(Err(error)) => {
-            read::reject_arguments(ctx, spec, args, &error);
-            Flow::Continue
-        }
-        None => handle(ctx, spec, args),
-    }
-}
-
-/// Whether a command reads the keys of a slot on a node that belongs to no cluster.
-fn is_disabled(node: &Node, spec: &CommandSpec) -> bool {
-    spec.group == Group::Cluster && spec.parser.is_some() && !node.is_clustered()
-}
-
-/// Runs a command that changes no key, in its place in a batch.
-pub fn execute(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Flow {
-    if is_disabled(ctx.node, spec) {
-        return ctx.error(cluster::DISABLED);
-    }
-    match read::read(ctx, spec, args) {
-        true => later::start(ctx, spec),
-        false => handle(ctx, spec, args),
-    }
-}
-
-/// Runs the handler of a command that is not on keys.
-fn handle(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Flow {
-    let Some(command) = spec.id.server_command() else {
-        return Flow::Continue;
+    let place = match ctx.node.peers {
+        None => Place::Leader(0),
+        Some(_) if ctx.is_typed && has_invalid_arguments(ctx, spec, args) => Place::Node,
+        Some(_) => match route::route(ctx, spec, args) {
+            Route::Here(place) => place,
+            Route::Done(flow) => {
+                if matches!(flow, Flow::Pending | Flow::Barrier) {
+                    monitor::report(ctx, spec, args);
+                }
+                return flow;
+            }
+        },
     };
-    let flow = match handler(command) {
-        Handler::Report(report) => {
-            let observer = Observer {
-                node: ctx.node,
-                net: ctx.net,
-                conn: ctx.conn,
-            };
-            report(&observer, args, &mut ctx.reply);
-            Flow::Continue
-        }
-        Handler::Connection(run) => {
-            let client = ctx.node.clients.get_mut(ctx.conn);
-            client.map_or(Flow::Close, |client| run(client, args, &mut ctx.reply))
-        }
-        Handler::Transaction(run) => run(ctx, execute),
-        Handler::Peer(_) if ctx.client().peer.is_none() => ctx.error(ONLY_NODES),
-        Handler::Peer(run) | Handler::Admin(run) => run(ctx, args),
-    };
-    if is_reported_later(spec) && flow != Flow::Locked && !ctx.in_transaction {
-        monitor::report(ctx, spec, args);
-    }
-    flow
+    unit::command(ctx, spec, args, place, handle)
 }
 
-/// Whether MONITOR shows a command after it has run: EXEC follows the commands of its transaction, and a command that
-/// waited for the hash of a password is shown once.
-fn is_reported_later(spec: &CommandSpec) -> bool {
-    matches!(
-        spec.id,
-        CommandId::Exec | CommandId::Auth | CommandId::Hello
-    )
+/// Whether a command fails whatever its keys hold. It is answered here, where `add_syntax` follows.
+fn has_invalid_arguments(ctx: &Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> bool {
+    let parsed = parse::data(spec, args, ctx.node.engine.time(), ctx.db);
+    matches!(parsed, Some(Err(error)) if error.without_key.is_none())
 }

@@ -1,9 +1,11 @@
 //! The handler of each command. Its type limits what the command can do.
 
 use crate::cluster::{handshake, inbound, serve, snapshot_receive};
+use crate::command::id::CommandId;
 use crate::command::id::ServerCommandId;
 use crate::command::spec::{CommandSpec, flag};
-use crate::node::answer::Execute;
+use crate::exec::command::Handle;
+use crate::exec::script::NOT_ALLOWED;
 use crate::node::client::Client;
 use crate::node::context::{Context, Flow, Observer};
 use crate::wire::reply::Reply;
@@ -17,6 +19,9 @@ use super::commands::{
 /// The error of REPL ONCE with other arguments.
 const NOT_ONCE: &str = "ERR REPL ONCE needs the number of the attempt, an id, and EXEC or a command that waits for elements and removes them";
 
+/// The error of commands between nodes.
+const ONLY_NODES: &str = "NOPERM only nodes may send this command, after REPL HELLO";
+
 /// How a command that is not on keys runs.
 pub enum Handler {
     /// It reports the state of the node and cannot change it.
@@ -24,7 +29,7 @@ pub enum Handler {
     /// It changes the client's own record only.
     Connection(fn(&mut Client, Args<'_>, &mut Reply<'_>) -> Flow),
     /// It runs the queued commands of a transaction.
-    Transaction(fn(&mut Context<'_, '_, '_>, Execute) -> Flow),
+    Transaction(fn(&mut Context<'_, '_, '_>, Handle) -> Flow),
     /// It runs for other nodes only, after the handshake.
     Peer(fn(&mut Context<'_, '_, '_>, Args<'_>) -> Flow),
     /// Anything else.
@@ -36,8 +41,41 @@ use Handler::{Admin, Connection, Peer, Report, Transaction};
 /// Whether a command changes nothing.
 pub fn only_reports(spec: &CommandSpec) -> bool {
     match spec.id.server_command() {
-        Some(command) => matches!(handler(command), Report(_)),
+        Some(command) => matches!(handler(command), Report(_)) || spec.id == CommandId::ReplDigest,
         None => !spec.is(flag::WRITE),
+    }
+}
+
+/// Runs a command that is neither on keys nor a script.
+pub fn handle(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Flow {
+    let Some(command) = spec.id.server_command() else {
+        return Flow::Continue;
+    };
+    let is_for_scripts = matches!(
+        spec.id,
+        CommandId::Ping | CommandId::Publish | CommandId::Spublish | CommandId::SlowlogReset
+    );
+    match handler(command) {
+        Report(report) => {
+            report(
+                &Observer {
+                    node: ctx.node,
+                    net: ctx.net,
+                    conn: ctx.conn,
+                },
+                args,
+                &mut ctx.reply,
+            );
+            Flow::Continue
+        }
+        _ if ctx.in_script && !is_for_scripts => ctx.error(NOT_ALLOWED),
+        Connection(run) => {
+            let client = ctx.node.clients.get_mut(ctx.conn);
+            client.map_or(Flow::Close, |client| run(client, args, &mut ctx.reply))
+        }
+        Transaction(run) => run(ctx, handle),
+        Peer(_) if ctx.client().peer.is_none() => ctx.error(ONLY_NODES),
+        Peer(run) | Admin(run) => run(ctx, args),
     }
 }
 
@@ -140,12 +178,6 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ScriptFlush => Admin(script::flush),
         Id::ScriptKill => Report(script::kill),
         Id::ScriptLoad => Admin(script::load),
-        Id::Eval => Admin(script::eval),
-        Id::EvalRo => Admin(script::eval_ro),
-        Id::Evalsha => Admin(script::evalsha),
-        Id::EvalshaRo => Admin(script::evalsha_ro),
-        Id::Fcall => Admin(script::fcall),
-        Id::FcallRo => Admin(script::fcall_ro),
         Id::FunctionDelete => Admin(function::delete),
         Id::FunctionDump => Report(function::dump),
         Id::FunctionFlush => Admin(function::flush),
@@ -177,12 +209,14 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ClusterNodes => Report(cluster::nodes),
         Id::ClusterShards => Report(cluster::shards),
         Id::ClusterSlots => Report(cluster::slots),
-        Id::ReplDigest => Report(repl::digest),
+        Id::ReplDigest => Admin(repl::digest),
         Id::ReplStatus => Report(repl::status),
         Id::ReplTail => Admin(repl::tail),
         // SQL.
         Id::Sql | Id::Table => Admin(sql::query),
         Id::ReplSql => Admin(sql::engine),
+        // The executor runs scripts.
+        Id::Eval | Id::EvalRo | Id::Evalsha | Id::EvalshaRo | Id::Fcall | Id::FcallRo => Admin(|ctx, _| ctx.error(NOT_ALLOWED)),
         // The dispatcher runs the command that it contains.
         Id::ReplOnce => Admin(|ctx, _| ctx.error(NOT_ONCE)),
         // Between nodes.
@@ -194,7 +228,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ReplPart => Peer(inbound::part),
         Id::ReplClock => Peer(inbound::clock),
         Id::ReplRaft => Peer(inbound::messages),
-        Id::ReplForward => Peer(serve::requests),
+        Id::ReplForward => Peer(|ctx, args| serve::requests(ctx, args, handle)),
         Id::ReplSnapshot => Peer(snapshot_receive::frame),
         Id::ReplJoin => Peer(inbound::join),
         Id::ReplMap => Peer(inbound::map),

@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
-use crate::cluster::blocking;
 use crate::cluster::{self, apply_map, forward, leader_transfer, serve, snapshot_send, time};
+use crate::engine::batches::Outcome;
 use crate::engine::recovery::Loaded;
-use crate::engine::{Event, Job, Outcome, Thread};
+use crate::engine::{Event, Job, Thread};
+use crate::exec::{admit, blocking, release};
 use crate::node::answer;
-use crate::node::message::{Message, TaskResult, Ticket};
-use crate::node::{Node, Stopping, invalidation, scan, tail};
+use crate::node::held::Held;
+use crate::node::message::{Message, TaskResult};
+use crate::node::{Node, Stopping, invalidation, notifications, scan, tail};
 use crate::reactor::app::{App, Cx};
 use crate::reactor::timer::Nanos;
 
 use super::commands::backup;
 use super::commands::server::SAVING_FAILED;
-use super::dispatch;
+use super::handlers::handle;
 
 /// How long a node that stops waits until others lead its shards.
 const HANDOVER_MAX: Nanos = 3_000_000_000;
@@ -26,11 +28,14 @@ impl App for Node {
 
     fn begin(cx: &mut Cx<'_, Node>) {
         time::begin(cx);
+        if let Some(peers) = &mut cx.app.peers {
+            peers.forwarded.turn_nanos = 0;
+        }
     }
 
     fn commit(cx: &mut Cx<'_, Node>) {
-        if cx.app.limit_memory() {
-            // There may be more to evict when these keys are gone.
+        if admit::evict(cx.app) {
+            // There is more to evict.
             cx.net.call_later(Duration::ZERO, |_| {});
         }
         run(cx);
@@ -38,6 +43,7 @@ impl App for Node {
             advance_stop(cx);
             run(cx);
         }
+        cx.app.measure_overhead();
     }
 }
 
@@ -47,9 +53,17 @@ fn run(cx: &mut Cx<'_, Node>) {
     leader_transfer::advance(cx.app);
     loop {
         while let Some(event) = cx.app.engine.poll(cx.net.clock()) {
+            // Entries of an earlier leader precede the units that an event may run.
+            notifications::report_committed(cx.app, &mut cx.net);
             process(cx, event);
         }
-        if !serve::resume(cx) && !blocking::process(cx) {
+        notifications::report_committed(cx.app, &mut cx.net);
+        release::acknowledge(cx);
+        admit::resume_stalled(cx.app, &mut cx.net);
+        if !serve::resume(cx, handle)
+            && !continue_blocked(cx)
+            && (cx.app.is_loading() || !cx.app.engine.keyspace.has_ready())
+        {
             break;
         }
     }
@@ -57,7 +71,21 @@ fn run(cx: &mut Cx<'_, Node>) {
     cluster::flush(cx);
 }
 
-fn process(cx: &mut Cx<'_, Node>, event: Event<Ticket>) {
+/// Serves blocked clients whose keys have changed outside of a unit, and runs the commands that are due again. Returns
+/// true if there were any.
+fn continue_blocked(cx: &mut Cx<'_, Node>) -> bool {
+    let blocked = &mut cx.app.waiting.blocked;
+    let (due, has_ready) = (std::mem::take(&mut blocked.due), blocked.queues.has_ready());
+    for &conn in &due {
+        if !cluster::blocking::retry(cx, conn) {
+            release::retry_blocked(cx, conn, handle);
+        }
+    }
+    blocking::serve(cx.app, &mut cx.net);
+    has_ready || !due.is_empty()
+}
+
+fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
     match event {
         Event::Run(job) => run_job(cx, job),
         Event::WakeAt(time) => {
@@ -69,17 +97,14 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Ticket>) {
                 cx.app.engine.continue_snapshot(cx.net.clock());
             });
         }
-        Event::Finished(mut commands, outcome) => {
+        Event::Finished(mut held, outcome) => {
             if outcome == Outcome::NotLeader {
-                commands = forward::retry_reads(cx.app, cx.net.now(), commands);
+                forward::retry_reads(cx.app, cx.net.now(), &mut held);
             }
-            if !commands.is_empty() {
-                answer::finish(cx, commands, outcome, dispatch::execute);
+            release::release(cx, held, outcome, handle);
+            if cx.app.config.options.memory.bytes_max > 0 {
+                cx.app.engine.free_removed();
             }
-        }
-        Event::Persisted(batch, mut commands) => {
-            answer::acknowledge(cx, &mut commands);
-            cx.app.engine.batches.put_back(batch, commands);
         }
         Event::Applied(entry) => tail::report(cx.app, &mut cx.net, &entry),
         Event::MapChanged => apply_map::on_meta_changed(cx),
@@ -112,7 +137,7 @@ fn saving_result(is_done: bool) -> TaskResult {
     }
 }
 
-fn run_job(cx: &mut Cx<'_, Node>, Job { thread, run: work }: Job<Ticket>) {
+fn run_job(cx: &mut Cx<'_, Node>, Job { thread, run: work }: Job<Held>) {
     match thread {
         Thread::Loop => {
             let started = cx.net.clock();

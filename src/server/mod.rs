@@ -3,10 +3,10 @@
 //! The way of a `SET k v`:
 //!
 //! 1. [`session`] parses the request from the bytes that the reactor has read.
-//! 2. [`dispatch`] checks whether the command may run now and finds its [handler](handlers).
-//! 3. [`node::write`](crate::node::write) proposes its change to the [engine](crate::engine); the session goes on.
-//! 4. [`main_loop`], at the end of the turn: the engine hands all changes to Raft and the log.
-//! 5. When they are persisted and committed, [`node::answer`](crate::node::answer) applies them and writes the replies.
+//! 2. [`dispatch`] checks whether the command may run now.
+//! 3. [`exec`](crate::exec) executes it on the store and holds its reply; the session goes on.
+//! 4. [`main_loop`], at the end of the turn: the [engine](crate::engine) hands all changes to Raft and the log.
+//! 5. When they are persisted and committed, [`exec::release`](crate::exec::release) sends the replies.
 //!
 //! In a cluster, [`cluster::route`](crate::cluster::route) forwards the command after step 2 if another node leads its
 //! shard.
@@ -36,18 +36,16 @@ use crate::cluster;
 use crate::config::{self, Options};
 use crate::data::files::Files;
 use crate::data::{libraries_file, users_file};
-use crate::node::context::Context;
-use crate::node::memory::used_bytes;
+use crate::exec::blocking;
 use crate::node::{Node, Stopping, client_memory, notifications};
 use crate::reactor::Reactor;
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Backend;
-use crate::reactor::id::ConnId;
+
 use crate::reactor::limits::{Limits, ListenOptions};
 use crate::reactor::net::Net;
 use crate::shard::TICK_NANOS;
 use crate::testing::buggify::{self, Size};
-use crate::wire::reply::Reply;
 
 use session::SessionFactory;
 
@@ -160,9 +158,8 @@ fn tick(cx: &mut Cx<'_, Node>) {
         node.take_sample();
         node.set_tracking();
     }
-    if node.engine.changes.recording {
-        report_expired(cx);
-    }
+    notifications::report_committed(node, &mut cx.net);
+    blocking::tick(node, now);
     sample(cx);
     client_memory::evict(cx.app, &mut cx.net);
     cluster::tick(cx);
@@ -176,18 +173,10 @@ fn log_loading(node: &Node) {
     }
 }
 
-/// Breaks watches and sends notifications for expired keys.
-fn report_expired(cx: &mut Cx<'_, Node>) {
-    let mut unread = Vec::new();
-    let reply = Reply::discarded(&mut unread);
-    let mut ctx = Context::new(cx.app, &mut cx.net, reply, ConnId::NONE);
-    notifications::report_changes(&mut ctx);
-}
-
 /// Takes samples of rates, memory and latency.
 fn sample(cx: &mut Cx<'_, Node>) {
     let reactor = *cx.net.stats();
-    let memory = used_bytes(&cx.app.engine.keyspace);
+    let memory = cx.app.used_bytes();
     let (stats, rates) = (&mut cx.app.metrics.stats, &mut cx.app.metrics.rates);
     let counters = [
         (&mut rates.commands, stats.commands),

@@ -4,7 +4,7 @@
 //!            request           output buffer full         client has read
 //!   Open ──────────────▶ Open ──────────────────▶ Congested ─────────▶ Open
 //!     │  the command waits (WAIT, DEBUG SLEEP)  ──▶ Waiting   ── reply sent ────▶ Open
-//!     │  CLIENT PAUSE, latched keys, AUTH       ──▶ Held      ── resumed ───────▶ Open
+//!     │  CLIENT PAUSE, admission, AUTH          ──▶ Held      ── resumed ───────▶ Open
 //!     │  must run after the pending replies     ──▶ Draining  ── replies sent ──▶ Open
 //!     └─ QUIT, a protocol error, end of input   ──▶ Closing
 //! ```
@@ -22,15 +22,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cluster::blocking;
 use crate::cluster::links::INBOUND_TIMEOUT;
 use crate::cluster::{self, handshake};
+use crate::exec::admit::SLICE_NANOS;
+use crate::exec::blocking;
+use crate::node::blocked::Location;
 use crate::node::client::{Client, ClientAddress};
 use crate::node::context::{Context, DelayedReply, Flow, Until, Wait};
 use crate::node::login::Login;
 use crate::node::message::{Message, TaskResult};
 use crate::node::peers::handshake::is_same_machine;
-use crate::node::{Node, Scratch, client_memory, output, prefetch, queries};
+use crate::node::{Node, Scratch, answer, client_memory, output, prefetch, queries};
 use crate::reactor::app::Cx;
 use crate::reactor::limits::OutputLimits;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
@@ -153,9 +155,16 @@ impl Session {
         let reply = reply.sharing();
         let mut ctx = Context::new(cx.app, &mut cx.net, reply, conn);
         ctx.end_run();
+        let slice_ends = ctx.node.metrics.clock() + SLICE_NANOS;
         // The first request is most often the only one: the others are prefetched after it.
         let (mut used, mut prefetched) = (0, 1);
         while self.phase == Phase::Open && used < input.len() {
+            // Other clients and the heartbeats of Raft do not wait for a pipeline of slow commands.
+            if ctx.node.metrics.clock() > slice_ends && ctx.client().peer.is_none() {
+                self.phase = Phase::Held;
+                ctx.net.post(conn, Message::Resume);
+                break;
+            }
             if used >= prefetched {
                 prefetched = used + prefetch::prefetch_requests(&mut ctx, &input[used..]);
             }
@@ -235,7 +244,17 @@ impl Session {
                     self.phase = Phase::Closing;
                     return Some(input.len());
                 }
+                let before = ctx.reply.len();
                 let flow = dispatch::request(ctx, args, consumed);
+                if let Some(client) = ctx
+                    .node
+                    .clients
+                    .get_mut(ctx.conn)
+                    .filter(|it| it.pending.count > 0)
+                    && flow == Flow::Continue
+                {
+                    answer::keep_in_order(client, &mut ctx.reply, before);
+                }
                 if self.nodes_only.is_some() && ctx.client().peer.is_some() {
                     self.nodes_only = None;
                 }
@@ -252,10 +271,6 @@ impl Session {
 
     /// Continues as a command demands. Returns false if nothing was done and the command has to be retried.
     fn apply(&mut self, ctx: &mut Context<'_, '_, '_>, flow: Flow) -> bool {
-        if flow != Flow::Locked {
-            let holder = ctx.latch_holder();
-            ctx.node.waiting.latches.release(holder, ctx.net);
-        }
         match flow {
             Flow::Continue | Flow::Pending => {}
             Flow::Barrier | Flow::Drain => self.drain(ctx),
@@ -476,9 +491,14 @@ impl Protocol<Node> for Session {
     fn read_closed(&mut self, cx: &mut Cx<'_, Node>) {
         self.has_ended = true;
         let id = cx.net.id();
-        if blocking::cancel(cx, id) || queries::on_end_of_input(cx, id) {
+        let blocked = cx.app.waiting.blocked.commands.get(&id);
+        // A command that this node has served is answered.
+        let waits = blocked.is_some_and(|it| it.location != Location::Running || it.id.is_some());
+        if waits || queries::on_end_of_input(cx, id) {
             self.phase = Phase::Closing;
-            return cx.net.lose_connection();
+            cx.net.lose_connection();
+            blocking::end(cx.app, &mut cx.net, id, None);
+            return;
         }
         let waits_forever = matches!(self.phase, Phase::Waiting(_)) && self.waits_forever;
         if self.phase == Phase::Open || waits_forever {
@@ -499,7 +519,6 @@ impl Protocol<Node> for Session {
 
     fn message(&mut self, cx: &mut Cx<'_, Node>, message: Message) {
         match (message, self.phase) {
-            (Message::Resume, Phase::Draining) => blocking::retry(cx, cx.net.id()),
             (Message::Resume, Phase::Held) | (Message::Drained, Phase::Draining) => self.resume(cx),
             (Message::Drained, Phase::Open) if self.has_ended => self.end(cx),
             (Message::Done(result), Phase::Waiting(_)) => {
@@ -544,8 +563,7 @@ impl Protocol<Node> for Session {
             log::warn!("closed client {address}: unread replies exceed client-output-limit");
         }
         self.cancel_timer(cx);
-        cx.app.waiting.latches.release_all(conn, &mut cx.net);
-        blocking::cancel(cx, conn);
+        blocking::end(cx.app, &mut cx.net, conn, None);
         cluster::remove_session(cx, conn);
         queries::remove(cx, conn);
         cx.app.remove_client(conn);

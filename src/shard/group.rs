@@ -78,9 +78,7 @@ pub(super) struct Group {
     persisted_term: u64,
     outbox: Vec<Message>,
     committed: VecDeque<Committed>,
-    /// Index of the last committed entry that raft has returned.
-    taken: u64,
-    /// Index of the last one that is complete: the fragments after it have no effect yet.
+    /// Index of the last committed entry that is complete: the fragments after it have no effect yet.
     complete: u64,
     /// Holds the fragments of a committed entry until the last one is committed.
     joiner: Joiner,
@@ -132,7 +130,7 @@ impl Group {
             persisted_term,
             outbox: Vec::new(),
             committed: VecDeque::new(),
-            taken: applied,
+
             complete: applied,
             joiner: Joiner::default(),
             lease: Lease::default(),
@@ -200,21 +198,28 @@ impl Group {
         self.raft.mut_store()
     }
 
-    /// Proposes an entry; returns its index and term, or `None` if this replica does not lead or raft drops the
-    /// proposal.
-    pub(super) fn propose(&mut self, data: Bytes) -> Option<(u64, u64)> {
-        if !self.is_leader() {
+    /// Proposes entries; returns the indices of the first and the last one, or `None` if this replica does not lead or
+    /// raft drops the proposal.
+    pub(super) fn propose(&mut self, entries: &[Bytes]) -> Option<(u64, u64)> {
+        if !self.is_leader() || entries.is_empty() {
             return None;
+        }
+        let (before, term) = (self.last_index(), self.raft.raft.term);
+        let (mut fragments, mut split) = (Vec::new(), Vec::new());
+        for data in entries {
+            let first = before + fragments.len() as u64 + 1;
+            fragments.append(&mut fragment::split(data.clone()));
+            split.push((term, first)..=(term, before + fragments.len() as u64));
         }
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.replica;
-        message.set_entries(fragment::split(data.clone()).into());
-        let first = self.last_index() + 1;
+        message.set_entries(fragments.into());
         self.raft.step(message).ok()?;
-        let (last, term) = (self.last_index(), self.raft.raft.term);
-        self.joiner.keep((term, first)..=(term, last), data);
-        Some((last, term))
+        for (range, data) in split.into_iter().zip(entries) {
+            self.joiner.keep(range, data.clone());
+        }
+        Some((before + 1, self.last_index()))
     }
 
     /// Proposes a membership change, unless another one is pending.
@@ -384,21 +389,10 @@ impl Group {
         self.raft.report_snapshot(replica, SnapshotStatus::Failure);
     }
 
-    /// Whether a store that contains the entries up to `applied` may answer linearizable reads.
-    pub(super) fn can_read(&self, applied: u64, clocks: Clocks) -> bool {
-        if self.is_alone() {
-            return true;
-        }
-        let raft = &self.raft.raft;
-        raft.commit_to_current_term()
-            && self.taken >= raft.raft_log.committed
-            && applied >= self.complete
-            && self.has_lease(clocks)
-    }
-
-    /// The same for a store that contains everything up to a committed entry of `term` that this replica proposed.
-    pub(super) fn can_read_at_term(&self, term: u64, clocks: Clocks) -> bool {
-        self.is_alone() || self.raft.raft.term == term && self.has_lease(clocks)
+    /// Whether a store whose last applied entry has this term may answer linearizable reads. It has all entries of
+    /// earlier terms then, and every entry of this term that was acknowledged.
+    pub(super) fn can_read(&self, applied_term: u64, clocks: Clocks) -> bool {
+        self.is_alone() || self.raft.raft.term == applied_term && self.has_lease(clocks)
     }
 
     /// Whether this replica leads and no other one could be leader when the clocks were read.
@@ -537,7 +531,7 @@ impl Group {
             .mut_store()
             .restart(base.index, base.term, members);
         self.committed.clear();
-        (self.taken, self.complete) = (base.index, base.index);
+        self.complete = base.index;
         self.joiner = Joiner::default();
         base
     }
@@ -557,7 +551,6 @@ impl Group {
 
     fn take_committed(&mut self, entries: Vec<RaftEntry>) {
         for entry in entries {
-            self.taken = entry.index;
             let Some(entry) = self.joiner.add(entry) else {
                 continue;
             };
@@ -627,8 +620,8 @@ impl Group {
         self.committed.front()
     }
 
-    pub(super) fn committed_mut(&mut self) -> Option<&mut Committed> {
-        self.committed.front_mut()
+    pub(super) fn complete(&self) -> u64 {
+        self.complete
     }
 
     /// Removes the first committed entry, which has been applied.

@@ -1,15 +1,16 @@
 //! One shard: a Raft group and the store that its committed entries are applied to.
 //!
 //! ```text
-//!   propose(op) ─▶ open entry ─ propose_entry ─▶ raft ─ process_ready ─▶ section of the record ─▶ disk
-//!                                                                                                  │
-//!   apply_next ◀─ committed entries ◀─────────── raft ◀─────────────── on_persisted ◀──────────────┘
+//!   execute(op) ─▶ store, open entry ─ propose ─▶ raft ─ process_ready ─▶ section of the record ─▶ disk
+//!                                                                                                   │
+//!   apply_entry ◀─ committed entries ◀─────────── raft ◀─────────────── on_persisted ◀──────────────┘
 //! ```
 //!
-//! - An *entry* holds all operations that were proposed to the shard between two batches, with one timestamp: a batch
-//!   of a thousand writes costs Raft as much as a single write. Its index is the shard's logical clock.
-//! - The store changes only when a committed entry is applied, in log order, by [`Shard::apply_next`]. Reads therefore
-//!   see committed data only, and never wait for a write.
+//! - An *entry* holds all operations that were executed between two batches in one millisecond, with one timestamp: a
+//!   thousand writes cost Raft as much as a single one. Its index is the shard's logical clock.
+//! - The leader changes its store at once, and keeps undo records until the entry is committed; see `uncommitted`.
+//!   When it stops leading, it undoes all uncommitted writes before it does anything else. Followers change their
+//!   store only when they apply a committed entry.
 //! - Raft is TiKV's `raft` crate with asynchronous append: new entries are in memory ([`log`](self)) when raft reads
 //!   them, and are acknowledged once they are persisted. Raft accesses neither the clock nor the disk nor the network.
 //! - A replica that is alone in its group elects itself, needs no ticks, and commits what is persisted on its own disk.
@@ -36,17 +37,19 @@ pub mod peer;
 pub mod recovery;
 pub mod replication;
 pub mod section;
+mod uncommitted;
 
-use std::collections::VecDeque;
-
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 
 use crate::command::encode::{self, Change};
-use crate::command::op::{Effect, Op};
+use crate::command::op::{Action, Effect, Op};
+use crate::shared::SHARED_BYTES_MIN;
 use crate::store::databases::Databases;
 use crate::store::prefetch::Step;
+use crate::store::undo_log::Mark;
 use crate::store::usage::Tracking;
-use crate::store::{DeferredFree, Entry, HashSeed, KeyHash, Source};
+use crate::store::{DeferredFree, Entry, HashSeed, KeyHash, Source, Stamp};
+use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::Reply;
 use group::Group;
 use members::Members;
@@ -54,6 +57,7 @@ use meta::Part;
 use peer::change::check_change;
 use recovery::Recovery;
 use section::{HardState, RecordBuffer, STAMP_BYTES};
+use uncommitted::Uncommitted;
 
 /// Replica id of a shard of which this node has no replica.
 pub const NO_REPLICA: u64 = section::NUMBER_MAX;
@@ -64,30 +68,18 @@ pub const TICK_NANOS: u64 = 100_000_000;
 /// Election timeout in ticks. A replica's rank in its group adds to it.
 pub const ELECTION_TICKS: usize = 10;
 
-/// Largest initial capacity of an open entry, in bytes.
-const OPEN_BYTES_FIRST: usize = 64 << 10;
-
 /// Changes whose keys are prefetched together.
 const PREFETCH_MAX: usize = 16;
 
-/// The result of applying a change.
-pub enum Applied {
-    /// An operation on one key.
-    One(Effect),
-    /// The shard was emptied. The caller frees the old contents where that delays no request. Boxed to keep this type
-    /// small, because every change returns it.
-    Flushed(Box<DeferredFree>),
-    /// These databases were exchanged.
-    Swapped(u8, u8),
-}
-
-/// An entry that was proposed here.
-struct Proposed {
-    index: u64,
-    term: u64,
-    at_ms: u64,
-    /// Hashes of the keys of its operations that were not prefetched yet.
-    keys: std::vec::IntoIter<KeyHash>,
+/// The entries of a batch that was proposed to Raft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ProposedEntries {
+    /// Index of the first one.
+    pub first: u64,
+    /// Index of the last one.
+    pub last: u64,
+    /// Term of the leader, which is this replica.
+    pub term: u64,
 }
 
 /// A contiguous range of slots: its log, and the keys that are stored in it.
@@ -95,15 +87,7 @@ pub struct Shard {
     number: u16,
     store: Databases,
     group: Group,
-    /// The open entry: space for the timestamp, then the operations proposed since the last batch. Empty if there are
-    /// none.
-    open: Vec<u8>,
-    /// Hashes of the keys of its operations.
-    open_keys: Vec<KeyHash>,
-    /// The entries that were proposed here and are not applied yet.
-    proposed: VecDeque<Proposed>,
-    /// Hashes of the keys of the next committed changes, which were prefetched.
-    prefetched: VecDeque<KeyHash>,
+    uncommitted: Uncommitted,
     applied: AppliedState,
     /// Members and term, and the index of the entry that confirms them: see [`Shard::confirm_members`].
     confirming: Option<(Members, u64, u64)>,
@@ -158,11 +142,8 @@ impl Shard {
             number,
             store,
             group,
-            open: Vec::new(),
-            open_keys: Vec::new(),
-            proposed: VecDeque::new(),
+            uncommitted: Uncommitted::default(),
             confirming: None,
-            prefetched: VecDeque::new(),
             applied,
             staged: None,
             replaced: None,
@@ -174,84 +155,162 @@ impl Shard {
     /// Changes the hash seed, and with it every [`KeyHash`]. No snapshot may be in progress.
     pub fn rehash(&mut self, seed: HashSeed) {
         self.store.rehash(seed);
-        // Missing hashes of closed entries are computed when they are applied.
-        self.prefetched.clear();
-        for entry in &mut self.proposed {
-            entry.keys = Default::default();
+    }
+
+    /// Executes an operation that writes, as the leader, and adds it to the open entry if it has changed anything.
+    #[inline]
+    pub fn execute(&mut self, op: &Op<'_>, at: Stamp, reply: &mut Reply<'_>) -> Effect {
+        let (effect, has_changed) = self.store.run(self.store.hash(op.key), op, None, at, reply);
+        if has_changed {
+            encode::encode_op(op, self.open_entry(at));
         }
-        self.open_keys.clear();
-        let mut rest = self.open.get(STAMP_BYTES..).unwrap_or_default();
-        while let Ok((change, used)) = encode::decode(rest) {
-            if let Change::One(op) = change {
-                self.open_keys.push(self.store.hash(op.key));
+        effect
+    }
+
+    /// As [`execute`](Self::execute), for an operation that is a whole unit. A long value gets an entry of its own, whose
+    /// memory the store shares.
+    #[inline]
+    pub fn execute_alone(&mut self, op: &Op<'_>, at: Stamp, reply: &mut Reply<'_>) -> Effect {
+        match &op.action {
+            Action::Set(set) if set.value.len() >= SHARED_BYTES_MIN => {
+                self.set_long(op, set.value.len(), at, reply)
             }
-            rest = &rest[used..];
+            _ => self.execute(op, at, reply),
         }
     }
 
-    /// Adds an operation to the open entry.
-    pub fn propose(&mut self, op: &Op<'_>) {
-        self.begin_entry();
-        self.open_keys.push(self.store.hash(op.key));
-        encode::encode_op(op, &mut self.open);
+    #[cold]
+    fn set_long(&mut self, op: &Op<'_>, len: usize, at: Stamp, reply: &mut Reply<'_>) -> Effect {
+        let mut entry = Vec::with_capacity(section::ENTRY_BYTES_MAX + op.key.len() + len + 32);
+        entry.extend_from_slice(&uncommitted::stamp(at.at_ms));
+        encode::encode_op(op, &mut entry);
+        let (allocated, buffer) = (entry.capacity(), &Bytes::from(entry));
+        let Ok((Change::One(op), _)) = encode::decode(&buffer[STAMP_BYTES..]) else {
+            unreachable!("the operation was just encoded");
+        };
+        let source = Some(Source { buffer, allocated });
+        let (effect, has_changed) = self
+            .store
+            .run(self.store.hash(op.key), &op, source, at, reply);
+        if has_changed {
+            self.note_term();
+            self.uncommitted.add_entry(at, buffer.clone());
+        }
+        effect
     }
 
-    /// Adds a change without a key to the open entry.
-    pub fn propose_change(&mut self, change: &Change<'_>) {
-        self.begin_entry();
-        encode::encode(change, &mut self.open);
+    /// Executes a change that is not an operation on one key, as the leader, and adds it to the open entry.
+    pub fn execute_change(
+        &mut self,
+        change: &Change<'_>,
+        at: Stamp,
+        touched: &mut dyn FnMut(u8, &[u8], Effect),
+    ) {
+        self.store.change(change, at, touched);
+        encode::encode(change, self.open_entry(at));
     }
 
-    fn begin_entry(&mut self) {
-        if self.open.is_empty() {
-            self.open.resize(STAMP_BYTES, 0);
+    /// The entry for changes with this stamp, which is opened if necessary. Even without changes, its commit proves that
+    /// this replica still leads.
+    #[inline]
+    pub fn open_entry(&mut self, at: Stamp) -> &mut Vec<u8> {
+        debug_assert!(
+            at.at_ms >= self.applied.at_ms,
+            "followers apply the entry at its own time"
+        );
+        self.note_term();
+        self.uncommitted.entry(at)
+    }
+
+    #[inline]
+    fn note_term(&mut self) {
+        if self.uncommitted.is_empty() {
+            assert!(
+                self.is_leader() && self.has_earlier_terms(),
+                "only a leader with the whole log executes writes"
+            );
+            self.uncommitted.term = self.hard_state().term;
         }
     }
 
-    /// Whether anything was proposed since the last batch.
+    /// Whether anything was executed since the last batch.
+    #[inline]
     pub fn has_open_entry(&self) -> bool {
-        !self.open.is_empty()
+        self.uncommitted.has_open()
     }
 
-    /// Size of the open entry.
+    /// Whether anything was executed that is not committed.
+    #[inline]
+    pub fn has_uncommitted(&self) -> bool {
+        !self.uncommitted.is_empty()
+    }
+
+    /// Bytes of the entries since the last batch.
+    #[inline]
     pub fn open_bytes(&self) -> usize {
-        self.open.len()
+        self.uncommitted.open_bytes()
     }
 
-    /// Shortens the open entry to an earlier value of [`open_bytes`](Self::open_bytes), which discards the operations
-    /// proposed since.
-    pub fn rollback_to(&mut self, bytes: usize) {
-        self.open.truncate(bytes);
-        let (mut rest, mut count) = (self.open.get(STAMP_BYTES..).unwrap_or_default(), 0);
-        while let Ok((change, used)) = encode::decode(rest) {
-            count += usize::from(matches!(change, Change::One(_)));
-            rest = &rest[used..];
+    /// Upper bound of the bytes that these entries take in a record of the log.
+    pub fn record_bytes_max(&self) -> usize {
+        let bytes = self.open_bytes();
+        bytes
+            + self.uncommitted.open_entries() * section::ENTRY_BYTES_MAX
+            + fragment::extra_bytes(bytes)
+    }
+
+    /// Bytes of the uncommitted entries and their undo records.
+    #[inline]
+    pub fn uncommitted_bytes(&self) -> usize {
+        self.uncommitted.bytes() + self.store.undo_bytes()
+    }
+
+    /// Undoes the writes with this mark, which is the latest one.
+    pub fn undo_unit(&mut self, mark: Mark) {
+        if self.uncommitted.discard_unit(mark) {
+            self.store.undo(mark);
         }
-        self.open_keys.truncate(count);
     }
 
-    /// Proposes the open entry with the timestamp `at_ms`; returns its index and term. `None` if the entry is empty, or
-    /// if this replica does not lead its group any more: then the operations are discarded.
-    pub fn propose_entry(&mut self, at_ms: u64) -> Option<(u64, u64)> {
-        if self.open.is_empty() {
+    /// Undoes the writes since the last batch.
+    pub fn undo_open(&mut self) {
+        if let Some(mark) = self.uncommitted.discard_open() {
+            self.store.undo(mark);
+        }
+    }
+
+    /// Undoes all uncommitted writes. If their entries are committed later, they are applied like those of another
+    /// leader.
+    pub fn undo_all(&mut self) {
+        if let Some(mark) = self.uncommitted.discard_all() {
+            self.store.undo(mark);
+        }
+    }
+
+    fn undo_if_deposed(&mut self) {
+        if self.has_uncommitted()
+            && (!self.is_leader() || self.hard_state().term != self.uncommitted.term)
+        {
+            failpoint::reach(Point::WritesUndone);
+            self.undo_all();
+        }
+    }
+
+    /// Proposes the entries since the last batch. Later writes need a higher mark. `None` if there are no entries, or if
+    /// Raft refuses them because the leadership is being transferred: then their writes are undone.
+    pub fn propose(&mut self) -> Option<ProposedEntries> {
+        let Some(batch) = self
+            .uncommitted
+            .propose(|entries| self.group.propose(entries))
+        else {
+            self.undo_open();
             return None;
-        }
-        let next = Vec::with_capacity(self.open.len().min(OPEN_BYTES_FIRST));
-        let mut data = std::mem::replace(&mut self.open, next);
-        data[..STAMP_BYTES].copy_from_slice(&at_ms.to_le_bytes());
-        let next = Vec::with_capacity(self.open_keys.len());
-        let keys = std::mem::replace(&mut self.open_keys, next);
-        let at = self.group.propose(Bytes::from(data))?;
-        if self.proposed.is_empty() && self.group.committed().is_none() && self.is_alone() {
-            self.store.set_settled(at_ms);
-        }
-        self.proposed.push_back(Proposed {
-            index: at.0,
-            term: at.1,
-            at_ms,
-            keys: keys.into_iter(),
-        });
-        Some(at)
+        };
+        Some(ProposedEntries {
+            first: batch.first,
+            last: batch.last,
+            term: self.uncommitted.term,
+        })
     }
 
     /// Proposes an entry with nothing but a timestamp if expired keys cannot be removed without one; returns whether it
@@ -263,14 +322,11 @@ impl Shard {
         self.record_time(at_ms)
     }
 
-    /// Proposes an entry with nothing but a timestamp, unless an entry is open, which will get one; returns whether it
+    /// Proposes an entry with nothing but a timestamp, unless an entry is open, which has one; returns whether it
     /// did.
     pub fn record_time(&mut self, at_ms: u64) -> bool {
-        if self.has_open_entry() {
-            return false;
-        }
-        self.begin_entry();
-        self.propose_entry(at_ms).is_some()
+        let entry = Bytes::copy_from_slice(&uncommitted::stamp(at_ms));
+        !self.has_open_entry() && self.group.propose(&[entry]).is_some()
     }
 
     /// Whether [`process_ready`](Self::process_ready) has something to do.
@@ -294,134 +350,45 @@ impl Shard {
         self.group.on_persisted(record);
     }
 
-    /// Index and term of the next entry that is committed and not applied.
-    pub fn next_committed(&self) -> Option<(u64, u64)> {
-        self.group
-            .committed()
-            .map(|entry| (entry.index, entry.term))
+    /// The next entry that is committed and can be applied. An entry that was executed here waits for the rest of its
+    /// batch.
+    pub fn next_committed(&self) -> Option<&section::Committed> {
+        let (entry, own) = (self.group.committed()?, self.uncommitted.oldest());
+        let waits =
+            own.is_some_and(|own| own.first <= entry.index && self.group.complete() < own.last);
+        (!waits).then_some(entry)
     }
 
-    /// The next entry that is committed and not applied completely, with its remaining changes.
-    pub fn next_entry(&self) -> Option<&section::Committed> {
-        self.group.committed()
-    }
-
-    /// The time as of which [`apply_next`](Self::apply_next) will apply the next change. `None` if there is no
-    /// committed change left.
-    pub fn next_at_ms(&mut self) -> Option<u64> {
-        while let Some(entry) = self.group.committed() {
-            if !entry.is_members && !entry.changes.is_empty() {
-                // An earlier leader may have had a clock that was ahead.
-                return Some(entry.at_ms.max(self.applied.at_ms));
-            }
-            self.finish_entry();
-        }
-        None
-    }
-
-    /// Applies the next committed change, writes its reply, and passes its key and effect to `touched`. `None` if there
-    /// is no committed change left.
-    pub fn apply_next(
-        &mut self,
-        reply: &mut Reply<'_>,
-        touched: impl FnOnce(&Op<'_>, Effect),
-    ) -> Option<Applied> {
-        let at_ms = self.next_at_ms()?;
-        if self.prefetched.is_empty() {
-            self.prefetch();
-        }
-        let entry = self.group.committed_mut()?;
-        let (change, used) =
-            encode::decode(&entry.changes).expect("committed entries were checked when received");
-        let applied = match &change {
-            Change::One(op) => {
-                let hash = self.prefetched.pop_front();
-                let hash = hash.unwrap_or_else(|| self.store.hash(op.key));
-                let source = Source {
-                    buffer: &entry.changes,
-                    allocated: entry.allocated,
-                };
-                let effect = match self.store.keeps_next_reply() {
-                    true => self.store.apply_kept(op, at_ms, reply),
-                    false => (self.store).apply_hashed(hash, op, Some(source), at_ms, reply),
-                };
-                touched(op, effect);
-                Applied::One(effect)
-            }
-            Change::Flush => Applied::Flushed(Box::new(self.store.clear())),
-            Change::FlushDatabase(db) => Applied::Flushed(Box::new(self.store.clear_one(*db))),
-            Change::SwapDatabases(one, other) => {
-                self.store.swap(*one, *other);
-                Applied::Swapped(*one, *other)
-            }
-            Change::Reply(id, reply) => {
-                self.store.keep_reply(*id, reply, at_ms);
-                Applied::One(Effect::default())
-            }
-            Change::Transaction(transaction) => {
-                // Its operations follow in the same entry.
-                self.store.begin_transaction(*transaction);
-                entry.changes.advance(used);
-                return self.apply_next(reply, touched);
-            }
-        };
-        entry.changes.advance(used);
-        if entry.changes.is_empty() {
-            self.finish_entry();
-        }
-        Some(applied)
-    }
-
-    /// Prefetches the memory that the next changes of the first committed entry will access, so that their cache misses
-    /// overlap.
-    fn prefetch(&mut self) {
+    /// Applies the [next committed entry](Self::next_committed), and passes each key and its effect to `touched`. If it
+    /// was executed here, only its undo records are dropped.
+    pub fn apply_entry(&mut self, touched: &mut dyn FnMut(u8, &[u8], Effect)) {
         let Some(entry) = self.group.committed() else {
             return;
         };
-        let own = self.proposed.front_mut();
-        if let Some(own) = own.filter(|own| (own.index, own.term) == (entry.index, entry.term)) {
-            self.prefetched.extend(own.keys.by_ref().take(PREFETCH_MAX));
-        }
-        let mut rest = match self.prefetched.is_empty() {
-            true => &entry.changes[..],
-            false => &[],
-        };
-        while self.prefetched.len() < PREFETCH_MAX
-            && let Ok((Change::One(op), used)) = encode::decode(rest)
+        match self
+            .uncommitted
+            .oldest()
+            .filter(|own| own.first <= entry.index)
         {
-            // Nearly all keys are in database 0: others are fetched when they are needed.
-            self.prefetched.push_back(self.store.hash(op.key));
-            rest = &rest[used..];
-        }
-        if self.prefetched.len() > 1 {
-            Step::take_all(&self.prefetched.iter(), |&hash, step| {
-                self.store.prefetch(0, hash, step)
-            });
-        }
-    }
-
-    /// Applies the rest of the next committed entry, for which no client waits here, and discards the replies.
-    pub fn apply_entry(
-        &mut self,
-        mut touched: impl FnMut(&Op<'_>, Effect),
-        mut dropped: impl FnMut(DeferredFree),
-    ) {
-        let Some((index, _)) = self.next_committed() else {
-            return;
-        };
-        let mut unread = Vec::new();
-        while self.next_at_ms().is_some()
-            && self.next_committed().is_some_and(|(at, _)| at == index)
-        {
-            unread.clear();
-            let mut reply = Reply::discarded(&mut unread);
-            if let Some(Applied::Flushed(all)) = self.apply_next(&mut reply, &mut touched) {
-                dropped(*all);
+            Some(own) if own.last == entry.index => {
+                self.store.commit(own.marks[1]);
+                self.uncommitted.commit();
             }
+            None if !entry.is_members && !entry.changes.is_empty() => {
+                assert!(
+                    self.uncommitted.is_empty(),
+                    "own writes follow all entries of other leaders"
+                );
+                // An earlier leader may have had a clock that was ahead.
+                let at = Stamp::committed(entry.at_ms.max(self.applied.at_ms));
+                apply_changes(&mut self.store, entry, at, touched);
+            }
+            Some(_) | None => {}
         }
+        self.finish_entry();
     }
 
-    /// Marks the first committed entry, which has no changes left, as applied.
+    /// Marks the first committed entry as applied.
     fn finish_entry(&mut self) {
         let change = (self.group.committed())
             .filter(|entry| entry.is_members)
@@ -429,28 +396,16 @@ impl Shard {
         if let Some(change) = change {
             let change = change.expect("committed entries were checked when received");
             self.group.apply_change(&change);
+            self.undo_if_deposed();
         }
         let Some(entry) = self.group.pop_committed() else {
             return;
         };
-        while self
-            .proposed
-            .front()
-            .is_some_and(|own| own.index <= entry.index)
-        {
-            self.proposed.pop_front();
-        }
         self.applied = AppliedState {
             index: entry.index,
             term: entry.term,
             at_ms: self.applied.at_ms.max(entry.at_ms),
         };
-    }
-
-    /// Executes a read-only operation as of `at_ms` and writes its reply.
-    pub fn read(&mut self, op: &Op<'_>, at_ms: u64, reply: &mut Reply<'_>) -> Effect {
-        assert!(!op.action.is_write(), "writes go through the log");
-        self.store.apply(op, at_ms, reply)
     }
 
     /// Sets what is recorded about the use of keys.
@@ -464,13 +419,13 @@ impl Shard {
     }
 
     /// Advances the time up to which reads and sweeps may remove expired keys. To be called when all committed entries
-    /// are applied. An entry that is still to be applied may find a key alive, so that time is the timestamp of the
-    /// first such entry. If other replicas can lead, their entries are not known here: then it is the timestamp of the
-    /// last applied entry.
+    /// are applied. If other replicas can lead, their entries may find a key alive: then that time is the timestamp of
+    /// the last applied entry.
     pub fn advance_expiry(&mut self) {
-        let at_ms = match self.is_alone() {
-            true => self.proposed.front().map_or(u64::MAX, |own| own.at_ms),
-            false => self.applied.at_ms,
+        let at_ms = if self.is_alone() {
+            u64::MAX
+        } else {
+            self.applied.at_ms
         };
         self.store.set_settled(at_ms);
     }
@@ -495,7 +450,7 @@ impl Shard {
         &self.store
     }
 
-    /// The store, for taking a snapshot of it.
+    /// The store, for reads and snapshots.
     pub fn store_mut(&mut self) -> &mut Databases {
         &mut self.store
     }
@@ -505,8 +460,15 @@ impl Shard {
         self.applied
     }
 
-    /// Metadata for a snapshot of the current store.
-    pub fn part(&self) -> Part {
+    /// A digest of the committed keys that were alive at the timestamp of the last applied entry. Replicas that have
+    /// applied the same entries return the same one.
+    pub fn digest(&mut self) -> u64 {
+        self.store
+            .with_committed(|store| store.digest(self.applied.at_ms))
+    }
+
+    /// Metadata for a snapshot of the committed keys.
+    pub fn part(&mut self) -> Part {
         let (replica, members) = match self.is_absent() {
             true => (NO_REPLICA, Members::from_voters(&[NO_REPLICA])),
             false => (self.replica(), self.members().clone()),
@@ -515,7 +477,7 @@ impl Shard {
             shard: self.number,
             applied: self.applied,
             state: self.hard_state(),
-            keys: self.store.len() as u64,
+            keys: self.store.with_committed(|store| store.len()) as u64,
             replica,
             members,
         }
@@ -534,5 +496,48 @@ impl Shard {
     /// Raft's hard state.
     pub fn hard_state(&self) -> HardState {
         self.group.hard_state()
+    }
+}
+
+/// Applies the changes of a committed entry. The keys of several operations are prefetched together, so that their cache
+/// misses overlap.
+fn apply_changes(
+    store: &mut Databases,
+    entry: &section::Committed,
+    at: Stamp,
+    touched: &mut dyn FnMut(u8, &[u8], Effect),
+) {
+    let source = Some(Source {
+        buffer: &entry.changes,
+        allocated: entry.allocated,
+    });
+    let (mut rest, mut unread) = (&entry.changes[..], Vec::new());
+    let mut next: Vec<(Change<'_>, Option<(u8, KeyHash)>)> = Vec::new();
+    while !rest.is_empty() {
+        while next.len() < PREFETCH_MAX && !rest.is_empty() {
+            let (change, used) =
+                encode::decode(rest).expect("committed entries were checked when received");
+            let key = match &change {
+                Change::One(op) => Some((op.db, store.hash(op.key))),
+                _ => None,
+            };
+            next.push((change, key));
+            rest = &rest[used..];
+        }
+        if next.len() > 1 {
+            let keys = next.iter().filter_map(|(_, key)| *key);
+            Step::take_all(&keys, |(db, hash), step| store.prefetch(db, hash, step));
+        }
+        for (change, key) in next.drain(..) {
+            match (&change, key) {
+                (Change::One(op), Some((_, hash))) if !store.keeps_next_reply() => {
+                    unread.clear();
+                    let (effect, _) =
+                        store.run(hash, op, source, at, &mut Reply::discarded(&mut unread));
+                    touched(op.db, op.key, effect);
+                }
+                _ => store.change(&change, at, touched),
+            }
+        }
     }
 }

@@ -24,11 +24,10 @@ use super::peer::change::check_change;
 use super::section::{self, Base, HardState, NUMBER_MAX, Section};
 use super::{AppliedState, NO_REPLICA, SOLE_REPLICA, Shard};
 use crate::command::encode::{self, Change};
-use crate::store::HashSeed;
 use crate::store::databases::Databases;
+use crate::store::{HashSeed, Stamp};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::shard_name;
-use crate::wire::reply::Reply;
 
 /// A shard that is being restored.
 pub struct Recovery {
@@ -41,8 +40,6 @@ pub struct Recovery {
     log_term: u64,
     /// Entries that are not applied; applied ones may be kept as well.
     log: Log,
-    /// Buffer for replies, which are discarded.
-    unread: Vec<u8>,
 }
 
 impl Recovery {
@@ -56,7 +53,6 @@ impl Recovery {
             state: HardState::default(),
             log_term: 0,
             log: Log::new(Members::from_voters(&[SOLE_REPLICA]), 0, 0),
-            unread: Vec::new(),
         }
     }
 
@@ -304,20 +300,10 @@ impl Recovery {
         while !changes.is_empty() {
             let (change, used) = encode::decode(changes)
                 .map_err(|error| self.error(&format!("entry {index}: {error}")))?;
-            match change {
-                Change::One(op) => {
-                    self.unread.clear();
-                    let mut reply = Reply::discarded(&mut self.unread);
-                    match self.store.keeps_next_reply() {
-                        true => self.store.apply_kept(&op, at_ms, &mut reply),
-                        false => self.store.apply(&op, at_ms, &mut reply),
-                    };
-                }
-                Change::Flush => drop(self.store.clear()),
-                Change::FlushDatabase(db) => drop(self.store.clear_one(db)),
-                Change::SwapDatabases(one, other) => self.store.swap(one, other),
-                Change::Reply(id, reply) => self.store.keep_reply(id, reply, at_ms),
-                Change::Transaction(transaction) => self.store.begin_transaction(transaction),
+            self.store
+                .change(&change, Stamp::committed(at_ms), &mut |_, _, _| {});
+            if !matches!(change, Change::One(_)) {
+                drop(self.store.take_deferred_free());
             }
             changes = &changes[used..];
         }

@@ -109,6 +109,7 @@ impl Shard {
             let store_bytes = self.store.memory_bytes();
             self.group.log_mut().set_store_bytes(store_bytes);
             self.group.tick();
+            self.undo_if_deposed();
         }
     }
 
@@ -120,6 +121,7 @@ impl Shard {
         match self.group.check(&message, from) {
             Err(Rejection::MissingEntry) if message.get_msg_type() == MessageType::MsgHeartbeat => {
                 self.group.reject_missing_entry(message);
+                self.undo_if_deposed();
                 return Ok(());
             }
             checked => checked?,
@@ -131,6 +133,7 @@ impl Shard {
             return Err(Rejection::Snapshot);
         }
         self.group.step(message);
+        self.undo_if_deposed();
         Ok(())
     }
 
@@ -191,14 +194,9 @@ impl Shard {
     }
 
     /// Whether this replica may answer linearizable reads: its store contains every write that was acknowledged until
-    /// the clocks were read. The value must have been read before them.
+    /// the clocks were read. They must have been read after the request had arrived.
     pub fn can_read(&self, clocks: Clocks) -> bool {
-        self.group.can_read(self.applied.index, clocks)
-    }
-
-    /// The same for a store that contains everything up to a committed entry of `term` that this replica proposed.
-    pub fn can_read_at_term(&self, term: u64, clocks: Clocks) -> bool {
-        self.group.can_read_at_term(term, clocks)
+        self.group.can_read(self.applied.term, clocks)
     }
 
     /// Starts to renew the lease that [`can_read`](Self::can_read) depends on, if necessary; returns whether it did.
@@ -226,9 +224,8 @@ impl Shard {
         let (_, _, index) = *self
             .confirming
             .insert(begun.unwrap_or_else(|| (self.group.members().clone(), term, last + 1)));
-        if last < index && !self.has_open_entry() {
-            self.begin_entry();
-            self.propose_entry(at_ms);
+        if last < index {
+            self.record_time(at_ms);
         }
         self.applied.index >= index
     }
@@ -301,13 +298,14 @@ impl Shard {
     pub(super) fn install_snapshot(&mut self) {
         let staged = self.staged.take();
         let staged = staged.expect("raft receives no message about another snapshot");
+        assert!(
+            self.uncommitted.is_empty(),
+            "a follower has undone its own writes"
+        );
         self.replaced = Some(self.store.clear());
         (self.store, self.applied) = staged.into_store();
         failpoint::reach(Point::SnapshotInstalled);
-        self.proposed.clear();
-        self.prefetched.clear();
-        self.open.clear();
-        self.open_keys.clear();
+
         self.advance_expiry();
     }
 

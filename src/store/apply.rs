@@ -428,7 +428,7 @@ fn append(visit: &mut Visit<'_, '_>, tail: &[u8], reply: &mut Reply<'_>) {
         return reply.error(TOO_LONG);
     }
     reply.count(len);
-    visit.edit(len, |value, _| value[old_len..].copy_from_slice(tail));
+    visit.edit(len, None, |value, _| value[old_len..].copy_from_slice(tail));
     visit.changed(Event::Append);
 }
 
@@ -443,7 +443,9 @@ fn set_range(visit: &mut Visit<'_, '_>, offset: u64, part: &[u8], reply: &mut Re
     }
     let (start, end) = (offset as usize, end as usize);
     reply.count(old_len.max(end));
-    visit.edit(end, |value, _| value[start..end].copy_from_slice(part));
+    visit.edit(end, Some(start..end), |value, _| {
+        value[start..end].copy_from_slice(part)
+    });
     visit.changed(Event::SetRange);
 }
 
@@ -452,7 +454,7 @@ fn set_bit(visit: &mut Visit<'_, '_>, offset: u64, bit: bool, reply: &mut Reply<
         return reply.error(TOO_LONG);
     }
     let (byte, mask) = ((offset / 8) as usize, 0x80u8 >> (offset % 8));
-    let (old, is_changed) = visit.edit(byte + 1, |value, has_grown| {
+    let (old, is_changed) = visit.edit(byte + 1, Some(byte..byte + 1), |value, has_grown| {
         let old = value[byte] & mask != 0;
         value[byte] = value[byte] & !mask | if bit { mask } else { 0 };
         (old, has_grown || old != bit)

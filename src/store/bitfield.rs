@@ -28,7 +28,11 @@ pub(super) fn apply(visit: &mut Visit<'_, '_>, ops: &[BitFieldOp], reply: &mut R
         return reply.error(TOO_LONG);
     }
     reply.array(ops.len());
-    let is_changed = visit.edit(len as usize, |value, has_grown| {
+    let bytes = |op: &BitFieldOp| {
+        (op.offset / 8) as usize..(op.offset + u64::from(op.bits)).div_ceil(8) as usize
+    };
+    let written = ops.iter().filter(|op| op.verb != BitFieldVerb::Get);
+    let is_changed = visit.edit(len as usize, written.map(bytes), |value, has_grown| {
         let mut is_changed = false;
         for op in ops {
             let (result, is_change) = run(value, op, has_grown);

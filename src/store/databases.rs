@@ -10,7 +10,9 @@
 //! SWAPDB exchanges the stores, and with them what a snapshot in progress still has to gather: `labels` are the numbers
 //! that they had when it began.
 
-use crate::command::encode::Transaction;
+use std::collections::VecDeque;
+
+use crate::command::encode::{Change, Transfer};
 use crate::command::op::{Effect, Op};
 use crate::config::DATABASES;
 use crate::shared::Shared;
@@ -18,8 +20,9 @@ use crate::wire::reply::{Reply, ReplyFormat};
 
 use super::prefetch::Step;
 use super::recent_replies::RecentReplies;
+use super::undo_log::{COMMITTED, Mark};
 use super::usage::Tracking;
-use super::{DeferredFree, Entry, HashSeed, KeyHash, Source, Store, read_entries};
+use super::{DeferredFree, Entry, HashSeed, KeyHash, Source, Stamp, Store, read_entries};
 
 /// First byte of a block that is not from database 0. No entry begins with it.
 const MARK: u8 = 0x80;
@@ -35,6 +38,12 @@ pub struct Databases {
     tracking: Tracking,
     settled_ms: u64,
     replies: RecentReplies,
+    /// Uncommitted exchanges of databases, the oldest first.
+    swaps: VecDeque<(Mark, u8, u8)>,
+    /// The ids of uncommitted kept replies, each with the reply that it has replaced.
+    replaced_replies: VecDeque<(Mark, u64, Box<[u8]>)>,
+    /// Whether keys are rewound.
+    is_rewound: bool,
 }
 
 /// Splits a block of a snapshot into the number of its database and the entries.
@@ -73,6 +82,9 @@ impl Databases {
             tracking: Tracking::default(),
             settled_ms: u64::MAX,
             replies: RecentReplies::default(),
+            swaps: VecDeque::new(),
+            replaced_replies: VecDeque::new(),
+            is_rewound: false,
         }
     }
 
@@ -86,6 +98,10 @@ impl Databases {
         self.seed = seed;
         for store in &mut self.stores {
             store.dict.rehash(seed);
+            store
+                .replaced
+                .iter_mut()
+                .for_each(|(_, dict)| dict.rehash(seed));
         }
     }
 
@@ -146,28 +162,166 @@ impl Databases {
         self.get_mut(op.db).apply(op, at_ms, reply)
     }
 
-    /// See [`Store::apply_hashed`].
+    /// See [`Store::run`].
     #[inline]
-    pub fn apply_hashed(
+    pub fn run(
         &mut self,
         hash: KeyHash,
         op: &Op<'_>,
         source: Option<Source<'_>>,
-        at_ms: u64,
+        at: Stamp,
         reply: &mut Reply<'_>,
-    ) -> Effect {
-        self.get_mut(op.db)
-            .apply_hashed(hash, op, source, at_ms, reply)
+    ) -> (Effect, bool) {
+        self.get_mut(op.db).run(hash, op, source, at, reply)
     }
 
-    /// Keeps the reply to the command with this id for a minute.
-    pub fn keep_reply(&mut self, id: u64, reply: &[u8], at_ms: u64) {
-        self.replies.add(id, reply, at_ms);
+    /// Applies a change whose reply is not needed, and passes each key and its effect to `touched`. Memory of removed
+    /// keys follows from [`take_deferred_free`](Self::take_deferred_free).
+    pub fn change(
+        &mut self,
+        change: &Change<'_>,
+        at: Stamp,
+        touched: &mut dyn FnMut(u8, &[u8], Effect),
+    ) {
+        let is_committed = at.mark == COMMITTED;
+        match *change {
+            Change::One(ref op) => {
+                let mut unread = Vec::new();
+                let mut reply = Reply::discarded(&mut unread);
+                let effect = match self.keeps_next_reply() {
+                    true => self.apply_kept(op, at.at_ms, &mut reply),
+                    false => self.run(self.hash(op.key), op, None, at, &mut reply).0,
+                };
+                touched(op.db, op.key, effect);
+            }
+            Change::Transfer(ref transfer) => self.transfer(transfer, at, touched),
+            Change::Flush => self
+                .stores
+                .iter_mut()
+                .for_each(|store| store.flush(at.mark)),
+            Change::FlushDatabase(db) => self.get_mut(db).flush(at.mark),
+            Change::SwapDatabases(one, other) => {
+                self.swap(one, other);
+                self.swaps
+                    .extend((!is_committed).then_some((at.mark, one, other)));
+            }
+            Change::Reply(id, reply) => {
+                if !is_committed {
+                    let old = self.replies.get(id).unwrap_or_default();
+                    self.replaced_replies.push_back((at.mark, id, old.into()));
+                }
+                self.replies.add(id, reply, at.at_ms);
+            }
+            Change::Transaction(transaction) => self.replies.begin(transaction),
+        }
     }
 
-    /// Keeps the reply to a transaction, whose operations are applied next with [`apply_kept`](Self::apply_kept).
-    pub fn begin_transaction(&mut self, transaction: Transaction) {
-        self.replies.begin(transaction);
+    /// Gives a key the value of another one, in constant time.
+    fn transfer(
+        &mut self,
+        transfer: &Transfer<'_>,
+        at: Stamp,
+        touched: &mut dyn FnMut(u8, &[u8], Effect),
+    ) {
+        let ((from_db, from), (to_db, to)) = (transfer.from, transfer.to);
+        let (removed, added) = transfer.kind.events();
+        let mut source = self.get_mut(from_db).visit(from, at);
+        let content = source.content();
+        if let Some(event) = removed {
+            source.remove(event);
+        }
+        touched(from_db, from, source.effect);
+        if let Some(content) = content {
+            let mut destination = self.get_mut(to_db).visit(to, at);
+            destination.put_content(&content, added);
+            touched(to_db, to, destination.effect);
+        }
+    }
+
+    /// Whether an uncommitted write has changed this key.
+    #[inline]
+    pub fn is_pending(&self, db: u8, hash: KeyHash, key: &[u8]) -> bool {
+        !self.swaps.is_empty()
+            || self
+                .get(db)
+                .is_some_and(|store| store.is_pending(hash, key))
+    }
+
+    /// Number of undo records: the work of [`rewind_all`](Self::rewind_all).
+    pub fn undo_records(&self) -> usize {
+        self.stores.iter().map(Store::undo_records).sum()
+    }
+
+    /// Bytes of memory that the commit of all writes frees.
+    #[inline]
+    pub fn undo_bytes(&self) -> usize {
+        self.stores.iter().map(Store::undo_bytes).sum()
+    }
+
+    /// Drops what the writes up to `mark` have replaced.
+    pub fn commit(&mut self, mark: Mark) {
+        assert!(!self.is_rewound, "keys are rewound only during a read");
+        while self.swaps.pop_front_if(|(of, ..)| *of <= mark).is_some() {}
+        while self
+            .replaced_replies
+            .pop_front_if(|(of, ..)| *of <= mark)
+            .is_some()
+        {}
+        self.stores.iter_mut().for_each(|store| store.commit(mark));
+    }
+
+    /// Undoes the writes with this mark and later ones.
+    pub fn undo(&mut self, mark: Mark) {
+        assert!(!self.is_rewound, "keys are rewound only during a read");
+        // A store takes its undo records along when it is exchanged.
+        while let Some((_, one, other)) = self.swaps.pop_back_if(|(of, ..)| *of >= mark) {
+            self.swap(one, other);
+        }
+        while let Some((_, id, old)) = self.replaced_replies.pop_back_if(|(of, ..)| *of >= mark) {
+            self.replies.restore(id, old);
+        }
+        self.stores.iter_mut().for_each(|store| store.undo(mark));
+    }
+
+    /// Gives a key its committed state until [`forward`](Self::forward). Only reads may run in between.
+    pub fn rewind(&mut self, db: u8, hash: KeyHash, key: &[u8]) {
+        self.rewind_databases();
+        self.get_mut(db).dict.rewind(hash.0, key);
+    }
+
+    /// As [`rewind`](Self::rewind), for all keys.
+    pub fn rewind_all(&mut self) {
+        self.rewind_databases();
+        self.stores
+            .iter_mut()
+            .for_each(|store| store.dict.rewind_all());
+    }
+
+    fn rewind_databases(&mut self) {
+        if !std::mem::replace(&mut self.is_rewound, true) {
+            for (_, one, other) in self.swaps.clone().into_iter().rev() {
+                self.swap(one, other);
+            }
+            self.stores.iter_mut().for_each(Store::exchange_flushed);
+        }
+    }
+
+    /// Gives rewound keys their latest state again.
+    pub fn forward(&mut self) {
+        if std::mem::take(&mut self.is_rewound) {
+            self.stores.iter_mut().for_each(Store::forward);
+            for (_, one, other) in self.swaps.clone() {
+                self.swap(one, other);
+            }
+        }
+    }
+
+    /// Calls `read` with the committed state of all keys.
+    pub fn with_committed<R>(&mut self, read: impl FnOnce(&mut Databases) -> R) -> R {
+        self.rewind_all();
+        let result = read(self);
+        self.forward();
+        result
     }
 
     /// Whether the reply to the next operation is kept.
@@ -177,7 +331,7 @@ impl Databases {
     }
 
     /// Applies an operation of a transaction whose reply is kept.
-    pub fn apply_kept(&mut self, op: &Op<'_>, at_ms: u64, reply: &mut Reply<'_>) -> Effect {
+    fn apply_kept(&mut self, op: &Op<'_>, at_ms: u64, reply: &mut Reply<'_>) -> Effect {
         let is_resp3 = self.replies.open().is_some_and(|it| it.is_resp3);
         let format = [ReplyFormat::Resp2, ReplyFormat::Resp3][usize::from(is_resp3)];
         let (effect, text) = reply.tee(format, RecentReplies::REPLY_BYTES_MAX, |reply| {
@@ -190,11 +344,6 @@ impl Databases {
     /// The reply to a command that was executed before, if it was kept.
     pub fn kept_reply(&self, id: u64) -> Option<&[u8]> {
         self.replies.get(id)
-    }
-
-    /// See [`Store::copy_entry`].
-    pub fn copy_entry(&mut self, db: u8, key: &[u8], entry: Entry<'_>, at_ms: u64) {
-        self.get_mut(db).copy_entry(key, entry, at_ms);
     }
 
     /// The hash of a key in any database.
@@ -264,6 +413,10 @@ impl Databases {
         tables_max: usize,
         removed: &mut dyn FnMut(u8, &[u8], Effect),
     ) -> usize {
+        // The numbers of the databases are not committed.
+        if !self.swaps.is_empty() {
+            return 0;
+        }
         let stores = (0..).zip(&mut self.stores);
         stores
             .map(|(db, store)| {
@@ -302,24 +455,28 @@ impl Databases {
         self.labels.swap(one, other);
     }
 
-    /// Starts a snapshot of all databases; see [`Store::begin_snapshot`].
+    /// Starts a snapshot of the committed state of all databases; see [`Store::begin_snapshot`].
     ///
     /// # Panics
     /// A snapshot is in progress.
     pub fn begin_snapshot(&mut self) {
-        self.labels = (0..self.stores.len() as u8).collect();
-        self.stores.iter_mut().for_each(Store::begin_snapshot);
+        self.with_committed(|all| {
+            all.labels = (0..all.stores.len() as u8).collect();
+            all.stores.iter_mut().for_each(Store::begin_snapshot);
+        });
     }
 
-    /// Starts a snapshot of the keys of one database that begin with `prefix`.
+    /// Starts a snapshot of the committed keys of one database that begin with `prefix`.
     ///
     /// # Panics
     /// A snapshot is in progress.
     pub fn begin_scan(&mut self, db: u8, prefix: &[u8]) {
-        self.labels = (0..self.stores.len() as u8).collect();
-        if let Some(store) = self.stores.get_mut(usize::from(db)) {
-            store.begin_scan(prefix);
-        }
+        self.with_committed(|all| {
+            all.labels = (0..all.stores.len() as u8).collect();
+            if let Some(store) = all.stores.get_mut(usize::from(db)) {
+                store.begin_scan(prefix);
+            }
+        });
     }
 
     /// Whether a snapshot is in progress.

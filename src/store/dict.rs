@@ -20,6 +20,8 @@ use super::long::Long;
 use super::prefetch::Step;
 use super::snapshot::{Budget, Snapshot};
 use super::table::{ENTRIES_MAX, INDEX_BYTES_PER_KEY, Item, Table, Tally, hash_of};
+use super::tree::Edits;
+use super::undo_log::{Mark, UndoLog};
 use super::{Entry, HashSeed};
 use crate::shared::Shared;
 
@@ -44,7 +46,11 @@ pub(super) struct Dict {
     groups: Vec<Vec<Table>>,
     tables: u32,
     totals: Tally,
-    heap: Heap,
+    pub(super) heap: Heap,
+    /// What uncommitted writes have replaced.
+    pub(super) undo_log: UndoLog,
+    /// Buffers for the edits of both trees of a large collection, kept from one change to the next.
+    pub(super) spare_edits: [Option<Box<Edits>>; 2],
     /// Memory in which a small collection is changed, kept from one change to the next.
     buffer: Vec<u8>,
     /// Number of the latest snapshot.
@@ -63,6 +69,8 @@ impl Dict {
             tables: 0,
             totals: Tally::default(),
             heap: Heap::new(),
+            undo_log: UndoLog::default(),
+            spare_edits: [None, None],
             buffer: Vec::new(),
             snapshots: 0,
             snapshot: None,
@@ -94,6 +102,8 @@ impl Dict {
         let old = std::mem::replace(self, Dict::with_capacity(seed, self.keys()));
         // The new tables have the snapshot number 0, so the next snapshot ignores the marks of their entries.
         (self.heap, self.totals, self.snapshots) = (old.heap, old.totals, old.snapshots + 2);
+        self.undo_log = old.undo_log;
+        self.undo_log.rehash(|key| seed.hash(key));
         for table in old.groups.into_iter().flatten() {
             for at in table.addresses() {
                 let place = self.make_room(self.place_of_hash(hash_of(at, &self.heap, seed)));
@@ -101,6 +111,12 @@ impl Dict {
                     .take_over(&table, place.hash, at, &self.heap);
             }
         }
+    }
+
+    /// Drops the undo records up to `mark`.
+    pub(super) fn commit(&mut self, mark: Mark) {
+        self.undo_log
+            .commit(mark, |value| self.heap.free_value(value));
     }
 
     /// Returns the dictionary and leaves an empty one.

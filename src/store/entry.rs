@@ -98,6 +98,12 @@ impl Head {
         &bytes[self.key_at..][..self.key_len]
     }
 
+    /// Position of the key in the entry.
+    #[inline]
+    pub(super) fn key_range(&self) -> std::ops::Range<usize> {
+        self.key_at..self.value_at()
+    }
+
     /// The slab slot of an outside value.
     #[inline]
     pub(super) fn outside(&self) -> Option<usize> {

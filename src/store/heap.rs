@@ -97,6 +97,8 @@ pub(super) struct Heap {
     /// Removed values whose memory is freed on another thread.
     freed: Vec<Long>,
     bytes: usize,
+    /// Bytes of shared pages that no entry uses.
+    free_bytes: usize,
     /// The mark of all entries that are written.
     mark: bool,
 }
@@ -111,6 +113,7 @@ impl Heap {
             outside: Slab::new(),
             freed: Vec::new(),
             bytes: 0,
+            free_bytes: 0,
             mark: false,
         }
     }
@@ -123,10 +126,7 @@ impl Heap {
 
     /// Bytes of allocated pages that new entries can use.
     pub(super) fn free_bytes(&self) -> usize {
-        let free = |(class, it): (usize, &Class)| {
-            it.pages * PAGE_BYTES - it.live * units_of(class as u8) * UNIT_BYTES
-        };
-        self.classes.iter().enumerate().map(free).sum()
+        self.free_bytes
     }
 
     /// Whether no writes should be accepted that need memory.
@@ -253,6 +253,7 @@ impl Heap {
             }
         };
         self.classes[usize::from(class)].live += 1;
+        self.free_bytes -= units_of(class) * UNIT_BYTES;
         let page = &mut self.pages[number];
         page.live += 1;
         let position = page.take_slot();
@@ -274,6 +275,7 @@ impl Heap {
         let page = &mut self.pages[number];
         page.give_slot(position);
         page.live -= 1;
+        self.free_bytes += units_of(page.class) * UNIT_BYTES;
         let class = &mut self.classes[usize::from(page.class)];
         class.live -= 1;
         if page.live == 0 && class.available.len() > 1 {
@@ -327,6 +329,7 @@ impl Heap {
         new.bytes[new_begin..new_begin + len].copy_from_slice(&old.bytes[begin..begin + len]);
         old.live -= 1;
         self.classes[usize::from(class)].live -= 1;
+        self.free_bytes += len;
         if self.pages[number].live == 0 {
             self.drop_page(number);
         }
@@ -346,6 +349,7 @@ impl Heap {
         self.bytes += len;
         if class != ALONE {
             self.classes[usize::from(class)].pages += 1;
+            self.free_bytes += PAGE_BYTES;
         }
         if let Some(number) = self.unused.pop() {
             self.pages[number as usize] = page;
@@ -365,6 +369,7 @@ impl Heap {
         page.bytes = Box::default();
         if page.class != ALONE {
             self.classes[usize::from(page.class)].pages -= 1;
+            self.free_bytes -= PAGE_BYTES;
         }
         page.class = UNUSED;
         page.is_reported = false;
@@ -441,11 +446,28 @@ impl Heap {
     pub(super) fn remove_outside(&mut self, place: usize) {
         let value = self.outside.remove(place);
         self.bytes -= value.allocated();
-        if value.allocated() >= DEFERRED_FREE_BYTES_MIN {
-            self.freed.push(value);
-        }
+        self.free_value(value);
         if self.outside.is_empty() {
             self.outside = Slab::new();
+        }
+    }
+
+    /// Moves an outside value out of its slot, and leaves an empty string.
+    pub(super) fn take_outside(&mut self, place: usize) -> Long {
+        let value = std::mem::replace(&mut self.outside[place], Long::Owned(Vec::new()));
+        self.bytes -= value.allocated();
+        value
+    }
+
+    /// An outside value without a copy of its bytes or elements.
+    pub(super) fn duplicate_outside(&mut self, place: usize) -> Long {
+        self.outside[place].duplicate()
+    }
+
+    /// Frees a value that was removed: later, if that takes long.
+    pub(super) fn free_value(&mut self, value: Long) {
+        if value.allocated() >= DEFERRED_FREE_BYTES_MIN && !value.is_shared() {
+            self.freed.push(value);
         }
     }
 

@@ -25,7 +25,7 @@ pub(super) fn add(visit: &mut Visit<'_, '_>, elements: Strings<'_>, reply: &mut 
             .collect();
         reply.int(i64::from(!lower.is_empty()));
         if !lower.is_empty() {
-            visit.edit(0, |value, _| {
+            visit.edit(0, Some(0..usize::MAX), |value, _| {
                 for rank in lower {
                     hyperloglog::raise_dense(value, rank);
                 }

@@ -61,6 +61,23 @@ impl Long {
         }
     }
 
+    /// The same value without a copy of its bytes or elements.
+    pub(super) fn duplicate(&mut self) -> Long {
+        match self {
+            Long::Large(large) => Long::Large(large.clone()),
+            _ => Long::Shared(self.share()),
+        }
+    }
+
+    /// Whether other references keep the memory, so that dropping this one takes no time.
+    pub(super) fn is_shared(&self) -> bool {
+        match self {
+            Long::Owned(_) => false,
+            Long::Shared(value) => value.share() < value.allocated(),
+            Long::Large(large) => large.items.is_shared() && large.names.is_shared(),
+        }
+    }
+
     /// The value, to be changed. A large collection becomes an empty string.
     pub(super) fn to_mut(&mut self) -> &mut Vec<u8> {
         if !matches!(self, Long::Owned(_)) {

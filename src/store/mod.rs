@@ -17,6 +17,8 @@
 //!   operation finds it, and by [`Store::sweep`]. A read removes it only if no write with an earlier time can follow
 //!   ([`Store::set_settled`]), because reads are not in the log.
 //!
+//! - A write that is not committed yet leaves records in the [`undo_log`]. Its key is *pending*: reads and sweeps do not
+//!   remove it, even if it has expired.
 //! - A value is a string or a [`collection`]: a list, a set, a sorted set or a hash.
 //!
 //! Not here: operations on several keys (split above the store), the choice of keys to evict, files.
@@ -38,11 +40,14 @@ pub mod hyperloglog_ops;
 mod index;
 pub mod lcs;
 mod list;
+mod load;
 mod long;
 pub mod multi_key;
 pub mod prefetch;
 mod recent_replies;
 mod records;
+mod restore;
+mod save;
 mod scan;
 mod sequence;
 pub mod serialized;
@@ -54,10 +59,13 @@ pub mod stream;
 mod stream_ops;
 mod table;
 mod tree;
+mod uncommitted;
+pub mod undo_log;
 pub mod usage;
 mod visit;
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::fmt;
 use std::hash::Hasher;
 use std::str::FromStr;
@@ -75,15 +83,13 @@ use dict::Dict;
 use long::Long;
 use scan::is_expired;
 use snapshot::{Budget, Snapshot};
-use table::Item;
+
+use undo_log::{COMMITTED, Mark};
 use usage::{Tracking, Usage};
 use visit::Visit;
 
 /// Expired fields of a hash that one sweep removes, in about a millisecond.
 const SWEEP_FIELDS_MAX: usize = 1000;
-/// Entries that are loaded together.
-const LOAD_BATCH: usize = 32;
-
 /// The error of an operation on a value of another type.
 pub const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 const WOULD_OVERFLOW: &str = "ERR increment or decrement would overflow";
@@ -140,6 +146,8 @@ pub struct Store {
     cleared: Option<Dict>,
     /// The same after that snapshot has ended.
     deferred: Option<DeferredFree>,
+    /// Dictionaries that uncommitted writes have cleared, with their marks, the oldest first.
+    replaced: VecDeque<(Mark, Dict)>,
 }
 
 /// A key's value as it is stored.
@@ -219,6 +227,25 @@ impl DeferredFree {
     }
 }
 
+/// The time of an operation, and the mark of its undo records.
+#[derive(Debug, Clone, Copy)]
+pub struct Stamp {
+    /// Unix milliseconds.
+    pub at_ms: u64,
+    /// The mark; [`COMMITTED`] if the operation is never undone.
+    pub mark: Mark,
+}
+
+impl Stamp {
+    /// The stamp of an operation that is never undone.
+    pub fn committed(at_ms: u64) -> Stamp {
+        Stamp {
+            at_ms,
+            mark: COMMITTED,
+        }
+    }
+}
+
 /// The memory that an operation borrows its value from.
 #[derive(Clone, Copy)]
 pub struct Source<'a> {
@@ -260,6 +287,7 @@ impl Store {
             settled_ms: u64::MAX,
             cleared: None,
             deferred: None,
+            replaced: VecDeque::new(),
         }
     }
 
@@ -294,41 +322,47 @@ impl Store {
 
     /// Applies `op` at the time `at_ms` and writes its reply: one value, or nothing for some [`Action`]s.
     pub fn apply(&mut self, op: &Op<'_>, at_ms: u64, reply: &mut Reply<'_>) -> Effect {
-        self.apply_hashed(self.hash(op.key), op, None, at_ms, reply)
+        let at = Stamp::committed(at_ms);
+        self.run(self.hash(op.key), op, None, at, reply).0
     }
 
     /// As [`Store::apply`], for a key whose hash is known. A long value keeps its `source` instead of being copied.
+    /// Unless the stamp is that of a committed operation, a write leaves undo records and a read removes nothing.
+    /// Also returns whether such a write has changed anything.
     #[inline]
-    pub fn apply_hashed(
+    pub fn run(
         &mut self,
         hash: KeyHash,
         op: &Op<'_>,
         source: Option<Source<'_>>,
-        at_ms: u64,
+        at: Stamp,
         reply: &mut Reply<'_>,
-    ) -> Effect {
+    ) -> (Effect, bool) {
         debug_assert_eq!(hash, self.hash(op.key));
         let touching = self.touching || matches!(op.action, Action::Touch);
-        let settled_ms = match op.action.is_write() {
-            true => at_ms,
-            false => self.settled_ms,
+        let settled_ms = match (op.action.is_write(), at.mark) {
+            (true, _) => at.at_ms,
+            (false, COMMITTED) => self.settled_ms,
+            (false, _) => 0,
         };
         let usage = self.usage(touching);
-        let mut visit = Visit::new(&mut self.dict, op.key, hash.0, at_ms, usage);
-        visit.source = source;
+        let mut visit = Visit::new(&mut self.dict, op.key, hash.0, at.at_ms, usage);
+        (visit.source, visit.mark) = (source, at.mark);
         visit.expire(settled_ms);
         apply::apply(&mut visit, &op.action, reply);
-        visit.effect
+        (visit.effect, visit.has_changed)
     }
 
-    /// Gives a key the value and the expiry of an entry of another store. A large collection is shared, not copied.
-    pub fn copy_entry(&mut self, key: &[u8], entry: Entry<'_>, at_ms: u64) {
-        let hash = self.hash(key).0;
-        let usage = self.usage(false);
-        Visit::new(&mut self.dict, key, hash, at_ms, usage).put_entry(&entry);
+    /// The key of a write, which is removed if it has expired.
+    fn visit<'k>(&mut self, key: &'k [u8], at: Stamp) -> Visit<'_, 'k> {
+        let (hash, usage) = (self.hash(key).0, self.usage(false));
+        let mut visit = Visit::new(&mut self.dict, key, hash, at.at_ms, usage);
+        visit.mark = at.mark;
+        visit.expire(at.at_ms);
+        visit
     }
 
-    /// The hash of a key, for [`Store::prefetch`] and [`Store::apply_hashed`].
+    /// The hash of a key, for [`Store::prefetch`] and [`Store::run`].
     #[inline]
     pub fn hash(&self, key: &[u8]) -> KeyHash {
         KeyHash(self.dict.seed().hash(key))
@@ -453,6 +487,7 @@ impl Store {
         tables_max: usize,
         removed: &mut dyn FnMut(&[u8], Effect),
     ) -> usize {
+        self.dict.undo_log.shrink();
         if !self.may_expire() {
             return 0;
         }
@@ -493,6 +528,11 @@ impl Store {
     pub fn clear(&mut self) -> DeferredFree {
         self.sweep_next = 0;
         let old = self.dict.take();
+        self.discard(old)
+    }
+
+    /// The memory of a former dictionary, unless a snapshot still reads it.
+    fn discard(&mut self, old: Dict) -> DeferredFree {
         if !old.is_snapshotting() {
             return DeferredFree::dict(old);
         }
@@ -514,18 +554,27 @@ impl Store {
     /// # Panics
     /// A snapshot is in progress.
     pub fn begin_scan(&mut self, prefix: &[u8]) {
-        assert!(!self.is_snapshotting(), "a snapshot is in progress");
+        assert!(self.cleared.is_none(), "a snapshot is in progress");
         self.dict.begin_snapshot(prefix);
     }
 
     /// Whether a snapshot is in progress.
     pub fn is_snapshotting(&self) -> bool {
-        self.cleared.is_some() || self.dict.is_snapshotting()
+        self.snapshotted_ref().is_snapshotting()
     }
 
-    /// The dictionary whose snapshot is in progress, if any is.
+    /// The dictionary whose snapshot is in progress, if any is. A snapshot begins on the committed one.
+    fn snapshotted_ref(&self) -> &Dict {
+        let committed = self.replaced.front().map_or(&self.dict, |(_, dict)| dict);
+        self.cleared.as_ref().unwrap_or(committed)
+    }
+
     fn snapshotted(&mut self) -> &mut Dict {
-        self.cleared.as_mut().unwrap_or(&mut self.dict)
+        let committed = self
+            .replaced
+            .front_mut()
+            .map_or(&mut self.dict, |(_, dict)| dict);
+        self.cleared.as_mut().unwrap_or(committed)
     }
 
     /// Gathers up to `steps_max` entries (a table counts as one as well) or one mebibyte. Returns true if the snapshot
@@ -543,13 +592,13 @@ impl Store {
 
     /// Whether the snapshot in progress, if there is one, has gathered all entries.
     pub fn is_gathered(&self) -> bool {
-        let dict = self.cleared.as_ref().unwrap_or(&self.dict);
+        let dict = self.snapshotted_ref();
         !dict.is_snapshotting() || dict.is_snapshot_complete()
     }
 
     /// Bytes of the snapshot that are gathered and not yet taken.
     pub fn snapshot_bytes(&self) -> usize {
-        let dict = self.cleared.as_ref().unwrap_or(&self.dict);
+        let dict = self.snapshotted_ref();
         dict.snapshot().map_or(0, Snapshot::bytes)
     }
 
@@ -574,9 +623,16 @@ impl Store {
     }
 
     fn end_snapshot(&mut self) {
-        self.dict.end_snapshot();
-        if let Some(dict) = self.cleared.take() {
-            self.deferred = Some(DeferredFree::dict(dict));
+        match self.cleared.take() {
+            Some(dict) => self.defer(DeferredFree::dict(dict)),
+            None => self.snapshotted().end_snapshot(),
+        }
+    }
+
+    /// Adds memory to what [`Store::take_deferred_free`] returns.
+    fn defer(&mut self, freed: DeferredFree) {
+        if !freed.dicts.is_empty() {
+            self.deferred = Some(self.deferred.take().unwrap_or_default().and(freed));
         }
     }
 
@@ -589,100 +645,6 @@ impl Store {
             let dicts = Vec::new();
             (!values.is_empty()).then_some(DeferredFree { dicts, values })
         })
-    }
-
-    /// Adds the entries of one block of a snapshot and returns their number. `at_ms` becomes their access time.
-    ///
-    /// # Errors
-    /// The block is malformed, or has a key that exists already. The entries before that one are added.
-    pub fn load(&mut self, block: &[u8], at_ms: u64) -> Result<usize, String> {
-        let (mut reader, mut count) = (Reader::new(block), 0);
-        let mut batch = Vec::with_capacity(LOAD_BATCH);
-        while reader.left() > 0 {
-            let mut malformed = None;
-            let mut more = None;
-            while batch.len() < LOAD_BATCH
-                && reader.left() > 0
-                && malformed.is_none()
-                && more.is_none()
-            {
-                match snapshot::read_entry(&mut reader) {
-                    Ok((key, entry)) if entry.continues => more = Some((key, entry)),
-                    Ok((key, entry)) => batch.push((self.dict.seed().hash(key), key, entry)),
-                    Err(why) => malformed = Some(why),
-                }
-            }
-            self.load_batch(&mut batch, at_ms, &mut count)?;
-            if let Some((key, entry)) = more {
-                self.extend(key, &entry, at_ms)?;
-            }
-            if let Some(why) = malformed {
-                return Err(format!("entry {count}: {why}"));
-            }
-        }
-        Ok(count)
-    }
-
-    /// Adds elements to a large collection.
-    fn extend(&mut self, key: &[u8], more: &Entry<'_>, at_ms: u64) -> Result<(), String> {
-        let hash = self.hash(key).0;
-        let usage = self.usage(false);
-        let mut visit = Visit::new(&mut self.dict, key, hash, at_ms, usage);
-        let encoding = visit.entry().map(|entry| entry.encoding);
-        if encoding != Some(more.encoding) || !more.encoding.is_tree() {
-            return Err("elements of a collection that does not exist".to_owned());
-        }
-        visit.edit_collection(more.encoding.value_type(), |all| {
-            // Later changes in the log may concern fields that have expired by now.
-            all.at_ms = 0;
-            all.extend(more.value);
-        });
-        Ok(())
-    }
-
-    /// Adds some entries with their keys and the hashes of these.
-    fn load_batch(
-        &mut self,
-        batch: &mut Vec<(u64, &[u8], Entry<'_>)>,
-        at_ms: u64,
-        count: &mut usize,
-    ) -> Result<(), String> {
-        let usage = self.usage(false);
-        // Keys are spread over memory. Searching all of a batch first lets the processor overlap the cache misses.
-        let exists = |&(hash, key, _): &(u64, &[u8], Entry<'_>)| {
-            self.dict.find(self.dict.place_of_hash(hash), key).is_some()
-        };
-        let first_existing = batch.iter().position(exists);
-        for (nth, (hash, key, entry)) in batch.drain(..).enumerate() {
-            let place = self.dict.place_of_hash(hash);
-            // The second search finds a key that is in the batch twice.
-            if Some(nth) == first_existing || self.dict.find(place, key).is_some() {
-                return Err(format!("entry {count}: its key exists already"));
-            }
-            let large = Large::from_flat(entry.encoding, entry.value);
-            let item = Item {
-                key,
-                value: entry.value,
-                expire_at_ms: entry.expire_at_ms,
-                encoding: entry.encoding,
-                access: usage.next(|| None, at_ms),
-                shared: None,
-                large: large.as_ref(),
-            };
-            self.dict.insert(place, &item);
-            *count += 1;
-        }
-        Ok(())
-    }
-
-    /// Prepares an empty store for about `keys` keys, so that [`Store::load`] does not split tables. Allocates seven
-    /// bytes per key.
-    ///
-    /// # Panics
-    /// The store is not empty.
-    pub fn reserve(&mut self, keys: usize) {
-        assert!(self.is_empty() && !self.is_snapshotting());
-        self.dict = Dict::with_capacity(self.dict.seed(), keys);
     }
 
     /// A number that is equal for stores with the same keys, values, expiries and encodings at `at_ms`, whatever their

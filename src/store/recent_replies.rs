@@ -54,6 +54,14 @@ impl RecentReplies {
         }
     }
 
+    /// Replaces a reply that was added by the one before it; empty: there was none.
+    pub(super) fn restore(&mut self, id: u64, old: Box<[u8]>) {
+        if let Some(reply) = self.by_id.get_mut(&id) {
+            self.bytes = self.bytes + old.len() - reply.len();
+            *reply = old;
+        }
+    }
+
     pub(super) fn begin(&mut self, transaction: Transaction) {
         let text = format!("*{}\r\n", transaction.count).into_bytes();
         self.open = Some((transaction, Some(text)));

@@ -165,9 +165,12 @@ impl Dict {
                 };
                 self.preserve_expired(next, at_ms);
                 let seed = self.seed();
+                let log = std::mem::take(&mut self.undo_log);
+                let is_pending = |key: &[u8]| log.len() > 0 && log.contains(seed.hash(key), key);
                 removed_keys += self.change(place, |table, heap| {
-                    table.sweep(at_ms, heap, seed, removed, due)
+                    table.sweep((at_ms, &is_pending), heap, seed, removed, due)
                 });
+                self.undo_log = log;
                 swept += 1;
             }
             next += 1;

@@ -51,7 +51,21 @@ pub(super) struct Item<'a> {
     pub(super) large: Option<&'a Large>,
 }
 
-impl Item<'_> {
+impl<'a> Item<'a> {
+    /// The item with a value that [`Long::duplicate`] has returned.
+    pub(super) fn with_value(self, value: &'a Long) -> Item<'a> {
+        let shared = match value {
+            Long::Shared(shared) => Some(shared),
+            Long::Owned(_) | Long::Large(_) => None,
+        };
+        Item {
+            value: value.bytes(),
+            shared,
+            large: value.large(),
+            ..self
+        }
+    }
+
     /// The value for a place outside of the heap's pages.
     fn to_long(self) -> Long {
         match (self.large, self.shared) {
@@ -338,10 +352,10 @@ impl Table {
     }
 
     /// Removes expired entries, calls `removed` for each key, and returns their number. `due` receives the keys of
-    /// hashes with expired fields.
+    /// hashes with expired fields. Keys for which `is_pending` returns true stay as they are.
     pub(super) fn sweep(
         &mut self,
-        at_ms: u64,
+        (at_ms, is_pending): (u64, &dyn Fn(&[u8]) -> bool),
         heap: &mut Heap,
         seed: HashSeed,
         removed: &mut dyn FnMut(&[u8]),
@@ -352,7 +366,7 @@ impl Table {
             let bytes = heap.get(at);
             let head = Head::read(bytes);
             match head.expiry(bytes) {
-                Some(expire_at_ms) if at_ms > expire_at_ms => {
+                Some(expire_at_ms) if at_ms > expire_at_ms && !is_pending(head.key(bytes)) => {
                     removed(head.key(bytes));
                     expired.push(at);
                 }
@@ -362,7 +376,7 @@ impl Table {
                 && let Some(next_ms) = View::of(heap.entry(at)).next_expiry()
             {
                 earliest_ms = earliest_ms.min(next_ms);
-                if at_ms > next_ms {
+                if at_ms > next_ms && !is_pending(head.key(bytes)) {
                     due.push(head.key(bytes).into());
                 }
             }

@@ -28,11 +28,82 @@ const CHILDREN_MAX: usize = 64;
 /// Bytes that each record takes besides its own, estimated: free capacity, and its share of the nodes.
 const OVERHEAD_DIVISOR: usize = 6;
 
-/// See the module.
-#[derive(Clone, Default)]
+/// Before more records are removed at once, the tree is cloned for an undo instead of their being copied.
+const NOTED_RECORDS_MAX: usize = 256;
+/// Capacity that the buffer of edits keeps, in bytes.
+const NOTED_BYTES_KEPT: usize = 16 << 10;
+
+/// A sequence of records in a B+ tree whose nodes are shared between clones.
+#[derive(Default)]
 pub(super) struct Tree {
     root: Option<Child>,
     bytes: usize,
+    /// Where changes are noted, during an operation that may be undone.
+    edits: Option<Box<Edits>>,
+}
+
+impl Clone for Tree {
+    fn clone(&self) -> Tree {
+        Tree {
+            root: self.root.clone(),
+            bytes: self.bytes,
+            edits: None,
+        }
+    }
+}
+
+/// What the changes of one operation have replaced in a tree.
+#[derive(Default)]
+pub(super) struct Edits {
+    /// For each change: the removed records, then three numbers of eight bytes: their length in bytes, their position,
+    /// and how many records took their place.
+    bytes: Vec<u8>,
+    /// The tree before the first removal of many records. Later changes are not noted.
+    before: Option<Tree>,
+}
+
+impl Edits {
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes.is_empty() && self.before.is_none()
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.bytes.clear();
+        self.bytes.shrink_to(NOTED_BYTES_KEPT);
+        self.before = None;
+    }
+
+    /// The argument of [`Tree::revert`], unless many records were removed.
+    pub(super) fn patch(&self) -> Option<&[u8]> {
+        self.before.is_none().then_some(&self.bytes)
+    }
+
+    /// The tree before the changes, given the tree after them.
+    pub(super) fn tree_before(&self, after: &Tree) -> Tree {
+        let mut tree = self.before.as_ref().unwrap_or(after).clone();
+        tree.revert(&self.bytes);
+        tree
+    }
+}
+
+/// The buffer for removed records, if they are noted.
+type Noted<'n> = Option<&'n mut Vec<u8>>;
+
+fn noted(edits: &mut Option<Box<Edits>>) -> Noted<'_> {
+    let edits = edits.as_deref_mut().filter(|edits| edits.before.is_none());
+    edits.map(|edits| &mut edits.bytes)
+}
+
+fn note(noted: &mut Noted<'_>, records: &[u8]) {
+    if let Some(bytes) = noted {
+        bytes.extend_from_slice(records);
+    }
+}
+
+fn end_edit(noted: Noted<'_>, numbers: [usize; 3]) {
+    if let Some(bytes) = noted {
+        bytes.extend_from_slice(numbers.map(|it| (it as u64).to_le_bytes()).as_flattened());
+    }
 }
 
 #[derive(Clone)]
@@ -161,22 +232,65 @@ impl Tree {
         let root = self
             .root
             .get_or_insert_with(|| Child::new(Node::Leaf(Vec::new())));
-        let (right, removed) = root.put(old, record);
+        let (start, mut noted) = (old.start, noted(&mut self.edits));
+        let (right, removed) = root.put(old, record, &mut noted);
+        end_edit(noted, [removed, start, 1]);
         self.bytes = self.bytes + records::len(record) - removed;
         if let Some(right) = right {
             *root = Child::new(Node::Inner(vec![root.clone(), right]));
         }
     }
 
+    /// Notes all changes in `edits`, which is empty.
+    pub(super) fn note_edits(&mut self, edits: Box<Edits>) {
+        self.edits = Some(edits);
+    }
+
+    /// The changes since [`note_edits`](Self::note_edits).
+    pub(super) fn take_edits(&mut self) -> Option<Box<Edits>> {
+        self.edits.take()
+    }
+
+    /// Reverts the changes in a [patch](Edits::patch), the last one first.
+    pub(super) fn revert(&mut self, mut patch: &[u8]) {
+        while let Some((rest, numbers)) = patch.split_last_chunk::<24>() {
+            let (numbers, _) = numbers.as_chunks();
+            let [len, start, inserted] =
+                [0, 1, 2].map(|at| u64::from_le_bytes(numbers[at]) as usize);
+            let removed;
+            (patch, removed) = rest.split_at(rest.len() - len);
+            self.remove(start..start + inserted);
+            for (index, record) in (start..).zip(Records(removed)) {
+                self.insert(index, &[record]);
+            }
+        }
+    }
+
+    /// Whether other trees have the same root, so that dropping this one frees nothing.
+    pub(super) fn is_shared(&self) -> bool {
+        let is_shared = |root: &Child| Arc::strong_count(&root.node) > 1;
+        self.root.as_ref().is_none_or(is_shared)
+    }
+
     /// Removes records.
     pub(super) fn remove(&mut self, range: Range<usize>) {
-        if range.len() == self.len() {
-            *self = Tree::default();
+        if range.len() > NOTED_RECORDS_MAX && noted(&mut self.edits).is_some() {
+            let before = Some(self.clone());
+            self.edits.get_or_insert_default().before = before;
         }
+        let (start, mut noted) = (range.start, noted(&mut self.edits));
         let Some(root) = self.root.as_mut().filter(|_| !range.is_empty()) else {
             return;
         };
-        self.bytes -= root.remove(range);
+        if range.len() == root.len {
+            root.note(&mut noted);
+            end_edit(noted, [self.bytes, start, 0]);
+            (self.root, self.bytes) = (None, 0);
+            return;
+        }
+        let removed = root.remove(range, &mut noted);
+        end_edit(noted, [removed, start, 0]);
+        self.bytes -= removed;
         while let Node::Inner(children) = &*root.node
             && let [only] = &children[..]
         {
@@ -207,7 +321,12 @@ impl Child {
 
     /// Replaces one record or none. Returns a new node to the right if this one was split, and the number of bytes that
     /// were replaced.
-    fn put(&mut self, old: Range<usize>, record: Parts<'_>) -> (Option<Child>, usize) {
+    fn put(
+        &mut self,
+        old: Range<usize>,
+        record: Parts<'_>,
+        noted: &mut Noted<'_>,
+    ) -> (Option<Child>, usize) {
         let is_after_all = old.start == self.len;
         self.len = self.len + 1 - old.len();
         let node = Arc::make_mut(&mut self.node);
@@ -218,6 +337,7 @@ impl Child {
                     false => records::offset(bytes, old.start),
                 };
                 let removed = records::offset(&bytes[at..], old.len());
+                note(noted, &bytes[at..at + removed]);
                 records::replace(bytes, at, removed, record);
                 let end = at + records::len(record);
                 (split_leaf(bytes, at..end).map(Node::Leaf), removed)
@@ -229,7 +349,7 @@ impl Child {
                     at += 1;
                 }
                 let old = old.start - begin..old.end - begin;
-                let (right, removed) = children[at].put(old, record);
+                let (right, removed) = children[at].put(old, record, noted);
                 right
                     .into_iter()
                     .for_each(|right| children.insert(at + 1, right));
@@ -248,23 +368,35 @@ impl Child {
     }
 
     /// Removes records, but not all. Returns the number of their bytes.
-    fn remove(&mut self, range: Range<usize>) -> usize {
+    fn remove(&mut self, range: Range<usize>, noted: &mut Noted<'_>) -> usize {
         self.len -= range.len();
         let node = Arc::make_mut(&mut self.node);
         let removed = match node {
             Node::Leaf(bytes) => {
                 let begin = records::offset(bytes, range.start);
                 let len = records::offset(&bytes[begin..], range.len());
+                note(noted, &bytes[begin..begin + len]);
                 bytes.drain(begin..begin + len);
                 if bytes.capacity() / 2 > bytes.len() {
                     bytes.shrink_to_fit();
                 }
                 len
             }
-            Node::Inner(children) => remove_from(children, range),
+            Node::Inner(children) => remove_from(children, range, noted),
         };
         self.first = node.first();
         removed
+    }
+
+    /// Notes all records as removed.
+    fn note(&self, noted: &mut Noted<'_>) {
+        match &*self.node {
+            Node::Leaf(records) => note(noted, records),
+            Node::Inner(children) if noted.is_some() => {
+                children.iter().for_each(|child| child.note(noted))
+            }
+            Node::Inner(_) => {}
+        }
     }
 
     /// Bytes of all records.
@@ -327,7 +459,7 @@ fn split_leaf(bytes: &mut Vec<u8>, new: Range<usize>) -> Option<Vec<u8>> {
 }
 
 /// Removes records below an inner node, but not all. Returns the number of their bytes.
-fn remove_from(children: &mut Vec<Child>, range: Range<usize>) -> usize {
+fn remove_from(children: &mut Vec<Child>, range: Range<usize>, noted: &mut Noted<'_>) -> usize {
     let (mut begin, mut bytes, mut first) = (0, 0, None::<usize>);
     let mut at = 0;
     children.retain_mut(|child| {
@@ -337,10 +469,11 @@ fn remove_from(children: &mut Vec<Child>, range: Range<usize>) -> usize {
         if !part.is_empty() {
             first.get_or_insert(at);
             if part.len() == child.len {
+                child.note(noted);
                 bytes += child.bytes();
                 return false;
             }
-            bytes += child.remove(part);
+            bytes += child.remove(part, noted);
         }
         at += 1;
         true

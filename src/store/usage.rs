@@ -38,6 +38,13 @@ pub(super) struct Usage {
 }
 
 impl Usage {
+    /// For changes that are not a use of their key.
+    pub(super) const UNRECORDED: Usage = Usage {
+        tracking: Tracking::Recency,
+        touching: false,
+        random: 0,
+    };
+
     /// The new record of a key that is used; `old`: the previous one.
     #[inline]
     pub(super) fn next(self, old: impl FnOnce() -> Option<u32>, at_ms: u64) -> u32 {

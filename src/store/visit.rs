@@ -12,16 +12,26 @@ use std::ops::Range;
 use super::collection::{Collection, Large, View};
 use super::dict::{Dict, Place};
 use super::entry::{self, Head};
+use super::long::Long;
 use super::records;
+use super::save::{self, Write};
 use super::scan::is_expired;
 use super::table::{self, Item};
+use super::undo_log::{COMMITTED, Mark};
 use super::usage::{Tracking, Usage};
 use super::{Entry, Source};
 use crate::command::op::{Effect, Encoding, Event, ValueType};
 use crate::shared::{SHARED_BYTES_MIN, Shared, SharedSlice};
 use crate::wire::reply::Reply;
 
-/// See the module.
+/// What RENAME, COPY and MOVE give another key.
+pub(super) struct Content {
+    value: Long,
+    expire_at_ms: Option<u64>,
+    encoding: Encoding,
+}
+
+/// The key of one operation, and what the operation has done to it.
 pub(super) struct Visit<'d, 'k> {
     dict: &'d mut Dict,
     key: &'k [u8],
@@ -33,6 +43,10 @@ pub(super) struct Visit<'d, 'k> {
     usage: Usage,
     /// Where the value of the operation is.
     pub(super) source: Option<Source<'d>>,
+    /// The mark of the undo records, if the operation is not committed.
+    pub(super) mark: Mark,
+    /// Whether an operation that is not committed has changed anything, also if that is no event.
+    pub(super) has_changed: bool,
 }
 
 impl<'d, 'k> Visit<'d, 'k> {
@@ -56,6 +70,35 @@ impl<'d, 'k> Visit<'d, 'k> {
             effect: Effect::default(),
             usage,
             source: None,
+            mark: COMMITTED,
+            has_changed: false,
+        }
+    }
+
+    /// The write for the undo log, unless it is committed. The caller changes the key next.
+    #[inline]
+    fn begin_change(&mut self) -> Option<Write<'k>> {
+        self.has_changed = true;
+        self.write()
+    }
+
+    #[inline]
+    fn write(&self) -> Option<Write<'k>> {
+        (self.mark != COMMITTED).then_some(Write {
+            key: self.key,
+            hash: self.place.hash,
+            mark: self.mark,
+        })
+    }
+
+    /// Must be called before the entry is replaced or removed, or the key is added.
+    #[inline]
+    fn save_replaced(&mut self, at: Option<u32>) {
+        if at.is_some() {
+            self.dict.preserve(self.place.table, at);
+        }
+        if let Some(write) = self.begin_change() {
+            self.dict.save_image(write, at, true);
         }
     }
 
@@ -179,8 +222,13 @@ impl<'d, 'k> Visit<'d, 'k> {
                 } else {
                     let heap = self.dict.heap_mut();
                     place = Head::read(heap.get(at)).outside();
-                    let elements = place.map(|place| heap.take_large(place));
-                    Collection::large(encoding, elements.unwrap_or_default())
+                    let mut elements = place
+                        .map(|place| heap.take_large(place))
+                        .unwrap_or_default();
+                    if self.mark != COMMITTED {
+                        self.dict.note_edits(&mut elements);
+                    }
+                    Collection::large(encoding, elements)
                 }
             }
         };
@@ -191,11 +239,26 @@ impl<'d, 'k> Visit<'d, 'k> {
             self.changed(Event::HExpired);
         }
         let result = change(&mut collection);
+        self.end_edit(collection, place, (expire_at_ms, access));
+        result
+    }
+
+    /// Stores a collection after its change. `place`: that of its elements, if it was a large one before.
+    #[inline]
+    fn end_edit(
+        &mut self,
+        mut collection: Collection,
+        place: Option<usize>,
+        (expire_at_ms, access): (Option<u64>, u32),
+    ) {
         let (is_changed, encoding) = (collection.is_changed, collection.encoding);
         let is_empty = collection.is_empty();
         let flat = collection.take_flat();
-        if let (Some(place), Some(at)) = (place, at) {
-            let elements = collection.into_large().unwrap_or_default();
+        if let (Some(place), Some(at)) = (place, self.at) {
+            let mut elements = collection.into_large().unwrap_or_default();
+            if let Some(write) = self.write() {
+                self.has_changed |= self.dict.save_edits(write, at, &mut elements);
+            }
             self.dict.heap_mut().give_large(place, elements);
             if is_changed {
                 entry::write_access(self.dict.bytes_mut(at), access);
@@ -225,21 +288,82 @@ impl<'d, 'k> Visit<'d, 'k> {
             self.at = None;
         }
         self.dict.give_buffer(flat);
-        result
     }
 
-    /// Stores the value and the expiry of an entry.
-    pub(super) fn put_entry(&mut self, entry: &Entry<'_>) {
-        self.store(&Item {
+    /// The value, its expiry and its encoding, for another key. A long value is shared.
+    pub(super) fn content(&mut self) -> Option<Content> {
+        let at = self.at?;
+        let entry = self.dict.entry(at);
+        let (expire_at_ms, encoding) = (entry.expire_at_ms, entry.encoding);
+        let value = match Head::read(self.dict.heap().get(at)).outside() {
+            Some(place) => self.dict.heap_mut().duplicate_outside(place),
+            None => Long::Owned(entry.value.to_vec()),
+        };
+        Some(Content {
+            value,
+            expire_at_ms,
+            encoding,
+        })
+    }
+
+    /// Stores the content of another key.
+    pub(super) fn put_content(&mut self, content: &Content, event: Event) {
+        let item = Item {
             key: self.key,
-            value: entry.value,
-            expire_at_ms: entry.expire_at_ms,
-            encoding: entry.encoding,
+            value: &[],
+            expire_at_ms: content.expire_at_ms,
+            encoding: content.encoding,
             access: self.access(),
             shared: None,
-            large: entry.large,
-        });
+            large: None,
+        };
+        self.store(&item.with_value(&content.value));
         self.at = None;
+        self.changed(event);
+        // Redis deletes the destination before it adds it, and reports the key as new.
+        self.effect.add(Event::New);
+    }
+
+    /// Reverts a change of a long string, which had this encoding.
+    pub(super) fn revert_bytes(&mut self, encoding: Encoding, patch: &[u8]) {
+        let (at, place) = self.outside();
+        let (len, parts) = save::read_bytes(patch);
+        if let Some(write) = self.begin_change() {
+            let ranges = parts.iter().map(|(start, part)| *start..start + part.len());
+            self.dict.save_bytes(
+                write,
+                at,
+                len,
+                ranges.chain(std::iter::once(len..usize::MAX)),
+            );
+        }
+        self.dict.heap_mut().change_outside(place, |value| {
+            value.resize(len, 0);
+            for (start, part) in parts {
+                value[start..][..part.len()].copy_from_slice(part);
+            }
+        });
+        let bytes = self.dict.bytes_mut(at);
+        Head::read(bytes).write_encoding(bytes, encoding);
+    }
+
+    /// Reverts a change of a large collection, which had this encoding, for good.
+    pub(super) fn revert_trees(&mut self, encoding: Encoding, patch: &[u8]) {
+        let (at, place) = self.outside();
+        self.dict.change(self.place, |table, heap| {
+            let mut elements = heap.take_large(place);
+            elements.revert(patch);
+            heap.give_large(place, elements);
+            table.update_hash(at, encoding, heap);
+        });
+    }
+
+    /// The address of the entry and the place of its long value, which is about to be changed.
+    fn outside(&mut self) -> (u32, usize) {
+        let at = self.at.take().expect("a key with a patch exists");
+        self.dict.preserve(self.place.table, Some(at));
+        let place = Head::read(self.dict.heap().get(at)).outside();
+        (at, place.expect("only long values have patches"))
     }
 
     /// Replaces the value of a field by one of the same length, in place. Returns false, and changes nothing, if it
@@ -250,12 +374,15 @@ impl<'d, 'k> Visit<'d, 'k> {
             return false;
         }
         self.dict.preserve(self.place.table, Some(at));
-        let access = self.access();
-        let bytes = self.dict.bytes_mut(at);
-        let head = Head::read(bytes);
+        let head = Head::read(self.dict.heap().get(at));
         if head.outside().is_some() {
             return false;
         }
+        if let Some(write) = self.begin_change() {
+            self.dict.save_image(write, Some(at), false);
+        }
+        let access = self.access();
+        let bytes = self.dict.bytes_mut(at);
         match records::field_value(head.inline_mut(bytes), field) {
             Some(old) if old.len() == value.len() => old.copy_from_slice(value),
             _ => return false,
@@ -345,11 +472,12 @@ impl<'d, 'k> Visit<'d, 'k> {
         self.changed(event);
     }
 
+    /// Replaces the entry, or adds one.
     #[inline]
-    fn store(&mut self, item: &Item<'_>) {
+    pub(super) fn store(&mut self, item: &Item<'_>) {
+        self.save_replaced(self.at);
         match self.at {
             Some(at) => {
-                self.dict.preserve(self.place.table, Some(at));
                 if table::replace_in_place(self.dict.bytes_mut(at), item) {
                     return;
                 }
@@ -366,8 +494,14 @@ impl<'d, 'k> Visit<'d, 'k> {
     }
 
     /// Changes the bytes of the value in place, zero-padded to at least `len`, creating the key if it does not exist.
-    /// `change` also receives whether the value has grown. The encoding becomes raw.
-    pub(super) fn edit<R>(&mut self, len: usize, change: impl FnOnce(&mut [u8], bool) -> R) -> R {
+    /// `change` also receives whether the value has grown. The encoding becomes raw. It may overwrite
+    /// `ranges`, and the bytes that were added.
+    pub(super) fn edit<R>(
+        &mut self,
+        len: usize,
+        ranges: impl IntoIterator<Item = Range<usize>>,
+        change: impl FnOnce(&mut [u8], bool) -> R,
+    ) -> R {
         let access = self.access();
         if self.at.is_none() {
             self.store(&Item {
@@ -383,6 +517,9 @@ impl<'d, 'k> Visit<'d, 'k> {
         }
         let at = self.at.expect("the key exists or was just created");
         self.dict.preserve(self.place.table, Some(at));
+        if let Some(write) = self.begin_change() {
+            self.dict.save_bytes(write, at, len, ranges.into_iter());
+        }
         let hash = self.place.hash;
         let has_grown = self.dict.entry(at).value.len() < len;
         if has_grown {
@@ -400,6 +537,9 @@ impl<'d, 'k> Visit<'d, 'k> {
     pub(super) fn set_expiry(&mut self, expire_at_ms: Option<u64>, event: Event) {
         let at = self.at.take().expect("only an existing key has an expiry");
         self.dict.preserve(self.place.table, Some(at));
+        if let Some(write) = self.begin_change() {
+            self.dict.save_expiry(write, at);
+        }
         let hash = self.place.hash;
         self.dict.change(self.place, |table, heap| {
             table.set_expiry(hash, at, expire_at_ms, heap);
@@ -410,7 +550,7 @@ impl<'d, 'k> Visit<'d, 'k> {
     /// Removes the key, if it exists.
     pub(super) fn remove(&mut self, event: Event) {
         if let Some(at) = self.at.take() {
-            self.dict.preserve(self.place.table, Some(at));
+            self.save_replaced(Some(at));
             let hash = self.place.hash;
             self.dict
                 .change(self.place, |table, heap| table.remove(hash, at, heap));

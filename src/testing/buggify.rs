@@ -52,11 +52,13 @@ pub enum Size {
     StorePages,
     /// Bytes or keys from which on a command runs on another thread or in slices.
     Job,
+    /// Uncommitted bytes above which writers wait.
+    Uncommitted,
 }
 
 impl Size {
     /// All sizes, in the order of their declaration.
-    pub const ALL: [Size; 15] = [
+    pub const ALL: [Size; 16] = [
         Size::LogRetained,
         Size::LogSnapshot,
         Size::Message,
@@ -72,6 +74,7 @@ impl Size {
         Size::SweepRounds,
         Size::StorePages,
         Size::Job,
+        Size::Uncommitted,
     ];
 }
 

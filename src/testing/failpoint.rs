@@ -153,6 +153,8 @@ named! {
     LeaderElected = "leader-elected",
     /// This replica has stepped down.
     LeaderSteppedDown = "leader-stepped-down",
+/// A former leader is about to undo its uncommitted writes.
+WritesUndone = "writes-undone",
     /// A vote is granted, and neither persisted nor sent.
     VoteGranted = "vote-granted",
     /// A joint configuration is entered: decisions need two majorities.

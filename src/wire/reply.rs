@@ -221,6 +221,18 @@ impl<'o> Reply<'o> {
         }
     }
 
+    /// Removes everything after the first `len` bytes, also a reply that is incomplete.
+    pub fn discard_from(&mut self, len: usize) {
+        self.open.clear();
+        self.is_over_limit = false;
+        self.truncate(len);
+    }
+
+    /// Another writer with the same buffer, format and limit.
+    pub fn reborrow(&mut self) -> Reply<'_> {
+        Reply::new(self.out, self.format).with_bytes_max(self.bytes_max)
+    }
+
     /// The buffer, for appending replies that are already encoded.
     pub fn out(&mut self) -> &mut Vec<u8> {
         debug_assert!(self.is_complete());
@@ -632,3 +644,15 @@ fn json_string(value: &[u8], out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests;
+
+/// The reply that `write` builds.
+pub fn encoded(format: ReplyFormat, write: impl FnOnce(&mut Reply<'_>)) -> Vec<u8> {
+    let mut out = Vec::new();
+    write(&mut Reply::new(&mut out, format));
+    out
+}
+
+/// Whether an encoded reply is an error.
+pub fn is_error(reply: &[u8]) -> bool {
+    reply.starts_with(b"-") || reply.starts_with(b"{\"error\"")
+}

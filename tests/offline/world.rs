@@ -17,8 +17,8 @@ use marline::offline::check::Check;
 use marline::shard::Shard;
 use marline::shard::meta::Meta;
 use marline::shard::recovery::Recovery;
-use marline::store::HashSeed;
-use marline::wire::reply::{Reply, ReplyFormat};
+use marline::store::{HashSeed, Stamp};
+use marline::wire::reply::Reply;
 use simulation::disk::SimDisk;
 
 pub(crate) const SHARDS: u16 = 3;
@@ -104,16 +104,16 @@ impl World {
 
     fn commit(&mut self, mut record: Vec<u8>) {
         for shard in &mut self.shards {
-            shard.propose_entry(self.at_ms);
+            shard.propose();
             shard.process_ready(Some(&mut record), 1);
         }
         self.wal.append(&record, true).unwrap();
         for shard in &mut self.shards {
             shard.on_persisted(1);
             shard.process_ready(Some(&mut Vec::new()), 2);
-            let mut ignored = Vec::new();
-            let mut reply = Reply::new(&mut ignored, ReplyFormat::Resp2);
-            while shard.apply_next(&mut reply, |_, _| {}).is_some() {}
+            while shard.next_committed().is_some() {
+                shard.apply_entry(&mut |_, _, _| {});
+            }
         }
     }
 
@@ -139,7 +139,15 @@ impl World {
                 action,
             };
             let shards = self.shards.len();
-            self.shards[number as usize % shards].propose(&op);
+            let at = Stamp {
+                at_ms: self.at_ms,
+                mark: self.at_ms,
+            };
+            self.shards[number as usize % shards].execute(
+                &op,
+                at,
+                &mut Reply::discarded(&mut Vec::new()),
+            );
             self.commit(Vec::new());
         }
     }

@@ -14,7 +14,7 @@ use marline::disk::header::{HEADER_BYTES, VERSION};
 use marline::disk::snapshot_file::read;
 use marline::node::peers;
 use marline::shard::meta::Meta;
-use marline::store::{HashSeed, databases};
+use marline::store::databases;
 
 use super::sandbox::{Sandbox, golden};
 
@@ -135,15 +135,13 @@ fn written_entries(sandbox: &Sandbox) -> u32 {
     let directory =
         marline::data::loading::load_directory(&disk, &|_| None, &mut |_, _| {}).unwrap();
     for shard in directory.shards {
-        shard.store().for_each(0, &mut |db, key, entry| {
-            let mut store = databases::Databases::new(HashSeed(1, 2));
-            store.copy_entry(db, key, entry, 0);
-            store.begin_snapshot();
-            while store.is_snapshotting() {
-                store.advance_snapshot(1 << 20);
-                sum = sum.wrapping_add(crc32c::crc32c(&store.take_snapshot_block(1 << 20)));
-            }
-        });
+        let mut shard = shard.finish();
+        let store = shard.store_mut();
+        store.begin_snapshot();
+        while store.is_snapshotting() {
+            store.advance_snapshot(1 << 20);
+            sum = sum.wrapping_add(crc32c::crc32c(&store.take_snapshot_block(1)));
+        }
     }
     sum
 }

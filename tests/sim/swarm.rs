@@ -50,7 +50,7 @@ fn draw_sizes(rng: &mut Rng) -> Vec<(Size, usize)> {
     let is_enabled = rng.bool();
     let sizes = Size::ALL.into_iter().filter_map(|size| {
         let most = match size {
-            Size::LogRetained => 4_000,
+            Size::LogRetained | Size::Uncommitted => 4_000,
             Size::LogSnapshot => 40_000,
             Size::Message | Size::Committed | Size::SnapshotBlock => 300,
             Size::Corked | Size::BatchReply | Size::Fragment | Size::Job => 60,

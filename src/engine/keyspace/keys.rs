@@ -37,31 +37,37 @@ impl KeysScan {
 }
 
 impl Keyspace {
-    /// Begins to search the keys that match `pattern`.
-    pub fn begin_keys(&self, db: u8, pattern: &[u8]) -> KeysScan {
+    /// Begins to search the keys that match `pattern`, in one shard or in all.
+    pub fn begin_keys(&self, db: u8, pattern: &[u8], only: Option<u16>) -> KeysScan {
         KeysScan {
             db,
             pattern: pattern.into(),
-            shards: self.range(),
+            shards: self.range_of(only),
             position: 0,
             found: Vec::new(),
         }
     }
 
     /// The keys that match `pattern`, found at once.
-    pub fn keys(&self, db: u8, pattern: &[u8], at_ms: u64) -> Vec<Box<[u8]>> {
-        let mut scan = self.begin_keys(db, pattern);
+    pub fn keys(&self, mut scan: KeysScan, at_ms: u64) -> Vec<Box<[u8]>> {
         while !self.continue_keys(&mut scan, at_ms) {}
         scan.found
     }
 
-    /// Whether KEYS takes more than one slice.
-    pub fn has_many_keys(&self, db: u8) -> bool {
-        self.size(db) > buggify::size(Size::Job, SLICE_KEYS)
+    /// Examines the next committed keys. Returns true if the search is complete.
+    pub fn continue_committed_keys(&mut self, scan: &mut KeysScan, at_ms: u64) -> bool {
+        self.rewind_all(scan.shards.clone());
+        let is_complete = self.continue_keys(scan, at_ms);
+        self.forward();
+        is_complete
     }
 
-    /// Examines the next keys. Returns true if the search is complete.
-    pub fn continue_keys(&self, scan: &mut KeysScan, at_ms: u64) -> bool {
+    /// Whether KEYS takes more than one slice.
+    pub fn has_many_keys(&self, db: u8, only: Option<u16>) -> bool {
+        self.sizes(db, self.range_of(only))[0] > buggify::size(Size::Job, SLICE_KEYS)
+    }
+
+    fn continue_keys(&self, scan: &mut KeysScan, at_ms: u64) -> bool {
         let mut left = buggify::size(Size::Job, SLICE_KEYS);
         let glob = Glob::new(&scan.pattern);
         let is_any = *scan.pattern == *b"*";

@@ -6,14 +6,6 @@ use crate::store::usage::Tracking;
 
 use super::Keyspace;
 
-/// Memory to be freed on another thread.
-#[derive(Default)]
-pub(super) struct Removed {
-    pub(super) waiting: Vec<DeferredFree>,
-    /// Bytes that another thread is freeing.
-    freeing: usize,
-}
-
 /// Memory that is allocated, but not for keys and values.
 #[derive(Debug, Clone, Copy)]
 pub struct Reserved {
@@ -30,6 +22,15 @@ impl Keyspace {
     pub fn memory_bytes(&self) -> usize {
         let shards = self.shards[..self.data_shards].iter();
         shards.map(|shard| shard.store().memory_bytes()).sum()
+    }
+
+    /// Bytes of that memory that are in use.
+    #[inline]
+    pub fn dataset_bytes(&self) -> usize {
+        let stores = self.shards[..self.data_shards].iter().map(Shard::store);
+        stores
+            .map(|store| store.memory_bytes() - store.free_bytes())
+            .sum()
     }
 
     /// Memory that is allocated, but not for keys and values.

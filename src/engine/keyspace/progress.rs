@@ -1,106 +1,46 @@
 //! Progress of the shards: from proposed changes over the log record that all shards share to committed entries.
 
 use crate::shard::section::{self, HardState, RecordBuffer};
-use crate::shard::{Ready, Shard};
+use crate::shard::{ProposedEntries, Ready, Shard};
 
 use super::{KeyChanges, Keyspace};
 
-/// Shards in which Raft may have work.
-pub(super) struct DirtyShards {
-    shards: Vec<usize>,
-    is_dirty: Vec<bool>,
-}
-
-impl DirtyShards {
-    pub(super) fn all(count: usize) -> DirtyShards {
-        DirtyShards {
-            shards: (0..count).collect(),
-            is_dirty: vec![true; count],
-        }
-    }
-
-    fn add(&mut self, index: usize) {
-        if !std::mem::replace(&mut self.is_dirty[index], true) {
-            self.shards.push(index);
-        }
-    }
-
-    fn take(&mut self) -> Vec<usize> {
-        let shards = std::mem::take(&mut self.shards);
-        shards
-            .iter()
-            .for_each(|&index| self.is_dirty[index] = false);
-        shards
-    }
-}
-
-/// What the open log record and the one that is being written hold of each shard.
-pub(super) struct RecordProgress {
-    /// Shards with data in the open record.
-    open: Vec<usize>,
-    /// Shards with data in the record that is being written.
-    writing: Vec<usize>,
-    /// By shard: the hard state after the open record.
-    open_state: Vec<HardState>,
-    /// By shard: the hard state after the last record that was handed to the log.
-    written_state: Vec<HardState>,
-    /// Whether the open record holds a vote.
-    has_vote: bool,
-}
-
-impl RecordProgress {
-    pub(super) fn new(shards: &[Shard]) -> RecordProgress {
-        let states: Vec<HardState> = shards.iter().map(Shard::hard_state).collect();
-        RecordProgress {
-            open: Vec::new(),
-            writing: Vec::new(),
-            open_state: states.clone(),
-            written_state: states,
-            has_vote: false,
-        }
-    }
-}
-
-/// An entry that was proposed to Raft.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ProposedEntry {
-    /// Index of the shard in [`Keyspace::shards`].
-    pub shard: usize,
-    /// Index in the shard's log.
-    pub index: u64,
-    /// Term of the leader, which is this node.
-    pub term: u64,
-}
-
 impl Keyspace {
-    /// Proposes the open entry of one shard to Raft, stamped `at_ms`. Empty if the shard has none, or if Raft rejects
-    /// it because the leadership is being transferred.
-    pub fn propose_entry(&mut self, index: usize, at_ms: u64) -> Vec<ProposedEntry> {
-        if !self.shards[index].has_open_entry() {
-            return Vec::new();
-        }
-        self.open.bytes -= self.shards[index].open_bytes();
-        self.open.shards.retain(|&open| open != index);
-        self.close_entry(index, at_ms).into_iter().collect()
+    /// Upper bound of the log record that holds everything executed since the last batch, in bytes.
+    pub fn record_bytes_max(&self) -> usize {
+        let open = self.writes.open.iter();
+        open.map(|index| self.shards[index].record_bytes_max())
+            .sum()
     }
 
-    /// Proposes the open entries of all shards to Raft, stamped `at_ms`.
-    pub fn propose_entries(&mut self, at_ms: u64) -> Vec<ProposedEntry> {
-        self.open.bytes = 0;
-        let mut open = std::mem::take(&mut self.open.shards);
-        let mut entries = Vec::with_capacity(open.len());
-        entries.extend(
-            open.drain(..)
-                .filter_map(|index| self.close_entry(index, at_ms)),
-        );
-        self.open.shards = open;
-        entries
+    /// Shards whose writes since the last batch were all undone, each once.
+    pub fn take_undone(&mut self) -> Vec<usize> {
+        self.writes
+            .open
+            .take_if(|index| !self.shards[index].has_open_entry())
     }
 
-    fn close_entry(&mut self, shard: usize, at_ms: u64) -> Option<ProposedEntry> {
-        let proposed = self.shards[shard].propose_entry(at_ms);
-        self.mark_dirty(shard);
-        proposed.map(|(index, term)| ProposedEntry { shard, index, term })
+    /// Shards with writes since the last batch. The caller [proposes](Self::propose) or [undoes](Self::undo_open) those
+    /// of each.
+    pub fn close_batch(&mut self) -> Vec<usize> {
+        self.begin_unit();
+        self.writes.open.take_if(|_| true)
+    }
+
+    /// See [`Shard::propose`](crate::shard::Shard::propose).
+    pub fn propose(&mut self, index: usize) -> Option<ProposedEntries> {
+        self.mark_dirty(index);
+        self.shards[index].propose()
+    }
+
+    /// Undoes the writes to a shard since the last batch.
+    pub fn undo_open(&mut self, index: usize) {
+        self.shards[index].undo_open();
+    }
+
+    /// Whether Raft may have work in a shard, such as the renewal of a lease.
+    pub fn has_ready(&self) -> bool {
+        self.dirty.iter().next().is_some()
     }
 
     /// Notes that Raft may have work in a shard.
@@ -116,7 +56,7 @@ impl Keyspace {
         number: u64,
     ) -> bool {
         let mut has_processed = false;
-        for index in self.dirty.take() {
+        for index in self.dirty.take_if(|_| true) {
             let shard = &mut self.shards[index];
             if !shard.has_ready() {
                 continue;
@@ -223,22 +163,13 @@ impl Keyspace {
         std::mem::take(&mut self.committed)
     }
 
-    /// Index and term of the next committed entry of a shard that is not applied.
-    pub fn next_committed(&self, index: usize) -> Option<(u64, u64)> {
-        self.shards[index].next_committed()
-    }
-
-    /// Applies the next committed entry of a shard, to which no client of this node waits for a reply.
+    /// Applies the next committed entry of a shard.
     pub fn apply_entry(&mut self, index: usize, changes: &mut KeyChanges) {
-        let freed = &mut self.removed.waiting;
         let shard = &mut self.shards[index];
         // Only the leader reports changes.
         let is_reported = changes.recording && shard.is_leader();
         let recording = std::mem::replace(&mut changes.recording, is_reported);
-        shard.apply_entry(
-            |op, effect| changes.add(op.db, op.key, effect),
-            |all| freed.push(all),
-        );
+        shard.apply_entry(&mut |db, key, effect| changes.add(db, key, effect));
         changes.recording = recording;
     }
 
@@ -250,7 +181,7 @@ impl Keyspace {
     /// Applies all committed entries: the ones that a recovered log ends with.
     pub fn apply_recovered(&mut self) {
         for index in self.take_committed() {
-            while self.next_committed(index).is_some() {
+            while self.shards[index].next_committed().is_some() {
                 self.apply_entry(index, &mut KeyChanges::default());
             }
             self.finish_apply(index);
@@ -268,8 +199,9 @@ mod tests {
     fn standalone_shards_have_no_messages_for_other_replicas() {
         let mut keyspace = Keyspace::new(4, HashSeed(1, 2));
         for number in 1..100 {
-            keyspace.propose_change(None, &Change::Flush);
-            keyspace.propose_entries(number);
+            keyspace.change(0, &Change::Flush, number, &mut KeyChanges::default());
+            assert_eq!(keyspace.close_batch(), [0]);
+            assert!(keyspace.propose(0).is_some());
             let mut record = Vec::new();
             keyspace.process_ready(Some(&mut record), number);
             keyspace.begin_write();

@@ -2,7 +2,6 @@
 
 use raft::eraftpb::Message;
 
-use crate::command::op::Op;
 use crate::shard::members::Change;
 use crate::shard::meta::Part;
 use crate::shard::peer::check::Rejection;
@@ -62,6 +61,12 @@ impl Keyspace {
     /// Whether this node's replica leads a shard.
     pub fn is_leader(&self, number: u16) -> bool {
         self.replica(number).is_some_and(Shard::is_leader)
+    }
+
+    /// Whether this node's replica leads a shard and has applied the entries of all earlier leaders.
+    pub fn can_execute(&self, number: u16) -> bool {
+        let replica = self.replica(number);
+        replica.is_some_and(|shard| shard.is_leader() && shard.has_earlier_terms())
     }
 
     /// Whether this node is transferring the leadership of a shard.
@@ -131,22 +136,14 @@ impl Keyspace {
         }
     }
 
-    /// Whether this node may answer a read of a shard from its own store. The value must have been read before the
-    /// clocks were. If not, the lease is renewed.
+    /// Whether this node may answer a read of a shard from its own store. The clocks must have been read after the
+    /// request had arrived. If not, the lease is renewed.
+    #[inline]
     pub fn can_read(&mut self, number: u16, clocks: Clocks) -> bool {
-        self.can_read_if(number, clocks, |shard| shard.can_read(clocks))
-    }
-
-    /// As [`can_read`](Self::can_read), for a read that follows an entry of `term` which is applied in this turn.
-    pub fn can_read_at_term(&mut self, number: u16, term: u64, clocks: Clocks) -> bool {
-        self.can_read_if(number, clocks, |shard| shard.can_read_at_term(term, clocks))
-    }
-
-    fn can_read_if(&mut self, number: u16, clocks: Clocks, can: impl Fn(&Shard) -> bool) -> bool {
         let index = self.index_of(number);
         self.was_read[index] = true;
         let shard = &mut self.shards[index];
-        if can(shard) {
+        if shard.can_read(clocks) {
             return true;
         }
         if shard.renew_lease(clocks) {
@@ -179,7 +176,7 @@ impl Keyspace {
         requests
     }
 
-    /// Starts a snapshot of a shard as it is now. Returns its description.
+    /// Starts a snapshot of the committed state of a shard. Returns its description.
     pub fn begin_snapshot(&mut self, number: u16) -> Part {
         let shard = self.shard_mut(number);
         shard.store_mut().begin_snapshot();
@@ -244,6 +241,7 @@ impl Keyspace {
     pub fn remove_replica(&mut self, number: u16, seed: HashSeed) -> DeferredFree {
         let shard = self.shard_mut(number);
         let (applied, state) = (shard.applied(), shard.hard_state());
+        shard.undo_all();
         let held = shard.store_mut().clear();
         failpoint::reach(Point::ReplicaRemoved);
         let tombstone = Recovery::tombstone(number, applied, state, seed).finish();
@@ -262,7 +260,7 @@ impl Keyspace {
 
     fn install(&mut self, number: u16, shard: Shard) {
         let index = self.index_of(number);
-        self.rollback_shard(index);
+
         self.shards[index] = shard;
         self.mark_dirty(index);
     }
@@ -278,12 +276,6 @@ impl Keyspace {
         let is_confirmed = self.shard_mut(number).confirm_members(at_ms);
         self.mark_dirty(self.index_of(number));
         is_confirmed
-    }
-
-    /// Proposes an operation to a given shard, whatever the slot of its key is.
-    pub fn propose_to(&mut self, number: u16, op: &Op<'_>) {
-        let index = self.index_of(number);
-        self.propose_with(index, |shard| shard.propose(op));
     }
 
     /// Reports to Raft that messages to a replica may have been lost.

@@ -98,7 +98,7 @@ struct Allocated {
     outcome: io::Result<Option<u64>>,
 }
 
-impl<T: 'static> Engine<T> {
+impl<T: Default + 'static> Engine<T> {
     /// Whether the log, which no job holds, has space for a record of at most `bytes` bytes. If not, space is
     /// allocated: now, or on a full disk at the next attempt.
     pub(in super::super) fn room_for(&mut self, bytes: usize) -> Room {

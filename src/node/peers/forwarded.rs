@@ -14,6 +14,15 @@ pub struct ParkedCommand {
     args: OwnedArgs,
 }
 
+/// The waiting commands of a lane.
+#[derive(Default)]
+pub struct Parked {
+    /// The commands, in order.
+    pub commands: VecDeque<ParkedCommand>,
+    /// Whether one of them was [independent](Forwarded::on_request), so that no later read may overtake them.
+    has_independent: bool,
+}
+
 impl ParkedCommand {
     /// The request.
     pub fn request(&self) -> Request<'_> {
@@ -30,8 +39,10 @@ pub type Lane = (ConnId, u16);
 /// Forwarded commands that wait, and responses of this turn.
 #[derive(Default)]
 pub struct Forwarded {
-    /// Waiting commands: the first of a lane for its keys or for a new leader, the others for the first.
-    parked: BTreeMap<Lane, VecDeque<ParkedCommand>>,
+    /// Waiting commands: the first of a lane until it is admitted, the others for the first.
+    parked: BTreeMap<Lane, Parked>,
+    /// Nanoseconds that slow commands of other nodes have taken in this turn.
+    pub turn_nanos: u64,
     /// Lanes whose commands are rejected until a fresh one arrives.
     rejecting: BTreeSet<Lane>,
     /// Responses that are sent at the end of the turn, by link.
@@ -41,7 +52,10 @@ pub struct Forwarded {
 impl Forwarded {
     /// Number of waiting commands.
     pub fn len(&self) -> usize {
-        self.parked.values().map(VecDeque::len).sum()
+        self.parked
+            .values()
+            .map(|parked| parked.commands.len())
+            .sum()
     }
 
     /// Whether no command waits.
@@ -55,32 +69,41 @@ impl Forwarded {
         self.rejecting.retain(|&(conn, _)| conn != link);
     }
 
-    /// Notes that a request has arrived. Returns true if commands of its lane wait: it must wait for them.
-    pub fn on_request(&mut self, lane: Lane, head: Head) -> bool {
+    /// Notes that a request has arrived. Returns true if it must wait for commands of its lane. A read whose client waits
+    /// for no write is independent: it overtakes the commands of other clients.
+    pub fn on_request(
+        &mut self,
+        lane: Lane,
+        head: Head,
+        is_independent: impl FnOnce() -> bool,
+    ) -> bool {
         if head.flags & FRESH != 0 && !self.rejecting.is_empty() {
             self.rejecting.remove(&lane);
         }
-        self.parked.contains_key(&lane)
+        let parked = self.parked.get(&lane);
+        parked.is_some_and(|parked| parked.has_independent || !is_independent())
     }
 
     /// Lets a command wait.
-    pub fn park(&mut self, lane: Lane, request: &Request<'_>) {
+    pub fn park(&mut self, lane: Lane, request: &Request<'_>, is_independent: bool) {
         let command = ParkedCommand {
             head: request.head,
             args: OwnedArgs::copy(request.args),
         };
-        self.parked.entry(lane).or_default().push_back(command);
+        let parked = self.parked.entry(lane).or_default();
+        parked.has_independent |= is_independent;
+        parked.commands.push_back(command);
     }
 
     /// Takes all waiting commands; [`put_back`](Self::put_back) returns those that must go on waiting.
-    pub fn take_parked(&mut self) -> BTreeMap<Lane, VecDeque<ParkedCommand>> {
+    pub fn take_parked(&mut self) -> BTreeMap<Lane, Parked> {
         std::mem::take(&mut self.parked)
     }
 
     /// Lets these commands of a lane go on waiting.
-    pub fn put_back(&mut self, lane: Lane, commands: VecDeque<ParkedCommand>) {
-        if !commands.is_empty() {
-            self.parked.insert(lane, commands);
+    pub fn put_back(&mut self, lane: Lane, parked: Parked) {
+        if !parked.commands.is_empty() {
+            self.parked.insert(lane, parked);
         }
     }
 

@@ -9,6 +9,7 @@
 //!             | id u64 | 2                               not done: retry
 //!             | id u64 | 3                               not done: the client waits for elements
 //!             | client u64 | 4                           there are elements for this client
+//!             | client u64 | 5 | command u64 | length u32 | reply     the reply to a command that has waited
 //! ```
 //!
 //! Integers are little-endian. The shard [`ANY`] addresses the node itself. The sender chooses the ids; a request with
@@ -35,7 +36,8 @@ pub const REPEATED: u8 = 1 << 6;
 pub const FRESH: u8 = 1 << 2;
 /// The client waits for the leader only.
 pub const ACK_ON_LEADER: u8 = 1 << 3;
-/// The command may wait for elements. Its last argument is the id of the client and that of the command, 8 bytes each.
+/// The command may wait for elements. Its last argument is the id of the client and that of the command, 8 bytes each,
+/// and since version 11 a byte: 1 if the command is withdrawn, otherwise 0.
 pub const WAITS: u8 = 1 << 5;
 /// The client waits for no write: a read need not wait for the pending writes of its shard.
 pub const NO_WRITE_PENDING: u8 = 1 << 4;
@@ -84,6 +86,8 @@ pub enum Response<'f> {
     Waiting,
     /// Not to a request: there are elements for the client with this id.
     Ready,
+    /// Not to a request: the client with this id gets this reply to the command with the first id.
+    Served(u64, &'f [u8]),
 }
 
 impl Head {
@@ -145,6 +149,12 @@ pub fn put_response(out: &mut Vec<u8>, id: u64, response: Response<'_>) {
         Response::Retry => out.push(2),
         Response::Waiting => out.push(3),
         Response::Ready => out.push(4),
+        Response::Served(command, reply) => {
+            out.push(5);
+            out.extend_from_slice(&command.to_le_bytes());
+            out.extend_from_slice(&(reply.len() as u32).to_le_bytes());
+            out.extend_from_slice(reply);
+        }
     }
 }
 
@@ -230,6 +240,7 @@ pub fn take_response<'f>(frame: &mut &'f [u8]) -> Result<(u64, Response<'f>), &'
         [2] => Response::Retry,
         [3] => Response::Waiting,
         [4] => Response::Ready,
+        [5] => Response::Served(u64::from_le_bytes(array(frame)?), bytes(frame)?),
         _ => return Err(MALFORMED),
     };
     Ok((id, response))
@@ -309,6 +320,7 @@ mod tests {
             Response::Reply(b"+OK\r\n"),
             Response::NotLeader(9),
             Response::Retry,
+            Response::Served(7, b":1\r\n"),
         ] {
             let mut frame = Vec::new();
             put_response(&mut frame, 5, response);

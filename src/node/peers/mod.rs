@@ -48,7 +48,9 @@ use routes::Routes;
 use snapshot_transfer::SnapshotTransfers;
 
 /// Version of the protocol between nodes. Nodes whose versions differ by at most one talk to each other.
-pub const VERSION: u32 = 10;
+pub const VERSION: u32 = 11;
+/// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
+pub const TRANSFERS_VERSION: u32 = 11;
 /// The first version whose nodes know other databases than 0.
 const DATABASES_VERSION: u32 = 8;
 /// The first version whose nodes know other types than strings.
@@ -344,6 +346,13 @@ impl Peers {
     pub fn other_links(&mut self) -> impl Iterator<Item = (NodeId, &mut Link)> {
         let (own, links) = (self.own.node, self.links.members_mut());
         links.filter(move |(node, link)| *node != own && link.is_ready())
+    }
+
+    /// Sends a request to all other nodes, which do not answer it.
+    pub fn send_to_all(&mut self, args: Args<'_>) {
+        for (_, link) in self.other_links() {
+            frames::put_request(&mut link.requests, frames::Head::of_node(0), args);
+        }
     }
 
     /// How far the clocks of the members are ahead of the time of the cluster, in milliseconds, as far as known.

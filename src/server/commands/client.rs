@@ -3,16 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cluster::blocking;
 use crate::cluster::wait;
 use crate::command::id::CommandId;
 use crate::command::parse::{self, NOT_INTEGER, SYNTAX};
-use crate::node::Node;
+use crate::exec::blocking;
 use crate::node::Pause;
 use crate::node::client::{Client, Labels, ReplyMode};
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::message::{Message, TaskResult};
-use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::wire::number;
 use crate::wire::reply::Reply;
@@ -206,11 +204,7 @@ pub fn unblock(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 fn end_wait(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) -> bool {
     if ctx.node.waiting.blocked.commands.contains_key(&conn) {
         let error = with_error.then_some(wait::UNBLOCKED);
-        let end = move |cx: &mut Cx<'_, Node>| {
-            blocking::end(cx, conn, error);
-        };
-        ctx.net.call_later(Duration::ZERO, end);
-        return true;
+        return blocking::end(ctx.node, ctx.net, conn, error);
     }
     let client = ctx.node.clients.get_mut(conn);
     let is_standalone_wait = |client: &&mut Client| {

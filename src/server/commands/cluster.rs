@@ -6,6 +6,7 @@ use crate::access::users::UserRules;
 use crate::cluster::{forward, membership};
 use crate::command::id::CommandId;
 use crate::command::table;
+use crate::exec::command::NO_CLUSTER;
 use crate::node::Node;
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::peers::Peers;
@@ -17,8 +18,6 @@ use crate::wire::request::Args;
 
 use view::View;
 
-/// Redis's error outside cluster mode.
-pub const DISABLED: &str = "ERR This instance has cluster support disabled";
 /// The error of CLUSTER MAP before the node has a map.
 const NO_MAP: &str = "ERR this node has no cluster map yet: the cluster is starting, or has not accepted the node yet";
 
@@ -50,7 +49,7 @@ fn report(
 ) {
     match &it.node.peers {
         Some(peers) => write(&view_of(it.node, peers), peers, reply),
-        None => reply.error(DISABLED),
+        None => reply.error(NO_CLUSTER),
     }
 }
 
@@ -99,7 +98,7 @@ pub fn map(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
             }
             None => reply.error(NO_MAP),
         },
-        None => reply.error(DISABLED),
+        None => reply.error(NO_CLUSTER),
     }
 }
 
@@ -107,7 +106,7 @@ pub fn map(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 pub fn my_id(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     match &it.node.peers {
         Some(peers) => reply.bulk(peers.own.name.as_bytes()),
-        None => reply.error(DISABLED),
+        None => reply.error(NO_CLUSTER),
     }
 }
 
@@ -115,7 +114,7 @@ pub fn my_id(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 pub fn meet(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     match ctx.node.peers {
         Some(_) => membership::meet(ctx, args),
-        None => ctx.error(DISABLED),
+        None => ctx.error(NO_CLUSTER),
     }
 }
 
@@ -124,7 +123,7 @@ pub fn forget(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let name = String::from_utf8_lossy(args.at(2)).into_owned();
     match ctx.node.peers {
         Some(_) => membership::leave(ctx, table::spec(CommandId::ClusterForget), &name),
-        None => ctx.error(DISABLED),
+        None => ctx.error(NO_CLUSTER),
     }
 }
 
@@ -135,6 +134,6 @@ pub fn leave(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
             let name = peers.own.name.clone();
             membership::leave(ctx, table::spec(CommandId::ClusterLeave), &name)
         }
-        None => ctx.error(DISABLED),
+        None => ctx.error(NO_CLUSTER),
     }
 }

@@ -6,7 +6,7 @@ use crate::config::renamed;
 use crate::config::table;
 use crate::config::values::{Origin, Values};
 use crate::node::context::{Context, Flow, Observer};
-use crate::node::memory::used_bytes;
+
 use crate::node::metrics::Stats;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -95,10 +95,11 @@ pub fn rewrite(_: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 
 /// CONFIG RESETSTAT.
 pub fn reset_stats(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
+    let used = ctx.node.used_bytes();
     let engine = &mut ctx.node.engine;
     let metrics = &mut ctx.node.metrics;
     metrics.stats = Stats::default();
-    metrics.stats.memory_peak = used_bytes(&engine.keyspace);
+    metrics.stats.memory_peak = used;
     metrics.rates = Default::default();
     metrics.reactor_base = *ctx.net.stats();
     let changes = &mut engine.changes;

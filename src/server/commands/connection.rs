@@ -11,8 +11,8 @@ use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
 use super::client::is_label;
-use super::cluster::DISABLED;
 use super::transaction;
+use crate::exec::command::NO_CLUSTER;
 
 const HELLO_WITHOUT_AUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
     HELLO AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the \
@@ -199,7 +199,7 @@ pub fn auth(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 
 fn set_read_mode(ctx: &mut Context<'_, '_, '_>, allow_stale_reads: Option<bool>) -> Flow {
     if !ctx.node.is_clustered() {
-        return ctx.error(DISABLED);
+        return ctx.error(NO_CLUSTER);
     }
     if let Some(allow) = allow_stale_reads {
         ctx.client().modes.allow_stale_reads = allow;

@@ -12,7 +12,7 @@ use crate::config::VALUE_BYTES_MAX;
 use crate::config::renamed;
 use crate::disk::encryption::require_private;
 use crate::node::context::Observer;
-use crate::node::memory::used_bytes;
+
 use crate::node::{client_memory, process};
 use crate::tls::expiry;
 use crate::wire::reply::Reply;
@@ -150,7 +150,8 @@ fn clients(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("connected_clients", clients.len());
     out.add("cluster_connections", 0);
     out.add("maxclients", it.node.config.options.clients_max);
-    let waiting = it.node.waiting.blocked.commands.len();
+    let waiting = it.node.waiting.blocked.commands.keys();
+    let waiting = waiting.filter(|&&conn| clients.get(conn).is_some()).count();
     out.add("blocked_clients", blocked.count() + waiting);
     out.add("tracking_clients", it.node.listeners.tracking.clients.len());
     out.add("clients_in_timeout_table", 0);
@@ -158,7 +159,7 @@ fn clients(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 
 fn memory(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let keyspace = &it.node.engine.keyspace;
-    let (used, reserved) = (used_bytes(keyspace), keyspace.reserved());
+    let (used, reserved) = (it.node.used_bytes(), keyspace.reserved());
     let resident = process::resident_bytes();
     let ratio = resident as f64 / used.max(1) as f64;
     let peak = it.node.metrics.stats.memory_peak.max(used);
@@ -170,7 +171,7 @@ fn memory(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         "used_memory_dataset",
         keyspace.memory_bytes().saturating_sub(reserved.free),
     );
-    out.add("mem_not_counted_for_evict", reserved.log);
+    out.add("mem_not_counted_for_evict", it.node.uncounted_bytes());
     out.add("mem_clients_normal", client_memory::total(it.node, it.net));
     let (scripts, script_bytes) = it.node.scripts.usage();
     out.add("number_of_cached_scripts", scripts);

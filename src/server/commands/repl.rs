@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::tail;
+use crate::shard::Shard;
 use crate::topology::map::{ReplicaId, shard_name};
 use crate::wire::number;
 use crate::wire::reply::{Reply, ReplyFormat};
@@ -39,17 +40,21 @@ pub fn status(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 }
 
 /// REPL DIGEST: a line for each replica on this node. Replicas that have applied the same entries return the same
-/// digest, whatever has expired since: it covers the keys that were alive at the time stamp of the last entry. Reads
-/// every key; other clients wait meanwhile.
-pub fn digest(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    let replicas = it.node.engine.keyspace.replicas();
-    let lines = replicas.map(|shard| {
-        let applied = shard.applied();
-        let digest = shard.store().digest(applied.at_ms);
-        let (number, index) = (shard_name(shard.number()), applied.index);
-        format!("shard={number} applied={index} digest={digest:016x}")
+/// digest, whatever has expired since: it covers the committed keys that were alive at the time stamp of the last
+/// entry. Reads every key; other clients wait meanwhile.
+pub fn digest(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
+    let keyspace = &mut ctx.node.engine.keyspace;
+    let numbers: Vec<u16> = keyspace.replicas().map(Shard::number).collect();
+    let lines = numbers.into_iter().map(|number| {
+        let shard = keyspace.shard_mut(number);
+        let (index, digest) = (shard.applied().index, shard.digest());
+        format!(
+            "shard={} applied={index} digest={digest:016x}",
+            shard_name(number)
+        )
     });
-    write_lines(reply, &lines.collect::<Vec<_>>());
+    write_lines(&mut ctx.reply, &lines.collect::<Vec<_>>());
+    Flow::Continue
 }
 
 fn write_lines(reply: &mut Reply<'_>, lines: &[String]) {

@@ -1,51 +1,11 @@
-//! EVAL, EVALSHA, FCALL, SCRIPT.
+//! SCRIPT.
 
-use crate::cluster::{broadcast, script as cluster_script};
+use crate::cluster::broadcast;
 use crate::command::id::CommandId;
-use crate::command::{parse, table};
+use crate::command::parse;
 use crate::node::context::{Context, Flow, Observer};
-use crate::node::script::parse_call;
-use crate::node::write;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
-
-/// EVAL script numkeys [key ...] [arg ...].
-pub fn eval(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    evaluate(ctx, CommandId::Eval, args)
-}
-
-/// EVAL_RO: as EVAL, for scripts that only read.
-pub fn eval_ro(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    evaluate(ctx, CommandId::EvalRo, args)
-}
-
-/// EVALSHA sha1 numkeys [key ...] [arg ...].
-pub fn evalsha(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    evaluate(ctx, CommandId::Evalsha, args)
-}
-
-/// EVALSHA_RO: as EVALSHA, for scripts that only read.
-pub fn evalsha_ro(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    evaluate(ctx, CommandId::EvalshaRo, args)
-}
-
-/// FCALL function numkeys [key ...] [arg ...].
-pub fn fcall(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    evaluate(ctx, CommandId::Fcall, args)
-}
-
-/// FCALL_RO: as FCALL, for functions that only read.
-pub fn fcall_ro(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    evaluate(ctx, CommandId::FcallRo, args)
-}
-
-fn evaluate(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
-    let login = ctx.client().connection.login.clone();
-    match parse_call(&mut ctx.node.scripts, &login, command, args) {
-        Ok(call) => cluster_script::run(ctx, table::spec(command), args, call),
-        Err(text) => write::reject(ctx, &text),
-    }
-}
 
 /// SCRIPT LOAD script.
 pub fn load(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {

@@ -2,18 +2,17 @@
 
 use crate::cluster::transaction as cluster_transaction;
 use crate::command::id::CommandId;
-use crate::command::{resolve, table};
-use crate::node::answer::Execute;
+use crate::engine::keyspace::View;
+use crate::exec::command::Handle;
+use crate::exec::hold;
+use crate::exec::unit::{self, Place};
 use crate::node::client::Client;
 use crate::node::context::{Context, Flow};
-use crate::node::monitor;
-use crate::node::script::parse_call;
+use crate::node::held::READ;
 use crate::node::transaction::Transaction;
-use crate::node::write::{self, Part};
 use crate::server::access;
-use crate::slot;
 use crate::wire::reply::Reply;
-use crate::wire::request::{Args, OwnedArgs};
+use crate::wire::request::Args;
 
 /// MULTI.
 pub fn multi(client: &mut Client, _: Args<'_>, reply: &mut Reply<'_>) -> Flow {
@@ -46,6 +45,8 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         return flow;
     }
     let (conn, db) = (ctx.conn, ctx.db);
+    let mut running = hold::begin(ctx, CommandId::Watch, Some(0), View::Latest, true);
+    running.flags = READ;
     for name in args.skip(1).iter() {
         let key = (db, name.into());
         if ctx.client().watched.keys.contains_key(&key) {
@@ -58,6 +59,7 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     }
     ctx.node.update_recording();
     ctx.reply.ok();
+    hold::end(ctx, &running);
     Flow::Continue
 }
 
@@ -102,7 +104,7 @@ pub fn abort(ctx: &mut Context<'_, '_, '_>, text: &[u8]) {
 }
 
 /// EXEC.
-pub fn exec(ctx: &mut Context<'_, '_, '_>, execute: Execute) -> Flow {
+pub fn exec(ctx: &mut Context<'_, '_, '_>, handle: Handle) -> Flow {
     let Some(transaction) = ctx.client().transaction.take() else {
         return ctx.error("ERR EXEC without MULTI");
     };
@@ -114,67 +116,31 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, execute: Execute) -> Flow {
         end_watches(ctx);
         return ctx.error(text);
     }
-    if let Some(flow) = cluster_transaction::exec(ctx, &transaction) {
-        report_to_monitors(ctx, &transaction);
-        return flow;
-    }
-    if is_watch_broken(ctx) {
-        end_watches(ctx);
-        ctx.reply.nil_array();
-        return Flow::Continue;
-    }
-    let watched = ctx.client().watched.keys.keys();
-    let watched: Vec<u16> = watched.map(|(_, key)| slot::of_key(key)).collect();
-    let time = ctx.node.engine.time();
-    let login = ctx.client().connection.login.clone();
-    let scripts = &mut ctx.node.scripts;
-    let parse_script = |id, args| parse_call(scripts, &login, id, args);
-    let queued = &transaction.queued;
-    let parts = cluster_transaction::parse_queued(queued, time, ctx.db, parse_script);
-    let flow = match cluster_transaction::write_error(ctx.node, &parts) {
-        Some(text) => ctx.error(text),
-        None if parts.iter().any(Part::may_write) => {
-            write::write_transaction(ctx, table::spec(CommandId::Exec), &parts, &watched)
+    let flow = match cluster_transaction::exec(ctx, &transaction) {
+        Some(flow) => flow,
+        None if is_watch_broken(ctx) => {
+            ctx.reply.nil_array();
+            Flow::Continue
         }
-        None => read(ctx, &parts, execute),
+        None if ctx.node.peers.is_none() => run(ctx, &transaction, Place::Leader(0), handle),
+        // Without keys, it follows no write of the client.
+        None if ctx.client().pending.count > 0 => Flow::Drain,
+        None => run(ctx, &transaction, Place::Node, handle),
     };
-    let selects = parts.iter().any(|part| part.spec.id == CommandId::Select);
-    drop(parts);
-    if flow == Flow::Locked {
-        ctx.client().transaction = Some(transaction);
-        return flow;
-    }
-    report_to_monitors(ctx, &transaction);
-    end_watches(ctx);
     match flow {
-        // The next command needs the database that was selected.
-        Flow::Pending if selects => Flow::Barrier,
-        flow => flow,
+        Flow::Locked | Flow::Drain => ctx.client().transaction = Some(transaction),
+        _ => end_watches(ctx),
     }
+    flow
 }
 
-fn report_to_monitors(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction) {
-    if ctx.node.listeners.monitors.is_empty() {
-        return;
-    }
-    for args in transaction.queued.iter().map(OwnedArgs::args) {
-        if let Some(spec) = resolve::command(args) {
-            monitor::report(ctx, spec, args);
-        }
-    }
-}
-
-/// Runs a transaction that changes nothing at once: reads do not wait for the disk.
-fn read(ctx: &mut Context<'_, '_, '_>, parts: &[Part<'_>], execute: Execute) -> Flow {
-    ctx.reply.array(parts.len());
-    ctx.in_transaction = true;
-    let mut flow = Flow::Continue;
-    for part in parts {
-        ctx.db = part.db;
-        flow = flow.or(execute(ctx, part.spec, part.args));
-    }
-    ctx.in_transaction = false;
-    let pushed = std::mem::take(&mut ctx.pushed);
-    ctx.reply.raw(&pushed);
+fn run(
+    ctx: &mut Context<'_, '_, '_>,
+    transaction: &Transaction,
+    place: Place,
+    handle: Handle,
+) -> Flow {
+    let flow = unit::transaction(ctx, &transaction.queued, place, handle);
+    ctx.client().modes.db = ctx.db;
     flow
 }

@@ -1,5 +1,5 @@
 //! Fuzzes the log encoding of changes. Any input decodes to changes or to an error. A decoded change encodes to the
-//! same bytes, can be described as one line, and can be applied.
+//! same bytes, can be described as one line, and can be undone and applied.
 #![cfg_attr(not(test), no_main)]
 
 #[cfg(test)]
@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 use marline::command::binary::Malformed;
 use marline::command::encode::describe;
 use marline::command::encode::{Change, decode, encode};
-use marline::store::HashSeed;
+use marline::store::{HashSeed, Stamp};
 use marline::store::databases::Databases;
 use marline::wire::quote::split_line;
 use marline::wire::reply::{Reply, ReplyFormat};
@@ -36,19 +36,25 @@ fn check(change: &Change<'_>, bytes: &[u8]) {
 }
 
 fn apply(store: &mut Databases, change: &Change<'_>, at_ms: u64) {
-    let op = match *change {
-        Change::One(ref op) => op,
-        Change::Flush => return drop(store.clear()),
-        Change::FlushDatabase(db) => return drop(store.clear_one(db)),
-        Change::SwapDatabases(one, other) => return store.swap(one, other),
-        Change::Reply(id, reply) => return store.keep_reply(id, reply, at_ms),
-        Change::Transaction(transaction) => return store.begin_transaction(transaction),
-    };
-    let mut out = Vec::new();
+    let Change::One(op) = change else {
+return store.change(change, Stamp::committed(at_ms), &mut |_, _, _| {});
+};
+let mut out = Vec::new();
     let mut reply = Reply::new(&mut out, ReplyFormat::Resp2);
     store.apply(op, at_ms, &mut reply);
     assert!(reply.is_complete(), "an aggregate is incomplete");
     assert!(decoded(&out).len() <= 1, "more than one reply");
+}
+
+fn check_undo(store: &mut Databases, change: &Change<'_>, at_ms: u64) {
+    // Undo exists for what leaders write, and they no longer begin transactions with a record.
+    if matches!(change, Change::Transaction(_)) || store.keeps_next_reply() {
+        return;
+    }
+    let before = store.digest(at_ms);
+    store.change(change, Stamp { at_ms, mark: at_ms }, &mut |_, _, _| {});
+    store.undo(at_ms);
+    assert_eq!(store.digest(at_ms), before, "{change:?} was not undone");
 }
 
 fuzz_target!(|data: &[u8]| {
@@ -63,7 +69,8 @@ fuzz_target!(|data: &[u8]| {
         // Advance the clock, so that keys expire.
         at_ms += used as u64;
         if !is_heavy(&change) {
-            apply(&mut store, &change, at_ms);
+            check_undo(&mut store, &change, at_ms);
+apply(&mut store, &change, at_ms);
         }
         rest = &rest[used..];
     }

@@ -6,15 +6,15 @@ use super::marline_fuzz;
 #[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
 use marline::command::data::ArgumentError;
-use marline::command::data::{Command, Many, Time};
-use marline::command::encode::Change;
+use marline::command::data::{Command, Time};
+
 use marline::command::id::CommandId;
 use marline::command::parse;
 use marline::command::spec::CommandSpec;
 use marline::command::table;
-use marline::engine::keyspace::progress::ProposedEntry;
-use marline::engine::keyspace::{KeyChanges, Keyspace};
-use marline::slot;
+use marline::engine::interpreter::{Interpreter, Scope};
+use marline::engine::keyspace::{KeyChanges, Keyspace, View};
+use marline::shard::Shard;
 use marline::store::HashSeed;
 use marline::wire::reply::{Reply, ReplyFormat};
 use marline::wire::request::{Args, Limits, Parser, Progress};
@@ -51,9 +51,7 @@ impl World {
         let Some(parsed) = parse::data(spec, args, Time::exact(self.at_ms), db) else {
             return;
         };
-        if parsed.as_ref().is_ok_and(is_split) {
-            return;
-        }
+        
         // Advance the clock, so that keys expire.
         self.at_ms += 1 + args.at(0).len() as u64;
         for (keyspace, format) in self.keyspaces.iter_mut().zip(FORMATS) {
@@ -84,50 +82,16 @@ impl World {
     }
 }
 
-/// Runs a command. Each write is a batch of its own.
-fn execute(
-    keyspace: &mut Keyspace,
-    (db, command): (u8, &Command<'_>),
-    at_ms: u64,
-    reply: &mut Reply<'_>,
-    changes: &mut KeyChanges,
-) {
-    match command {
-        Command::One(op) if op.action.is_write() => {
-            let slot = slot::of_key(op.key);
-            keyspace.propose(slot, op);
-            let proposed = keyspace.propose_entries(at_ms);
-            keyspace.process_ready(None, 1);
-            keyspace.apply_next(slot, reply, changes);
-            finish(keyspace, &proposed);
-        }
-        Command::Many(Many::Flush) => {
-            keyspace.propose_change(None, &Change::Flush);
-            let proposed = keyspace.propose_entries(at_ms);
-            keyspace.process_ready(None, 1);
-            keyspace.apply_flush(None);
-            finish(keyspace, &proposed);
-            reply.ok();
-        }
-        read => keyspace.read(read, db, at_ms, || 7, reply, changes),
-    }
+/// Runs a command, and commits its writes.
+fn execute(keyspace: &mut Keyspace, (db, command): (u8, &Command<'_>), at_ms: u64, reply: &mut Reply<'_>, changes: &mut KeyChanges) {
+let scope = Scope { view: View::Latest, logs_transfers: true, ..Scope::default() };
+Interpreter { keyspace, changes, db, time: Time::exact(at_ms), scope }.execute(command, reply);
+for index in keyspace.close_batch() {
+keyspace.propose(index);
 }
-
-fn finish(keyspace: &mut Keyspace, proposed: &[ProposedEntry]) {
-    for &ProposedEntry { shard, .. } in proposed {
-        assert_eq!(
-            keyspace.next_committed(shard),
-            None,
-            "a committed entry was not applied"
-        );
-        keyspace.finish_apply(shard);
-    }
-    keyspace.take_committed();
-}
-
-/// Whether the command is split by shard before it reaches the keyspace. The session target covers those.
-fn is_split(command: &Command<'_>) -> bool {
-    matches!(command, Command::Many(many) if command.is_write() && !matches!(many, Many::Flush))
+keyspace.process_ready(None, 1);
+keyspace.apply_recovered();
+assert!(!keyspace.shards().iter().any(Shard::has_uncommitted), "an entry was not committed");
 }
 
 /// Whether a command may create a string of hundreds of megabytes. That is legal, and too slow for fuzzing.

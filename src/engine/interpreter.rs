@@ -1,0 +1,182 @@
+//! The interpreter of data commands: it splits each into operations on single keys, executes these, and replies.
+//!
+//! Every data command of a leader runs here, whatever its origin. The log has the operations that have changed a key,
+//! not the command: followers need no other vocabulary, and no key of another shard.
+//!
+//! - `generic`: strings and keys of any type. `collections`: several lists, sets, sorted sets or streams.
+//! - `all_keys`: commands on a whole database.
+
+mod all_keys;
+mod collections;
+mod generic;
+
+use crate::command::data::{Command, Many, Time};
+use crate::command::encode::{Change, TransferKind};
+use crate::command::op::{Action, Effect, Op};
+use crate::store::Entry;
+use crate::wire::reply::Reply;
+use crate::wire::request::Args;
+
+use super::keyspace::{KeyChanges, Keyspace, View};
+
+/// What is the same for all commands of a unit.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Scope {
+    /// The shard that commands on all keys are restricted to.
+    pub only: Option<u16>,
+    /// What reads see. A unit that may write has the latest view.
+    pub view: View,
+    /// Whether all replicas know [`Change::Transfer`].
+    pub logs_transfers: bool,
+    /// Whether the unit is a single operation.
+    pub is_single: bool,
+}
+
+/// Executes commands of one database at one time.
+pub struct Interpreter<'k> {
+    /// The keys.
+    pub keyspace: &'k mut Keyspace,
+    /// Receives the effects on them.
+    pub changes: &'k mut KeyChanges,
+    /// The database.
+    pub db: u8,
+    /// The time, and a random number.
+    pub time: Time,
+    /// The scope of the unit.
+    pub scope: Scope,
+}
+
+/// The error reply of a command that has changed nothing and has not replied.
+type Failure = &'static str;
+
+impl Interpreter<'_> {
+    /// Executes a command, and writes exactly one reply.
+    #[inline]
+    pub fn execute(&mut self, command: &Command<'_>, reply: &mut Reply<'_>) {
+        match command {
+            Command::One(op) => drop(self.operate(op, reply)),
+            Command::Many(many) => self
+                .execute_many(many, reply)
+                .unwrap_or_else(|text| reply.error(text)),
+        }
+        self.keyspace.forward();
+    }
+
+    /// Whether a key exists.
+    pub fn exists(&mut self, key: &[u8]) -> bool {
+        self.prepare([key]);
+        let exists = self.lookup(key).is_some();
+        self.keyspace.forward();
+        exists
+    }
+
+    /// Executes an operation on one key.
+    #[inline]
+    fn operate(&mut self, op: &Op<'_>, reply: &mut Reply<'_>) -> Effect {
+        let (at_ms, is_single) = (self.time.at_ms, self.scope.is_single);
+        let effect = if op.action.is_write() {
+            let (index, logged) = (self.keyspace.index_of_key(op.key), self.keyspace.logged());
+            let effect = self
+                .keyspace
+                .write(index, at_ms, |shard, at| match is_single {
+                    true => shard.execute_alone(op, at, reply),
+                    false => shard.execute(op, at, reply),
+                });
+            if self.keyspace.logged() == logged {
+                self.keyspace.see(index, op.db, op.key);
+            }
+            effect
+        } else {
+            self.changes.reads += 1;
+            self.keyspace.read(op, self.scope.view, at_ms, reply)
+        };
+        self.changes.add(op.db, op.key, effect);
+        effect
+    }
+
+    /// Executes an operation on a key of the database `db`, without a reply.
+    fn operate_in(&mut self, db: u8, key: &[u8], action: Action<'_>) -> Effect {
+        self.operate(
+            &Op { db, key, action },
+            &mut Reply::discarded(&mut Vec::new()),
+        )
+    }
+
+    /// Executes an operation on a key of the present database, without a reply.
+    fn change(&mut self, key: &[u8], action: Action<'_>) -> Effect {
+        self.operate_in(self.db, key, action)
+    }
+
+    /// Must precede a [`lookup`](Self::lookup) in a command that only reads.
+    fn prepare<'a>(&mut self, keys: impl IntoIterator<Item = &'a [u8]>) {
+        if self.scope.view == View::Committed && self.keyspace.has_uncommitted() {
+            keys.into_iter()
+                .for_each(|key| self.keyspace.rewind(self.db, key));
+        }
+    }
+
+    /// Must precede a read of keys that the command does not name.
+    fn prepare_all(&mut self) {
+        match self.scope.view {
+            View::Committed => self
+                .keyspace
+                .rewind_all(self.keyspace.range_of(self.scope.only)),
+            View::Latest => self.keyspace.see_all(),
+        }
+    }
+
+    fn lookup(&self, key: &[u8]) -> Option<Entry<'_>> {
+        self.keyspace.lookup(self.db, key, self.time.at_ms)
+    }
+
+    fn entries(&mut self, keys: Args<'_>) -> Vec<Option<Entry<'_>>> {
+        self.prepare(keys.iter());
+        keys.iter().map(|key| self.lookup(key)).collect()
+    }
+
+#[rustfmt::skip]
+    fn execute_many(&mut self, many: &Many<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+    let db = self.db;
+    match *many {
+        Many::Get { keys } => self.get(keys, reply),
+        Many::Set { pairs, only_if_none_exists } => self.set(pairs, only_if_none_exists, reply),
+        Many::Count { what, keys } => reply.count(self.count(what, keys)),
+        Many::Rename { from, to, only_if_absent } => self.rename(from, to, only_if_absent, reply)?,
+        Many::Copy { from, to, to_db, replace } => {
+            reply.int(self.transfer(TransferKind::Copy, from, (to_db, to), replace).into());
+        }
+        Many::Move { key, to_db } => reply.int(self.transfer(TransferKind::Move, key, (to_db, key), false).into()),
+        Many::Restore { key, payload, expire_at_ms, ahead_ms, replace } => {
+            self.restore(key, (payload, ahead_ms), expire_at_ms, replace)?;
+            reply.ok();
+        }
+        Many::BitOp { operator, destination, sources } => reply.count(self.bit_op(operator, destination, sources)?),
+        Many::Lcs { keys, answer } => self.lcs(keys, answer, reply),
+        Many::CountElements { keys } => self.count_elements(keys, reply),
+        Many::MergeElements { keys } => self.merge_elements(keys).map(|()| reply.ok())?,
+        Many::Combine(ref combine) => self.combine(combine, reply)?,
+        Many::Sort(ref sort) => self.sort(sort, reply)?,
+        Many::MoveMember { from, to, member } => reply.int(self.move_member(from, to, member)?.into()),
+        Many::MoveElement { from, to, from_end, to_end, timeout_ms: _ } => {
+            self.move_element([from, to], [from_end, to_end], reply)?;
+        }
+        Many::PopFirst { keys, pop, count, timeout_ms: _ } => self.pop_first(keys, pop, count, reply)?,
+        Many::StoreRange { from, to, range, page } => reply.count(self.store_range(from, to, range, page)?),
+        Many::StorePlaces { from, to, ref search, with_distances, is_search } => {
+            reply.count(self.store_places(from, to, (search, with_distances), is_search)?);
+        }
+        Many::ReadStreams { keys, ref after, count, timeout_ms: _ } => self.read_streams(keys, after, count, reply),
+        Many::ReadGroup(ref read) => self.read_group(read, reply),
+        Many::Keys { pattern } => self.keys(pattern, reply),
+        Many::Scan { cursor, pattern, count, of_type } => self.scan(cursor, (pattern, of_type), count, reply),
+        Many::RandomKey => self.random_key(reply),
+        Many::DbSize => reply.count(self.size()),
+        Many::CountKeysInSlot { slot } => reply.count(self.keys_of_slot(slot, usize::MAX).len()),
+        Many::GetKeysInSlot { slot, count } => super::keyspace::put_keys(&self.keys_of_slot(slot, count), reply),
+        Many::Flush => self.change_all(&Change::Flush, reply),
+        Many::FlushDatabase => self.change_all(&Change::FlushDatabase(db), reply),
+        Many::SwapDatabases { one, other } => self.change_all(&Change::SwapDatabases(one, other), reply),
+    }
+    Ok(())
+}
+}

@@ -1,0 +1,106 @@
+//! Commands on all keys of a database.
+
+use crate::command::data::Time;
+use crate::command::encode::Change;
+use crate::command::glob::Glob;
+use crate::engine::keyspace::{CURSOR_SHARD_BITS, cursor_shard, put_keys};
+use crate::store::{Entry, Store};
+use crate::wire::reply::Reply;
+
+use super::Interpreter;
+
+impl Interpreter<'_> {
+    /// FLUSHALL, FLUSHDB, SWAPDB.
+    pub(super) fn change_all(&mut self, change: &Change<'_>, reply: &mut Reply<'_>) {
+        for index in self.keyspace.range_of(self.scope.only) {
+            self.keyspace
+                .change(index as u16, change, self.time.at_ms, self.changes);
+        }
+        self.changes.writes += 1;
+        self.changes.has_flushed = true;
+        if let Change::SwapDatabases(one, other) = *change {
+            self.changes.swaps.push((one, other));
+        }
+        reply.ok();
+    }
+
+    /// DBSIZE, which counts expired keys that are not removed yet.
+    pub(super) fn size(&mut self) -> usize {
+        self.prepare_all();
+        self.keyspace
+            .sizes(self.db, self.keyspace.range_of(self.scope.only))[0]
+    }
+
+    pub(super) fn keys(&mut self, pattern: &[u8], reply: &mut Reply<'_>) {
+        self.prepare_all();
+        let scan = self.keyspace.begin_keys(self.db, pattern, self.scope.only);
+        put_keys(&self.keyspace.keys(scan, self.time.at_ms), reply);
+    }
+
+    pub(super) fn keys_of_slot(&mut self, slot: u16, count: usize) -> Vec<Box<[u8]>> {
+        self.prepare_all();
+        self.keyspace.keys_of_slot(slot, count, self.time.at_ms)
+    }
+
+    /// `wanted`: a pattern and the name of a type; `count`: about how many keys.
+    pub(super) fn scan(
+        &mut self,
+        cursor: u64,
+        (pattern, of_type): (Option<&[u8]>, Option<&[u8]>),
+        count: usize,
+        reply: &mut Reply<'_>,
+    ) {
+        self.prepare_all();
+        let (keyspace, db, at_ms) = (&*self.keyspace, self.db, self.time.at_ms);
+        let mut found: Vec<Box<[u8]>> = Vec::new();
+        let glob = pattern.map(Glob::new);
+        let mut seen = 0;
+        let mut shard = usize::from(cursor_shard(cursor));
+        // A forwarded SCAN reads one shard; its next cursor names the shard after that one all the same.
+        let end = keyspace.range_of(self.scope.only).end;
+        let mut position = cursor >> CURSOR_SHARD_BITS;
+        while shard < end && seen < count {
+            let store = keyspace.shards()[shard].store().get(db);
+            position = store.map_or(0, |store| {
+                store.scan(position, count - seen, at_ms, &mut |key| {
+                    seen += 1;
+                    if glob.as_ref().is_none_or(|glob| glob.matches(key)) {
+                        found.push(key.into());
+                    }
+                })
+            });
+            if let (Some(name), Some(store)) = (of_type, store) {
+                let is_wanted = |entry: Entry<'_>| entry.encoding.value_type().is_named(name);
+                found.retain(|key| store.lookup(key, at_ms).is_some_and(is_wanted));
+            }
+            shard += usize::from(position == 0);
+        }
+        let next = match shard >= keyspace.count().into() {
+            true => 0,
+            false => position << CURSOR_SHARD_BITS | shard as u64,
+        };
+        reply.array(2);
+        reply.bulk(itoa::Buffer::new().format(next).as_bytes());
+        put_keys(&found, reply);
+    }
+
+    pub(super) fn random_key(&mut self, reply: &mut Reply<'_>) {
+        let total = self.size() as u64;
+        let (db, Time { at_ms, random, .. }) = (self.db, self.time);
+        let mut nth = random.checked_rem(total).unwrap_or(0);
+        let shards = &self.keyspace.shards()[self.keyspace.range_of(self.scope.only)];
+        let first = shards.iter().position(|shard| {
+            let len = shard.store().get(db).map_or(0, Store::len) as u64;
+            let is_here = nth < len;
+            nth = nth.saturating_sub(len);
+            is_here
+        });
+        // If a shard holds only expired keys, the next one with a live key is used.
+        let in_order = (0..shards.len()).map(|step| (first.unwrap_or(0) + step) % shards.len());
+        let key = in_order.into_iter().find_map(|shard| {
+            let store = shards[shard].store().get(db)?;
+            store.random_key(random.rotate_left(17), at_ms)
+        });
+        reply.bulk_or_nil(key);
+    }
+}

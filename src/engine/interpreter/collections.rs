@@ -1,0 +1,278 @@
+//! Commands on several lists, sets, sorted sets or streams.
+
+use crate::command::combine::{Combine, CombineAnswer, SetOperator};
+use crate::command::data::Pop;
+use crate::command::op::{Action, Encoding, Event, Op, ValueType};
+use crate::command::operands::{End, GeoSearch, Page, PopCount, SortedRange};
+use crate::command::sort::{Pattern, Sort};
+use crate::command::stream_id::{Count, GroupRead, NoAck, Now, OptionalId, StreamId};
+use crate::store::multi_key::{self, Members};
+use crate::store::{Entry, WRONG_TYPE, geo, sort, stream};
+use crate::wire::reply::Reply;
+use crate::wire::request::Args;
+
+use super::{Failure, Interpreter};
+
+/// The operation on each stream of an XREADGROUP.
+type GroupReads<'a> = Vec<(&'a [u8], Action<'a>)>;
+
+/// A collection: the number of its elements, its encoding and its bytes.
+type Value = (usize, (Encoding, Vec<u8>));
+
+fn value_of(members: &Members<'_>, is_sorted: bool) -> Value {
+    (members.len(), multi_key::to_value(members, is_sorted))
+}
+
+impl Interpreter<'_> {
+    /// SINTER, ZUNIONSTORE and the like.
+    pub(super) fn combine(
+        &mut self,
+        combine: &Combine<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Failure> {
+        let entries = self.entries(combine.sources);
+        let CombineAnswer::Store { to } = combine.answer else {
+            multi_key::reply_combined(combine, &entries, reply);
+            return Ok(());
+        };
+        let event = match (combine.operator, combine.is_sorted) {
+            (SetOperator::Union, false) => Event::SUnionStore,
+            (SetOperator::Intersection, false) => Event::SInterStore,
+            (SetOperator::Difference, false) => Event::SDiffStore,
+            (SetOperator::Union, true) => Event::ZUnionStore,
+            (SetOperator::Intersection, true) => Event::ZInterStore,
+            (SetOperator::Difference, true) => Event::ZDiffStore,
+        };
+        let value = value_of(&multi_key::combine(combine, &entries)?, combine.is_sorted);
+        reply.count(self.store(to, value, event));
+        Ok(())
+    }
+
+    pub(super) fn sort(&mut self, sort: &Sort<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
+        let mut patterns = sort.get.iter().chain([&sort.by]);
+        match patterns.any(|pattern| matches!(pattern, Pattern::Key { .. })) {
+            true => self.prepare_all(),
+            false => self.prepare([sort.key]),
+        }
+        let (lookup, at_ms) = (&|key: &[u8]| self.lookup(key), self.time.at_ms);
+        let Some(to) = sort.to else {
+            sort::reply(sort, lookup, at_ms, reply);
+            return Ok(());
+        };
+        let found = sort::sorted(sort, lookup, at_ms)?;
+        let value = (found.len(), sort::to_list(&found)?);
+        reply.count(self.store(to, value, Event::SortStore));
+        Ok(())
+    }
+
+    /// ZRANGESTORE.
+    pub(super) fn store_range(
+        &mut self,
+        from: &[u8],
+        to: &[u8],
+        range: SortedRange<'_>,
+        page: Page,
+    ) -> Result<usize, Failure> {
+        let value = value_of(&multi_key::range(self.lookup(from), range, page)?, true);
+        Ok(self.store(to, value, Event::ZRangeStore))
+    }
+
+    /// GEOSEARCHSTORE if `is_search`, otherwise GEORADIUS with STORE.
+    pub(super) fn store_places(
+        &mut self,
+        from: &[u8],
+        to: &[u8],
+        (search, with_distances): (&GeoSearch<'_>, bool),
+        is_search: bool,
+    ) -> Result<usize, Failure> {
+        let value = value_of(
+            &geo::members(self.lookup(from), search, with_distances)?,
+            true,
+        );
+        let event = match is_search {
+            true => Event::GeoSearchStore,
+            false => Event::GeoRadiusStore,
+        };
+        Ok(self.store(to, value, event))
+    }
+
+    /// Replaces a key by elements, or deletes it if there are none. Returns their number.
+    fn store(&mut self, to: &[u8], (count, (encoding, value)): Value, event: Event) -> usize {
+        let action = match count {
+            0 => Action::Del,
+            _ => Action::Put {
+                event,
+                encoding,
+                value: &value,
+                expire_at_ms: None,
+            },
+        };
+        self.change(to, action);
+        count
+    }
+
+    /// SMOVE: whether the source had the member.
+    pub(super) fn move_member(
+        &mut self,
+        from: &[u8],
+        to: &[u8],
+        member: Args<'_>,
+    ) -> Result<bool, Failure> {
+        let Some(source) = self.lookup(from) else {
+            return Ok(false);
+        };
+        let is_set = |entry: Entry<'_>| entry.encoding.value_type() == ValueType::Set;
+        if !is_set(source) || !self.lookup(to).is_none_or(is_set) {
+            return Err(WRONG_TYPE);
+        }
+        let has_member = multi_key::has_member(source, member.at(0));
+        if has_member && from != to {
+            let members = member.into();
+            self.change(from, Action::SRem { members });
+            self.change(to, Action::SAdd { members });
+        }
+        Ok(has_member)
+    }
+
+    /// LMOVE. The element is added before it is removed, so that a list that is rotated does not disappear.
+    pub(super) fn move_element(
+        &mut self,
+        [from, to]: [&[u8]; 2],
+        ends: [End; 2],
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Failure> {
+        let Some(source) = self.lookup(from) else {
+            reply.nil();
+            return Ok(());
+        };
+        let (element, _) = multi_key::popped(source, Pop::List(ends[0]), 1)?
+            .pop()
+            .ok_or(WRONG_TYPE)?;
+        let range = [0..element.len()];
+        let elements = Args::new(&element, &range).into();
+        let push = match ends[1] {
+            End::Left => Action::LPush { elements },
+            End::Right => Action::RPush { elements },
+        };
+        if !self.change(to, push).is_modified() {
+            return Err(WRONG_TYPE);
+        }
+        self.change(from, pop_action(Pop::List(ends[0]), None));
+        reply.bulk(&element);
+        Ok(())
+    }
+
+    /// LMPOP and ZMPOP; without a `count`, BLPOP and BZPOPMIN.
+    pub(super) fn pop_first(
+        &mut self,
+        keys: Args<'_>,
+        pop: Pop,
+        count: Option<usize>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Failure> {
+        let Some((key, entry)) = keys.iter().find_map(|key| Some((key, self.lookup(key)?))) else {
+            reply.nil_array();
+            return Ok(());
+        };
+        let elements = multi_key::popped(entry, pop, count.unwrap_or(1))?;
+        self.change(key, pop_action(pop, Some(count.unwrap_or(1) as u64)));
+        let has_scores = !matches!(pop, Pop::List(_));
+        reply.array(2 + usize::from(has_scores && count.is_none()));
+        reply.bulk(key);
+        if count.is_some() {
+            reply.array(elements.len());
+        }
+        for (element, score) in elements {
+            if has_scores && count.is_some() {
+                reply.array(2);
+            }
+            reply.bulk(&element);
+            score.into_iter().for_each(|score| reply.double(score));
+        }
+        Ok(())
+    }
+
+    /// XREAD.
+    pub(super) fn read_streams(
+        &mut self,
+        keys: Args<'_>,
+        after: &[Option<StreamId>],
+        count: usize,
+        reply: &mut Reply<'_>,
+    ) {
+        let streams: Vec<_> = keys.iter().zip(self.entries(keys)).collect();
+        stream::read(&streams, after, count, reply);
+    }
+
+    /// XREADGROUP.
+    pub(super) fn read_group(&mut self, read: &GroupRead<'_>, reply: &mut Reply<'_>) {
+        let reads = match self.group_reads(read) {
+            Ok(reads) if reads.is_empty() => return reply.nil_array(),
+            Ok(reads) => reads,
+            Err(text) => return reply.error_bytes(&text),
+        };
+        stream::begin_streams(reads.len(), reply);
+        for (key, action) in reads {
+            self.operate(
+                &Op {
+                    db: self.db,
+                    key,
+                    action,
+                },
+                reply,
+            );
+        }
+    }
+
+    /// What XREADGROUP does with each stream that has something for it.
+    ///
+    /// # Errors
+    /// The text of the error reply: a group does not exist.
+    fn group_reads<'a>(&self, read: &GroupRead<'a>) -> Result<GroupReads<'a>, Vec<u8>> {
+        let mut reads = Vec::new();
+        for (key, &after) in read.keys.iter().zip(&read.after) {
+            let entry = self.lookup(key);
+            let has_group = entry.map_or(Ok(false), |entry| stream::has_group(entry, read.group));
+            if !has_group.map_err(|text| text.as_bytes().to_vec())? {
+                let text = [
+                    b"NOGROUP No such key '",
+                    key,
+                    b"' or consumer group '",
+                    read.group,
+                    b"' in XREADGROUP with GROUP option",
+                ];
+                return Err(text.concat());
+            }
+            let is_read = |(other, action): &(&[u8], Action<'_>)| {
+                *other == key
+                    && matches!(action, Action::XReadGroup { after, .. } if after.0.is_none())
+            };
+            // A stream that is named twice has those entries left that the reads before do not take.
+            let earlier = reads.iter().filter(|read| is_read(read)).count();
+            let taken = earlier.saturating_mul(read.count.unwrap_or(usize::MAX));
+            let has_news = |entry| stream::count_undelivered(entry, read.group) > taken;
+            if after.is_some() || entry.is_some_and(has_news) {
+                let action = Action::XReadGroup {
+                    group: read.group,
+                    consumer: read.consumer,
+                    after: OptionalId(after),
+                    count: Count(read.count.map(|count| count as u64)),
+                    no_ack: NoAck(read.no_ack),
+                    now: Now(read.now_ms),
+                };
+                reads.push((key, action));
+            }
+        }
+        Ok(reads)
+    }
+}
+
+fn pop_action(pop: Pop, count: Option<u64>) -> Action<'static> {
+    let count = PopCount(count);
+    match pop {
+        Pop::List(End::Left) => Action::LPop { count },
+        Pop::List(End::Right) => Action::RPop { count },
+        Pop::Min => Action::ZPopMin { count },
+        Pop::Max => Action::ZPopMax { count },
+    }
+}

@@ -1,0 +1,247 @@
+//! Commands on several strings, or on keys of any type.
+
+use crate::command::data::{BitOperator, Counted, LcsAnswer};
+use crate::command::encode::{Change, Transfer, TransferKind};
+use crate::command::op::{Action, Encoding, Event, Op, Set, SetAnswer, SetExpiry};
+use crate::store::{WRONG_TYPE, hyperloglog_ops, lcs, serialized};
+use crate::wire::reply::Reply;
+use crate::wire::request::Args;
+
+use super::{Failure, Interpreter};
+
+impl Interpreter<'_> {
+    /// MGET.
+    pub(super) fn get(&mut self, keys: Args<'_>, reply: &mut Reply<'_>) {
+        reply.array(keys.len());
+        for key in keys.iter() {
+            let (db, action) = (self.db, Action::GetIfString);
+            self.operate(&Op { db, key, action }, reply);
+        }
+    }
+
+    /// MSET, MSETNX.
+    pub(super) fn set(
+        &mut self,
+        pairs: Args<'_>,
+        only_if_none_exists: bool,
+        reply: &mut Reply<'_>,
+    ) {
+        let keys = || pairs.iter().step_by(2);
+        if only_if_none_exists && keys().any(|key| self.lookup(key).is_some()) {
+            return reply.int(0);
+        }
+        for (key, value) in keys().zip(pairs.iter().skip(1).step_by(2)) {
+            let set = Set {
+                value,
+                expiry: SetExpiry::Clear,
+                condition: None,
+                answer: SetAnswer::Silent,
+            };
+            self.change(key, Action::Set(set));
+        }
+        match only_if_none_exists {
+            true => reply.int(1),
+            false => reply.ok(),
+        }
+    }
+
+    /// DEL, EXISTS, TOUCH: the number of keys that existed.
+    pub(super) fn count(&mut self, what: Counted, keys: Args<'_>) -> usize {
+        let existed = |key: &&[u8]| match what {
+            Counted::Del => self.change(key, Action::Del).has(Event::Del),
+            Counted::Exists => !self.change(key, Action::Exists).has(Event::KeyMiss),
+            Counted::Touch => !self.change(key, Action::Touch).has(Event::KeyMiss),
+        };
+        keys.iter().filter(existed).count()
+    }
+
+    /// RENAME, RENAMENX.
+    pub(super) fn rename(
+        &mut self,
+        from: &[u8],
+        to: &[u8],
+        only_if_absent: bool,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Failure> {
+        self.lookup(from).ok_or("ERR no such key")?;
+        let is_done =
+            from != to && self.transfer(TransferKind::Rename, from, (self.db, to), !only_if_absent);
+        match only_if_absent {
+            true => reply.int(is_done.into()),
+            false => reply.ok(),
+        }
+        Ok(())
+    }
+
+    /// Gives a key the value and the expiry of `from`. Returns false if that does not exist, or if the destination does
+    /// and is not to be replaced.
+    pub(super) fn transfer(
+        &mut self,
+        kind: TransferKind,
+        from: &[u8],
+        to: (u8, &[u8]),
+        replace: bool,
+    ) -> bool {
+        let (db, at_ms) = (self.db, self.time.at_ms);
+        let Some(entry) = self
+            .lookup(from)
+            .filter(|_| replace || !self.keyspace.exists(to.0, to.1, at_ms))
+        else {
+            return false;
+        };
+        let (expire_at_ms, encoding) = (entry.expire_at_ms, entry.encoding);
+        let shard = self.keyspace.shard_of(from);
+        if self.scope.logs_transfers && shard == self.keyspace.shard_of(to.1) {
+            let change = Change::Transfer(Transfer {
+                kind,
+                from: (db, from),
+                to,
+            });
+            self.keyspace.change(shard, &change, at_ms, self.changes);
+            return true;
+        }
+        // The log of the destination cannot refer to the source: it gets the value.
+        let Some(value) = &self.keyspace.share(db, from, at_ms) else {
+            return false;
+        };
+        let (removed, event) = kind.events();
+        if let Some(event) = removed {
+            self.change(from, Action::Remove { event });
+        }
+        self.operate_in(
+            to.0,
+            to.1,
+            Action::Put {
+                value,
+                expire_at_ms,
+                encoding,
+                event,
+            },
+        );
+        true
+    }
+
+    /// RESTORE of a serialized value; see [`serialized::restored`].
+    pub(super) fn restore(
+        &mut self,
+        key: &[u8],
+        (payload, ahead_ms): (&[u8], u64),
+        expire_at_ms: Option<u64>,
+        replace: bool,
+    ) -> Result<(), Failure> {
+        if !replace && self.lookup(key).is_some() {
+            return Err("BUSYKEY Target key name already exists.");
+        }
+        let restored = serialized::restored(payload, self.time.at_ms, ahead_ms)?;
+        let is_expired = expire_at_ms.is_some_and(|at_ms| at_ms <= self.time.at_ms);
+        let action = match &restored {
+            Some((encoding, value)) if !is_expired => Action::Put {
+                event: Event::Restore,
+                encoding: *encoding,
+                value,
+                expire_at_ms,
+            },
+            _ => Action::Del,
+        };
+        self.change(key, action);
+        Ok(())
+    }
+
+    /// BITOP: the length of the result.
+    pub(super) fn bit_op(
+        &mut self,
+        operator: BitOperator,
+        to: &[u8],
+        sources: Args<'_>,
+    ) -> Result<usize, Failure> {
+        let values = self.entries(sources).into_iter();
+        let values = values.map(|entry| entry.map_or(Some(&[][..]), |entry| entry.string()));
+        let value = &combine(
+            operator,
+            &values.collect::<Option<Vec<_>>>().ok_or(WRONG_TYPE)?,
+        );
+        let action = match value.is_empty() {
+            true => Action::Del,
+            false => Action::Put {
+                value,
+                expire_at_ms: None,
+                encoding: Encoding::Raw,
+                event: Event::Set,
+            },
+        };
+        self.change(to, action);
+        Ok(value.len())
+    }
+
+    pub(super) fn lcs(&mut self, keys: [&[u8]; 2], answer: LcsAnswer, reply: &mut Reply<'_>) {
+        self.prepare(keys);
+        lcs::reply_to(keys.map(|key| self.lookup(key)), answer, reply);
+    }
+
+    /// PFCOUNT of several keys.
+    pub(super) fn count_elements(&mut self, keys: Args<'_>, reply: &mut Reply<'_>) {
+        hyperloglog_ops::reply_to_count(&self.entries(keys), reply);
+    }
+
+    /// PFMERGE.
+    pub(super) fn merge_elements(&mut self, keys: Args<'_>) -> Result<(), Failure> {
+        let entries = self.entries(keys);
+        let expire_at_ms = entries[0].and_then(|entry| entry.expire_at_ms);
+        let value = &hyperloglog_ops::merged(&entries)?;
+        self.change(
+            keys.at(0),
+            Action::Put {
+                event: Event::PfAdd,
+                encoding: Encoding::Raw,
+                value,
+                expire_at_ms,
+            },
+        );
+        Ok(())
+    }
+}
+
+/// The bytes of `values` combined; shorter values are padded with zero bytes.
+fn combine(operator: BitOperator, values: &[&[u8]]) -> Vec<u8> {
+    let len = values.iter().map(|value| value.len()).max().unwrap_or(0);
+    let mut combined = Vec::with_capacity(len);
+    combined.extend_from_slice(values.first().copied().unwrap_or_default());
+    combined.resize(len, 0);
+    if operator == BitOperator::Not {
+        combined.iter_mut().for_each(|byte| *byte = !*byte);
+    }
+    for value in values.iter().skip(1) {
+        let (overlap, rest) = combined.split_at_mut(value.len());
+        let pairs = overlap.iter_mut().zip(*value);
+        match operator {
+            BitOperator::And => {
+                pairs.for_each(|(byte, other)| *byte &= other);
+                rest.fill(0);
+            }
+            BitOperator::Or => pairs.for_each(|(byte, other)| *byte |= other),
+            BitOperator::Xor => pairs.for_each(|(byte, other)| *byte ^= other),
+            BitOperator::Not => unreachable!("NOT takes one value"),
+        }
+    }
+    combined
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_of_different_lengths_are_padded_with_zeros() {
+        let (long, short): (&[u8], &[u8]) = (b"\xff\x0f\x01", b"\x0f");
+        for (operator, pair, expected) in [
+            (BitOperator::And, [long, short], &[0x0f, 0, 0][..]),
+            (BitOperator::And, [short, long], &[0x0f, 0, 0]),
+            (BitOperator::Or, [short, long], &[0xff, 0x0f, 1]),
+            (BitOperator::Xor, [long, short], &[0xf0, 0x0f, 1]),
+            (BitOperator::Or, [b"", b""], b""),
+        ] {
+            assert_eq!(combine(operator, &pair), expected);
+        }
+        assert_eq!(combine(BitOperator::Not, &[short]), [0xf0]);
+    }
+}

@@ -1,0 +1,77 @@
+//! Sets of shards, by their index in the keyspace.
+
+use crate::shard::Shard;
+use crate::shard::section::HardState;
+
+/// Shards in the order in which they were added, each once.
+pub(super) struct ShardSet {
+    shards: Vec<usize>,
+    is_member: Vec<bool>,
+}
+
+impl ShardSet {
+    pub(super) fn empty(count: usize) -> ShardSet {
+        ShardSet {
+            shards: Vec::new(),
+            is_member: vec![false; count],
+        }
+    }
+
+    pub(super) fn all(count: usize) -> ShardSet {
+        ShardSet {
+            shards: (0..count).collect(),
+            is_member: vec![true; count],
+        }
+    }
+
+    #[inline]
+    pub(super) fn add(&mut self, index: usize) {
+        if !std::mem::replace(&mut self.is_member[index], true) {
+            self.shards.push(index);
+        }
+    }
+
+    #[inline]
+    pub(super) fn iter(&self) -> impl Iterator<Item = usize> {
+        self.shards.iter().copied()
+    }
+
+    /// Removes and returns the shards for which `is_taken` returns true.
+    pub(super) fn take_if(&mut self, is_taken: impl Fn(usize) -> bool) -> Vec<usize> {
+        let taken: Vec<usize> = self
+            .shards
+            .extract_if(.., |index| is_taken(*index))
+            .collect();
+        taken
+            .iter()
+            .for_each(|&index| self.is_member[index] = false);
+        taken
+    }
+}
+
+/// What the open log record and the one that is being written hold of each shard.
+pub(super) struct RecordProgress {
+    /// Shards with data in the open record.
+    pub(super) open: Vec<usize>,
+    /// Shards with data in the record that is being written.
+    pub(super) writing: Vec<usize>,
+    /// By shard: the hard state after the open record.
+    pub(super) open_state: Vec<HardState>,
+    /// By shard: the hard state after the last record that was handed to the log.
+    pub(super) written_state: Vec<HardState>,
+    /// Whether the open record holds a vote.
+    pub(super) has_vote: bool,
+}
+
+impl RecordProgress {
+    pub(super) fn new(shards: &[Shard]) -> RecordProgress {
+        let states: Vec<HardState> = shards.iter().map(Shard::hard_state).collect();
+        RecordProgress {
+            open: Vec::new(),
+            writing: Vec::new(),
+            open_state: states.clone(),
+            written_state: states,
+            has_vote: false,
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! What every command leaves behind, whatever its origin: a line of MONITOR, counters, and an entry of the slow log.
+
+use crate::command::id::CommandId;
+use crate::command::spec::{CommandSpec, flag};
+use crate::node::context::{Context, Flow};
+use crate::node::{monitor, slowlog};
+use crate::reactor::timer::Nanos;
+use crate::wire::reply;
+use crate::wire::request::{Args, OwnedArgs};
+
+/// Longest request that is timed as part of a run, in bytes.
+const QUICK_BYTES_MAX: usize = 4096;
+
+/// A command as its client has sent it.
+#[derive(Clone, Copy)]
+pub enum Shown<'a> {
+    /// These arguments.
+    Args(Args<'a>),
+    /// What this function returns: another node has forwarded it in another form.
+    Built(&'a dyn Fn() -> OwnedArgs),
+}
+
+impl Shown<'_> {
+    fn with(self, show: impl FnOnce(Args<'_>)) {
+        match self {
+            Shown::Args(args) => show(args),
+            Shown::Built(build) => show(build().args()),
+        }
+    }
+}
+
+/// Whether a command always takes a short time, so that it can be timed as part of a run. No subcommand does.
+#[inline]
+pub fn is_short(spec: &CommandSpec) -> bool {
+    spec.is(flag::FAST) || spec.id == CommandId::Set
+}
+
+/// Whether the node that received the command is this one, and has counted it when it forwarded it.
+fn is_counted(ctx: &Context<'_, '_, '_>) -> bool {
+    !ctx.in_script && ctx.forwarded.is_some_and(|forwarded| forwarded.is_own)
+}
+
+/// Whether MONITOR shows a command after it has run: EXEC follows the commands of its transaction, and a command that
+/// waited for the hash of a password is shown once.
+fn is_reported_later(spec: &CommandSpec) -> bool {
+    matches!(
+        spec.id,
+        CommandId::Exec | CommandId::Auth | CommandId::Hello
+    )
+}
+
+/// Runs a command with `run`, and accounts for it. One that runs again was accounted for the first time.
+#[inline]
+pub fn call(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    shown: Shown<'_>,
+    run: impl FnOnce(&mut Context<'_, '_, '_>) -> Flow,
+) -> Flow {
+    let is_new = ctx.ticket.is_none();
+    let is_monitored = !ctx.node.listeners.monitors.is_empty() && is_new && !is_counted(ctx);
+    if is_monitored && !is_reported_later(spec) {
+        shown.with(|args| monitor::report(ctx, spec, args));
+    }
+    let is_quick =
+        is_short(spec) && ctx.request.bytes <= QUICK_BYTES_MAX && !ctx.node.metrics.times_each;
+    let started = (!is_quick).then(|| {
+        ctx.end_run();
+        ctx.node.metrics.clock()
+    });
+    let (before, errors) = (ctx.reply.len(), ctx.reply.errors());
+    let flow = run(ctx);
+    if is_monitored && is_reported_later(spec) && !matches!(flow, Flow::Locked | Flow::Drain) {
+        shown.with(|args| monitor::report(ctx, spec, args));
+    }
+    if flow.is_unfinished() || !is_new {
+        return flow;
+    }
+    if ctx.reply.errors() != errors {
+        count_error(ctx, spec, before);
+    }
+    match started {
+        Some(started) => end_timing(ctx, spec, shown, started),
+        None if is_counted(ctx) => {}
+        None => ctx.count(spec.id),
+    }
+    flow
+}
+
+/// Counts the reply after the first `before` bytes if it is an error, and not only contains one.
+#[cold]
+fn count_error(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, before: usize) {
+    let is_part = ctx.in_transaction;
+    if is_part || !is_counted(ctx) && reply::is_error(ctx.reply.written_from(before)) {
+        ctx.count_error(spec.id, before);
+    }
+}
+
+fn end_timing(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, shown: Shown<'_>, started: Nanos) {
+    ctx.end_run();
+    let nanos = ctx.node.metrics.clock().saturating_sub(started);
+    let is_own = ctx.forwarded.is_none();
+    if !is_counted(ctx) {
+        ctx.node.metrics.stats.add_run((spec.id, is_own), 1, nanos);
+    }
+    if let Some(peers) = ctx
+        .node
+        .peers
+        .as_mut()
+        .filter(|_| !is_own && !ctx.in_transaction)
+    {
+        peers.forwarded.turn_nanos += nanos;
+    }
+    let (took_us, threshold) = (nanos / 1_000, ctx.node.config.options.slowlog_threshold_us);
+    if threshold.is_some_and(|threshold| took_us >= threshold) && !spec.is(flag::SKIP_SLOWLOG) {
+        shown.with(|args| slowlog::record(ctx, spec, args, took_us));
+    }
+    ctx.node.record_command_latency(spec, took_us);
+}
+
+/// Replies with the error of a command that was not admitted, and counts that.
+pub fn reject(ctx: &mut Context<'_, '_, '_>, spec: Option<&CommandSpec>, text: &[u8]) {
+    if !is_counted(ctx) {
+        let stats = &mut ctx.node.metrics.stats;
+        spec.into_iter()
+            .for_each(|spec| stats.of(spec.id).rejected += 1);
+        stats.count_error(text);
+    }
+    ctx.reply.error_bytes(text);
+}

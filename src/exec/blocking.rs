@@ -1,0 +1,566 @@
+//! Blocked clients: BLPOP and the like.
+//!
+//! ```text
+//!   client's node                             leader of the shard
+//!   BLPOP ─▶ command, its reply reserved ───▶ no element: place in the queue of each key ─▶ "waiting"
+//!                                             a unit adds elements ─▶ the first of the queue is executed at once
+//!            reply ◀───────────────────────── "served", when both are committed
+//!   timeout ─▶ the command is withdrawn ────▶ its reply if it was served meanwhile, otherwise nil
+//! ```
+//!
+//! Clients are served directly after the unit that has made their key ready, in the order in which they began to wait.
+//! The cost does not depend on the number of clients that go on waiting.
+//!
+//! A command that another node or the balancer (`REPL ONCE`) has sent has an id, and every replica keeps its reply. If
+//! the leader is lost, the command is repeated, and either gets that reply or runs for the first time. An element is
+//! put back if its client has left before the reply. Only a client that is connected to the lost node itself can lose
+//! an element, as with Redis.
+//!
+//! A node of an earlier version, or one that has been silent, is not sent replies. It is notified ("ready"), and sends
+//! the command again. In MULTI and in scripts these commands do not wait.
+
+use std::time::Duration;
+
+use crate::command::data::{Command, Many, Pop};
+use crate::command::encode::Change;
+use crate::command::id::CommandId;
+use crate::command::op::ValueType;
+use crate::command::spec::CommandSpec;
+use crate::command::{parse, resolve, table};
+use crate::engine::keyspace::{DbKey, View};
+use crate::node::blocked::{BlockedCommand, Interest, Location, Waiter};
+use crate::node::context::{Attempt, Context, Flow};
+use crate::node::held::{FORWARDED, READ, REPEATED, Ticket, WAITED};
+use crate::node::peers::frames::{self, Response};
+use crate::node::transaction::Watcher;
+use crate::node::{Node, answer};
+use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
+use crate::store::{Entry, stream};
+use crate::wire::decode::{Decoder, Limits, Value};
+use crate::wire::quote::split_line;
+use crate::wire::reply::{ReplyFormat, encoded};
+use crate::wire::request::{Args, OwnedArgs};
+
+use super::hold;
+
+/// No element is removed for a node that has been silent for longer. Nodes send their clocks every second.
+const SILENCE_NANOS_MAX: Nanos = 1_200_000_000;
+/// How long the command of a notified node is kept.
+const NOTIFIED_NANOS_MAX: Nanos = 60_000_000_000;
+/// The reply of XREADGROUP if its stream is deleted or replaced while it waits.
+const STREAM_IS_GONE: &str = "UNBLOCKED the stream key no longer exists";
+
+/// The time in milliseconds that a command may wait (0: without end), its keys, and what it waits for.
+fn awaited<'a>(many: &Many<'a>) -> Option<(u64, Vec<&'a [u8]>, Interest)> {
+    Some(match *many {
+        Many::PopFirst {
+            keys,
+            pop: Pop::List(_),
+            timeout_ms,
+            ..
+        } => (timeout_ms?, keys.iter().collect(), Interest::List),
+        Many::PopFirst {
+            keys, timeout_ms, ..
+        } => (timeout_ms?, keys.iter().collect(), Interest::SortedSet),
+        Many::MoveElement {
+            from, timeout_ms, ..
+        } => (timeout_ms?, vec![from], Interest::List),
+        Many::ReadStreams {
+            keys, timeout_ms, ..
+        } => (timeout_ms?, keys.iter().collect(), Interest::Entries),
+        Many::ReadGroup(ref read) => (
+            read.timeout_ms?,
+            read.keys.iter().collect(),
+            Interest::Group(read.group.into()),
+        ),
+        _ => return None,
+    })
+}
+
+/// The time in milliseconds that a command may wait; 0: without end.
+pub fn timeout_ms(command: &Command<'_>) -> Option<u64> {
+    match command {
+        Command::Many(many) => awaited(many).map(|(ms, ..)| ms),
+        Command::One(_) => None,
+    }
+}
+
+/// Whether a blocking command has a result, or an error, without waiting.
+fn has_result(node: &Node, db: u8, many: &Many<'_>, keys: &[&[u8]]) -> bool {
+    let entry = |key: &[u8]| node.engine.keyspace.lookup(db, key, node.engine.at_ms());
+    match many {
+        Many::ReadStreams { after, .. } => keys.iter().zip(after).any(|(key, after)| {
+            entry(key).is_some_and(|entry| match *after {
+                Some(after) => stream::has_news(entry, after),
+                None => stream::last_id(entry).is_err(),
+            })
+        }),
+        Many::ReadGroup(read) => keys.iter().zip(&read.after).any(|(key, after)| {
+            after.is_some()
+                || entry(key).is_none_or(|entry| stream::count_undelivered(entry, read.group) > 0)
+        }),
+        _ => keys.iter().any(|key| entry(key).is_some()),
+    }
+}
+
+/// The arguments of a command that waits. In XREAD, the present last ids replace `$`.
+fn resolved(node: &Node, db: u8, many: &Many<'_>, args: Args<'_>) -> OwnedArgs {
+    let Many::ReadStreams { keys, after, .. } = many else {
+        return OwnedArgs::copy(args);
+    };
+    let mut resolved = OwnedArgs::copy(args.take(args.len() - after.len()));
+    for (key, after) in keys.iter().zip(after) {
+        let last =
+            || stream::last_id(node.engine.keyspace.lookup(db, key, node.engine.at_ms())?).ok();
+        resolved.push(
+            after
+                .or_else(last)
+                .unwrap_or_default()
+                .to_string()
+                .as_bytes(),
+        );
+    }
+    resolved
+}
+
+fn client(ctx: &Context<'_, '_, '_>) -> Watcher {
+    Watcher {
+        conn: ctx.conn,
+        id: ctx.forwarded.map_or(0, |forwarded| forwarded.client),
+    }
+}
+
+/// Replies to a command with an id as before, if it was executed before.
+#[cold]
+pub fn repeat_reply(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
+    let (client, node) = (client(ctx), &mut *ctx.node);
+    let keyspace = &node.engine.keyspace;
+    let Some((id, reply)) = ctx
+        .request
+        .id
+        .and_then(|id| Some((id, keyspace.shard(shard).store().kept_reply(id)?)))
+    else {
+        return false;
+    };
+    ctx.reply.raw(reply);
+    keyspace.see_all();
+    node.waiting
+        .blocked
+        .queues
+        .remove_attempts(client, Some(id));
+    node.waiting
+        .blocked
+        .repeated
+        .extend(keyspace.has_uncommitted().then_some(id));
+    true
+}
+
+/// Lets a command wait if it may and its keys have no elements. `None`: it is executed.
+pub fn wait(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    many: &Many<'_>,
+) -> Option<Flow> {
+    let Some((timeout_ms, keys, interest)) = awaited(many) else {
+        ctx.request.id = None;
+        return None;
+    };
+    let (client, db) = (client(ctx), ctx.db);
+    let earlier = ctx
+        .node
+        .waiting
+        .blocked
+        .queues
+        .remove_attempts(client, ctx.request.id);
+    let has_result = has_result(ctx.node, db, many, &keys);
+    if ctx.request.attempt == Attempt::Withdraw {
+        ctx.reply.nil_array();
+        return Some(Flow::Continue);
+    }
+    // An earlier attempt of XREAD has the ids that `$` stood for.
+    let earlier = earlier
+        .filter(|_| interest == Interest::Entries)
+        .map(|earlier| earlier.args);
+    if let Some(earlier) = earlier.as_ref().map(OwnedArgs::args)
+        && let Some(Ok(command @ Command::Many(Many::ReadStreams { .. }))) =
+            parse::data(spec, earlier, ctx.node.engine.time(), db)
+        && matches!(&command, Command::Many(many) if self::has_result(ctx.node, db, many, &keys))
+    {
+        let (mut interpreter, reply) = ctx.interpreter();
+        interpreter.execute(&command, reply);
+        return Some(Flow::Continue);
+    }
+    if has_result {
+        return None;
+    }
+    let shard = ctx.scope.only.unwrap_or(0);
+    if ctx.is_in_session() {
+        begin(ctx, spec, args, shard, timeout_ms);
+    }
+    let (ticket, flow) = match ctx.forwarded {
+        Some(forwarded) => {
+            answer::respond(ctx.node, ctx.conn, forwarded.id, Response::Waiting);
+            let ticket = ctx.ticket(spec.id, shard);
+            (
+                Ticket {
+                    number: forwarded.client,
+                    flags: FORWARDED | WAITED,
+                    ..ticket
+                },
+                Flow::Pending,
+            )
+        }
+        None => {
+            let command = ctx.node.waiting.blocked.commands.get_mut(&ctx.conn)?;
+            command.location = Location::Here;
+            (command.ticket(), Flow::Barrier)
+        }
+    };
+    let args = earlier.unwrap_or_else(|| resolved(ctx.node, db, many, args));
+    let keys = keys.into_iter().map(|key| (db, key.into())).collect();
+    let term = (ctx.request.attempt == Attempt::Wait).then(|| ctx.node.engine.keyspace.term(shard));
+    ctx.node.waiting.blocked.queues.add(Waiter {
+        ticket,
+        args,
+        keys,
+        interest,
+        term,
+    });
+    ctx.node.update_recording();
+    Some(flow)
+}
+
+/// Keeps the present command of a client of this node until it is answered.
+pub fn begin(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    shard: u16,
+    timeout_ms: u64,
+) {
+    ctx.count(spec.id);
+    let (reply, conn) = (ctx.reserve_reply(spec.id), ctx.conn);
+    let timer = (timeout_ms > 0).then(|| {
+        ctx.net
+            .call_later(Duration::from_millis(timeout_ms), move |cx| {
+                end(cx.app, &mut cx.net, conn, None);
+            })
+    });
+    let command = BlockedCommand {
+        reply,
+        client: ctx.client().id,
+        args: OwnedArgs::copy(args),
+        db: ctx.db,
+        shard,
+        location: Location::Running,
+        timer,
+        id: ctx.request.id,
+        may_be_served: ctx.request.is_repeated,
+        is_ending: false,
+        is_withdrawing: false,
+        error: None,
+    };
+    ctx.node.waiting.blocked.commands.insert(conn, command);
+}
+
+/// Lets the command of a client end with nil or this error, unless it has been served. Returns false if there is none.
+pub fn end(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    conn: ConnId,
+    error: Option<&'static str>,
+) -> bool {
+    let blocked = &mut node.waiting.blocked;
+    let Some(command) = blocked.commands.get_mut(&conn) else {
+        return false;
+    };
+    (command.is_ending, command.error) = (true, command.error.or(error));
+    let (ticket, location) = (command.ticket(), command.location);
+    if location == Location::Here {
+        blocked
+            .queues
+            .remove_attempts(Watcher { conn, id: 0 }, None);
+        command.location = Location::Nowhere;
+    }
+    // Nil may depend on uncommitted writes, which have taken the last elements.
+    let is_known =
+        !command.may_be_served && !node.engine.keyspace.shard(ticket.shard).has_uncommitted();
+    match location {
+        Location::Running => {}
+        Location::Here | Location::Nowhere if is_known => {
+            answer::answer(
+                node,
+                net,
+                &ticket,
+                1,
+                &encoded(ticket.format, |reply| reply.nil_array()),
+                Vec::new(),
+            );
+        }
+        Location::Here | Location::Nowhere | Location::On(_) => blocked.due.push(conn),
+    }
+    true
+}
+
+/// The element that a client of this node was to get is not removed after all, unless the outcome `is_unknown`.
+pub fn wait_again(node: &mut Node, conn: ConnId, is_unknown: bool) {
+    let blocked = &mut node.waiting.blocked;
+    if let Some(command) = blocked.commands.get_mut(&conn) {
+        command.location = Location::Nowhere;
+        command.may_be_served |= is_unknown;
+        blocked.due.push(conn);
+    }
+}
+
+/// Serves the clients of all keys that may have elements now.
+pub fn serve(node: &mut Node, net: &mut Net<'_, Node>) {
+    while let Some((key, interests)) = node.waiting.blocked.queues.take_ready() {
+        let shard = node.engine.keyspace.shard_of(&key.1);
+        // The keys are checked again at the next tick.
+        let can_write = node.lifecycle.stopping.accepts_writes() && !node.is_transferring(shard);
+        if !can_write || !node.engine.keyspace.can_execute(shard) {
+            continue;
+        }
+        for interest in interests {
+            let mut after = 0;
+            while is_ready(node, &key, &interest)
+                && let Some((number, waiter)) =
+                    node.waiting.blocked.queues.next(&key, &interest, after)
+            {
+                after = number;
+                if interest != Interest::Entries || has_entries(node, waiter, &key) {
+                    serve_waiter(node, net, number, &key);
+                }
+            }
+        }
+    }
+}
+
+fn lookup<'n>(node: &'n Node, (db, key): &DbKey, kind: ValueType) -> Option<Entry<'n>> {
+    let entry = node.engine.keyspace.lookup(*db, key, node.engine.at_ms());
+    entry.filter(|entry| entry.encoding.value_type() == kind)
+}
+
+/// Whether the next client with this interest in a key may get a reply. XREADGROUP fails if its stream is gone.
+fn is_ready(node: &Node, key: &DbKey, interest: &Interest) -> bool {
+    match interest {
+        Interest::List => lookup(node, key, ValueType::List).is_some(),
+        Interest::SortedSet => lookup(node, key, ValueType::SortedSet).is_some(),
+        Interest::Entries => lookup(node, key, ValueType::Stream).is_some(),
+        Interest::Group(group) => lookup(node, key, ValueType::Stream)
+            .is_none_or(|it| stream::count_undelivered(it, group) > 0),
+    }
+}
+
+fn parsed<'w>(node: &Node, waiter: &'w Waiter) -> Option<Command<'w>> {
+    let spec = table::spec(waiter.ticket.command);
+    parse::data(
+        spec,
+        waiter.args.args(),
+        node.engine.time(),
+        waiter.ticket.db,
+    )?
+    .ok()
+}
+
+/// Whether a stream has entries that a client of XREAD does not know.
+fn has_entries(node: &Node, waiter: &Waiter, key: &DbKey) -> bool {
+    let (Some(Command::Many(Many::ReadStreams { keys, after, .. })), Some(entry)) =
+        (parsed(node, waiter), lookup(node, key, ValueType::Stream))
+    else {
+        return false;
+    };
+    let mut streams = keys.iter().zip(after);
+    streams.any(|(name, after)| {
+        *name == *key.1 && after.is_some_and(|after| stream::has_news(entry, after))
+    })
+}
+
+/// Whether a reply would reach the node of a client, which still waits here.
+fn can_answer(node: &Node, now: Nanos, waiter: &Waiter) -> bool {
+    let link = node.clients.get(waiter.ticket.conn);
+    let is_active =
+        link.is_some_and(|link| now.saturating_sub(link.connection.active) < SILENCE_NANOS_MAX);
+    is_active && waiter.term == Some(node.engine.keyspace.term(waiter.ticket.shard))
+}
+
+/// Lets the node of a client send its command again.
+fn notify(node: &mut Node, now: Nanos, waiter: Waiter) {
+    answer::respond(
+        node,
+        waiter.ticket.conn,
+        waiter.ticket.number,
+        Response::Ready,
+    );
+    node.waiting.blocked.queues.keep_notified(waiter, now);
+}
+
+/// Executes the command of a waiting client as a unit of its own.
+fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, key: &DbKey) {
+    let Some(waiter) = node.waiting.blocked.queues.take(number) else {
+        return;
+    };
+    let ticket = waiter.ticket;
+    if ticket.has(FORWARDED) && !can_answer(node, net.now(), &waiter) {
+        return notify(node, net.now(), waiter);
+    }
+    let Some(mut command) = parsed(node, &waiter) else {
+        return;
+    };
+    // Its other keys may have another type meanwhile.
+    if let Command::Many(Many::PopFirst { keys, .. }) = &mut command {
+        *keys = keys
+            .skip(keys.iter().position(|name| *name == *key.1).unwrap_or(0))
+            .take(1);
+    }
+    if let Some(command) = node.waiting.blocked.commands.get_mut(&ticket.conn) {
+        command.location = Location::Running;
+    }
+    let mut out = Vec::new();
+    let mut ctx = Context::resumed(node, net, &mut out, ticket);
+    let mut running = hold::begin(
+        &mut ctx,
+        ticket.command,
+        Some(ticket.shard),
+        View::Latest,
+        false,
+    );
+    running.flags = if command.is_write() { 0 } else { READ };
+    if matches!(waiter.interest, Interest::Group(_))
+        && lookup(ctx.node, key, ValueType::Stream).is_none()
+    {
+        ctx.reply.error(STREAM_IS_GONE);
+    } else {
+        let (mut interpreter, reply) = ctx.interpreter();
+        interpreter.execute(&command, reply);
+    }
+    hold::end(&mut ctx, &running);
+    if !ctx.is_held {
+        answer::answer(node, net, &ticket, 1, &out, Vec::new());
+    }
+}
+
+/// At every tick: notifies the nodes of clients that began to wait in another term, and checks all keys.
+pub fn tick(node: &mut Node, now: Nanos) {
+    let (keyspace, blocked) = (&node.engine.keyspace, &mut node.waiting.blocked);
+    blocked.queues.on_all_changed();
+    blocked
+        .queues
+        .forget_notified(now.saturating_sub(NOTIFIED_NANOS_MAX));
+    if node.engine.batches.is_empty() {
+        blocked.repeated.clear();
+    }
+    let is_stale = |waiter: &Waiter| {
+        waiter.ticket.has(FORWARDED)
+            && waiter
+                .term
+                .is_some_and(|term| term != keyspace.term(waiter.ticket.shard))
+    };
+    for number in blocked.queues.select(is_stale) {
+        let waiter = node.waiting.blocked.queues.take(number);
+        waiter
+            .into_iter()
+            .for_each(|waiter| notify(node, now, waiter));
+    }
+    node.update_recording();
+}
+
+/// The words of a reply that is an array of strings and numbers.
+fn words(format: ReplyFormat, reply: &[u8]) -> Option<Vec<Vec<u8>>> {
+    if format == ReplyFormat::Line {
+        let (mut text, mut ranges) = (Vec::new(), Vec::new());
+        split_line(
+            reply.strip_prefix(b"*")?.trim_ascii_end(),
+            &mut text,
+            &mut ranges,
+        )
+        .ok()?;
+        return Some(
+            ranges
+                .into_iter()
+                .skip(1)
+                .map(|range| text[range].to_vec())
+                .collect(),
+        );
+    }
+    let mut decoder = Decoder::new(Limits::default());
+    decoder.feed(reply);
+    let Ok(Some(Value::Array(values))) = decoder.next_value() else {
+        return None;
+    };
+    let text = |value| match value {
+        Value::Bulk(text) | Value::Double(text) => Some(text),
+        _ => None,
+    };
+    values.into_iter().map(text).collect()
+}
+
+/// The command that puts back what a command has removed, according to its reply. `None`: it has removed nothing, or
+/// several elements.
+pub fn inverse(command: CommandId, format: ReplyFormat, reply: &[u8]) -> Option<OwnedArgs> {
+    match (command, &words(format, reply)?[..]) {
+        (CommandId::Blpop, [key, element]) => Some(frames::command(&[b"LPUSH", key, element])),
+        (CommandId::Brpop, [key, element]) => Some(frames::command(&[b"RPUSH", key, element])),
+        (CommandId::Bzpopmin | CommandId::Bzpopmax, [key, member, score]) => {
+            Some(frames::command(&[b"ZADD", key, score, member]))
+        }
+        _ => None,
+    }
+}
+
+/// A client has left, or the node that has forwarded its command, before this reply: the element is put back, unless
+/// another attempt has got it. If the command is repeated later, it runs again.
+pub fn put_back(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, reply: &[u8]) {
+    let is_taken = !ticket.has(REPEATED)
+        && ticket
+            .id
+            .is_some_and(|id| node.waiting.blocked.repeated.contains(&id));
+    let can_write = node.engine.keyspace.can_execute(ticket.shard)
+        && !node.engine.keyspace.is_transferring(ticket.shard);
+    let Some(args) =
+        inverse(ticket.command, ticket.format, reply).filter(|_| can_write && !is_taken)
+    else {
+        return;
+    };
+    let (args, time) = (args.args(), node.engine.time());
+    let Some(Ok(command)) =
+        resolve::command(args).and_then(|spec| parse::data(spec, args, time, ticket.db))
+    else {
+        return;
+    };
+    let mut unread = Vec::new();
+
+    let mut ctx = Context::resumed(
+        node,
+        net,
+        &mut unread,
+        Ticket {
+            conn: ConnId::NONE,
+            flags: 0,
+            id: None,
+            ..*ticket
+        },
+    );
+    let running = hold::begin(
+        &mut ctx,
+        ticket.command,
+        Some(ticket.shard),
+        View::Latest,
+        false,
+    );
+    let (mut interpreter, reply) = ctx.interpreter();
+    interpreter.execute(&command, reply);
+    // An empty reply replaces the kept one.
+    if let Some(id) = ticket.id {
+        interpreter.keyspace.change(
+            ticket.shard,
+            &Change::Reply(id, b""),
+            time.at_ms,
+            interpreter.changes,
+        );
+    }
+    hold::end(&mut ctx, &running);
+}

@@ -1,0 +1,176 @@
+//! The one function that executes a command: of a client, of another node, of a transaction or of a script.
+
+use crate::command::data::{ArgumentError, Command, Parsed};
+use crate::command::id::CommandId;
+use crate::command::parse;
+use crate::command::spec::{CommandSpec, Group, flag};
+use crate::node::context::{Context, Flow};
+use crate::script::library::ALLOW_OOM;
+use crate::wire::request::Args;
+
+use super::account::{self, Shown};
+use super::admit::{self, Needs, Space};
+use super::call::{self, Call};
+use super::{blocking, later, script};
+
+/// Runs a command that is neither on keys nor a script: the server layer passes its handlers.
+pub type Handle = fn(&mut Context<'_, '_, '_>, &'static CommandSpec, Args<'_>) -> Flow;
+
+/// The error of commands about the cluster on a standalone node.
+pub const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
+
+/// A parsed command.
+pub enum Step<'a> {
+    /// A command on keys.
+    Data(Parsed<'a>),
+    /// A script or function.
+    Script(Result<Call<'a>, String>),
+    /// Any other command.
+    Server,
+}
+
+impl<'a> Step<'a> {
+    /// Parses a command for the present database and time.
+    #[inline]
+    pub fn parse(
+        ctx: &mut Context<'_, '_, '_>,
+        spec: &'static CommandSpec,
+        args: Args<'a>,
+    ) -> Step<'a> {
+        match parse::data(spec, args, ctx.node.engine.time(), ctx.db) {
+            Some(_) if spec.group == Group::Cluster && !ctx.node.is_clustered() => {
+                Step::Data(Err(ArgumentError::new(NO_CLUSTER)))
+            }
+            Some(parsed) => Step::Data(parsed),
+            None if spec.is_script() => Step::Script(call::parse(ctx, spec, args)),
+            None => Step::Server,
+        }
+    }
+
+    /// What it needs in order to begin.
+    #[inline]
+    pub fn needs(&self, spec: &CommandSpec, args: Args<'_>) -> Needs {
+        let latest = Needs {
+            sees_latest: true,
+            ..Needs::default()
+        };
+        match self {
+            Step::Data(Ok(command)) if command.is_write() => Needs {
+                may_write: true,
+                space: Some(Space::of(spec)),
+                ..latest
+            },
+            Step::Data(Ok(Command::One(_)) | Err(_)) => Needs::default(),
+            Step::Data(Ok(command)) => Needs {
+                sees_latest: command.runs_on_leader(),
+                reads_other_keys: spec.reads_other_keys(args),
+                ..Needs::default()
+            },
+            Step::Script(Ok(call)) if !call.is_readonly => Needs {
+                may_write: true,
+                denies_oom: call.flags.is_some_and(|flags| flags & ALLOW_OOM == 0),
+                ..latest
+            },
+            // A script that the transaction loads before may write.
+            Step::Script(Err(_)) if !call::only_reads(spec) => Needs {
+                may_write: true,
+                ..latest
+            },
+            Step::Script(_) | Step::Server => latest,
+        }
+    }
+}
+
+/// Executes a command of the present unit, and replies.
+#[inline]
+pub fn execute(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    step: &Step<'_>,
+    handle: Handle,
+) -> Flow {
+    match step {
+        Step::Script(Ok(call)) => {
+            let inner = |ctx: &mut Context<'_, '_, '_>, spec, args: Args<'_>| {
+                execute_part(ctx, spec, args, handle)
+            };
+            account::call(ctx, call.spec, Shown::Built(&|| call.shown()), |ctx| {
+                script::run(ctx, call, &inner)
+            })
+        }
+        _ => account::call(ctx, spec, Shown::Args(args), |ctx| match step {
+            Step::Data(Ok(command)) => execute_data(ctx, spec, args, command),
+            Step::Data(Err(error)) => reject_arguments(ctx, spec, args, error),
+            Step::Script(call) => ctx.error(call.as_ref().err().map_or("", String::as_str)),
+            Step::Server if spec.id == CommandId::Select && ctx.in_transaction => select(ctx, args),
+            Step::Server => handle(ctx, spec, args),
+        }),
+    }
+}
+
+/// Executes a command of a transaction or a script. If the unit has exceeded a hard limit, it sets [`Context::abort`].
+pub fn execute_part(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    handle: Handle,
+) -> Flow {
+    let step = Step::parse(ctx, spec, args);
+    let flow = execute(ctx, spec, args, &step, handle);
+    if spec.is(flag::WRITE) && ctx.abort.is_none() {
+        ctx.abort = admit::limit_error(ctx, Space::of(spec));
+    }
+    flow
+}
+
+#[inline]
+fn execute_data(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    command: &Command<'_>,
+) -> Flow {
+    if let Command::Many(many) = command
+        && !ctx.in_transaction
+        && let Some(flow) =
+            blocking::wait(ctx, spec, args, many).or_else(|| later::start(ctx, spec, many))
+    {
+        return flow;
+    }
+    if let Some(text) = admit::growth_error(ctx, command) {
+        ctx.abort = Some(text).filter(|_| ctx.in_transaction);
+        return ctx.error(text);
+    }
+    let (mut interpreter, reply) = ctx.interpreter();
+    interpreter.execute(command, reply);
+    Flow::Continue
+}
+
+/// Replies with the error of a command's arguments.
+fn reject_arguments(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    error: &ArgumentError,
+) -> Flow {
+    let key = args.at(spec.keys.first.unsigned_abs().into());
+    let (mut interpreter, reply) = ctx.interpreter();
+    match error.without_key {
+        Some(answer) if !interpreter.exists(key) => answer.reply(reply),
+        _ => reply.error_bytes(&error.text),
+    }
+    Flow::Continue
+}
+
+/// SELECT for the rest of a transaction or script.
+fn select(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    match parse::selected(args) {
+        Ok(db) => {
+            ctx.db = db;
+            ctx.reply.ok();
+        }
+        Err(error) => ctx.reply.error_bytes(&error.text),
+    }
+    Flow::Continue
+}

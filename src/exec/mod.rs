@@ -1,0 +1,29 @@
+//! The executor: a leader executes a command at once, logs its effects, and holds the reply until they are committed.
+//!
+//! ```text
+//!   session, peer ─▶ admit ─▶ execute on the store ─┬─▶ operations ─▶ open entry ─▶ log, followers
+//!                               ▲         │         ├─▶ undo records
+//!               MULTI, script ──┘         ▼         └─▶ replies, messages ─▶ held
+//!                               serve blocked clients
+//!   entry committed ─▶ release what it held                   entry lost ─▶ undo; errors, and reads run again
+//! ```
+//!
+//! A *unit* is a command, a transaction or a script. It is whole or absent: its changes are in one entry of each shard,
+//! and a unit that exceeds a limit of the node is undone. A reply that depends on an uncommitted write is held, also
+//! an error or an absent key. Plain reads of other clients see the committed state, and do not wait.
+//!
+//! - [`unit`](mod@unit): the one way in. [`admit`]: leadership, memory and log space, before the first write.
+//! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
+//! - [`call`], [`script`]: Lua. [`blocking`]: blocked clients. [`later`]: reads that take long.
+//! - [`hold`]: the end of a unit. [`release`]: the end of its batch.
+
+pub mod account;
+pub mod admit;
+pub mod blocking;
+pub mod call;
+pub mod command;
+pub mod hold;
+pub mod later;
+pub mod release;
+pub mod script;
+pub mod unit;

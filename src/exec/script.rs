@@ -1,0 +1,227 @@
+//! Scripts: Lua on the thread of the leader, whose commands are executed at once.
+//!
+//! The log has the changes of a script in one entry, and not its text. Its own error keeps its earlier writes, as in
+//! Redis; a limit of the node undoes them. After its first write, neither `maxmemory` nor a full disk rejects a command.
+
+use crate::access::selector::Denial;
+use crate::command::spec::{CommandSpec, flag};
+use crate::command::{parse, resolve, sort, table};
+use crate::engine::interpreter::Scope;
+use crate::node::context::{Context, Flow, ForwardedCommand};
+use crate::node::peers::missing_feature;
+use crate::node::users::Denied;
+use crate::node::{Node, invalidation};
+use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
+use crate::script::Commands;
+use crate::slot;
+use crate::wire::reply::Reply;
+use crate::wire::request::Args;
+
+use super::account;
+use super::admit::{self, Space};
+use super::call::Call;
+
+/// The error of a command with another number of arguments.
+const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
+/// The error of a command that scripts may not run.
+pub const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+/// The error of a script that was stopped.
+const TOO_LONG: &str = "ERR the script was stopped because it ran too long: nothing was changed";
+
+/// Executes a command of a script.
+pub type Execute<'e> = &'e dyn Fn(&mut Context<'_, '_, '_>, &'static CommandSpec, Args<'_>) -> Flow;
+
+/// The time after which a script is stopped. In a cluster it is shorter than an election timeout, because the node
+/// sends no heartbeats meanwhile. Otherwise it is Redis's `busy-reply-threshold`.
+fn time_max(node: &Node) -> Nanos {
+    if node.is_clustered() {
+        700_000_000
+    } else {
+        5_000_000_000
+    }
+}
+
+/// Runs a script, and replies with its result. If it was stopped, this sets [`Context::abort`].
+pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>) -> Flow {
+    // Its commands need the whole node.
+    let scripts = std::mem::take(&mut ctx.node.scripts);
+    let mut running = Running {
+        node: ctx.node,
+        net: ctx.net,
+        conn: ctx.conn,
+        forwarded: ctx.forwarded,
+        scope: ctx.scope,
+        logged: ctx.logged,
+        pushed: &mut ctx.pushed,
+        call,
+        execute,
+        db: ctx.db,
+        has_written: false,
+        has_read: false,
+        deadline: None,
+        abort: None,
+    };
+    let result = scripts.run(
+        &call.program,
+        [call.keys, call.arguments],
+        &mut running,
+        &mut ctx.reply,
+    );
+    let (has_read, abort) = (running.has_read, running.abort);
+    ctx.node.scripts = scripts;
+    if result.is_err() {
+        ctx.abort = Some(abort.unwrap_or(TOO_LONG));
+    } else if has_read {
+        invalidation::on_read(ctx.node, ctx.conn, call.keys.iter());
+    }
+    Flow::Continue
+}
+
+/// A script that is running.
+struct Running<'r, 'n> {
+    node: &'r mut Node,
+    net: &'r mut Net<'n, Node>,
+    conn: ConnId,
+    forwarded: Option<ForwardedCommand>,
+    scope: Scope,
+    logged: u64,
+    pushed: &'r mut Vec<u8>,
+    call: &'r Call<'r>,
+    execute: Execute<'r>,
+    db: u8,
+    /// Whether it has run a command that may write.
+    has_written: bool,
+    /// Whether it has run a command that only reads.
+    has_read: bool,
+    /// Set at the first check, which short scripts never reach.
+    deadline: Option<Nanos>,
+    /// The limit that it has exceeded.
+    abort: Option<&'static str>,
+}
+
+impl Commands for Running<'_, '_> {
+    fn is_overdue(&mut self) -> bool {
+        let now = self.net.clock();
+        now > *self.deadline.get_or_insert(now + time_max(self.node))
+    }
+
+    fn is_allowed(&self, args: Args<'_>) -> Option<bool> {
+        let spec = resolve::command(args).filter(|spec| spec.takes(args.len()))?;
+        Some(self.denial(spec, args).is_none())
+    }
+
+    fn execute(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> bool {
+        let spec = resolve::command(args);
+        let admitted = self.admit(spec, args);
+        let mut ctx = Context::new(self.node, self.net, reply.reborrow(), self.conn);
+        (ctx.in_transaction, ctx.in_script) = (true, true);
+        (ctx.db, ctx.forwarded, ctx.scope, ctx.logged) =
+            (self.db, self.forwarded, self.scope, self.logged);
+        match admitted {
+            Ok(spec) => drop((self.execute)(&mut ctx, spec, args)),
+            Err(text) => account::reject(&mut ctx, spec, text.as_bytes()),
+        }
+        ctx.reply.fail_if_over_limit(0);
+        self.pushed.append(&mut ctx.pushed);
+        (self.db, self.abort) = (ctx.db, ctx.abort);
+        self.abort.is_none()
+    }
+}
+
+impl Running<'_, '_> {
+    /// The specification of a command, if this script may run it now.
+    fn admit(
+        &mut self,
+        spec: Option<&'static CommandSpec>,
+        args: Args<'_>,
+    ) -> Result<&'static CommandSpec, String> {
+        let spec = match spec {
+            Some(spec) if spec.takes(args.len()) => spec,
+            None if !is_known(args) => {
+                return Err("ERR Unknown Redis command called from script".into());
+            }
+            _ => return Err(WRONG_ARITY.into()),
+        };
+        if spec.is(flag::NOSCRIPT) {
+            return Err(NOT_ALLOWED.into());
+        }
+        if spec.is(flag::WRITE) && self.call.is_readonly {
+            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+        }
+        if let Some(text) = missing_feature(self.node.common_version(), self.db, spec, args) {
+            return Err(text.into());
+        }
+        if let Some(denial) = self.denial(spec, args) {
+            return Err(self.deny(denial, spec, args));
+        }
+        if parse::exceeds_databases(spec, args, self.node.config.options.databases) {
+            return Err(parse::NO_SUCH_DATABASE.into());
+        }
+        if self.is_elsewhere(spec, args) {
+            return Err("ERR Script attempted to access a non local key in a cluster node".into());
+        }
+        if spec.is(flag::WRITE) && !self.has_written {
+            // The flags of a script have decided on `maxmemory` before it began.
+            let most = if self.call.flags.is_some() {
+                Space::Log
+            } else {
+                Space::Memory
+            };
+            admit::write_error(self.node, Space::of(spec).min(most)).map_or(Ok(()), Err)?;
+            self.has_written = true;
+        }
+        self.has_read |= spec.is(flag::READONLY);
+        Ok(spec)
+    }
+
+    fn denial(&self, spec: &CommandSpec, args: Args<'_>) -> Option<Denial> {
+        self.call
+            .users
+            .iter()
+            .find_map(|user| user.check(spec, args).err())
+    }
+
+    /// Adds a denial to `ACL LOG`, and returns its error.
+    fn deny(&mut self, denial: Denial, spec: &CommandSpec, args: Args<'_>) -> String {
+        let client = self.node.clients.get(self.conn);
+        let description =
+            client.map_or_else(String::new, |client| client.describe(self.net.now(), 0));
+        let denied = Denied::of(denial, spec, args, "lua", self.call.users[0].name.clone());
+        self.node
+            .access
+            .note(denied, self.node.engine.unix_ms(), description);
+        let text = match denial {
+            Denial::Pattern(at) => return sort::denial_text(args, at),
+            Denial::Command => "can't run this command or subcommand",
+            Denial::Key(_) => {
+                "can't access at least one of the keys mentioned in the command arguments"
+            }
+            Denial::Channel(_) => "can't publish to the channel mentioned in the command",
+        };
+        format!("ERR The user executing the script {text}")
+    }
+
+    /// Whether a command concerns keys of other shards of a cluster.
+    fn is_elsewhere(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
+        let shards = self.node.engine.keyspace.count();
+        let Some(own) = self
+            .scope
+            .only
+            .filter(|_| shards > 1 && spec.parser.is_some())
+        else {
+            return false;
+        };
+        let is_here = |slot| slot != slot::ALL && slot::shard_of(slot, shards) == own;
+        spec.reads_other_keys(args) && !spec.has_key_patterns() || !spec.slots(args).all(is_here)
+    }
+}
+
+/// Whether there is such a command, or subcommand, perhaps with other arguments.
+fn is_known(args: Args<'_>) -> bool {
+    table::find(args.at(0)).is_some_and(|spec| {
+        let name = args.get(1);
+        name.is_none_or(|name| table::find_sub(spec, name).is_some())
+    })
+}

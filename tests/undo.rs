@@ -1,0 +1,189 @@
+//! Uncommitted writes: a leader that executes ahead, undoes and rewinds is compared with a keyspace that has seen
+//! nothing but the committed commands, and with a follower that has seen nothing but the log.
+
+use marline::command::data::Time;
+use marline::command::{parse, table};
+use marline::engine::interpreter::{Interpreter, Scope};
+use marline::engine::keyspace::{KeyChanges, Keyspace, View};
+use marline::shard::recovery::Recovery;
+use marline::shard::section;
+use marline::store::HashSeed;
+use marline::wire::reply::{Reply, ReplyFormat};
+use marline::wire::request::{Limits, Parser};
+
+const SEED: HashSeed = HashSeed(1, 2);
+
+/// A capital is a key of one type, `K` of any. `n` is a small number, `m` a member, `v` a value of any length. What
+/// follows `*` is repeated, sometimes often enough for a large collection.
+#[rustfmt::skip]
+const WRITES: &[&str] = &[
+    "SET T v", "SET K v PX n", "APPEND T v", "SETRANGE T n v", "SETBIT T n 1", "INCR T", "GETDEL T", "GETEX T PX n",
+    "BITFIELD T SET u8 n 7 INCRBY i5 n 3", "MSET T v T v", "BITOP XOR T T T", "PFADD P * m", "PFMERGE P P",
+    "DEL K", "UNLINK K K", "PEXPIRE K n", "PERSIST K", "RENAME K K", "RENAMENX L L", "COPY L L REPLACE",
+    "COPY Z Z REPLACE", "COPY X X REPLACE", "COPY T T REPLACE", "COPY H H DB 1 REPLACE", "MOVE K 1", "MOVE K 0",
+    "RPUSH L * m", "LPUSH L * m", "LPUSH L v", "LPOP L n", "RPOP L", "LSET L n v", "LTRIM L n -2", "LREM L 0 m",
+    "LINSERT L BEFORE m v", "LMOVE L L LEFT RIGHT", "LMPOP 2 L L RIGHT COUNT n", "SORT S ALPHA STORE L",
+    "HSET H * m m", "HSET H m v", "HDEL H * m", "HINCRBY H m 1", "HPEXPIRE H n FIELDS 2 m m", "HPERSIST H FIELDS 1 m",
+    "SADD S * m", "SADD S * n", "SREM S * m", "SPOP S", "SPOP S n", "SMOVE S S m", "SUNIONSTORE S S S",
+    "ZADD Z * n m", "ZINCRBY Z n m", "ZREM Z * m", "ZPOPMIN Z n", "ZREMRANGEBYSCORE Z n n", "ZUNIONSTORE Z 2 Z Z",
+    "XADD X i m v", "XADD X MAXLEN n i m m", "XADD X i * m m", "XTRIM X MAXLEN n", "XGROUP CREATE X g 0 MKSTREAM",
+    "XREADGROUP GROUP g m COUNT n STREAMS X >", "XAUTOCLAIM X g m 0 0 COUNT n", "XGROUP DESTROY X g",
+    "XGROUP SETID X g 0", "XGROUP DELCONSUMER X g m",
+];
+const RARE_WRITES: &[&str] = &["FLUSHDB", "FLUSHALL", "SWAPDB 0 1"];
+#[rustfmt::skip]
+const READS: &[&str] = &[
+    "GET T", "MGET T T", "PTTL K", "TYPE K", "EXISTS K K", "OBJECT ENCODING K", "DUMP K", "LRANGE L 0 -1", "LINDEX L n",
+    "HGETALL H", "HPTTL H FIELDS 1 m", "SMEMBERS S", "SINTER S S", "ZRANGE Z 0 -1 WITHSCORES", "ZRANK Z m",
+    "XINFO STREAM X FULL", "PFCOUNT P P",
+];
+
+fn fill(template: &str, rng: &mut fastrand::Rng) -> String {
+    let (head, repeated) = template.split_once('*').unwrap_or((template, ""));
+    let times = rng.choice([1, 1, 2, 5, 150, 700]).unwrap();
+    let words = format!("{head}{}", repeated.repeat(times));
+    let word = |word: &str| match word {
+        "K" => format!(
+            "{}{}",
+            rng.choice(*b"TPLHSZX").unwrap() as char,
+            rng.u8(..2)
+        ),
+        "T" | "P" | "L" | "H" | "S" | "Z" | "X" => format!("{word}{}", rng.u8(..2)),
+        "n" => rng.u32(1..300).to_string(),
+        "m" => format!("m{}", rng.u32(..900)),
+        "v" => rng
+            .digit(10)
+            .to_string()
+            .repeat(rng.choice([1, 3, 80, 3_000, 70_000]).unwrap()),
+        "i" => "*".to_owned(),
+        _ => word.to_owned(),
+    };
+    words
+        .split_whitespace()
+        .map(word)
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+fn run(keyspace: &mut Keyspace, (db, line): &(u8, String), at_ms: u64, view: View) -> Vec<u8> {
+    let (mut parser, request, mut out) = (Parser::default(), format!("{line}\n"), Vec::new());
+    parser
+        .next(request.as_bytes(), &Limits::trusted(1 << 20), true)
+        .unwrap();
+    let (args, time) = (parser.args(request.as_bytes()), Time::exact(at_ms));
+    let spec = table::find(args.at(0)).unwrap();
+    let spec = if spec.is_container() {
+        table::find_sub(spec, args.at(1)).unwrap()
+    } else {
+        spec
+    };
+    let command = parse::data(spec, args, time, *db).unwrap();
+    let scope = Scope {
+        view,
+        logs_transfers: true,
+        ..Scope::default()
+    };
+    let mut interpreter = Interpreter {
+        keyspace,
+        changes: &mut KeyChanges::default(),
+        db: *db,
+        time,
+        scope,
+    };
+    if let Ok(command) = command {
+        interpreter.execute(&command, &mut Reply::new(&mut out, ReplyFormat::Resp2));
+    }
+    out
+}
+
+/// Commits what was executed, and returns the record of the log.
+fn commit(keyspace: &mut Keyspace) -> Vec<u8> {
+    let mut record = Vec::new();
+    for index in keyspace.close_batch() {
+        keyspace.propose(index);
+    }
+    keyspace.process_ready(Some(&mut record), 1);
+    keyspace.begin_write();
+    keyspace.on_persisted(1);
+    keyspace.process_ready(Some(&mut record), 2);
+    keyspace.apply_recovered();
+    record
+}
+
+fn digest(keyspace: &Keyspace, at_ms: u64) -> u64 {
+    keyspace.shard(0).store().digest(at_ms)
+}
+
+fn play(seed: u64) {
+    let mut rng = fastrand::Rng::with_seed(seed);
+    let [mut leader, mut reference] = [0; 2].map(|_| Keyspace::new(1, SEED));
+    let mut follower = Recovery::new(0, SEED);
+    let mut command = |templates: &[&str]| {
+        let templates = if templates == WRITES && rng.u8(..200) == 0 {
+            RARE_WRITES
+        } else {
+            templates
+        };
+        let template = rng.choice(templates).unwrap();
+        (u8::from(rng.u8(..8) == 0), fill(template, &mut rng))
+    };
+    let mut rng = fastrand::Rng::with_seed(!seed);
+    for at_ms in (1_700_000_000_000..).step_by(20).take(40) {
+        let mut pending = Vec::new();
+        for _ in 0..rng.u8(1..12) {
+            leader.begin_unit();
+            let before = pending.len();
+            for _ in 0..rng.u8(1..4) {
+                let (write, read) = (command(WRITES), command(READS));
+                pending.push((run(&mut leader, &write, at_ms, View::Latest), write));
+                let [got, expected] =
+                    [&mut leader, &mut reference].map(|it| run(it, &read, at_ms, View::Committed));
+                assert!(
+                    got == expected,
+                    "seed {seed}: {read:.80?} saw an uncommitted write"
+                );
+            }
+            if rng.u8(..4) == 0 {
+                leader.undo_unit();
+                pending.truncate(before);
+            }
+        }
+        if rng.u8(..4) == 0 {
+            leader.undo_open(0);
+            pending.clear();
+        }
+        for (reply, write) in pending {
+            let expected = run(&mut reference, &write, at_ms, View::Latest);
+            assert!(
+                reply == expected,
+                "seed {seed}: another reply to {:.80}",
+                write.1
+            );
+        }
+        commit(&mut reference);
+        for section in section::read(&commit(&mut leader)).unwrap() {
+            follower.replay(&section).unwrap();
+        }
+        assert_eq!(leader.shard(0).store().undo_records(), 0, "seed {seed}");
+        assert_eq!(
+            digest(&leader, at_ms),
+            digest(&reference, at_ms),
+            "seed {seed}"
+        );
+    }
+    let mut follower = Keyspace::of(vec![follower.finish()]);
+    follower.mark_dirty(0);
+    commit(&mut follower);
+    let end_ms = 1_700_000_000_800;
+    assert_eq!(
+        digest(&follower, end_ms),
+        digest(&leader, end_ms),
+        "seed {seed}: the log differs"
+    );
+}
+
+#[test]
+fn undone_and_uncommitted_writes_leave_no_trace() {
+    let first = crate::settings::seed() * 1_000;
+    (first..first + 60).for_each(play);
+}
