@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from deployment import Deployment
 from harness import HERE, check
 from server import Server, is_redis, marline_binary, patience
 
@@ -23,6 +24,8 @@ CORE = {
 }
 # Most scenarios wait for elections and timeouts rather than compute. A worker may need 1 GB of memory.
 WORKERS_PER_CPU, WORKERS_MAX = 3, 12
+# The ends of the names of the two tests that a scenario with a `deployment` becomes.
+STANDALONE, FOLLOWER = "_standalone", "_through_a_follower"
 
 
 def pytest_addoption(parser):
@@ -62,14 +65,19 @@ def pytest_pycollect_makeitem(collector, name, obj):
     module = collector.path.stem
     if not inspect.isfunction(obj) or not hasattr(obj, "scenario") or obj.__module__ != module:
         return None
-    item = pytest.Function.from_parent(collector, name=name)
-    item.add_marker(pytest.mark.timeout(patience(obj.scenario.seconds)))
-    item.add_marker(pytest.mark.skipif(obj.scenario.only_marline and is_redis(), reason="only for Marline"))
-    if module in CORE and name not in CORE[module]:
-        item.add_marker("core")
-    if module == "sql":
-        item.add_marker("sql")
-    return item
+    is_deployed = "deployment" in inspect.signature(obj).parameters
+    items = []
+    for variant in (STANDALONE, FOLLOWER) if is_deployed else ("",):
+        item = pytest.Function.from_parent(collector, name=name + variant, callobj=obj)
+        item.add_marker(pytest.mark.timeout(patience(obj.scenario.seconds)))
+        only_marline = obj.scenario.only_marline or variant == FOLLOWER
+        item.add_marker(pytest.mark.skipif(only_marline and is_redis(), reason="only for Marline"))
+        if module in CORE and name not in CORE[module]:
+            item.add_marker("core")
+        if module == "sql":
+            item.add_marker("sql")
+        items.append(item)
+    return items
 
 
 def pytest_collection_modifyitems(config, items):
@@ -89,13 +97,17 @@ def pytest_pyfunc_call(pyfuncitem):
     if not hasattr(function, "scenario"):
         return None
     arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(function).parameters}
-    server = arguments.get("server")
+    server, deployment = arguments.get("server"), arguments.get("deployment")
     try:
         print(function(**arguments) or "")
         if server and function.scenario.survives:
             check(server.is_running, "the server has exited")
             check(server.call("PING") == "PONG", "the server no longer answers PING")
+        if deployment:
+            deployment.check_health()
     except BaseException:
+        if deployment:
+            deployment.print_logs()
         if server:
             print(f"the server's log ends:\n{server.log_text()[-1500:]}")
         raise
@@ -136,3 +148,11 @@ def server(request):
 @pytest.fixture
 def _server():
     """The parameter of scenarios that start their own nodes."""
+
+
+@pytest.fixture
+def deployment(request):
+    """A standalone node or three nodes: a scenario with this parameter runs once with each."""
+    scenario = request.function.scenario
+    with Deployment(request.node.name.endswith(FOLLOWER), scenario.options, scenario.prefix) as nodes:
+        yield nodes

@@ -1,7 +1,8 @@
 """Assertions and a runner for commands: for every test program written in Python.
 
 A scenario is a test of servers as their clients see them, and fails by raising. If it has the parameter `server`, it
-gets a new one; afterwards tests/conftest.py checks that this server still answers other clients.
+gets a new one; afterwards tests/conftest.py checks that this server still answers other clients. If it has the
+parameter `deployment`, it runs twice: on a standalone node, and through a follower of three nodes.
 """
 
 import atexit
@@ -32,12 +33,13 @@ class Scenario:
     # Whether the server has to answer afterwards.
     survives: bool
     seconds: int
+    prefix: tuple
 
 
-def scenario(only_marline=False, options=(), survives=True, seconds=120):
-    """Marks a scenario; `options` are the server's."""
+def scenario(only_marline=False, options=(), survives=True, seconds=120, prefix=()):
+    """Marks a scenario; `options` are the server's. `prefix`: the command that starts each node of a `deployment`."""
     def register(function):
-        function.scenario = Scenario(only_marline, options, survives, seconds)
+        function.scenario = Scenario(only_marline, options, survives, seconds, prefix)
         return function
     return register
 
