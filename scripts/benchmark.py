@@ -39,15 +39,22 @@ class Benchmark:
 
     def __init__(self, options):
         self.options, self.rows = options, []
+        # Tables with other columns: {title: rows}. The first row is the head.
+        self.tables = {}
 
     def row(self, load, peer, marline, ratio=NONE):
         self.rows.append([load, peer, marline, ratio])
         print("  " + " | ".join(self.rows[-1]), flush=True)
 
-    def alternate(self, functions):
-        """Calls all functions in turn, `--rounds` times; returns {name: median of each number they return}."""
+    def table_row(self, title, cells):
+        """Adds {column: text} to the table with this title."""
+        self.tables.setdefault(title, [list(cells)]).append(list(cells.values()))
+        print("  " + " | ".join(cells.values()), flush=True)
+
+    def alternate(self, functions, rounds=None):
+        """Calls all functions in turn, by default `--rounds` times; returns {name: median of each number they return}."""
         results = {name: [] for name in functions}
-        for _ in range(self.options.rounds):
+        for _ in range(rounds or self.options.rounds):
             for name, function in functions.items():
                 results[name].append(function())
         return {name: [statistics.median(column) for column in zip(*rows)] for name, rows in results.items()}
@@ -70,20 +77,29 @@ class Benchmark:
         words = [] if test else list(command)
 
         def measure(server, requests):
-            cpu = server.cpu_ns()
-            tls = ["--tls", "--cacert", server.authority] if server.tls else []
-            output = subprocess.run(
-                ["taskset", "-c", LOAD_CORE, "redis-benchmark", "-p", str(server.port), "-c", str(connections), "-q",
-                 "--csv", "-n", str(requests), "-P", str(pipeline), *test, *tls, *arguments, *words],
-                capture_output=True, text=True, timeout=300, check=True).stdout
-            rate = float(list(csv.reader(output.splitlines()))[-1][1])
-            return rate, (server.cpu_ns() - cpu) / requests
+            return run_redis_benchmark(server, requests, pipeline, [*test, *arguments, *words], connections)
 
         # The first run warms up, and shows how many requests are needed.
         few = 5000 * pipeline
         fastest = max(measure(server, few)[0] for server in servers.values())
         requests = max(few, int(fastest * self.options.seconds) // 1000 * 1000)
         return lambda server: measure(server, requests)
+
+
+def redis_benchmark_command(server, requests, pipeline, arguments, connections=CONNECTIONS):
+    tls = ["--tls", "--cacert", server.authority] if server.tls else []
+    return ["taskset", "-c", LOAD_CORE, "redis-benchmark", "-p", str(server.port), "-c", str(connections), "-q", "--csv",
+            "-n", str(requests), "-P", str(pipeline), *tls, *arguments]
+
+
+def run_redis_benchmark(server, requests, pipeline, arguments, connections=CONNECTIONS):
+    """(commands per second, CPU nanoseconds of the server per command)"""
+    cpu = server.cpu_ns()
+    command = redis_benchmark_command(server, requests, pipeline, arguments, connections)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=300)
+    check(done.returncode == 0, f"redis-benchmark {' '.join(arguments)}: {done.stderr}")
+    rate = float(list(csv.reader(done.stdout.splitlines()))[-1][1])
+    return rate, (server.cpu_ns() - cpu) / requests
 
 
 @contextlib.contextmanager
@@ -163,6 +179,12 @@ def environment(programs):
     return lines
 
 
+def print_table(head, *rows):
+    print()
+    for row in [head, ["---"] * len(head), *rows]:
+        print("| " + " | ".join(row) + " |")
+
+
 def interrupt(*_):
     """Interrupts once. Further signals are ignored, so that all servers are ended."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -175,16 +197,16 @@ def main(program, description, cases, peer="Redis", keys=10_000_000, programs=("
     parser = argparse.ArgumentParser(prog=program, description=description,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("cases", nargs="*", choices=[*cases, []], metavar="CASE", help="without one, all cases run")
-    parser.add_argument("--rounds", type=int, default=5, help="measurements of each server (5)")
-    parser.add_argument("--seconds", type=float, default=5, help="approximate length of a measurement (5)")
+    parser.add_argument("--rounds", type=int, default=5, help="measurements of each server (%(default)s)")
+    parser.add_argument("--seconds", type=float, default=5, help="approximate length of a measurement (%(default)s)")
     parser.add_argument("--keys", type=int, default=keys, help=f"keys in cases with a large data set ({keys:,})")
-    parser.add_argument("--quick", action="store_true", help="one round of 1 s and a tenth of the keys, for a trial")
+    parser.add_argument("--quick", action="store_true", help="one round of at most 1 s and a tenth of the keys, for a trial")
     parser.add_argument("--directory", help="parent directory of all data (default: the system's temporary directory)")
     if add_options:
         add_options(parser)
     options = parser.parse_args()
     if options.quick:
-        options.rounds, options.seconds, options.keys = 1, 1, options.keys // 10
+        options.rounds, options.seconds, options.keys = 1, min(1, options.seconds), options.keys // 10
     signal.signal(signal.SIGINT, interrupt)
     signal.signal(signal.SIGTERM, interrupt)
     benchmark = Benchmark(options)
@@ -192,13 +214,17 @@ def main(program, description, cases, peer="Redis", keys=10_000_000, programs=("
         with tempfile.TemporaryDirectory(prefix="marline-bench-", dir=options.directory) as directory:
             tempfile.tempdir = directory
             lines = [" ".join([program, *sys.argv[1:]]),
-                     f"{options.rounds} rounds of {options.seconds:g} s, medians", *environment(programs)]
+                     f"{options.rounds} rounds of {options.seconds:g} s, medians",
+                     *environment(getattr(options, "peers", programs))]
             print("\n".join(lines), flush=True)
             for name in options.cases or cases:
                 print(f"{name}:", flush=True)
                 cases[name](benchmark)
     except KeyboardInterrupt:
         sys.exit("interrupted")
-    print("\n" + "\n".join(lines) + "\n")
-    for row in [["load", peer, "Marline", "ratio"], ["---"] * 4, *benchmark.rows]:
-        print("| " + " | ".join(row) + " |")
+    print("\n" + "\n".join(lines))
+    if benchmark.rows:
+        print_table(["load", peer, "Marline", "ratio"], *benchmark.rows)
+    for title, rows in benchmark.tables.items():
+        print(f"\n### {title}")
+        print_table(*rows)

@@ -7,6 +7,8 @@ PYTHON="$ROOT/.venv/bin/python"
 TARGET="${CARGO_TARGET_DIR:-$ROOT/target}"
 # The SQL engine is built once per machine, outside of the checkout.
 SQL_TARGET="${XDG_CACHE_HOME:-$HOME/.cache}/marline/sql"
+# Recent versions of Redis and Valkey for benchmarks, each in a directory of its own.
+export MARLINE_PEERS="${MARLINE_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/marline/peers}"
 
 # Exports MARLINE_BIN. Unless it names a binary already, the release build is made.
 release_binary() {
