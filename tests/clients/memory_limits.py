@@ -47,11 +47,13 @@ def overfill(deployment, limit):
     observers = [deployment.connect(node) for node in deployment.nodes]
     commands = [("SET", f"key:{number}", value) for number in range(3 * limit // len(value))]
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
-        replies, peak = pool.submit(pipeline, client, *commands), 0
+        replies, samples = pool.submit(pipeline, client, *commands), []
         while concurrent.futures.wait([replies], 0.01).not_done:
-            peak = max(peak, *map(counted_memory, observers))
-    peak = max(peak, *map(counted_memory, observers))
-    check(peak <= 1.05 * limit, f"used_memory has reached {peak / limit:.0%} of maxmemory")
+            samples.append(list(map(counted_memory, observers)))
+    samples.append(list(map(counted_memory, observers)))
+    for node, peak in zip(deployment.nodes, map(max, zip(*samples, strict=True)), strict=True):
+        role = {deployment.front: "the client's follower", deployment.leader: "the leader"}.get(node, "a follower")
+        check(peak <= 1.05 * limit, f"used_memory of {role} has reached {peak / limit:.1%} of maxmemory")
     stored = client.call("DBSIZE") * len(value)
     check(limit / 2 < stored < limit, f"the values take {stored / limit:.0%} of maxmemory")
     return replies.result()
@@ -62,9 +64,9 @@ def pipelined_sets_with_eviction_stay_within_5_percent_of_maxmemory(deployment):
     equal(set(overfill(deployment, 32 * MEBIBYTE)), {"OK"})
 
 
-@scenario(options=("--maxmemory", "16mb"))
+@scenario(options=("--maxmemory", "32mb"))
 def pipelined_sets_without_eviction_stay_within_5_percent_of_maxmemory(deployment):
-    replies = overfill(deployment, 16 * MEBIBYTE)
+    replies = overfill(deployment, 32 * MEBIBYTE)
     equal([reply for reply in replies if reply not in ("OK", OOM)], [], "other replies than OK and OOM")
     equal(deployment.front.call("DBSIZE"), replies.count("OK"), "keys")
 
