@@ -4,25 +4,24 @@
 
 use std::time::Duration;
 
-use super::Reactor;
+use super::Turn;
 use super::app::App;
-use super::backend::Backend;
 use super::conn::{Origin, Phase};
 use super::id::ConnId;
 use super::protocol::Reason;
 use super::timer::NEVER;
 
-impl<B: Backend, A: App> Reactor<B, A> {
+impl<A: App> Turn<'_, A> {
     pub(super) fn close_terminated(&mut self) {
         self.close_ports();
         self.report_failed_attempts();
-        let mut ids = std::mem::take(&mut self.ids);
+        let mut ids = std::mem::take(&mut self.core.scratch.ids);
         std::mem::swap(&mut ids, &mut self.core.terminated);
         let any_closed = !ids.is_empty();
         for id in ids.drain(..) {
             self.close_one(id);
         }
-        self.ids = ids;
+        self.core.scratch.ids = ids;
         if any_closed {
             self.resume_ports();
         }

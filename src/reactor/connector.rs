@@ -12,9 +12,8 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use super::Reactor;
+use super::Turn;
 use super::app::{App, Cx};
-use super::backend::Backend;
 use super::conn::{Conn, Origin, Phase};
 use super::id::{ConnId, ConnectorId, PollToken};
 use super::protocol::{ClientFactory, Reason, Retry};
@@ -135,7 +134,7 @@ impl<A: App> Connectors<A> {
     }
 }
 
-impl<B: Backend, A: App> Reactor<B, A> {
+impl<A: App> Turn<'_, A> {
     /// The dialing phase.
     pub(super) fn dial_waiting(&mut self) {
         for id in std::mem::take(&mut self.core.dialing) {
@@ -280,7 +279,7 @@ impl<B: Backend, A: App> Reactor<B, A> {
         let Some(mut factory) = connector.factory.take() else {
             return;
         };
-        let app = &mut self.app;
+        let app = &mut *self.app;
         let retry = match uptime {
             Some(uptime) => factory.client_connection_lost(app, &reason, uptime),
             None => {

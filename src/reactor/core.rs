@@ -14,6 +14,7 @@ use rustls::ClientConfig;
 use slab::Slab;
 
 use super::app::{App, Cx};
+use super::backend::Ready;
 use super::conn::{Congestion, Conn, Conns, Phase};
 use super::connector::Connectors;
 use super::id::{ConnId, ConnectorId, PortId};
@@ -21,11 +22,14 @@ use super::limits::Limits;
 use super::output::BufferPool;
 use super::port::Ports;
 use super::protocol::Reason;
-use super::remote::Inbox;
+use super::remote::{Inbox, Item};
 use super::stats::Stats;
-use super::timer::{Due, NEVER, Nanos, Timers};
+use super::timer::{Due, Entry, NEVER, Nanos, Timers};
 use super::transport::TlsConfig;
 use crate::shared::Insertion;
+
+/// Size of the read buffer that all connections share.
+pub(super) const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// Receives the result of a job.
 pub(super) type Then<A> = Box<dyn FnOnce(&mut Cx<'_, A>, Box<dyn Any + Send>)>;
@@ -42,7 +46,24 @@ pub(super) enum Stopping {
     Draining(Nanos),
 }
 
+/// Buffers that are kept for their capacity. A phase takes one out while it calls the application.
+pub(super) struct Scratch<A: App> {
+    /// Shared by all connections.
+    pub(super) read_buffer: Box<[u8]>,
+    /// Decrypted input.
+    pub(super) plaintext: Vec<u8>,
+    /// Encrypted records to be written together.
+    pub(super) gathered: Vec<u8>,
+    pub(super) events: Vec<Ready>,
+    pub(super) ids: Vec<ConnId>,
+    pub(super) due: Vec<Entry>,
+    pub(super) items: Vec<Item<A>>,
+}
+
 pub(super) struct Core<A: App> {
+    pub(super) scratch: Scratch<A>,
+    /// A nested turn has polled, and may have consumed the wake-up for an item in the inbox.
+    pub(super) may_have_missed_wake: bool,
     pub(super) conns: Conns<A>,
     pub(super) ports: Ports<A>,
     pub(super) connectors: Connectors<A>,
@@ -98,6 +119,16 @@ pub(super) struct Core<A: App> {
 impl<A: App> Core<A> {
     pub(super) fn new(limits: Limits, inbox: Arc<Inbox<A>>) -> Self {
         Core {
+            scratch: Scratch {
+                read_buffer: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
+                plaintext: Vec::new(),
+                gathered: Vec::new(),
+                events: Vec::new(),
+                ids: Vec::new(),
+                due: Vec::new(),
+                items: Vec::new(),
+            },
+            may_have_missed_wake: false,
             conns: Conns::new(),
             ports: Ports::new(),
             connectors: Connectors::new(),
@@ -146,6 +177,7 @@ impl<A: App> Core<A> {
             && self.connect_events.is_empty()
             && self.stopping_connectors.is_empty()
             && self.failed_attempts.is_empty()
+            && !self.may_have_missed_wake
             && !matches!(self.stopping, Stopping::Asked { .. }))
     }
 

@@ -7,21 +7,21 @@
 
 use std::io::ErrorKind;
 
-use super::Reactor;
+use super::Turn;
 use super::app::App;
-use super::backend::{Backend, Lane};
+use super::backend::Lane;
 use super::conn::{Congestion, Conn, End, Phase};
 use super::id::ConnId;
 use super::protocol::Reason;
 
-impl<B: Backend, A: App> Reactor<B, A> {
+impl<A: App> Turn<'_, A> {
     pub(super) fn flush_dirty(&mut self) {
-        let mut ids = std::mem::take(&mut self.ids);
+        let mut ids = std::mem::take(&mut self.core.scratch.ids);
         std::mem::swap(&mut ids, &mut self.core.dirty);
         for id in ids.drain(..) {
             self.flush_one(id);
         }
-        self.ids = ids;
+        self.core.scratch.ids = ids;
         let freed = self.core.buffers.take_freed();
         if !freed.is_empty() {
             self.backend
@@ -29,7 +29,7 @@ impl<B: Backend, A: App> Reactor<B, A> {
         }
     }
 
-    fn flush_one(&mut self, id: ConnId) {
+    pub(super) fn flush_one(&mut self, id: ConnId) {
         let Some(conn) = self.core.conns.get_mut(id) else {
             return;
         };

@@ -6,9 +6,8 @@
 
 use log::{debug, info};
 
-use super::Reactor;
+use super::Turn;
 use super::app::App;
-use super::backend::Backend;
 use super::conn::{Origin, Phase};
 use super::id::{ConnId, PortId};
 use super::protocol::Reason;
@@ -18,7 +17,7 @@ use super::transport::{Socket, TlsError, Transport};
 /// Failed handshakes of clients are logged at most once in this time, so that they cannot fill the log.
 const LOG_INTERVAL_MS: u64 = 1_000;
 
-impl<B: Backend, A: App> Reactor<B, A> {
+impl<A: App> Turn<'_, A> {
     /// Begins the handshake of an accepted connection. Returns false if connections are not encrypted.
     pub(super) fn accept_encrypted(&mut self, port: PortId, id: ConnId) -> bool {
         let Some(config) = &self.core.tls else {
@@ -72,7 +71,7 @@ impl<B: Backend, A: App> Reactor<B, A> {
         let Some(transport) = &mut conn.transport else {
             return;
         };
-        let mut plaintext = std::mem::take(&mut self.plaintext);
+        let mut plaintext = std::mem::take(&mut self.core.scratch.plaintext);
         let received = transport.receive(data, &mut plaintext);
         let is_established = conn.phase == Phase::Handshaking && !transport.is_handshaking();
         if transport.has_unsent() {
@@ -89,7 +88,7 @@ impl<B: Backend, A: App> Reactor<B, A> {
             self.call_open(id, |protocol, cx| protocol.data_received(cx, &plaintext));
         }
         plaintext.clear();
-        self.plaintext = plaintext;
+        self.core.scratch.plaintext = plaintext;
         match received {
             Ok(false) => {}
             Ok(true) => {
@@ -140,9 +139,9 @@ impl<B: Backend, A: App> Reactor<B, A> {
         }
         if let Some(transport) = &mut conn.transport {
             let mut socket = Socket {
-                backend: &mut self.backend,
+                backend: &mut *self.backend,
                 raw: conn.raw,
-                gathered: &mut self.gathered,
+                gathered: &mut self.core.scratch.gathered,
                 is_full: false,
             };
             // The alert is a courtesy.
@@ -180,9 +179,9 @@ impl<B: Backend, A: App> Reactor<B, A> {
             }
             self.core.stats.writes += 1;
             let mut socket = Socket {
-                backend: &mut self.backend,
+                backend: &mut *self.backend,
                 raw: conn.raw,
-                gathered: &mut self.gathered,
+                gathered: &mut self.core.scratch.gathered,
                 is_full: false,
             };
             let written = transport.write_to(&mut socket);

@@ -13,9 +13,8 @@
 
 use std::io::ErrorKind;
 
-use super::Reactor;
+use super::Turn;
 use super::app::App;
-use super::backend::Backend;
 use super::conn::{End, Phase};
 use super::id::ConnId;
 use super::protocol::Reason;
@@ -38,9 +37,19 @@ enum Outcome {
     Failed(ErrorKind),
 }
 
-impl<B: Backend, A: App> Reactor<B, A> {
+impl<A: App> Turn<'_, A> {
     pub(super) fn read_ready(&mut self) {
-        let mut buffer = std::mem::take(&mut self.read_buffer);
+        let mut buffer = std::mem::take(&mut self.core.scratch.read_buffer);
+        self.read_selected(&mut buffer, |_, _| true);
+        self.core.scratch.read_buffer = buffer;
+    }
+
+    /// Reads the connections that `is_selected` accepts. The others stay in the queue.
+    pub(super) fn read_selected(
+        &mut self,
+        buffer: &mut [u8],
+        is_selected: impl Fn(&Self, ConnId) -> bool,
+    ) {
         let mut left = self.core.limits.read_bytes_per_turn;
         for _ in 0..self.core.ready.len() {
             if left == 0 {
@@ -49,14 +58,15 @@ impl<B: Backend, A: App> Reactor<B, A> {
             let Some(id) = self.core.ready.pop_front() else {
                 break;
             };
-            if let Some(conn) = self.core.conns.get_mut(id) {
+            if !is_selected(self, id) {
+                self.core.ready.push_back(id);
+            } else if let Some(conn) = self.core.conns.get_mut(id) {
                 conn.queued = false;
                 let share = left.min(self.core.limits.read_bytes_per_connection);
-                left -= self.read_one(id, &mut buffer, share);
+                left -= self.read_one(id, buffer, share);
                 self.core.enqueue(id);
             }
         }
-        self.read_buffer = buffer;
     }
 
     /// Reads at most `share` bytes from one connection. Returns the number of bytes read.

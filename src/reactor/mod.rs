@@ -60,10 +60,14 @@
 //! No output of a turn is sent before `commit` has run. An application makes its changes durable or replicates them
 //! there; the order of calls in [`Reactor::turn`] guarantees that replies come later.
 //!
+//! # Long callbacks
+//!
+//! A callback that takes seconds can serve other connections meanwhile, with [`Net::run_nested_turn`].
+//!
 //! # Invariants
 //!
-//! - Callbacks never nest. While a protocol runs, it is taken out of its slot, and its requests to the reactor are
-//!   queued.
+//! - Callbacks nest only if one runs a nested turn. While a protocol runs, it is taken out of its slot, and its
+//!   requests to the reactor are queued.
 //! - `connection_lost` has one call site: it is called exactly once for each `connection_made`, and last.
 //! - An id (`ConnId`, `TimerId`, poll token) of a closed object has no effect, even if its slot is in use again.
 //! - Every close has a deadline, every buffer a limit, every queue a budget per turn.
@@ -81,6 +85,7 @@
 //! - [`policy`]: limits, timeouts and throttling for the connections of any factory.
 //! - [`transport`] and `handshake`: encrypted connections.
 //! - `core`, `conn`, `output`: the state. `port`, `connector`, `input`, `flush`, `close`: the phases of a turn.
+//! - `nested`: turns within a callback.
 //!
 //! Deliberately absent: a global reactor (tests run several), `Deferred`s and futures, UDP, processes, signals (a
 //! thread that waits for them uses [`Remote`]).
@@ -92,15 +97,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::app::{App, Cx};
-use self::backend::{Backend, Ready};
+use self::backend::Backend;
 use self::core::Core;
 use self::id::{ConnId, PortId};
 use self::limits::{Limits, ListenOptions};
 use self::net::Net;
 use self::protocol::Factory;
-use self::remote::{Inbox, Item, Remote};
+use self::remote::{Inbox, Remote};
 use self::stats::ResourceUsage;
-use self::timer::{Entry, NEVER, Nanos};
+use self::timer::{NEVER, Nanos};
 
 pub mod app;
 pub mod backend;
@@ -115,6 +120,7 @@ mod input;
 pub mod limits;
 pub mod line;
 pub mod mio_backend;
+mod nested;
 pub mod net;
 mod output;
 pub mod policy;
@@ -129,24 +135,39 @@ pub mod timer;
 pub mod transport;
 mod turn;
 
-/// Size of the read buffer that all connections share.
-const READ_BUFFER_BYTES: usize = 64 << 10;
-
 /// The event loop, its connections and the application state.
 pub struct Reactor<B: Backend, A: App> {
     backend: B,
     app: A,
     core: Core<A>,
-    /// Shared by all connections; taken out while a connection is read.
-    read_buffer: Box<[u8]>,
-    /// Decrypted input, and records to be written together: empty between turns and kept for their capacity.
-    plaintext: Vec<u8>,
-    gathered: Vec<u8>,
-    /// This and the following are empty between turns and kept for their capacity.
-    events: Vec<Ready>,
-    ids: Vec<ConnId>,
-    due: Vec<Entry>,
-    items: Vec<Item<A>>,
+}
+
+/// The parts of a reactor, borrowed for the phases of a turn or of a [nested turn](Net::run_nested_turn).
+struct Turn<'t, A: App> {
+    backend: &'t mut dyn Backend,
+    app: &'t mut A,
+    core: &'t mut Core<A>,
+}
+
+impl<A: App> Turn<'_, A> {
+    /// The context for a callback of connection `me`.
+    fn cx(&mut self, me: ConnId) -> Cx<'_, A> {
+        Cx {
+            app: self.app,
+            net: Net::new(self.core, self.backend, me),
+        }
+    }
+
+    fn net(&mut self) -> Net<'_, A> {
+        Net::new(self.core, self.backend, ConnId::NONE)
+    }
+
+    /// Reads the clocks for a turn. The wall clock first: if the machine is suspended in between, the difference of the
+    /// two is too small, which the next turn corrects. An application may have to keep one that is too large.
+    fn read_clocks(&mut self) {
+        self.core.wall_ms = self.backend.wall_ms();
+        self.core.now = self.backend.now();
+    }
 }
 
 impl<B: Backend, A: App> Reactor<B, A> {
@@ -155,31 +176,21 @@ impl<B: Backend, A: App> Reactor<B, A> {
         let mut core = Core::new(limits, Arc::new(Inbox::new(backend.waker())));
         core.wall_ms = backend.wall_ms();
         core.now = backend.now();
-        Reactor {
-            backend,
-            app,
-            core,
-            read_buffer: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
-            plaintext: Vec::new(),
-            gathered: Vec::new(),
-            events: Vec::new(),
-            ids: Vec::new(),
-            due: Vec::new(),
-            items: Vec::new(),
-        }
+        Reactor { backend, app, core }
     }
 
     /// Runs `call` between two turns, with the current time.
     pub fn with<R>(&mut self, call: impl FnOnce(&mut Cx<'_, A>) -> R) -> R {
-        self.read_clocks();
-        call(&mut self.cx(ConnId::NONE))
+        let mut turn = self.borrow_parts();
+        turn.read_clocks();
+        call(&mut turn.cx(ConnId::NONE))
     }
 
-    /// Reads the clocks for a turn. The wall clock first: if the machine is suspended in between, the difference of the
-    /// two is too small, which the next turn corrects. An application may have to keep one that is too large.
-    fn read_clocks(&mut self) {
-        self.core.wall_ms = self.backend.wall_ms();
-        self.core.now = self.backend.now();
+    /// Runs one turn. Waits for events or timers, at most for `wait_max` (`None`: without limit). Returns false when a
+    /// stop is complete.
+    pub fn turn(&mut self, wait_max: Option<Duration>) -> io::Result<bool> {
+        let wait = self.wait(wait_max);
+        self.borrow_parts().run(wait)
     }
 
     /// [`Net::listen`] between two turns.
@@ -249,11 +260,11 @@ impl<B: Backend, A: App> Reactor<B, A> {
         Remote::new(Arc::clone(&self.core.inbox))
     }
 
-    /// The context for a callback of connection `me`.
-    fn cx(&mut self, me: ConnId) -> Cx<'_, A> {
-        Cx {
+    fn borrow_parts(&mut self) -> Turn<'_, A> {
+        Turn {
+            backend: &mut self.backend,
             app: &mut self.app,
-            net: Net::new(&mut self.core, &mut self.backend, me),
+            core: &mut self.core,
         }
     }
 

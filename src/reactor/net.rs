@@ -2,7 +2,8 @@
 //!
 //! An operation on a connection performs no I/O: a write appends to a buffer, a close changes the state, a dial is
 //! queued. The reactor acts in later phases of the turn. Therefore callbacks cannot nest, and a hundred writes of a
-//! turn are one system call. Exceptions are [`Net::listen`], which returns the port number, and [`Net::host`].
+//! turn are one system call. Exceptions are [`Net::listen`], which returns the port number, [`Net::host`], and the
+//! operations for [long callbacks](super#long-callbacks).
 //!
 //! Operations without a [`ConnId`] apply to the connection whose callback is running; outside of one they have no
 //! effect.
@@ -32,8 +33,8 @@ use crate::shared::{DEFERRED_FREE_BYTES_MIN, Insertion};
 
 /// The network interface of a callback.
 pub struct Net<'a, A: App> {
-    core: &'a mut Core<A>,
-    backend: &'a mut dyn Backend,
+    pub(super) core: &'a mut Core<A>,
+    pub(super) backend: &'a mut dyn Backend,
     me: ConnId,
 }
 

@@ -15,9 +15,9 @@ use std::net::SocketAddr;
 use log::{debug, warn};
 use slab::Slab;
 
-use super::Reactor;
+use super::Turn;
 use super::app::{App, Cx};
-use super::backend::{AcceptError, Backend, NO_ADDRESS, Raw};
+use super::backend::{AcceptError, NO_ADDRESS, Raw};
 use super::conn::{Conn, Origin, Phase};
 use super::id::{ConnId, PollToken, PortId};
 use super::protocol::{Factory, Reason};
@@ -109,7 +109,7 @@ enum Accepted {
     Blocked,
 }
 
-impl<B: Backend, A: App> Reactor<B, A> {
+impl<A: App> Turn<'_, A> {
     /// Queues a port with waiting connections.
     pub(super) fn queue_accept(&mut self, id: PortId) {
         if let Some(port) = self.core.ports.get_mut(id)
@@ -137,6 +137,11 @@ impl<B: Backend, A: App> Reactor<B, A> {
             let Some(port) = self.core.ports.get_mut(id) else {
                 continue;
             };
+            // The callback that runs a nested turn may be one of this factory.
+            if port.factory.is_none() {
+                self.core.accepting.push_back(id);
+                continue;
+            }
             port.queued = false;
             let raw = port.raw;
             let mut last = Accepted::More;

@@ -1,9 +1,9 @@
 //! Protocols, and the factories that build one for each connection.
 //!
 //! **Order of callbacks.** `connection_made` first, `connection_lost` exactly once and last, the others any number of
-//! times in between. Callbacks never nest: requests to [`Cx::net`](super::app::Cx) take effect in later phases of the
-//! turn. After `lose_connection` or `abort_connection`, only `connection_lost` is called. Later writes are dropped and
-//! counted in [`Stats::writes_dropped`](super::stats::Stats).
+//! times in between. The callbacks of a connection never nest: requests to [`Cx::net`](super::app::Cx) take effect in
+//! later phases of the turn. After `lose_connection` or `abort_connection`, only `connection_lost` is called. Later
+//! writes are dropped and counted in [`Stats::writes_dropped`](super::stats::Stats).
 //!
 //! Deliberately absent: a `Deferred` (a callback that needs a later result keeps its [`ConnId`](super::id::ConnId) and
 //! receives a [`message`](Protocol::message)), and errors as return values (a protocol that fails writes an error and

@@ -3,9 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use super::Reactor;
+use super::Turn;
 use super::app::{App, Cx};
-use super::backend::{Backend, Ready};
+use super::backend::Ready;
 use super::conn::Phase;
 use super::core::Stopping;
 use super::id::{ConnId, PollToken};
@@ -13,14 +13,12 @@ use super::protocol::{Protocol, Reason};
 use super::remote::Item;
 use super::timer::{Due, Entry, NEVER, Nanos, after_ms};
 
-impl<B: Backend, A: App> Reactor<B, A> {
-    /// Runs one turn. Waits for events or timers, at most for `wait_max` (`None`: without limit). Returns false when a
-    /// stop is complete.
-    pub fn turn(&mut self, wait_max: Option<Duration>) -> io::Result<bool> {
-        let wait = self.wait(wait_max);
-        self.events.clear();
-        self.backend.poll(wait, &mut self.events)?;
-        self.read_clocks();
+impl<A: App> Turn<'_, A> {
+    /// Waits for events, at most for `wait`, and runs all phases. Returns false when a stop is complete.
+    pub(super) fn run(&mut self, wait: Option<Duration>) -> io::Result<bool> {
+        self.poll(wait)?;
+        self.core.may_have_missed_wake = false;
+        let started = self.core.now;
         self.core.due = self.core.due.min(self.core.now);
         let timers_end = self.core.timers.next_seq();
 
@@ -37,7 +35,7 @@ impl<B: Backend, A: App> Reactor<B, A> {
         self.close_terminated();
         let running = self.advance_stop();
 
-        let length = self.backend.now().saturating_sub(self.core.now);
+        let length = self.backend.now().saturating_sub(started);
         let stats = &mut self.core.stats;
         stats.turns += 1;
         stats.turn_ns_last = length;
@@ -45,10 +43,18 @@ impl<B: Backend, A: App> Reactor<B, A> {
         Ok(running)
     }
 
+    /// Waits for events, then reads the clocks.
+    pub(super) fn poll(&mut self, wait: Option<Duration>) -> io::Result<()> {
+        self.core.scratch.events.clear();
+        self.backend.poll(wait, &mut self.core.scratch.events)?;
+        self.read_clocks();
+        Ok(())
+    }
+
     /// Updates the slots from the poll events.
-    fn handle_events(&mut self) {
-        for at in 0..self.events.len() {
-            let ready = self.events[at];
+    pub(super) fn handle_events(&mut self) {
+        for at in 0..self.core.scratch.events.len() {
+            let ready = self.core.scratch.events[at];
             match PollToken::decode(ready.token) {
                 PollToken::Port(id) => self.queue_accept(id),
                 PollToken::Conn(id) => self.handle_event(id, ready),
@@ -144,7 +150,7 @@ impl<B: Backend, A: App> Reactor<B, A> {
             };
             self.call_open(id, |protocol, cx| protocol.message(cx, message));
         }
-        let mut items = std::mem::take(&mut self.items);
+        let mut items = std::mem::take(&mut self.core.scratch.items);
         self.core.inbox.take(&mut items);
         for item in items.drain(..) {
             match item {
@@ -157,17 +163,17 @@ impl<B: Backend, A: App> Reactor<B, A> {
                 }
             }
         }
-        self.items = items;
+        self.core.scratch.items = items;
     }
 
     /// Fires the timers that are due and were armed before the turn.
     fn fire_timers(&mut self, seq_end: u64) {
-        let mut due = std::mem::take(&mut self.due);
+        let mut due = std::mem::take(&mut self.core.scratch.due);
         self.core.timers.take_due(self.core.now, seq_end, &mut due);
         for entry in due.drain(..) {
             self.fire(entry);
         }
-        self.due = due;
+        self.core.scratch.due = due;
         let (timers, conns) = (&mut self.core.timers, &self.core.conns);
         timers.sweep(|entry| match entry.due {
             Due::Conn(id) => conns.get(id).is_some_and(|conn| conn.alarm_at == entry.at),
@@ -216,6 +222,11 @@ impl<B: Backend, A: App> Reactor<B, A> {
             }
             Phase::Lingering => self.core.terminate(id, self.core.clean_end()),
             Phase::Terminated(_) => {}
+            // After a long turn, input may have arrived that the budget for reading has not reached.
+            Phase::Open if conn.should_read() => {
+                conn.since = now;
+                self.core.arm(id);
+            }
             Phase::Open => {
                 conn.since = now;
                 self.call(id, |protocol, cx| protocol.timed_out(cx));

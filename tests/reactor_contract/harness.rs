@@ -105,6 +105,13 @@ impl Acts {
     }
 }
 
+/// Runs a nested turn within the callback of a probe.
+pub fn run_nested_turn(cx: &mut Cx<'_, Log>, is_served: impl Fn(&Log, ConnId) -> bool) {
+    let depth = std::mem::take(&mut cx.app.depth);
+    cx.net.run_nested_turn(cx.app, is_served).expect("a poll");
+    cx.app.depth = depth;
+}
+
 /// Sends its input back.
 pub fn echo() -> Acts {
     Acts::default().data(|cx, data| cx.net.write(data))

@@ -6,6 +6,7 @@ mod clients;
 mod closing;
 mod flow;
 mod harness;
+mod long;
 mod slots;
 mod stepped;
 mod time;
@@ -68,6 +69,9 @@ in_every_environment! {
         only_input_restarts_the_idle_timeout
         a_connection_may_stay_open_after_a_timeout
         job_results_and_remote_calls_are_delivered;
+    long:
+        a_nested_turn_accepts_and_serves_other_connections
+        a_nested_turn_leaves_other_input_and_events_to_later_turns;
     clients:
         a_refused_attempt_is_reported_once
         failed_attempts_are_repeated_after_the_delay_of_the_factory
