@@ -1,7 +1,22 @@
-//! `maxmemory` and the options for what happens when it is reached, as in Redis.
+//! `maxmemory` and the options for what happens when it is reached, as in Redis. The defaults that depend on the
+//! memory of the process.
 
-use super::table::parse_bytes;
-use super::values::Values;
+use super::table::{self, parse_bytes};
+use super::values::{Origin, Values};
+
+/// The lowest derived default, in bytes.
+const DERIVED_BYTES_MIN: usize = 1 << 20;
+
+/// Limits an option that is not configured to `bytes`, unless its default is lower. Returns its value.
+pub(super) fn limit_default(values: &mut Values, name: &str, bytes: usize) -> usize {
+    let size = |text: &str| parse_bytes(text).unwrap_or_default() as usize;
+    if let Some((_, setting)) = table::find(name).filter(|_| !values.is_given(name)) {
+        let bytes = size(setting.default).min(bytes.max(DERIVED_BYTES_MIN));
+        let set = values.set(name, &bytes.to_string(), Origin::Default);
+        set.expect("the value is between the option's minimum and its default");
+    }
+    size(values.get(name))
+}
 
 /// The limit of the memory, and which keys are evicted when it is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,6 +86,33 @@ fn eviction(policy: &str) -> Option<Eviction> {
 mod tests {
     use super::super::table::EVICTION_POLICIES;
     use super::*;
+
+    #[test]
+    fn buffer_limits_follow_the_memory_unless_they_are_configured() {
+        let limits = |values: &mut Values, bytes| {
+            let mut options = super::super::Options::read(values).unwrap();
+            options.fit_to_memory(values, bytes);
+            [
+                options.request_bytes_max,
+                options.output_bytes_max,
+                options.client_memory_max,
+            ]
+            .map(|it| it >> 20)
+        };
+        let mut values = Values::default();
+        assert_eq!(limits(&mut values, 800 << 20), [100, 100, 200]);
+        assert_eq!(values.get("client-output-limit"), "104857600");
+        assert_eq!(limits(&mut values, 0), [1, 1, 1]);
+        assert_eq!(limits(&mut values, 8 << 30), [1024, 1024, 2048]);
+        assert_eq!(limits(&mut values, usize::MAX), [1024, 1024, 2048]);
+        values
+            .set("client-output-limit", "1gb", Origin::Flag)
+            .unwrap();
+        values
+            .set("maxmemory-clients", "0", Origin::Command)
+            .unwrap();
+        assert_eq!(limits(&mut values, 800 << 20), [100, 1024, 0]);
+    }
 
     #[test]
     fn every_policy_has_its_meaning() {

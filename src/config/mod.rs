@@ -288,6 +288,15 @@ impl Options {
         options.check_hosts().map(|()| options.with_peer_ports())
     }
 
+    /// Lowers the limits of client buffers that are not configured, for a process that may use `memory_bytes`. A buffer
+    /// grows by doubling and is copied when it is forwarded, so each may take only a small part.
+    pub fn fit_to_memory(&mut self, values: &mut Values, memory_bytes: usize) {
+        let mut limit = |name, divisor| memory::limit_default(values, name, memory_bytes / divisor);
+        self.request_bytes_max = limit("client-query-buffer-limit", 8);
+        self.output_bytes_max = limit("client-output-limit", 8);
+        self.client_memory_max = limit("maxmemory-clients", 4);
+    }
+
     /// The same options with the peer port in all addresses that have none: nodes are expected to use the same.
     fn with_peer_ports(self) -> Options {
         let complete = |address: Address| address.or_peer_port(self.peer_port);

@@ -104,7 +104,7 @@ pub struct Config {
     pub seed: u64,
     /// Clients for which the process has descriptors.
     pub clients_max: usize,
-    /// Bytes of memory that the process may use.
+    /// The memory that the process may use, in bytes; `usize::MAX`: unknown.
     pub memory_bytes_max: usize,
 }
 
@@ -348,6 +348,14 @@ impl Node {
         self
     }
 
+    /// Sets the memory that the process may use, from which the default limits of client buffers are derived.
+    pub fn with_memory_bytes_max(mut self, bytes_max: usize) -> Node {
+        self.config.memory_bytes_max = bytes_max;
+        let (values, options) = (self.config.values.clone(), self.config.options.clone());
+        self.apply_config(values, options);
+        self
+    }
+
     /// Accepts nodes of other machines, if they know one of these secrets.
     pub fn with_cluster_secrets(mut self, secrets: ClusterSecrets) -> Node {
         self.access.admission.secrets = Some(secrets);
@@ -413,6 +421,7 @@ impl Node {
             // Always valid: it is lower than the valid value before.
             let _ = values.set("maxclients", &clients_max.to_string(), Origin::Default);
         }
+        options.fit_to_memory(&mut values, self.config.memory_bytes_max);
         self.listeners.key_events = EventClasses::parse(&options.notify_keyspace_events);
         let has_short_threshold = options.slowlog_threshold_us.is_some_and(|us| us < 1_000);
         self.metrics.times_each = has_short_threshold || options.latency_threshold_ms.is_some();

@@ -1,10 +1,12 @@
-//! Memory and CPU time of this process, from /proc; 0 where that does not exist. Free space of a disk.
+//! Memory and CPU time of this process, from /proc; 0 where that does not exist. The memory that it may use. Free space
+//! of a disk.
 
 use std::alloc::System;
 use std::path::Path;
 use std::sync::OnceLock;
 
 use cap::Cap;
+use nix::sys::resource::{Resource, getrlimit};
 
 static ALLOCATOR: OnceLock<&'static Cap<System>> = OnceLock::new();
 
@@ -25,18 +27,54 @@ pub fn free_bytes(directory: &Path) -> Option<u64> {
     Some(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
+/// The memory that this process may use, in bytes: the least of the physical memory, the limits of its cgroup, and its
+/// resource limits. `usize::MAX` if none is known.
+pub fn memory_bytes_max() -> usize {
+    let read = |path: &Path| std::fs::read_to_string(path).ok();
+    let resources = [Resource::RLIMIT_AS, Resource::RLIMIT_DATA].map(getrlimit);
+    let resources = resources.into_iter().flatten();
+    let resources = resources.filter_map(|(soft, _)| usize::try_from(soft).ok());
+    let physical = Some(kib_in("/proc/meminfo", "MemTotal:") * 1024).filter(|&bytes| bytes > 0);
+    let limits = resources.chain(physical).chain(cgroup_bytes_max(&read));
+    limits.min().unwrap_or(usize::MAX)
+}
+
+/// The lowest memory limit of this process's cgroup and its ancestors, in version 1 or 2. A container may see its own
+/// group as the root, whatever its path is.
+fn cgroup_bytes_max(read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
+    let groups = read(Path::new("/proc/self/cgroup"))?;
+    let limits = groups.lines().filter_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
+        let (root, file) = match controllers {
+            "" => ("/sys/fs/cgroup", "memory.max"),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        let limit = |group| {
+            read(&Path::new(root).join(group).join(file))?
+                .trim()
+                .parse::<usize>()
+                .ok()
+        };
+        Path::new(group).ancestors().filter_map(limit).min()
+    });
+    limits.min()
+}
+
 /// Resident memory in bytes.
 pub fn resident_bytes() -> usize {
-    status_kib("VmRSS:") * 1024
+    kib_in("/proc/self/status", "VmRSS:") * 1024
 }
 
 /// Largest resident memory so far, in bytes.
 pub fn resident_peak_bytes() -> usize {
-    status_kib("VmHWM:") * 1024
+    kib_in("/proc/self/status", "VmHWM:") * 1024
 }
 
-fn status_kib(field: &str) -> usize {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+fn kib_in(file: &str, field: &str) -> usize {
+    let status = std::fs::read_to_string(file).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(field));
     let kib = line.and_then(|rest| rest.split_whitespace().next());
     kib.and_then(|kib| kib.parse().ok()).unwrap_or(0)
@@ -53,4 +91,37 @@ pub fn cpu_seconds() -> (f64, f64) {
         field.unwrap_or(0.0)
     };
     (ticks(11) / 100.0, ticks(12) / 100.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limit(groups: &str, files: &[(&str, &str)]) -> Option<usize> {
+        cgroup_bytes_max(&|path| match path.strip_prefix("/sys/fs/cgroup") {
+            Ok(path) => {
+                let file = files.iter().find(|(name, _)| Path::new(name) == path);
+                file.map(|(_, text)| format!("{text}\n"))
+            }
+            Err(_) => Some(groups.to_owned()),
+        })
+    }
+
+    #[test]
+    fn the_lowest_limit_of_a_cgroup_and_its_ancestors_counts() {
+        let files = [
+            ("a/b/c/memory.max", "max"),
+            ("a/b/memory.max", "900"),
+            ("a/memory.max", "700"),
+        ];
+        assert_eq!(limit("0::/a/b/c\n", &files), Some(700));
+        assert_eq!(limit("0::/other\n", &files), None);
+        assert_eq!(limit("0::/\n", &[("memory.max", "500")]), Some(500));
+        let files = [("memory/memory.limit_in_bytes", "300")];
+        assert_eq!(
+            limit("5:cpu:/\n4:blkio,memory:/docker/1\n0::/\n", &files),
+            Some(300)
+        );
+        assert_eq!(limit("5:cpu:/\n", &files), None);
+    }
 }

@@ -22,6 +22,7 @@ use crate::data::opening::{self, kernel_entropy};
 use crate::disk::real::Lock;
 use crate::node::Node;
 use crate::node::peers::secrets::ClusterSecrets;
+use crate::node::process::memory_bytes_max;
 use crate::reactor::Reactor;
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Backend;
@@ -221,6 +222,7 @@ fn create_node(values: Values, options: Options, seed: u64) -> Node {
     });
     let node = Node::new(values, options, seed)
         .with_clients_max(clients_max)
+        .with_memory_bytes_max(memory_bytes_max())
         .with_password_key(password_key)
         .with_token_keys(token_keys.unwrap_or_default())
         .with_users(users);

@@ -125,7 +125,7 @@ pub(super) fn random_elements(
         // The elements may repeat, so that there may be more than the collection has.
         Err(_) => {
             let count = usize::try_from(choice.count.unsigned_abs()).unwrap_or(usize::MAX);
-            if is_too_long(all, count) {
+            if is_too_long(all, count, reply.bytes_max()) {
                 return reply.error("ERR value is out of range");
             }
             begin(count, reply);
@@ -138,13 +138,13 @@ pub(super) fn random_elements(
 }
 
 /// Whether so many elements of average length need more memory than a reply may.
-fn is_too_long(all: View<'_>, count: usize) -> bool {
+fn is_too_long(all: View<'_>, count: usize, bytes_max: usize) -> bool {
     if count < ELEMENTS_UNCHECKED {
         return false;
     }
     let bytes = |(name, value): Element<'_>| name.len() + value.len() + ELEMENT_OVERHEAD;
     let total: usize = all.all().map(bytes).sum();
-    total.saturating_mul(count / all.len().max(1)) > REPLY_BYTES_MAX
+    total.saturating_mul(count / all.len().max(1)) > REPLY_BYTES_MAX.min(bytes_max)
 }
 
 /// `count` different numbers below `len` in increasing order (Floyd's algorithm; Bentley, Programming Pearls, 1987).

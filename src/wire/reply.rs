@@ -93,6 +93,11 @@ impl<'o> Reply<'o> {
         Reply { bytes_max, ..self }
     }
 
+    /// The limit of [`with_bytes_max`](Self::with_bytes_max).
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
     /// Lets long values be shared instead of copied. The caller inserts [`take_shared`](Self::take_shared) into the
     /// bytes of the buffer when it sends them.
     pub fn sharing(self) -> Self {
