@@ -18,7 +18,7 @@ use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{MAP_KEY, Map, ReplicaId, shard_name};
 
-use super::{handshake, links, snapshot_send, time};
+use super::{handshake, links, log_format, snapshot_send, time};
 
 /// Time between two attempts to write the identity.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -160,6 +160,7 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
     if *functions.libraries() != libraries {
         functions.replace(libraries);
     }
+    log_format::on_map(cx.app);
     time::on_map(cx);
     match old {
         Some(old) => handshake::on_map(cx, &old),

@@ -23,6 +23,7 @@
 //!   [`leader_transfer`]: leaders move to where the map wants them; [`users`]: ACL SETUSER and DELUSER;
 //!   [`functions`]: libraries of functions; [`changed_map`]: the replies.
 //! - [`time`]: the time by which keys expire; [`hash_seed`]: the order in which SCAN returns them.
+//! - [`log_format`]: when the log may have a later format.
 //! - [`health`]: the state of the cluster in the log.
 //! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
 
@@ -39,6 +40,7 @@ pub mod health;
 pub mod inbound;
 pub mod leader_transfer;
 pub mod links;
+pub mod log_format;
 pub mod membership;
 pub mod responses;
 pub mod route;
@@ -228,6 +230,7 @@ fn next_event(node: &mut Node, id: LinkId) -> Option<LinkEvent> {
 
 /// Sends everything that this turn has for other nodes.
 pub fn flush(cx: &mut Cx<'_, Node>) {
+    log_format::announce(cx);
     let (engine, Some(peers)) = (&mut cx.app.engine, &mut cx.app.peers) else {
         return;
     };

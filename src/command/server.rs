@@ -326,6 +326,9 @@ macro_rules! server_commands {
         ReplDeluser "repl|deluser" -3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "username [username ...]"
             "Between nodes: deletes users of the cluster.",
+        ReplFormat "repl|format" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
+            "version"
+            "Between nodes: the log entries that follow may need this version of the file format.",
         ReplForward "repl|forward" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "commands"
             "Between nodes: commands of clients for shards that the receiver leads.",

@@ -17,9 +17,12 @@ use super::Damage;
 
 /// Bytes of a header.
 pub const HEADER_BYTES: usize = 64;
-/// Version of the formats that this program writes: of the header and of all that follows it, down to the tags of
-/// operations. Any addition that an earlier release cannot read raises it; `tests/releases/formats.rs` checks that.
-pub const VERSION: u16 = 1;
+/// Latest version of the formats that this program reads: of the header and of all that follows it, down to the tags
+/// of operations. Any addition that an earlier release cannot read raises it; `tests/releases/formats.rs` checks that.
+/// Version 2 adds an operation to the log, so only segments have it.
+pub const VERSION: u16 = 2;
+/// The version that every release reads.
+pub const FIRST_VERSION: u16 = 1;
 /// Bytes of a salt.
 pub const SALT_BYTES: usize = 16;
 
@@ -49,6 +52,8 @@ impl Kind {
 pub struct Header {
     /// Kind of the file.
     pub kind: Kind,
+    /// Lowest version whose reader understands the file.
+    pub version: u16,
     /// Id of the encryption key; 0: not encrypted.
     pub key_id: u32,
     /// Salt of the file's own key.
@@ -71,8 +76,8 @@ impl Header {
         let mut bytes = [0; HEADER_BYTES];
         bytes[..7].copy_from_slice(MAGIC);
         bytes[7] = self.kind.letter();
-        bytes[8..10].copy_from_slice(&VERSION.to_le_bytes());
-        bytes[10..12].copy_from_slice(&VERSION.to_le_bytes());
+        bytes[8..10].copy_from_slice(&self.version.to_le_bytes());
+        bytes[10..12].copy_from_slice(&self.version.to_le_bytes());
         bytes[12..16].copy_from_slice(&self.key_id.to_le_bytes());
         bytes[16..32].copy_from_slice(&self.salt);
         bytes[32..40].copy_from_slice(&self.number.to_le_bytes());
@@ -103,6 +108,7 @@ impl Header {
         }
         Ok(Header {
             kind,
+            version: reader,
             key_id: u32_at(bytes, 12),
             salt: std::array::from_fn(|i| bytes[16 + i]),
             number: u64_at(bytes, 32),

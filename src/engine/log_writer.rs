@@ -32,6 +32,7 @@ use std::io;
 use crate::config::Sync;
 use crate::data::files::Files;
 use crate::disk::encryption::KEY_BYTES;
+use crate::disk::header::FIRST_VERSION;
 use crate::disk::wal::writer::{Synced, Wal};
 use crate::disk::wal::{ActiveKey, is_full};
 use crate::reactor::timer::Nanos;
@@ -109,6 +110,8 @@ pub struct LogWriter {
     pub segments: Segments,
     /// Until then the disk counts as impaired.
     impaired_until: Nanos,
+    /// Version of the format that the next records may need.
+    version: u16,
 }
 
 /// Records that wait to be written.
@@ -181,6 +184,7 @@ impl LogWriter {
             stats: LogStats::default(),
             segments: Segments::default(),
             impaired_until: 0,
+            version: FIRST_VERSION,
         }
     }
 
@@ -207,7 +211,19 @@ impl LogWriter {
             },
             segments,
             impaired_until: 0,
+            version: FIRST_VERSION,
         }
+    }
+
+    /// Version of the format that the next records may need.
+    pub fn version(&self) -> u16 {
+        self.version
+    }
+
+    /// Allows operations of this version of the format in all records that are not being written yet: the next one
+    /// starts a segment of this version, which earlier releases report as newer instead of damaged.
+    pub fn raise_version(&mut self, version: u16) {
+        self.version = self.version.max(version);
     }
 
     /// Whether the node keeps its data in memory only.
@@ -267,6 +283,8 @@ struct WriteJob {
     records: VecDeque<Record>,
     /// Whether to sync each record.
     sync: bool,
+    /// Version of the format that the records may need.
+    version: u16,
     recycle_below: u64,
     new_key: Option<Option<ActiveKey>>,
 }
@@ -292,6 +310,7 @@ impl WriteJob {
         let bytes: usize = bytes.sum();
         !self.sync
             && self.new_key.is_none()
+            && self.version <= wal.version()
             && self.recycle_below == 0
             && self.records.len() == 1
             && !self.records[0].is_vote
@@ -303,6 +322,7 @@ impl WriteJob {
         let mut left = self.records;
         let mut done = Vec::with_capacity(left.len());
         failpoint::reach(Point::RecordsTaken);
+        wal.raise_version(self.version);
         let mut error = self.new_key.and_then(|key| wal.set_key(key).err());
         let mut is_synced = false;
         while error.is_none()
@@ -390,6 +410,7 @@ impl<T: Default + 'static> Engine<T> {
         let job = WriteJob {
             records: std::mem::take(&mut log.queue.records),
             sync: log.sync == Sync::Always,
+            version: self.log.version,
             recycle_below: std::mem::take(&mut log.recycle_below),
             new_key: log.new_key.take(),
         };

@@ -25,7 +25,7 @@ use crate::disk::publish::is_temporary;
 use crate::disk::wal::replay::End;
 use crate::disk::wal::writer::Wal;
 use crate::disk::wal::{ActiveKey, is_full};
-use crate::disk::{DIRECTORY, Damage, FileInfo};
+use crate::disk::{DIRECTORY, Damage, FileInfo, header};
 use crate::reactor::timer::Nanos;
 use crate::shard::recovery::Recovery;
 use crate::shard::{SOLE_REPLICA, Shard};
@@ -136,6 +136,8 @@ struct Replayed {
 struct FirstRecord {
     files: Files,
     end: End,
+    /// Version of the format.
+    version: u16,
     payload: Vec<u8>,
     number: u64,
     last_indices: Vec<(u16, u64)>,
@@ -300,6 +302,7 @@ impl FirstRecord {
         let key = key.map(|(id, secret)| ActiveKey { id, secret });
         let disk = Arc::clone(&files.disk);
         let mut wal = Wal::open(disk, key, (files.entropy)(), &self.end, files.segment_bytes)?;
+        wal.raise_version(self.version);
         failpoint::reach(Point::LogOpened);
         let segment = wal.append(&self.payload, true)?;
         Ok((wal, segment))
@@ -443,6 +446,12 @@ impl<T: Default + 'static> Engine<T> {
             Ok(recovered) => recovered,
             Err(reason) => return self.fail(reason),
         };
+        // A member of a cluster keeps its format until all members read a later one.
+        let is_alone = |shard: &Recovery| shard.replica() == SOLE_REPLICA;
+        let version = match loading.options.is_standalone && recovered.iter().all(is_alone) {
+            true => header::VERSION,
+            false => replayed.end.version,
+        };
         let mut payload = Vec::new();
         let mut shards = Vec::with_capacity(recovered.len());
         for recovery in recovered {
@@ -462,10 +471,12 @@ impl<T: Default + 'static> Engine<T> {
         // Each start begins a segment, however little it holds: the size of whole files counts.
         let bytes = replayed.end.segments.iter().map(|segment| segment.bytes);
         self.log = LogWriter::new(files.clone(), sync, replayed.segments, bytes.sum());
+        self.log.raise_version(version);
         self.snapshots = Snapshots::new(files.clone(), &saved, &self.clock);
         self.write_first(FirstRecord {
             files,
             end: replayed.end,
+            version,
             payload,
             number,
             last_indices,

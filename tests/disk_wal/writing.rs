@@ -20,6 +20,30 @@ fn payload(number: usize, length: usize) -> Vec<u8> {
 }
 
 #[test]
+fn a_raised_version_starts_a_segment_and_outlasts_a_restart() {
+    let (_, disk) = disk();
+    let versions = |wal: &Wal| {
+        let version = |info: &wal::SegmentInfo| {
+            let mut start = [0; 12];
+            disk.read(&wal::segment_name(info.number), 0, &mut start)
+                .unwrap();
+            [start[8], start[10]]
+        };
+        wal.segments().iter().map(version).collect::<Vec<_>>()
+    };
+    let (_, mut wal) = reopen(&disk, 0, 4096);
+    for (number, version) in [1, 1, 2, 2, 1].into_iter().enumerate() {
+        wal.raise_version(version);
+        wal.append(&payload(number, 10), true).unwrap();
+    }
+    assert_eq!(versions(&wal), [[1, 1], [2, 2]]);
+    let (found, mut wal) = reopen(&disk, 0, 4096);
+    assert_eq!(found.len(), 5);
+    wal.append(b"after the restart", true).unwrap();
+    assert_eq!(versions(&wal), [[1, 1], [2, 2], [2, 2]]);
+}
+
+#[test]
 fn records_are_replayed_in_order_after_every_restart() {
     for key_id in [0, 1] {
         let (_, disk) = disk();

@@ -71,6 +71,7 @@ impl SnapshotWriter {
         }
         let header = Header {
             kind: header::Kind::Snapshot,
+            version: header::FIRST_VERSION,
             key_id: key.map_or(0, |(id, _)| id),
             salt,
             number,

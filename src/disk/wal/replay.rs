@@ -4,6 +4,7 @@
 //! one segment in memory at a time.
 
 use super::super::encryption::KeyLookup;
+use super::super::header::FIRST_VERSION;
 use super::super::{Damage, Disk};
 use super::SegmentInfo;
 use super::segment::{self, OnRecord, Segment};
@@ -27,6 +28,8 @@ pub struct End {
     pub sequence: u64,
     /// The torn record at the end, if there is one.
     pub torn: Option<Torn>,
+    /// Version of the format of the last segment. No earlier segment has a higher one.
+    pub version: u16,
     /// Checksum of the last record.
     pub(super) chain: u32,
     /// Offset where the last segment ends.
@@ -50,6 +53,7 @@ pub fn replay(
         segments: segments.iter().map(info).collect(),
         sequence: 1,
         torn: None,
+        version: segments.last().map_or(FIRST_VERSION, |last| last.version),
         chain: 0,
         offset: 0,
         confirmed: 0,

@@ -20,6 +20,8 @@ pub(super) struct Segment {
     pub(super) file: String,
     pub(super) bytes: u64,
     pub(super) key_id: u32,
+    /// Version of its format.
+    pub(super) version: u16,
     pub(super) codec: Codec,
     /// Contents of the open record; `None` if the key is missing, so that no record can be decrypted.
     pub(super) open: Option<OpenRecord>,
@@ -104,6 +106,7 @@ impl Segment {
         Ok(Segment {
             bytes,
             key_id: header.key_id,
+            version: header.version,
             codec,
             open,
             chain: head.chain,

@@ -61,6 +61,8 @@ pub struct Wal {
     disk: Arc<dyn Disk>,
     key: Option<ActiveKey>,
     entropy: Entropy,
+    /// Version of the format of new segments.
+    version: u16,
     segment_bytes: u64,
     preallocated: Pool,
     /// All segments, in order.
@@ -109,6 +111,7 @@ impl Wal {
             disk,
             key,
             entropy,
+            version: end.version,
             segment_bytes,
             preallocated,
             segments: end.segments.clone(),
@@ -256,6 +259,19 @@ impl Wal {
             .map_err(|error| self.fail_unless_full(error))
     }
 
+    /// Version of the format of the next record.
+    pub fn version(&self) -> u16 {
+        self.version
+    }
+
+    /// Writes all later records to segments of at least this version. If it is higher than before, the next append
+    /// starts a segment.
+    pub fn raise_version(&mut self, version: u16) {
+        if version > self.version {
+            (self.version, self.current) = (version, None);
+        }
+    }
+
     /// The segments, in order.
     pub fn segments(&self) -> &[SegmentInfo] {
         &self.segments
@@ -391,6 +407,7 @@ impl Wal {
         let number = self.newest() + 1;
         let header = Header {
             kind: FileKind::Segment,
+            version: self.version,
             key_id: self.key_id(),
             salt,
             number,

@@ -79,6 +79,8 @@ pub struct Announced {
     pub listening: Listening,
     /// Whether the disk of this node is impaired.
     pub is_impaired: bool,
+    /// The version of the format that this node's log entries may need.
+    pub log_format: u16,
 }
 
 /// What is to be sent, apart from the requests of this turn.
@@ -180,6 +182,11 @@ impl Link {
     /// Whether the handshake is complete.
     pub fn is_ready(&self) -> bool {
         self.conn.is_some() && self.identity().is_some()
+    }
+
+    /// Whether the node at the other end has at least this version of the protocol.
+    pub fn speaks(&self, version: u32) -> bool {
+        self.identity().is_some_and(|it| it.version >= version)
     }
 
     /// Adds a Raft message, to be sent at the end of the turn. Returns false if it was dropped.

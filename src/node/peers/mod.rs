@@ -63,6 +63,8 @@ pub const KEPT_REPLIES_VERSION: u32 = 10;
 const SORT_VERSION: u32 = 10;
 /// The first version whose nodes know fields that expire.
 const FIELD_EXPIRY_VERSION: u32 = 10;
+/// The first version whose nodes read logs of format 2.
+pub const LOG_FORMAT_2_VERSION: u32 = 11;
 
 /// Whether the command gives fields of a hash an expiry, or may do so.
 fn sets_field_expiry(spec: &CommandSpec, args: Args<'_>) -> bool {
