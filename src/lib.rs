@@ -22,7 +22,7 @@
 //!  L2   command/  script/  tls/      the command table; arguments <-> commands <-> log records; Lua; certificates
 //!  L1   reactor/  wire/  disk/  slot the event loop; the text protocol; files; key -> slot -> shard
 //!  L0   named  shared  config       enums with names; long values without copies; options, defaults and limits;
-//!       testing/                     failpoints for tests
+//!       pulse  testing/              a callback from within long computations; failpoints for tests
 //! ```
 
 // L0
@@ -31,6 +31,8 @@
 pub mod named;
 #[doc(hidden)]
 pub mod config;
+#[doc(hidden)]
+pub mod pulse;
 #[doc(hidden)]
 pub mod shared;
 #[doc(hidden)]

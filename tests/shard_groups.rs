@@ -330,6 +330,33 @@ impl World {
 }
 
 #[test]
+fn silent_replicas_cause_no_election_while_their_nodes_are_reported_busy() {
+    for is_leader_busy in [true, false] {
+        let mut world = World::new(1, 0);
+        world.elect();
+        world.run_for(1_000);
+        let (leader, terms) = (world.leader().unwrap(), world.leaders.clone());
+        let (busy, others): (Vec<u64>, Vec<u64>) =
+            (1..=NODES).partition(|&node| (node == leader) == is_leader_busy);
+        busy.iter().for_each(|&node| world.kill(node));
+        for _ in 0..50 {
+            for other in &others {
+                let shard = &mut world.replicas.get_mut(other).unwrap().shard;
+                busy.iter().for_each(|&node| shard.on_busy(node as u32));
+            }
+            world.run_for(TICK_MS);
+        }
+        assert_eq!((world.leader(), &world.leaders), (Some(leader), &terms));
+        world.run_for(5_000);
+        assert_ne!(
+            world.leader(),
+            Some(leader),
+            "without reports, silence is a failure"
+        );
+    }
+}
+
+#[test]
 fn leader_is_elected_within_2_s_and_replaced_within_1500_ms() {
     for seed in 0..20 {
         let mut world = World::new(seed, 0);

@@ -36,6 +36,8 @@ pub struct Node {
     is_member: bool,
     /// Whether it should get requests: it is not about to stop, for example.
     is_ready: bool,
+    /// Whether it is busy with long commands, according to the last report of any node.
+    pub is_busy: bool,
     /// Slots that it leads.
     slots: usize,
     avoided_until: Nanos,
@@ -52,6 +54,7 @@ impl Node {
             health: Health::Unknown,
             is_member: true,
             is_ready: true,
+            is_busy: false,
             slots: 0,
             avoided_until: 0,
             load: BTreeMap::new(),
@@ -230,6 +233,7 @@ impl Nodes {
             });
             if let Some(node) = node {
                 is_member[node] = true;
+                self.list[node].is_busy = member.get("is_busy") == Some(&"1");
                 let load = member.iter().filter(|(name, _)| !name.starts_with("is_"));
                 let load = load.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
                 self.list[node].load = load.collect();

@@ -11,7 +11,7 @@ use super::balancer::{Balancer, Message};
 
 /// Time between two questions.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A node that is silent for so long is not used any more.
+/// A node that is silent for so long is not used any more, unless the others report that it is busy.
 const SILENCE: Duration = Duration::from_secs(3);
 /// The state of the node and its cluster, and the leaders of all slots.
 const QUESTIONS: &[u8] = b"INFO SERVER NODES\r\nCLUSTER SLOTS\r\n";
@@ -50,9 +50,14 @@ impl Protocol<Balancer> for Watch {
             }
         }
         if let [info, slots] = &self.replies[..] {
-            let info = info.text().unwrap_or_default();
-            let found = cx.app.nodes.on_report(self.node, info, slots);
-            found.into_iter().for_each(|node| watch(cx, node));
+            // A node that runs a long script is alive, and its last report stays valid.
+            let is_busy =
+                |reply: &Value| matches!(reply, Value::Error(text) if text.starts_with(b"BUSY "));
+            if !is_busy(info) && !is_busy(slots) {
+                let info = info.text().unwrap_or_default();
+                let found = cx.app.nodes.on_report(self.node, info, slots);
+                found.into_iter().for_each(|node| watch(cx, node));
+            }
             self.replies.clear();
             let id = cx.net.id();
             cx.net
@@ -66,6 +71,9 @@ impl Protocol<Balancer> for Watch {
 
     /// The process of the node, or its machine, does not work, but its connections exist.
     fn timed_out(&mut self, cx: &mut Cx<'_, Balancer>) {
+        if cx.app.nodes.get(self.node).is_busy {
+            return;
+        }
         let upstreams = cx.app.upstreams.iter();
         let own = upstreams.filter(|(_, upstream)| upstream.node == self.node);
         own.filter_map(|(_, upstream)| upstream.conn)

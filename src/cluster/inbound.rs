@@ -87,6 +87,9 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let Some(from) = sender(ctx).filter(|_| !super::is_removed(ctx.node)) else {
         return Flow::Continue;
     };
+    if let Some(peers) = &mut ctx.node.peers {
+        peers.busy.remove(&from);
+    }
     let mut rest = args.at(2);
     while !rest.is_empty() {
         let (shard, message, used) = match peer::decode(rest) {

@@ -88,7 +88,8 @@ fn next(node: &Node, map: &Map, lag_max: u64) -> Option<(u16, u64)> {
     let peers = node.peers.as_ref()?;
     let can_lead = |id: &u64| {
         let node = ReplicaId(*id).node();
-        !peers.transfers.is_impaired(node) && peers.is_reachable(node)
+        let is_busy = peers.busy.contains_key(&node);
+        !peers.transfers.is_impaired(node) && peers.is_reachable(node) && !is_busy
     };
     node.engine.keyspace.replicas().find_map(|shard| {
         let placement = map.placement(shard.number())?;

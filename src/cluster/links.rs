@@ -31,12 +31,12 @@ use std::time::Duration;
 
 use crate::config::Options;
 use crate::config::address::{self, Address};
-use crate::node::peers::Peers;
 use crate::node::peers::handshake::{
     Identity, Initiator, NO_NODE, Progress, REMOTE_WITHOUT_SECRET, REMOVED, is_same_machine,
 };
 use crate::node::peers::link::{AHEAD_BYTES_MAX, Announced, Failures, Link, LinkEvent, LinkTicks};
 use crate::node::peers::links::LinkId;
+use crate::node::peers::{BUSY_VERSION, Peers};
 use crate::node::{Lifecycle, Node};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnectorId;
@@ -403,6 +403,9 @@ impl LinkProtocol {
                 link.failures = Failures::default();
                 failpoint::reach(Point::LinkEstablished);
                 link.events.push_back(LinkEvent::Ready);
+                if link.speaks(BUSY_VERSION) {
+                    cx.net.set_keepalive(cx.net.id(), b"REPL BUSY\r\n");
+                }
                 // Before any vote: see `clocks`.
                 let wall_ms = cx.net.wall_ms();
                 let load = cx.app.metrics.history.latest();

@@ -23,6 +23,7 @@
 //!   [`leader_transfer`]: leaders move to where the map wants them; [`users`]: ACL SETUSER and DELUSER;
 //!   [`functions`]: libraries of functions; [`changed_map`]: the replies.
 //! - [`time`]: the time by which keys expire; [`hash_seed`]: the order in which SCAN returns them.
+//! - [`busy`]: keep-alives during long commands.
 //! - [`log_format`]: when the log may have a later format.
 //! - [`health`]: the state of the cluster in the log.
 //! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
@@ -31,6 +32,7 @@ pub mod apply_map;
 pub mod blocking;
 pub mod bootstrap;
 pub mod broadcast;
+pub mod busy;
 pub mod changed_map;
 pub mod forward;
 pub mod functions;
@@ -120,6 +122,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     blocking::tick(cx);
     // Timeouts and messages below must not overtake what has already arrived.
     process_link_events(cx);
+    busy::tick(cx);
     time::tick(cx);
     let clocks = cx.app.engine.clocks(cx.net.clock());
     if !is_removed(cx.app) {

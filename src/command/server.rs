@@ -311,6 +311,9 @@ macro_rules! server_commands {
         ReplBootstrap "repl|bootstrap" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "seed-and-map"
             "Between nodes: the hash seed of the cluster and its first map, sent to the members of a new cluster.",
+        ReplBusy "repl|busy" 2 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
+            ""
+            "Between nodes: a keep-alive of a node that is busy with long commands.",
         ReplCancel "repl|cancel" 4 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "shard epoch"
             "Between nodes: the membership change of a shard is cancelled because the new replica is unreachable.",

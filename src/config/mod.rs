@@ -155,6 +155,8 @@ pub struct Options {
     pub notify_keyspace_events: String,
     /// Whether a client is disconnected if the outcome of its write is unknown; otherwise it gets an error.
     pub disconnects_if_unknown: bool,
+    /// Limits of long commands.
+    pub busy: BusyOptions,
     /// Run time from which a command is added to the slow log, in microseconds; `None`: never.
     pub slowlog_threshold_us: Option<u64>,
     /// Maximum number of slow log entries.
@@ -165,6 +167,22 @@ pub struct Options {
     pub shutdown_timeout: Duration,
     /// The SQL engine.
     pub sql: SqlOptions,
+}
+
+/// Limits of long commands.
+#[derive(Debug, Clone, Copy)]
+pub struct BusyOptions {
+    /// Length of a turn at which a member of a cluster stops sending keep-alives.
+    pub keepalive_limit: Duration,
+}
+
+impl BusyOptions {
+    fn read(values: &Values) -> BusyOptions {
+        let time = |name| Duration::from_millis(values.get(name).parse().unwrap_or_default());
+        BusyOptions {
+            keepalive_limit: time("keepalive-limit"),
+        }
+    }
 }
 
 /// Options of the SQL engine.
@@ -231,7 +249,6 @@ impl Options {
         let data = data_directory(values)?;
         let cluster = parse_cluster(values.get("cluster")).map_err(|reason| ("cluster", reason))?;
         let join = parse_join(values.get("join"), &cluster).map_err(|reason| ("join", reason))?;
-        let seed = values.get("seed");
         let options = Options {
             peer_port: Some(unsigned("peer-port") as u16).filter(|&port| port > 0),
             http_port: http_port(values, &bind),
@@ -259,7 +276,7 @@ impl Options {
             cluster_secret_file: path("cluster-secret-file").map(PathBuf::from),
             tls: tls_files(values)?,
             replicas: unsigned("replicas") as u8,
-            seed: (!seed.is_empty()).then(|| unsigned("seed")),
+            seed: values.get("seed").parse().ok(),
             clients_max: unsigned("maxclients") as usize,
             clients_per_address_max: unsigned("maxclients-per-address") as usize,
             auth_timeout: seconds("auth-timeout"),
@@ -279,6 +296,7 @@ impl Options {
             },
             notify_keyspace_events: values.get("notify-keyspace-events").to_owned(),
             disconnects_if_unknown: values.get("unknown-outcome") == "disconnect",
+            busy: BusyOptions::read(values),
             slowlog_threshold_us: u64::try_from(integer("slowlog-log-slower-than")).ok(),
             slowlog_len_max: unsigned("slowlog-max-len") as usize,
             latency_threshold_ms: Some(unsigned("latency-monitor-threshold")).filter(|&ms| ms > 0),

@@ -54,6 +54,8 @@ const SYNC_NANOS_MAX: Nanos = 50_000_000;
 const OFFLOAD_NANOS: Nanos = 1_000_000_000;
 /// A write or sync that takes longer delays clients more than a change of leader does.
 const IMPAIRED_NANOS_MIN: Nanos = SECOND_NANOS;
+/// If the ticks pause for longer, the node was busy and could not take the result of a write.
+const TICK_GAP_NANOS_MAX: Nanos = SECOND_NANOS / 2;
 /// What a long record may take in addition, for each byte: 50 ms for a MiB.
 const IMPAIRED_NANOS_PER_BYTE: Nanos = 50;
 /// How long a disk counts as impaired after it was last full or slow, so that leaders do not move to and fro.
@@ -110,6 +112,8 @@ pub struct LogWriter {
     pub segments: Segments,
     /// Until then the disk counts as impaired.
     impaired_until: Nanos,
+    /// When the disk was last checked, and since when that has happened without a pause.
+    checked: (Nanos, Nanos),
     /// Version of the format that the next records may need.
     version: u16,
 }
@@ -184,6 +188,7 @@ impl LogWriter {
             stats: LogStats::default(),
             segments: Segments::default(),
             impaired_until: 0,
+            checked: (0, 0),
             version: FIRST_VERSION,
         }
     }
@@ -211,6 +216,7 @@ impl LogWriter {
             },
             segments,
             impaired_until: 0,
+            checked: (0, 0),
             version: FIRST_VERSION,
         }
     }
@@ -494,7 +500,12 @@ impl<T: Default + 'static> Engine<T> {
         let syncing = (self.log.log.as_ref()).and_then(|log| log.background_sync.running_since);
         let queued_bytes = self.log.queued_bytes() as Nanos;
         let allowed = IMPAIRED_NANOS_MIN + queued_bytes * IMPAIRED_NANOS_PER_BYTE;
-        let is_late = |since: Nanos| now.saturating_sub(since) > allowed;
+        let (last, mut steady_since) = self.log.checked;
+        if now.saturating_sub(last) > TICK_GAP_NANOS_MAX {
+            steady_since = now;
+        }
+        self.log.checked = (now, steady_since);
+        let is_late = |since: Nanos| now.saturating_sub(since.max(steady_since)) > allowed;
         if self.log.is_full() || writing.into_iter().chain(syncing).any(is_late) {
             self.log.impaired_until = now + RECOVERY_NANOS;
         }

@@ -60,7 +60,18 @@ pub(super) struct Scratch<A: App> {
     pub(super) items: Vec<Item<A>>,
 }
 
+/// The keep-alives of long turns.
+pub(super) struct Keepalives {
+    pub(super) messages: Vec<(ConnId, &'static [u8])>,
+    /// Length of a turn at which they end.
+    pub(super) limit: Nanos,
+    /// When the current turn began; a nested turn does not change it.
+    pub(super) turn_started: Nanos,
+    pub(super) sent_at: Nanos,
+}
+
 pub(super) struct Core<A: App> {
+    pub(super) keepalives: Keepalives,
     pub(super) scratch: Scratch<A>,
     /// A nested turn has polled, and may have consumed the wake-up for an item in the inbox.
     pub(super) may_have_missed_wake: bool,
@@ -119,6 +130,12 @@ pub(super) struct Core<A: App> {
 impl<A: App> Core<A> {
     pub(super) fn new(limits: Limits, inbox: Arc<Inbox<A>>) -> Self {
         Core {
+            keepalives: Keepalives {
+                messages: Vec::new(),
+                limit: NEVER,
+                turn_started: 0,
+                sent_at: 0,
+            },
             scratch: Scratch {
                 read_buffer: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
                 plaintext: Vec::new(),

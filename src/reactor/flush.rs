@@ -12,6 +12,7 @@ use super::app::App;
 use super::backend::Lane;
 use super::conn::{Congestion, Conn, End, Phase};
 use super::id::ConnId;
+use super::net::Net;
 use super::protocol::Reason;
 
 impl<A: App> Turn<'_, A> {
@@ -44,55 +45,15 @@ impl<A: App> Turn<'_, A> {
         }
         match is_encrypted {
             true => {
-                self.write_encrypted(id);
+                self.net().write_encrypted(id);
                 let conn = self.core.conns.get_mut(id);
                 if conn.is_some_and(Conn::end_transport) {
-                    self.write_encrypted(id);
+                    self.net().write_encrypted(id);
                 }
             }
-            false => self.write_out(id),
+            false => self.net().write_out(id),
         }
         self.after_write(id);
-    }
-
-    /// Writes until the socket is full, the limit per turn is reached or all output is sent.
-    fn write_out(&mut self, id: ConnId) {
-        let mut left = self.core.limits.write_bytes_per_connection;
-        loop {
-            let Some(conn) = self.core.conns.get_mut(id) else {
-                return;
-            };
-            let piece = conn.output.next(left);
-            if piece.is_empty() || !conn.writable || conn.is_terminated() {
-                return;
-            }
-            self.core.stats.writes += 1;
-            let requested = piece.len();
-            match self.backend.write(conn.raw, piece) {
-                Ok(n) => {
-                    conn.writable = n == requested;
-                    conn.output.advance(n, &mut self.core.buffers);
-                    if conn.phase == Phase::Closing {
-                        conn.since = self.core.now;
-                    }
-                    left -= n;
-                    self.core.stats.bytes_written += n as u64;
-                }
-                Err(error) => self.on_write_error(id, error.kind()),
-            }
-        }
-    }
-
-    pub(super) fn on_write_error(&mut self, id: ConnId, kind: ErrorKind) {
-        match kind {
-            ErrorKind::WouldBlock => {
-                if let Some(conn) = self.core.conns.get_mut(id) {
-                    conn.writable = false;
-                }
-            }
-            ErrorKind::Interrupted => {}
-            kind => self.core.terminate(id, Reason::Lost(kind)),
-        }
     }
 
     /// Schedules the next flush, or resumes the producer if enough output was sent.
@@ -140,6 +101,48 @@ impl<A: App> Turn<'_, A> {
             conn.since = self.core.now;
             self.core.arm(id);
             self.core.enqueue(id);
+        }
+    }
+}
+
+impl<A: App> Net<'_, A> {
+    /// Writes until the socket is full, the limit per turn is reached or all output is sent.
+    pub(super) fn write_out(&mut self, id: ConnId) {
+        let mut left = self.core.limits.write_bytes_per_connection;
+        loop {
+            let Some(conn) = self.core.conns.get_mut(id) else {
+                return;
+            };
+            let piece = conn.output.next(left);
+            if piece.is_empty() || !conn.writable || conn.is_terminated() {
+                return;
+            }
+            self.core.stats.writes += 1;
+            let requested = piece.len();
+            match self.backend.write(conn.raw, piece) {
+                Ok(n) => {
+                    conn.writable = n == requested;
+                    conn.output.advance(n, &mut self.core.buffers);
+                    if conn.phase == Phase::Closing {
+                        conn.since = self.core.now;
+                    }
+                    left -= n;
+                    self.core.stats.bytes_written += n as u64;
+                }
+                Err(error) => self.on_write_error(id, error.kind()),
+            }
+        }
+    }
+
+    pub(super) fn on_write_error(&mut self, id: ConnId, kind: ErrorKind) {
+        match kind {
+            ErrorKind::WouldBlock => {
+                if let Some(conn) = self.core.conns.get_mut(id) {
+                    conn.writable = false;
+                }
+            }
+            ErrorKind::Interrupted => {}
+            kind => self.core.terminate(id, Reason::Lost(kind)),
         }
     }
 }

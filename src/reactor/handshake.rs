@@ -10,6 +10,7 @@ use super::Turn;
 use super::app::App;
 use super::conn::{Origin, Phase};
 use super::id::{ConnId, PortId};
+use super::net::Net;
 use super::protocol::Reason;
 use super::timer::after_ms;
 use super::transport::{Socket, TlsError, Transport};
@@ -149,7 +150,9 @@ impl<A: App> Turn<'_, A> {
         }
         self.core.terminate(id, Reason::Tls(error));
     }
+}
 
+impl<A: App> Net<'_, A> {
     /// Encrypts and writes output until the socket is full, the limit per turn is reached or all output is sent.
     pub(super) fn write_encrypted(&mut self, id: ConnId) {
         let mut left = self.core.limits.write_bytes_per_connection;

@@ -62,7 +62,8 @@
 //!
 //! # Long callbacks
 //!
-//! A callback that takes seconds can serve other connections meanwhile, with [`Net::run_nested_turn`].
+//! A callback that takes seconds can serve other connections meanwhile, with [`Net::run_nested_turn`]. Peers that
+//! would take a silent process for dead can be sent keep-alives: see [`Net::set_keepalive`].
 //!
 //! # Invariants
 //!
@@ -85,7 +86,7 @@
 //! - [`policy`]: limits, timeouts and throttling for the connections of any factory.
 //! - [`transport`] and `handshake`: encrypted connections.
 //! - `core`, `conn`, `output`: the state. `port`, `connector`, `input`, `flush`, `close`: the phases of a turn.
-//! - `nested`: turns within a callback.
+//! - `nested`: turns within a callback; `keepalive`: messages during a long turn.
 //!
 //! Deliberately absent: a global reactor (tests run several), `Deferred`s and futures, UDP, processes, signals (a
 //! thread that waits for them uses [`Remote`]).
@@ -117,6 +118,7 @@ mod flush;
 mod handshake;
 pub mod id;
 mod input;
+mod keepalive;
 pub mod limits;
 pub mod line;
 pub mod mio_backend;
@@ -183,6 +185,7 @@ impl<B: Backend, A: App> Reactor<B, A> {
     pub fn with<R>(&mut self, call: impl FnOnce(&mut Cx<'_, A>) -> R) -> R {
         let mut turn = self.borrow_parts();
         turn.read_clocks();
+        turn.core.keepalives.turn_started = turn.core.now;
         call(&mut turn.cx(ConnId::NONE))
     }
 

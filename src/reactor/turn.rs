@@ -19,6 +19,7 @@ impl<A: App> Turn<'_, A> {
         self.poll(wait)?;
         self.core.may_have_missed_wake = false;
         let started = self.core.now;
+        self.core.keepalives.turn_started = started;
         self.core.due = self.core.due.min(self.core.now);
         let timers_end = self.core.timers.next_seq();
 
@@ -100,6 +101,7 @@ impl<A: App> Turn<'_, A> {
         if let Some(conn) = self.core.conns.get_mut(id) {
             conn.protocol = Some(protocol);
         }
+        self.net().keep_alive();
     }
 
     /// Same as [`call`](Self::call), but only if the connection is open.

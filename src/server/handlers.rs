@@ -1,6 +1,6 @@
 //! The handler of each command. Its type limits what the command can do.
 
-use crate::cluster::{handshake, inbound, log_format, serve, snapshot_receive};
+use crate::cluster::{busy, handshake, inbound, log_format, serve, snapshot_receive};
 use crate::command::id::CommandId;
 use crate::command::id::ServerCommandId;
 use crate::command::spec::{CommandSpec, flag};
@@ -227,6 +227,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ReplOpen => Peer(inbound::open),
         Id::ReplPart => Peer(inbound::part),
         Id::ReplClock => Peer(inbound::clock),
+        Id::ReplBusy => Peer(busy::receive),
         Id::ReplFormat => Peer(log_format::receive),
         Id::ReplRaft => Peer(inbound::messages),
         Id::ReplForward => Peer(|ctx, args| serve::requests(ctx, args, handle)),

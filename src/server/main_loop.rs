@@ -52,7 +52,7 @@ fn run(cx: &mut Cx<'_, Node>) {
     cluster::process_link_events(cx);
     leader_transfer::advance(cx.app);
     loop {
-        while let Some(event) = cx.app.engine.poll(cx.net.clock()) {
+        while let Some(event) = poll(cx) {
             // Entries of an earlier leader precede the units that an event may run.
             notifications::report_committed(cx.app, &mut cx.net);
             process(cx, event);
@@ -83,6 +83,12 @@ fn continue_blocked(cx: &mut Cx<'_, Node>) -> bool {
     }
     blocking::serve(cx.app, &mut cx.net);
     has_ready || !due.is_empty()
+}
+
+/// The next event of the engine, which may apply or undo long entries meanwhile.
+fn poll(cx: &mut Cx<'_, Node>) -> Option<Event<Held>> {
+    let now = cx.net.clock();
+    cx.net.keep_alive_during(|| cx.app.engine.poll(now))
 }
 
 fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {

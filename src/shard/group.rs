@@ -22,6 +22,8 @@
 //! promised a leader not to vote, and that promise is not persisted. Election timeouts differ by the replica's rank in
 //! its group instead of by chance, so that two candidates do not collide again and again, and nothing here is random.
 
+mod busy;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
@@ -49,7 +51,6 @@ const HEARTBEAT_TICKS: usize = 2;
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 /// Append messages in flight to one follower.
 const INFLIGHT_MAX: usize = 64;
-
 /// How long entries are kept for a follower that is away, in ticks. Most restarts take less.
 const SILENT_TICKS_MAX: usize = 300;
 

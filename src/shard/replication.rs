@@ -113,6 +113,12 @@ impl Shard {
         }
     }
 
+    /// Excuses the silence of a busy node during the next tick: its followers do not approach an election, and its
+    /// leaders count it as active.
+    pub fn on_busy(&mut self, node: u32) {
+        self.group.on_busy(node);
+    }
+
     /// Processes a raft message from the node `from`.
     ///
     /// # Errors

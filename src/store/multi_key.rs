@@ -12,6 +12,7 @@ use crate::command::data::Pop;
 use crate::command::op::{Encoding, ValueType};
 use crate::command::operands::End;
 use crate::command::operands::{Page, SortedRange, score_bytes, score_of};
+use crate::pulse;
 use crate::wire::reply::Reply;
 
 /// Members with their scores. Those of a set have the score 1.
@@ -72,6 +73,7 @@ pub fn combine<'e>(
         SetOperator::Union => {
             let mut found = BTreeMap::new();
             for (member, score) in order.iter().copied().flat_map(all) {
+                pulse::tick(1);
                 let sum = found.entry(member).or_insert(None::<f64>);
                 *sum = Some(sum.map_or(score, |sum| combine.aggregate.of(sum, score)));
             }
@@ -101,7 +103,11 @@ pub fn combine<'e>(
         }
     };
     if combine.is_sorted {
-        found.sort_by_cached_key(|(member, score)| (score_bytes(*score), *member));
+        // No two members are equal.
+        found.sort_unstable_by(|(a, a_score), (b, b_score)| {
+            pulse::tick(1);
+            (score_bytes(*a_score), a).cmp(&(score_bytes(*b_score), b))
+        });
     }
     Ok(found)
 }
@@ -133,6 +139,7 @@ pub fn to_value(members: &Members<'_>, is_sorted: bool) -> (Encoding, Vec<u8>) {
     };
     let mut flat = Vec::new();
     for (member, score) in members {
+        pulse::tick_bytes(member.len());
         match is_sorted {
             true => push_scored(&mut flat, *score, member),
             false => records::push(&mut flat, &[member]),

@@ -9,6 +9,7 @@ use crate::command::operands::Page;
 use crate::command::parse::{as_c_string, double};
 use crate::command::sort::{Pattern, Sort};
 use crate::config::VALUE_BYTES_MAX;
+use crate::pulse;
 use crate::wire::reply::Reply;
 
 const NOT_NUMBERS: &str = "ERR One or more scores can't be converted into double";
@@ -110,9 +111,12 @@ fn ordered<K>(
     is_reversed: bool,
     compare: impl Fn(&K, &K) -> Ordering,
 ) -> Vec<&[u8]> {
-    elements.sort_by(|(a, _), (b, _)| match is_reversed {
-        true => compare(b, a),
-        false => compare(a, b),
+    elements.sort_by(|(a, _), (b, _)| {
+        pulse::tick(1);
+        match is_reversed {
+            true => compare(b, a),
+            false => compare(a, b),
+        }
     });
     elements.into_iter().map(|(_, element)| element).collect()
 }

@@ -21,9 +21,12 @@ use std::sync::Arc;
 use prefetch_index::prefetch_index;
 
 use super::records::{self, Parts, Records};
+use crate::pulse;
 
 /// A leaf with more than one record splits when it gets longer.
 const LEAF_BYTES_MAX: usize = 2048;
+/// The work of reading a leaf, for [`pulse`].
+const LEAF_UNITS: usize = 4;
 const CHILDREN_MAX: usize = 64;
 /// Bytes that each record takes besides its own, estimated: free capacity, and its share of the nodes.
 const OVERHEAD_DIVISOR: usize = 6;
@@ -156,6 +159,7 @@ impl Tree {
 
     /// The leaf with record number `index`, and the number of its first record.
     pub(super) fn leaf(&self, index: usize) -> (usize, Records<'_>) {
+        pulse::tick(LEAF_UNITS);
         let Some(mut child) = self.root.as_ref() else {
             return (0, Records(&[]));
         };
@@ -184,6 +188,7 @@ impl Tree {
         first: Option<u64>,
         before: &dyn Fn(&[u8]) -> bool,
     ) -> (usize, Option<&[u8]>) {
+        pulse::tick(1);
         let is_before = |child: &Child| match first {
             Some(first) if child.first != first => child.first < first,
             _ => before(child.first_record()),
@@ -229,6 +234,7 @@ impl Tree {
 
     /// Replaces one record or none.
     fn put(&mut self, old: Range<usize>, record: Parts<'_>) {
+        pulse::tick_bytes(records::len(record));
         let root = self
             .root
             .get_or_insert_with(|| Child::new(Node::Leaf(Vec::new())));
@@ -274,6 +280,7 @@ impl Tree {
 
     /// Removes records.
     pub(super) fn remove(&mut self, range: Range<usize>) {
+        pulse::tick(1);
         if range.len() > NOTED_RECORDS_MAX && noted(&mut self.edits).is_some() {
             let before = Some(self.clone());
             self.edits.get_or_insert_default().before = before;

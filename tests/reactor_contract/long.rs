@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use marline::pulse;
 use marline::reactor::Reactor;
 use marline::reactor::app::Cx;
 use marline::reactor::limits::Limits;
@@ -116,6 +117,23 @@ pub fn a_nested_turn_leaves_other_input_and_events_to_later_turns<E: Env + 'stat
     });
     pair.client.app_mut().data.sort_unstable();
     assert_eq!(pair.client.app().data, b"abcx");
+    pair.close_clients();
+    pair.run_until_empty();
+}
+
+pub fn keepalives_are_sent_during_a_long_turn_until_their_limit<E: Env + 'static>() {
+    let mut pair = with_long_callback::<E>(2, |cx, outside, _| {
+        let (peer, other) = (cx.app.conns[1], cx.app.conns[0]);
+        cx.net.set_keepalive(peer, b".");
+        cx.net.write_to(peer, b"earlier");
+        cx.net.write_to(other, b"later");
+        assert!(!cx.net.keep_alive(), "the turn has just begun");
+        outside.run_until_received(b"earlier..", || cx.net.keep_alive_during(|| pulse::tick(pulse::INTERVAL)));
+        cx.net.set_keepalive_limit(Duration::from_millis(150));
+        outside.run(150, || assert!(!cx.net.keep_alive()));
+        assert!(!outside.client.app().data.ends_with(b"later"));
+    });
+    pair.run_until("the turn has ended", |pair| pair.client.app().data.len() >= b"earlier..later".len());
     pair.close_clients();
     pair.run_until_empty();
 }

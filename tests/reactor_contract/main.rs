@@ -70,6 +70,7 @@ in_every_environment! {
         a_connection_may_stay_open_after_a_timeout
         job_results_and_remote_calls_are_delivered;
     long:
+        keepalives_are_sent_during_a_long_turn_until_their_limit
         a_nested_turn_accepts_and_serves_other_connections
         a_nested_turn_leaves_other_input_and_events_to_later_turns;
     clients:

@@ -63,6 +63,8 @@ pub const KEPT_REPLIES_VERSION: u32 = 10;
 const SORT_VERSION: u32 = 10;
 /// The first version whose nodes know fields that expire.
 const FIELD_EXPIRY_VERSION: u32 = 10;
+/// The first version whose nodes know `REPL BUSY`.
+pub const BUSY_VERSION: u32 = 11;
 /// The first version whose nodes read logs of format 2.
 pub const LOG_FORMAT_2_VERSION: u32 = 11;
 
@@ -263,6 +265,15 @@ impl LeaderTransfers {
     }
 }
 
+/// A member that is busy with a long turn.
+#[derive(Debug, Clone, Copy)]
+pub struct BusyNode {
+    /// The connection on which its keep-alives arrive.
+    pub conn: ConnId,
+    /// The tick at which the last one arrived.
+    pub received: u64,
+}
+
 /// The other nodes of the cluster, as this one knows them.
 pub struct Peers {
     /// This node.
@@ -287,6 +298,8 @@ pub struct Peers {
     pub snapshots: SnapshotTransfers,
     /// Wall clocks.
     pub clocks: MemberClocks,
+    /// Members that have sent a keep-alive recently, and no Raft message since.
+    pub busy: BTreeMap<NodeId, BusyNode>,
     /// Ticks since the start.
     pub ticks: u64,
 }
@@ -306,6 +319,7 @@ impl Peers {
             transfers: LeaderTransfers::default(),
             snapshots: SnapshotTransfers::default(),
             clocks: MemberClocks::default(),
+            busy: BTreeMap::new(),
             ticks: 0,
         }
     }

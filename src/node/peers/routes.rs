@@ -296,6 +296,13 @@ impl<T> Routes<T> {
         unknown
     }
 
+    /// Restarts the timeouts of the requests that were sent to a node, because it is busy.
+    pub fn restart_timeouts(&mut self, node: NodeId, now: Nanos) {
+        for (_, entry) in self.all.iter_mut().filter(|(_, entry)| entry.node == node) {
+            entry.added = now;
+        }
+    }
+
     /// Removes requests that have waited for a leader or for an answer for too long.
     pub fn expire(&mut self, now: Nanos) -> Expired<T> {
         let is_older =

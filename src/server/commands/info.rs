@@ -390,11 +390,16 @@ fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
                 .cloned()
                 .unwrap_or_default(),
         };
+        let busy = match peers.busy.contains_key(&id) {
+            true if state.is_empty() => "is_busy=1",
+            true => ",is_busy=1",
+            false => "",
+        };
         let leads = leaders.iter().filter(|&&leader| leader == id).count();
         out.add(
             &format!("node{id}"),
             format_args!(
-                "address={},is_reachable={},is_this_node={},leads={leads},{state}",
+                "address={},is_reachable={},is_this_node={},leads={leads},{state}{busy}",
                 member.address,
                 u8::from(is_reachable),
                 u8::from(is_own)

@@ -261,3 +261,16 @@ fn a_write_with_an_id_is_sent_to_the_next_leader() {
     let expired = routes.expire(u64::MAX);
     assert_eq!((expired.unknown, expired.undone), (vec!["write"], vec![]));
 }
+
+#[test]
+fn requests_to_a_busy_node_do_not_time_out() {
+    let mut routes = Routes::default();
+    for (shard, node) in [(0, 1), (1, 2)] {
+        routes.add(shard, Kind::Write, 0, node);
+        routes.send(shard, node, false, |_, _, _| {});
+    }
+    let limit = ANSWER_MAX.as_nanos() as Nanos;
+    routes.restart_timeouts(1, limit);
+    assert_eq!(routes.expire(2 * limit).unknown, [2]);
+    assert_eq!(routes.expire(2 * limit + 1).unknown, [1]);
+}
