@@ -28,8 +28,8 @@ use std::fmt;
 use std::rc::Rc;
 
 use mlua::{
-    Function, HookTriggers, IntoLua, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table,
-    Value, Variadic, VmState,
+    Function, HookTriggers, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table, Value,
+    Variadic, VmState,
 };
 
 use scoped_tls_hkt::scoped_thread_local;
@@ -131,7 +131,7 @@ pub enum Program {
 }
 
 struct Script {
-    text: Box<[u8]>,
+    text: Rc<[u8]>,
     compiled: RegistryKey,
 }
 
@@ -143,8 +143,8 @@ pub struct Scripts {
     scripts: BTreeMap<String, Script>,
     /// Those that were only evaluated, the latest last.
     evaluated: VecDeque<String>,
-    /// The script that was sent last: most often it is sent again.
-    last: String,
+    /// Their hashes by their text. Other nodes send the text with every call, and comparing is faster than hashing.
+    hashes: BTreeMap<Rc<[u8]>, String>,
     /// Functions of libraries.
     pub functions: Functions,
 }
@@ -194,27 +194,23 @@ impl Scripts {
     /// # Errors
     /// Why it cannot be compiled.
     pub fn add(&mut self, text: &[u8], is_evaluated: bool) -> Result<String, String> {
-        let is_last = |script: &Script| is_evaluated && *script.text == *text;
-        if self.scripts.get(&self.last).is_some_and(is_last) {
-            return Ok(self.last.clone());
-        }
-        let hash = hash(text);
-        self.last.clone_from(&hash);
-        if self.scripts.contains_key(&hash) {
+        if let Some(hash) = self.hashes.get(text) {
             if !is_evaluated {
-                self.evaluated.retain(|other| *other != hash);
+                self.evaluated.retain(|other| other != hash);
             }
-            return Ok(hash);
+            return Ok(hash.clone());
         }
         shebang(text)?;
         let compiled = self.machine()?.compile(text)?;
-        let text = text.into();
+        let (hash, text) = (hash(text), Rc::<[u8]>::from(text));
+        self.hashes.insert(Rc::clone(&text), hash.clone());
         self.scripts.insert(hash.clone(), Script { text, compiled });
         if is_evaluated {
             self.evaluated.push_back(hash.clone());
             if self.evaluated.len() > EVALUATED_MAX {
                 let oldest = self.evaluated.pop_front();
-                oldest.and_then(|oldest| self.scripts.remove(&oldest));
+                let oldest = oldest.and_then(|oldest| self.scripts.remove(&oldest));
+                oldest.and_then(|oldest| self.hashes.remove(&oldest.text));
             }
         }
         Ok(hash)
@@ -395,21 +391,12 @@ impl Machine {
         [keys, arguments]: [Args<'_>; 2],
     ) -> mlua::Result<(bool, Value)> {
         self.begin();
-        let strings = |args: Args<'_>| self.lua.create_sequence_from(args.iter().map(Text));
+        let strings = |args: Args<'_>| self.lua.create_sequence_from(args.iter().map(value::text));
         without_limit(&self.lua, || {
             let (keys, arguments) = (strings(keys)?, strings(arguments)?);
             self.lua.set_memory_limit(MEMORY_BYTES_MAX)?;
             self.run.call((callback, keys, arguments))
         })
-    }
-}
-
-/// Bytes that become a string.
-struct Text<'t>(&'t [u8]);
-
-impl IntoLua for Text<'_> {
-    fn into_lua(self, lua: &Lua) -> mlua::Result<Value> {
-        lua.create_string(self.0).map(Value::String)
     }
 }
 
@@ -431,7 +418,7 @@ fn read_request(values: MultiValue, budget: &Budget, request: &mut OwnedArgs) ->
                 budget.count_text(text.len())?;
                 request.push(&text);
             }
-            Value::Integer(number) => request.push(number.to_string().as_bytes()),
+            Value::Integer(number) => request.push(itoa::Buffer::new().format(number).as_bytes()),
             Value::Number(number) => request.push(number::general(number, 17).as_bytes()),
             _ => {
                 let text = "ERR Lua redis lib command arguments must be strings or integers";

@@ -25,6 +25,13 @@ impl Commands for Echo {
                 reply.nil();
                 reply.simple("fine");
             }
+            b"STRINGS" => {
+                reply.array(4);
+                reply.bulk(b"a\r\nb");
+                reply.nil();
+                reply.bulk(b"");
+                reply.bulk(b"\xff");
+            }
             b"MANY" => {
                 reply.array(20_000);
                 (0..20_000).for_each(|_| reply.bulk(b"x"));
@@ -62,6 +69,15 @@ fn results_are_replies() {
         ("return {1, 'two', {3}, nil, 5}", r#"[1,"two",[3]]"#),
         ("return redis.call('ECHO', 1.5)", r#""1.5""#),
         ("return redis.call('LIST')", r#"[7,null,"fine"]"#),
+        (
+            "local r = redis.call('STRINGS') return {#r, r[1], r[2] == false, r[3], r[4]:byte()}",
+            r#"[4,"a\r\nb",1,"",255]"#,
+        ),
+        ("return {1, err = 'ERR first'}", r#"{"error":"ERR first"}"#),
+        (
+            "return {{}, {[2] = 2}, {[0] = 0, 1, [1.5] = 2}}",
+            "[[],[],[1]]",
+        ),
         ("return {KEYS[1], ARGV[1], #KEYS}", r#"["k","k",1]"#),
         ("return redis.pcall('X')", r#"{"error":"ERR not known"}"#),
         (
@@ -257,6 +273,10 @@ fn evaluated_scripts_are_forgotten_when_there_are_many() {
     }
     assert!(scripts.text(&loaded).is_some() && scripts.text(&first).is_none());
     assert_eq!(scripts.usage().0, EVALUATED_MAX + 1);
+    assert_eq!(
+        run(&mut scripts, "return 'first'").as_deref(),
+        Ok("\"first\"")
+    );
 }
 
 #[test]

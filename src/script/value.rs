@@ -10,7 +10,7 @@
 //! | nil | `false`, or nil after `redis.setresp(3)` | nil |
 //! | | `true` | 1, or true after `redis.setresp(3)` |
 
-use mlua::{IntoLua, Lua, Table, Value};
+use mlua::{Either, IntoLua, Lua, Table, Value};
 
 use crate::wire::decode::{Decoder, Limits};
 use crate::wire::reply::Reply;
@@ -20,6 +20,55 @@ use super::budget::Budget;
 
 /// Depth of tables in a reply.
 const DEPTH_MAX: usize = 100;
+/// Longest string for which a check of its encoding is cheaper than a reference, in bytes.
+const CHECKED_BYTES_MAX: usize = 256;
+
+/// Bytes that become a string.
+pub(super) struct Bytes<'t>(&'t [u8]);
+
+impl IntoLua for Bytes<'_> {
+    fn into_lua(self, lua: &Lua) -> mlua::Result<Value> {
+        lua.create_string(self.0).map(Value::String)
+    }
+}
+
+/// A string for Lua. mlua pushes a `str` directly, but needs a counted reference for other bytes.
+pub(super) fn text(bytes: &[u8]) -> Either<&str, Bytes<'_>> {
+    if bytes.len() <= CHECKED_BYTES_MAX
+        && let Ok(text) = str::from_utf8(bytes)
+    {
+        return Either::Left(text);
+    }
+    Either::Right(Bytes(bytes))
+}
+
+/// Takes a bulk string off the beginning of `reply`. The inner `None` is a nil.
+fn take_bulk<'r>(reply: &mut &'r [u8]) -> Option<Option<&'r [u8]>> {
+    let Ok(len) = usize::try_from(take_length(reply, b'$')?) else {
+        return Some(None);
+    };
+    let text = reply.get(..len)?;
+    *reply = reply.get(len + 2..)?;
+    Some(Some(text))
+}
+
+/// Takes a line with this type and a number off the beginning of `reply`.
+fn take_length(reply: &mut &[u8], mark: u8) -> Option<i64> {
+    let rest = reply.strip_prefix(&[mark])?;
+    let end = rest.iter().position(|&byte| byte == b'\r')?;
+    *reply = rest.get(end + 2..)?;
+    number::parse_i64(&rest[..end])
+}
+
+/// The elements of a reply that is an array of bulk strings and nils; `None` for any other.
+fn flat_array(mut reply: &[u8]) -> Option<Vec<Option<&[u8]>>> {
+    let len = usize::try_from(take_length(&mut reply, b'*')?).ok()?;
+    let mut elements = Vec::with_capacity(len.min(reply.len()));
+    for _ in 0..len {
+        elements.push(take_bulk(&mut reply)?);
+    }
+    Some(elements)
+}
 
 /// A table with one field.
 fn with_field(lua: &Lua, name: &str, value: impl IntoLua) -> mlua::Result<Value> {
@@ -45,11 +94,18 @@ pub(super) fn read(lua: &Lua, reply: &[u8], is_resp3: bool) -> mlua::Result<Valu
     let line = &reply[1.min(reply.len())..line_end];
     match (reply.first(), number::parse_i64(line)) {
         (Some(b':'), Some(number)) => return Ok(Value::Number(number as f64)),
-        (Some(b'+'), _) => return with_field(lua, "ok", lua.create_string(line)?),
+        (Some(b'+'), _) => return with_field(lua, "ok", text(line)),
         (Some(b'$'), Some(-1)) => return Ok(Value::Boolean(false)),
         (Some(b'$'), Some(len @ 0..)) => {
             let text = reply.get(line_end + 2..line_end + 2 + len as usize);
             return Ok(Value::String(lua.create_string(text.unwrap_or_default())?));
+        }
+        (Some(b'*'), _) if let Some(elements) = flat_array(reply) => {
+            let values = elements.into_iter().map(|element| match element {
+                Some(bytes) => Either::Left(text(bytes)),
+                None => Either::Right(false),
+            });
+            return lua.create_sequence_from(values).map(Value::Table);
         }
         _ => {}
     }
@@ -120,9 +176,14 @@ struct Writer<'w, 'o> {
 
 impl Writer<'_, '_> {
     fn write(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
+        if let Value::String(text) = value {
+            let text = text.as_bytes();
+            self.budget.count_text(text.len())?;
+            self.reply.bulk(&text);
+            return Ok(());
+        }
         self.budget.count_value(value)?;
         match value {
-            Value::String(text) => self.reply.bulk(&text.as_bytes()),
             Value::Integer(number) => self.reply.int(*number),
             Value::Number(number) => self.reply.int(*number as i64),
             Value::Boolean(value) if self.is_resp3 => self.reply.boolean(*value),
@@ -138,6 +199,15 @@ impl Writer<'_, '_> {
 
     fn write_table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
         let budget = self.budget;
+        // Most tables are plain arrays. One pass over the keys is cheaper than looking up five names.
+        let (mut is_array, mut last) = (true, 0);
+        let count = count_pairs(table, budget, |key| match *key {
+            Value::Integer(index @ 1..) => last = last.max(index as usize),
+            _ => is_array = false,
+        })?;
+        if is_array && last == count {
+            return self.write_array(table, count, depth);
+        }
         let field = |name: &str| {
             let value = table.raw_get(name)?;
             budget.count_value(&value).map(|()| value)
@@ -161,13 +231,14 @@ impl Writer<'_, '_> {
             })?;
         } else {
             let len = table.sequence_values::<bool>().count();
-            budget.count(len)?;
-            self.reply.array(len);
-            for at in 1..=len {
-                self.write(&table.raw_get(at)?, depth)?;
-            }
+            self.write_array(table, len, depth)?;
         }
         Ok(())
+    }
+
+    fn write_array(&mut self, table: &Table, len: usize, depth: usize) -> mlua::Result<()> {
+        self.reply.array(len);
+        (1..=len).try_for_each(|at| self.write(&table.raw_get(at)?, depth))
     }
 }
 
