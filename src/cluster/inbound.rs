@@ -101,7 +101,8 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         };
         rest = &rest[used..];
         failpoint::reach(Point::MessageReceived);
-        if let Err(reason) = ctx.node.engine.keyspace.step(shard, message, from) {
+        let step = || ctx.node.engine.keyspace.step(shard, message, from);
+        if let Err(reason) = ctx.net.keep_alive_during(step) {
             let shard = map::shard_name(shard);
             log::debug!("shard {shard}: dropped a message of node {from}: {reason}");
         }

@@ -37,7 +37,7 @@ use crate::node::peers::handshake::{
 use crate::node::peers::link::{AHEAD_BYTES_MAX, Announced, Failures, Link, LinkEvent, LinkTicks};
 use crate::node::peers::links::LinkId;
 use crate::node::peers::{BUSY_VERSION, Peers};
-use crate::node::{Lifecycle, Node};
+use crate::node::{Lifecycle, Node, long_script};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnectorId;
 use crate::reactor::limits::OutputLimits;
@@ -342,6 +342,7 @@ impl LinkProtocol {
             (Value::Bulk(frame), Some(link)) if is_ready => {
                 link.events.push_back(LinkEvent::Responses(frame));
             }
+            (Value::Int(id), _) if is_ready => long_script::kill(cx.app, id.cast_unsigned()),
             (Value::Error(text), _) => {
                 // Any program may answer at the address of a node.
                 let mut line = Vec::new();

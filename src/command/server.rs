@@ -311,9 +311,9 @@ macro_rules! server_commands {
         ReplBootstrap "repl|bootstrap" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "seed-and-map"
             "Between nodes: the hash seed of the cluster and its first map, sent to the members of a new cluster.",
-        ReplBusy "repl|busy" 2 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
-            ""
-            "Between nodes: a keep-alive of a node that is busy with long commands.",
+        ReplBusy "repl|busy" -2 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
+            "[<SCRIPT|FUNCTION> id]"
+            "Between nodes: a keep-alive of a busy node. The receiver can kill its script by returning the id as an integer.",
         ReplCancel "repl|cancel" 4 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "shard epoch"
             "Between nodes: the membership change of a shard is cancelled because the new replica is unreachable.",
@@ -475,7 +475,7 @@ macro_rules! server_commands {
             "Lists the subcommands.",
         ScriptKill "script|kill" 2 [NOSCRIPT ALLOW_BUSY] NONE Scripting "2.6.0"
             ""
-            "Always an error: a script that runs too long is stopped.",
+            "Stops the script that is running on any node, and undoes its changes.",
         ScriptLoad "script|load" 3 [NOSCRIPT] NONE Scripting "2.6.0"
             "script"
             "Adds a script to every node; returns its hash.",
@@ -514,7 +514,7 @@ macro_rules! server_commands {
             "Lists the subcommands.",
         FunctionKill "function|kill" 2 [NOSCRIPT ALLOW_BUSY] NONE Scripting "7.0.0"
             ""
-            "Always an error: a function that runs too long is stopped.",
+            "Stops the function that is running on any node, and undoes its changes.",
         FunctionList "function|list" -2 [NOSCRIPT] NONE Scripting "7.0.0"
             "[LIBRARYNAME library-name-pattern] [WITHCODE]"
             "Returns the libraries and their functions.",
@@ -526,7 +526,7 @@ macro_rules! server_commands {
             "Adds the libraries that FUNCTION DUMP has returned.",
         FunctionStats "function|stats" 2 [NOSCRIPT ALLOW_BUSY] NONE Scripting "7.0.0"
             ""
-            "Returns the number of libraries and functions.",
+            "Returns the function that is running, and the number of libraries and functions.",
         Cluster "cluster" -2 [] NONE None "3.0.0"
             ""
             "Shows and changes the cluster, as in Redis Cluster.",

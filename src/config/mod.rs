@@ -172,6 +172,10 @@ pub struct Options {
 /// Limits of long commands.
 #[derive(Debug, Clone, Copy)]
 pub struct BusyOptions {
+    /// Run time of a script from which other clients get BUSY; `None`: never.
+    pub reply_threshold: Option<Duration>,
+    /// Run time at which a script is stopped.
+    pub script_limit: Duration,
     /// Length of a turn at which a member of a cluster stops sending keep-alives.
     pub keepalive_limit: Duration,
 }
@@ -180,6 +184,8 @@ impl BusyOptions {
     fn read(values: &Values) -> BusyOptions {
         let time = |name| Duration::from_millis(values.get(name).parse().unwrap_or_default());
         BusyOptions {
+            reply_threshold: Some(time("busy-reply-threshold")).filter(|it| !it.is_zero()),
+            script_limit: time("script-time-limit"),
             keepalive_limit: time("keepalive-limit"),
         }
     }

@@ -1,9 +1,12 @@
-//! Names that earlier releases used for options and fields. They keep working, but no help text lists them.
+//! Names that earlier releases or Redis used for options and fields. They keep working, but no help text lists them.
 
 use getopts::{Fail, Matches, Options};
 
 /// Options of a node, as flag, variable, line of the file and in CONFIG: old name, current name.
-pub const OPTIONS: [(&str, &str); 1] = [("seal-keys", "encryption-keys")];
+pub const OPTIONS: [(&str, &str); 2] = [
+    ("seal-keys", "encryption-keys"),
+    ("lua-time-limit", "busy-reply-threshold"),
+];
 
 /// Flags of the tools: old name, current name.
 const FLAGS: [(&str, &str); 1] = [("pass-file", "password-file")];

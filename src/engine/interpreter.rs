@@ -13,6 +13,7 @@ mod generic;
 use crate::command::data::{Command, Many, Time};
 use crate::command::encode::{Change, TransferKind};
 use crate::command::op::{Action, Effect, Op};
+use crate::pulse;
 use crate::store::Entry;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -73,6 +74,7 @@ impl Interpreter<'_> {
     /// Executes an operation on one key.
     #[inline]
     fn operate(&mut self, op: &Op<'_>, reply: &mut Reply<'_>) -> Effect {
+        pulse::tick(1);
         let (at_ms, is_single) = (self.time.at_ms, self.scope.is_single);
         let effect = if op.action.is_write() {
             let (index, logged) = (self.keyspace.index_of_key(op.key), self.keyspace.logged());

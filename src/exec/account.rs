@@ -97,6 +97,7 @@ fn count_error(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, before: usize)
 }
 
 fn end_timing(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, shown: Shown<'_>, started: Nanos) {
+    ctx.net.keep_alive();
     ctx.end_run();
     let nanos = ctx.node.metrics.clock().saturating_sub(started);
     let is_own = ctx.forwarded.is_none();

@@ -172,6 +172,12 @@ pub fn limit_error(ctx: &Context<'_, '_, '_>, space: Space) -> Option<&'static s
     }
 }
 
+/// The error of a unit whose messages, which are held until its end, exhaust the memory.
+pub fn message_error(node: &Node) -> Option<&'static str> {
+    let has_many = node.listeners.notices.len() > 1;
+    (has_many && lacks_memory(node, 0)).then_some(NO_MEMORY_LEFT)
+}
+
 /// Whether so much is uncommitted that writers have to wait.
 #[inline]
 fn is_overloaded(node: &Node) -> bool {

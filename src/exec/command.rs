@@ -120,6 +120,8 @@ pub fn execute_part(
     let flow = execute(ctx, spec, args, &step, handle);
     if spec.is(flag::WRITE) && ctx.abort.is_none() {
         ctx.abort = admit::limit_error(ctx, Space::of(spec));
+    } else if matches!(spec.id, CommandId::Publish | CommandId::Spublish) {
+        ctx.abort = ctx.abort.or(admit::message_error(ctx.node));
     }
     flow
 }
@@ -142,8 +144,7 @@ fn execute_data(
         ctx.abort = Some(text).filter(|_| ctx.in_transaction);
         return ctx.error(text);
     }
-    let (mut interpreter, reply) = ctx.interpreter();
-    interpreter.execute(command, reply);
+    ctx.interpret(command);
     Flow::Continue
 }
 

@@ -72,7 +72,7 @@ pub fn has_written(ctx: &Context<'_, '_, '_>) -> bool {
 /// Undoes a unit, and replaces its reply by an error.
 pub fn abort(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, text: &str) {
     let (engine, notices) = (&mut ctx.node.engine, &mut ctx.node.listeners.notices);
-    engine.keyspace.undo_unit();
+    ctx.net.keep_alive_during(|| engine.keyspace.undo_unit());
     engine.changes.keys.clear();
     engine.changes.swaps.clear();
     engine.changes.has_flushed = false;

@@ -8,12 +8,12 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve, sort, table};
 use crate::engine::interpreter::Scope;
 use crate::node::context::{Context, Flow, ForwardedCommand};
+use crate::node::long_script::ScriptTimer;
 use crate::node::peers::missing_feature;
 use crate::node::users::Denied;
 use crate::node::{Node, invalidation};
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
-use crate::reactor::timer::Nanos;
 use crate::script::Commands;
 use crate::slot;
 use crate::wire::reply::Reply;
@@ -27,21 +27,9 @@ use super::call::Call;
 const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
 /// The error of a command that scripts may not run.
 pub const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
-/// The error of a script that was stopped.
-const TOO_LONG: &str = "ERR the script was stopped because it ran too long: nothing was changed";
 
 /// Executes a command of a script.
 pub type Execute<'e> = &'e dyn Fn(&mut Context<'_, '_, '_>, &'static CommandSpec, Args<'_>) -> Flow;
-
-/// The time after which a script is stopped. In a cluster it is shorter than an election timeout, because the node
-/// sends no heartbeats meanwhile. Otherwise it is Redis's `busy-reply-threshold`.
-fn time_max(node: &Node) -> Nanos {
-    if node.is_clustered() {
-        700_000_000
-    } else {
-        5_000_000_000
-    }
-}
 
 /// Runs a script, and replies with its result. If it was stopped, this sets [`Context::abort`].
 pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>) -> Flow {
@@ -60,7 +48,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         db: ctx.db,
         has_written: false,
         has_read: false,
-        deadline: None,
+        timer: ScriptTimer::new(&scripts, &call.program),
         abort: None,
     };
     let result = scripts.run(
@@ -70,9 +58,10 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         &mut ctx.reply,
     );
     let (has_read, abort) = (running.has_read, running.abort);
+    let stopped = running.timer.finish(running.node);
     ctx.node.scripts = scripts;
     if result.is_err() {
-        ctx.abort = Some(abort.unwrap_or(TOO_LONG));
+        ctx.abort = Some(abort.unwrap_or(stopped));
     } else if has_read {
         invalidation::on_read(ctx.node, ctx.conn, call.keys.iter());
     }
@@ -95,16 +84,14 @@ struct Running<'r, 'n> {
     has_written: bool,
     /// Whether it has run a command that only reads.
     has_read: bool,
-    /// Set at the first check, which short scripts never reach.
-    deadline: Option<Nanos>,
+    timer: ScriptTimer<'r>,
     /// The limit that it has exceeded.
     abort: Option<&'static str>,
 }
 
 impl Commands for Running<'_, '_> {
     fn is_overdue(&mut self) -> bool {
-        let now = self.net.clock();
-        now > *self.deadline.get_or_insert(now + time_max(self.node))
+        self.timer.check(self.node, self.net)
     }
 
     fn is_allowed(&self, args: Args<'_>) -> Option<bool> {

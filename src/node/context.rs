@@ -2,6 +2,7 @@
 
 use std::io;
 
+use crate::command::data::Command;
 use crate::command::id::CommandId;
 use crate::command::spec::flag;
 use crate::command::table;
@@ -228,15 +229,15 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
     /// The interpreter of data commands for the present unit, and the reply.
     #[inline]
     pub fn interpreter(&mut self) -> (Interpreter<'_>, &mut Reply<'o>) {
-        let (time, engine) = (self.node.engine.time(), &mut self.node.engine);
-        let interpreter = Interpreter {
-            keyspace: &mut engine.keyspace,
-            changes: &mut engine.changes,
-            db: self.db,
-            time,
-            scope: self.scope,
-        };
-        (interpreter, &mut self.reply)
+        (interpreter(self.node, self.db, self.scope), &mut self.reply)
+    }
+
+    /// Executes a data command of the present unit. A long one sends keep-alives meanwhile.
+    #[inline]
+    pub fn interpret(&mut self, command: &Command<'_>) {
+        let mut interpreter = interpreter(self.node, self.db, self.scope);
+        self.net
+            .keep_alive_during(|| interpreter.execute(command, &mut self.reply));
     }
 
     /// Where the reply to the present command goes. For a client of this node, the caller assigns the number.
@@ -347,5 +348,17 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
         } else {
             self.reply.raw(bytes);
         }
+    }
+}
+
+#[inline]
+fn interpreter(node: &mut Node, db: u8, scope: Scope) -> Interpreter<'_> {
+    let (time, engine) = (node.engine.time(), &mut node.engine);
+    Interpreter {
+        keyspace: &mut engine.keyspace,
+        changes: &mut engine.changes,
+        db,
+        time,
+        scope,
     }
 }

@@ -30,6 +30,7 @@ pub mod invalidation;
 pub mod latency;
 
 pub mod login;
+pub mod long_script;
 pub mod memory;
 pub mod message;
 pub mod metrics;
@@ -79,6 +80,7 @@ use crate::wire::request::Parser;
 use blocked::Blocked;
 use client::Clients;
 use held::{Held, Notice, Ticket};
+use long_script::LongScript;
 use memory::Memory;
 use message::{Message, TaskResult};
 use metrics::Metrics;
@@ -207,6 +209,8 @@ pub struct Waiting {
     pub snapshots: Vec<ConnId>,
     /// Clients that wait for a backup, with its name.
     pub backups: Vec<(String, ConnId)>,
+    /// The script that is running, if it takes long.
+    pub script: Option<LongScript>,
     /// SQL queries.
     pub queries: Queries,
 }

@@ -166,6 +166,10 @@ pub fn hashes(
     for (settings, password) in needed {
         match passwords.find(settings, password) {
             Some(hash) => hashes.push(hash.to_owned()),
+            // No job returns during a long script, and a client that wants to kill it must authenticate first.
+            None if ctx.node.waiting.script.is_some() => {
+                hashes.push(password::hash(settings, password))
+            }
             None => has_places &= passwords.wait(conn, settings, password),
         }
     }

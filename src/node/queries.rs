@@ -100,6 +100,11 @@ impl Queries {
         self.has_connected = true;
     }
 
+    /// Whether a connection is one of the engine.
+    pub fn is_engine(&self, conn: ConnId) -> bool {
+        self.engines.contains_key(&conn)
+    }
+
     /// What a connection of the engine does; `None`: it is not one.
     pub fn task(&mut self, conn: ConnId) -> Option<&mut Task> {
         self.engines.get_mut(&conn)

@@ -1,8 +1,10 @@
-//! The work that one run of a script may do.
+//! The work that a script may do.
 //!
-//! The virtual machine counts its instructions. Functions in Rust count their own work in the same unit, which also
-//! limits the memory that they allocate outside of the machine: a table that contains itself twice is small, but its
-//! encoding has no end.
+//! The virtual machine counts its instructions, and regularly asks the caller whether the script must stop. Functions
+//! in Rust count their own work in the same unit. A run is limited by time only, but each of these functions by
+//! instructions, which limits the memory that they allocate outside of the machine: a table that contains itself twice
+//! is small, but its encoding has no end. Loading a library is limited by instructions too, so that all nodes agree on
+//! its result.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -11,7 +13,8 @@ use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, Value};
 
 use super::{COMMANDS, Stop};
 
-/// Instructions of the virtual machine that one run may take: less than a second.
+/// Instructions of the virtual machine that one function in Rust or the loading of a library may take: less than a
+/// second.
 const INSTRUCTIONS_MAX: u64 = 50_000_000;
 /// Instructions between two checks.
 pub(super) const INSTRUCTIONS_CHECKED: u32 = 500;
@@ -25,6 +28,8 @@ pub(super) const INSTRUCTION_BYTES: usize = 16;
 pub(super) struct Budget {
     pub(super) stop: Cell<Option<Stop>>,
     instructions: Cell<u64>,
+    /// The count at which the script is stopped.
+    limit: Cell<u64>,
 }
 
 impl Budget {
@@ -35,12 +40,31 @@ impl Budget {
         function: impl Fn(&Lua, &Budget, A) -> mlua::Result<R> + 'static,
     ) -> mlua::Result<Function> {
         let budget = Rc::clone(self);
-        lua.create_function(move |lua, arguments| function(lua, &budget, arguments))
+        lua.create_function(move |lua, arguments| {
+            budget.limited(|| function(lua, &budget, arguments))
+        })
     }
 
+    /// Begins a count that is limited to [`INSTRUCTIONS_MAX`].
     pub(super) fn reset(&self) {
         self.stop.set(None);
         self.instructions.set(0);
+        self.limit.set(INSTRUCTIONS_MAX);
+    }
+
+    /// Lets only the caller end the run.
+    pub(super) fn remove_limit(&self) {
+        self.limit.set(u64::MAX);
+    }
+
+    /// Runs `work`, which may count up to [`INSTRUCTIONS_MAX`].
+    pub(super) fn limited<R>(&self, work: impl FnOnce() -> R) -> R {
+        let outer = self.limit.get();
+        self.limit
+            .set(outer.min(self.instructions.get() + INSTRUCTIONS_MAX));
+        let result = work();
+        self.limit.set(outer);
+        result
     }
 
     /// Counts instructions. Returns an error if there were too many, or if they took too long.
@@ -50,7 +74,7 @@ impl Budget {
         self.instructions.set(count);
         let is_checked =
             count % u64::from(INSTRUCTIONS_CHECKED) < instructions && COMMANDS.is_set();
-        if count > INSTRUCTIONS_MAX || is_checked && COMMANDS.with(|commands| commands.is_overdue())
+        if count > self.limit.get() || is_checked && COMMANDS.with(|commands| commands.is_overdue())
         {
             self.stop.set(self.stop.get().or(Some(Stop::TooLong)));
         }

@@ -58,7 +58,7 @@ pub trait Commands {
     /// Executes a command and replies. Returns false if the script must stop.
     fn execute(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> bool;
 
-    /// Whether the script has used up its time.
+    /// Called every few microseconds of a run. Returns whether the script must stop.
     fn is_overdue(&mut self) -> bool;
 
     /// Whether the user may run a command; `None`: there is no such command.
@@ -283,7 +283,8 @@ impl Scripts {
             }
             match result {
                 Ok((true, value)) => {
-                    let write = || value::reply(&value, is_resp3.get(), budget, reply);
+                    let write =
+                        || budget.limited(|| value::reply(&value, is_resp3.get(), budget, reply));
                     without_limit(&machine.lua, write).map_err(|_| Stop::TooLong)?;
                 }
                 Ok((false, error)) => reply.error_bytes(&describe(&error, name)),
@@ -391,6 +392,7 @@ impl Machine {
         [keys, arguments]: [Args<'_>; 2],
     ) -> mlua::Result<(bool, Value)> {
         self.begin();
+        self.present.budget.remove_limit();
         let strings = |args: Args<'_>| self.lua.create_sequence_from(args.iter().map(value::text));
         without_limit(&self.lua, || {
             let (keys, arguments) = (strings(keys)?, strings(arguments)?);
@@ -437,7 +439,7 @@ fn read_request(values: MultiValue, budget: &Budget, request: &mut OwnedArgs) ->
 fn execute(lua: &Lua, run: &Run, values: MultiValue) -> mlua::Result<Value> {
     run.budget.count(COMMAND_INSTRUCTIONS)?;
     let (mut request, mut out) = run.buffers.take();
-    read_request(values, &run.budget, &mut request)?;
+    (run.budget).limited(|| read_request(values, &run.budget, &mut request))?;
     let format = match run.is_resp3.get() {
         true => ReplyFormat::Resp3,
         false => ReplyFormat::Resp2,

@@ -355,7 +355,9 @@ mod tests {
                 Err(error) if error.to_string().contains("unfinished capture") => continue,
                 Err(_) => Err(Abort::Malformed),
             };
-            let end = Search::new(text.as_bytes(), &Budget::default()).first(pattern.as_bytes(), 0);
+            let budget = Budget::default();
+            budget.reset();
+            let end = Search::new(text.as_bytes(), &budget).first(pattern.as_bytes(), 0);
             assert_eq!(end, expected, "{pattern:?} in {text:?}, seed {SEED}");
         }
     }

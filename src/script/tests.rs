@@ -3,12 +3,19 @@
 use super::library::Libraries;
 use super::*;
 
-/// Answers ECHO, and stops at STOP.
-struct Echo;
+/// Answers ECHO, and stops at STOP or after [`CHECKS_MAX`].
+#[derive(Default)]
+struct Echo {
+    checks: u32,
+}
+
+/// Checks of 60 million instructions.
+const CHECKS_MAX: u32 = 120_000;
 
 impl Commands for Echo {
     fn is_overdue(&mut self) -> bool {
-        false
+        self.checks += 1;
+        self.checks > CHECKS_MAX
     }
 
     fn is_allowed(&self, _: Args<'_>) -> Option<bool> {
@@ -52,7 +59,12 @@ fn run(scripts: &mut Scripts, text: &str) -> Result<String, Stop> {
     let mut values = OwnedArgs::default();
     values.push(b"k");
     let args = [values.args(), values.args()];
-    scripts.run(&Program::Script(hash.clone()), args, &mut Echo, &mut reply)?;
+    scripts.run(
+        &Program::Script(hash.clone()),
+        args,
+        &mut Echo::default(),
+        &mut reply,
+    )?;
     let text = String::from_utf8_lossy(&out).trim_end().to_owned();
     Ok(text.replace(&format!(" script: {hash}"), " H"))
 }
@@ -140,6 +152,21 @@ fn scripts_cannot_change_what_others_use() {
     assert_eq!(
         run(&mut scripts, "return ('x'):rep(2)").as_deref(),
         Ok(r#""xx""#)
+    );
+}
+
+#[test]
+fn only_single_steps_of_a_run_are_limited_by_instructions() {
+    let mut scripts = Scripts::default();
+    assert_eq!(
+        run(&mut scripts, "for i = 1, 55e6 do end return 1").as_deref(),
+        Ok("1")
+    );
+    let encode = "local text = ('x'):rep(11e6) for i = 1, 5 do cjson.encode(text) end return 1";
+    assert_eq!(run(&mut scripts, encode).as_deref(), Ok("1"));
+    assert_eq!(
+        run(&mut scripts, "cjson.encode(('x'):rep(55e6))"),
+        Err(Stop::TooLong)
     );
 }
 
@@ -287,7 +314,9 @@ fn libraries_are_loaded_once_and_keep_their_state() {
         let mut reply = Reply::new(&mut out, ReplyFormat::Json);
         let program = Program::Function(name.to_owned());
         let args = [values.args(), values.args()];
-        scripts.run(&program, args, &mut Echo, &mut reply).unwrap();
+        scripts
+            .run(&program, args, &mut Echo::default(), &mut reply)
+            .unwrap();
         String::from_utf8_lossy(&out).trim_end().to_owned()
     };
     let functions = &mut scripts.functions;

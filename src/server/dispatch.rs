@@ -1,8 +1,8 @@
 //! From a request to its handler: find the command, check whether it may run now, run it, account for it.
 //!
 //! The checks have Redis's order, because only the first error is returned: unknown command, wrong number of arguments,
-//! rights of the user, subscribed client, pause, transaction. A command that is rejected while a transaction is being
-//! typed makes it fail.
+//! rights of the user, long script, subscribed client, pause, transaction. A command that is rejected while a
+//! transaction is being typed makes it fail.
 
 use crate::cluster::route::{self, Route};
 use crate::cluster::transaction as cluster_transaction;
@@ -56,6 +56,11 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
     }
     if ctx.node.is_loading() && !spec.is(flag::LOADING) {
         return reject(ctx, Some(spec), LOADING.as_bytes());
+    }
+    if let Some(script) = &ctx.node.waiting.script
+        && let Some(text) = script.refusal(spec, args)
+    {
+        return reject(ctx, Some(spec), text.as_bytes());
     }
     let (now, client) = (ctx.net.now(), ctx.client());
     client.connection.active = now;

@@ -8,6 +8,7 @@ use crate::exec::command::Handle;
 use crate::exec::script::NOT_ALLOWED;
 use crate::node::client::Client;
 use crate::node::context::{Context, Flow, Observer};
+use crate::node::peers::ScriptKind;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -176,12 +177,12 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::MemoryStats => Report(server::memory_stats),
         Id::ScriptExists => Report(script::exists),
         Id::ScriptFlush => Admin(script::flush),
-        Id::ScriptKill => Report(script::kill),
+        Id::ScriptKill => Admin(|ctx, _| script::kill(ctx, ScriptKind::Script)),
         Id::ScriptLoad => Admin(script::load),
         Id::FunctionDelete => Admin(function::delete),
         Id::FunctionDump => Report(function::dump),
         Id::FunctionFlush => Admin(function::flush),
-        Id::FunctionKill => Report(script::kill),
+        Id::FunctionKill => Admin(|ctx, _| script::kill(ctx, ScriptKind::Function)),
         Id::FunctionList => Report(function::list),
         Id::FunctionLoad => Admin(function::load),
         Id::FunctionRestore => Admin(function::restore),

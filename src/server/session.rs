@@ -160,7 +160,10 @@ impl Session {
         let (mut used, mut prefetched) = (0, 1);
         while self.phase == Phase::Open && used < input.len() {
             // Other clients and the heartbeats of Raft do not wait for a pipeline of slow commands.
-            if ctx.node.metrics.clock() > slice_ends && ctx.client().peer.is_none() {
+            if ctx.node.metrics.clock() > slice_ends
+                && ctx.client().peer.is_none()
+                && ctx.node.waiting.script.is_none()
+            {
                 self.phase = Phase::Held;
                 ctx.net.post(conn, Message::Resume);
                 break;

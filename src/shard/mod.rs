@@ -43,6 +43,7 @@ use bytes::Bytes;
 
 use crate::command::encode::{self, Change};
 use crate::command::op::{Action, Effect, Op};
+use crate::pulse;
 use crate::shared::SHARED_BYTES_MIN;
 use crate::store::databases::Databases;
 use crate::store::prefetch::Step;
@@ -521,6 +522,7 @@ fn apply_changes(
                 Change::One(op) => Some((op.db, store.hash(op.key))),
                 _ => None,
             };
+            pulse::tick_bytes(used);
             next.push((change, key));
             rest = &rest[used..];
         }

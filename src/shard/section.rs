@@ -23,6 +23,7 @@ use raft::eraftpb::{Entry as RaftEntry, EntryType};
 use super::fragment::Fragment;
 use super::members::Members;
 use crate::command::encode;
+use crate::pulse;
 
 /// The largest valid index, term or timestamp. No shard reaches it, and sums of two do not overflow.
 pub const NUMBER_MAX: u64 = 1 << 62;
@@ -344,6 +345,7 @@ pub(super) fn check_body(data: &[u8]) -> Result<(), String> {
     let mut changes = body(data)?.map_or(&[][..], |(_, changes)| changes);
     while !changes.is_empty() {
         let (_, used) = encode::decode(changes).map_err(|error| error.to_string())?;
+        pulse::tick_bytes(used);
         changes = &changes[used..];
     }
     Ok(())

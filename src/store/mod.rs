@@ -75,6 +75,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::command::binary::{Coded, Reader};
 use crate::command::op::{Action, Effect, Encoding, Event, Op, ValueType};
+use crate::pulse;
 use crate::shared::Shared;
 use crate::wire::reply::Reply;
 use bytes::Bytes;
@@ -435,6 +436,7 @@ impl Store {
     /// Calls `f` for every key that has not expired.
     pub fn for_each(&self, at_ms: u64, f: &mut dyn FnMut(&[u8], Entry<'_>)) {
         for table in (0..self.dict.tables()).map(|number| self.dict.table(number)) {
+            pulse::tick(table.len());
             for at in table.addresses() {
                 let entry = self.dict.entry(at);
                 if !entry.has_expired(at_ms) {

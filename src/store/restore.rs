@@ -13,6 +13,7 @@ use super::undo_log::{COMMITTED, Kind, Mark, REWIND, Saved};
 use super::usage::Usage;
 use super::visit::Visit;
 use crate::command::op::Event;
+use crate::pulse;
 
 /// The header of a saved entry, and what follows the entry.
 fn split(saved: &Saved) -> (Head, &[u8]) {
@@ -47,6 +48,7 @@ impl Dict {
             self.undo_log.views.clear();
         }
         while let Some(saved) = self.undo_log.pop(mark) {
+            pulse::tick(1);
             self.restore(&saved, COMMITTED);
         }
     }

@@ -6,6 +6,7 @@
 
 use super::dict::{Dict, Place};
 use super::table::{Table, hash_of};
+use crate::pulse;
 
 /// Bits of a scan cursor; `0..2^38`.
 pub(super) const CURSOR_BITS: u32 = 38;
@@ -84,6 +85,7 @@ impl Dict {
 
     fn emit(&self, addresses: impl Iterator<Item = u32>, at_ms: u64, found: &mut dyn FnMut(&[u8])) {
         for at in addresses {
+            pulse::tick(1);
             if !self.has_expired(at, at_ms) {
                 found(self.key(at));
             }

@@ -61,9 +61,9 @@ def scripts_are_known_by_their_hash(server):
         subscriber.close()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, options=("--script-time-limit", 300))
 def a_script_has_the_rights_of_its_user(server):
-    """And one that runs for too long is stopped, while others wait for less than a second."""
+    """And one that runs for too long is stopped."""
     with server.connect() as admin, server.connect() as client:
         equal(admin.call("ACL", "SETUSER", "part", "on", ">pw", "+eval", "+get", "+set", "~own:*"), "OK")
         equal(client.call("AUTH", "part", "pw"), "OK")
@@ -161,7 +161,7 @@ def a_script_can_check_the_rights_of_its_user(server):
 @scenario(only_marline=True)
 def a_script_with_few_but_slow_instructions_is_stopped(_server):
     """By the number of their instructions, these would run for hours."""
-    with Cluster() as cluster:
+    with Cluster(options=("--script-time-limit", 700)) as cluster:
         node = cluster.busiest_leader()
         node.call("SETRANGE", "long", 8 << 20, "x")
         for step in ("redis.call('BITCOUNT', 'long')", "text:upper()"):

@@ -265,6 +265,36 @@ impl LeaderTransfers {
     }
 }
 
+/// Which command kills a script.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ScriptKind {
+    /// SCRIPT KILL.
+    Script,
+    /// FUNCTION KILL.
+    Function,
+}
+
+impl ScriptKind {
+    /// The first word of that command.
+    pub fn word(self) -> &'static str {
+        match self {
+            ScriptKind::Script => "SCRIPT",
+            ScriptKind::Function => "FUNCTION",
+        }
+    }
+}
+
+/// A script that another node is running.
+#[derive(Debug, Clone, Copy)]
+pub struct RemoteScript {
+    /// Which command kills it.
+    pub kind: ScriptKind,
+    /// Its id on that node.
+    pub id: u64,
+    /// The tick at which it was last announced.
+    pub announced: u64,
+}
+
 /// A member that is busy with a long turn.
 #[derive(Debug, Clone, Copy)]
 pub struct BusyNode {
@@ -272,6 +302,8 @@ pub struct BusyNode {
     pub conn: ConnId,
     /// The tick at which the last one arrived.
     pub received: u64,
+    /// The script that it has announced last.
+    pub script: Option<RemoteScript>,
 }
 
 /// The other nodes of the cluster, as this one knows them.

@@ -8,6 +8,7 @@ use crate::data::libraries_file;
 use crate::node::context::{Context, Flow, Observer, Wait};
 use crate::node::functions;
 use crate::node::message::{Message, TaskResult};
+use crate::node::peers::ScriptKind;
 use crate::script::library::{flag_names, is_table};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -128,17 +129,33 @@ pub fn list(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
 /// FUNCTION STATS. No other command can arrive while a function runs.
 pub fn stats(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     let functions = &it.node.scripts.functions;
+    let counts = [functions.libraries().len(), functions.usage().0];
+    let script = it.node.waiting.script.as_ref();
+    let [libraries, functions] = script.map_or(counts, |script| script.function_counts);
     reply.map(2);
     reply.bulk(b"running_script");
-    reply.nil();
+    match script.filter(|it| it.kind == ScriptKind::Function) {
+        Some(running) => {
+            reply.map(3);
+            reply.bulk(b"name");
+            reply.bulk(running.name.as_bytes());
+            reply.bulk(b"command");
+            reply.array(2);
+            reply.bulk(b"fcall");
+            reply.bulk(running.name.as_bytes());
+            reply.bulk(b"duration_ms");
+            reply.count((it.net.now().saturating_sub(running.started) / 1_000_000) as usize);
+        }
+        None => reply.nil(),
+    }
     reply.bulk(b"engines");
     reply.map(1);
     reply.bulk(b"LUA");
     reply.map(2);
     reply.bulk(b"libraries_count");
-    reply.count(functions.libraries().len());
+    reply.count(libraries);
     reply.bulk(b"functions_count");
-    reply.count(functions.usage().0);
+    reply.count(functions);
 }
 
 /// FUNCTION DUMP.

@@ -1,9 +1,11 @@
 //! SCRIPT.
 
-use crate::cluster::broadcast;
+use crate::cluster::{broadcast, busy};
 use crate::command::id::CommandId;
 use crate::command::parse;
 use crate::node::context::{Context, Flow, Observer};
+use crate::node::long_script::busy_text;
+use crate::node::peers::ScriptKind;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -41,7 +43,21 @@ pub fn exists(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     }
 }
 
-/// SCRIPT KILL, FUNCTION KILL: no other command can arrive while a script runs, and a long one is stopped.
-pub fn kill(_: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    reply.error("NOTBUSY No scripts in execution right now.");
+/// SCRIPT KILL, FUNCTION KILL: stops the script that is running on this node, or else those of other nodes.
+pub fn kill(ctx: &mut Context<'_, '_, '_>, kind: ScriptKind) -> Flow {
+    let running = match &mut ctx.node.waiting.script {
+        Some(script) => {
+            script.is_killed |= script.kind == kind;
+            Some(script.kind)
+        }
+        None => busy::kill_scripts(ctx.node, ctx.net, kind),
+    };
+    match running {
+        Some(running) if running == kind => ctx.reply.ok(),
+        Some(other) => ctx.reply.error(busy_text(other)),
+        None => ctx
+            .reply
+            .error("NOTBUSY No scripts in execution right now."),
+    }
+    Flow::Continue
 }

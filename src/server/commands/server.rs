@@ -207,6 +207,9 @@ pub fn shutdown(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         return ctx.error("ERR No shutdown in progress.");
     }
     log::info!("stopping: SHUTDOWN from {}", ctx.client().connection.peer);
+    if let Some(script) = &mut ctx.node.waiting.script {
+        script.is_killed = true;
+    }
     super::super::stop(ctx.node, ctx.net);
     Flow::Close
 }
