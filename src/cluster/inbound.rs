@@ -87,6 +87,9 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let Some(from) = sender(ctx).filter(|_| !super::is_removed(ctx.node)) else {
         return Flow::Continue;
     };
+    if let Some(peers) = &mut ctx.node.peers {
+        peers.busy.remove(&from);
+    }
     let mut rest = args.at(2);
     while !rest.is_empty() {
         let (shard, message, used) = match peer::decode(rest) {
@@ -98,7 +101,8 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         };
         rest = &rest[used..];
         failpoint::reach(Point::MessageReceived);
-        if let Err(reason) = ctx.node.engine.keyspace.step(shard, message, from) {
+        let step = || ctx.node.engine.keyspace.step(shard, message, from);
+        if let Err(reason) = ctx.net.keep_alive_during(step) {
             let shard = map::shard_name(shard);
             log::debug!("shard {shard}: dropped a message of node {from}: {reason}");
         }

@@ -30,6 +30,7 @@ pub mod invalidation;
 pub mod latency;
 
 pub mod login;
+pub mod long_script;
 pub mod memory;
 pub mod message;
 pub mod metrics;
@@ -79,6 +80,7 @@ use crate::wire::request::Parser;
 use blocked::Blocked;
 use client::Clients;
 use held::{Held, Notice, Ticket};
+use long_script::LongScript;
 use memory::Memory;
 use message::{Message, TaskResult};
 use metrics::Metrics;
@@ -104,7 +106,7 @@ pub struct Config {
     pub seed: u64,
     /// Clients for which the process has descriptors.
     pub clients_max: usize,
-    /// Bytes of memory that the process may use.
+    /// The memory that the process may use, in bytes; `usize::MAX`: unknown.
     pub memory_bytes_max: usize,
 }
 
@@ -207,6 +209,8 @@ pub struct Waiting {
     pub snapshots: Vec<ConnId>,
     /// Clients that wait for a backup, with its name.
     pub backups: Vec<(String, ConnId)>,
+    /// The script that is running, if it takes long.
+    pub script: Option<LongScript>,
     /// SQL queries.
     pub queries: Queries,
 }
@@ -348,6 +352,14 @@ impl Node {
         self
     }
 
+    /// Sets the memory that the process may use, from which the default limits of client buffers are derived.
+    pub fn with_memory_bytes_max(mut self, bytes_max: usize) -> Node {
+        self.config.memory_bytes_max = bytes_max;
+        let (values, options) = (self.config.values.clone(), self.config.options.clone());
+        self.apply_config(values, options);
+        self
+    }
+
     /// Accepts nodes of other machines, if they know one of these secrets.
     pub fn with_cluster_secrets(mut self, secrets: ClusterSecrets) -> Node {
         self.access.admission.secrets = Some(secrets);
@@ -413,6 +425,7 @@ impl Node {
             // Always valid: it is lower than the valid value before.
             let _ = values.set("maxclients", &clients_max.to_string(), Origin::Default);
         }
+        options.fit_to_memory(&mut values, self.config.memory_bytes_max);
         self.listeners.key_events = EventClasses::parse(&options.notify_keyspace_events);
         let has_short_threshold = options.slowlog_threshold_us.is_some_and(|us| us < 1_000);
         self.metrics.times_each = has_short_threshold || options.latency_threshold_ms.is_some();
