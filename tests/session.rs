@@ -384,10 +384,8 @@ fn a_reply_above_the_output_limit_is_not_built() {
     let mut client = world.client();
     world.request(&mut client, &format!("SET k {}\r\n", "v".repeat(60_000)));
     let keys = " k".repeat(10_000);
-    world.send(&mut client, format!("MGET{keys}\r\n").as_bytes());
-    let mut other = world.client();
-    let clients = world.request(&mut other, "CLIENT LIST\r\n");
-    assert_eq!(clients.matches("id=").count(), 1, "{clients}");
+    let reply = world.request(&mut client, &format!("MGET{keys}\r\n"));
+    assert!(reply.contains("its reply is too long"), "{reply:.100}");
 
     let mut bytes = Vec::new();
     let mut reply = Reply::new(&mut bytes, ReplyFormat::Line).with_bytes_max(10_000);
@@ -442,7 +440,10 @@ fn a_transaction_above_the_size_limit_changes_nothing() {
     let (mut client, mut other) = (world.client(), world.client());
     let asked = format!("SETRANGE k {} x\r\n", 330 << 20);
     world.request(&mut client, &asked);
-    world.request(&mut client, "MULTI\r\nSET a 1\r\nCOPY k b\r\nCOPY k c\r\n");
+    world.request(
+        &mut client,
+        "MULTI\r\nSET a 1\r\nBITOP OR b k\r\nBITOP OR c k\r\n",
+    );
     // Writes of another client are in the same batch, before and after the transaction.
     let write = |client: &mut Client, requests: &[u8]| {
         client.backend.write(client.raw, requests).unwrap();

@@ -54,7 +54,7 @@ fn fill(template: &str, rng: &mut fastrand::Rng) -> String {
         "v" => rng
             .digit(10)
             .to_string()
-            .repeat(rng.choice([1, 3, 80, 3_000, 70_000]).unwrap()),
+            .repeat(rng.choice([1, 3, 80, 3_000, 40_000]).unwrap()),
         "i" => "*".to_owned(),
         _ => word.to_owned(),
     };

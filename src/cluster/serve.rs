@@ -18,7 +18,7 @@ use crate::exec::call;
 use crate::exec::command::Handle;
 use crate::exec::unit::{self, Place};
 use crate::node::context::{Attempt, Context, Flow, ForwardedCommand};
-use crate::node::peers::forwarded::Lane;
+use crate::node::peers::forwarded::{Lane, Turn};
 use crate::node::peers::frames::{
     self, ACK_ON_LEADER, ANY, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATED, Request, Response, WAITS,
 };
@@ -75,18 +75,19 @@ fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) {
         return;
     };
     failpoint::reach(Point::CommandReceived);
-    let is_independent = || {
-        let is_read = |spec: &CommandSpec| spec.is(flag::READONLY) && spec.parser.is_some();
+    let is_alone = |is_kind: fn(&CommandSpec) -> bool| {
         request.head.flags & NO_WRITE_PENDING != 0
-            && resolve::command(request.args).is_some_and(is_read)
+            && resolve::command(request.args).is_some_and(is_kind)
     };
-    let must_wait = peers
-        .forwarded
-        .on_request(lane, request.head, is_independent);
-    if must_wait || !attempt(ctx.node, ctx.net, lane, request, handle) {
+    let is_unit =
+        || is_alone(|spec| spec.parser.is_some() || spec.is_script() || spec.id == CommandId::Exec);
+    let turn = peers.forwarded.on_request(lane, request.head, is_unit);
+    if turn == Turn::Waits || !attempt(ctx.node, ctx.net, (lane, turn), request, handle) {
         failpoint::reach(Point::CommandParked);
         if let Some(peers) = &mut ctx.node.peers {
-            peers.forwarded.park(lane, request, is_independent());
+            peers
+                .forwarded
+                .park(lane, request, is_alone(|spec| spec.is(flag::READONLY)));
         }
     }
 }
@@ -101,7 +102,13 @@ pub fn resume(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
     cx.app.metrics.end_run(cx.net.clock());
     for (lane, mut parked) in peers.forwarded.take_parked() {
         while let Some(first) = parked.commands.front()
-            && attempt(cx.app, &mut cx.net, lane, &first.request(), handle)
+            && attempt(
+                cx.app,
+                &mut cx.net,
+                (lane, Turn::Next),
+                &first.request(),
+                handle,
+            )
         {
             parked.commands.pop_front();
             has_run = true;
@@ -118,7 +125,7 @@ pub fn resume(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
 fn attempt(
     node: &mut Node,
     net: &mut Net<'_, Node>,
-    lane: Lane,
+    (lane, turn): (Lane, Turn),
     request: &Request<'_>,
     handle: Handle,
 ) -> bool {
@@ -160,6 +167,7 @@ fn attempt(
         is_own,
         ack_on_leader: flags & ACK_ON_LEADER != 0,
         has_writes: flags & NO_WRITE_PENDING == 0,
+        overtakes: turn == Turn::Overtakes,
         client: 0,
     });
     let flow = run(&mut ctx, request, handle);

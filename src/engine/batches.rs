@@ -113,8 +113,8 @@ impl<T: Default> Batches<T> {
         if self.is_split { shard } else { 0 }
     }
 
-    /// The latest batch of a shard, to which this many commands and bytes are added: the open one if `is_open`, otherwise
-    /// the last proposed one, if there is one.
+    /// The latest batch of a shard, to which this many commands and bytes are added: the open one if `is_open`,
+    /// otherwise the last proposed one, if there is one.
     #[inline]
     pub(super) fn add(
         &mut self,

@@ -517,7 +517,8 @@ impl<T: Default + 'static> Engine<T> {
         }
     }
 
-    /// Ends all batches that wait for entries of a shard which this node no longer leads: it cannot learn their outcome.
+    /// Ends all batches that wait for entries of a shard which this node no longer leads: it cannot learn their
+    /// outcome.
     pub fn fail_pending(&mut self, shard: u16) {
         let index = self.keyspace.index_of(shard);
         while let Some(held) = self.batches.give_up(index) {

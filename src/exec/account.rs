@@ -94,6 +94,7 @@ fn count_error(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, before: usize)
     if is_part || !is_counted(ctx) && reply::is_error(ctx.reply.written_from(before)) {
         ctx.count_error(spec.id, before);
     }
+    ctx.is_error_counted = false;
 }
 
 fn end_timing(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, shown: Shown<'_>, started: Nanos) {

@@ -230,7 +230,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
     Some(Flow::Locked)
 }
 
-/// Whether a forwarded unit waits for the end of CLIENT PAUSE, or for the next turn. A session does so itself.
+/// Whether a forwarded unit waits for the end of CLIENT PAUSE, for earlier ones, or for the next turn.
 fn is_deferred(ctx: &mut Context<'_, '_, '_>, needs: Needs) -> bool {
     let peers = ctx.node.peers.as_ref();
     let is_sliced = peers.is_some_and(|peers| peers.forwarded.turn_nanos > SLICE_NANOS);
@@ -238,7 +238,10 @@ fn is_deferred(ctx: &mut Context<'_, '_, '_>, needs: Needs) -> bool {
         ctx.net.call_later(Duration::ZERO, |_| {});
     }
     let pause = ctx.node.waiting.pause;
-    is_sliced || pause.is_some_and(|pause| pause.includes_reads || needs.may_write)
+    let overtakes = ctx.forwarded.is_some_and(|forwarded| forwarded.overtakes);
+    is_sliced
+        || overtakes && needs.may_write
+        || pause.is_some_and(|pause| pause.includes_reads || needs.may_write)
 }
 
 /// At the end of a turn: resumes the sessions whose commands can be admitted, or have to be routed again.

@@ -7,9 +7,9 @@
 //!
 //! `mode` is `r` for a script that may only read, otherwise `w`. Since version 11, the client's command and the name of
 //! its user follow, each after a blank. In a transaction, `EVAL e text` stands for a call that has failed with this
-//! error. `users` are the rules of the client's user and of its token, a line for each; it is empty if its commands need
-//! no check. `epoch` is that of the cluster map which the node of the client has: the leader may not have the library
-//! yet, and then waits for it.
+//! error. `users` are the rules of the client's user and of its token, a line for each; it is empty if its commands
+//! need no check. `epoch` is that of the cluster map which the node of the client has: the leader may not have the
+//! library yet, and then waits for it.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ impl Call<'_> {
             _ => self.named,
         };
         let mut command = frames::command(&[
-            self.spec.name.as_bytes(),
+            self.spec.name.to_ascii_uppercase().as_bytes(),
             named,
             self.keys.len().to_string().as_bytes(),
         ]);

@@ -95,9 +95,13 @@ pub fn execute(
             let inner = |ctx: &mut Context<'_, '_, '_>, spec, args: Args<'_>| {
                 execute_part(ctx, spec, args, handle)
             };
-            account::call(ctx, call.spec, Shown::Built(&|| call.shown()), |ctx| {
-                script::run(ctx, call, &inner)
-            })
+            let build = || call.shown();
+            let shown = if ctx.forwarded.is_some() {
+                Shown::Built(&build)
+            } else {
+                Shown::Args(args)
+            };
+            account::call(ctx, call.spec, shown, |ctx| script::run(ctx, call, &inner))
         }
         _ => account::call(ctx, spec, Shown::Args(args), |ctx| match step {
             Step::Data(Ok(command)) => execute_data(ctx, spec, args, command),

@@ -5,8 +5,8 @@
 //! | `LCS` of long values | computed on another thread, which holds references to the values |
 //! | `KEYS` over many keys | searched in slices, one in each turn |
 //!
-//! Both read committed keys. One LCS runs at a time: snapshots need the other threads as well. A transaction or a script
-//! runs everything at once.
+//! Both read committed keys. One LCS runs at a time: snapshots need the other threads as well. A transaction or a
+//! script runs everything at once.
 
 use std::time::Duration;
 

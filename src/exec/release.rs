@@ -183,6 +183,7 @@ fn run_again(
         is_own: false,
         ack_on_leader: false,
         has_writes: true,
+        overtakes: false,
         client: 0,
     });
     let flow = unit::command(&mut ctx, spec, args, Place::Leader(ticket.shard), handle);

@@ -1,7 +1,8 @@
 //! Scripts: Lua on the thread of the leader, whose commands are executed at once.
 //!
 //! The log has the changes of a script in one entry, and not its text. Its own error keeps its earlier writes, as in
-//! Redis; a limit of the node undoes them. After its first write, neither `maxmemory` nor a full disk rejects a command.
+//! Redis; a limit of the node undoes them. After its first write, neither `maxmemory` nor a full disk rejects a
+//! command.
 
 use crate::access::selector::Denial;
 use crate::command::spec::{CommandSpec, flag};
@@ -16,7 +17,7 @@ use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::script::Commands;
 use crate::slot;
-use crate::wire::reply::Reply;
+use crate::wire::reply::{self, Reply};
 use crate::wire::request::Args;
 
 use super::account;
@@ -34,7 +35,7 @@ pub type Execute<'e> = &'e dyn Fn(&mut Context<'_, '_, '_>, &'static CommandSpec
 /// Runs a script, and replies with its result. If it was stopped, this sets [`Context::abort`].
 pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>) -> Flow {
     // Its commands need the whole node.
-    let scripts = std::mem::take(&mut ctx.node.scripts);
+    let (scripts, errors) = (std::mem::take(&mut ctx.node.scripts), ctx.reply.errors());
     let mut running = Running {
         node: ctx.node,
         net: ctx.net,
@@ -48,6 +49,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         db: ctx.db,
         has_written: false,
         has_read: false,
+        has_failed: false,
         timer: ScriptTimer::new(&scripts, &call.program),
         abort: None,
     };
@@ -59,6 +61,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
     );
     let (has_read, abort) = (running.has_read, running.abort);
     let stopped = running.timer.finish(running.node);
+    ctx.is_error_counted = running.has_failed && ctx.reply.errors() != errors;
     ctx.node.scripts = scripts;
     if result.is_err() {
         ctx.abort = Some(abort.unwrap_or(stopped));
@@ -84,6 +87,8 @@ struct Running<'r, 'n> {
     has_written: bool,
     /// Whether it has run a command that only reads.
     has_read: bool,
+    /// Whether its last command has failed.
+    has_failed: bool,
     timer: ScriptTimer<'r>,
     /// The limit that it has exceeded.
     abort: Option<&'static str>,
@@ -111,6 +116,7 @@ impl Commands for Running<'_, '_> {
             Err(text) => account::reject(&mut ctx, spec, text.as_bytes()),
         }
         ctx.reply.fail_if_over_limit(0);
+        self.has_failed = reply::is_error(ctx.reply.written_from(0));
         self.pushed.append(&mut ctx.pushed);
         (self.db, self.abort) = (ctx.db, ctx.abort);
         self.abort.is_none()

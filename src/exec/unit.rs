@@ -15,7 +15,8 @@ use super::admit::{self, Needs, OUT_OF_MEMORY, Space};
 use super::command::{self, Handle, Step};
 use super::{account, blocking, hold};
 
-/// A read of all keys sees the committed state unless there are more undo records: each takes a fraction of a microsecond.
+/// A read of all keys sees the committed state unless there are more undo records: each takes a fraction of a
+/// microsecond.
 const REWOUND_MAX: usize = 1_000;
 
 /// Where a unit runs.

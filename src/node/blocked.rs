@@ -164,8 +164,8 @@ impl Queues {
         self.waiters.insert(self.last, waiter);
     }
 
-    /// Removes a client, and the command with this id, which may have arrived on another connection. Returns the earlier
-    /// attempt of that command by this client.
+    /// Removes a client, and the command with this id, which may have arrived on another connection. Returns the
+    /// earlier attempt of that command by this client.
     pub fn remove_attempts(&mut self, client: Watcher, id: Option<u64>) -> Option<Waiter> {
         let notified = self.notified.remove(&client).map(|(_, waiter)| waiter);
         let own = self

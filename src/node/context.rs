@@ -31,7 +31,8 @@ pub enum Flow {
     Wait(Wait),
     /// CLIENT PAUSE: nothing was done. The command is retried when the pause ends.
     Paused,
-    /// The command has to wait for a leader, a lease, memory or the hash of a password: nothing was done. It is retried.
+    /// The command has to wait for a leader, a lease, memory or the hash of a password: nothing was done. It is
+    /// retried.
     Locked,
     /// Nothing was done. The command is retried when all pending replies of the client are sent.
     Drain,
@@ -108,6 +109,8 @@ pub struct ForwardedCommand {
     pub ack_on_leader: bool,
     /// Whether its client may wait for a write.
     pub has_writes: bool,
+    /// Whether earlier commands of other clients wait: then it may not write yet.
+    pub overtakes: bool,
     /// Id of the client, if the command may wait for elements.
     pub client: u64,
 }
@@ -180,6 +183,8 @@ pub struct Context<'c, 'n, 'o> {
     pub logged: u64,
     /// The error of the unit, if it has exceeded a limit and must be undone.
     pub abort: Option<&'static str>,
+    /// Whether a script has ended with the error of its last command, which is counted already.
+    pub is_error_counted: bool,
     /// Whether the reply to the last unit was moved to a batch.
     pub is_held: bool,
 }
@@ -208,6 +213,7 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             scope: Scope::default(),
             logged: 0,
             abort: None,
+            is_error_counted: false,
             is_held: false,
         }
     }

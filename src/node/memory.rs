@@ -10,6 +10,9 @@ use super::{Node, process};
 /// Keys are evicted for memory that is not theirs up to this part of `maxmemory`: evicting more would not free it.
 const OVERHEAD_DIVISOR: usize = 8;
 
+/// Turns for which a peak of that memory is remembered, roughly.
+const PEAK_TURNS: usize = 128;
+
 /// The state of the memory.
 #[derive(Default)]
 pub struct Memory {
@@ -32,17 +35,29 @@ impl Node {
         used.max(keyspace.dataset_bytes())
     }
 
-    /// Bytes that eviction cannot free: the log that is kept for other nodes, uncommitted work, and Lua's memory.
+    /// Bytes that eviction cannot free: the log that is kept for other nodes or waits for the disk, uncommitted work,
+    /// and Lua's memory.
     pub fn uncounted_bytes(&self) -> usize {
         let lua = self.scripts.usage().1 + self.scripts.functions.usage().1;
-        self.engine.keyspace.reserved().log + self.engine.uncommitted_bytes() + lua
+        let log = self.engine.keyspace.reserved().log + self.engine.log.queued_bytes();
+        log + self.engine.uncommitted_bytes() + lua
     }
 
     /// Measures the memory that keys and values do not take. Once a turn, because it takes longer than a command.
     pub fn measure_overhead(&mut self) {
-        if self.config.options.memory.bytes_max > 0 {
-            self.memory.overhead = self.used_bytes() - self.engine.keyspace.dataset_bytes();
+        let limit = &self.config.options.memory;
+        if limit.bytes_max == 0 {
+            return;
         }
+        let (last, now) = (
+            self.memory.overhead,
+            self.used_bytes() - self.engine.keyspace.dataset_bytes(),
+        );
+        // Buffers fill and empty from turn to turn: eviction leaves room for their recent peak.
+        let peak = limit.eviction.map_or(0, |_| {
+            (last - last.div_ceil(PEAK_TURNS)).min(limit.bytes_max / OVERHEAD_DIVISOR)
+        });
+        self.memory.overhead = now.max(peak);
     }
 
     /// Bytes by which the node exceeds `maxmemory`.

@@ -203,6 +203,9 @@ impl Context<'_, '_, '_> {
     pub fn count_error(&mut self, command: CommandId, before: usize) {
         let stats = &mut self.node.metrics.stats;
         stats.of(command).failed += 1;
+        if std::mem::take(&mut self.is_error_counted) {
+            return;
+        }
         let text = self.reply.written_from(before);
         let text = text.strip_prefix(b"-").unwrap_or(b"ERR");
         stats.count_error(text.split(|&byte| byte == b'\r').next().unwrap_or_default());

@@ -1,9 +1,10 @@
 //! The state of one node.
 //!
-//! [`Node`] is shared by all sessions of a reactor. Commands run in [`exec`](crate::exec); everything here is state with
-//! the operations on it:
+//! [`Node`] is shared by all sessions of a reactor. Commands run in [`exec`](crate::exec); everything here is state
+//! with the operations on it:
 //!
-//! - [`client`], [`client_memory`], [`reply_queue`], [`answer`], [`transaction`]: clients and the order of their replies.
+//! - [`client`], [`client_memory`], [`reply_queue`], [`answer`], [`transaction`]: clients and the order of their
+//!   replies.
 //! - [`held`], [`blocked`]: what waits for a commit, and for elements.
 //! - [`functions`]: function libraries. [`memory`]: `maxmemory`.
 //! - [`users`], [`login`], [`passwords`]: their users, rights and passwords.

@@ -1,8 +1,8 @@
 //! Prefetching for pipelines.
 //!
-//! A command waits for memory several times in a row; sixteen commands can wait together. Before the next requests run, they
-//! are parsed for their keys, and the memory that these need is fetched into the cache. Whether a request is valid or
-//! allowed is decided when it runs.
+//! A command waits for memory several times in a row; sixteen commands can wait together. Before the next requests run,
+//! they are parsed for their keys, and the memory that these need is fetched into the cache. Whether a request is valid
+//! or allowed is decided when it runs.
 
 use crate::command::spec::Keys;
 use crate::command::table;

@@ -2,9 +2,9 @@
 //!
 //! Commands after MULTI are kept as they were typed and parsed by EXEC. Their changes are in one record of the log:
 //! nothing runs in between, and after a crash either all of them exist or none. WATCH makes EXEC conditional: executing
-//! a change to a watched key breaks the watch of every client that has it. EXEC checks the watch, and whether a key that
-//! existed when the watch began has expired or was flushed. The reply to WATCH waits for uncommitted writes to its keys,
-//! so that the next read sees them.
+//! a change to a watched key breaks the watch of every client that has it. EXEC checks the watch, and whether a key
+//! that existed when the watch began has expired or was flushed. The reply to WATCH waits for uncommitted writes to its
+//! keys, so that the next read sees them.
 //!
 //! In a cluster, transactions run and watches are kept on the node that leads the shard of their keys: [`Watches`] also
 //! holds those of clients of other nodes.
@@ -154,8 +154,8 @@ impl Watches {
     }
 
     /// Whether a client of another node watches at least `count` keys, none of which was changed or has expired, and no
-    /// other node has led the shard meanwhile. `has_expired`: whether a key that existed, or a field of it that expires at
-    /// this time, no longer exists.
+    /// other node has led the shard meanwhile. `has_expired`: whether a key that existed, or a field of it that expires
+    /// at this time, no longer exists.
     pub fn is_unbroken(
         &self,
         watcher: Watcher,

@@ -11,7 +11,7 @@ use crate::command::spec::{CommandSpec, Group, flag};
 use crate::command::{parse, resolve, table};
 use crate::exec::account::{self, is_short};
 use crate::exec::admit::OUT_OF_MEMORY;
-use crate::exec::call;
+use crate::exec::command::Step;
 use crate::exec::unit::{self, Place};
 use crate::node::client::{Client, ReplyMode};
 use crate::node::context::{Context, DelayedReply, Flow, Wait};
@@ -67,7 +67,7 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
     client.connection.last_command = Some(spec.id);
     let (db, is_plain) = (client.modes.db, client.is_plain());
     ctx.db = db;
-    if ctx.node.waiting.pause.is_some() && is_paused(ctx, spec) {
+    if ctx.node.waiting.pause.is_some() && is_paused(ctx, spec, args) {
         return Flow::Paused;
     }
     ctx.request.bytes = request_bytes;
@@ -85,7 +85,8 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
     flow
 }
 
-/// Whether a command may run before the pending replies of its client are sent: it is on keys, or part of a transaction.
+/// Whether a command may run before the pending replies of its client are sent: it is on keys, or part of a
+/// transaction.
 fn may_follow(client: &Client, spec: &CommandSpec) -> bool {
     let is_on_keys =
         spec.is(flag::WRITE | flag::READONLY) && spec.group != Group::Scripting || spec.is_script();
@@ -211,7 +212,7 @@ fn apply_reply_mode(ctx: &mut Context<'_, '_, '_>, before: usize) {
 }
 
 /// Whether CLIENT PAUSE holds this command back.
-fn is_paused(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bool {
+fn is_paused(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> bool {
     let now = ctx.net.now();
     let Some(pause) = ctx.node.waiting.pause else {
         return false;
@@ -224,24 +225,24 @@ fn is_paused(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bool {
         spec.id,
         CommandId::ClientUnpause | CommandId::ClientPause | CommandId::Quit | CommandId::Reset
     );
-    let may_write = |spec: &CommandSpec| {
-        spec.is(flag::WRITE)
-            || spec.is_script() && !call::only_reads(spec)
-            || matches!(spec.id, CommandId::Publish | CommandId::Spublish)
+    if is_exempt {
+        return false;
+    }
+    let Some(transaction) = ctx.client().transaction.take() else {
+        return pause.includes_reads || may_write(ctx, spec, args);
     };
-    let is_held_back = match &ctx.client().transaction {
-        Some(transaction) if spec.id == CommandId::Exec => {
-            let mut queued = transaction
-                .queued
-                .iter()
-                .map(OwnedArgs::args)
-                .filter_map(resolve::command);
-            pause.includes_reads || queued.any(may_write)
-        }
-        Some(_) => false,
-        None => pause.includes_reads || may_write(spec),
-    };
-    !is_exempt && is_held_back
+    let mut queued = transaction.queued.iter().map(OwnedArgs::args);
+    let writes = |args| resolve::command(args).is_some_and(|spec| may_write(ctx, spec, args));
+    let is_held_back = spec.id == CommandId::Exec && (pause.includes_reads || queued.any(writes));
+    ctx.client().transaction = Some(transaction);
+    is_held_back
+}
+
+/// Whether CLIENT PAUSE WRITE concerns a command.
+fn may_write(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> bool {
+    spec.is(flag::WRITE)
+        || spec.is_script() && Step::parse(ctx, spec, args).needs(spec, args).may_write
+        || matches!(spec.id, CommandId::Publish | CommandId::Spublish)
 }
 
 /// Runs a command of a client that is subscribed, has begun a transaction, or has set CLIENT REPLY or NO-TOUCH.

@@ -168,8 +168,8 @@ impl Shard {
         effect
     }
 
-    /// As [`execute`](Self::execute), for an operation that is a whole unit. A long value gets an entry of its own, whose
-    /// memory the store shares.
+    /// As [`execute`](Self::execute), for an operation that is a whole unit. A long value gets an entry of its own,
+    /// whose memory the store shares.
     #[inline]
     pub fn execute_alone(&mut self, op: &Op<'_>, at: Stamp, reply: &mut Reply<'_>) -> Effect {
         match &op.action {
@@ -211,8 +211,8 @@ impl Shard {
         encode::encode(change, self.open_entry(at));
     }
 
-    /// The entry for changes with this stamp, which is opened if necessary. Even without changes, its commit proves that
-    /// this replica still leads.
+    /// The entry for changes with this stamp, which is opened if necessary. Even without changes, its commit proves
+    /// that this replica still leads.
     #[inline]
     pub fn open_entry(&mut self, at: Stamp) -> &mut Vec<u8> {
         debug_assert!(
@@ -297,8 +297,8 @@ impl Shard {
         }
     }
 
-    /// Proposes the entries since the last batch. Later writes need a higher mark. `None` if there are no entries, or if
-    /// Raft refuses them because the leadership is being transferred: then their writes are undone.
+    /// Proposes the entries since the last batch. Later writes need a higher mark. `None` if there are no entries, or
+    /// if Raft refuses them because the leadership is being transferred: then their writes are undone.
     pub fn propose(&mut self) -> Option<ProposedEntries> {
         let Some(batch) = self
             .uncommitted
@@ -500,8 +500,8 @@ impl Shard {
     }
 }
 
-/// Applies the changes of a committed entry. The keys of several operations are prefetched together, so that their cache
-/// misses overlap.
+/// Applies the changes of a committed entry. The keys of several operations are prefetched together, so that their
+/// cache misses overlap.
 fn apply_changes(
     store: &mut Databases,
     entry: &section::Committed,

@@ -17,8 +17,8 @@
 //!   operation finds it, and by [`Store::sweep`]. A read removes it only if no write with an earlier time can follow
 //!   ([`Store::set_settled`]), because reads are not in the log.
 //!
-//! - A write that is not committed yet leaves records in the [`undo_log`]. Its key is *pending*: reads and sweeps do not
-//!   remove it, even if it has expired.
+//! - A write that is not committed yet leaves records in the [`undo_log`]. Its key is *pending*: reads and sweeps do
+//!   not remove it, even if it has expired.
 //! - A value is a string or a [`collection`]: a list, a set, a sorted set or a hash.
 //!
 //! Not here: operations on several keys (split above the store), the choice of keys to evict, files.

@@ -1,7 +1,7 @@
 //! Restoring keys from the [undo log](super::undo_log): for good, or for the duration of a read.
 //!
-//! A read that must not see uncommitted writes *rewinds* its keys: it writes their committed state, with undo records of
-//! its own. Undoing these records moves the keys *forward* again. Both are ordinary changes of the dictionary, so a
+//! A read that must not see uncommitted writes *rewinds* its keys: it writes their committed state, with undo records
+//! of its own. Undoing these records moves the keys *forward* again. Both are ordinary changes of the dictionary, so a
 //! snapshot that begins in between has the committed state.
 
 use super::collection::Large;

@@ -182,7 +182,8 @@ impl UndoLog {
         newest.is_some_and(|(_, its_mark, kind)| its_mark == mark && kind.is_image())
     }
 
-    /// Adds a record that begins with `entry`, whose key is in the range `key`. Returns the buffer to append the rest to.
+    /// Adds a record that begins with `entry`, whose key is in the range `key`. Returns the buffer to append the rest
+    /// to.
     #[inline]
     pub(super) fn push(
         &mut self,

@@ -157,8 +157,8 @@ def databases_of_a_cluster_are_on_every_node(_server):
                 equal(contents(client), FULL, str(node))
                 equal(pipeline(client, [["SELECT", 7], ["WATCH", "k"], ["MULTI"], ["SELECT", 7], ["GET", "k"], ["EXEC"]])[-1],
                       ["OK", b"7"])
-                equal(pipeline(client, [["MULTI"], ["SELECT", 8], ["EXEC"]])[1],
-                      "ERR SELECT of another database is not allowed inside a transaction in a cluster")
+                switch = [["MULTI"], ["SELECT", 0], ["GET", "k"], ["EXEC"], ["GET", "k"], ["SELECT", 7]]
+                equal(pipeline(client, switch)[3:5], [["OK", b"0"], b"0"])
                 equal(pipeline(client, [["SWAPDB", 7, 0], ["GET", "k"], ["SWAPDB", 0, 7], ["GET", "k"]]),
                       ["OK", b"0", "OK", b"7"])
         with balancer.connect() as client, balancer.connect() as other:

@@ -3,7 +3,7 @@
 from cluster import Cluster
 from harness import check, contains, equal, scenario
 from resp import ErrorReply
-from server import eventually
+from server import eventually, is_redis
 
 MEBIBYTE = 1 << 20
 VALUE = "x" * 1000
@@ -15,9 +15,9 @@ def info(connection, field):
 
 
 def limit(connection, policy, more=MEBIBYTE):
-    """Lets the server use so much more memory than now."""
+    """Lets the server use so much more memory than now. No key is evicted for memory that is not that of keys."""
     equal(connection.call("CONFIG", "SET", "maxmemory-policy", policy), "OK")
-    used = int(info(connection, "used_memory"))
+    used = int(info(connection, "used_memory" if policy == "noeviction" or is_redis() else "used_memory_dataset"))
     equal(connection.call("CONFIG", "SET", "maxmemory", used + more), "OK")
 
 

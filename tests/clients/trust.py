@@ -12,7 +12,7 @@ from resp import ErrorReply, encode, split
 from server import Connection, Server, eventually, free_port
 
 # The version of the protocol between nodes.
-VERSION = "10"
+VERSION = "11"
 OLD, NEW = "an old secret, long enough for a test", "a new secret, long enough for a test"
 # The log has the reason why a node is refused within this time.
 REPORT_SECONDS = 5

@@ -122,7 +122,9 @@ def transaction_is_whole_or_absent_at_maxmemory(deployment):
     expect(growing, ("EXEC", Error("EXECABORT", "OOM")), ("LLEN todo", 4))
     expect(shrinking, ("EXEC", [b"a", 3]))
     expect(scripted, ("EXEC", [1]))
-    expect(client, ("MULTI", "OK"), ("RPUSH doing c", OOM), ("EXEC", Error("EXECABORT")))
+    # In a cluster, the leader decides, at EXEC.
+    queued = OOM if len(deployment.nodes) == 1 else "QUEUED"
+    expect(client, ("MULTI", "OK"), ("RPUSH doing c", queued), ("EXEC", Error("EXECABORT")))
     equal(transaction(client, "LPOP todo", "RPUSH doing c"), Error("EXECABORT"))
     expect(client, ("LRANGE todo 0 -1", [b"c", b"d"]), ("LRANGE doing 0 -1", [b"b"]))
 

@@ -436,18 +436,23 @@ fn pipelines(cluster: &mut Cluster) {
     }
 }
 
-/// A command is counted once, on the node that received it.
+/// A command is counted once on the node that received it, and on the leaders that execute it.
 fn command_statistics(cluster: &mut Cluster) {
     for node in ["1", "2", "3"] {
         assert_eq!(cluster.client(node).request("CONFIG RESETSTAT"), "OK");
     }
     cluster.play("1> MGET a b c d e f\n*6…\n1> GET b\n(nil)\n1> SET b x\nOK\n1> INCR b\n-ERR…\n1> DEL a b c\n1");
-    for node in ["1", "2", "3"] {
-        let stats = cluster.client(node).request("INFO commandstats");
-        for command in ["mget", "get", "set", "incr", "del"] {
-            let is_counted = stats.contains(&format!("cmdstat_{command}:calls=1,"));
-            assert_eq!(is_counted, node == "1", "{command} on node {node}: {stats}");
-        }
+    let all = ["1", "2", "3"].map(|node| cluster.client(node).request("INFO commandstats"));
+    for command in ["mget", "get", "set", "incr", "del"] {
+        let is_counted = |stats: &&String| stats.contains(&format!("cmdstat_{command}:calls=1,"));
+        assert!(is_counted(&&all[0]), "{command}: {}", all[0]);
+        let is_split = ["mget", "del"].contains(&command);
+        assert!(
+            is_split || all.iter().filter(is_counted).count() <= 2,
+            "{command}: {all:?}"
+        );
+    }
+    for stats in all {
         assert!(!stats.contains("cmdstat_mset:"), "{stats}");
     }
 }

@@ -208,18 +208,18 @@ fn a_node_accepts_the_version_of_its_cluster_and_the_next_one_only() {
     let mut world = World::bootstrapped(Plan::new(seed()));
     for (version, expected) in [
         (
-            "9",
-            "-ERR all nodes of this cluster have been upgraded to version 10",
+            "10",
+            "-ERR all nodes of this cluster have been upgraded to version 11",
         ),
-        ("10", "10 "),
-        ("11", "10 "),
+        ("11", "11 "),
+        ("12", "11 "),
         (
-            "12",
-            "-ERR this node speaks version 10 with its peers, not 12",
+            "13",
+            "-ERR this node speaks version 11 with its peers, not 13",
         ),
         (
             "one",
-            "-ERR this node speaks version 10 with its peers, not one",
+            "-ERR this node speaks version 11 with its peers, not one",
         ),
     ] {
         world.close_request_clients();

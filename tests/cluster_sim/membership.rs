@@ -553,22 +553,20 @@ fn an_upgraded_cluster_rejects_older_nodes() {
              start 1 2 3
              sleep 5 s
              node 1: INCR a -> 1
-             node 1: SORT b -> -ERR a node of the cluster has a version without this command: upgrade all nodes first
-             node 1: EVAL return(#redis.pcall([[SORT]],1).err) 0 -> 85
-             node 1: FUNCTION FLUSH -> -ERR a node of the cluster has a version without functions*
+             node 1: COPY a {a}1 -> 1
              upgrade 1 2 3
              restart 1
              sleep 5 s
              node 2: INCR a -> 2
-             node 1: SORT b -> -ERR a node of the cluster has a version without this command: upgrade all nodes first
-             node 1: FUNCTION FLUSH -> -ERR a node of the cluster has a version without functions*
+             node 1: RENAME {a}1 {a}2 -> OK
              restart 2
              sleep 5 s
              node 1: INCR a -> 3
              restart 3
              sleep 5 s
              node 3: INCR a -> 4
-             node 1: FUNCTION FLUSH -> OK
+             node 1: RENAME {a}2 {a}3 -> OK
+             node 2: GET {a}3 -> 1
              replicas are equal",
         );
         assert_eq!(world.map().unwrap().version, VERSION);

@@ -43,14 +43,14 @@ fn a_stranger_with_the_name_of_a_member_can_run_no_command_between_nodes() {
     let map = world.map().unwrap().clone();
     let (cluster, member) = (map.cluster, &map.nodes[&2].name);
     let hello =
-        format!("REPL HELLO 10 {cluster:016x} {member} {NAME} 127.0.0.1:8002 127.0.0.1:8001 1");
+        format!("REPL HELLO 11 {cluster:016x} {member} {NAME} 127.0.0.1:8002 127.0.0.1:8001 1");
     let nonce = "0".repeat(64);
     for command in peer_commands() {
         let client = world.connect(1);
         let reply = request(&mut world, client, &command);
         assert!(reply.starts_with("-NOPERM"), "{command}: {reply}");
         let reply = request(&mut world, client, &format!("{hello} {nonce}"));
-        assert!(reply.starts_with("10 "), "{reply}");
+        assert!(reply.starts_with("11 "), "{reply}");
         let reply = request(&mut world, client, &command);
         assert!(reply.starts_with("-NOPERM"), "{command}: {reply}");
         let reply = request(&mut world, client, &format!("REPL PROVE {nonce}"));
@@ -71,11 +71,11 @@ fn malformed_handshakes_are_refused() {
     let mut world = World::bootstrapped(plan());
     let long = "1".repeat(2_000);
     for arguments in [
-        "HELLO 10",
-        "HELLO 10 -",
-        &format!("HELLO 10 - {NAME}"),
-        &format!("HELLO 10 - {NAME} 1 x y 0 1"),
-        &format!("HELLO 10 - {NAME} {long} node:9 node:8 0 1"),
+        "HELLO 11",
+        "HELLO 11 -",
+        &format!("HELLO 11 - {NAME}"),
+        &format!("HELLO 11 - {NAME} 1 x y 0 1"),
+        &format!("HELLO 11 - {NAME} {long} node:9 node:8 0 1"),
         "PROVE 00",
     ] {
         let client = world.connect(1);
@@ -198,7 +198,7 @@ fn a_secret_lets_nodes_of_other_hosts_in_but_no_clients() {
         is_insecure: false,
         ..Plan::new(seed())
     });
-    let member = format!("REPL HELLO 10 - {NAME} 1 node:9 node:8 0 1");
+    let member = format!("REPL HELLO 11 - {NAME} 1 node:9 node:8 0 1");
     for command in ["GET a", "REPL STATUS"] {
         let client = world.connect_silently(1);
         let reply = request(&mut world, client, command);

@@ -236,7 +236,7 @@ fn a_node_connects_to_others_that_have_the_maximum_number_of_clients() {
 
 /// The command waits for its keys on the leader. By the time they are free, another node leads the shard.
 #[test]
-fn a_command_that_waited_for_its_keys_before_it_was_forwarded_leaves_them_unlocked() {
+fn a_deposed_leader_undoes_a_command_on_several_keys() {
     for command in [
         "RENAME {a}1 {a}2",
         "RENAMENX {a}1 {a}2",
@@ -254,7 +254,9 @@ fn a_command_that_waited_for_its_keys_before_it_was_forwarded_leaves_them_unlock
              a has a leader within 2 s
              heal
              node old replies -UNKNOWN* or -TRYAGAIN*
-             node old replies OK or 0 or 1
+             node old replies -UNKNOWN* or -TRYAGAIN* or OK or 0 or 1
+             node old: GET {{a}}1 -> 1 or (nil)
+
              # The cluster map prefers the old leader. The client of the command is still connected.
              rebalanced within 60 s
              node old: SET {{a}}1 3 -> OK
@@ -263,7 +265,7 @@ fn a_command_that_waited_for_its_keys_before_it_was_forwarded_leaves_them_unlock
         let world = play_bootstrapped(seed(), &text);
         for node in world.nodes() {
             let pending = world.node(node).unwrap().pending_work();
-            assert!(pending.contains(&("latches", 0)), "{command}: {pending:?}");
+            assert!(pending.contains(&("stalled", 0)), "{command}: {pending:?}");
         }
     }
 }

@@ -60,7 +60,7 @@ fn a_read_of_an_expired_key_does_not_undo_an_earlier_write() {
 /// persisted, the key has expired, and the next batch, with a later time, is already submitted.
 #[test]
 fn a_read_does_not_expire_a_key_that_a_later_write_in_its_batch_persists() {
-    let mut expired_reads = 0;
+    let mut late_persists = 0;
     for margin_ms in (10..2_000).step_by(10) {
         let disks = Disks::plain();
         let mut world = World::on_slow_disk(&disks, Duration::from_secs(2));
@@ -84,13 +84,18 @@ fn a_read_does_not_expire_a_key_that_a_later_write_in_its_batch_persists() {
         world.lines(first, 1);
         world.send(last, "APPEND key x\n");
         let received = [world.lines(reader, 2), world.lines(writer, 1)];
-        expired_reads += usize::from(received == ["OK\n(nil)\n", "1\n"]);
+        assert_ne!(
+            received,
+            ["OK\n(nil)\n", "1\n"],
+            "an expired key was persisted"
+        );
+        late_persists += usize::from(received[1] == "1\n" && margin_ms < 100);
         world.lines(last, 1);
         let dump = world.dump();
         let mut restarted = World::start(&disks.crashed(Crash::LoseAll));
         assert_eq!(restarted.dump(), dump, "{margin_ms} ms, {received:?}");
     }
-    assert!(expired_reads > 0, "the key never expired during a batch");
+    assert!(late_persists > 0, "the expiry never passed during a batch");
 }
 
 /// After a restart, the last write is applied only when the node leads again. Keys whose time has passed must not be

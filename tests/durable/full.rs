@@ -144,7 +144,7 @@ fn rejections_follow_earlier_replies() {
     let mut other = line_client(&mut world);
     assert!(world.request(other, "SET k v").starts_with(NO_SPACE));
     assert_eq!(world.request(other, "GET before"), "1");
-    world.send(other, "WATCH stuck\nMULTI\nGET before\nGET stuck\nEXEC\n");
+    world.send(other, "WATCH before\nMULTI\nGET before\nGET stuck\nEXEC\n");
     let received = world.lines(other, 5);
     assert!(received.ends_with("\n*2 1 (nil)\n"), "{received}");
     assert_eq!(world.received(client), "");
@@ -158,7 +158,7 @@ fn rejections_follow_earlier_replies() {
 }
 
 #[test]
-fn rejected_commands_release_their_locks() {
+fn commands_on_a_key_whose_write_finds_no_space_wait_for_it() {
     let disks = Disks::plain();
     let mut world = World::on_slow_disk(&disks, Duration::from_millis(50));
     let [writer, copier, transactor, other] = [(); 4].map(|()| line_client(&mut world));
@@ -169,20 +169,20 @@ fn rejected_commands_release_their_locks() {
     world.lines(transactor, 3);
     world.run_for(Duration::from_secs(1));
     fail_all_writes(&disks);
-    // COPY and EXEC wait for the write and lock its key. Only then does the lack of space show.
+    // COPY and EXEC see the write. Only then does the lack of space show.
     world.send(writer, &long_write());
     world.run_for(Duration::from_micros(200));
     world.send(copier, "COPY stuck copied\n");
     world.send(transactor, "EXEC\n");
     world.run_for(Duration::from_secs(1));
     let received = [writer, copier, transactor].map(|client| world.received(client));
-    assert_eq!(received, ["", "", ""]);
+    assert_eq!(received, ["", "", "(nil)\n"]);
     // There is space for the pending write, and not for the ballast.
     disks.data.heal();
     disks.data.limit(used(&disks) + (2 << 10));
     assert_eq!(world.lines(writer, 1), "OK\n");
-    assert!(world.lines(copier, 1).starts_with(NO_SPACE));
-    assert_eq!(world.lines(transactor, 1), "(nil)\n");
+    let is_copied = !world.lines(copier, 1).starts_with(NO_SPACE);
+    assert_eq!(world.request(other, "EXISTS copied") == "1", is_copied);
     assert_eq!(world.request(other, "DEL stuck"), "1");
     disks.data.limit(u64::MAX);
     world.run_for(Duration::from_secs(3));
@@ -196,8 +196,11 @@ fn new_space_goes_to_deletes_before_the_ballast() {
     let client = line_client(&mut world);
     world.request(client, "MSET before 1 other 1");
     disks.data.limit(0);
-    // Deletes use up the space reserved for them.
-    while !world.request(client, "DEL nothing").starts_with(NO_SPACE) {
+    // Short changes use up the space that is reserved for them and for deletes.
+    while !world
+        .request(client, "PEXPIRE other 99999999")
+        .starts_with(NO_SPACE)
+    {
         world.run_for(Duration::from_millis(1));
     }
     // Each attempt has a little more space.

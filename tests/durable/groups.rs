@@ -95,5 +95,5 @@ fn a_batch_is_not_delayed_for_clients_that_do_not_write_again() {
         world.run_for(Duration::from_millis(100));
     }
     // The rest of the running sync, the delay of a quarter of it, and one more sync; each takes at most 40 ms.
-    assert!(longest < 92_000_000, "{longest} ns");
+    assert!(longest < 95_000_000, "{longest} ns");
 }

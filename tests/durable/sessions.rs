@@ -60,7 +60,7 @@ fn pipelined_replies_come_in_order_and_reads_see_own_writes() {
 }
 
 #[test]
-fn exec_fails_if_a_write_to_the_watched_key_was_pending() {
+fn watch_follows_a_pending_write_to_its_key() {
     let (mut world, [writer, client]) = on_slow_disk();
     assert_eq!(send_briefly(&mut world, writer, "SET key theirs\n"), "");
     send_briefly(
@@ -70,8 +70,8 @@ fn exec_fails_if_a_write_to_the_watched_key_was_pending() {
     );
     assert_eq!(send_briefly(&mut world, client, "EXEC\n"), "");
     assert_eq!(world.lines(writer, 1), "OK\n");
-    assert_eq!(world.lines(client, 1), "(nil)\n");
-    assert_eq!(world.request(client, "GET key"), "theirs");
+    assert_eq!(world.lines(client, 5), "OK\ntheirs\nOK\nQUEUED\n*1 OK\n");
+    assert_eq!(world.request(client, "GET key"), "mine");
 }
 
 #[test]
@@ -114,10 +114,9 @@ fn opposite_renames_do_not_deadlock() {
     send_briefly(&mut world, one, "RENAME a b\nRENAME b c\n");
     send_briefly(&mut world, other, "RENAME b a\n");
     world.lines(writer, 1);
-    // The second command of `one` runs after the first command of `other`.
-    assert_eq!(world.lines(one, 2), "OK\n-ERR no such key\n");
-    assert_eq!(world.lines(other, 1), "OK\n");
-    assert_eq!(world.request(writer, "MGET a b c"), "*3 1 (nil) (nil)");
+    assert_eq!(world.lines(one, 2), "OK\nOK\n");
+    assert_eq!(world.lines(other, 1), "-ERR no such key\n");
+    assert_eq!(world.request(writer, "MGET a b c"), "*3 (nil) (nil) 1");
 }
 
 #[test]

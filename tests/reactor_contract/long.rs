@@ -69,7 +69,12 @@ fn with_long_callback<E: Env + 'static>(
             pair.server.app().conns.len() == nth && pair.client.app().conns.len() == nth
         });
     }
-    let Pair { env, mut server, client, stopped } = pair;
+    let Pair {
+        env,
+        mut server,
+        client,
+        stopped,
+    } = pair;
     let mut outside = Outside { env, client };
     outside.send(0, b"!");
     shared.replace(Some((outside, addr)));
@@ -78,7 +83,12 @@ fn with_long_callback<E: Env + 'static>(
         server.turn(Some(Duration::ZERO)).expect("a turn");
     }
     let (Outside { env, client }, _) = shared.take().unwrap();
-    Pair { env, server, client, stopped }
+    Pair {
+        env,
+        server,
+        client,
+        stopped,
+    }
 }
 
 pub fn a_nested_turn_accepts_and_serves_other_connections<E: Env + 'static>() {
@@ -99,8 +109,10 @@ pub fn a_nested_turn_leaves_other_input_and_events_to_later_turns<E: Env + 'stat
     let mut pair = with_long_callback::<E>(4, |cx, outside, _| {
         let (excluded, served, aborted) = (cx.app.conns[1], cx.app.conns[2], cx.app.conns[3]);
         let lines = cx.app.lines.clone();
-        cx.net.call_later(Duration::ZERO, |cx| cx.app.lines.push("timer".into()));
-        cx.net.defer_to_thread(|| (), |cx, ()| cx.app.lines.push("job".into()));
+        cx.net
+            .call_later(Duration::ZERO, |cx| cx.app.lines.push("timer".into()));
+        cx.net
+            .defer_to_thread(|| (), |cx, ()| cx.app.lines.push("job".into()));
         cx.net.post(served, "posted".into());
         cx.net.write_to(excluded, b"x");
         cx.net.abort(aborted);
@@ -128,12 +140,16 @@ pub fn keepalives_are_sent_during_a_long_turn_until_their_limit<E: Env + 'static
         cx.net.write_to(peer, b"earlier");
         cx.net.write_to(other, b"later");
         assert!(!cx.net.keep_alive(), "the turn has just begun");
-        outside.run_until_received(b"earlier..", || cx.net.keep_alive_during(|| pulse::tick(pulse::INTERVAL)));
+        outside.run_until_received(b"earlier..", || {
+            cx.net.keep_alive_during(|| pulse::tick(pulse::INTERVAL))
+        });
         cx.net.set_keepalive_limit(Duration::from_millis(150));
         outside.run(150, || assert!(!cx.net.keep_alive()));
         assert!(!outside.client.app().data.ends_with(b"later"));
     });
-    pair.run_until("the turn has ended", |pair| pair.client.app().data.len() >= b"earlier..later".len());
+    pair.run_until("the turn has ended", |pair| {
+        pair.client.app().data.len() >= b"earlier..later".len()
+    });
     pair.close_clients();
     pair.run_until_empty();
 }
@@ -158,7 +174,9 @@ fn unread_input_prevents_an_idle_timeout() {
         }
     });
     pair.run_client_only();
-    pair.run_until("each has sent something", |pair| pair.server.app().data.len() >= 3);
+    pair.run_until("each has sent something", |pair| {
+        pair.server.app().data.len() >= 3
+    });
     // Each of these turns is late and reads one connection.
     for _ in 0..3 {
         pair.run_client_only();

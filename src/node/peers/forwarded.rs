@@ -36,6 +36,17 @@ impl ParkedCommand {
 /// The link on which a command arrived, and its shard.
 pub type Lane = (ConnId, u16);
 
+/// When a request may run, given the waiting commands of its lane.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Turn {
+    /// Now: none waits before it.
+    Next,
+    /// Now, unless it may write: those that wait are of other clients.
+    Overtakes,
+    /// After them.
+    Waits,
+}
+
 /// Forwarded commands that wait, and responses of this turn.
 #[derive(Default)]
 pub struct Forwarded {
@@ -69,19 +80,21 @@ impl Forwarded {
         self.rejecting.retain(|&(conn, _)| conn != link);
     }
 
-    /// Notes that a request has arrived. Returns true if it must wait for commands of its lane. A read whose client waits
-    /// for no write is independent: it overtakes the commands of other clients.
+    /// Notes that a request has arrived. One whose client waits for no write is independent.
     pub fn on_request(
         &mut self,
         lane: Lane,
         head: Head,
         is_independent: impl FnOnce() -> bool,
-    ) -> bool {
+    ) -> Turn {
         if head.flags & FRESH != 0 && !self.rejecting.is_empty() {
             self.rejecting.remove(&lane);
         }
-        let parked = self.parked.get(&lane);
-        parked.is_some_and(|parked| parked.has_independent || !is_independent())
+        match self.parked.get(&lane) {
+            None => Turn::Next,
+            Some(parked) if !parked.has_independent && is_independent() => Turn::Overtakes,
+            Some(_) => Turn::Waits,
+        }
     }
 
     /// Lets a command wait.

@@ -29,7 +29,11 @@ fuzz_target!(|data: &[u8]| {
 
     let text = user.text();
     let stored = users::encode(&[("u".to_owned(), text.clone())].into());
-    assert_eq!(users::decode(&stored, &String::new), Ok(vec![user.clone()]), "{text}");
+    assert_eq!(
+        users::decode(&stored, &String::new),
+        Ok(vec![user.clone()]),
+        "{text}"
+    );
 
     let mut command = OwnedArgs::default();
     words.for_each(|word| command.push(word));

@@ -9,8 +9,8 @@ use libfuzzer_sys::fuzz_target;
 use marline::command::binary::Malformed;
 use marline::command::encode::describe;
 use marline::command::encode::{Change, decode, encode};
-use marline::store::{HashSeed, Stamp};
 use marline::store::databases::Databases;
+use marline::store::{HashSeed, Stamp};
 use marline::wire::quote::split_line;
 use marline::wire::reply::{Reply, ReplyFormat};
 use marline_fuzz::heavy::is_heavy;
@@ -37,9 +37,9 @@ fn check(change: &Change<'_>, bytes: &[u8]) {
 
 fn apply(store: &mut Databases, change: &Change<'_>, at_ms: u64) {
     let Change::One(op) = change else {
-return store.change(change, Stamp::committed(at_ms), &mut |_, _, _| {});
-};
-let mut out = Vec::new();
+        return store.change(change, Stamp::committed(at_ms), &mut |_, _, _| {});
+    };
+    let mut out = Vec::new();
     let mut reply = Reply::new(&mut out, ReplyFormat::Resp2);
     store.apply(op, at_ms, &mut reply);
     assert!(reply.is_complete(), "an aggregate is incomplete");
@@ -70,7 +70,7 @@ fuzz_target!(|data: &[u8]| {
         at_ms += used as u64;
         if !is_heavy(&change) {
             check_undo(&mut store, &change, at_ms);
-apply(&mut store, &change, at_ms);
+            apply(&mut store, &change, at_ms);
         }
         rest = &rest[used..];
     }

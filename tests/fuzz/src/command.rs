@@ -51,7 +51,7 @@ impl World {
         let Some(parsed) = parse::data(spec, args, Time::exact(self.at_ms), db) else {
             return;
         };
-        
+
         // Advance the clock, so that keys expire.
         self.at_ms += 1 + args.at(0).len() as u64;
         for (keyspace, format) in self.keyspaces.iter_mut().zip(FORMATS) {
@@ -63,7 +63,13 @@ impl World {
                         recording: true,
                         ..KeyChanges::default()
                     };
-                    execute(keyspace, (db, command), self.at_ms, &mut reply, &mut changes);
+                    execute(
+                        keyspace,
+                        (db, command),
+                        self.at_ms,
+                        &mut reply,
+                        &mut changes,
+                    );
                 }
                 Err(ArgumentError { text, .. }) => reply.error_bytes(text),
             }
@@ -83,15 +89,35 @@ impl World {
 }
 
 /// Runs a command, and commits its writes.
-fn execute(keyspace: &mut Keyspace, (db, command): (u8, &Command<'_>), at_ms: u64, reply: &mut Reply<'_>, changes: &mut KeyChanges) {
-let scope = Scope { view: View::Latest, logs_transfers: true, ..Scope::default() };
-Interpreter { keyspace, changes, db, time: Time::exact(at_ms), scope }.execute(command, reply);
-for index in keyspace.close_batch() {
-keyspace.propose(index);
-}
-keyspace.process_ready(None, 1);
-keyspace.apply_recovered();
-assert!(!keyspace.shards().iter().any(Shard::has_uncommitted), "an entry was not committed");
+fn execute(
+    keyspace: &mut Keyspace,
+    (db, command): (u8, &Command<'_>),
+    at_ms: u64,
+    reply: &mut Reply<'_>,
+    changes: &mut KeyChanges,
+) {
+    let scope = Scope {
+        view: View::Latest,
+        logs_transfers: true,
+        ..Scope::default()
+    };
+    Interpreter {
+        keyspace,
+        changes,
+        db,
+        time: Time::exact(at_ms),
+        scope,
+    }
+    .execute(command, reply);
+    for index in keyspace.close_batch() {
+        keyspace.propose(index);
+    }
+    keyspace.process_ready(None, 1);
+    keyspace.apply_recovered();
+    assert!(
+        !keyspace.shards().iter().any(Shard::has_uncommitted),
+        "an entry was not committed"
+    );
 }
 
 /// Whether a command may create a string of hundreds of megabytes. That is legal, and too slow for fuzzing.

@@ -21,7 +21,10 @@ fn commands(mut frame: &[u8]) {
         let mut encoded = Vec::new();
         frames::put_request(&mut encoded, command.head, command.args);
         assert_eq!(encoded, used);
-        let two = command.args.get(1).map(|key| (command.head.db, [command.args.at(0), key]));
+        let two = command
+            .args
+            .get(1)
+            .map(|key| (command.head.db, [command.args.at(0), key]));
         assert_eq!((keys, skimmed), (Ok(two), frame));
     }
 }

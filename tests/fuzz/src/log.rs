@@ -129,19 +129,19 @@ fn check_recovered(recovery: Recovery) {
     for turn in 0..2 {
         let mut record = Vec::new();
         if turn > 0 {
-shard.execute_change(&Change::Flush, Stamp { at_ms, mark: 1 }, &mut |_, _, _| {});
-}
-shard.propose();
-shard.process_ready(Some(&mut record), 1);
+            shard.execute_change(&Change::Flush, Stamp { at_ms, mark: 1 }, &mut |_, _, _| {});
+        }
+        shard.propose();
+        shard.process_ready(Some(&mut record), 1);
         section::read(&record).expect("the shard wrote this record");
         shard.on_persisted(1);
         shard.process_ready(Some(&mut Vec::new()), 2);
         let mut applied = 0;
-while shard.next_committed().is_some() {
-shard.apply_entry(&mut |_, _, _| {});
-applied += 1;
-}
-assert!(turn == 0 || applied == 1, "the new change is applied");
+        while shard.next_committed().is_some() {
+            shard.apply_entry(&mut |_, _, _| {});
+            applied += 1;
+        }
+        assert!(turn == 0 || applied == 1, "the new change is applied");
     }
     assert!(shard.applied().index > before && shard.store().is_empty());
     assert_eq!(shard.applied().index, shard.last_index());
