@@ -32,6 +32,7 @@ use std::io;
 use crate::config::Sync;
 use crate::data::files::Files;
 use crate::disk::encryption::KEY_BYTES;
+use crate::disk::header::FIRST_VERSION;
 use crate::disk::wal::writer::{Synced, Wal};
 use crate::disk::wal::{ActiveKey, is_full};
 use crate::reactor::timer::Nanos;
@@ -53,6 +54,8 @@ const SYNC_NANOS_MAX: Nanos = 50_000_000;
 const OFFLOAD_NANOS: Nanos = 1_000_000_000;
 /// A write or sync that takes longer delays clients more than a change of leader does.
 const IMPAIRED_NANOS_MIN: Nanos = SECOND_NANOS;
+/// If the ticks pause for longer, the node was busy and could not take the result of a write.
+const TICK_GAP_NANOS_MAX: Nanos = SECOND_NANOS / 2;
 /// What a long record may take in addition, for each byte: 50 ms for a MiB.
 const IMPAIRED_NANOS_PER_BYTE: Nanos = 50;
 /// How long a disk counts as impaired after it was last full or slow, so that leaders do not move to and fro.
@@ -109,6 +112,10 @@ pub struct LogWriter {
     pub segments: Segments,
     /// Until then the disk counts as impaired.
     impaired_until: Nanos,
+    /// When the disk was last checked, and since when that has happened without a pause.
+    checked: (Nanos, Nanos),
+    /// Version of the format that the next records may need.
+    version: u16,
 }
 
 /// Records that wait to be written.
@@ -181,6 +188,8 @@ impl LogWriter {
             stats: LogStats::default(),
             segments: Segments::default(),
             impaired_until: 0,
+            checked: (0, 0),
+            version: FIRST_VERSION,
         }
     }
 
@@ -207,7 +216,20 @@ impl LogWriter {
             },
             segments,
             impaired_until: 0,
+            checked: (0, 0),
+            version: FIRST_VERSION,
         }
+    }
+
+    /// Version of the format that the next records may need.
+    pub fn version(&self) -> u16 {
+        self.version
+    }
+
+    /// Allows operations of this version of the format in all records that are not being written yet: the next one
+    /// starts a segment of this version, which earlier releases report as newer instead of damaged.
+    pub fn raise_version(&mut self, version: u16) {
+        self.version = self.version.max(version);
     }
 
     /// Whether the node keeps its data in memory only.
@@ -267,6 +289,8 @@ struct WriteJob {
     records: VecDeque<Record>,
     /// Whether to sync each record.
     sync: bool,
+    /// Version of the format that the records may need.
+    version: u16,
     recycle_below: u64,
     new_key: Option<Option<ActiveKey>>,
 }
@@ -292,6 +316,7 @@ impl WriteJob {
         let bytes: usize = bytes.sum();
         !self.sync
             && self.new_key.is_none()
+            && self.version <= wal.version()
             && self.recycle_below == 0
             && self.records.len() == 1
             && !self.records[0].is_vote
@@ -303,6 +328,7 @@ impl WriteJob {
         let mut left = self.records;
         let mut done = Vec::with_capacity(left.len());
         failpoint::reach(Point::RecordsTaken);
+        wal.raise_version(self.version);
         let mut error = self.new_key.and_then(|key| wal.set_key(key).err());
         let mut is_synced = false;
         while error.is_none()
@@ -390,6 +416,7 @@ impl<T: Default + 'static> Engine<T> {
         let job = WriteJob {
             records: std::mem::take(&mut log.queue.records),
             sync: log.sync == Sync::Always,
+            version: self.log.version,
             recycle_below: std::mem::take(&mut log.recycle_below),
             new_key: log.new_key.take(),
         };
@@ -473,7 +500,12 @@ impl<T: Default + 'static> Engine<T> {
         let syncing = (self.log.log.as_ref()).and_then(|log| log.background_sync.running_since);
         let queued_bytes = self.log.queued_bytes() as Nanos;
         let allowed = IMPAIRED_NANOS_MIN + queued_bytes * IMPAIRED_NANOS_PER_BYTE;
-        let is_late = |since: Nanos| now.saturating_sub(since) > allowed;
+        let (last, mut steady_since) = self.log.checked;
+        if now.saturating_sub(last) > TICK_GAP_NANOS_MAX {
+            steady_since = now;
+        }
+        self.log.checked = (now, steady_since);
+        let is_late = |since: Nanos| now.saturating_sub(since.max(steady_since)) > allowed;
         if self.log.is_full() || writing.into_iter().chain(syncing).any(is_late) {
             self.log.impaired_until = now + RECOVERY_NANOS;
         }

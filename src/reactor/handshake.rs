@@ -6,11 +6,11 @@
 
 use log::{debug, info};
 
-use super::Reactor;
+use super::Turn;
 use super::app::App;
-use super::backend::Backend;
 use super::conn::{Origin, Phase};
 use super::id::{ConnId, PortId};
+use super::net::Net;
 use super::protocol::Reason;
 use super::timer::after_ms;
 use super::transport::{Socket, TlsError, Transport};
@@ -18,7 +18,7 @@ use super::transport::{Socket, TlsError, Transport};
 /// Failed handshakes of clients are logged at most once in this time, so that they cannot fill the log.
 const LOG_INTERVAL_MS: u64 = 1_000;
 
-impl<B: Backend, A: App> Reactor<B, A> {
+impl<A: App> Turn<'_, A> {
     /// Begins the handshake of an accepted connection. Returns false if connections are not encrypted.
     pub(super) fn accept_encrypted(&mut self, port: PortId, id: ConnId) -> bool {
         let Some(config) = &self.core.tls else {
@@ -72,7 +72,7 @@ impl<B: Backend, A: App> Reactor<B, A> {
         let Some(transport) = &mut conn.transport else {
             return;
         };
-        let mut plaintext = std::mem::take(&mut self.plaintext);
+        let mut plaintext = std::mem::take(&mut self.core.scratch.plaintext);
         let received = transport.receive(data, &mut plaintext);
         let is_established = conn.phase == Phase::Handshaking && !transport.is_handshaking();
         if transport.has_unsent() {
@@ -89,7 +89,7 @@ impl<B: Backend, A: App> Reactor<B, A> {
             self.call_open(id, |protocol, cx| protocol.data_received(cx, &plaintext));
         }
         plaintext.clear();
-        self.plaintext = plaintext;
+        self.core.scratch.plaintext = plaintext;
         match received {
             Ok(false) => {}
             Ok(true) => {
@@ -140,9 +140,9 @@ impl<B: Backend, A: App> Reactor<B, A> {
         }
         if let Some(transport) = &mut conn.transport {
             let mut socket = Socket {
-                backend: &mut self.backend,
+                backend: &mut *self.backend,
                 raw: conn.raw,
-                gathered: &mut self.gathered,
+                gathered: &mut self.core.scratch.gathered,
                 is_full: false,
             };
             // The alert is a courtesy.
@@ -150,7 +150,9 @@ impl<B: Backend, A: App> Reactor<B, A> {
         }
         self.core.terminate(id, Reason::Tls(error));
     }
+}
 
+impl<A: App> Net<'_, A> {
     /// Encrypts and writes output until the socket is full, the limit per turn is reached or all output is sent.
     pub(super) fn write_encrypted(&mut self, id: ConnId) {
         let mut left = self.core.limits.write_bytes_per_connection;
@@ -180,9 +182,9 @@ impl<B: Backend, A: App> Reactor<B, A> {
             }
             self.core.stats.writes += 1;
             let mut socket = Socket {
-                backend: &mut self.backend,
+                backend: &mut *self.backend,
                 raw: conn.raw,
-                gathered: &mut self.gathered,
+                gathered: &mut self.core.scratch.gathered,
                 is_full: false,
             };
             let written = transport.write_to(&mut socket);

@@ -63,6 +63,10 @@ pub const KEPT_REPLIES_VERSION: u32 = 10;
 const SORT_VERSION: u32 = 10;
 /// The first version whose nodes know fields that expire.
 const FIELD_EXPIRY_VERSION: u32 = 10;
+/// The first version whose nodes know `REPL BUSY`.
+pub const BUSY_VERSION: u32 = 11;
+/// The first version whose nodes read logs of format 2.
+pub const LOG_FORMAT_2_VERSION: u32 = 11;
 
 /// Whether the command gives fields of a hash an expiry, or may do so.
 fn sets_field_expiry(spec: &CommandSpec, args: Args<'_>) -> bool {
@@ -261,6 +265,47 @@ impl LeaderTransfers {
     }
 }
 
+/// Which command kills a script.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ScriptKind {
+    /// SCRIPT KILL.
+    Script,
+    /// FUNCTION KILL.
+    Function,
+}
+
+impl ScriptKind {
+    /// The first word of that command.
+    pub fn word(self) -> &'static str {
+        match self {
+            ScriptKind::Script => "SCRIPT",
+            ScriptKind::Function => "FUNCTION",
+        }
+    }
+}
+
+/// A script that another node is running.
+#[derive(Debug, Clone, Copy)]
+pub struct RemoteScript {
+    /// Which command kills it.
+    pub kind: ScriptKind,
+    /// Its id on that node.
+    pub id: u64,
+    /// The tick at which it was last announced.
+    pub announced: u64,
+}
+
+/// A member that is busy with a long turn.
+#[derive(Debug, Clone, Copy)]
+pub struct BusyNode {
+    /// The connection on which its keep-alives arrive.
+    pub conn: ConnId,
+    /// The tick at which the last one arrived.
+    pub received: u64,
+    /// The script that it has announced last.
+    pub script: Option<RemoteScript>,
+}
+
 /// The other nodes of the cluster, as this one knows them.
 pub struct Peers {
     /// This node.
@@ -285,6 +330,8 @@ pub struct Peers {
     pub snapshots: SnapshotTransfers,
     /// Wall clocks.
     pub clocks: MemberClocks,
+    /// Members that have sent a keep-alive recently, and no Raft message since.
+    pub busy: BTreeMap<NodeId, BusyNode>,
     /// Ticks since the start.
     pub ticks: u64,
 }
@@ -304,6 +351,7 @@ impl Peers {
             transfers: LeaderTransfers::default(),
             snapshots: SnapshotTransfers::default(),
             clocks: MemberClocks::default(),
+            busy: BTreeMap::new(),
             ticks: 0,
         }
     }
