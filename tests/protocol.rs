@@ -456,11 +456,13 @@ fn error_texts(source: &str) -> Vec<String> {
 fn every_error_is_documented() {
     // Bars are escaped in table cells.
     let page = document("docs/errors.md").replace("\\|", "|");
-    let mut texts: Vec<String> = ["server", "cluster", "node", "engine", "command", "store"]
-        .iter()
-        .flat_map(|module| files(&format!("src/{module}")))
-        .flat_map(|name| error_texts(&document(&name)))
-        .collect();
+    let mut texts: Vec<String> = [
+        "server", "cluster", "exec", "node", "engine", "command", "store",
+    ]
+    .iter()
+    .flat_map(|module| files(&format!("src/{module}")))
+    .flat_map(|name| error_texts(&document(&name)))
+    .collect();
     texts.sort();
     texts.dedup();
     assert!(texts.len() > 50, "too few errors found: {texts:?}");

@@ -33,13 +33,13 @@ pub mod campaign;
 #[allow(dead_code, reason = "its tests run in tests/main.rs")]
 mod history;
 mod invariants;
-mod latched;
 mod models;
 mod nemesis;
 mod nonces;
 mod rights;
 pub mod run;
 mod scan;
+mod several_keys;
 mod shrink;
 mod swarm;
 mod timeline;

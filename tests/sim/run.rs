@@ -232,7 +232,7 @@ fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
         queue::check_waiting(&mut world);
     }
     world.run_within(LAST_REPLIES, |world| workload.receive_all(world));
-    check_latches(&mut world);
+    check_stalls(&mut world);
     caches.check(&mut world);
     workload.disconnect_all(&mut world);
     model.disconnect_all(&mut world);
@@ -311,17 +311,17 @@ fn pending_work(world: &World) -> Option<(usize, Vec<(&'static str, usize)>)> {
     all.find(|(_, underway)| underway.iter().any(|(_, count)| *count > 0))
 }
 
-/// Checks that no key is locked when all clients have their replies and are still connected.
-fn check_latches(world: &mut World) {
-    let latches = |world: &World, node| {
+/// Checks that no session is stalled when all clients have their replies and are still connected.
+fn check_stalls(world: &mut World) {
+    let is_stalled = |world: &World, node| {
         let pending = world.node(node).map(Node::pending_work);
         let mut pending = pending.into_iter().flatten();
-        pending.any(|(what, count)| what == "latches" && count > 0)
+        pending.any(|(what, count)| what == "stalled" && count > 0)
     };
-    let holder = |world: &World| world.nodes().find(|&node| latches(world, node));
+    let holder = |world: &World| world.nodes().find(|&node| is_stalled(world, node));
     world.run_within(OUTCOMES, |world| holder(world).is_none());
     if let Some(node) = holder(world) {
-        panic!("node {node}: keys are locked although no client waits");
+        panic!("node {node}: a session is stalled although no client waits");
     }
 }
 

@@ -19,8 +19,8 @@ use std::ops::Range;
 use fastrand::Rng;
 
 use super::history::{Call, Op, Response, check, is_rejection};
-use super::latched;
 use super::scan::Scan;
+use super::several_keys;
 use super::swarm::Swarm;
 use super::world::{Client, World};
 use super::zones;
@@ -381,7 +381,7 @@ impl Workload {
                 (text, Request::Pair(nth, set))
             }
             19 => self.counter_command(),
-            20 | 21 => (latched::command(&mut self.rng, &PAIRS), Request::Any),
+            20 | 21 => (several_keys::command(&mut self.rng, &PAIRS), Request::Any),
             22 | 23 => match self.scan.next_command() {
                 Some(text) => (text, Request::Scan),
                 None => (format!("GET {name}"), Request::Call(key, Call::Get)),
