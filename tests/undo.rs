@@ -66,7 +66,12 @@ fn fill(template: &str, rng: &mut fastrand::Rng) -> String {
 }
 
 fn run(keyspace: &mut Keyspace, (db, line): &(u8, String), at_ms: u64, view: View) -> Vec<u8> {
-    let (mut parser, request, mut out) = (Parser::default(), format!("{line}\n"), Vec::new());
+    let words: Vec<_> = line
+        .split(' ')
+        .map(|word| format!("${}\r\n{word}\r\n", word.len()))
+        .collect();
+    let request = format!("*{}\r\n{}", words.len(), words.concat());
+    let (mut parser, mut out) = (Parser::default(), Vec::new());
     parser
         .next(request.as_bytes(), &Limits::trusted(1 << 20), true)
         .unwrap();
@@ -186,4 +191,33 @@ fn play(seed: u64) {
 fn undone_and_uncommitted_writes_leave_no_trace() {
     let first = crate::settings::seed() * 1_000;
     (first..first + 60).for_each(play);
+}
+
+/// A snapshot has the committed state, from which the log must reproduce the copy.
+#[test]
+fn the_source_of_an_uncommitted_copy_is_not_swept() {
+    let (mut leader, at_ms) = (Keyspace::new(1, SEED), 1_700_000_000_000);
+    run(
+        &mut leader,
+        &(0, "SET from v PX 10".into()),
+        at_ms,
+        View::Latest,
+    );
+    commit(&mut leader);
+    let committed = digest(&leader, at_ms);
+    run(
+        &mut leader,
+        &(0, "COPY from to".into()),
+        at_ms,
+        View::Latest,
+    );
+    leader.sweep(at_ms + 20, 1_000, &mut KeyChanges::default());
+    run(
+        &mut leader,
+        &(0, "GET from".into()),
+        at_ms + 20,
+        View::Committed,
+    );
+    leader.undo_open(0);
+    assert_eq!(digest(&leader, at_ms), committed);
 }

@@ -4,7 +4,7 @@ use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::exec::blocking::inverse;
 use crate::node::blocked::{BlockedCommand, Location};
-use crate::node::peers::frames;
+use crate::node::peers::frames::{self, REPEATABLE, WAITS};
 use crate::node::peers::request::{ForwardedRequest, PendingReply, ReplyTo};
 use crate::node::transaction::Watcher;
 use crate::node::{Node, answer};
@@ -88,11 +88,44 @@ pub fn on_ready(node: &mut Node, client: u64) {
     }
 }
 
-/// The leader has served the command with this id. If an attempt is running, that gets the same reply.
+/// The leader has served the command with this id. If an attempt other than a withdrawal is running, that gets the
+/// same reply.
 pub fn on_served(cx: &mut Cx<'_, Node>, client: u64, id: u64, reply: &[u8]) {
-    if let Some((conn, _)) = waiting(cx.app, client).filter(|(_, command)| command.id == Some(id)) {
+    let is_served = |conn: &ConnId| {
+        let command = cx.app.waiting.blocked.commands.get(conn);
+        command.is_some_and(|it| {
+            it.id == Some(id)
+                && match it.location {
+                    Location::On(_) | Location::Nowhere => true,
+                    Location::Running => it.is_withdrawing,
+                    Location::Here => false,
+                }
+        })
+    };
+    if let Some(conn) = cx.app.clients.by_id(client).filter(is_served) {
         on_reply(cx, conn, reply);
     }
+}
+
+/// The reply to an attempt. The command may have been served meanwhile.
+pub fn on_attempt_reply(cx: &mut Cx<'_, Node>, pending: &PendingReply, reply: &[u8]) {
+    if command_of(cx.app, pending).is_some() {
+        on_reply(cx, pending.conn, reply);
+    }
+}
+
+/// The leader has not answered an attempt in time, but may still run it. Returns true if another attempt follows.
+pub fn on_late(node: &mut Node, request: &ForwardedRequest) -> bool {
+    let ReplyTo::Client(reply) = request.reply_to else {
+        return false;
+    };
+    let is_repeatable = request.flags & (WAITS | REPEATABLE) == WAITS | REPEATABLE;
+    let Some(command) = command_of(node, &reply).filter(|it| is_repeatable && !it.is_withdrawing)
+    else {
+        return false;
+    };
+    (command.location, command.may_be_served) = (Location::Nowhere, true);
+    true
 }
 
 /// Sends a client the reply to its blocked command. If it has left, its element is put back where it was.

@@ -362,13 +362,12 @@ fn change_shard(cx: &mut Cx<'_, Node>, shard: u16, map: &Map) {
     let checks = checks.entry(shard).or_default();
     *checks = if is_unreachable { *checks + 1 } else { 0 };
     let is_hopeless = is_unreachable && (!is_wanted || *checks > UNREACHABLE_MAX);
-    let at_ms = cx.app.engine.at_ms();
     let keyspace = &mut cx.app.engine.keyspace;
     match next {
         _ if is_hopeless => report(cx, b"CANCEL", shard, map.epoch),
         Step::Wait => {}
         Step::Complete if placement.next.is_none() => {}
-        Step::Complete if !keyspace.confirm_members(shard, at_ms) => {}
+        Step::Complete if !keyspace.confirm_members(shard) => {}
         Step::Complete => report(cx, b"COMPLETE", shard, map.epoch),
         Step::Change(change) => {
             log::info!("shard {}: changing members: {change:?}", shard_name(shard));

@@ -145,8 +145,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     peers.ticks += 1;
     let ticks = peers.ticks;
     if ticks.is_multiple_of(STAMP_TICKS) {
-        let at_ms = cx.app.engine.at_ms();
-        cx.app.engine.keyspace.propose_timestamp(at_ms);
+        cx.app.engine.propose_timestamps();
     }
     if ticks.is_multiple_of(MEMBERSHIP_TICKS) {
         membership::tick(cx);

@@ -103,7 +103,7 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
                 {
                     changed_map::on_response(cx, pending, &request.args, reply);
                 }
-                _ if request.flags & WAITS != 0 => blocking::on_reply(cx, pending.conn, reply),
+                _ if request.flags & WAITS != 0 => blocking::on_attempt_reply(cx, &pending, reply),
                 _ => forward::deliver(cx, &pending, reply),
             }
         }
@@ -168,5 +168,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         }
     }
     fail(cx, undone, NO_LEADER);
-    fail(cx, expired.unknown, answer::UNKNOWN);
+    let mut unknown = expired.unknown;
+    unknown.retain(|request| !blocking::on_late(cx.app, request));
+    fail(cx, unknown, answer::UNKNOWN);
 }

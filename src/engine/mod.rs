@@ -400,6 +400,13 @@ impl<T: Default + 'static> Engine<T> {
         }
     }
 
+    /// Proposes time stamps in the shards whose expired keys wait for one. No later write may have an earlier time.
+    pub fn propose_timestamps(&mut self) {
+        if self.keyspace.propose_timestamp(self.clock.at_ms) {
+            self.clock.keep(self.clock.at_ms);
+        }
+    }
+
     /// Once a second: writes the time into the log of a standalone node if keys have expired. If the clock is set back
     /// before the next start, time goes on from there, and these keys do not reappear.
     pub fn record_time(&mut self) {

@@ -12,7 +12,7 @@ use crate::command::op::{Action, Event, Op};
 use crate::command::spec::{CommandSpec, flag};
 use crate::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::disk::wal::PAYLOAD_BYTES_MAX;
-use crate::node::context::{Context, Flow};
+use crate::node::context::{Attempt, Context, Flow};
 use crate::node::message::Message;
 use crate::node::peers::EVICTION_VERSION;
 use crate::node::tracking::Writer;
@@ -237,7 +237,7 @@ fn is_deferred(ctx: &mut Context<'_, '_, '_>, needs: Needs) -> bool {
     if is_sliced {
         ctx.net.call_later(Duration::ZERO, |_| {});
     }
-    let pause = ctx.node.waiting.pause;
+    let pause = (ctx.node.waiting.pause).filter(|_| ctx.request.attempt != Attempt::Withdraw);
     let overtakes = ctx.forwarded.is_some_and(|forwarded| forwarded.overtakes);
     is_sliced
         || overtakes && needs.may_write

@@ -12,9 +12,8 @@
 //! The cost does not depend on the number of clients that go on waiting.
 //!
 //! A command that another node or the balancer (`REPL ONCE`) has sent has an id, and every replica keeps its reply. If
-//! the leader is lost, the command is repeated, and either gets that reply or runs for the first time. An element is
-//! put back if its client has left before the reply. Only a client that is connected to the lost node itself can lose
-//! an element, as with Redis.
+//! the leader is lost, the command is repeated, and either gets that reply or runs for the first time. BLPOP, BRPOP,
+//! BZPOPMIN and BZPOPMAX put their element back if the client has left before the reply.
 //!
 //! A node of an earlier version, or one that has been silent, is not sent replies. It is notified ("ready"), and sends
 //! the command again. In MULTI and in scripts these commands do not wait.
@@ -150,10 +149,9 @@ pub fn repeat_reply(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
         .blocked
         .queues
         .remove_attempts(client, Some(id));
-    node.waiting
-        .blocked
-        .repeated
-        .extend(keyspace.has_uncommitted().then_some(id));
+    if keyspace.has_uncommitted() {
+        *node.waiting.blocked.repeated.entry(id).or_default() += 1;
+    }
     true
 }
 
@@ -498,6 +496,12 @@ fn words(format: ReplyFormat, reply: &[u8]) -> Option<Vec<Vec<u8>>> {
     values.into_iter().map(text).collect()
 }
 
+/// Whether the element that a command has removed can be put back.
+pub fn has_inverse(command: CommandId) -> bool {
+    use CommandId::{Blpop, Brpop, Bzpopmax, Bzpopmin};
+    matches!(command, Blpop | Brpop | Bzpopmin | Bzpopmax)
+}
+
 /// The command that puts back what a command has removed, according to its reply. `None`: it has removed nothing, or
 /// several elements.
 pub fn inverse(command: CommandId, format: ReplyFormat, reply: &[u8]) -> Option<OwnedArgs> {
@@ -514,10 +518,13 @@ pub fn inverse(command: CommandId, format: ReplyFormat, reply: &[u8]) -> Option<
 /// A client has left, or the node that has forwarded its command, before this reply: the element is put back, unless
 /// another attempt has got it. If the command is repeated later, it runs again.
 pub fn put_back(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, reply: &[u8]) {
-    let is_taken = !ticket.has(REPEATED)
-        && ticket
-            .id
-            .is_some_and(|id| node.waiting.blocked.repeated.contains(&id));
+    let repeats = ticket
+        .id
+        .and_then(|id| node.waiting.blocked.repeated.get_mut(&id));
+    let is_taken = repeats.is_some_and(|count| {
+        *count = count.saturating_sub(ticket.has(REPEATED).into());
+        *count > 0
+    });
     let can_write = node.engine.keyspace.can_execute(ticket.shard)
         && !node.engine.keyspace.is_transferring(ticket.shard);
     let Some(args) =

@@ -9,8 +9,9 @@
 //! ```
 //!
 //! A *unit* is a command, a transaction or a script. It is whole or absent: its changes are in one entry of each shard,
-//! and a unit that exceeds a limit of the node is undone. A reply that depends on an uncommitted write is held, also
-//! an error or an absent key. Plain reads of other clients see the committed state, and do not wait.
+//! and one of several operations that exceeds a limit of the node is undone. A reply that depends on an uncommitted
+//! write is held, also an error or an absent key. Plain reads of named keys by other clients see the committed state,
+//! and do not wait.
 //!
 //! - [`unit`](mod@unit): the one way in. [`admit`]: leadership, memory and log space, before the first write.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.

@@ -123,8 +123,9 @@ fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: Hand
     if ticket.has(WAITED) && (!is_unknown || ticket.id.is_some()) {
         return blocking::wait_again(node, ticket.conn, is_unknown);
     }
+    // A read that has not waited before does not begin to.
     if let Some(args) = read.filter(|_| outcome == Outcome::NoSpace)
-        && run_again(cx, ticket, args.args(), Attempt::Wait, handle) != Flow::Locked
+        && run_again(cx, ticket, args.args(), Attempt::Withdraw, handle) != Flow::Locked
     {
         return;
     }
@@ -198,7 +199,7 @@ pub fn retry_blocked(cx: &mut Cx<'_, Node>, conn: ConnId, handle: Handle) {
     let Some(command) = cx.app.waiting.blocked.commands.get_mut(&conn) else {
         return;
     };
-    command.location = Location::Running;
+    (command.location, command.is_withdrawing) = (Location::Running, false);
     let attempt = if command.is_ending {
         Attempt::Withdraw
     } else {

@@ -80,8 +80,8 @@ pub struct Blocked {
     pub due: Vec<ConnId>,
     /// Clients of all nodes that wait for keys that this node leads.
     pub queues: Queues,
-    /// Ids of commands whose kept reply was returned again before it was committed.
-    pub repeated: BTreeSet<u64>,
+    /// Ids of commands whose kept reply was returned again before it was committed, and how often.
+    pub repeated: BTreeMap<u64, usize>,
 }
 
 /// What a client waits for in a key. Clients with the same interest are served in order.

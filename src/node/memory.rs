@@ -8,7 +8,7 @@ use crate::store::usage::Tracking;
 use super::{Node, process};
 
 /// Keys are evicted for memory that is not theirs up to this part of `maxmemory`: evicting more would not free it.
-const OVERHEAD_DIVISOR: usize = 8;
+const OVERHEAD_DIVISOR: usize = 4;
 
 /// Turns for which a peak of that memory is remembered, roughly.
 const PEAK_TURNS: usize = 128;

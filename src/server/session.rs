@@ -351,12 +351,13 @@ impl Session {
             }
         }
         self.report_input(cx);
-        if self.phase == Phase::Open {
-            if self.has_ended {
-                self.end(cx);
-            } else if was_paused {
-                cx.net.resume_reading();
-            }
+        match self.phase {
+            Phase::Open if self.has_ended => self.end(cx),
+            Phase::Held | Phase::Closing => {}
+            // Only reading shows that a blocked client has left. A congested one may read only after it has sent
+            // everything.
+            _ if was_paused && !self.has_ended => cx.net.resume_reading(),
+            _ => {}
         }
     }
 
@@ -495,9 +496,15 @@ impl Protocol<Node> for Session {
         self.has_ended = true;
         let id = cx.net.id();
         let blocked = cx.app.waiting.blocked.commands.get(&id);
-        // A command that this node has served is answered.
-        let waits = blocked.is_some_and(|it| it.location != Location::Running || it.id.is_some());
-        if waits || queries::on_end_of_input(cx, id) {
+        // The client may still read. What cannot be put back is answered.
+        if blocked.is_some_and(|it| {
+            it.location == Location::Running && !blocking::has_inverse(it.reply.command)
+        }) {
+            self.input = None;
+            blocking::end(cx.app, &mut cx.net, id, None);
+            return;
+        }
+        if blocked.is_some() || queries::on_end_of_input(cx, id) {
             self.phase = Phase::Closing;
             cx.net.lose_connection();
             blocking::end(cx.app, &mut cx.net, id, None);

@@ -223,7 +223,7 @@ impl Shard {
     /// replica without such an entry may find after a crash that it has the change, but not whether it is committed. To
     /// decide that, it needs a majority of the former members, whose data must exist until then. (A change takes effect
     /// here when it is applied, and not when it is appended as in the Raft paper, section 6.)
-    pub fn confirm_members(&mut self, at_ms: u64) -> bool {
+    pub fn confirm_members(&mut self) -> bool {
         let (term, last) = (self.hard_state().term, self.last_index());
         let begun = self.confirming.take();
         let begun = begun.filter(|(members, at, _)| members == self.members() && *at == term);
@@ -231,7 +231,7 @@ impl Shard {
             .confirming
             .insert(begun.unwrap_or_else(|| (self.group.members().clone(), term, last + 1)));
         if last < index {
-            self.record_time(at_ms);
+            self.record_time(self.applied.at_ms);
         }
         self.applied.index >= index
     }

@@ -227,8 +227,9 @@ impl Databases {
         let (removed, added) = transfer.kind.events();
         let mut source = self.get_mut(from_db).visit(from, at);
         let content = source.content();
-        if let Some(event) = removed {
-            source.remove(event);
+        match removed {
+            Some(event) => source.remove(event),
+            None => source.pin(),
         }
         touched(from_db, from, source.effect);
         if let Some(content) = content {

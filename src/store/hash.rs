@@ -180,8 +180,11 @@ impl Done {
         if expire_at_ms.is_some_and(|at_ms| at_ms <= hash.at_ms) {
             self.is_deleted |= hash.remove_name(field);
         } else if found.expire_at_ms.is_some() || expire_at_ms.is_some() {
-            let value = found.value.to_vec();
-            hash.set_until(field, &value, expire_at_ms);
+            // A command may name a long field many times: each change would be copied to the undo log.
+            if found.expire_at_ms != expire_at_ms {
+                let value = found.value.to_vec();
+                hash.set_until(field, &value, expire_at_ms);
+            }
             self.is_expiry_set |= expire_at_ms.is_some();
             self.is_expiry_removed |= expire_at_ms.is_none();
         }

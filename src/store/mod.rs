@@ -7,7 +7,7 @@
 //!                             snapshot: the content of a dictionary at one moment, taken while it changes
 //! ```
 //!
-//! - [`Store::apply`] is the only way to change it. The same operations at the same times in the same order give the
+//! - Only operations and their undo change it. The same operations at the same times in the same order give the
 //!   same state and the same replies on every replica. The store reads no clock. (The [`usage`] of keys is not part of
 //!   the state, because reads are not replicated.)
 //! - A key is hashed once per operation. Reads and overwrites allocate nothing.
@@ -16,7 +16,6 @@
 //! - An expired key is absent for every reader from the millisecond after its expiry on. It is removed when an
 //!   operation finds it, and by [`Store::sweep`]. A read removes it only if no write with an earlier time can follow
 //!   ([`Store::set_settled`]), because reads are not in the log.
-//!
 //! - A write that is not committed yet leaves records in the [`undo_log`]. Its key is *pending*: reads and sweeps do
 //!   not remove it, even if it has expired.
 //! - A value is a string or a [`collection`]: a list, a set, a sorted set or a hash.

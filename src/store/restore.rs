@@ -129,7 +129,10 @@ impl Dict {
     pub(super) fn rewind_all(&mut self) {
         for number in self.undo_log.numbers() {
             let (hash, key) = self.undo_log.key(number);
-            self.rewind(hash, &key.to_vec());
+            let newest = self.undo_log.history(hash, key).next();
+            if newest.is_some_and(|(newest, ..)| newest == number) {
+                self.rewind(hash, &key.to_vec());
+            }
         }
     }
 }

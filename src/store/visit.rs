@@ -547,6 +547,13 @@ impl<'d, 'k> Visit<'d, 'k> {
         self.changed(event);
     }
 
+    /// Makes the key pending without changing it: an uncommitted write depends on it, so it must not be swept.
+    pub(super) fn pin(&mut self) {
+        if let (Some(at), Some(write)) = (self.at, self.write()) {
+            self.dict.save_expiry(write, at);
+        }
+    }
+
     /// Removes the key, if it exists.
     pub(super) fn remove(&mut self, event: Event) {
         if let Some(at) = self.at.take() {

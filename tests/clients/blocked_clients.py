@@ -169,6 +169,25 @@ def client_that_has_left_takes_no_element(deployment):
     expect(client, ("BLPOP q 0.01", None), ("RPUSH q x", 1), ("LLEN q", 1), ("LLEN to", 1))
 
 
+@scenario()
+def client_that_has_left_after_a_slow_pipeline_takes_no_element(deployment):
+    client, leaving = deployment.connect(), deployment.connect()
+    leaving.send(encode(script("for i = 1, 3e6 do end return 1")) * 3 + encode(["BLPOP", "q", 0]))
+    equal([leaving.read_reply() for _ in range(3)], [1, 1, 1])
+    deployment.wait_until_blocked(1)
+    leaving.close()
+    deployment.wait_until_blocked(0)
+    expect(client, ("RPUSH q x", 1), ("LLEN q", 1))
+
+
+@scenario()
+def slow_pipeline_may_be_sent_whole_before_its_replies_are_read(deployment):
+    client, value = deployment.connect(), b"x" * 100_000
+    slow = encode(script("for i = 1, 3e6 do end return 1"))
+    client.send((slow + encode(["ECHO", value]) * 100) * 4)
+    equal([client.read_reply() for _ in range(404)], ([1] + [value] * 100) * 4)
+
+
 def block_many(deployment, commands):
     clients = [deployment.connect() for _ in commands]
     for client, command in zip(clients, commands, strict=True):

@@ -54,7 +54,7 @@ def keys_that_are_used_are_evicted_last(server):
     for policy, pause in (("allkeys-lru", 1.1), ("allkeys-lfu", 0)):
         with server.connect() as connection:
             connection.call("FLUSHALL")
-            limit(connection, policy, 4 * MEBIBYTE)
+            limit(connection, policy, 9 * MEBIBYTE // 2)
             equal(fill(connection, "cold", 1500) + fill(connection, "hot", 500), [])
             # Access times have a resolution of one second.
             connection.call("BLPOP", "none", pause or 0.01)
@@ -116,10 +116,7 @@ def evicted_keys_are_reported(server):
 @scenario(only_marline=True)
 def all_replicas_evict_the_same_keys(_server):
     """Also after the leader was killed."""
-    with Cluster(shards=4) as cluster:
-        for node in cluster.nodes:
-            with node.connect() as connection:
-                limit(connection, "allkeys-lru", 4 * MEBIBYTE)
+    with Cluster(shards=4, options=("--maxmemory", "5mb", "--maxmemory-policy", "allkeys-lru")) as cluster:
         for round in range(2):
             with cluster.nodes[round].connect(timeout=40) as connection:
                 equal(fill(connection, f"round{round}:", 10_000), [])

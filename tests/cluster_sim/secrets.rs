@@ -205,7 +205,7 @@ fn a_secret_lets_nodes_of_other_hosts_in_but_no_clients() {
         assert!(reply.starts_with("-DENIED"), "{reply}");
         let client = world.connect_silently(1);
         let reply = request(&mut world, client, &member);
-        assert!(reply.starts_with("+10 "), "{reply}");
+        assert!(reply.starts_with("+11 "), "{reply}");
         let reply = request(&mut world, client, command);
         assert!(reply.starts_with("-DENIED"), "{reply}");
     }

@@ -105,13 +105,16 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Proposes time stamps in the shards whose expired keys wait for one.
-    pub fn propose_timestamp(&mut self, at_ms: u64) {
+    /// Proposes time stamps in the shards whose expired keys wait for one. Returns whether there were any.
+    pub fn propose_timestamp(&mut self, at_ms: u64) -> bool {
+        let mut has_proposed = false;
         for index in 0..self.shards.len() {
             if self.shards[index].propose_timestamp(at_ms) {
                 self.mark_dirty(index);
+                has_proposed = true;
             }
         }
+        has_proposed
     }
 
     /// Proposes a time stamp in the first shard. When a node starts, the latest one of all shards counts.
@@ -272,8 +275,8 @@ impl Keyspace {
     }
 
     /// Whether replicas that no longer belong to a shard's group [may be removed](Shard::confirm_members).
-    pub fn confirm_members(&mut self, number: u16, at_ms: u64) -> bool {
-        let is_confirmed = self.shard_mut(number).confirm_members(at_ms);
+    pub fn confirm_members(&mut self, number: u16) -> bool {
+        let is_confirmed = self.shard_mut(number).confirm_members();
         self.mark_dirty(self.index_of(number));
         is_confirmed
     }
