@@ -154,7 +154,8 @@ def units_are_whole_or_absent_on_a_full_disk(deployment):
         expect(connection, ("LRANGE todo 0 -1", jobs[len(done) :]), ("LRANGE doing 0 -1", done))
         equal(sorted(connection.call("HKEYS", "results")), sorted(done), "jobs with a result")
 
-    for size in (1, 100_000, 20_000_000):
+    # A write that fits the log of a leader, but not those of its followers, would wait for space.
+    for size in (1, 100_000, 20_000_000) if len(deployment.nodes) == 1 else (1, 20_000_000):
         result = random.randbytes(size)
         for shebang in ("", "#!lua flags=allow-oom\n") if size < 1_000_000 else ("",):
             if (reply := client.call(*script(shebang + finish, result))) != NOSPACE:
