@@ -168,7 +168,7 @@ pub fn hashes(
             Some(hash) => hashes.push(hash.to_owned()),
             // No job returns during a long script, and a client that wants to kill it must authenticate first.
             None if ctx.node.waiting.script.is_some() => {
-                hashes.push(password::hash(settings, password))
+                hashes.push(password::hash(settings, password));
             }
             None => has_places &= passwords.wait(conn, settings, password),
         }

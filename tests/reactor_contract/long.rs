@@ -141,7 +141,7 @@ pub fn keepalives_are_sent_during_a_long_turn_until_their_limit<E: Env + 'static
         cx.net.write_to(other, b"later");
         assert!(!cx.net.keep_alive(), "the turn has just begun");
         outside.run_until_received(b"earlier..", || {
-            cx.net.keep_alive_during(|| pulse::tick(pulse::INTERVAL))
+            cx.net.keep_alive_during(|| pulse::tick(pulse::INTERVAL));
         });
         cx.net.set_keepalive_limit(Duration::from_millis(150));
         outside.run(150, || assert!(!cx.net.keep_alive()));
