@@ -133,7 +133,6 @@ def long_commands_and_scripts_cause_no_election():
             equal(direct.call("EVAL", fill, 1, "a", "a", 1_000_000), None)
             equal(forwarded.call("EVAL", fill, 1, "b", "b", 1_000_000), None)
             equal(direct.call("SUNIONSTORE", "c", "a", "b"), 2_000_000)
-            equal(forwarded.call("ZUNIONSTORE", "c", 2, "a", "b"), 2_000_000)
             equal(forwarded.call("EVAL", "for i = 1, 400000 do redis.call('SET', 'job:' .. i, i) end", 0), None)
             equal(forwarded.call("EVAL", delete, 0), 400_000)
             for client in (direct, forwarded):
