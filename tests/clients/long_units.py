@@ -27,7 +27,10 @@ def terms(cluster):
 def roles(cluster):
     """The leader of the data shard and a follower, once all nodes are known to send keep-alives."""
     cluster.wait_until_fully_replicated()
-    eventually(lambda: all(b"version 11" in node.call("CLUSTER", "MAP") for node in cluster.nodes), "the map has an old version")
+    eventually(
+        lambda: all(b"version 11" in node.call("CLUSTER", "MAP") for node in cluster.nodes),
+        "the map has an old version",
+    )
     leader = cluster.leaders()["0"]
     return leader, next(node for node in cluster.nodes if node is not leader)
 
@@ -39,12 +42,18 @@ def is_reported_busy(node):
 @scenario(only_marline=True)
 def a_reply_that_exceeds_the_available_memory_is_refused():
     limit = 700 << 20
-    with Server(prefix=("bash", "-c", f'ulimit -v {limit >> 10} && exec "$@"', "-")) as server, server.connect() as client:
+    with (
+        Server(prefix=("bash", "-c", f'ulimit -v {limit >> 10} && exec "$@"', "-")) as server,
+        server.connect() as client,
+    ):
         equal(client.call("CONFIG", "GET", "client-output-limit")[1], b"%d" % (limit // 8))
         equal(client.call("SADD", "s", "x" * 1000), 1)
         equal(client.call("SADD", "tiny", "x"), 1)
         for key, count in (("s", 1_000_000), ("s", 400_000), ("tiny", 50_000_000)):
-            check(isinstance(client.call("SRANDMEMBER", key, -count), ErrorReply), f"{count} members of {key} were returned")
+            check(
+                isinstance(client.call("SRANDMEMBER", key, -count), ErrorReply),
+                f"{count} members of {key} were returned",
+            )
         equal(client.call("SRANDMEMBER", "s", -2), [b"x" * 1000] * 2)
 
 
@@ -54,11 +63,21 @@ def a_long_script_makes_others_busy_and_can_be_killed(server):
     equal(server.call("FUNCTION", "LOAD", LIBRARY), b"long")
     equal(server.call("ACL", "SETUSER", "operator", "on", ">secret", "+@all"), "OK")
     equal(server.call("SET", "k", "before"), "OK")
-    for command, kind, other in ((("EVAL", ENDLESS, 0), "SCRIPT", "FUNCTION"), (("FCALL", "endless", 0), "FUNCTION", "SCRIPT")):
+    for command, kind, other in (
+        (("EVAL", ENDLESS, 0), "SCRIPT", "FUNCTION"),
+        (("FCALL", "endless", 0), "FUNCTION", "SCRIPT"),
+    ):
         with server.connect() as runner, server.connect() as client:
             runner.send(encode(command) + encode(["GET", "k"]))
             wait_until_busy(server)
-            for refused in (("GET", "k"), ("SET", "k", 1), ("EVAL", "return 1", 0), ("WATCH", "k"), ("SHUTDOWN",), (other, "KILL")):
+            for refused in (
+                ("GET", "k"),
+                ("SET", "k", 1),
+                ("EVAL", "return 1", 0),
+                ("WATCH", "k"),
+                ("SHUTDOWN",),
+                (other, "KILL"),
+            ):
                 equal(client.call(*refused), BUSY.format(kind))
             replies = list(client.pipeline([("UNWATCH",), ("MULTI",), ("GET", "k"), ("EXEC",)]))
             equal(replies[:3], ["OK", "OK", BUSY.format(kind)])
@@ -151,7 +170,9 @@ def a_busy_leader_is_replaced_if_it_stops_or_exceeds_the_limit():
                 if fault:
                     leader.process.send_signal(fault)
                 others = [node for node in cluster.nodes if node is not leader]
-                eventually(lambda others=others: any(node.shards()["0"]["role"] == "leader" for node in others), "no election")
+                eventually(
+                    lambda others=others: any(node.shards()["0"]["role"] == "leader" for node in others), "no election"
+                )
                 equal(follower.call("GET", "k"), None)
 
 
