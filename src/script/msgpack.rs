@@ -7,7 +7,7 @@ use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::budget::Budget;
 use super::failed;
-use super::value::count_pairs;
+use super::value::{count_pairs, stable};
 
 /// Depth of tables; deeper ones are written as nil.
 const DEPTH_MAX: usize = 16;
@@ -125,6 +125,7 @@ fn write(budget: &Budget, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlu
             out.extend_from_slice(&text);
         }
         Value::Table(table) if depth < DEPTH_MAX => {
+            let table = &stable(table, budget)?;
             let (len, mut is_array) = (table.raw_len(), true);
             let count = count_pairs(table, budget, |key| {
                 is_array &= key.as_usize().is_some_and(|at| (1..=len).contains(&at));

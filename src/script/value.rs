@@ -221,9 +221,11 @@ impl Writer<'_, '_> {
         } else if let Some(number) = as_number(field("double")?) {
             self.reply.double(number);
         } else if let Value::Table(set) = field("set")? {
+            let set = stable(&set, budget)?;
             self.reply.set(count_pairs(&set, budget, |_| ())?);
             set.for_each(|member, _: Value| self.write(&member, depth))?;
         } else if let Value::Table(map) = field("map")? {
+            let map = stable(&map, budget)?;
             self.reply.map(count_pairs(&map, budget, |_| ())?);
             map.for_each(|key, value| {
                 self.write(&key, depth)?;
@@ -240,6 +242,20 @@ impl Writer<'_, '_> {
         self.reply.array(len);
         (1..=len).try_for_each(|at| self.write(&table.raw_get(at)?, depth))
     }
+}
+
+/// A table with the same pairs, which keeps them until it is encoded. The garbage collector may remove pairs from a
+/// weak table after they were counted, so a table with a metatable is copied.
+pub(super) fn stable(table: &Table, budget: &Budget) -> mlua::Result<Table> {
+    if !table.has_metatable() {
+        return Ok(table.clone());
+    }
+    let copy = table.weak_lua().upgrade().create_table()?;
+    table.for_each(|key: Value, value: Value| {
+        budget.count_text(0)?;
+        copy.raw_set(key, value)
+    })?;
+    Ok(copy)
 }
 
 /// The number of keys of a table, each of which is passed to `inspect`.

@@ -4,6 +4,7 @@ import shutil
 
 from access import secret_file
 from harness import Skip, check, contains, equal, run, scenario
+from resp import encode, split
 from rights import rows
 from server import REDIS, Server
 
@@ -91,3 +92,22 @@ def the_log_needs_more_than_the_permission_for_info(server):
     for rules in ("+info +acl|log", "+info +info|log", "+info|log"):
         with log_in(server, rules) as app:
             contains(app.call("INFO", "LOG"), b"# Log")
+
+
+@scenario(only_marline=True)
+def weak_tables_are_returned_as_whole_replies(server):
+    """The garbage collector empties them while they are encoded. The next reply must not become a part of this one."""
+    script = """
+        local strong, weak = {}, setmetatable({}, {__mode = 'kv'})
+        for i = 1, 2000 do strong[i] = {i} weak[strong[i]] = strong[i] end
+        -- After a large allocation, the collector takes a step at every opportunity.
+        local large = string.rep('x', 2 ^ ARGV[2]) .. 'y'
+        return {[ARGV[1]] = weak}"""
+    with server.connect() as client:
+        for kind in ("map", "set"):
+            for power in range(16, 25):
+                client.send(encode(["EVAL", script, 0, kind, power]) + b"ECHO end\r\n")
+                while not client.buffer.endswith(b"$3\r\nend\r\n"):
+                    client.receive()
+                equal(len(split(client.buffer)), 2, "replies")
+                client.buffer = b""
