@@ -306,7 +306,7 @@ class Cluster:
 
     def membership(self, node):
         """The options that make a node a member."""
-        # A cluster that was created without a secret has none.
+        # A cluster that was created without a secret gets one when all of its nodes are started.
         secret = ["--cluster-secret-file", str(self.secret)] if self.secret.exists() else []
         if self.password.exists():
             files = {"--users": self.users, "--tls-ca": self.certificates / "ca.pem",
@@ -332,6 +332,8 @@ class Cluster:
         program = binary()
         if not self.file.exists():
             self.create_secrets(program, is_secured)
+        elif not self.secret.exists() and len(stopped) == len(self.nodes):
+            write_private(self.secret, secrets.token_hex(32))
         self.save()
         try:
             for node in stopped:

@@ -8,9 +8,10 @@
     reason = "the tool runs outside the reactor: it blocks, and reads the clock itself"
 )]
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
 use crate::client::Client;
+use crate::data::opening::kernel_entropy;
 
 const TOOL: &str = "demo";
 const USAGE: &str = "\
@@ -34,6 +36,8 @@ nodes go on working, to be tried out. Ctrl-C stops them and removes their data.
 Exit codes: 0 done · 1 failed · 2 usage";
 
 const NODES: usize = 3;
+/// The file with the cluster secret.
+const SECRET: &str = "cluster-secret";
 /// The first ports to try; HTTP has the same plus 100.
 const PORTS: std::ops::Range<u16> = 8001..8091;
 const HTTP_OFFSET: u16 = 100;
@@ -95,7 +99,7 @@ struct Demo {
 impl Demo {
     fn start(interrupt: Arc<AtomicBool>) -> Result<Demo, Failure> {
         let home = std::env::temp_dir().join(format!("marline-demo-{}", std::process::id()));
-        fs::create_dir(&home)?;
+        DirBuilder::new().mode(0o700).create(&home)?;
         let mut demo = Demo {
             home,
             ports: free_ports()?,
@@ -103,11 +107,24 @@ impl Demo {
             interrupt,
             written: 0,
         };
+        demo.create_secret()?;
         for node in 0..NODES {
             let process = demo.launch(node)?;
             demo.nodes.push(Some(process));
         }
         Ok(demo)
+    }
+
+    /// Without a secret, every process of this machine could connect as a node.
+    fn create_secret(&self) -> io::Result<()> {
+        let mut secret = [0; 32];
+        kernel_entropy()(&mut secret);
+        let mut options = File::options();
+        let options = options.write(true).create_new(true).mode(0o600);
+        let mut file = options.open(self.home.join(SECRET))?;
+        secret
+            .iter()
+            .try_for_each(|byte| write!(file, "{byte:02x}"))
     }
 
     fn launch(&self, node: usize) -> io::Result<Child> {
@@ -119,6 +136,8 @@ impl Demo {
         Command::new(std::env::current_exe()?)
             .args(["--port", &self.ports[node].to_string()])
             .args(["--cluster", &members.join(",")])
+            .arg("--cluster-secret-file")
+            .arg(self.home.join(SECRET))
             .arg("--data")
             .arg(self.home.join(format!("node-{}", node + 1)))
             .env_clear()

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from cluster import Cluster
 from harness import check, contains, equal, run, scenario
-from server import ROOT, eventually, free_port, marline_binary
+from server import ROOT, Connection, eventually, free_port, marline_binary
 
 FOLDER = ROOT / "scripts/monitoring"
 CONFIGURATION = """
@@ -80,6 +80,9 @@ def demo_loses_nothing_and_leaves_nothing(tmp_path):
         check(list(tmp_path.glob("marline-demo-*")), "there is no data")
         ports = re.findall(r"nc 127.0.0.1 (\d+)", text)
         equal(len(ports), 3, "nodes")
+        for port in ports:
+            with Connection(int(port)) as client:
+                check(client.call("CONFIG", "GET", "cluster-secret-file")[1], "a node has no cluster secret")
         demo.send_signal(signal.SIGINT)
         equal(demo.wait(30), 0, "exit code")
     equal(list(tmp_path.glob("marline-demo-*")), [], "files")

@@ -88,5 +88,10 @@ def scripts_cluster_starts_a_secured_cluster(tmp_path):
         cluster("kill", "1")
         cluster("restart", "1")
         contains(cluster("status"), "every shard has a leader")
+        cluster("stop")
+        # As in a cluster of an earlier release.
+        (tmp_path / "cluster/secret").unlink()
+        cluster("start")
+        check((tmp_path / "cluster/secret").exists(), "the cluster has no secret")
     finally:
         cluster("stop", "--wipe")
