@@ -12,7 +12,7 @@ use crate::config::table::parse_bytes;
 pub(super) struct Help {
     /// What stands before the options.
     pub(super) usage: &'static str,
-    /// Name, placeholder of the value, and text of each option that other commands do not have.
+    /// Name, placeholder of the value (empty for a flag), and text of each option that other commands do not have.
     pub(super) options: &'static [(&'static str, &'static str, &'static str)],
     /// What stands after the options.
     pub(super) notes: &'static str,
@@ -22,7 +22,10 @@ pub(super) struct Help {
 pub(super) fn parse(args: &[String], help: &Help) -> Result<Matches, Failure> {
     let mut grammar = client_options::grammar();
     for (name, value, text) in help.options {
-        grammar.optmulti("", name, text, value);
+        match value.is_empty() {
+            true => grammar.optflag("", name, text),
+            false => grammar.optmulti("", name, text, value),
+        };
     }
     let matches = grammar
         .parse(args)

@@ -118,6 +118,11 @@ impl Input {
         }
     }
 
+    /// Whether it is read from keys that the submitter has chosen.
+    pub(super) fn names_keys(&self) -> bool {
+        matches!(self, Input::Keys(_) | Input::Stream { .. })
+    }
+
     /// The input for people.
     pub(super) fn describe(&self) -> String {
         match self {

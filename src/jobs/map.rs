@@ -157,7 +157,9 @@ fn start(
     let plan = Plan::new(&new, queue)?;
     let job = new.create(queue)?;
     let (id, mut queue) = (job.clone(), Queue::open(config, interrupt, PATIENCE)?);
-    let submission = thread::spawn(move || plan.submit(&id, &mut queue));
+    let (config, interrupt) = (config.clone(), Arc::clone(interrupt));
+    let connect = move || Queue::open(&config, &interrupt, PATIENCE);
+    let submission = thread::spawn(move || plan.submit(&id, &mut queue, connect));
     Ok((job, Some(submission)))
 }
 

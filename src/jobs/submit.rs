@@ -1,21 +1,21 @@
 //! Creates jobs and adds their tasks.
 
-use std::io;
+use std::io::{self, Write};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::Failure;
 use super::input::{self, Input};
 use super::job::{Job, JobId};
 use super::queue::Queue;
+use super::{Failure, source};
 use crate::client::error::Error;
 
 /// Default length of a task.
 const FILE_SPLIT: u64 = 64 << 20;
 const STDIN_SPLIT: u64 = 1 << 20;
-/// Longest task of stdin, whose lines are stored in the cluster.
+/// Longest task of stdin, keys or a stream, whose lines are stored in the cluster.
 const STDIN_SPLIT_MAX: u64 = 16 << 20;
-/// Tasks of stdin that may wait: further input is read later.
+/// Such tasks that may wait: further input is read later.
 const STDIN_TASKS_MAX: u64 = 64;
 /// Tasks that are added at once.
 const BATCH: usize = 200;
@@ -53,7 +53,8 @@ impl NewJob {
 
 /// The tasks of a new job.
 pub(super) enum Plan {
-    Known(Vec<Input>),
+    /// Inputs, and the length of a task with lines from the cluster.
+    Known(Vec<Input>, u64),
     /// The lines of stdin, with the length of a task.
     Stdin(u64),
 }
@@ -61,27 +62,43 @@ pub(super) enum Plan {
 impl Plan {
     /// Cuts the input of a job.
     pub(super) fn new(job: &NewJob, queue: &mut Queue) -> Result<Plan, Failure> {
+        let lines_split = job.split.unwrap_or(STDIN_SPLIT);
         match &job.sources[..] {
-            [source] if source == "-" => match job.split.unwrap_or(STDIN_SPLIT) {
+            [source] if source == "-" => match lines_split {
                 split @ ..=STDIN_SPLIT_MAX => Ok(Plan::Stdin(split)),
                 _ => Err(Failure::usage("--split: a task of stdin has at most 16mb")),
             },
             sources => {
                 let inputs = input::plan(sources, job.split.unwrap_or(FILE_SPLIT), queue);
-                inputs.map(Plan::Known).map_err(Failure::error)
+                let inputs = inputs.map_err(Failure::error)?;
+                Ok(Plan::Known(inputs, lines_split.min(STDIN_SPLIT_MAX)))
             }
         }
     }
 
-    /// Adds the tasks to the job.
-    pub(super) fn submit(self, job: &JobId, queue: &mut Queue) -> Result<(), Failure> {
-        let mut count = 0;
+    /// Adds the tasks to the job. `connect` opens a connection that reads keys and streams.
+    pub(super) fn submit(
+        self,
+        job: &JobId,
+        queue: &mut Queue,
+        connect: impl Fn() -> Result<Queue, Error>,
+    ) -> Result<(), Failure> {
+        let mut tasks = Tasks {
+            job,
+            queue,
+            count: 0,
+            lines: Vec::new(),
+            split: 0,
+        };
         match self {
-            Plan::Known(inputs) => {
-                for batch in inputs.chunks(BATCH) {
-                    let batch: Vec<Vec<u8>> = batch.iter().map(Input::encode).collect();
-                    queue.submit(job, count, &batch)?;
-                    count += batch.len() as u64;
+            Plan::Known(inputs, split) => {
+                tasks.split = split;
+                let runs = inputs.chunk_by(|a, b| !a.names_keys() && !b.names_keys());
+                for batch in runs.flat_map(|run| run.chunks(BATCH)) {
+                    match batch {
+                        [input] if input.names_keys() => tasks.copy(input, connect()?)?,
+                        batch => drop(tasks.add(batch)?),
+                    }
                 }
             }
             Plan::Stdin(split) => {
@@ -89,23 +106,75 @@ impl Plan {
                 let unreadable = |error| Failure::error(format!("cannot read stdin: {error}"));
                 loop {
                     let block = input::read_block(&mut stdin, split).map_err(unreadable)?;
-                    if block.is_empty() {
+                    if block.is_empty() || !tasks.add_lines(block)? {
                         break;
                     }
-                    while count >= STDIN_TASKS_MAX + finished(&queue.job(job)?.unwrap_or_default())
-                    {
-                        thread::sleep(POLL_INTERVAL);
-                    }
-                    if !queue.submit(job, count, &[Input::Lines(block).encode()])? {
-                        break;
-                    }
-                    count += 1;
                 }
             }
         }
         queue.set(job, "planned", "1")?;
         start_reduce(job, queue)?;
         Ok(())
+    }
+}
+
+/// Adds tasks to a job. Lines that are written to it become tasks of about `split` bytes.
+struct Tasks<'t> {
+    job: &'t JobId,
+    queue: &'t mut Queue,
+    /// Number of tasks so far.
+    count: u64,
+    /// Lines that belong to no task yet.
+    lines: Vec<u8>,
+    split: u64,
+}
+
+impl Tasks<'_> {
+    /// Returns false if the job is no longer running.
+    fn add(&mut self, inputs: &[Input]) -> Result<bool, Error> {
+        let encoded: Vec<Vec<u8>> = inputs.iter().map(Input::encode).collect();
+        let is_running = self.queue.submit(self.job, self.count, &encoded)?;
+        self.count += inputs.len() as u64;
+        Ok(is_running)
+    }
+
+    /// As [`add`](Self::add), but waits while the cluster stores too many unfinished tasks.
+    fn add_lines(&mut self, lines: Vec<u8>) -> Result<bool, Error> {
+        while self.count >= STDIN_TASKS_MAX {
+            let state = self.queue.job(self.job)?.unwrap_or_default();
+            if self.count < STDIN_TASKS_MAX + finished(&state) || state.text("state") != "running" {
+                break;
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        self.add(&[Input::Lines(lines)])
+    }
+
+    /// Reads keys with the permissions of this client, and adds their lines as tasks. A worker must not read them:
+    /// it cannot know which user has stored a task.
+    fn copy(&mut self, input: &Input, reader: Queue) -> Result<(), Failure> {
+        let copied = source::write(input, || Ok(reader), self).and_then(|()| self.flush());
+        copied.map_err(|error| Failure::error(format!("{}: {error}", input.describe())))
+    }
+}
+
+impl Write for Tasks<'_> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        for line in data.split_inclusive(|byte| *byte == b'\n') {
+            self.lines.extend_from_slice(line);
+            if self.lines.len() as u64 >= self.split && line.ends_with(b"\n") {
+                self.flush()?;
+            }
+        }
+        Ok(data.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let lines = std::mem::take(&mut self.lines);
+        match lines.is_empty() || self.add_lines(lines).map_err(io::Error::other)? {
+            true => Ok(()),
+            false => Err(io::Error::other("the job was cancelled")),
+        }
     }
 }
 

@@ -9,6 +9,7 @@ pub(super) const WORK: Help = Help {
         ("stall-limit", "SECONDS", "end a program without progress after this time (default 600; 0: never)"),
         ("memory", "BYTES", "memory that each process of the program may use, such as 512mb"),
         ("ok-exit", "CODES", "exit codes that mean success, such as 0,1 for grep (default 0)"),
+        ("read-keys", "", "read the keys that tasks of an older marline map name, with the permissions of the worker"),
         ("stream", "KEY", "run the program on the entries of this stream"),
         ("window", "TIME", "start a program for the entries of each period, such as 60s, 5m or 1h"),
         ("into", "KEY", "append the output to this stream (default: stdout)"),

@@ -38,6 +38,8 @@ struct Worker {
     name: String,
     program: Program,
     config: Builder,
+    /// Whether tasks may name keys, which are read with the permissions of the worker.
+    reads_keys: bool,
     /// No further task is taken.
     is_draining: Arc<AtomicBool>,
     /// Running programs are ended.
@@ -82,6 +84,9 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
     let processors = thread::available_parallelism().map_or(1, usize::from) as u64;
     let slots = arguments::number(&matches, "slots")?;
     if let Some(source) = streams::options(&matches)? {
+        if matches.opt_present("read-keys") {
+            return Err(Failure::usage("--read-keys has no effect with --stream"));
+        }
         return streams::run(name, source, program, arguments::client(&matches)?, slots);
     }
     let slots = slots.unwrap_or(processors);
@@ -89,6 +94,7 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
         name: arguments::name(name)?,
         program,
         config: arguments::client(&matches)?,
+        reads_keys: matches.opt_present("read-keys"),
         is_draining: Arc::default(),
         is_stopped: Arc::default(),
         running: Mutex::default(),
@@ -235,6 +241,10 @@ impl Worker {
                 .fail(task, consumer, reason, b"", false)
                 .map(|()| None);
         };
+        if input.names_keys() && !self.reads_keys {
+            let reason = "the task names keys, which a worker reads only with --read-keys: upgrade marline map";
+            return queue.fail(task, consumer, reason, b"", true).map(|()| None);
+        }
         let description = input.describe();
         log::debug!("{label}: {description}");
         let stop = Arc::new(AtomicBool::new(false));

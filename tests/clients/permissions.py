@@ -3,6 +3,7 @@
 import shutil
 
 from access import secret_file
+from batch_jobs import Worker, finish, start
 from harness import Skip, check, contains, equal, run, scenario
 from resp import encode, split
 from rights import rows
@@ -111,3 +112,29 @@ def weak_tables_are_returned_as_whole_replies(server):
                     client.receive()
                 equal(len(split(client.buffer)), 2, "replies")
                 client.buffer = b""
+
+
+@scenario(only_marline=True)
+def jobs_read_keys_with_the_permissions_of_the_submitter(server):
+    """The worker may read everything. A task that names keys, stored by hand, reveals nothing either."""
+    lines = {f"own:{number:04}": "x" * 50 for number in range(2000)}
+    equal(server.call("MSET", "secret:1", "hidden", *(word for pair in lines.items() for word in pair)), "OK")
+    log_in(server, "~marline:* ~own:* +@all -@admin").close()
+    login = ["--user", "app", "--password-file", secret_file(server, "password", "any\n")]
+    with Worker([server], "cat", "cat"):
+        output, messages = finish(start([server], "cat", "--input", "keys:secret:", *login), code=1)
+        equal(output, "")
+        contains(messages, "NOPERM")
+        # More tasks than may wait at a time.
+        output, _ = finish(start([server], "cat", "--input", "keys:own:", "--split", "1kb", *login))
+        equal(output, "".join(f"{key}\t{value}\n" for key, value in lines.items()))
+
+    def result_of_stored_task(job, *options):
+        task = ["job", job, "task", 0, "input", encode(["keys", "secret:1"])]
+        server.call("HSET", f"marline:job:{{cat}}:{job}", "state", "running", "tasks", 1, "planned", 1)
+        server.call("XADD", "marline:tasks:{cat}", "*", *task)
+        with Worker([server], "cat", "cat", options=options):
+            return str(server.call("XREAD", "BLOCK", 20_000, "STREAMS", f"marline:results:{{cat}}:{job}", 0))
+
+    contains(result_of_stored_task("cat-first"), "only with --read-keys")
+    contains(result_of_stored_task("cat-second", "--read-keys"), "hidden")
