@@ -81,6 +81,7 @@ fn begin(cx: &mut Cx<'_, Balancer>, request: &Request, bytes: &[u8]) {
     };
     if let Some(response) = own {
         let has_body = request.method != Method::Head;
+        let response = response.with_keep_alive(request.keeps_alive && request.is_old);
         return respond(cx, &response, has_body, !request.keeps_alive);
     }
     let path = request.path.strip_prefix("/v1/");

@@ -252,15 +252,20 @@ fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
 
 /// Sends a client the same error for several requests.
 fn reply_errors(cx: &mut Cx<'_, Balancer>, id: ConnId, count: usize, text: &str) {
-    let is_http = cx.app.clients.get(&id).is_some_and(|it| it.http.is_some());
-    let error = match is_http {
-        true => {
+    let request = cx.app.clients.get(&id).and_then(|it| it.http.as_ref());
+    let error = match request {
+        Some(request) => {
             let status = if text == NO_NODE { 503 } else { 500 };
             let response = problem(status, text);
-            let head = response.head(&date(cx.net.wall_ms()), true);
-            [head.into_bytes(), response.body].concat()
+            let head = response.head(&date(cx.net.wall_ms()), !request.is_last);
+            let body = if request.is_head {
+                &[][..]
+            } else {
+                &response.body
+            };
+            [head.as_bytes(), body].concat()
         }
-        false => format!("-{text}\r\n").into_bytes(),
+        None => format!("-{text}\r\n").into_bytes(),
     };
     cx.net.write_to(id, &error.repeat(count));
 }

@@ -55,6 +55,8 @@ pub struct Request {
     pub headers: Headers,
     /// Whether the connection stays open after the response.
     pub keeps_alive: bool,
+    /// Whether the version is HTTP/1.0, whose clients must be notified that the connection stays open.
+    pub is_old: bool,
     /// The body.
     pub body: Vec<u8>,
 }
@@ -180,7 +182,7 @@ impl Parser {
                         return Ok((used, Progress::Incomplete));
                     };
                     let chunk = match httparse::parse_chunk_size(&rest[..length]) {
-                        Ok(Parsed::Complete((_, chunk))) => chunk,
+                        Ok(Parsed::Complete((_, chunk))) if rest[0].is_ascii_hexdigit() => chunk,
                         _ => return Err(reject(400, "the length of a chunk is malformed")),
                     };
                     let allowed = body_bytes_max.saturating_sub(self.body.len());
@@ -199,7 +201,7 @@ impl Parser {
                         return Ok((used, Progress::Incomplete));
                     };
                     used += length;
-                    if &rest[..length] == b"\r\n" {
+                    if is_last_trailer(&rest[..length])? {
                         return Ok((used, self.complete()));
                     }
                 }
@@ -256,6 +258,16 @@ impl Parser {
     }
 }
 
+/// Whether a line after the last chunk ends the request. Servers disagree about a line without CR.
+fn is_last_trailer(line: &[u8]) -> Result<bool, Rejection> {
+    let text = line.strip_suffix(b"\r\n");
+    let text = text.ok_or(reject(
+        400,
+        "a line of a chunked body does not end with CR LF",
+    ))?;
+    Ok(text.is_empty())
+}
+
 /// `end`, unless the head is too long already.
 fn within(length: usize, end: Option<usize>) -> Result<Option<usize>, Rejection> {
     match length {
@@ -274,7 +286,10 @@ struct Framing {
     is_chunked: bool,
     /// The client waits before it sends the body.
     expects_continue: bool,
-    keeps_alive: bool,
+    /// `Connection` has the option `keep-alive`.
+    asks_to_keep: bool,
+    /// `Connection` has the option `close`.
+    asks_to_close: bool,
 }
 
 impl Framing {
@@ -289,7 +304,14 @@ impl Framing {
                 self.length = Some(value.parse().unwrap_or(usize::MAX));
             }
             "transfer-encoding" if !value.eq_ignore_ascii_case("chunked") => {
-                return Err(reject(501, "the transfer coding must be chunked"));
+                // Unless the last coding is chunked, the body has no known end (RFC 9112, section 6.3).
+                let last = value.rsplit(',').next().unwrap_or_default().trim_ascii();
+                let status = if last.eq_ignore_ascii_case("chunked") {
+                    501
+                } else {
+                    400
+                };
+                return Err(reject(status, "the transfer coding must be chunked"));
             }
             "transfer-encoding" if self.is_chunked || is_old => return Err(TWO_LENGTHS),
             "transfer-encoding" => self.is_chunked = true,
@@ -297,11 +319,10 @@ impl Framing {
                 self.expects_continue = value.eq_ignore_ascii_case("100-continue") && !is_old;
             }
             "connection" => {
-                let mut options = value.split(',').map(str::trim);
-                self.keeps_alive = match is_old {
-                    true => options.any(|option| option.eq_ignore_ascii_case("keep-alive")),
-                    false => !options.any(|option| option.eq_ignore_ascii_case("close")),
-                };
+                for option in value.split(',').map(str::trim_ascii) {
+                    self.asks_to_keep |= option.eq_ignore_ascii_case("keep-alive");
+                    self.asks_to_close |= option.eq_ignore_ascii_case("close");
+                }
             }
             _ => {}
         }
@@ -332,10 +353,15 @@ impl Headers {
             "if-none-match" => &mut self.if_none_match,
             _ => return Ok(()),
         };
-        match place.replace(value.to_owned()) {
-            Some(_) if name != "accept" => Err(reject(400, "a header is repeated")),
-            _ => Ok(()),
+        match place {
+            None => *place = Some(value.to_owned()),
+            // A list may have several lines (RFC 9110, section 5.3).
+            Some(list) if matches!(name, "accept" | "if-match" | "if-none-match") => {
+                list.extend([", ", value]);
+            }
+            Some(_) => return Err(reject(400, "a header is repeated")),
         }
+        Ok(())
     }
 }
 
@@ -356,15 +382,10 @@ fn parse_head(head: &[u8], body_bytes_max: usize) -> Result<(Request, Part, bool
     }
     let is_old = parsed.version == Some(0);
     let mut known = Headers::default();
-    let mut framing = Framing {
-        keeps_alive: !is_old,
-        ..Framing::default()
-    };
+    let mut framing = Framing::default();
     for header in parsed.headers.iter() {
-        let value = str::from_utf8(header.value);
-        let value = value
-            .map_err(|_| reject(400, "a header is not UTF-8"))?
-            .trim();
+        // A value may contain any bytes above 127 (RFC 9110, section 5.5).
+        let value = &*String::from_utf8_lossy(header.value.trim_ascii());
         let name = header.name.to_ascii_lowercase();
         known.read(&name, value)?;
         framing.read(&name, value, is_old)?;
@@ -374,21 +395,42 @@ fn parse_head(head: &[u8], body_bytes_max: usize) -> Result<(Request, Part, bool
     }
     let part = framing.body(body_bytes_max)?;
     let target = parsed.path.unwrap_or_default();
-    // A proxy may send the whole address.
-    let target = match target.split_once("://") {
-        Some(("http" | "https", rest)) => rest.find('/').map_or("/", |at| &rest[at..]),
-        _ => target,
+    let target = match absolute_target(target) {
+        Some((host, rest)) => {
+            known.host = Some(host.to_owned());
+            rest
+        }
+        None => target,
     };
+    if !known.host.as_deref().is_none_or(is_host) {
+        return Err(reject(400, "the host is malformed"));
+    }
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let request = Request {
         method: method(parsed.method.unwrap_or_default()),
-        path: path.to_owned(),
+        path: if path.is_empty() { "/" } else { path }.to_owned(),
         query: query.to_owned(),
         headers: known,
-        keeps_alive: framing.keeps_alive,
+        keeps_alive: !framing.asks_to_close && (framing.asks_to_keep || !is_old),
+        is_old,
         body: Vec::new(),
     };
     Ok((request, part, framing.expects_continue))
+}
+
+/// The host and the rest of a whole address, as proxies send it. Its host replaces the header `Host` (RFC 9112, section
+/// 3.2.2).
+fn absolute_target(target: &str) -> Option<(&str, &str)> {
+    let (scheme, rest) = target.split_once("://")?;
+    let is_http = scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
+    is_http.then(|| rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len())))
+}
+
+/// Whether a text has only the characters of a host and a port (RFC 3986, section 3.2.2).
+fn is_host(text: &str) -> bool {
+    let is_valid =
+        |byte: u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(&byte);
+    text.bytes().all(is_valid)
 }
 
 fn method(name: &str) -> Method {
@@ -513,6 +555,15 @@ impl Response {
     pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Response {
         self.headers.push((name, value.into()));
         self
+    }
+
+    /// The same for a client of HTTP/1.0 if `is_kept`: it expects the connection to be closed otherwise.
+    #[must_use]
+    pub fn with_keep_alive(self, is_kept: bool) -> Response {
+        match is_kept {
+            true => self.with("Connection", "keep-alive"),
+            false => self,
+        }
     }
 
     /// Status line and headers. `date`: the present time as RFC 9110 writes it.

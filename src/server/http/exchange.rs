@@ -111,6 +111,8 @@ pub struct Exchange {
     pub is_head: bool,
     /// Whether the connection stays open.
     pub keeps_alive: bool,
+    /// Whether the request has the version HTTP/1.0.
+    pub is_old: bool,
     /// The header `Authorization`.
     pub authorization: Option<String>,
     action: Action,
@@ -132,6 +134,7 @@ impl Exchange {
             is_resting: false,
             is_head: request.method == Method::Head,
             keeps_alive: request.keeps_alive,
+            is_old: request.is_old,
             authorization: request.headers.authorization.clone(),
             action: found.unwrap_or_else(Action::Respond),
             stage: Stage::Run,
@@ -213,7 +216,11 @@ impl Exchange {
             (_, _) if let Some(text) = failed => Step::Respond(json::error(text)),
             (Stage::Compare, Action::Key(action)) => {
                 let present = replies.last().and_then(bytes_of);
-                if !action.allows(present) {
+                // Conditions do not apply to a request that fails without them (RFC 9110, section 13.2.1).
+                if present.is_none() && matches!(action.change, Change::Delete) {
+                    return Step::Respond(action.response(None));
+                }
+                if !action.has_required_version(present) || action.has_excluded_version(present) {
                     return Step::Respond(problem(412, "the key has another version"));
                 }
                 self.stage = Stage::Change;
@@ -273,14 +280,14 @@ fn version(value: &[u8]) -> Option<String> {
         .then(|| format!("\"{:032x}\"", hasher.finish128().as_u128()))
 }
 
-/// Whether a list of versions contains that of a value.
-fn matches(list: &str, present: Option<&[u8]>) -> bool {
+/// Whether a list of versions contains that of a value. `weak`: the prefix of weak versions if they count, else empty.
+fn matches(list: &str, present: Option<&[u8]>, weak: &str) -> bool {
     let version = present.and_then(version);
     match list.trim() {
         "*" => present.is_some(),
         list => list
             .split(',')
-            .any(|item| Some(item.trim().trim_start_matches("W/")) == version.as_deref()),
+            .any(|item| Some(item.trim().trim_start_matches(weak)) == version.as_deref()),
     }
 }
 
@@ -297,12 +304,16 @@ impl KeyAction {
             .into()
     }
 
-    /// Whether a value fulfils the conditions.
-    fn allows(&self, present: Option<&[u8]>) -> bool {
-        let is_required = self.if_match.as_ref();
-        let is_excluded = self.if_none_match.as_ref();
-        is_required.is_none_or(|list| matches(list, present))
-            && !is_excluded.is_some_and(|list| matches(list, present))
+    /// Whether a value fulfils `If-Match`, which compares strongly.
+    fn has_required_version(&self, present: Option<&[u8]>) -> bool {
+        let list = self.if_match.as_ref();
+        list.is_none_or(|list| matches(list, present, ""))
+    }
+
+    /// Whether a value violates `If-None-Match`, which compares weakly.
+    fn has_excluded_version(&self, present: Option<&[u8]>) -> bool {
+        let list = self.if_none_match.as_ref();
+        list.is_some_and(|list| matches(list, present, "W/"))
     }
 
     fn command(&self) -> Command {
@@ -351,14 +362,11 @@ impl KeyAction {
 
     fn value(&self, value: &[u8]) -> Response {
         let version = version(value);
-        if !self.allows(Some(value)) {
-            let response = match self.if_match {
-                Some(_) => problem(412, "the key has another version"),
-                None => Response::new(304, "", ""),
-            };
-            return response.with("ETag", version.unwrap_or_default());
-        }
         let response = match self.is_json {
+            _ if !self.has_required_version(Some(value)) => {
+                problem(412, "the key has another version")
+            }
+            _ if self.has_excluded_version(Some(value)) => Response::new(304, "", ""),
             true => json::response(|reply| {
                 reply.map(2);
                 reply.bulk(b"key");

@@ -234,6 +234,7 @@ impl HttpSession {
     fn respond(&mut self, cx: &mut Cx<'_, Node>, exchange: &Exchange, response: Response) {
         state::reset(cx);
         let keeps_alive = exchange.keeps_alive && self.refusal.is_none();
+        let response = response.with_keep_alive(keeps_alive && exchange.is_old);
         send(cx, response, !exchange.is_head, keeps_alive);
     }
 

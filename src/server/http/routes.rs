@@ -94,10 +94,12 @@ pub fn route(request: &mut Request, node: &Node) -> Result<Action, Response> {
         key.ok_or_else(|| problem(400, "the percent-encoding of the path is malformed"))
     };
     match path.as_str() {
+        "*" if method == Method::Options => Ok(Action::Respond(Response::new(204, "", ""))),
         "/" if accepts_html(request) => allow(&get).map(|()| page::page()),
         "/" | "/openapi.json" => {
             allow(&get)?;
-            Ok(Action::Respond(Response::new(200, json::JSON, OPEN_API)))
+            let response = Response::new(200, json::JSON, OPEN_API);
+            Ok(Action::Respond(response.with("Vary", "Accept")))
         }
         "/healthz" | "/livez" => {
             allow(&get)?;

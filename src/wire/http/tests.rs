@@ -63,7 +63,7 @@ fn ambiguous_and_malformed_requests_are_rejected() {
         ("Content-Length: 1001\r\n", 413),
         ("Content-Length: 99999999999999999999999\r\n", 413),
         ("Transfer-Encoding: gzip, chunked\r\n", 501),
-        ("Transfer-Encoding: identity\r\n", 501),
+        ("Transfer-Encoding: identity\r\n", 400),
         (
             "Transfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n",
             400,
