@@ -333,8 +333,9 @@ pub fn read_secrets(path: &Path) -> Result<Zeroizing<String>, String> {
         .map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Checks that only the owner of a file with keys may read or write it. Always succeeds on systems other than Unix, and
-/// for credentials of systemd: it protects their directory, and an access list makes their mode look like group access.
+/// Checks that only the owner of a file with keys may read or write it. If root owns the file, a group may read it too:
+/// that is how a service without privileges gets a secret. Always succeeds on systems other than Unix, and for
+/// credentials of systemd: it protects their directory, and an access list makes their mode look like group access.
 ///
 /// # Errors
 /// Other users have access, or the file's metadata cannot be read. The text contains the command that fixes it.
@@ -347,11 +348,17 @@ pub fn require_private(path: &Path) -> Result<(), String> {
     }
     #[cfg(unix)]
     {
-        use std::os::unix::fs::PermissionsExt;
-        let mode = metadata.permissions().mode() & 0o777;
-        if mode & 0o077 != 0 {
+        use std::os::unix::fs::MetadataExt;
+        let mode = metadata.mode() & 0o777;
+        // If root reads a file of its own group, the permission of the group serves no purpose.
+        let needs_group = metadata.gid() != 0 || !nix::unistd::geteuid().is_root();
+        let (forbidden, fix) = match metadata.is_file() && metadata.uid() == 0 && needs_group {
+            true => (0o037, 640),
+            false => (0o077, 600),
+        };
+        if mode & forbidden != 0 {
             return Err(format!(
-                "{shown} has mode {mode:04o}: other users can access it; run: chmod 600 {shown}"
+                "{shown} has mode {mode:04o}: other users can access it; run: chmod {fix} {shown}"
             ));
         }
     }

@@ -39,7 +39,7 @@ def debian_package_is_installed_and_removed(tmp_path):
     for folder in ("info", "updates"):
         (root / "var/lib/dpkg" / folder).mkdir(parents=True)
     (root / "var/lib/dpkg/status").touch()
-    dpkg = ["dpkg", f"--root={root}", "--force-not-root,depends,bad-path", "--log=/dev/null"]
+    dpkg = ["dpkg", f"--root={root}", "--force-not-root,depends,bad-path,script-chrootless", "--log=/dev/null"]
     run(*dpkg, "--install", package)
     contains(run(root / "usr/bin/marline", "--version"), "marline ")
     page = run("man", root / "usr/share/man/man1/marline.1.gz")
@@ -50,6 +50,8 @@ def debian_package_is_installed_and_removed(tmp_path):
             COMP_WORDS=($words); COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1)); _marline; echo "${{COMPREPLY[@]}}"; done"""
     equal(run("bash", "-c", complete).splitlines(), ["balance backup", "--http-port", "incrbyfloat", "--nodes"])
     unit = (root / "usr/lib/systemd/system/marline.service").read_text()
+    group = re.search(r"^SupplementaryGroups=(.*)$", unit, re.MULTILINE)[1]
+    contains((root / "var/lib/dpkg/info/marline.postinst").read_text(), f"groupadd --system {group}")
     start = re.search(r"^ExecStart=(.*)$", unit, re.MULTILINE)[1]
     start = start.replace("/usr/", f"{root}/usr/").replace("/etc/", f"{root}/etc/").replace("${STATE_DIRECTORY}", str(tmp_path / "data"))
     equal(run(*start.split(), "--check-config").strip(), "the configuration is valid")
