@@ -18,6 +18,7 @@
 pub mod failures;
 pub mod password;
 pub mod patterns;
+mod public_keys;
 pub mod revoked;
 pub mod rule;
 pub mod selector;

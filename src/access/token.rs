@@ -6,13 +6,16 @@
 //!    "nbf":1767225600,"exp":1767229200,"scope":"read:app:* pubsub:news"}         validity, rights
 //! ```
 //!
-//! All claims are required. The token names a key (`kid`); algorithm and issuer are those of the node's entry for that
-//! key, whatever the token says. The file of `--token-keys` has one key a line, and `#` begins a comment:
+//! `nbf` and `jti` are optional, and `scp` may replace `scope`. The token names a key (`kid`); algorithm and issuer are
+//! those of the node's entry for that key, whatever the token says. The file of `--token-keys` has one key a line, and
+//! `#` begins a comment:
 //!
 //! ```text
 //!   ID       ALGORITHM  ISSUER         KEY
 //!   2026-01  EdDSA      login.example  MCowBQYDK2VwAyEA…      base64, as in the PEM file of a public or private key
 //!   cron     HS256      cron.example   6d1f…                  at least 32 characters
+//!   sso-1    RS256      sso.example    MIIBIjANBgkqhkiG…      or ES256: a public key, its PEM lines joined
+//!   sso      JWKS       sso.example    jwks.json              a key set; each key has its own id
 //! ```
 //!
 //! | scope | commands |
@@ -24,20 +27,22 @@
 //! | `all` | all |
 //!
 //! A command needs the right of the user and of the token. Commands that concern all keys, such as `SCAN`,
-//! `FLUSHALL` and `FUNCTION LOAD`, need `all`.
+//! `FLUSHALL` and `FUNCTION LOAD`, need `all`. Other scopes, such as `openid`, grant nothing.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use ring::digest::{SHA256, digest};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde_json::Value;
 
 use crate::disk::encryption::read_secrets;
 
+use super::public_keys::{self, PublicKey};
 use super::revoked::{LIFETIME_MAX, is_id};
 use super::user::User;
 
@@ -102,14 +107,21 @@ impl TokenKeys {
     /// It cannot be read, other users can access it, or it is malformed. The reason quotes no key.
     pub fn read(path: &Path) -> Result<TokenKeys, String> {
         let shown = path.display();
-        TokenKeys::parse(&read_secrets(path)?).map_err(|reason| format!("{shown}: {reason}"))
+        let directory = path.parent().unwrap_or(path);
+        let keys = TokenKeys::parse_in(Some(directory), &read_secrets(path)?);
+        keys.map_err(|reason| format!("{shown}: {reason}"))
     }
 
-    /// Parses the content of the file.
+    /// Parses the content of a file without key sets.
     ///
     /// # Errors
     /// What is wrong with a line, with its number.
     pub fn parse(text: &str) -> Result<TokenKeys, String> {
+        TokenKeys::parse_in(None, text)
+    }
+
+    /// `directory`: where the paths of key sets begin; `None`: no file is read.
+    fn parse_in(directory: Option<&Path>, text: &str) -> Result<TokenKeys, String> {
         let mut all = TokenKeys::default();
         for (number, line) in (1..).zip(text.lines()) {
             let line = line.trim();
@@ -121,21 +133,25 @@ impl TokenKeys {
             let [id, algorithm, issuer, key] = words[..] else {
                 return Err(invalid("expected 'ID ALGORITHM ISSUER KEY'"));
             };
-            let key = match algorithm {
-                "HS256" => secret_key(key),
-                "EdDSA" => ed25519_key(key),
-                _ => Err("the algorithm must be EdDSA or HS256"),
+            let public = |key: Option<PublicKey>| {
+                let (algorithm, verifying) = key.ok_or(INVALID_PUBLIC_KEY)?;
+                Ok((algorithm, verifying, None))
             };
-            let (algorithm, verifying, signing) = key.map_err(invalid)?;
-            let key = TokenKey {
-                algorithm,
-                issuer: issuer.to_owned(),
-                verifying,
-                signing,
+            let key = match (algorithm, directory) {
+                ("HS256", _) => secret_key(key),
+                ("EdDSA", _) => ed25519_key(key),
+                ("RS256", _) => public(public_keys::rsa(key)),
+                ("ES256", _) => public(public_keys::p256(key)),
+                ("JWKS", Some(directory)) => {
+                    let set = public_keys::read_set(&directory.join(key));
+                    for (id, key) in set.map_err(|reason| invalid(&reason))? {
+                        all.add(&id, issuer, public(Some(key))).map_err(invalid)?;
+                    }
+                    continue;
+                }
+                _ => Err("the algorithm must be EdDSA, ES256, HS256, RS256 or JWKS"),
             };
-            if all.keys.insert(id.to_owned(), key).is_some() {
-                return Err(invalid("another key has the same id"));
-            }
+            all.add(id, issuer, key).map_err(invalid)?;
             if all.first.is_empty() {
                 id.clone_into(&mut all.first);
             }
@@ -143,6 +159,20 @@ impl TokenKeys {
         match all.keys.is_empty() {
             true => Err("the file contains no key".to_owned()),
             false => Ok(all),
+        }
+    }
+
+    fn add(&mut self, id: &str, issuer: &str, key: ParsedKey) -> Result<(), &'static str> {
+        let (algorithm, verifying, signing) = key?;
+        let key = TokenKey {
+            algorithm,
+            issuer: issuer.to_owned(),
+            verifying,
+            signing,
+        };
+        match self.keys.insert(id.to_owned(), key) {
+            Some(_) => Err("another key has the same id"),
+            None => Ok(()),
         }
     }
 
@@ -165,42 +195,28 @@ impl TokenKeys {
     /// Why it is rejected.
     pub fn verify(&self, token: &[u8], audience: &str, now: u64) -> Result<Token, &'static str> {
         let token = str::from_utf8(token).map_err(|_| "it is malformed")?;
-        let header = jsonwebtoken::decode_header(token)
-            .map_err(|_| "it is malformed, or has another algorithm than EdDSA and HS256")?;
-        let id = header.kid.unwrap_or_default();
+        let header = header_of(token).ok_or("it is malformed")?;
+        // No extension is implemented (RFC 7515, section 4.1.11).
+        if header.get("crit").is_some() {
+            return Err("its header has an unknown critical parameter (crit)");
+        }
+        let id = header["kid"].as_str().unwrap_or_default().to_owned();
         let key = self.keys.get(&id).ok_or("no key has its kid")?;
         let mut validation = Validation::new(key.algorithm);
-        validation.set_required_spec_claims(&["exp", "nbf", "iss", "aud", "sub"]);
+        validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
         validation.set_issuer(&[&key.issuer]);
         validation.set_audience(&[audience]);
         // Checked below, with the time of the node.
         (validation.validate_exp, validation.validate_nbf) = (false, false);
         let decoded = jsonwebtoken::decode::<Value>(token, &key.verifying, &validation);
         let claims = decoded.map_err(|error| reason(error.kind()))?.claims;
-        let text = |name: &str| claims.get(name).and_then(Value::as_str).unwrap_or_default();
-        let time = |name: &str| claims.get(name).and_then(Value::as_u64);
-        let (begin, end) = time("nbf")
-            .zip(time("exp"))
-            .ok_or("nbf and exp must be integers")?;
-        match () {
-            () if end <= now => return Err("it has expired"),
-            () if begin > now.saturating_add(CLOCK_DIFFERENCE_MAX) => {
-                return Err("it is not valid yet");
-            }
-            () if end.saturating_sub(begin) > LIFETIME_MAX => {
-                return Err("it is valid for more than 24 hours");
-            }
-            () if !is_id(text("jti")) => {
-                return Err("jti must be 1 to 64 letters, digits, '-', '_' or '.'");
-            }
-            () => {}
-        }
+        let expires = check_times(&claims, now)?;
         Ok(Token {
-            user: text("sub").to_owned(),
-            id: text("jti").to_owned(),
+            user: claims["sub"].as_str().unwrap_or_default().to_owned(),
+            id: id_of(&claims, token).ok_or("jti must be a string")?,
             key: id,
-            expires: end,
-            scope: parse_scope(text("scope")).ok_or(INVALID_SCOPE)?,
+            expires,
+            scope: parse_scope(&scopes_of(&claims)).ok_or(INVALID_SCOPE)?,
         })
     }
 
@@ -228,12 +244,81 @@ impl TokenKeys {
         };
         let token = jsonwebtoken::encode(&header, &claims, signing);
         let token = token.map_err(|error| format!("cannot sign with key {id}: {error}"))?;
+        let mut scopes = grant
+            .scope
+            .split(' ')
+            .filter(|part| !part.is_empty())
+            .peekable();
+        if scopes.peek().is_none()
+            || !scopes.all(|part| part == "all" || scope_rules(part).is_some())
+        {
+            return Err(INVALID_SCOPE.to_owned());
+        }
         self.verify(token.as_bytes(), grant.audience, begin)?;
         Ok(token)
     }
 }
 
 const INVALID_SCOPE: &str = "scope must be read:PATTERN, write:PATTERN, readwrite:PATTERN, pubsub:PATTERN or all, or several of them";
+
+const INVALID_PUBLIC_KEY: &str = "a key of RS256 (at least 2,048 bits) or ES256 is the lines between BEGIN PUBLIC KEY and END \
+    PUBLIC KEY of a PEM file, joined";
+
+fn header_of(token: &str) -> Option<Value> {
+    let json = URL_SAFE_NO_PAD.decode(token.split('.').next()?).ok()?;
+    serde_json::from_slice(&json).ok()
+}
+
+/// Checks the validity of a token, and returns when it expires. It begins at the later of `nbf` and `iat`, or `now`.
+fn check_times(claims: &Value, now: u64) -> Result<u64, &'static str> {
+    let time = |name: &str| match &claims[name] {
+        Value::Null => Ok(None),
+        time => {
+            let seconds = time.as_f64().ok_or("nbf, iat and exp must be numbers")?;
+            Ok::<_, &'static str>(Some(seconds as u64))
+        }
+    };
+    let begin = time("nbf")?.max(time("iat")?).unwrap_or(now);
+    match time("exp")?.unwrap_or_default() {
+        end if end <= now => Err("it has expired"),
+        _ if begin > now.saturating_add(CLOCK_DIFFERENCE_MAX) => Err("it is not valid yet"),
+        end if end.saturating_sub(begin) > LIFETIME_MAX => {
+            Err("it is valid for more than 24 hours")
+        }
+        end => Ok(end),
+    }
+}
+
+/// The id by which a token is revoked: `jti` if a rule can contain it, else its SHA-256. Without `jti` it is the
+/// SHA-256 of header and claims. The signature is left out: a client can derive a second valid one of ES256.
+fn id_of(claims: &Value, token: &str) -> Option<String> {
+    let text = match &claims["jti"] {
+        Value::String(id) if is_id(id) => return Some(id.clone()),
+        Value::String(id) => id.as_str(),
+        Value::Null => token.rsplit_once('.')?.0,
+        _ => return None,
+    };
+    let hash = digest(&SHA256, text.as_bytes());
+    Some(
+        hash.as_ref()
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect(),
+    )
+}
+
+/// The scopes in `scope` or `scp`, which is a text with blanks or an array.
+fn scopes_of(claims: &Value) -> Vec<&str> {
+    let claim = claims.get("scope").unwrap_or(&claims["scp"]);
+    let items = claim
+        .as_array()
+        .map_or(std::slice::from_ref(claim), Vec::as_slice);
+    let words = items
+        .iter()
+        .filter_map(Value::as_str)
+        .flat_map(|text| text.split(' '));
+    words.filter(|word| !word.is_empty()).collect()
+}
 
 type ParsedKey = Result<(Algorithm, DecodingKey, Option<EncodingKey>), &'static str>;
 
@@ -279,28 +364,31 @@ fn reason(error: &ErrorKind) -> &'static str {
         ErrorKind::InvalidSignature => "its signature is invalid",
         ErrorKind::InvalidIssuer => "iss is not the issuer of the key",
         ErrorKind::InvalidAudience => "aud is not the token-audience of the node",
-        ErrorKind::MissingRequiredClaim(_) => "exp, nbf, iss, aud and sub are required",
+        ErrorKind::MissingRequiredClaim(_) => "exp, iss, aud and sub are required",
         _ => "it is malformed",
     }
 }
 
-/// A user with the rights of a scope.
-fn parse_scope(scope: &str) -> Option<User> {
+/// The categories, the prefix of the pattern rule and the pattern of a scope; `None` for a foreign scope.
+fn scope_rules(scope: &str) -> Option<(&'static str, &'static str, &str)> {
+    let (action, pattern) = scope.split_once(':')?;
+    let (categories, prefix) = match action {
+        "read" => ("+@read", "%R~"),
+        "write" => ("+@write", "%W~"),
+        "readwrite" => ("+@read +@write", "~"),
+        "pubsub" => ("+@pubsub", "&"),
+        _ => return None,
+    };
+    (!pattern.is_empty()).then_some((categories, prefix, pattern))
+}
+
+/// A user with the permissions of these scopes; `None` if there are none.
+fn parse_scope(scopes: &[&str]) -> Option<User> {
+    if scopes.contains(&"all") {
+        return User::parse("token", "on ~* &* +@all").ok();
+    }
     let (mut categories, mut patterns) = (String::new(), String::new());
-    for part in scope.split(' ').filter(|part| !part.is_empty()) {
-        if part == "all" {
-            return User::parse("token", "on ~* &* +@all").ok();
-        }
-        let (action, pattern) = part
-            .split_once(':')
-            .filter(|(_, pattern)| !pattern.is_empty())?;
-        let (category, prefix) = match action {
-            "read" => ("+@read", "%R~"),
-            "write" => ("+@write", "%W~"),
-            "readwrite" => ("+@read +@write", "~"),
-            "pubsub" => ("+@pubsub", "&"),
-            _ => return None,
-        };
+    for (category, prefix, pattern) in scopes.iter().copied().filter_map(scope_rules) {
         categories += &format!(" {category}");
         patterns += &format!(" {prefix}{pattern}");
     }
@@ -309,13 +397,12 @@ fn parse_scope(scope: &str) -> Option<User> {
     let rules = format!("on{patterns}{categories} +@connection +@transaction {exceptions}");
     User::parse("token", &rules)
         .ok()
-        .filter(|_| !categories.is_empty())
+        .filter(|_| !scopes.is_empty())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
     const SECRET: &str = "a-secret-with-more-than-32-characters";
     const PRIVATE: &str = "MC4CAQAwBQYDK2VwBCIEIKhh3f1IVM5fWLNGrSLXvGSdkxujVYXnB4otxtVGtu+o";
@@ -380,15 +467,13 @@ mod tests {
             ("nbf", 0.into()),
             ("iss", "login".into()),
             ("aud", "other".into()),
-            ("jti", "a:b".into()),
+            ("nbf", "today".into()),
+            ("jti", 1.into()),
             ("scope", "".into()),
-            ("scope", "read:a everything".into()),
-            ("scope", "admin:*".into()),
-            ("scope", "read:".into()),
         ] {
             assert!(with(name, value.clone()).is_err(), "{name}: {value}");
         }
-        for name in ["exp", "nbf", "iss", "aud", "sub", "jti", "scope"] {
+        for name in ["exp", "iss", "aud", "sub", "scope"] {
             let mut claims = claims();
             claims.as_object_mut().unwrap().remove(name);
             let token = sign(&header("secret"), &claims, SECRET.as_bytes());
@@ -472,6 +557,10 @@ mod tests {
             valid: [NOW, NOW + LIFETIME_MAX + 1],
             ..grant
         };
+        for scope in ["", "read:a everything", "admin:*", "read:"] {
+            let error = issuer.sign(None, &Grant { scope, ..grant });
+            assert_eq!(error.unwrap_err(), INVALID_SCOPE, "{scope}");
+        }
         assert!(issuer.sign(None, &long).unwrap_err().contains("24 hours"));
     }
 

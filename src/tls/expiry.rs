@@ -11,7 +11,8 @@ use std::path::Path;
 
 use crate::disk::encryption::date;
 
-const SEQUENCE: u8 = 0x30;
+/// The tag of a sequence.
+pub(crate) const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
 const SHORT_TIME: u8 = 0x17;
 const LONG_TIME: u8 = 0x18;
@@ -69,8 +70,8 @@ fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((tag, content, rest))
 }
 
-/// As [`element`], if it has this tag.
-fn element_of(tag: u8, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+/// The content of the first element of DER and what follows it, if the element has this tag.
+pub(crate) fn element_of(tag: u8, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     element(bytes)
         .filter(|it| it.0 == tag)
         .map(|it| (it.1, it.2))

@@ -1,11 +1,17 @@
 """Credentials as operators have them: secrets of root, tokens of identity providers, TLS 1.2, client certificates."""
 
+import base64
+import hashlib
+import json
 import os
 import shutil
+import signal
+import subprocess
+import time
 
 from access import secret_file
 from harness import Skip, contains, equal, scenario
-from server import Server, StartError
+from server import Server, StartError, eventually
 
 NOBODY = 65534
 
@@ -39,3 +45,110 @@ def secrets_of_root_are_accepted_if_only_a_group_may_read_them():
                 node.terminate()
     finally:
         node.close()
+
+
+def openssl(*words, data=b""):
+    return subprocess.run(["openssl", *map(str, words)], input=data, capture_output=True, check=True).stdout
+
+
+def base64url(data):
+    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
+
+
+class Provider:
+    """A key of an identity provider. OpenSSL creates it and its signatures."""
+
+    def __init__(self, directory, kid, algorithm):
+        self.kid, self.algorithm, self.path = kid, algorithm, directory / f"{kid}.pem"
+        kind = ["RSA"] if algorithm == "RS256" else ["EC", "-pkeyopt", "ec_paramgen_curve:P-256"]
+        openssl("genpkey", "-out", self.path, "-algorithm", *kind)
+        self.public = openssl("pkey", "-in", self.path, "-pubout", "-outform", "DER")
+
+    def line(self):
+        return f"{self.kid} {self.algorithm} https://sso/ {base64.b64encode(self.public).decode()}\n"
+
+    def web_key(self, **fields):
+        if self.algorithm == "RS256":
+            return {"kid": self.kid, "kty": "RSA", "n": base64url(self.public[-261:-5]), "e": "AQAB", **fields}
+        x, y = base64url(self.public[-64:-32]), base64url(self.public[-32:])
+        return {"kid": self.kid, "kty": "EC", "crv": "P-256", "x": x, "y": y, **fields}
+
+    def token(self, header=None, **claims):
+        """Claims with the value None are left out."""
+        now = int(time.time())
+        usual = {"iss": "https://sso/", "aud": ["account", "marline"], "sub": "app", "iat": now, "exp": now + 600}
+        claims = {**usual, "scope": "openid read:app:* https://other/scope", **claims}
+        parts = [
+            {"alg": self.algorithm, "kid": self.kid, **(header or {})},
+            {name: value for name, value in claims.items() if value is not None},
+        ]
+        signed = ".".join(base64url(json.dumps(part).encode()) for part in parts)
+        signature = openssl("dgst", "-sha256", "-sign", self.path, data=signed.encode())
+        if self.algorithm == "ES256":
+            r, s = signature[4 : 4 + signature[3]], signature[6 + signature[3] :]
+            signature = b"".join(int.from_bytes(half).to_bytes(32) for half in (r, s))
+        return f"{signed}.{base64url(signature)}"
+
+
+def outcome(server, token):
+    """The error of AUTH, or the first words of the replies to a read and a write."""
+    with server.connect() as client:
+        if (reply := client.call("AUTH", token)) != "OK":
+            return str(reply)
+        return " ".join(str(client.call(*command)).split()[0] for command in (["GET", "app:1"], ["DEL", "app:1"]))
+
+
+def restart_with_keys(server, lines):
+    server.options += ["--token-keys", secret_file(server, "keys", lines)]
+    server.terminate()
+    server.start()
+    equal(server.call("ACL", "SETUSER", "app", "on", "~*", "+@all"), "OK")
+
+
+@scenario(only_marline=True)
+def tokens_of_identity_providers_are_accepted(server):
+    """RS256 and ES256, without nbf and jti, and with foreign scopes."""
+    providers = [Provider(server.home, name.lower(), name) for name in ("RS256", "ES256")]
+    restart_with_keys(server, "".join(provider.line() for provider in providers))
+    now = int(time.time())
+    for provider, other in (providers, providers[::-1]):
+        for token, expected in [
+            (provider.token(), "None NOPERM"),
+            (provider.token(iat=None, exp=now + 600.5), "None NOPERM"),
+            (provider.token(nbf=0), "None NOPERM"),
+            (provider.token(scope=None, scp=["email", "readwrite:app:*"]), "None 0"),
+            (provider.token(scope="openid admin:* +@all ~*"), "NOPERM NOPERM"),
+            (provider.token(iat=None, exp=now + 90_000), "more than 24 hours"),
+            (provider.token(nbf=now + 500), "not valid yet"),
+            (provider.token(iss="https://other/"), "iss is not"),
+            (provider.token({"crit": ["exp"], "exp": 1}), "critical parameter"),
+            (provider.token({"kid": other.kid}), "algorithm is not that of the key"),
+            (provider.token()[:-8] + "A" * 8, "signature is invalid"),
+        ]:
+            contains(outcome(server, token), expected)
+        without_id, with_id = provider.token(), provider.token(jti=f"{provider.kid}:1")
+        for token, text in ((without_id, without_id.rpartition(".")[0]), (with_id, f"{provider.kid}:1")):
+            equal(outcome(server, token), "None NOPERM")
+            equal(server.call("ACL", "SETUSER", "app", f"revoke:{hashlib.sha256(text.encode()).hexdigest()}"), "OK")
+            contains(outcome(server, token), "revoked")
+
+
+@scenario(only_marline=True)
+def a_key_set_is_read_again_on_sighup(server):
+    """Keys for other purposes are skipped, and an invalid set changes nothing."""
+    old, new, other = (Provider(server.home, *it) for it in (("old", "RS256"), ("new", "ES256"), ("other", "ES256")))
+    path = server.home / "jwks.json"
+    foreign = [other.web_key(use="enc"), {"kid": "secret", "kty": "oct", "k": "c2VjcmV0"}]
+    path.write_text(json.dumps({"keys": [*foreign, old.web_key(use="sig", alg="RS256")]}))
+    restart_with_keys(server, "sso JWKS https://sso/ jwks.json\n")
+    contains(outcome(server, other.token()), "no key has its kid")
+    path.write_text("<html>")
+    server.process.send_signal(signal.SIGHUP)
+    eventually(lambda: "keys of tokens are unchanged" in server.log_text(), "the invalid set is not reported")
+    with server.connect() as client:
+        equal(client.call("AUTH", old.token()), "OK")
+        path.write_text(json.dumps({"keys": [new.web_key()]}))
+        server.process.send_signal(signal.SIGHUP)
+        equal(client.read_to_end(), b"")
+    equal(outcome(server, new.token()), "None NOPERM")
+    contains(outcome(server, old.token()), "no key has its kid")
