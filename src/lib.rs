@@ -1,6 +1,6 @@
 //! Marline: a distributed key-value store and data processor that you drive by typing lines.
 //!
-//! The API consists of [`client`], [`reactor`], [`tls::read_client`] and [`wire::decode`]. The other modules are public
+//! The API consists of [`client`], [`reactor`], [`tls`] and [`wire::decode`]. The other modules are public
 //! only for the binary and the tests: they are hidden here, and change without notice.
 //!
 //! The modules are declared from the lowest layer to the highest. A module imports only from lower layers, never from

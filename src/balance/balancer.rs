@@ -151,6 +151,8 @@ pub struct Balancer {
     pub metrics: Metrics,
     /// The request with which the balancer itself authenticates; empty: it does not.
     pub login: Vec<u8>,
+    /// When the certificate in use expires, in Unix milliseconds.
+    pub certificate_expires_ms: Option<u64>,
     /// Whether clients are disconnected as soon as they have their replies.
     pub is_draining: bool,
 }
@@ -172,7 +174,7 @@ impl App for Balancer {
 
 impl Balancer {
     /// A balancer for these nodes.
-    pub fn new(nodes: Nodes, login: Vec<u8>) -> Balancer {
+    pub fn new(nodes: Nodes) -> Balancer {
         Balancer {
             nodes,
             clients: BTreeMap::new(),
@@ -181,7 +183,8 @@ impl Balancer {
             idle: Vec::new(),
             accepted: 0,
             metrics: Metrics::default(),
-            login,
+            login: Vec::new(),
+            certificate_expires_ms: None,
             is_draining: false,
         }
     }

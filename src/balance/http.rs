@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
 use crate::slot;
+use crate::tls::expiry;
 use crate::wire::http::{
     Method, Parser, Progress, Request, Response, date, percent_decoded, problem,
 };
@@ -73,6 +74,10 @@ fn begin(cx: &mut Cx<'_, Balancer>, request: &Request, bytes: &[u8]) {
             Some(Response::new(status, JSON, format!("{state}\n")))
         }
         "/metrics" => {
+            if let Some(expires_ms) = app.certificate_expires_ms {
+                let days = expiry::days_left(expires_ms, cx.net.wall_ms());
+                app.metrics.set_certificate_days(days);
+            }
             let connections = app.upstreams.len();
             let text = app.metrics.text(&app.nodes, app.clients.len(), connections);
             Some(Response::new(200, METRICS, text))

@@ -22,6 +22,8 @@ pub struct Metrics {
     pub failed: Counter,
     clients: Gauge,
     connections: Gauge,
+    /// Registered only if there is a certificate.
+    certificate_days: Option<Gauge>,
     nodes: Family<[(&'static str, String); 1], Gauge>,
 }
 
@@ -63,12 +65,27 @@ impl Default for Metrics {
             failed,
             clients,
             connections,
+            certificate_days: None,
             nodes,
         }
     }
 }
 
 impl Metrics {
+    /// Sets the days until the certificate expires.
+    pub fn set_certificate_days(&mut self, days: i64) {
+        let gauge = self.certificate_days.get_or_insert_with(|| {
+            let (gauge, help) = (
+                Gauge::default(),
+                "Days until the certificate in use expires",
+            );
+            self.registry
+                .register("certificate_days_left", help, gauge.clone());
+            gauge
+        });
+        gauge.set(days);
+    }
+
     /// The metrics in the format of Prometheus. `connections`: to nodes.
     pub fn text(&self, nodes: &Nodes, clients: usize, connections: usize) -> String {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);

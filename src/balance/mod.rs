@@ -14,11 +14,12 @@
 //! - [`replies`]: where replies end.
 //! - [`balancer`]: the state.
 //! - [`metrics`]: for Prometheus.
-//! - [`process`]: the command line.
+//! - [`process`]: the command line. [`files`]: certificates and the password.
 
 pub mod balancer;
 pub mod client;
 pub mod conversation;
+pub mod files;
 pub mod http;
 pub mod metrics;
 pub mod nodes;

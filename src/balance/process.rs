@@ -2,17 +2,13 @@
 
 use std::fmt::Display;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::process::exit;
-use std::sync::Arc;
 use std::time::Duration;
 
 use getopts::{Matches, Options};
-use rustls::ClientConfig;
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::config::TlsFiles;
 use crate::config::address::Address;
 use crate::reactor::Reactor;
 use crate::reactor::app::Cx;
@@ -21,12 +17,10 @@ use crate::reactor::limits::{Limits, ListenOptions, raise_descriptor_limit};
 use crate::reactor::mio_backend::MioBackend;
 use crate::reactor::protocol::Factory;
 use crate::reactor::timer::Nanos;
-use crate::reactor::transport::TlsConfig;
-use crate::tls;
-use crate::wire::encode::encode_request;
 
 use super::balancer::Balancer;
 use super::client::ClientFactory;
+use super::files::{Contents, Files};
 use super::http::HttpFactory;
 use super::nodes::Nodes;
 use super::relay::drain;
@@ -41,7 +35,8 @@ reads are repeated; a write without a reply returns an error, because it may hav
 Some nodes suffice for --nodes: the others are found. With users, --user NAME and --password-file FILE let the balancer
 ask who leads; the rights +info +cluster|slots are enough. Clients authenticate with their own passwords.
 
-Clients are encrypted with --tls-cert and --tls-key, nodes with --tls-ca.
+Clients are encrypted with --tls-cert and --tls-key, nodes with --tls-ca. SIGHUP reads certificates and the
+password again.
 
 HTTP: /health shows all nodes, /metrics the work of the balancer; everything else is answered by the nodes.
 
@@ -59,11 +54,8 @@ struct Config {
     nodes: Vec<Address>,
     clients: SocketAddr,
     http: Option<SocketAddr>,
-    login: Vec<u8>,
-    /// For connections of clients.
-    tls: Option<TlsConfig>,
-    /// For connections to nodes.
-    node_tls: Option<Arc<ClientConfig>>,
+    files: Files,
+    contents: Contents,
 }
 
 /// Runs the balancer with the arguments after `marline balance`, and returns the exit code.
@@ -104,6 +96,31 @@ pub fn grammar() -> Options {
             "authorities of the nodes' certificates",
             "FILE",
         )
+        .optopt(
+            "",
+            "tls-auth-clients",
+            "clients need a certificate: no, optional or yes (no)",
+            "MODE",
+        )
+        .optopt(
+            "",
+            "tls-client-ca",
+            "authorities of the clients' certificates (--tls-ca)",
+            "FILE",
+        )
+        .optopt(
+            "",
+            "tls-min-version",
+            "oldest version of TLS for clients: 1.2 or 1.3 (1.2)",
+            "VERSION",
+        )
+        .optopt(
+            "",
+            "tls-node-cert",
+            "client certificate for the nodes",
+            "FILE",
+        )
+        .optopt("", "tls-node-key", "its key", "FILE")
         .optflag("", "help", "print this help");
     grammar
 }
@@ -124,42 +141,14 @@ fn configuration(matches: &Matches) -> Result<Config, String> {
     let ip = option("bind", "127.0.0.1").parse();
     let ip = ip.map_err(|_| "--bind needs an IP address")?;
     let http = port("http-port", "9100")?;
-    let path = |name: &str| matches.opt_str(name).map(PathBuf::from);
-    let tls = match (path("tls-cert"), path("tls-key")) {
-        (None, None) => None,
-        (Some(certificate), Some(key)) => Some(tls::read(&TlsFiles {
-            certificate,
-            key,
-            authorities: None,
-        })?),
-        _ => return Err("--tls-cert and --tls-key belong together".to_owned()),
-    };
-    let node_tls = path("tls-ca").map(|path| tls::read_client(Some(&path)));
+    let files = Files::new(matches)?;
     Ok(Config {
         nodes,
         clients: SocketAddr::new(ip, port("port", "9000")?),
         http: (http > 0).then_some(SocketAddr::new(ip, http)),
-        login: login(matches.opt_str("user"), path("password-file").as_deref())?,
-        tls,
-        node_tls: node_tls.transpose()?,
+        contents: files.read()?,
+        files,
     })
-}
-
-/// The request with which the balancer authenticates.
-fn login(user: Option<String>, password: Option<&Path>) -> Result<Vec<u8>, String> {
-    let Some(path) = password else {
-        return match user {
-            Some(_) => Err("--user needs --password-file".to_owned()),
-            None => Ok(Vec::new()),
-        };
-    };
-    let content = std::fs::read_to_string(path);
-    let content = content.map_err(|error| format!("{}: {error}", path.display()))?;
-    let password = content.lines().next().unwrap_or_default().to_owned();
-    let user = user.unwrap_or_else(|| "default".to_owned());
-    let mut request = Vec::new();
-    encode_request(&["AUTH".to_owned(), user, password], &mut request);
-    Ok(request)
 }
 
 fn fail(what: &str, error: &dyn Display) -> i32 {
@@ -179,12 +168,9 @@ fn serve(config: Config) -> i32 {
         ..Limits::default()
     };
     let count = config.nodes.len();
-    let balancer = Balancer::new(Nodes::new(config.nodes), config.login);
+    let balancer = Balancer::new(Nodes::new(config.nodes));
     let mut reactor = Reactor::new(backend, balancer, limits);
-    reactor.with(|cx| {
-        cx.net.set_tls(config.tls);
-        cx.net.set_outgoing_tls(config.node_tls);
-    });
+    reactor.with(|cx| config.contents.apply(cx));
     let factories: [(Option<SocketAddr>, Box<dyn Factory<Balancer>>); 2] = [
         (Some(config.clients), Box::new(ClientFactory)),
         (config.http, Box::new(HttpFactory)),
@@ -202,7 +188,7 @@ fn serve(config: Config) -> i32 {
             Err(error) => return fail(&format!("cannot listen on {address}"), &error),
         }
     }
-    handle_signals(&reactor, ports);
+    handle_signals(&reactor, ports, config.files);
     reactor.with(|cx| (0..count).for_each(|node| watch(cx, node)));
     match reactor.run() {
         Ok(()) => 0,
@@ -210,10 +196,11 @@ fn serve(config: Config) -> i32 {
     }
 }
 
-/// The first SIGTERM or SIGINT lets clients get their replies, the second ends the process.
-fn handle_signals(reactor: &Reactor<MioBackend, Balancer>, ports: Vec<PortId>) {
+/// The first SIGTERM or SIGINT lets clients get their replies, the second ends the process. SIGHUP reads the files
+/// again.
+fn handle_signals(reactor: &Reactor<MioBackend, Balancer>, ports: Vec<PortId>, files: Files) {
     let remote = reactor.remote();
-    let mut signals = match Signals::new([SIGTERM, SIGINT]) {
+    let mut signals = match Signals::new([SIGTERM, SIGINT, SIGHUP]) {
         Ok(signals) => signals,
         Err(error) => return log::warn!("cannot handle signals: {error}"),
     };
@@ -223,7 +210,19 @@ fn handle_signals(reactor: &Reactor<MioBackend, Balancer>, ports: Vec<PortId>) {
     )]
     std::thread::spawn(move || {
         let mut ports = Some(ports);
-        for _ in signals.forever() {
+        for signal in signals.forever() {
+            if signal == SIGHUP {
+                match files.read() {
+                    Ok(contents) => remote.call(|cx| {
+                        contents.apply(cx);
+                        log::info!("read the certificates and the password again");
+                    }),
+                    Err(error) => {
+                        log::error!("the certificates and the password are unchanged: {error}");
+                    }
+                }
+                continue;
+            }
             let Some(ports) = ports.take() else {
                 exit(0);
             };

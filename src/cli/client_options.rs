@@ -8,7 +8,7 @@ use super::options::{Mode, common_grammar, connection_options};
 use super::{EXIT_ERROR, EXIT_USAGE, Failure};
 use crate::client::builder::Builder;
 
-/// The options `-h`, `-p`, `--user`, `--password-file`, `--askpass`, `--tls`, `--tls-ca`, `--timeout` and `--help`.
+/// The options `-h`, `-p`, `--user`, `--password-file`, `--askpass`, those of TLS, `--timeout` and `--help`.
 pub fn grammar() -> getopts::Options {
     common_grammar()
 }

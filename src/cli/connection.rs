@@ -227,9 +227,14 @@ impl<'o> Target<'o> {
         let password = password.transpose();
         let password = password.map_err(|error| Failure::Exit(EXIT_USAGE, error))?;
         let tls = options.tls.as_ref();
-        let tls = tls.map(|authorities| tls::read_client(authorities.as_deref()));
+        let tls = tls.map(|authorities| match &options.certificate {
+            Some((certificate, key)) => {
+                tls::read_client_with_certificate(authorities.as_deref(), certificate, key)
+            }
+            None => tls::read_client(authorities.as_deref()),
+        });
         let tls = tls.transpose().map_err(|error| {
-            let message = format!("cannot read the certificate authorities: {error}");
+            let message = format!("cannot read the certificates: {error}");
             Failure::Exit(EXIT_USAGE, message)
         })?;
         Ok(Target {

@@ -5,6 +5,7 @@
 
 mod source;
 mod texts;
+mod tls;
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -51,6 +52,8 @@ pub(super) struct Options {
     pub(super) asks_password: bool,
     /// Connections are encrypted, with the authorities in this file, or those of the system.
     pub(super) tls: Option<Option<PathBuf>>,
+    /// The files with the client certificate and its key.
+    pub(super) certificate: Option<(PathBuf, PathBuf)>,
     pub(super) mode: Mode,
     /// Whether output is plain or formatted; `None`: plain unless stdout is a terminal.
     pub(super) raw: Option<bool>,
@@ -217,7 +220,7 @@ fn import_mode(matches: &Matches, path: &str) -> Result<Mode, String> {
             None => source::migration(matches, path).map(Mode::Migrate),
         };
     }
-    if let Some(name) = given(&["follow", "source-password-file", "source-tls-ca"]) {
+    if let Some(name) = given(&source::OPTIONS) {
         return Err(format!(
             "--{name} requires a running server as the source: redis://HOST:PORT"
         ));
@@ -262,6 +265,13 @@ pub(super) fn connection_options(
         false if host.is_empty() => Err("-h: a host is empty".to_owned()),
         false => Ok((host.to_owned(), port)),
     };
+    let authorities = value("tls-ca", "MARLINE_TLS_CA").map(PathBuf::from);
+    let is_encrypted = authorities.is_some() || matches.opt_present("tls");
+    let files = [
+        value("tls-cert", "MARLINE_TLS_CLIENT_CERT"),
+        value("tls-key", "MARLINE_TLS_CLIENT_KEY"),
+    ];
+    let certificate = tls::certificate("tls", files)?;
     let options = Options {
         nodes: hosts.split(',').map(node).collect::<Result<_, _>>()?,
         socket: None,
@@ -269,10 +279,8 @@ pub(super) fn connection_options(
         user: matches.opt_str("user"),
         password_file: value("password-file", "MARLINE_PASSWORD_FILE").map(PathBuf::from),
         asks_password: matches.opt_present("askpass"),
-        tls: match value("tls-ca", "MARLINE_TLS_CA") {
-            Some(path) => Some(Some(PathBuf::from(path))),
-            None => matches.opt_present("tls").then_some(None),
-        },
+        tls: (is_encrypted || certificate.is_some()).then_some(authorities),
+        certificate,
         mode,
         raw: None,
         json: false,
@@ -329,14 +337,8 @@ pub(super) fn common_grammar() -> getopts::Options {
             "file that contains the password",
             "FILE",
         )
-        .optflag("", "askpass", "ask for the password on the terminal")
-        .optflag("", "tls", "encrypt the connection")
-        .optopt(
-            "",
-            "tls-ca",
-            "certificate authorities to trust (default: those of the system); implies --tls",
-            "FILE",
-        )
+        .optflag("", "askpass", "ask for the password on the terminal");
+    tls::add_options(&mut grammar)
         .optopt(
             "",
             "timeout",
@@ -371,7 +373,7 @@ fn grammar(tool: Tool) -> getopts::Options {
                 "N",
             )
             .optopt("i", "", "interval of -r and --cluster", "SECONDS"),
-        Tool::Import => grammar
+        Tool::Import => tls::add_source_options(&mut grammar)
             .optflag("", "no-overwrite", "keep the values of existing keys")
             .optflag(
                 "",
@@ -382,12 +384,6 @@ fn grammar(tool: Tool) -> getopts::Options {
                 "",
                 "source-password-file",
                 "file that contains the password of a running server",
-                "FILE",
-            )
-            .optopt(
-                "",
-                "source-tls-ca",
-                "certificate authorities to trust for rediss://",
                 "FILE",
             )
             .optmulti(

@@ -3,6 +3,7 @@
 //! - [`address`]: hosts with ports.
 //! - [`memory`]: `maxmemory`, and what happens when it is reached.
 //! - [`table`]: one row for each option.
+//! - [`tls`]: versions and client certificates.
 //! - [`values`]: the value of each option and its source (flag > environment > file > default).
 //!
 //! [`Options::read`] converts the texts to typed fields; no module above this layer parses an option. `CONFIG SET`
@@ -12,6 +13,7 @@ pub mod address;
 pub mod memory;
 pub mod renamed;
 pub mod table;
+pub mod tls;
 pub mod values;
 
 use std::net::IpAddr;
@@ -21,6 +23,7 @@ use std::time::Duration;
 use address::Address;
 use memory::MemoryLimit;
 use table::parse_bytes;
+use tls::TlsPolicy;
 use values::Values;
 
 /// The Redis version whose commands and replies are implemented; client libraries read it.
@@ -119,6 +122,8 @@ pub struct Options {
     pub cluster_secret_file: Option<PathBuf>,
     /// Files for encrypted connections; `None`: connections are not encrypted.
     pub tls: Option<TlsFiles>,
+    /// What encrypted ports demand of clients.
+    pub tls_policy: TlsPolicy,
     /// Number of replicas of each shard.
     pub replicas: u8,
     /// Seed of the random numbers; `None`: from the kernel.
@@ -244,10 +249,7 @@ impl Options {
         let unsigned = |name: &str| u64::try_from(integer(name)).unwrap_or_default();
         let size = |name: &str| parse_bytes(values.get(name)).unwrap_or_default() as usize;
         let seconds = |name| Some(Duration::from_secs(unsigned(name))).filter(|it| !it.is_zero());
-        let bind = Address::new(values.get("bind"), unsigned("port") as u16).ok_or_else(|| {
-            let reason = "argument must be an IP address or a host name, for example 127.0.0.1";
-            ("bind", reason.to_owned())
-        })?;
+        let bind = bind_address(values.get("bind"), unsigned("port") as u16)?;
         let announce = Some(values.get("announce")).filter(|text| !text.is_empty());
         let announce = announce.map(parse_address).transpose();
         let path = |name: &str| Some(values.get(name)).filter(|path| !path.is_empty());
@@ -281,6 +283,7 @@ impl Options {
             join,
             cluster_secret_file: path("cluster-secret-file").map(PathBuf::from),
             tls: tls_files(values)?,
+            tls_policy: tls_policy(values)?,
             replicas: unsigned("replicas") as u8,
             seed: values.get("seed").parse().ok(),
             clients_max: unsigned("maxclients") as usize,
@@ -371,6 +374,11 @@ impl Options {
 const PASSWORDS_WITHOUT_SECRET: &str = "required in a cluster with --password-file or --users: without a secret, every \
     process of this host could connect as a node, which needs no password";
 
+fn bind_address(host: &str, port: u16) -> Result<Address, (&'static str, String)> {
+    let reason = "argument must be an IP address or a host name, for example 127.0.0.1";
+    Address::new(host, port).ok_or_else(|| ("bind", reason.to_owned()))
+}
+
 /// The data directory; `None`: all data is kept in memory.
 fn data_directory(values: &Values) -> Result<Option<PathBuf>, (&'static str, String)> {
     match values.get("data") {
@@ -402,6 +410,15 @@ fn tls_files(values: &Values) -> Result<Option<TlsFiles>, (&'static str, String)
             authorities,
         })),
     }
+}
+
+fn tls_policy(values: &Values) -> Result<TlsPolicy, (&'static str, String)> {
+    let has = |name: &str| !values.get(name).is_empty();
+    let (client_auth, version) = (
+        values.get("tls-auth-clients"),
+        values.get("tls-min-version"),
+    );
+    TlsPolicy::parse(client_auth, version, has("tls-cert"), has("tls-ca"))
 }
 
 /// The words between commas.

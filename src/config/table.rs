@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use super::{REPLICAS_MAX, renamed};
+use super::{REPLICAS_MAX, renamed, tls};
 
 /// One option.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ pub const EVICTION_POLICIES: [&str; 8] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 80] = [
+pub static SETTINGS: [Setting; 82] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -107,7 +107,9 @@ pub static SETTINGS: [Setting; 80] = [
     row("cluster-secret-file", "", Text, Startup, "file with the secret that all nodes of the cluster have; required for nodes on other hosts"),
     row("tls-cert", "", Text, Startup, "certificate of the node (PEM); encrypts the connections of clients and nodes"),
     row("tls-key", "", Text, Startup, "key of the certificate (PEM)"),
-    row("tls-ca", "", Text, Startup, "certificate authorities (PEM) that have issued the certificates of all nodes"),
+    row("tls-ca", "", Text, Startup, "certificate authorities (PEM) that have issued the certificates of all nodes, and those of clients"),
+    row("tls-auth-clients", "no", Choice(&tls::CLIENT_AUTH), Startup, "whether clients need a certificate of an authority in tls-ca; optional: one that they present must be valid"),
+    row("tls-min-version", "1.2", Choice(&tls::VERSIONS), Startup, "oldest version of TLS that clients may use"),
     row("replicas", "3", Integer(1, REPLICAS_MAX as i64), Startup, "number of replicas of each shard"),
     row("seed", "", OptionalInteger(0, i64::MAX), Startup, "seed of the random numbers; empty takes one from the kernel"),
     row("maxclients", "10000", Integer(1, 1_000_000), Runtime, "maximum number of client connections"),

@@ -66,7 +66,8 @@ A line may have up to 16 MiB.
 Exit codes: 0 end of stdin, Ctrl-C or SIGTERM · 1 the input cannot be read, a line is too long, or the
 cluster rejects the lines · 2 usage.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Examples:
   journalctl -f -o cat | marline feed journal

@@ -36,7 +36,8 @@ and other workers repeat their tasks.
 
 Exit codes: 0 stopped on request · 1 error · 2 usage · 4 cannot connect.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA, MARLINE_LOG.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY, MARLINE_LOG.
 
 Examples:
   marline work count -- sh -c 'tr -cs A-Za-z \"\\n\" | sort | uniq -c'
@@ -75,7 +76,8 @@ then 1, and the messages name the task.
 Exit codes: 0 success · 1 a task has failed, or the results cannot be written · 2 usage · 4 cannot connect,
 or connection lost · 130 Ctrl-C.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Examples:
   marline map errors --input 'logs/*.gz' > errors.txt
@@ -99,6 +101,7 @@ attempts have failed. `retry` repeats the tasks that have failed four times.",
     notes: "
 Exit codes: 0 success · 1 there is no such job, or it has ended · 2 usage · 4 cannot connect.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 ",
 };

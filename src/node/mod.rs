@@ -147,6 +147,8 @@ pub struct Lifecycle {
     pub listening: SocketAddr,
     /// The port for HTTP; 0: there is none.
     pub http_port: u16,
+    /// When the certificate in use expires, in Unix milliseconds.
+    pub certificate_expires_ms: Option<u64>,
     /// Version of the protocol between nodes.
     pub peer_version: u32,
     /// Monotonic time of the start.
@@ -329,6 +331,7 @@ impl Node {
                 run_id,
                 listening: SocketAddr::from(([0, 0, 0, 0], 0)),
                 http_port: 0,
+                certificate_expires_ms: None,
                 peer_version: peers::VERSION,
                 started: 0,
                 started_ms: 0,

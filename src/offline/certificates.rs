@@ -7,16 +7,16 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
-use crate::tls::create::{self, CA, Date, NodeFiles};
+use crate::tls::create::{self, CA, Date, NodeFiles, Role};
 
 const TOOL: &str = "tls";
 const USAGE: &str = "\
-Usage: marline tls init DIR --nodes HOST,HOST,… [--days DAYS]
+Usage: marline tls init DIR --nodes HOST,HOST,… [--clients NAME,NAME,…] [--days DAYS]
 
 Creates in DIR a private certificate authority, and a certificate for each node. HOST is the name or address by
 which clients and other nodes connect to it; the list of --cluster is accepted, too. Every certificate is also
 valid for localhost. Existing files are never changed: run it again to add nodes, or to renew a certificate after
-removing its two files.
+removing its two files. --clients creates client certificates, for nodes with --tls-auth-clients.
 
 Exit codes: 0 done · 1 failed · 2 usage";
 /// The longest validity that all clients accept.
@@ -28,6 +28,7 @@ pub fn run(args: &[String]) -> i32 {
     let mut grammar = Options::new();
     grammar
         .optopt("", "nodes", "hosts of the nodes", "HOSTS")
+        .optopt("", "clients", "names of clients", "NAMES")
         .optopt(
             "",
             "days",
@@ -52,20 +53,27 @@ pub fn run(args: &[String]) -> i32 {
     else {
         return usage_error(TOOL, &format!("--days is a number from 1 to {DAYS_MAX}"));
     };
-    let Some(nodes) = matches.opt_str("nodes") else {
+    let names = |option: &str| {
+        let list = matches.opt_str(option);
+        let names = list.map_or(Ok(Vec::new()), |list| create::parse_hosts(&list));
+        names.map_err(|error| format!("--{option}: {error}"))
+    };
+    let (hosts, clients) = match (names("nodes"), names("clients")) {
+        (Err(error), _) | (_, Err(error)) => return usage_error(TOOL, &error),
+        (Ok(hosts), Ok(clients)) => (hosts, clients),
+    };
+    if hosts.is_empty() && clients.is_empty() {
         return usage_error(
             TOOL,
             &"--nodes is required, for example --nodes node-1,node-2,node-3",
         );
-    };
-    let hosts = match create::parse_hosts(&nodes) {
-        Ok(hosts) => hosts,
-        Err(error) => return usage_error(TOOL, &format!("--nodes: {error}")),
-    };
+    }
     let directory = Path::new(directory);
-    match create::create(directory, &hosts, days, today()) {
-        Ok(nodes) => {
-            print(&report(directory, &nodes, days));
+    let create = |role, names: &[String]| create::create_for(role, directory, names, days, today());
+    let created = create(Role::Node, &hosts);
+    match created.and_then(|nodes| Ok((nodes, create(Role::Client, &clients)?))) {
+        Ok((nodes, clients)) => {
+            print(&report(directory, &nodes, &clients, days));
             EXIT_OK
         }
         Err(error) => {
@@ -82,9 +90,9 @@ fn today() -> Date {
 }
 
 /// The files, and what to do with them.
-fn report(directory: &Path, nodes: &[NodeFiles], days: u64) -> String {
+fn report(directory: &Path, nodes: &[NodeFiles], clients: &[NodeFiles], days: u64) -> String {
     let mut text = String::new();
-    for node in nodes {
+    for node in nodes.iter().chain(clients) {
         let (host, certificate) = (&node.host, node.certificate.display());
         text += &match node.is_new {
             true => format!("{host}: created {certificate}, valid for {days} days\n"),

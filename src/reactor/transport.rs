@@ -1,4 +1,4 @@
-//! TLS 1.3 (RFC 8446) between a socket and its protocol, with rustls.
+//! TLS between a socket and its protocol, with rustls.
 //!
 //! ```text
 //!   socket ─ ciphertext ─▶ receive() ─ plaintext ─▶ data_received()
@@ -54,7 +54,7 @@ pub enum TlsError {
     UnknownIssuer,
     /// The peer's certificate is for other hosts.
     WrongHost,
-    /// The peer's certificate is invalid for another reason.
+    /// The peer's certificate is missing, or invalid for another reason.
     InvalidCertificate,
     /// The peer has rejected the connection, with this reason.
     Rejected(AlertDescription),
@@ -76,6 +76,7 @@ impl From<&Error> for TlsError {
                 }
                 _ => TlsError::InvalidCertificate,
             },
+            Error::NoCertificatesPresented => TlsError::InvalidCertificate,
             Error::AlertReceived(reason) => TlsError::Rejected(*reason),
             _ => TlsError::Protocol,
         }
@@ -96,11 +97,13 @@ impl fmt::Display for TlsError {
             TlsError::WrongHost => {
                 "the certificate of the other side is not valid for this host name or address"
             }
-            TlsError::InvalidCertificate => "the certificate of the other side is invalid",
+            TlsError::InvalidCertificate => {
+                "the certificate of the other side is missing or invalid"
+            }
             TlsError::Rejected(reason) => {
                 return write!(f, "the other side has rejected the connection: {reason:?}");
             }
-            TlsError::Protocol => "the other side does not support TLS 1.3",
+            TlsError::Protocol => "the other side supports no accepted version or algorithm of TLS",
         })
     }
 }

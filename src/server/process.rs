@@ -149,7 +149,8 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
     let opened = open_data(&options, backend.wall_ms());
     let reload = Reload::new(args, options.clone());
     let tls = options.tls.as_ref().map(|files| {
-        tls::read(files).unwrap_or_else(|error| fail(EXIT_CONFIG, format!("tls-cert: {error}")))
+        tls::load(files, options.tls_policy, !options.is_standalone())
+            .unwrap_or_else(|error| fail(EXIT_CONFIG, format!("tls-cert: {error}")))
     });
     let is_encrypted = tls.is_some();
     let mut node = create_node(values, options, seed);
@@ -165,7 +166,9 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
         true => format!("marline cli --tls-ca FILE -h {ip} -p {port}"),
         false => format!("nc {ip} {port}"),
     };
-    reactor.with(|cx| cx.net.set_tls(tls));
+    if let Some(loaded) = tls {
+        reactor.with(|cx| reload::use_certificate(cx, loaded));
+    }
     if let Some(socket) = &unix_socket {
         listen_unix(&mut reactor, socket);
     }

@@ -17,6 +17,7 @@ use crate::data::files::IDENTITY;
 use crate::data::opening::kernel_entropy;
 use crate::node::Node;
 use crate::node::peers::secrets::ClusterSecrets;
+use crate::reactor::app::Cx;
 use crate::reactor::remote::Remote;
 use crate::tls;
 
@@ -73,7 +74,7 @@ impl Reload {
             reload_token_keys(remote, path);
         }
         if let Some(files) = &options.tls {
-            reload_certificates(remote, files);
+            reload_certificates(remote, files, options);
         }
         if options.users.is_some() || options.password_file.is_some() {
             reload_users(remote, options);
@@ -134,11 +135,16 @@ fn reload_token_keys(remote: &Remote<Node>, path: &Path) {
     }
 }
 
-/// For new connections.
-fn reload_certificates(remote: &Remote<Node>, files: &TlsFiles) {
-    match tls::read(files) {
-        Ok(config) => {
-            remote.call(|cx| cx.net.set_tls(Some(config)));
+/// Encrypts new connections with this certificate.
+pub fn use_certificate(cx: &mut Cx<'_, Node>, loaded: tls::Loaded) {
+    cx.app.lifecycle.certificate_expires_ms = Some(loaded.expires_ms);
+    cx.net.set_tls(Some(loaded.config));
+}
+
+fn reload_certificates(remote: &Remote<Node>, files: &TlsFiles, options: &Options) {
+    match tls::load(files, options.tls_policy, !options.is_standalone()) {
+        Ok(loaded) => {
+            remote.call(|cx| use_certificate(cx, loaded));
             log::info!("using the certificate {}", files.certificate.display());
         }
         Err(error) => log::error!("the certificates are unchanged: {error}"),

@@ -65,6 +65,15 @@ pub fn parse_hosts(list: &str) -> Result<Vec<String>, String> {
     Ok(hosts)
 }
 
+/// What a certificate is valid for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// A server, which is also a client of the other nodes.
+    Node,
+    /// Only a client.
+    Client,
+}
+
 /// Year, month and day.
 pub type Date = (i32, u8, u8);
 
@@ -74,6 +83,20 @@ pub type Date = (i32, u8, u8);
 /// # Errors
 /// A file cannot be read or written, or one of a pair is missing. The text begins with the path.
 pub fn create(
+    directory: &Path,
+    hosts: &[String],
+    days: u64,
+    today: Date,
+) -> Result<Vec<NodeFiles>, String> {
+    create_for(Role::Node, directory, hosts, days, today)
+}
+
+/// As [`create`], for nodes or clients.
+///
+/// # Errors
+/// As [`create`].
+pub fn create_for(
+    role: Role,
     directory: &Path,
     hosts: &[String],
     days: u64,
@@ -109,7 +132,7 @@ pub fn create(
             is_new: false,
         };
         if is_missing(&node.certificate, &node.key)? {
-            let issued = issue(host, days, today, &issuer);
+            let issued = issue(role, host, days, today, &issuer);
             let (signed, pair) = issued.map_err(|error| format!("{host}: {error}"))?;
             write_pair((&node.certificate, &signed), (&node.key, &pair))?;
             node.is_new = true;
@@ -119,8 +142,9 @@ pub fn create(
     Ok(nodes)
 }
 
-/// Issues the certificate of a node. Returns it and its key, in PEM format.
+/// Issues the certificate of a node or client. Returns it and its key, in PEM format.
 fn issue(
+    role: Role,
     host: &str,
     days: u64,
     today: Date,
@@ -137,6 +161,10 @@ fn issue(
         ExtendedKeyUsagePurpose::ServerAuth,
         ExtendedKeyUsagePurpose::ClientAuth,
     ];
+    if role == Role::Client {
+        params.subject_alt_names.truncate(1);
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    }
     params.use_authority_key_identifier_extension = true;
     set_validity(&mut params, today, days);
     let pair = KeyPair::generate()?;

@@ -7,8 +7,6 @@
 //!   time        = 0x17 "YYMMDDHHMMSSZ" | 0x18 "YYYYMMDDHHMMSSZ"
 //! ```
 
-use std::path::Path;
-
 use crate::disk::encryption::date;
 
 /// The tag of a sequence.
@@ -16,19 +14,15 @@ pub(crate) const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
 const SHORT_TIME: u8 = 0x17;
 const LONG_TIME: u8 = 0x18;
+const DAY_MS: i64 = 86_400_000;
 
-/// The end of the node's certificate in a PEM file, in Unix milliseconds.
-///
-/// # Errors
-/// The file cannot be read or contains no certificate. The text begins with the path.
-pub fn read_end(path: &Path) -> Result<u64, String> {
-    let chain = super::read_certificates(path)?;
-    let end = chain.first().and_then(|certificate| end(certificate));
-    end.ok_or_else(|| format!("{}: the certificate is malformed", path.display()))
+/// The whole days from `now_ms` until `expires_ms`; negative afterwards.
+pub fn days_left(expires_ms: u64, now_ms: u64) -> i64 {
+    (expires_ms.cast_signed() - now_ms.cast_signed()).div_euclid(DAY_MS)
 }
 
 /// The end of a certificate in Unix milliseconds; `None` if it is malformed.
-fn end(certificate: &[u8]) -> Option<u64> {
+pub(super) fn end(certificate: &[u8]) -> Option<u64> {
     let mut rest = element_of(SEQUENCE, element_of(SEQUENCE, certificate)?.0)?.0;
     if rest.first() == Some(&VERSION) {
         rest = element(rest)?.2;

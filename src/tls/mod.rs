@@ -7,8 +7,8 @@
 //! - [`create`]: a private certificate authority, and the certificates of nodes.
 //! - [`expiry`]: when a certificate ends.
 //!
-//! Deliberately absent: client certificates. Clients authenticate with a password, nodes with the cluster secret, whose
-//! proof is bound to the TLS connection.
+//! A client certificate admits a connection, but names no user. Clients authenticate with a password, nodes with the
+//! cluster secret. Its proof is bound to the TLS connection, for which nodes use TLS 1.3 among themselves.
 
 #[doc(hidden)]
 pub mod create;
@@ -23,13 +23,15 @@ use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_cert_signed
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
-use rustls::version::TLS13;
+use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig};
-use rustls::{DistinguishedName, SignatureScheme};
+use rustls::{DistinguishedName, SignatureScheme, SupportedProtocolVersion};
 
 use crate::config::TlsFiles;
+use crate::config::tls::{ClientAuth, TlsPolicy};
 use crate::disk::encryption::require_private;
 use crate::reactor::transport::{TlsConfig, TlsError};
 
@@ -37,6 +39,22 @@ use crate::reactor::transport::{TlsConfig, TlsError};
 const PLAINTEXT_REPLY: &[u8] =
     b"-ERR this port requires TLS: connect with --tls or rediss://; nodes of a cluster need \
     --tls-cert, --tls-key and --tls-ca\r\n";
+
+static ALL_VERSIONS: &[&SupportedProtocolVersion] = &[&TLS13, &TLS12];
+static ONLY_TLS13: &[&SupportedProtocolVersion] = &[&TLS13];
+
+/// A certificate with those between it and the authority, and its key.
+type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+/// The configuration of a server, and when its certificate expires.
+#[derive(Debug, Clone)]
+#[doc(hidden)]
+pub struct Loaded {
+    /// The configuration.
+    pub config: TlsConfig,
+    /// In Unix milliseconds.
+    pub expires_ms: u64,
+}
 
 /// Algorithms, random numbers and time for TLS.
 #[derive(Debug, Clone)]
@@ -68,37 +86,61 @@ pub fn algorithms() -> CryptoProvider {
     ring::default_provider()
 }
 
-/// Reads the files of a node.
+/// Reads the files of a server with the default policy.
+///
+/// # Errors
+/// As [`load`].
+#[doc(hidden)]
+pub fn read(files: &TlsFiles) -> Result<TlsConfig, String> {
+    load(files, TlsPolicy::default(), true).map(|loaded| loaded.config)
+}
+
+/// Reads the files of a server. `has_peers`: servers with the same authorities and policy must accept its certificate.
 ///
 /// # Errors
 /// A file cannot be read or is invalid, others can access the key, or the certificate is not valid now. The text begins
 /// with the path.
 #[doc(hidden)]
-pub fn read(files: &TlsFiles) -> Result<TlsConfig, String> {
-    let shown = files.key.display();
-    require_private(&files.key)?;
-    let chain = read_certificates(&files.certificate)?;
-    let key = PrivateKeyDer::from_pem_file(&files.key)
-        .map_err(|error| format!("{shown}: {}", pem_problem(&error, "private key")))?;
+pub fn load(files: &TlsFiles, policy: TlsPolicy, has_peers: bool) -> Result<Loaded, String> {
+    let identity = read_identity(&files.certificate, &files.key)?;
     let authorities = match &files.authorities {
         Some(path) => trust(read_certificates(path)?),
         None => RootCertStore::empty(),
     };
     let shown = files.certificate.display();
     let environment = Environment::default();
-    if !authorities.is_empty() {
-        check_own(&environment, &chain, &authorities)
+    // Without peers, authorities that verify clients need not have issued the certificate.
+    if !authorities.is_empty() && (has_peers || policy.client_auth == ClientAuth::No) {
+        check_own(&environment, &identity.0, &authorities, policy)
             .map_err(|error| format!("{shown}: {error}"))?;
     }
-    configure(&environment, chain, key, authorities).map_err(|error| match error {
-        Error::InconsistentKeys(_) => {
-            format!("{shown} does not belong to the key {}", files.key.display())
-        }
-        error => format!("{shown}: {error}"),
-    })
+    let expires_ms = identity.0.first().and_then(|own| expiry::end(own));
+    let expires_ms = expires_ms.ok_or_else(|| format!("{shown}: the certificate is malformed"))?;
+    let config = configure_with(&environment, identity, authorities, policy);
+    let config =
+        config.map_err(|error| identity_problem(&error, &files.certificate, &files.key))?;
+    Ok(Loaded { config, expires_ms })
 }
 
-/// The configuration of a node with this certificate `chain`, which trusts these authorities.
+fn read_identity(certificate: &Path, key: &Path) -> Result<Identity, String> {
+    require_private(key)?;
+    let chain = read_certificates(certificate)?;
+    let key = PrivateKeyDer::from_pem_file(key)
+        .map_err(|error| format!("{}: {}", key.display(), pem_problem(&error, "private key")))?;
+    Ok((chain, key))
+}
+
+fn identity_problem(error: &Error, certificate: &Path, key: &Path) -> String {
+    let shown = certificate.display();
+    match error {
+        Error::InconsistentKeys(_) => {
+            format!("{shown} does not belong to the key {}", key.display())
+        }
+        error => format!("{shown}: {error}"),
+    }
+}
+
+/// The configuration of a node with this certificate `chain` and the default policy, which trusts these authorities.
 ///
 /// # Errors
 /// The certificate or the key is invalid, or they do not belong together.
@@ -109,18 +151,54 @@ pub fn configure(
     key: PrivateKeyDer<'static>,
     authorities: RootCertStore,
 ) -> Result<TlsConfig, Error> {
+    configure_with(environment, (chain, key), authorities, TlsPolicy::default())
+}
+
+fn configure_with(
+    environment: &Environment,
+    (chain, key): Identity,
+    authorities: RootCertStore,
+    policy: TlsPolicy,
+) -> Result<TlsConfig, Error> {
     let own = chain.first().cloned();
     let Environment { provider, time } = environment.clone();
+    let versions = if policy.requires_tls13 {
+        ONLY_TLS13
+    } else {
+        ALL_VERSIONS
+    };
     let server = ServerConfig::builder_with_details(provider, time)
-        .with_protocol_versions(&[&TLS13])?
-        .with_no_client_auth();
-    let mut server = server.with_single_cert(chain, key)?;
+        .with_protocol_versions(versions)?
+        .with_client_cert_verifier(client_verifier(environment, &authorities, policy)?);
+    let mut server = server.with_single_cert(chain.clone(), key.clone_key())?;
     server.send_tls13_tickets = 0;
+    server.session_storage = Arc::new(NoServerSessionStorage {});
     Ok(TlsConfig {
         server: Arc::new(server),
-        client: client(environment, authorities, own)?,
+        client: client(
+            environment,
+            authorities,
+            own,
+            ONLY_TLS13,
+            Some((chain, key)),
+        )?,
         plaintext_reply: PLAINTEXT_REPLY,
     })
+}
+
+fn client_verifier(
+    environment: &Environment,
+    authorities: &RootCertStore,
+    policy: TlsPolicy,
+) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+    let (authorities, provider) = (Arc::new(authorities.clone()), environment.provider.clone());
+    let builder = WebPkiClientVerifier::builder_with_provider(authorities, provider);
+    let verifier = match policy.client_auth {
+        ClientAuth::No => return Ok(WebPkiClientVerifier::no_client_auth()),
+        ClientAuth::Optional => builder.allow_unauthenticated().build(),
+        ClientAuth::Required => builder.build(),
+    };
+    verifier.map_err(|error| Error::General(error.to_string()))
 }
 
 /// The configuration of a client that trusts the authorities of a file, or of the system.
@@ -128,15 +206,47 @@ pub fn configure(
 /// # Errors
 /// The file cannot be read or contains no certificate. The text begins with the path.
 pub fn read_client(authorities: Option<&Path>) -> Result<Arc<ClientConfig>, String> {
-    let authorities = match authorities {
+    let authorities = read_authorities(authorities)?;
+    let client = client(
+        &Environment::default(),
+        authorities,
+        None,
+        ALL_VERSIONS,
+        None,
+    );
+    client.map_err(|error| error.to_string())
+}
+
+/// As [`read_client`], for a client that presents the certificate in a PEM file if the server requests one.
+///
+/// # Errors
+/// A file cannot be read or is invalid, or other users can access the key. The text begins with the path.
+pub fn read_client_with_certificate(
+    authorities: Option<&Path>,
+    certificate: &Path,
+    key: &Path,
+) -> Result<Arc<ClientConfig>, String> {
+    let authorities = read_authorities(authorities)?;
+    let identity = Some(read_identity(certificate, key)?);
+    let client = client(
+        &Environment::default(),
+        authorities,
+        None,
+        ALL_VERSIONS,
+        identity,
+    );
+    client.map_err(|error| identity_problem(&error, certificate, key))
+}
+
+fn read_authorities(path: Option<&Path>) -> Result<RootCertStore, String> {
+    let authorities = match path {
         Some(path) => trust(read_certificates(path)?),
         None => trust(rustls_native_certs::load_native_certs().certs),
     };
-    if authorities.is_empty() {
-        return Err("this system trusts no certificate authority: use --tls-ca FILE".to_owned());
+    match authorities.is_empty() {
+        true => Err("this system trusts no certificate authority: use --tls-ca FILE".to_owned()),
+        false => Ok(authorities),
     }
-    let client = client(&Environment::default(), authorities, None);
-    client.map_err(|error| error.to_string())
 }
 
 /// `own` is trusted under every name.
@@ -144,6 +254,8 @@ fn client(
     environment: &Environment,
     authorities: RootCertStore,
     own: Option<CertificateDer<'static>>,
+    versions: &[&'static SupportedProtocolVersion],
+    identity: Option<Identity>,
 ) -> Result<Arc<ClientConfig>, Error> {
     let Environment { provider, time } = environment.clone();
     let authorities = match authorities.is_empty() {
@@ -164,10 +276,13 @@ fn client(
         own,
     };
     let client =
-        ClientConfig::builder_with_details(provider, time).with_protocol_versions(&[&TLS13])?;
+        ClientConfig::builder_with_details(provider, time).with_protocol_versions(versions)?;
     let client = client.dangerous();
     let client = client.with_custom_certificate_verifier(Arc::new(verifier));
-    let mut client = client.with_no_client_auth();
+    let mut client = match identity {
+        Some((chain, key)) => client.with_client_auth_cert(chain, key)?,
+        None => client.with_no_client_auth(),
+    };
     client.resumption = Resumption::disabled();
     Ok(Arc::new(client))
 }
@@ -203,6 +318,7 @@ fn check_own(
     environment: &Environment,
     chain: &[CertificateDer<'static>],
     authorities: &RootCertStore,
+    policy: TlsPolicy,
 ) -> Result<(), String> {
     let algorithms = environment.provider.signature_verification_algorithms.all;
     let now = environment.time.current_time();
@@ -225,6 +341,14 @@ fn check_own(
             "the certificate was not issued by an authority in the file of --tls-ca".to_owned()
         }
         _ => error.to_string(),
+    })?;
+    if policy.client_auth == ClientAuth::No {
+        return Ok(());
+    }
+    let verifier = client_verifier(environment, authorities, policy);
+    let checked = verifier.and_then(|it| it.verify_client_cert(own, intermediates, now));
+    checked.map(drop).map_err(|error| {
+        format!("with --tls-auth-clients, the certificate of a node must be valid for clients too: {error}")
     })
 }
 
@@ -255,14 +379,14 @@ impl ServerCertVerifier for Verifier {
         }
     }
 
-    /// TLS 1.2 is not supported.
     fn verify_tls12_signature(
         &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(rustls::PeerIncompatible::Tls12NotOffered.into())
+        let algorithms = &self.provider.signature_verification_algorithms;
+        rustls::crypto::verify_tls12_signature(message, certificate, signature, algorithms)
     }
 
     fn verify_tls13_signature(

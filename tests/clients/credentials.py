@@ -1,17 +1,21 @@
 """Credentials as operators have them: secrets of root, tokens of identity providers, TLS 1.2, client certificates."""
 
 import base64
+import contextlib
 import hashlib
 import json
 import os
 import shutil
 import signal
+import ssl
 import subprocess
 import time
 
 from access import secret_file
-from harness import Skip, contains, equal, scenario
-from server import Server, StartError, eventually
+from balancing import Balancer
+from cluster import Cluster, encrypt
+from harness import Skip, check, contains, equal, run, scenario
+from server import Connection, Server, StartError, eventually, free_port
 
 NOBODY = 65534
 
@@ -152,3 +156,130 @@ def a_key_set_is_read_again_on_sighup(server):
         equal(client.read_to_end(), b"")
     equal(outcome(server, new.token()), "None NOPERM")
     contains(outcome(server, old.token()), "no key has its kid")
+
+
+def context(directory, client=None, version=None, authority=None):
+    """The TLS settings of a client with this certificate and exactly this version."""
+    made = ssl.create_default_context(cafile=(authority or directory) / "ca.pem")
+    if client:
+        made.load_cert_chain(directory / f"{client}.pem", directory / f"{client}-key.pem")
+    if version:
+        made.minimum_version = made.maximum_version = version
+    return made
+
+
+def is_admitted(port, tls):
+    with contextlib.suppress(OSError), Connection(port, tls=tls) as connection:
+        return connection.call("PING") == "PONG"
+    return False
+
+
+def files(directory, name, prefix="tls"):
+    return [f"--{prefix}-cert", directory / f"{name}.pem", f"--{prefix}-key", directory / f"{name}-key.pem"]
+
+
+@scenario(only_marline=True)
+def versions_and_client_certificates_follow_the_options(server):
+    """At a node, and at a balancer in front of a node without TLS."""
+    own, other = server.home / "own", server.home / "other"
+    for directory in (own, other):
+        run(server.binary, "tls", "init", directory, "--nodes", server.host, "--clients", "app")
+    old, new = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
+    # Without a certificate, with a valid one, and with one of another authority; each with both versions.
+    clients = [
+        context(*it, version, own) for it in ((own, None), (own, "app"), (other, "app")) for version in (old, new)
+    ]
+    for options, expected in [
+        ([], "111111"),
+        (["--tls-min-version", "1.3"], "010101"),
+        (["--tls-auth-clients", "optional"], "111100"),
+        (["--tls-auth-clients", "yes"], "001100"),
+    ]:
+        common = [*files(own, server.host), *options]
+        node = Server(options=[*common, "--tls-ca", own / "ca.pem"])
+        node.tls = clients[3]
+        authorities = ["--tls-client-ca", own / "ca.pem"] if "--tls-auth-clients" in options else []
+        with node, Balancer([server], [*common, *authorities], tls=node.tls) as balancer:
+            for port in (node.port, balancer.port):
+                equal("".join(str(int(is_admitted(port, tls))) for tls in clients), expected, options)
+    for options in (["--tls-auth-clients", "yes"], ["--tls-min-version", "1.3"]):
+        run(server.binary, "--check-config", *options, fails=True)
+        run(server.binary, "balance", "--nodes", server.address, *options, fails=True)
+
+
+@scenario(only_marline=True)
+def nodes_tools_and_the_balancer_present_client_certificates(server):
+    """To a cluster that requires them."""
+    cluster = Cluster(options=["--tls-auth-clients", "yes"], secret="s" * 40)
+    authority = encrypt(*cluster.nodes)
+    first = cluster.nodes[0]
+    directory = first.home / "certificates"
+    run(first.binary, "tls", "init", directory, "--clients", "app")
+    for node in cluster.nodes:
+        node.tls = context(directory, "app")
+    trust = ["--tls-ca", authority]
+    options = [*trust, *files(directory, "app")]
+    with cluster:
+        equal(run(first.binary, "cli", "-p", first.port, *options, "set", "k", "v").strip(), "OK")
+        run(first.binary, "cli", "-p", first.port, *trust, "get", "k", fails=True)
+        contains(run(first.binary, "jobs", "-p", first.port, *options), "JOB")
+        run(first.binary, "backup", *options, first.address, server.home / "backup")
+        with Balancer(cluster.nodes, [*trust, *files(directory, "app", "tls-node")]) as balancer:
+            equal(balancer.get("/v1/kv/k"), (200, "v"))
+
+
+@scenario(only_marline=True)
+def import_reads_a_redis_with_tls_1_2_and_client_certificates(server):
+    """Redis requires a certificate by default."""
+    if not shutil.which("redis-server"):
+        raise Skip("redis-server is not installed")
+    directory, port = server.home / "certificates", free_port()
+    run(server.binary, "tls", "init", directory, "--nodes", server.host, "--clients", "app")
+    _, certificate, _, key = files(directory, server.host)
+    options = ["--port", 0, "--tls-port", port, "--tls-protocols", "TLSv1.2", "--tls-ca-cert-file", "ca.pem"]
+    options += ["--tls-cert-file", certificate, "--tls-key-file", key, "--repl-diskless-sync-delay", 0]
+    command = ["redis-server", "--bind", server.host, "--save", "", *map(str, options)]
+    with subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL) as redis:
+        try:
+            eventually(lambda: is_admitted(port, context(directory, "app")), "Redis does not answer")
+            with Connection(port, tls=context(directory, "app")) as client:
+                equal(client.call("SET", "k", "v"), "OK")
+            source = ["--source-tls-ca", directory / "ca.pem", *files(directory, "app", "source-tls")]
+            run(server.binary, "import", *source, server.address, f"rediss://{server.host}:{port}")
+        finally:
+            redis.kill()
+    equal(server.call("GET", "k"), b"v")
+
+
+@scenario(only_marline=True)
+def a_renewed_certificate_is_served_and_reported_after_sighup(server):
+    """By the node and the balancer. Before the signal, and while a file is invalid, both report the one in use."""
+    directory = server.home / "certificates"
+    options = files(directory, server.host)
+
+    def renew(days):
+        for path in options[1::2]:
+            path.unlink(missing_ok=True)
+        run(server.binary, "tls", "init", directory, "--nodes", server.host, "--days", days)
+
+    def days_left(port):
+        """In tens of days: of the certificate that is served, and as reported."""
+        with Connection(port, tls=node.tls) as connection:
+            served = (ssl.cert_time_to_seconds(connection.socket.getpeercert()["notAfter"]) - time.time()) / 86_400
+        metrics = run("curl", "-sSf", "--cacert", directory / "ca.pem", f"https://{server.host}:{port + 100}/metrics")
+        (line,) = (line for line in metrics.splitlines() if "certificate_days_left " in line and line[0] != "#")
+        return round(served, -1), round(float(line.split()[1]), -1)
+
+    renew(10)
+    node = Server(options=options)
+    node.tls = context(directory)
+    with node, Balancer([server], options, tls=node.tls) as balancer:
+        renew(100)
+        for target in (node, balancer):
+            equal(days_left(target.port), (10, 10))
+            target.process.send_signal(signal.SIGHUP)
+            eventually(lambda port=target.port: days_left(port) == (100, 100), "the certificate is not reloaded")
+        options[1].write_text("damaged")
+        balancer.process.send_signal(signal.SIGHUP)
+        check(any("unchanged" in line for line in balancer.process.stderr), "the invalid file is not reported")
+        equal(days_left(balancer.port), (100, 100))

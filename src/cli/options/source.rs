@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use getopts::Matches;
 
-use super::{Migration, Mode, Options, address, seconds};
+use super::{Migration, Mode, Options, address, seconds, tls};
 use crate::wire::http::percent_decoded;
 
 const DEFAULT_PORT: u16 = 6379;
@@ -14,6 +14,15 @@ const SCHEMES: [(&str, bool); 4] = [
     ("rediss://", true),
     ("valkey://", false),
     ("valkeys://", true),
+];
+
+/// The options that need a running server.
+pub(super) const OPTIONS: [&str; 5] = [
+    "follow",
+    "source-password-file",
+    "source-tls-ca",
+    "source-tls-cert",
+    "source-tls-key",
 ];
 
 /// Whether the source of an import is a running server, and not a file.
@@ -61,6 +70,8 @@ pub(super) fn migration(matches: &Matches, url: &str) -> Result<Migration, Strin
         }
         _ => {}
     }
+    let files = ["source-tls-cert", "source-tls-key"].map(|name| matches.opt_str(name));
+    let certificate = tls::certificate("source-tls", files)?;
     Ok(Migration {
         source: Box::new(Options {
             nodes: vec![node],
@@ -69,7 +80,9 @@ pub(super) fn migration(matches: &Matches, url: &str) -> Result<Migration, Strin
             user: Some(user).filter(|user| !user.is_empty()),
             password_file,
             asks_password: false,
-            tls: (is_encrypted || authorities.is_some()).then_some(authorities),
+            tls: (is_encrypted || authorities.is_some() || certificate.is_some())
+                .then_some(authorities),
+            certificate,
             mode: Mode::Session,
             raw: None,
             json: false,

@@ -45,7 +45,8 @@ has no leader, the node is not in a cluster, or --wait has expired.
 Passwords are read from a file, or from the terminal with --askpass. A command that contains one, such
 as ACL SETUSER, is typed in the shell or sent through stdin.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Examples:
   marline cli set greeting \"hello world\"
@@ -87,7 +88,8 @@ accepts the data directory of a member of a cluster, which may lack shards and t
 Exit codes: 0 every key was imported · 1 the source cannot be read or is damaged, keys were skipped,
 or the node returned an error for a key or a command · 2 usage · 4 cannot connect, or connection lost.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Examples:
   marline import 127.0.0.1:8001 monday.backup
@@ -114,7 +116,8 @@ encryption at rest encrypt their part with their own keyring, which is needed to
 Exit codes: 0 success · 1 a shard has no leader, a node returned an error, or FILE cannot be written ·
 2 usage · 4 cannot connect, or connection lost.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Example, and how to restore it into a new node or cluster:
   marline backup 127.0.0.1:8001 monday.backup
@@ -135,7 +138,8 @@ is removed through another one: marline cli -h HOST -p PORT cluster forget NAME.
 Exit codes: 0 the node has left · 1 it is not in a cluster, has already left, is the last node, or
 --wait has expired · 2 usage · 4 cannot connect, connection lost, or Ctrl-C.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Example:
   marline leave 127.0.0.1:8004

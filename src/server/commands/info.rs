@@ -56,8 +56,6 @@ const SECTIONS: [(&str, Shown, Section); 16] = [
     ("Log", ByName, log_lines),
 ];
 
-const DAY_MS: i64 = 86_400_000;
-
 struct InfoWriter {
     text: String,
 }
@@ -443,8 +441,8 @@ fn security(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         .map(|path| path.display().to_string())
         .collect();
     out.add("marline_exposed_files", exposed.join(","));
-    if let Some(Ok(end_ms)) = tls.map(|tls| expiry::read_end(&tls.certificate)) {
-        let left_ms = end_ms.cast_signed() - it.node.engine.unix_ms().cast_signed();
-        out.add("marline_certificate_days_left", left_ms.div_euclid(DAY_MS));
+    if let Some(expires_ms) = it.node.lifecycle.certificate_expires_ms {
+        let days = expiry::days_left(expires_ms, it.node.engine.unix_ms());
+        out.add("marline_certificate_days_left", days);
     }
 }

@@ -1,0 +1,136 @@
+//! The files of the balancer: certificates and its password. They are read at the start, and again on SIGHUP.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use getopts::Matches;
+use rustls::ClientConfig;
+
+use crate::config::TlsFiles;
+use crate::config::tls::{ClientAuth, TlsPolicy};
+use crate::reactor::app::Cx;
+use crate::tls;
+use crate::wire::encode::encode_request;
+
+use super::balancer::Balancer;
+
+/// The files that the command line names.
+#[derive(Debug)]
+pub struct Files {
+    /// For connections of clients.
+    tls: Option<TlsFiles>,
+    policy: TlsPolicy,
+    /// For connections to nodes: their authorities, and the client certificate with its key.
+    node_authorities: Option<PathBuf>,
+    node_certificate: Option<(PathBuf, PathBuf)>,
+    /// The user of the balancer, and the file with its password.
+    login: Option<(String, PathBuf)>,
+}
+
+/// What the files contain.
+pub struct Contents {
+    tls: Option<tls::Loaded>,
+    node_tls: Option<Arc<ClientConfig>>,
+    login: Vec<u8>,
+}
+
+impl Files {
+    /// The files of a command line.
+    ///
+    /// # Errors
+    /// An option lacks another one.
+    pub fn new(matches: &Matches) -> Result<Files, String> {
+        let path = |name: &str| matches.opt_str(name).map(PathBuf::from);
+        let pair = |prefix: &str| match (
+            path(&format!("{prefix}-cert")),
+            path(&format!("{prefix}-key")),
+        ) {
+            (None, None) => Ok(None),
+            (Some(certificate), Some(key)) => Ok(Some((certificate, key))),
+            _ => Err(format!(
+                "--{prefix}-cert and --{prefix}-key belong together"
+            )),
+        };
+        let option =
+            |name: &str, default: &str| matches.opt_str(name).unwrap_or_else(|| default.to_owned());
+        let (own, node_certificate) = (pair("tls")?, pair("tls-node")?);
+        let authorities = path("tls-client-ca").or_else(|| path("tls-ca"));
+        let (client_auth, version) = (
+            option("tls-auth-clients", "no"),
+            option("tls-min-version", "1.2"),
+        );
+        let policy = TlsPolicy::parse(&client_auth, &version, own.is_some(), authorities.is_some());
+        let policy = policy.map_err(|(name, reason)| format!("--{name}: {reason}"))?;
+        let verifies = policy.client_auth != ClientAuth::No;
+        for (name, needed, is_given) in [
+            ("tls-client-ca", "tls-auth-clients", verifies),
+            ("tls-node-cert", "tls-ca", matches.opt_present("tls-ca")),
+            (
+                "user",
+                "password-file",
+                matches.opt_present("password-file"),
+            ),
+        ] {
+            if matches.opt_present(name) && !is_given {
+                return Err(format!("--{name} needs --{needed}"));
+            }
+        }
+        Ok(Files {
+            tls: own.map(|(certificate, key)| TlsFiles {
+                certificate,
+                key,
+                authorities: authorities.filter(|_| verifies),
+            }),
+            policy,
+            node_authorities: path("tls-ca"),
+            node_certificate,
+            login: path("password-file").map(|path| (option("user", "default"), path)),
+        })
+    }
+
+    /// Reads all files.
+    ///
+    /// # Errors
+    /// One is invalid.
+    pub fn read(&self) -> Result<Contents, String> {
+        let tls = self
+            .tls
+            .as_ref()
+            .map(|files| tls::load(files, self.policy, false));
+        let node_tls = self
+            .node_authorities
+            .as_deref()
+            .map(|path| match &self.node_certificate {
+                Some((certificate, key)) => {
+                    tls::read_client_with_certificate(Some(path), certificate, key)
+                }
+                None => tls::read_client(Some(path)),
+            });
+        let login = self.login.as_ref().map(|(user, path)| login(user, path));
+        Ok(Contents {
+            tls: tls.transpose()?,
+            node_tls: node_tls.transpose()?,
+            login: login.transpose()?.unwrap_or_default(),
+        })
+    }
+}
+
+impl Contents {
+    /// Uses them for new connections.
+    pub fn apply(self, cx: &mut Cx<'_, Balancer>) {
+        cx.app.certificate_expires_ms = self.tls.as_ref().map(|tls| tls.expires_ms);
+        cx.app.login = self.login;
+        cx.net.set_tls(self.tls.map(|tls| tls.config));
+        cx.net.set_outgoing_tls(self.node_tls);
+    }
+}
+
+/// The request with which the balancer authenticates.
+fn login(user: &str, path: &Path) -> Result<Vec<u8>, String> {
+    let content = std::fs::read_to_string(path);
+    let content = content.map_err(|error| format!("{}: {error}", path.display()))?;
+    let password = content.lines().next().unwrap_or_default();
+    let mut request = Vec::new();
+    encode_request(&["AUTH", user, password], &mut request);
+    Ok(request)
+}
