@@ -1,6 +1,7 @@
 //! The state of the balancer: clients, nodes, and the connections between them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use slab::Slab;
@@ -14,13 +15,14 @@ use super::metrics::Metrics;
 use super::nodes::{Need, Nodes};
 use super::replies::{Malformed, Replies, Responses};
 
-/// What distinguishes the connections to a node from each other. Requests may use any one that fits.
+/// What distinguishes the connections to a node from each other. Requests may use any one that fits. Each belongs
+/// to the address of a client on another machine, or to the balancer's own machine (`None`).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
     /// For commands, after these settings.
-    Commands(Rc<Settings>),
+    Commands(Option<IpAddr>, Rc<Settings>),
     /// For HTTP, with these credentials: a node remembers the last ones.
-    Http(Rc<str>),
+    Http(Option<IpAddr>, Rc<str>),
 }
 
 /// The present request of an HTTP client.
@@ -41,6 +43,8 @@ pub struct HttpRequest {
 pub struct Client {
     /// How many clients came before it.
     pub number: usize,
+    /// Its address; `None` on the balancer's own machine.
+    pub address: Option<SocketAddr>,
     /// Its requests.
     pub conversation: Conversation,
     /// `None`: it sends commands.
@@ -56,9 +60,10 @@ pub struct Client {
 impl Client {
     /// What the next connection must fit.
     pub fn access(&self) -> Access {
+        let ip = self.address.map(|address| address.ip());
         match &self.http {
-            Some(request) => Access::Http(Rc::clone(&request.authorization)),
-            None => Access::Commands(Rc::clone(self.conversation.settings())),
+            Some(request) => Access::Http(ip, Rc::clone(&request.authorization)),
+            None => Access::Commands(ip, Rc::clone(self.conversation.settings())),
         }
     }
 
@@ -190,11 +195,12 @@ impl Balancer {
     }
 
     /// A client has connected.
-    pub fn add_client(&mut self, id: ConnId) {
+    pub fn add_client(&mut self, id: ConnId, peer: SocketAddr) {
         self.accepted += 1;
         let number = self.accepted;
         let client = Client {
             number,
+            address: Some(peer).filter(|peer| !peer.ip().to_canonical().is_loopback()),
             ..Client::default()
         };
         self.clients.insert(id, client);

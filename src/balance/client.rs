@@ -1,17 +1,16 @@
-//! Clients that send commands.
+//! Clients of the main port. They send commands, or HTTP if they begin with it and the port accepts that.
 
 use std::net::SocketAddr;
 
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
+use crate::wire::opening::{Found, Opening};
 use crate::wire::request::{Limits, Parser, Progress};
 
 use super::balancer::{Balancer, Message};
 use super::conversation::Conversation;
-use super::relay::{self, OUTPUT, forward};
-
-/// Longest argument: that of the nodes is not longer.
-pub const ARGUMENT_BYTES_MAX: usize = 512 << 20;
+use super::http::HttpProtocol;
+use super::relay::{self, ARGUMENT_BYTES_MAX, OUTPUT, forward};
 
 /// The connection of a client.
 #[derive(Debug, Default)]
@@ -19,6 +18,10 @@ struct ClientProtocol {
     parser: Parser,
     /// The beginning of a request that is incomplete.
     input: Vec<u8>,
+    /// The first bytes, while they may still be HTTP.
+    opening: Option<Box<Opening>>,
+    /// The protocol of a client that has begun with HTTP.
+    http: Option<Box<HttpProtocol>>,
 }
 
 impl ClientProtocol {
@@ -54,10 +57,22 @@ impl ClientProtocol {
 
 impl Protocol<Balancer> for ClientProtocol {
     fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
-        cx.app.add_client(cx.net.id());
+        cx.app.add_client(cx.net.id(), cx.net.peer());
     }
 
     fn data_received(&mut self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
+        if let Some(mut opening) = self.opening.take() {
+            opening.bytes.extend_from_slice(data);
+            match opening.find() {
+                Found::Incomplete => return self.opening = Some(opening),
+                Found::Http => self.http = Some(HttpProtocol::new(cx, true)),
+                Found::Proxy(_) | Found::Other => {}
+            }
+            return self.data_received(cx, &opening.bytes);
+        }
+        if let Some(http) = &mut self.http {
+            return http.data_received(cx, data);
+        }
         let id = cx.net.id();
         let Some(client) = cx.app.clients.get_mut(&id) else {
             return;
@@ -76,6 +91,18 @@ impl Protocol<Balancer> for ClientProtocol {
         }
         self.input = kept;
         forward(cx, id);
+    }
+
+    fn message(&mut self, cx: &mut Cx<'_, Balancer>, message: Message) {
+        if let Some(http) = &mut self.http {
+            http.message(cx, message);
+        }
+    }
+
+    fn timed_out(&mut self, cx: &mut Cx<'_, Balancer>) {
+        if let Some(http) = &mut self.http {
+            http.timed_out(cx);
+        }
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {
@@ -107,9 +134,12 @@ impl Protocol<Balancer> for ClientProtocol {
     }
 }
 
-/// Accepts clients that send commands.
+/// Accepts the clients of the main port.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct ClientFactory;
+pub struct ClientFactory {
+    /// Whether they may send HTTP.
+    pub accepts_http: bool,
+}
 
 impl Factory<Balancer> for ClientFactory {
     fn build_protocol(
@@ -118,6 +148,11 @@ impl Factory<Balancer> for ClientFactory {
         _: SocketAddr,
     ) -> Option<Box<dyn Protocol<Balancer>>> {
         cx.net.set_output_limits(OUTPUT);
-        Some(Box::new(ClientProtocol::default()))
+        Some(Box::new(ClientProtocol {
+            opening: self
+                .accepts_http
+                .then(|| Box::new(Opening::new(false, true))),
+            ..ClientProtocol::default()
+        }))
     }
 }

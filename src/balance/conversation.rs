@@ -23,7 +23,7 @@ use crate::command::{parse, resolve};
 use crate::slot;
 use crate::wire::encode::encode_request;
 use crate::wire::http::Method;
-use crate::wire::request::Args;
+use crate::wire::request::{Args, Limits, Parser, Progress};
 
 /// Longest request or reply on a connection that clients share.
 pub const SHARED_BYTES_MAX: usize = 64 << 10;
@@ -91,6 +91,49 @@ const ATTEMPT: usize = 3;
 pub struct Settings(Vec<(CommandId, Vec<u8>)>);
 
 impl Settings {
+    /// Adds a request that has succeeded. The login comes first, because all others may need it.
+    fn add(&mut self, id: CommandId, text: &[u8]) {
+        let mut parser = Parser::default();
+        let parsed = parser.next(text, &Limits::trusted(text.len()), false);
+        if id != CommandId::Hello || !matches!(parsed, Ok(Progress::Request { .. })) {
+            return self.replace(id, text.to_vec());
+        }
+        // A later HELLO or AUTH replaces only a part of HELLO.
+        let args = parser.args(text);
+        let mut options = args.skip(args.len().min(2));
+        let mut add = |id, name: &[&[u8]], values: Args<'_>| {
+            let (words, mut text) = (name.iter().copied().chain(values.iter()), Vec::new());
+            encode_request(&words.collect::<Vec<_>>(), &mut text);
+            self.replace(id, text);
+        };
+        while let Some(word) = options.get(0) {
+            let (id, name, count): (_, &[&[u8]], _) = match parse::is(word, "AUTH") {
+                true => (CommandId::Auth, &[b"AUTH"], 3),
+                false => (
+                    CommandId::ClientSetname,
+                    &[b"HELLO", args.at(1), b"SETNAME"],
+                    2,
+                ),
+            };
+            let count = options.len().min(count);
+            add(id, name, options.take(count).skip(1));
+            options = options.skip(count);
+        }
+        if args.len() > 1 {
+            add(CommandId::Hello, &[], args.take(2));
+        }
+    }
+
+    fn replace(&mut self, id: CommandId, text: Vec<u8>) {
+        self.0.retain(|(known, _)| *known != id);
+        let at = if id == CommandId::Auth {
+            0
+        } else {
+            self.0.len()
+        };
+        self.0.insert(at, (id, text));
+    }
+
     /// The requests, and how many there are.
     pub fn requests(&self) -> (Vec<u8>, usize) {
         let texts = self.0.iter().flat_map(|(_, text)| text);
@@ -210,7 +253,7 @@ impl Conversation {
         let is_setting = matches!(kind, Some(Kind::Setting(_)));
         // Others would have to wait for it.
         let is_long = bytes.len() > SHARED_BYTES_MAX || self.requests.len() >= SHARED_REQUESTS_MAX;
-        self.is_private |= is_long || !(is_setting || is_shareable(spec));
+        self.is_private |= is_long || kind.is_none() || !(is_setting || is_shareable(spec));
         self.is_fixed |= !is_setting && spec.is_some_and(has_state);
         self.is_raw |= kind.is_none();
         let key = || {
@@ -323,9 +366,7 @@ impl Conversation {
                 Kind::Ends { .. } | Kind::Unwatches => self.is_bound = false,
                 Kind::Setting(CommandId::Reset) => self.settings = Rc::default(),
                 Kind::Setting(id) if !is_error => {
-                    let settings = &mut Rc::make_mut(&mut self.settings).0;
-                    settings.retain(|(known, _)| *known != id);
-                    settings.push((id, self.text[self.begin..end].to_vec()));
+                    Rc::make_mut(&mut self.settings).add(id, text);
                 }
                 _ => {}
             }
@@ -384,6 +425,12 @@ impl Conversation {
 /// What a request means; `None`: from then on, bytes are only passed on.
 fn kind_of(spec: Option<&CommandSpec>, args: Args<'_>) -> Option<Kind> {
     use CommandId as Id;
+    // The node closes the connection, so no other client may share it.
+    let is_http = args.get(2).is_some_and(|word| word.starts_with(b"HTTP/"));
+    let is_invalid = spec.is_none_or(|spec| !spec.takes(args.len()));
+    if is_invalid && (is_http || parse::is(args.at(0), "HOST:")) {
+        return None;
+    }
     let Some(spec) = spec else {
         // An error is the only reply.
         return Some(Kind::Repeatable);
@@ -570,6 +617,27 @@ mod tests {
         finish(&mut special);
         add(&mut special, "SET a 1");
         assert_eq!(special.shareable(), None, "it is in a transaction");
+    }
+
+    #[test]
+    fn the_latest_login_is_repeated_before_all_other_settings() {
+        let mut it = Conversation::default();
+        for line in ["HELLO 3 AUTH a secret", "SELECT 1", "HELLO", "HELLO 2"] {
+            send(&mut it, line);
+            finish(&mut it);
+        }
+        let rest = "SELECT 1\r\n*2\r\n$5\r\nHELLO\r\n$1\r\n2\r\n";
+        let login = "*3\r\n$4\r\nAUTH\r\n$1\r\na\r\n$6\r\nsecret\r\n";
+        assert_eq!(
+            it.settings().requests(),
+            (format!("{login}{rest}").into(), 3)
+        );
+        send(&mut it, "AUTH b other");
+        finish(&mut it);
+        assert_eq!(
+            it.settings().requests(),
+            (format!("AUTH b other\r\n{rest}").into(), 3)
+        );
     }
 
     #[test]

@@ -14,8 +14,7 @@ use crate::wire::http::{
 };
 
 use super::balancer::{Balancer, HttpRequest, Message};
-use super::client::ARGUMENT_BYTES_MAX;
-use super::relay::{self, OUTPUT, forward};
+use super::relay::{self, ARGUMENT_BYTES_MAX, OUTPUT, forward};
 
 /// Silence after which a connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,7 +24,9 @@ const METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-
 
 /// The connection of an HTTP client. Its requests are answered one after the other.
 #[derive(Debug, Default)]
-struct HttpProtocol {
+pub(super) struct HttpProtocol {
+    /// Whether the client has connected to the port for commands.
+    is_on_main_port: bool,
     parser: Parser,
     input: Vec<u8>,
     /// The present request as it was received.
@@ -33,6 +34,15 @@ struct HttpProtocol {
 }
 
 impl HttpProtocol {
+    /// The protocol of the current connection.
+    pub(super) fn new(cx: &mut Cx<'_, Balancer>, is_on_main_port: bool) -> Box<HttpProtocol> {
+        cx.net.set_timeout(Some(IDLE_TIMEOUT));
+        Box::new(HttpProtocol {
+            is_on_main_port,
+            ..HttpProtocol::default()
+        })
+    }
+
     /// Reads requests until one waits for a node.
     fn run(&mut self, cx: &mut Cx<'_, Balancer>) {
         let id = cx.net.id();
@@ -50,7 +60,10 @@ impl HttpProtocol {
                 Progress::Incomplete if client.has_ended => return cx.net.lose_connection(),
                 Progress::Incomplete => return,
                 Progress::Continue => cx.net.write(b"HTTP/1.1 100 Continue\r\n\r\n"),
-                Progress::Request(request) => {
+                Progress::Request(mut request) => {
+                    if self.is_on_main_port && request.path == "/" && !request.accepts_html() {
+                        "/health".clone_into(&mut request.path);
+                    }
                     let bytes = std::mem::take(&mut self.request);
                     begin(cx, &request, &bytes);
                 }
@@ -67,7 +80,7 @@ fn begin(cx: &mut Cx<'_, Balancer>, request: &Request, bytes: &[u8]) {
     let is_read = matches!(request.method, Method::Get | Method::Head);
     let own = match request.path.as_str() {
         _ if !is_read => None,
-        "/healthz" => Some(Response::new(200, JSON, "{\"status\":\"ok\"}\n")),
+        "/healthz" | "/livez" => Some(Response::new(200, JSON, "{\"status\":\"ok\"}\n")),
         "/health" | "/readyz" => {
             let (is_healthy, state) = app.nodes.health(now);
             let status = if is_healthy { 200 } else { 503 };
@@ -118,7 +131,7 @@ fn respond(cx: &mut Cx<'_, Balancer>, response: &Response, has_body: bool, is_la
 
 impl Protocol<Balancer> for HttpProtocol {
     fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
-        cx.app.add_client(cx.net.id());
+        cx.app.add_client(cx.net.id(), cx.net.peer());
     }
 
     fn data_received(&mut self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
@@ -168,7 +181,6 @@ impl Factory<Balancer> for HttpFactory {
         _: SocketAddr,
     ) -> Option<Box<dyn Protocol<Balancer>>> {
         cx.net.set_output_limits(OUTPUT);
-        cx.net.set_timeout(Some(IDLE_TIMEOUT));
-        Some(Box::new(HttpProtocol::default()))
+        Some(HttpProtocol::new(cx, false))
     }
 }

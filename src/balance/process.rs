@@ -1,7 +1,7 @@
 //! The process of `marline balance`: its command line and signals.
 
 use std::fmt::Display;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::process::exit;
 use std::time::Duration;
 
@@ -54,6 +54,7 @@ struct Config {
     nodes: Vec<Address>,
     clients: SocketAddr,
     http: Option<SocketAddr>,
+    has_http_on_main_port: bool,
     files: Files,
     contents: Contents,
 }
@@ -86,6 +87,12 @@ pub fn grammar() -> Options {
         .optopt("", "bind", "IP address to listen on (127.0.0.1)", "IP")
         .optopt("", "port", "port for clients (9000)", "PORT")
         .optopt("", "http-port", "port for HTTP (9100); 0: none", "PORT")
+        .optopt(
+            "",
+            "http-on-main-port",
+            "HTTP at --port too: yes, no, or auto: on a loopback address unless --http-port is 0",
+            "MODE",
+        )
         .optopt("", "user", "user that asks the nodes who leads", "NAME")
         .optopt("", "password-file", "file with its password", "FILE")
         .optopt("", "tls-cert", "certificate for clients", "FILE")
@@ -138,14 +145,21 @@ fn configuration(matches: &Matches) -> Result<Config, String> {
         let port = option(name, default).parse::<u16>();
         port.map_err(|_| format!("--{name} needs a port"))
     };
-    let ip = option("bind", "127.0.0.1").parse();
+    let ip = option("bind", "127.0.0.1").parse::<IpAddr>();
     let ip = ip.map_err(|_| "--bind needs an IP address")?;
     let http = port("http-port", "9100")?;
+    let has_http_on_main_port = match option("http-on-main-port", "auto").as_str() {
+        "auto" => ip.is_loopback() && http > 0,
+        "yes" => true,
+        "no" => false,
+        _ => return Err("--http-on-main-port needs auto, yes or no".to_owned()),
+    };
     let files = Files::new(matches)?;
     Ok(Config {
         nodes,
         clients: SocketAddr::new(ip, port("port", "9000")?),
         http: (http > 0).then_some(SocketAddr::new(ip, http)),
+        has_http_on_main_port,
         contents: files.read()?,
         files,
     })
@@ -171,8 +185,12 @@ fn serve(config: Config) -> i32 {
     let balancer = Balancer::new(Nodes::new(config.nodes));
     let mut reactor = Reactor::new(backend, balancer, limits);
     reactor.with(|cx| config.contents.apply(cx));
+    let accepts_http = config.has_http_on_main_port;
     let factories: [(Option<SocketAddr>, Box<dyn Factory<Balancer>>); 2] = [
-        (Some(config.clients), Box::new(ClientFactory)),
+        (
+            Some(config.clients),
+            Box::new(ClientFactory { accepts_http }),
+        ),
         (config.http, Box::new(HttpFactory)),
     ];
     let mut ports = Vec::new();

@@ -9,7 +9,8 @@
 //! ```
 //!
 //! While a client has requests without a reply, all of its further requests use the same connection. So they are
-//! executed in their order.
+//! executed in their order. Each connection begins with a PROXY header, so that the node applies its limits to the
+//! address of the client; only clients with the same address share one.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -21,6 +22,7 @@ use crate::reactor::limits::OutputLimits;
 use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
 use crate::reactor::timer::Nanos;
 use crate::wire::http::{date, problem};
+use crate::wire::opening::proxy_header;
 
 use super::balancer::{Access, Balancer, Client, Message, Scanner, Upstream};
 use super::conversation::SHARED_BYTES_MAX;
@@ -36,6 +38,10 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const NO_NODE: &str = "CLUSTERDOWN no node can be reached: the command was not executed";
 /// The error of HTTP requests after a node was lost.
 const UNKNOWN: &str = "UNKNOWN the node that ran the command was lost: it may have been executed";
+/// The first bytes of the errors with which a node refuses the address of a client, and closes the connection.
+const REFUSALS: [&[u8]; 2] = [b"-DENIED ", b"-ERR max number of clients per address"];
+/// Longest argument: that of the nodes is not longer.
+pub const ARGUMENT_BYTES_MAX: usize = 512 << 20;
 /// A value of any length must fit. Reading is paused long before.
 pub const OUTPUT: OutputLimits = OutputLimits {
     high_bytes: 256 << 10,
@@ -150,14 +156,14 @@ fn connect(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         return settle(cx, id);
     };
     client.waiting_since = None;
-    let access = client.access();
+    let (access, address) = (client.access(), client.address);
     let is_shared = client.conversation.shareable().is_some();
     let key = match is_shared {
         true => cx.app.shared.get(&(node, access.clone())).copied(),
         false => cx.app.take_idle(node, &access),
     };
     let owner = (!is_shared).then_some(id);
-    let key = key.unwrap_or_else(|| open(cx, node, access, owner));
+    let key = key.unwrap_or_else(|| open(cx, node, access, owner, address));
     let app = &mut *cx.app;
     let (Some(client), Some(upstream)) = (app.clients.get_mut(&id), app.upstreams.get_mut(key))
     else {
@@ -190,12 +196,18 @@ fn send_shared(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
     }
 }
 
-/// Opens a connection to a node.
-fn open(cx: &mut Cx<'_, Balancer>, node: usize, access: Access, owner: Option<ConnId>) -> usize {
+/// Opens a connection to a node, for the client with this address.
+fn open(
+    cx: &mut Cx<'_, Balancer>,
+    node: usize,
+    access: Access,
+    owner: Option<ConnId>,
+    client: Option<SocketAddr>,
+) -> usize {
     let it = cx.app.nodes.get(node);
     let (port, scanner) = match access {
-        Access::Commands(_) => (it.address.port(), Scanner::Replies(Replies::default())),
-        Access::Http(_) => (it.http_port, Scanner::Responses(Responses::default())),
+        Access::Commands(..) => (it.address.port(), Scanner::Replies(Replies::default())),
+        Access::Http(..) => (it.http_port, Scanner::Responses(Responses::default())),
     };
     let target = it.address.clone().with_port(port).to_string();
     if owner.is_none() {
@@ -215,6 +227,7 @@ fn open(cx: &mut Cx<'_, Balancer>, node: usize, access: Access, owner: Option<Co
     });
     let factory = UpstreamFactory {
         key,
+        client,
         was_connected: false,
     };
     cx.app.upstreams[key].connector = Some(cx.net.connect(target, Box::new(factory)));
@@ -332,12 +345,67 @@ fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool) {
     }
 }
 
+/// The node does not accept the clients of a connection: they get `reply`, and are disconnected. It has not failed, so
+/// other clients keep using it.
+fn reject(cx: &mut Cx<'_, Balancer>, key: usize, reply: &[u8]) {
+    let Some(upstream) = cx.app.upstreams.get_mut(key) else {
+        return;
+    };
+    let waiting = upstream.waiting.drain(..).map(|(id, _)| id);
+    for id in upstream.owner.into_iter().chain(waiting) {
+        let client = cx.app.clients.get_mut(&id);
+        if let Some(client) = client.filter(|client| client.upstream == Some(key)) {
+            client.upstream = None;
+            client.conversation.fail();
+            cx.net.write_to(id, reply);
+            cx.net.lose(id);
+        }
+    }
+    retire(cx.app, key);
+    release(cx, key);
+}
+
 /// The protocol of a connection to a node.
 struct UpstreamProtocol {
     key: usize,
+    /// The client that the node is to see.
+    client: Option<SocketAddr>,
+    /// Replies to settings that are missing.
+    settings: usize,
+    has_received: bool,
 }
 
 impl UpstreamProtocol {
+    /// Removes the replies to settings from `data`. Returns `None` if the node has rejected the clients or a setting:
+    /// their requests would run as another user, or in another database.
+    fn check_opening<'d>(
+        &mut self,
+        cx: &mut Cx<'_, Balancer>,
+        mut data: &'d [u8],
+    ) -> Option<&'d [u8]> {
+        let is_first = !std::mem::replace(&mut self.has_received, true);
+        if is_first && REFUSALS.iter().any(|error| data.starts_with(error)) {
+            reject(cx, self.key, data);
+            return None;
+        }
+        while self.settings > 0 && !data.is_empty() {
+            let upstream = cx.app.upstreams.get_mut(self.key)?;
+            match upstream.scanner.next(data, false) {
+                Ok((used, is_complete)) if !(is_complete && upstream.scanner.is_error()) => {
+                    self.settings -= usize::from(is_complete);
+                    upstream.skipped -= usize::from(is_complete);
+                    data = &data[used..];
+                }
+                _ => {
+                    log::info!("closing clients: a node no longer accepts their login or settings");
+                    reject(cx, self.key, b"");
+                    return None;
+                }
+            }
+        }
+        Some(data).filter(|data| !data.is_empty())
+    }
+
     /// Passes replies to the client that owns the connection.
     fn relay_owned(&self, cx: &mut Cx<'_, Balancer>, id: ConnId, data: &[u8]) {
         let app = &mut *cx.app;
@@ -442,9 +510,12 @@ impl Protocol<Balancer> for UpstreamProtocol {
             return cx.net.abort_connection();
         };
         upstream.conn = Some(cx.net.id());
-        if let Access::Commands(settings) = &upstream.access {
+        cx.net.write(proxy_header(self.client).as_bytes());
+        if let Access::Commands(_, settings) = &upstream.access {
             let (requests, count) = settings.requests();
-            upstream.skipped = count;
+            (upstream.skipped, self.settings) = (count, count);
+            // After an empty line, no request of a client can turn the connection into one for HTTP.
+            cx.net.write(b"\r\n");
             cx.net.write(&requests);
         }
         let clients = &mut app.clients;
@@ -469,6 +540,9 @@ impl Protocol<Balancer> for UpstreamProtocol {
     }
 
     fn data_received(&mut self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
+        let Some(data) = self.check_opening(cx, data) else {
+            return;
+        };
         match cx
             .app
             .upstreams
@@ -513,6 +587,7 @@ impl Protocol<Balancer> for UpstreamProtocol {
 
 struct UpstreamFactory {
     key: usize,
+    client: Option<SocketAddr>,
     was_connected: bool,
 }
 
@@ -525,7 +600,12 @@ impl Factory<Balancer> for UpstreamFactory {
         self.was_connected = true;
         cx.net.set_output_limits(OUTPUT);
         cx.net.set_timeout(Some(IDLE_TIMEOUT));
-        Some(Box::new(UpstreamProtocol { key: self.key }))
+        Some(Box::new(UpstreamProtocol {
+            key: self.key,
+            client: self.client,
+            settings: 0,
+            has_received: false,
+        }))
     }
 
     fn stop_factory(&mut self, cx: &mut Cx<'_, Balancer>) {

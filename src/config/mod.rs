@@ -88,6 +88,10 @@ pub struct Options {
     pub http_port: Option<u16>,
     /// Names under which HTTP clients may call the node, besides those that it knows.
     pub http_hosts: Vec<String>,
+    /// Whether the port for commands answers HTTP too; `None`: if it has a loopback address.
+    pub http_on_main_port: Option<bool>,
+    /// Proxies on other hosts that may name the addresses of their clients.
+    pub trusted_proxies: Vec<IpAddr>,
     /// A Unix socket to listen on, too.
     pub unix_socket: Option<UnixSocket>,
     /// Address for clients and other nodes, if it differs from `bind`.
@@ -261,6 +265,8 @@ impl Options {
             peer_port: Some(unsigned("peer-port") as u16).filter(|&port| port > 0),
             http_port: http_port(values, &bind),
             http_hosts: parse_list(values.get("http-hosts")),
+            http_on_main_port: http_on_main_port(values),
+            trusted_proxies: trusted_proxies(values)?,
             bind,
             unix_socket: unix_socket(values)?,
             announce: announce.map_err(|reason| ("announce", reason))?,
@@ -436,6 +442,24 @@ fn http_port(values: &Values, bind: &Address) -> Option<u16> {
         "" => bind.port().checked_add(OFFSET).filter(|_| is_local),
         text => text.parse().ok().filter(|&port| port > 0),
     }
+}
+
+fn http_on_main_port(values: &Values) -> Option<bool> {
+    match values.get("http-on-main-port") {
+        "auto" => (values.get("http-port") == "0").then_some(false),
+        choice => Some(choice == "yes"),
+    }
+}
+
+fn trusted_proxies(values: &Values) -> Result<Vec<IpAddr>, (&'static str, String)> {
+    let parse = |text: &String| match text.parse::<IpAddr>() {
+        Ok(ip) => Ok(ip.to_canonical()),
+        Err(_) => Err(("trusted-proxies", format!("'{text}' is not an IP address"))),
+    };
+    parse_list(values.get("trusted-proxies"))
+        .iter()
+        .map(parse)
+        .collect()
 }
 
 fn unix_socket(values: &Values) -> Result<Option<UnixSocket>, (&'static str, String)> {

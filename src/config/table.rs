@@ -82,12 +82,14 @@ pub const EVICTION_POLICIES: [&str; 8] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 82] = [
+pub static SETTINGS: [Setting; 84] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
     row("http-port", "", OptionalInteger(0, 65_535), Startup, "port for HTTP; 0 disables it; empty: port + 100 if the node listens on a loopback address, else none"),
     row("http-hosts", "", Text, Startup, "names under which HTTP clients may call the node, besides its addresses, localhost and the announced name; * allows all"),
+    row("http-on-main-port", "auto", Choice(&["auto", "yes", "no"]), Startup, "whether the port for commands answers HTTP too; auto: if the node listens on a loopback address and http-port is not 0"),
+    row("trusted-proxies", "", Text, Startup, "IP addresses of balancers on other hosts that may name the addresses of their clients (PROXY protocol), separated by commas"),
     row("unix-socket", "", Text, Startup, "path of a Unix socket to listen on as well"),
     row("unix-socket-perm", "", Text, Startup, "file mode of the Unix socket, for example 770: connecting needs write permission; empty: set by the umask"),
     row("announce", "", Text, Startup, "address for clients and other nodes, host:port, if it is not the one that the node listens on"),

@@ -15,6 +15,7 @@ pub mod access;
 pub mod audit;
 pub mod commands;
 pub mod dispatch;
+pub mod entrance;
 pub mod handlers;
 pub mod http;
 pub mod log_output;
@@ -47,6 +48,7 @@ use crate::reactor::net::Net;
 use crate::shard::TICK_NANOS;
 use crate::testing::buggify::{self, Size};
 
+use entrance::Port;
 use session::SessionFactory;
 
 /// Time between two ticks. The same as Raft's, so that an idle node wakes up for both at once.
@@ -73,7 +75,11 @@ pub fn start<B: Backend>(mut backend: B, node: Node) -> io::Result<(Reactor<B, N
     };
     let mut reactor = Reactor::new(backend, node, limits);
     let listen = listen_options(&options, address);
-    let (_, address) = reactor.listen(&listen, Box::new(SessionFactory::default()))?;
+    let has_http = options
+        .http_on_main_port
+        .unwrap_or(address.ip().is_loopback());
+    let main = if has_http { Port::Both } else { Port::Commands };
+    let (_, address) = reactor.listen(&listen, Box::new(main))?;
     if let Some(port) = options.peer_port {
         let addr = SocketAddr::new(address.ip(), port);
         let factory = SessionFactory {
@@ -87,6 +93,7 @@ pub fn start<B: Backend>(mut backend: B, node: Node) -> io::Result<(Reactor<B, N
     reactor.with(|cx| {
         let (now, wall_ms) = (cx.net.now(), cx.net.wall_ms());
         cx.app.lifecycle.listening = address;
+        cx.app.lifecycle.http_port = if has_http { address.port() } else { 0 };
         cx.app.lifecycle.started = now;
         cx.app.lifecycle.started_ms = wall_ms;
         cx.net.call_later(TICK, tick);

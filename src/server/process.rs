@@ -30,7 +30,7 @@ use crate::reactor::limits::raise_descriptor_limit;
 use crate::reactor::mio_backend::MioBackend;
 use crate::tls;
 
-use super::http::HttpFactory;
+use super::entrance::Port;
 use super::reload::{self, Reload};
 use super::session::SessionFactory;
 use super::{log_output, sql_engine, unix_socket, user_files};
@@ -254,8 +254,7 @@ fn listen_unix(reactor: &mut Reactor<MioBackend, Node>, socket: &UnixSocket) {
 fn listen_http(reactor: &mut Reactor<MioBackend, Node>, addr: SocketAddr, is_chosen: bool) {
     let options = &reactor.app().config.options;
     let listen = super::listen_options(options, addr);
-    let factory = HttpFactory::new(addr, options.http_hosts.clone());
-    match reactor.listen(&listen, Box::new(factory)) {
+    match reactor.listen(&listen, Box::new(Port::Http)) {
         Ok((_, addr)) => {
             reactor.with(|cx| cx.app.lifecycle.http_port = addr.port());
             log::info!("listening on http://{addr}");

@@ -61,6 +61,14 @@ pub struct Request {
     pub body: Vec<u8>,
 }
 
+impl Request {
+    /// Whether the client is a browser.
+    pub fn accepts_html(&self) -> bool {
+        let accept = self.headers.accept.as_deref();
+        accept.is_some_and(|accept| accept.contains("text/html"))
+    }
+}
+
 /// Headers of a request; `None` if it has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Headers {

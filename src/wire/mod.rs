@@ -6,6 +6,7 @@
 //! - [`encode`]: encodes requests, for clients.
 //! - [`quote`]: Redis's quoting of inline arguments, in both directions.
 //! - [`http`]: HTTP/1.1 messages.
+//! - [`opening`]: the first bytes of a connection: the header of a proxy, HTTP or commands.
 //! - [`rdb`]: Redis's dumps and serialized values.
 //! - [`number`]: integers, parsed exactly as Redis parses them.
 //!
@@ -18,6 +19,8 @@ pub mod encode;
 pub mod http;
 #[doc(hidden)]
 pub mod number;
+#[doc(hidden)]
+pub mod opening;
 #[doc(hidden)]
 pub mod quote;
 #[doc(hidden)]

@@ -141,6 +141,7 @@ def http_requests_are_rejected_before_their_body(server):
                  b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", b"Host: localhost\r\n"):
         with server.connect(timeout=10) as client:
             client.send(head + body)
+            client.shutdown_write()
             check(b"+OK" not in client.read_to_end(), f"{head!r} did not close the connection")
     equal(server.call("EXISTS", "hacked"), 0)
 

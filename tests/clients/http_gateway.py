@@ -271,7 +271,7 @@ def http_port_is_optional(server):
     with socket.create_server((server.host, free_port() + 100)) as taken:
         port = taken.getsockname()[1]
         with Server(port=port - 100) as other:
-            contains(other.log_text(), "no HTTP: cannot listen")
+            eventually(lambda: "no HTTP: cannot listen" in other.log_text(), "there is no warning")
         chosen = subprocess.run([server.binary, "--port", "0", "--data", "none", "--http-port", str(port)],
                                 capture_output=True, text=True, timeout=20)
         equal(chosen.returncode, 1, "exit code")

@@ -1,8 +1,11 @@
-"""The gateway and the balancer against RFC 9110 and RFC 9112."""
+"""The gateway and the balancer against RFC 9110 and RFC 9112, and HTTP on their main ports."""
+
+import json
 
 from balancing import Balancer
-from harness import check, contains, equal, scenario
+from harness import check, contains, equal, run, scenario
 from http_gateway import Client, exchange
+from server import Connection, Server
 
 HOST = b"Host: localhost\r\n"
 
@@ -62,3 +65,54 @@ def messages_are_framed_as_rfc_9112_demands(server):
             closing = get + HOST + b"Connection: close\r\nConnection: other\r\n\r\n"
             check(exchange(target, closing * 2).count(b"HTTP/1.1 200") == 1, "the connection stays open")
     equal(server.call("GET", "k"), b"v")
+
+
+def first_bytes(port, request):
+    with Connection(port) as client:
+        client.send(request)
+        return client.read_bytes(12)
+
+
+@scenario(only_marline=True)
+def the_main_port_answers_http(server):
+    """With the checks of the gateway, and without changing what commands do."""
+    with Balancer([server]) as balancer:
+        for port in (server.port, balancer.port):
+            url, value = f"localhost:{port}", f"value of {port}"
+            body = ["-H", "Content-Type: application/json", "-d", json.dumps({"value": value})]
+            equal(json.loads(run("curl", "-sSf", "-X", "POST", f"{url}/v1/my_key", *body)), {"ok": True})
+            equal(run("curl", "-sSf", f"{url}/v1/kv/my_key", f"{url}/v1/kv/my_key"), value * 2)
+            contains(run("curl", "-sSf", "-H", "Accept: text/html", url), "<!doctype html>")
+            contains(run("curl", "-sSf", url), "Healthy")
+            for header, status in ((b"Host: other.example\r\n", 421), (HOST + b"Origin: http://other\r\n", 403)):
+                equal(first_bytes(port, b"DELETE /v1/my_key HTTP/1.1\r\n%s\r\n" % header), b"HTTP/1.1 %d" % status)
+            for path in ("health", "healthz", "livez", "readyz"):
+                run("curl", "-sSf", "-H", "Host: other.example", f"{url}/{path}", f"localhost:{port + 100}/{path}")
+            with Connection(port) as client, Connection(port) as other:
+                client.send(b"GET /v1/my_key\r\nGET /v1/my_key HTTP/1.1\r\n" + HOST + b"\r\n")
+                equal(client.read_to_end(), b"$-1\r\n-ERR Protocol error: this port does not speak HTTP\r\n")
+                equal(other.call("GET", "my_key"), value.encode())
+    state = json.loads(run("curl", "-sSf", server.address))
+    equal((state["tcp_port"], state["db0"]["keys"]), (server.port, 1))
+    with server.connect() as admin:
+        equal(admin.call("ACL", "SETUSER", "default", "off"), "OK")
+        equal(first_bytes(server.port, b"GET / HTTP/1.1\r\n" + HOST + b"\r\n"), b"HTTP/1.1 401")
+        equal(admin.call("ACL", "SETUSER", "default", "on"), "OK")
+
+
+@scenario(only_marline=True)
+def http_on_the_main_port_follows_the_options(server):
+    """A balancer without it does not hand HTTP to the main port of a node either."""
+    for options, expected in [
+        (["--http-on-main-port", "no"], b"-ERR Protoco"),
+        (["--http-port", "0"], b"-ERR Protoco"),
+        (["--http-port", "0", "--http-on-main-port", "yes"], b"HTTP/1.1 404"),
+    ]:
+        request = b"GET /v1/k HTTP/1.1\r\n" + HOST + b"\r\n"
+        with Server(options=options) as node:
+            equal(first_bytes(node.port, request), expected, options)
+        balancer = Balancer([server], options)
+        if "--http-port" in options:
+            del balancer.command[6:8]
+        with balancer:
+            equal(first_bytes(balancer.port, request), expected, options)

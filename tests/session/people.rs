@@ -97,8 +97,8 @@ fn errors_explain_what_a_person_typed() {
 }
 
 #[test]
-fn http_requests_close_the_connection() {
-    let mut world = World::new();
+fn http_requests_close_a_connection_that_accepts_no_http() {
+    let mut world = World::with(&[("http-on-main-port", "no")]);
     for request in [
         "POST / HTTP/1.1",
         "DELETE /a HTTP/1.1",

@@ -26,23 +26,21 @@ mod read_only;
 pub mod routes;
 mod state;
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::node::Node;
 use crate::node::client::{ClientAddress, Unconverted};
 use crate::node::message::Message;
 use crate::reactor::app::Cx;
-use crate::reactor::protocol::{Factory, Protocol, Reason};
+use crate::reactor::protocol::{Protocol, Reason};
 use crate::reactor::timer::Nanos;
 use crate::wire::decode::{Decoder, Limits};
 use crate::wire::encode::encode_request;
 use crate::wire::http::{Parser, Progress, Rejection, Request, Response, date, problem};
 use crate::wire::reply::ReplyFormat;
 
-use super::session::{Input, Session, SessionFactory};
+use super::session::{Input, Session};
 use exchange::{Command, Exchange, Step};
-use routes::Hosts;
 use state::Verified;
 
 /// Silence after which a connection is closed.
@@ -59,10 +57,15 @@ const STREAM_HEADERS: &str = "Content-Type: application/x-ndjson\r\nCache-Contro
 /// Input that is kept while a request is answered, before reading is paused.
 const WAITING_BYTES_MAX: usize = 64 << 10;
 
+/// The response to a connection for which there is no place.
+pub(super) const UNAVAILABLE: &[u8] =
+    b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+
 /// The protocol of an HTTP connection.
-struct HttpSession {
+pub(super) struct HttpSession {
     session: Session,
-    hosts: Hosts,
+    /// Whether the client has connected to the port for commands.
+    is_on_main_port: bool,
     /// Why no request is accepted.
     refusal: Option<&'static str>,
     input: Input<Parser>,
@@ -80,6 +83,39 @@ struct HttpSession {
 }
 
 impl HttpSession {
+    /// Continues a session that has received nothing yet.
+    pub(super) fn new(
+        cx: &mut Cx<'_, Node>,
+        session: Session,
+        is_on_main_port: bool,
+    ) -> Box<HttpSession> {
+        cx.net.set_timeout(Some(IDLE_TIMEOUT));
+        let bytes_max = cx.app.config.options.output_bytes_max;
+        if let Some(client) = cx.app.clients.get_mut(cx.net.id()) {
+            if let (ClientAddress::Tcp(local), false) =
+                (&mut client.connection.local, is_on_main_port)
+            {
+                local.set_port(cx.app.lifecycle.http_port);
+            }
+            client.pending.unconverted = Some(Unconverted {
+                bytes: Vec::new(),
+                bytes_max,
+            });
+        }
+        Box::new(HttpSession {
+            refusal: session.refusal(),
+            session,
+            is_on_main_port,
+            input: Input::default(),
+            exchange: None,
+            decoder: Decoder::new(Limits::default()),
+            verified: None,
+            began: (cx.net.now(), 0),
+            has_ended: false,
+            is_streaming: false,
+        })
+    }
+
     /// Answers requests as long as nothing is missing.
     fn run(&mut self, cx: &mut Cx<'_, Node>) {
         while !cx.net.is_disconnecting() {
@@ -118,14 +154,10 @@ impl HttpSession {
     /// Begins to answer a request.
     fn begin(&mut self, cx: &mut Cx<'_, Node>, request: &mut Request) {
         self.began = (cx.net.now(), 0);
-        let peers = cx.app.peers.as_ref();
-        let own = peers.map_or("", |peers| peers.own.address.host());
         let found = match self.refusal {
             Some(reason) => Err(json::error(reason.as_bytes())),
-            None => self
-                .hosts
-                .check(request, own)
-                .and_then(|()| routes::route(request, cx.app))
+            None => routes::check_site(request, cx.app)
+                .and_then(|()| routes::route(request, cx.app, self.is_on_main_port))
                 .and_then(|action| read_only::check(request, action)),
         };
         self.start(cx, Exchange::new(request, found));
@@ -324,59 +356,5 @@ impl Protocol<Node> for HttpSession {
 
     fn connection_lost(&mut self, cx: &mut Cx<'_, Node>, reason: &Reason) {
         self.session.connection_lost(cx, reason);
-    }
-}
-
-/// Creates a session for each HTTP connection.
-#[derive(Debug)]
-pub struct HttpFactory {
-    sessions: SessionFactory,
-    address: SocketAddr,
-    hosts: Hosts,
-}
-
-impl HttpFactory {
-    /// `address`: the address that it listens on. `hosts`: names of the node besides its addresses.
-    pub fn new(address: SocketAddr, hosts: Vec<String>) -> HttpFactory {
-        HttpFactory {
-            sessions: SessionFactory::default(),
-            address,
-            hosts: Hosts::new(hosts),
-        }
-    }
-}
-
-impl Factory<Node> for HttpFactory {
-    fn build_protocol(
-        &mut self,
-        cx: &mut Cx<'_, Node>,
-        peer: SocketAddr,
-    ) -> Option<Box<dyn Protocol<Node>>> {
-        let session = self.sessions.accept(cx, peer)?;
-        cx.net.set_timeout(Some(IDLE_TIMEOUT));
-        let bytes_max = cx.app.config.options.output_bytes_max;
-        if let Some(client) = cx.app.clients.get_mut(cx.net.id()) {
-            client.connection.local = ClientAddress::Tcp(self.address);
-            client.pending.unconverted = Some(Unconverted {
-                bytes: Vec::new(),
-                bytes_max,
-            });
-        }
-        Some(Box::new(HttpSession {
-            refusal: session.refusal(),
-            session,
-            hosts: self.hosts.clone(),
-            input: Input::default(),
-            exchange: None,
-            decoder: Decoder::new(Limits::default()),
-            verified: None,
-            began: (cx.net.now(), 0),
-            has_ended: false,
-            is_streaming: false,
-        }))
-    }
-
-    fn refusal_message(&mut self, _peer: SocketAddr) -> Option<&[u8]> {
-        Some(b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
     }
 }

@@ -8,8 +8,8 @@
 //! | `/v1/commands` | POST | any commands, in JSON; `?readonly=true` rejects changes |
 //! | `/v1/watch` | POST | the same again and again; `?every=SECONDS` |
 //! | `/v1/cluster`, `/v1/nodes` | GET | shards and members |
-//! | `/healthz`, `/livez`, `/readyz`, `/metrics` | GET | for monitoring |
-//! | `/` | GET | the [page] for browsers; this list for programs |
+//! | `/healthz`, `/livez`, `/readyz`, `/health`, `/metrics` | GET | for monitoring |
+//! | `/` | GET | the [page] for browsers; for programs this list, or on the main port the state of the node |
 //! | `/openapi.json` | GET | this list for programs |
 
 use std::collections::BTreeMap;
@@ -39,37 +39,33 @@ const INTERVALS: RangeInclusive<u64> = 1..=3600;
 /// Keys that a request lists if it does not say how many.
 const KEYS_LIMIT: &[u8] = b"100";
 
-/// Names under which a node may be called. Other names in the header `Host` are rejected, because a page of another
-/// site can give its own name the address of the node (*DNS rebinding*).
-#[derive(Debug, Clone)]
-pub struct Hosts(Vec<String>);
+/// Paths that reveal no data. Load balancers and orchestrators request them under names that a node cannot know.
+const HEALTH_CHECKS: [&str; 4] = ["/health", "/healthz", "/livez", "/readyz"];
 
-impl Hosts {
-    /// `names`: besides `localhost`, all IP addresses and the announced address; `*` stands for all names.
-    pub fn new(names: Vec<String>) -> Hosts {
-        Hosts(names)
+/// Checks that a request is meant for this node, and was not sent by a page of another site. Such a page can give its
+/// own name the address of the node (*DNS rebinding*), so unknown names in the header `Host` are rejected.
+///
+/// # Errors
+/// The response.
+pub fn check_site(request: &Request, node: &Node) -> Result<(), Response> {
+    if HEALTH_CHECKS.contains(&request.path.as_str()) {
+        return Ok(());
     }
-
-    /// Checks that a request is meant for this node, and was not sent by a page of another site.
-    ///
-    /// # Errors
-    /// The response.
-    pub fn check(&self, request: &Request, own: &str) -> Result<(), Response> {
-        let host = request.headers.host.as_deref().unwrap_or("localhost");
-        let name = host_name(host);
-        let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-        let is_known = |known: &str| known == "*" || known.eq_ignore_ascii_case(name);
-        let mut known = self.0.iter().map(String::as_str).chain(["localhost", own]);
-        if !is_address && !known.any(is_known) {
-            let reason = format!("this node is not called '{name}': see --http-hosts");
-            return Err(problem(421, &reason));
-        }
-        let origin = request.headers.origin.as_deref();
-        let site = origin.map(|origin| origin.split_once("://").map_or("", |(_, site)| site));
-        match site.is_none_or(|site| site.eq_ignore_ascii_case(host)) {
-            true => Ok(()),
-            false => Err(problem(403, "pages of other sites may not send requests")),
-        }
+    let host = request.headers.host.as_deref().unwrap_or("localhost");
+    let name = host_name(host);
+    let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+    let is_known = |known: &str| known == "*" || known.eq_ignore_ascii_case(name);
+    let own = node.peers.as_ref().map(|peers| peers.own.address.host());
+    let listed = node.config.options.http_hosts.iter().map(String::as_str);
+    if !is_address && !listed.chain(["localhost"]).chain(own).any(is_known) {
+        let reason = format!("this node is not called '{name}': see --http-hosts");
+        return Err(problem(421, &reason));
+    }
+    let origin = request.headers.origin.as_deref();
+    let site = origin.map(|origin| origin.split_once("://").map_or("", |(_, site)| site));
+    match site.is_none_or(|site| site.eq_ignore_ascii_case(host)) {
+        true => Ok(()),
+        false => Err(problem(403, "pages of other sites may not send requests")),
     }
 }
 
@@ -83,7 +79,11 @@ fn host_name(host: &str) -> &str {
 ///
 /// # Errors
 /// The response, if it asks for nothing valid.
-pub fn route(request: &mut Request, node: &Node) -> Result<Action, Response> {
+pub fn route(
+    request: &mut Request,
+    node: &Node,
+    is_on_main_port: bool,
+) -> Result<Action, Response> {
     use Method::{Delete, Get, Head, Post, Put};
     let method = request.method;
     let allow = |methods: &[(Method, &str)]| allow(method, methods);
@@ -95,7 +95,8 @@ pub fn route(request: &mut Request, node: &Node) -> Result<Action, Response> {
     };
     match path.as_str() {
         "*" if method == Method::Options => Ok(Action::Respond(Response::new(204, "", ""))),
-        "/" if accepts_html(request) => allow(&get).map(|()| page::page()),
+        "/" if request.accepts_html() => allow(&get).map(|()| page::page()),
+        "/" if is_on_main_port => allow(&get).map(|()| state()),
         "/" | "/openapi.json" => {
             allow(&get)?;
             let response = Response::new(200, json::JSON, OPEN_API);
@@ -105,14 +106,7 @@ pub fn route(request: &mut Request, node: &Node) -> Result<Action, Response> {
             allow(&get)?;
             Ok(Action::Respond(status("ok")))
         }
-        "/readyz" => {
-            allow(&get)?;
-            let reason = node.unready_reason();
-            Ok(Action::Respond(reason.map_or_else(
-                || status("ok"),
-                |reason| problem(503, &reason),
-            )))
-        }
+        "/readyz" | "/health" => allow(&get).map(|()| Action::Respond(readiness(node))),
         "/metrics" => allow(&get).map(|()| metrics()),
         "/v1/cluster" => {
             allow(&get)?;
@@ -153,12 +147,6 @@ pub fn route(request: &mut Request, node: &Node) -> Result<Action, Response> {
     }
 }
 
-/// Whether a browser asks.
-fn accepts_html(request: &Request) -> bool {
-    let accept = request.headers.accept.as_deref();
-    accept.is_some_and(|accept| accept.contains("text/html"))
-}
-
 /// Checks the method of a request.
 fn allow(method: Method, methods: &[(Method, &str)]) -> Result<(), Response> {
     if methods.iter().any(|(allowed, _)| *allowed == method) {
@@ -170,6 +158,46 @@ fn allow(method: Method, methods: &[(Method, &str)]) -> Result<(), Response> {
         _ => problem(405, "this path has other methods"),
     };
     Err(response.with("Allow", names.join(", ")))
+}
+
+fn readiness(node: &Node) -> Response {
+    let reason = node.unready_reason();
+    reason.map_or_else(|| status("ok"), |reason| problem(503, &reason))
+}
+
+/// The state of the node and its cluster.
+fn state() -> Action {
+    let commands = vec![command(&["INFO", "SERVER", "NODES", "KEYSPACE"])];
+    Action::Report(commands, |replies| {
+        let Some(text) = replies.first().and_then(Value::text) else {
+            return json::failed(replies);
+        };
+        let fields: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.split_once(':'))
+            .collect();
+        let response = json::response(|reply| {
+            reply.map(fields.len());
+            write_fields(&fields, reply);
+        });
+        response.with("Vary", "Accept")
+    })
+}
+
+/// Writes names and values of INFO. A value with a list of `name=value` becomes an object.
+fn write_fields(fields: &[(&str, &str)], reply: &mut Reply<'_>) {
+    for (name, value) in fields {
+        reply.bulk(name.as_bytes());
+        let parts: Option<Vec<_>> = value.split(',').map(|part| part.split_once('=')).collect();
+        match (value.parse(), parts) {
+            (Ok(number), _) => reply.int(number),
+            (_, Some(parts)) => {
+                reply.map(parts.len());
+                write_fields(&parts, reply);
+            }
+            (_, None) => reply.bulk(value.as_bytes()),
+        }
+    }
 }
 
 fn status(text: &str) -> Response {

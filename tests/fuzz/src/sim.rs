@@ -8,7 +8,7 @@ use marline::reactor::Reactor;
 use marline::reactor::backend::{Backend, Raw};
 use marline::reactor::limits::ListenOptions;
 use marline::server;
-use marline::server::http::HttpFactory;
+use marline::server::entrance::Port;
 use simulation::net::{SimBackend, SimNet};
 
 /// Steps of one run. Some sessions would keep the network busy forever.
@@ -57,7 +57,7 @@ impl World {
             backlog: 16,
             keepalive_secs: 0,
         };
-        let factory = Box::new(HttpFactory::new(self.address, Vec::new()));
+        let factory = Box::new(Port::Http);
         let (_, address) = self
             .server
             .listen(&listen, factory)

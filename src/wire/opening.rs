@@ -1,0 +1,196 @@
+//! The first bytes of a connection: an optional header of a proxy, then HTTP or commands.
+//!
+//! ```text
+//!   PROXY TCP4 10.0.0.7 10.0.0.1 51324 9000      the client's address (HAProxy's PROXY protocol, version 1)
+//!   PROXY UNKNOWN                                the proxy's own address counts
+//!   GET /v1/greeting HTTP/1.1                    HTTP
+//!   GET /v1/greeting                             a command
+//! ```
+//!
+//! Only an incomplete line is held back, which no parser could have acted on.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use super::http::HEAD_BYTES_MAX;
+
+/// Longest header of a proxy, with its line end.
+const PROXY_BYTES_MAX: usize = 107;
+const PROXY: &[u8] = b"PROXY ";
+const METHODS: [&[u8]; 7] = [
+    b"GET ",
+    b"HEAD ",
+    b"POST ",
+    b"PUT ",
+    b"DELETE ",
+    b"OPTIONS ",
+    b"PATCH ",
+];
+/// The first bytes of a request target: a path, `*`, or a whole address.
+const TARGETS: [&[u8]; 4] = [b"/", b"*", b"http://", b"https://"];
+/// Telnet's escape byte, which begins an option that must be answered at once.
+const IAC: u8 = 0xff;
+
+/// What a connection begins with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Found {
+    /// More input is needed.
+    Incomplete,
+    /// The header of a proxy, with the address of its client if it names one. Another opening follows.
+    Proxy(Option<SocketAddr>),
+    /// A request of HTTP.
+    Http,
+    /// Anything else.
+    Other,
+}
+
+/// Finds what a connection begins with.
+#[derive(Debug)]
+pub struct Opening {
+    /// The input so far, without the header of a proxy.
+    pub bytes: Vec<u8>,
+    /// The input up to here contains no line end.
+    searched: usize,
+    accepts_proxy: bool,
+    accepts_http: bool,
+}
+
+impl Opening {
+    /// For a port that accepts the header of a proxy, HTTP among commands, or both.
+    pub fn new(accepts_proxy: bool, accepts_http: bool) -> Opening {
+        Opening {
+            bytes: Vec::new(),
+            searched: 0,
+            accepts_proxy,
+            accepts_http,
+        }
+    }
+
+    /// Examines [`bytes`](Self::bytes), and removes the header of a proxy from them.
+    pub fn find(&mut self) -> Found {
+        let input = &self.bytes[..];
+        let is_proxy = self.accepts_proxy && may_begin(input, PROXY);
+        if !(is_proxy || self.accepts_http && may_be_request(input)) {
+            return Found::Other;
+        }
+        let end = memchr::memchr2(b'\n', IAC, &input[self.searched..]);
+        let Some(length) = end.map(|at| self.searched + at + 1) else {
+            self.searched = input.len();
+            return match input.len() {
+                PROXY_BYTES_MAX.. if is_proxy => Found::Other,
+                // The parser of HTTP reports the limit.
+                HEAD_BYTES_MAX.. => Found::Http,
+                _ => Found::Incomplete,
+            };
+        };
+        let line = &input[..length];
+        if !is_proxy {
+            let version = line.trim_ascii_end().split(|&byte| byte == b' ').nth(2);
+            return match version.is_some_and(|version| version.starts_with(b"HTTP/")) {
+                true => Found::Http,
+                false => Found::Other,
+            };
+        }
+        let Some(client) = parse_proxy(line) else {
+            return Found::Other;
+        };
+        self.bytes.drain(..length);
+        (self.searched, self.accepts_proxy) = (0, false);
+        Found::Proxy(client)
+    }
+}
+
+/// Whether `input` begins with `prefix`, or may do so when more has arrived.
+fn may_begin(input: &[u8], prefix: &[u8]) -> bool {
+    input.iter().zip(prefix).all(|(a, b)| a == b)
+}
+
+fn may_be_request(input: &[u8]) -> bool {
+    let mut methods = METHODS.iter().filter(|method| may_begin(input, method));
+    methods.any(|method| {
+        let target = input.get(method.len()..).unwrap_or_default();
+        TARGETS.iter().any(|prefix| may_begin(target, prefix))
+    })
+}
+
+/// The client that a header names; the outer `None`: it is malformed.
+fn parse_proxy(line: &[u8]) -> Option<Option<SocketAddr>> {
+    let text = str::from_utf8(line).ok()?.strip_suffix("\r\n")?;
+    match text.split(' ').collect::<Vec<_>>()[..] {
+        _ if line.len() > PROXY_BYTES_MAX => None,
+        ["PROXY", "UNKNOWN", ..] => Some(None),
+        ["PROXY", "TCP4" | "TCP6", client, _, port, _] => Some(Some(SocketAddr::new(
+            client.parse().ok()?,
+            port.parse().ok()?,
+        ))),
+        _ => None,
+    }
+}
+
+/// The header that names a client, or none. The address that it has connected to is left unspecified.
+pub fn proxy_header(client: Option<SocketAddr>) -> String {
+    let Some(client) = client else {
+        return "PROXY UNKNOWN\r\n".to_owned();
+    };
+    let (ip, port) = (client.ip().to_canonical(), client.port());
+    match ip {
+        IpAddr::V4(_) => format!("PROXY TCP4 {ip} {} {port} 0\r\n", Ipv4Addr::UNSPECIFIED),
+        IpAddr::V6(_) => format!("PROXY TCP6 {ip} {} {port} 0\r\n", Ipv6Addr::UNSPECIFIED),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Everything that is found in an input that arrives in pieces of this length.
+    fn found(input: &[u8], piece: usize) -> Vec<Found> {
+        let (mut opening, mut all) = (Opening::new(true, true), Vec::new());
+        for part in input.chunks(piece) {
+            opening.bytes.extend_from_slice(part);
+            loop {
+                match opening.find() {
+                    Found::Incomplete => break,
+                    found @ Found::Proxy(_) => all.push(found),
+                    found => return [all, vec![found]].concat(),
+                }
+            }
+        }
+        all
+    }
+
+    #[test]
+    fn openings_are_found_in_pieces_of_any_size() {
+        use Found::{Http, Other, Proxy};
+        let client = "[fd00::7]:51324".parse().ok();
+        let header = proxy_header(client);
+        for (input, expected) in [
+            ("GET /a HTTP/1.1\r\n".to_owned(), vec![Http]),
+            ("OPTIONS * HTTP/1.0\n".to_owned(), vec![Http]),
+            ("GET /a\r\nGET /a HTTP/1.1\r\n".to_owned(), vec![Other]),
+            ("GET a".to_owned(), vec![Other]),
+            ("*".to_owned(), vec![Other]),
+            ("GET /a HTTP/1.1".to_owned(), vec![]),
+            ("PROXY TCP4 a b 1 2\r\n".to_owned(), vec![Other]),
+            (
+                format!("PROXY {}", "x".repeat(PROXY_BYTES_MAX)),
+                vec![Other],
+            ),
+            (
+                format!("{header}PUT /a HTTP/1.1\r\n"),
+                vec![Proxy(client), Http],
+            ),
+            (
+                format!("{header}\r\nPUT /a HTTP/1.1\r\n"),
+                vec![Proxy(client), Other],
+            ),
+            (
+                format!("{}{header}", proxy_header(None)),
+                vec![Proxy(None), Other],
+            ),
+        ] {
+            for piece in [1, 3, 1000] {
+                assert_eq!(found(input.as_bytes(), piece), expected, "{input:?}");
+            }
+        }
+    }
+}

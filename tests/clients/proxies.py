@@ -1,0 +1,104 @@
+"""Clients behind a balancer: nodes see their addresses and their current permissions.
+
+Remote clients have addresses of their own on the loopback device of a network namespace, which needs root.
+"""
+
+import os
+import socket
+import subprocess
+import sys
+
+from balancing import Balancer
+from harness import HERE, Skip, check, contains, equal, run, scenario
+from server import Connection, Server
+
+FIRST, SECOND, NODE = "192.0.2.1", "192.0.2.2", "192.0.2.9"
+
+
+def in_namespace(function):
+    """Runs a function of this module in a new network namespace."""
+    if subprocess.run(["unshare", "-n", "true"], capture_output=True).returncode != 0:
+        raise Skip("network namespaces need root")
+    addresses = "".join(f"ip address add {ip}/32 dev lo; " for ip in (FIRST, SECOND, NODE))
+    program = f"import proxies; proxies.{function.__name__}()"
+    line = f'ip link set lo up; {addresses} PYTHONPATH={HERE} exec "$0" -B -c "$1"'
+    run("unshare", "-n", "sh", "-ec", line, sys.executable, program)
+
+
+class Remote(Connection):
+    """A connection from this address."""
+
+    def __init__(self, source, port, host="127.0.0.1"):
+        self.socket = socket.create_connection((host, port), timeout=30, source_address=(source, 0))
+        self.buffer = b""
+
+
+def call(source, port, *command, host="127.0.0.1"):
+    with Remote(source, port, host) as client:
+        return str(client.call(*command))
+
+
+def status(source, port, *options):
+    url = f"http://127.0.0.1:{port}/v1/kv/k"
+    return int(run("curl", "-s", "-o", os.devnull, "-w", "%{http_code}", "--interface", source, *options, url))
+
+
+def check_balancer_beside_a_node():
+    with Server(options=["--auth-max-failures", "1"]) as node, Balancer([node]) as balancer:
+        port, local = balancer.port, "127.0.0.1"
+        for command in (["GET", "k"], ["MULTI"], ["PROXY", "UNKNOWN"]):
+            contains(call(FIRST, port, *command), "DENIED")
+        equal([status(FIRST, port), status(FIRST, port + 100), status(local, port + 100)], [403, 403, 404])
+        equal(call(local, port, "SET", "k", "v"), "OK")
+        with node.connect() as admin:
+            equal(admin.call("ACL", "SETUSER", "default", "resetpass", ">secret"), "OK")
+            # Each failure doubles the time to wait, so that it soon exceeds the time between two attempts.
+            check(any("too many" in call(FIRST, port, "AUTH", "wrong") for _ in range(20)), "no limit for AUTH")
+            check(any(status(FIRST, port + 100, "-u", ":wrong") == 429 for _ in range(20)), "no limit for HTTP")
+            for source in (SECOND, local):
+                with Remote(source, port) as client:
+                    equal(client.call("AUTH", "secret"), "OK")
+                    equal(client.call("GET", "k"), b"v")
+                    contains(client.call("CLIENT", "INFO").decode(), f" addr={source}:")
+            contains(node.log_text(), f"failed authentication user=default address={FIRST}:")
+            equal(admin.call("CONFIG", "SET", "maxclients-per-address", "1"), "OK")
+            contains(call(SECOND, port, "MULTI"), "per address")
+
+
+def check_trust_in_headers():
+    def seen(source, node, named):
+        with Remote(source, node.port, NODE) as client:
+            client.send(f"PROXY TCP4 {named} {NODE} 1 2\r\n".encode())
+            return client.call("CLIENT", "INFO").split()[1].decode().partition(":")[0]
+
+    with Server(host=NODE, options=["--insecure", "--trusted-proxies", FIRST]) as node:
+        equal(seen(FIRST, node, "192.0.2.77"), "addr=192.0.2.77")
+        equal(seen(FIRST, node, "127.0.0.1"), f"addr={FIRST}")
+        equal(seen(SECOND, node, "192.0.2.77"), f"addr={SECOND}")
+        contains(call(FIRST, node.port, "GET", "/", "HTTP/1.1", host=NODE), "does not speak HTTP")
+        run("curl", "-sS", f"{NODE}:{node.port}/healthz", fails=True)
+
+
+@scenario(only_marline=True)
+def remote_clients_of_a_balancer_are_not_local():
+    """An open node refuses them, and failed logins and connections are limited by their own addresses."""
+    in_namespace(check_balancer_beside_a_node)
+
+
+@scenario(only_marline=True)
+def only_trusted_proxies_name_their_clients():
+    """And no proxy names a local one. The main port of such a node answers no HTTP by default."""
+    in_namespace(check_trust_in_headers)
+
+
+@scenario(only_marline=True)
+def a_client_whose_login_cannot_be_repeated_is_disconnected(server):
+    """It must not continue as the default user."""
+    equal(server.call("ACL", "SETUSER", "app", "on", ">password", "~app:*", "+@all"), "OK")
+    equal(server.call("SET", "other", "hidden"), "OK")
+    with Balancer([server]) as balancer, balancer.connect() as client:
+        equal(client.call("AUTH", "app", "password"), "OK")
+        equal(server.call("ACL", "SETUSER", "app", "resetpass", ">changed"), "OK")
+        client.send(b"GET other\r\n")
+        client.shutdown_write()
+        equal(client.read_to_end(), b"")
