@@ -38,6 +38,10 @@ const JOBS_KEY: &str = "marline:jobs";
 const SILENCE: Duration = Duration::from_secs(10);
 /// Time between two searches for tasks of silent workers.
 const TAKEOVER_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two signs of life of a slot without a task.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// An id after those of all tasks.
+const NO_ENTRY: &str = "9223372036854775807-0";
 /// How long a request waits for a task or a result.
 const BLOCK_MS: &str = "1000";
 /// Jobs, results and messages are kept for this time after the last change, in seconds.
@@ -97,6 +101,8 @@ pub(super) struct Queue {
     patience: Duration,
     /// When tasks of silent workers were last searched.
     searched: Option<Instant>,
+    /// When the slot last reported that it waits for a task.
+    reported: Option<Instant>,
     /// A reply was lost: a task may belong to the consumer without its knowledge.
     is_uncertain: bool,
 }
@@ -113,6 +119,7 @@ impl Queue {
             stop: Arc::clone(stop),
             patience,
             searched: None,
+            reported: None,
             is_uncertain: false,
         })
     }
@@ -286,6 +293,19 @@ impl Queue {
                 return Ok(task);
             }
             self.searched = Some(Instant::now());
+        }
+        if self.reported.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL) {
+            // Unlike a wait for new entries, a read of pending ones creates the consumer and resets its idle time.
+            self.client.call(&[
+                "XREADGROUP",
+                "GROUP",
+                "workers",
+                consumer,
+                "STREAMS",
+                key,
+                NO_ENTRY,
+            ])?;
+            self.reported = Some(Instant::now());
         }
         let id = if self.is_uncertain { "0" } else { ">" };
         let mut words = vec!["XREADGROUP", "GROUP", "workers", consumer, "COUNT", "1"];

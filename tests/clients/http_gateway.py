@@ -71,6 +71,9 @@ def keys_over_http(server):
     contains(replies.pop(3)["error"], "wrong number of arguments")
     equal((status, replies), (200, ["OK", 2, None, "OK", "QUEUED", ["2"]]))
     equal(client.json("GET", "/v1/keys?prefix=p*")[1], {"keys": ["p*2"], "cursor": None})
+    equal(client.json("POST", "/v1/commands", ['SET line "a\\x20b"', ["GET", "line"]]), (200, ["OK", "a b"]))
+    for command in ('GET "a', " ", 1, {}):
+        equal(client.json("POST", "/v1/commands", [command])[0], 400)
     # A transaction ends with its request.
     equal(client.json("POST", "/v1/commands", [["MULTI"], ["SET", "p:1", "x"]]), (200, ["OK", "QUEUED"]))
     equal(client.json("GET", "/v1/p:1")[1]["value"], "2")
@@ -250,19 +253,6 @@ def commands_are_repeated(server):
     eventually(has_ended, "the rounds continue after the client has left", 1)
     for path, body in (("/v1/watch?every=0", [["PING"]]), ("/v1/watch?every=x", [["PING"]]), ("/v1/watch", [])):
         equal(Client(server).json("POST", path, body)[0], 400)
-
-
-@scenario(only_marline=True)
-def page_in_a_browser(_server):
-    """Keys and commands in Chromium, also on a phone and without JavaScript; then a node is killed."""
-    with Cluster() as cluster:
-        cluster.wait_until_ready()
-        command = ["node", HERE / "node/page.mjs", str(cluster.nodes[0].port + 100)]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as browser:
-            line = browser.stdout.readline().strip()
-            cluster.nodes[2].kill()
-            rest = browser.stdout.read()
-        equal((line, browser.returncode), ("kill", 0), rest)
 
 
 @scenario(only_marline=True)

@@ -1,4 +1,4 @@
-//! The page of a node for browsers: the state of the cluster, keys and commands.
+//! The page of a node for browsers: the state of the cluster, keys, a console, and jobs.
 //!
 //! It consists of the files in `page/`, asks no other host, and runs no script but its own. Without JavaScript it is a
 //! table. It gets everything by commands (`/v1/commands`), with the rights of the user.
@@ -12,28 +12,24 @@ use super::exchange::{Action, command};
 use super::json;
 
 const HTML: &str = "text/html; charset=utf-8";
+const SCRIPT: &str = "text/javascript";
 /// What the page may load and who may embed it.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 const INDEX: &str = include_str!("page/index.html");
 /// Path, media type and content.
-const FILES: [(&str, &str, &str); 4] = [
-    (
-        "/page/page.js",
-        "text/javascript",
-        include_str!("page/page.js"),
-    ),
+#[rustfmt::skip]
+const FILES: [(&str, &str, &str); 10] = [
+    ("/page/charts.js", SCRIPT, include_str!("page/charts.js")),
+    ("/page/common.js", SCRIPT, include_str!("page/common.js")),
+    ("/page/console.js", SCRIPT, include_str!("page/console.js")),
+    ("/page/editor.js", SCRIPT, include_str!("page/editor.js")),
+    ("/page/jobs.js", SCRIPT, include_str!("page/jobs.js")),
+    ("/page/keys.js", SCRIPT, include_str!("page/keys.js")),
+    ("/page/page.js", SCRIPT, include_str!("page/page.js")),
     ("/page/page.css", "text/css", include_str!("page/page.css")),
-    (
-        "/page/uplot.js",
-        "text/javascript",
-        include_str!("page/uplot.js"),
-    ),
-    (
-        "/page/uplot.css",
-        "text/css",
-        include_str!("page/uplot.css"),
-    ),
+    ("/page/uplot.js", SCRIPT, include_str!("page/uplot.js")),
+    ("/page/uplot.css", "text/css", include_str!("page/uplot.css")),
 ];
 
 /// A file of the page.

@@ -24,6 +24,7 @@ use crate::command::resolve;
 use crate::node::Node;
 use crate::wire::decode::Value;
 use crate::wire::http::{Method, Request, Response, parameter, percent_decoded, problem};
+use crate::wire::quote::split_command;
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedArgs;
 
@@ -285,9 +286,28 @@ pub(super) fn query(request: &Request, name: &str) -> Result<Option<Vec<u8>>, Re
     value.map_err(|rejection| problem(rejection.status, rejection.reason))
 }
 
+/// The words of a command: an array of values, or a line, which is split as on any connection.
+fn words(json: &RawValue) -> Result<Command, &'static str> {
+    const NOT_UNICODE: &str = "a string is not valid Unicode";
+    if !json.get().starts_with('"') {
+        let values: Vec<&RawValue> =
+            serde_json::from_str(json.get()).map_err(|_| "it must be an array or a line")?;
+        return values
+            .into_iter()
+            .map(|value| argument(value).ok_or(NOT_UNICODE))
+            .collect();
+    }
+    let (line, mut text, mut ranges) = (argument(json).ok_or(NOT_UNICODE)?, Vec::new(), Vec::new());
+    split_command(&line, &mut text, &mut ranges).map_err(|_| "it has unbalanced quotes")?;
+    Ok(ranges
+        .into_iter()
+        .map(|range| text[range].to_vec())
+        .collect())
+}
+
 fn commands(body: &[u8]) -> Result<Vec<Command>, Response> {
     let invalid = |at: usize, reason: &str| problem(400, &format!("command {at}: {reason}"));
-    let parsed: Result<Vec<Vec<&RawValue>>, _> = serde_json::from_slice(body);
+    let parsed: Result<Vec<&RawValue>, _> = serde_json::from_slice(body);
     let parsed = parsed.map_err(|error| {
         let reason = format!(
             "the body must be an array of commands, like [[\"SET\", \"a\", \"1\"]]: {error}"
@@ -295,9 +315,8 @@ fn commands(body: &[u8]) -> Result<Vec<Command>, Response> {
         problem(400, &reason)
     })?;
     let mut all = Vec::new();
-    for (at, words) in parsed.iter().enumerate() {
-        let command: Option<Command> = words.iter().copied().map(argument).collect();
-        let command = command.ok_or_else(|| invalid(at, "a string is not valid Unicode"))?;
+    for (at, json) in parsed.iter().enumerate() {
+        let command = words(json).map_err(|reason| invalid(at, reason))?;
         let mut args = OwnedArgs::default();
         command.iter().for_each(|word| args.push(word));
         if command.is_empty() || command.len() > ARGUMENTS_MAX {

@@ -1,0 +1,112 @@
+// Requests, formats and elements for all parts of the page. Text of users only ever becomes text nodes.
+
+export const SECOND = 1000;
+export const $ = id => document.getElementById(id);
+
+export function element(name, content, className) {
+  const made = document.createElement(name);
+  if (content !== undefined) made.append(...[content].flat());
+  if (className) made.className = className;
+  return made;
+}
+
+// A handler that shows its error in `place`.
+export const handler = (place, action) => async event => {
+  event?.preventDefault();
+  $(place).textContent = "";
+  try {
+    await action();
+  } catch (error) {
+    $(place).textContent = error.message;
+  }
+};
+
+// Cells are texts or elements.
+export function table(titles, rows) {
+  const line = (cells, kind) => element("tr", cells.map(cell => element(kind, cell)));
+  return element("table", rows.length ? [line(titles, "th"), ...rows.map(row => line(row, "td"))] : element("caption", "none"));
+}
+
+// Requests
+
+// Integers that a number cannot hold keep their digits.
+const exact = (_, value, context) =>
+  Number.isInteger(value) && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source) ? BigInt(context.source) : value;
+
+// The replies to commands: arrays of values, or lines. The server rejects changes unless they are allowed.
+export async function send(commands, database = 0) {
+  const select = database ? [["SELECT", database]] : [];
+  const body = JSON.stringify([...select, ...commands]);
+  const response = await fetch(`/v1/commands?readonly=${!$("unlock").checked}`, { method: "POST", body });
+  const replies = JSON.parse(await response.text(), exact);
+  if (!response.ok) throw new Error(replies.detail + (replies.detail.endsWith("read-only") ? ': select "allow changes" first' : ""));
+  if (database && replies[0].error) throw new Error(replies[0].error);
+  return replies.slice(select.length);
+}
+
+// The same, but an error reply is thrown.
+export async function run(commands, database = 0) {
+  const replies = await send(commands, database);
+  const failed = replies.find(reply => reply?.error);
+  if (failed) throw new Error(failed.error);
+  return replies;
+}
+
+// Continues a SCAN until it has found so many keys, or has examined 50,000. The cursor "0" is the end.
+export async function scan(cursor, options, wanted, database) {
+  let keys = [];
+  for (let round = 0; round < 250 && keys.length < wanted; round++) {
+    const [[next, found]] = await run([["SCAN", cursor, ...options, "COUNT", 200]], database);
+    [cursor, keys] = [next, keys.concat(found)];
+    if (cursor === "0") break;
+  }
+  return { cursor, keys };
+}
+
+// Values: a string, or {base64} if the bytes are not UTF-8.
+
+// A character for each byte.
+const binary = value => value.base64 === undefined
+  ? Array.from(new TextEncoder().encode(value), byte => String.fromCharCode(byte)).join("") : atob(value.base64);
+
+// Whether a text field returns the value unchanged, and shows all of it.
+export const isPlain = value => typeof value === "string" && !/[^\P{Cc}\n\t]/u.test(value);
+
+// The value with \xHH for unusual bytes, and \\ for a backslash.
+export const escaped = value => binary(value).replace(/[^ -[\]-~]/g, byte =>
+  byte === "\\" ? "\\\\" : `\\x${byte.charCodeAt(0).toString(16).padStart(2, "0")}`);
+
+export function unescaped(text) {
+  const bytes = binary(text).replace(/\\(\\|x[0-9a-fA-F]{2})?/g, (_, code) => {
+    if (!code) throw new Error("A backslash must begin \\\\ or \\xHH.");
+    return code === "\\" ? code : String.fromCharCode(parseInt(code.slice(1), 16));
+  });
+  try {
+    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(Uint8Array.from(bytes, byte => byte.charCodeAt(0)));
+  } catch {
+    return { base64: btoa(bytes) };
+  }
+}
+
+// A value or number for reading.
+export const label = value => isPlain(value) || !(typeof value === "string" || value?.base64) ? String(value) : escaped(value);
+
+// Formats
+
+const split = (text, separator) => [text.slice(0, text.indexOf(separator)), text.slice(text.indexOf(separator) + 1)];
+export const fields = text => Object.fromEntries(text.split(/\r?\n/).filter(line => line.includes(":")).map(line => split(line, ":")));
+export const parts = (text, separator = ",") => Object.fromEntries(text.split(separator).filter(Boolean).map(part => split(part, "=")));
+export const number = value => Number(value || 0).toLocaleString("en", { maximumFractionDigits: 1 });
+export const time = us => us >= 1e6 ? `${number(us / 1e6)} s` : us >= 1e3 ? `${number(us / 1e3)} ms` : `${number(us)} µs`;
+
+export function bytes(value) {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
+  let size = Number(value || 0), unit = 0;
+  while (size >= 1024 && unit < units.length - 1) { size /= 1024; unit++; }
+  return `${number(size)} ${units[unit]}`;
+}
+
+export function duration(seconds) {
+  const [unit, name] = [[86400, "days"], [3600, "h"], [60, "min"]].find(([unit]) => seconds >= 2 * unit) ?? [1, "s"];
+  return `${Math.max(0, Math.floor(seconds / unit))} ${name}`;
+}

@@ -1,0 +1,82 @@
+// The console. The server splits each line, so quotes mean what they mean on any connection.
+import { $, element, label, number, send, table } from "./common.js";
+import { database, selectDatabase } from "./keys.js";
+
+const ENTRIES = 50, ROWS = 1000;
+
+const history = [];
+let recalled = 0;
+// The lines since MULTI. A transaction ends with its request, so they are sent together with EXEC.
+let queued = null;
+
+// A reply as redis-cli shows it.
+function shown(value) {
+  const indented = (head, item) => head + shown(item).replaceAll("\n", `\n${" ".repeat(head.length)}`);
+  if (value === null) return "(nil)";
+  if (Array.isArray(value)) return value.map((item, at) => indented(`${at + 1}) `, item)).join("\n") || "(empty)";
+  if (typeof value !== "object" || value.base64) return label(typeof value === "string" ? value.replaceAll("\r\n", "\n") : value);
+  const entries = Object.entries(value);
+  if (entries.length === 1 && value.error) return `(error) ${value.error}`;
+  return entries.map(([name, item]) => indented(`${name}: `, item)).join("\n") || "(empty)";
+}
+
+// The first row has the names of the columns.
+function sqlTable([titles, ...rows]) {
+  const cells = rows.slice(0, ROWS).map(row => row.map(cell => cell === null ? element("span", "NULL", "faint") : shown(cell)));
+  const count = `${rows.length > ROWS ? `the first ${number(ROWS)} of ` : ""}${number(rows.length)} ${rows.length === 1 ? "row" : "rows"}`;
+  return element("div", [table(titles.map(label), cells), element("p", count, "faint")]);
+}
+
+const words = line => line.replace(/["']/g, "").trim().toUpperCase().split(/\s+/);
+
+// Follows a SELECT that has succeeded.
+async function follow(line, reply) {
+  const [name, index] = words(line);
+  if (name === "SELECT" && reply === "OK") await selectDatabase(Number(index));
+}
+
+async function answer(line) {
+  const [name] = words(line), lines = queued;
+  if (lines && name === "EXEC") {
+    queued = null;
+    const replies = await send(["MULTI", ...lines, line], database), results = replies.at(-1);
+    for (const [at, it] of lines.entries()) await follow(it, results?.[at]);
+    return replies.filter(reply => reply === results || reply.error).map(shown).join("\n");
+  }
+  if (name === (lines ? "DISCARD" : "MULTI")) {
+    queued = lines ? null : [];
+    return "OK";
+  }
+  if (lines) {
+    lines.push(line);
+    return "QUEUED";
+  }
+  if (name === "WATCH") throw new Error("WATCH needs a connection of its own: use marline cli.");
+  const [reply] = await send([line], database);
+  await follow(line, reply);
+  return ["SQL", "TABLE"].includes(name) && Array.isArray(reply?.[0]) ? sqlTable(reply) : shown(reply);
+}
+
+async function submit(event) {
+  event.preventDefault();
+  const line = $("command").value;
+  if (!line.trim()) return;
+  $("command").value = "";
+  recalled = history.push(line);
+  const entry = element("div", element("pre", `${database ? `[${database}]` : ""}> ${line}`, "faint"));
+  $("output").prepend(entry);
+  $("output").children[ENTRIES]?.remove();
+  const result = await answer(line).catch(error => error.message);
+  entry.append(typeof result === "string" ? element("pre", result) : result);
+}
+
+export function startConsole() {
+  $("console").onsubmit = submit;
+  $("command").onkeydown = event => {
+    const step = { ArrowUp: -1, ArrowDown: 1 }[event.key];
+    if (!step) return;
+    event.preventDefault();
+    recalled = Math.min(Math.max(recalled + step, 0), history.length);
+    $("command").value = history[recalled] ?? "";
+  };
+}

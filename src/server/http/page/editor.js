@@ -1,0 +1,210 @@
+// One key: its elements page by page, forms that change them, its TTL, and the consumer groups of a stream.
+import { $, bytes, duration, element, escaped, handler, isPlain, label, number, run, send, table, unescaped } from "./common.js";
+
+const PAGE = 100, CELL_CHARS = 300, STRING_BYTES = 256 << 10;
+// Sets or removes an element of a list, unless another one has taken its place. ARGV: index, old value, new value.
+const CHANGE_ELEMENT = `if redis.call('LINDEX', KEYS[1], ARGV[1]) ~= ARGV[2] then return {err = 'The list has changed: reload it.'} end
+redis.call('LSET', KEYS[1], ARGV[1], ARGV[3])
+if ARGV[4] then redis.call('LREM', KEYS[1], 1, ARGV[3]) end`;
+
+const pairs = items => items.flatMap((item, at) => at % 2 ? [] : [[item, items[at + 1]]]);
+const scanned = (name, rows) => ({
+  first: "0",
+  read: (key, cursor) => [name, key, cursor, "COUNT", PAGE],
+  page: ([cursor, items]) => ({ rows: rows(items), next: cursor === "0" ? null : cursor }),
+});
+
+// For each type: the columns of a row, the inputs of a new one, and its commands. `page` turns the reply to `read`
+// into rows and the position of the next page. Without `change`, `add` and `remove` replace a row.
+const TYPES = {
+  string: { length: "STRLEN", inputs: ["value"], add: (key, [value]) => ["SET", key, value, "KEEPTTL"] },
+  hash: {
+    length: "HLEN", columns: ["field", "value"], inputs: ["field", "value"], ...scanned("HSCAN", pairs),
+    add: (key, row) => ["HSET", key, ...row],
+    remove: (key, [field]) => ["HDEL", key, field],
+  },
+  list: {
+    length: "LLEN", columns: ["index", "element"], inputs: ["element"], first: 0,
+    read: (key, from) => ["LRANGE", key, from, from + PAGE],
+    page: (items, from) => ({ rows: items.slice(0, PAGE).map((item, at) => [from + at, item]), next: items.length > PAGE ? from + PAGE : null }),
+    add: (key, [value]) => ["RPUSH", key, value],
+    change: (key, row, [value]) => ["EVAL", CHANGE_ELEMENT, 1, key, ...row, value],
+    remove: (key, row) => ["EVAL", CHANGE_ELEMENT, 1, key, ...row, `removed ${crypto.getRandomValues(new Uint32Array(4))}`, "remove"],
+  },
+  set: {
+    length: "SCARD", columns: ["member"], inputs: ["member"], ...scanned("SSCAN", items => items.map(item => [item])),
+    add: (key, [member]) => ["SADD", key, member],
+    remove: (key, [member]) => ["SREM", key, member],
+  },
+  zset: {
+    length: "ZCARD", columns: ["member", "score"], inputs: ["member", "score"], first: 0,
+    read: (key, from) => ["ZRANGE", key, from, from + PAGE, "WITHSCORES"],
+    page: (rows, from) => ({ rows: rows.slice(0, PAGE).map(([member, score]) => [member, String(score)]), next: rows.length > PAGE ? from + PAGE : null }),
+    add: (key, [member, score]) => ["ZADD", key, score, member],
+    remove: (key, [member]) => ["ZREM", key, member],
+  },
+  stream: {
+    length: "XLEN", columns: ["id", "fields"], inputs: ["field", "value"], first: "+", isAppendOnly: true,
+    read: (key, from) => ["XREVRANGE", key, from, "-", "COUNT", PAGE + 1],
+    page: entries => ({
+      rows: entries.slice(0, PAGE).map(([id, items]) => [id, pairs(items).map(pair => pair.map(label).join(": ")).join("\n")]),
+      next: entries[PAGE]?.[0] ?? null,
+    }),
+    add: (key, row) => ["XADD", key, "*", ...row],
+    remove: (key, [id]) => ["XDEL", key, id],
+  },
+};
+
+// The key that is shown: {key, database, onChange, positions}. The positions are those of the pages up to this one.
+let current = null;
+
+function button(text, action, className) {
+  const made = element("button", text, className);
+  made.type = "button";
+  made.onclick = handler("key-error", action);
+  return made;
+}
+
+// A form with a field for each name. Values that a text field would damage are edited with escapes.
+function form(names, values, submitText, submit) {
+  const escapes = Object.assign(element("input"), { type: "checkbox", checked: !values.every(isPlain) });
+  const inputs = names.map((name, at) => {
+    const value = values[at] ?? "", text = escapes.checked ? escaped(value) : value;
+    return Object.assign(element("textarea"), { value: text, placeholder: name, ariaLabel: name, spellcheck: false, rows: /\n|.{60}/.test(text) ? 6 : 1 });
+  });
+  let isEscaped = escapes.checked;
+  const read = () => inputs.map(input => isEscaped ? unescaped(input.value) : input.value);
+  escapes.onchange = handler("key-error", () => {
+    escapes.checked = isEscaped;
+    const entered = read();
+    if (!entered.every(isPlain) && isEscaped) throw new Error("The value has bytes that need escapes.");
+    escapes.checked = isEscaped = !isEscaped;
+    inputs.forEach((input, at) => { input.value = isEscaped ? escaped(entered[at]) : entered[at]; });
+  });
+  const made = element("form", [...inputs, element("button", submitText, "change"), element("label", [escapes, " escapes (\\xHH)"])]);
+  made.onsubmit = handler("key-error", () => submit(read()));
+  return made;
+}
+
+// Runs commands one after the other, up to the first error, and shows the result.
+async function change(view, ...commands) {
+  for (const command of commands) await run([command], view.database);
+  await Promise.all([show(view), view.onChange(view.key)]);
+}
+
+function pager(view, next) {
+  const turn = positions => () => show({ ...view, positions });
+  return element("p", [
+    ...view.positions.length ? [button("Previous page", turn(view.positions.slice(0, -1)))] : [],
+    ...next === null ? [] : [button("Next page", turn([...view.positions, next]))],
+  ], "buttons");
+}
+
+async function stringParts(view, length) {
+  const from = view.positions.at(-1) ?? 0, to = from + STRING_BYTES;
+  if (length <= STRING_BYTES) {
+    const [value] = await run([["GET", view.key]], view.database);
+    return [form(["value"], [value ?? ""], "Save", row => change(view, TYPES.string.add(view.key, row)))];
+  }
+  const [part] = await run([["GETRANGE", view.key, from, to - 1]], view.database);
+  const note = `Bytes ${number(from)} to ${number(Math.min(to, length))}. Strings of more than ${bytes(STRING_BYTES)} are read-only here.`;
+  return [element("p", note, "faint"), element("pre", label(part)), pager(view, to < length ? to : null)];
+}
+
+async function collectionParts(view, type) {
+  const { key } = view, from = view.positions.at(-1) ?? type.first;
+  const { rows, next } = type.page((await run([type.read(key, from)], view.database))[0], from);
+  const place = element("div", form(type.inputs, [], "Add", row => change(view, type.add(key, row))));
+  const save = (old, row) => {
+    if (type.change) return change(view, type.change(key, old, row));
+    const isRenamed = JSON.stringify(old[0]) !== JSON.stringify(row[0]);
+    return change(view, type.add(key, row), ...isRenamed ? [type.remove(key, old)] : []);
+  };
+  const edit = old => {
+    place.replaceChildren(form(type.inputs, old.slice(-type.inputs.length), "Save", row => save(old, row)));
+    showLock();
+    place.querySelector("textarea").focus();
+  };
+  const cell = value => label(value).length > CELL_CHARS ? `${label(value).slice(0, CELL_CHARS)}…` : label(value);
+  const actions = row => element("span", [
+    ...type.isAppendOnly ? [] : [button("Edit", () => edit(row))],
+    button("Remove", () => change(view, type.remove(key, row)), "change"),
+  ], "actions");
+  return [element("div", table([...type.columns, ""], rows.map(row => [...row.map(cell), actions(row)])), "rows"), pager(view, next), place];
+}
+
+async function groupParts({ key, database }) {
+  const [groups] = await run([["XINFO", "GROUPS", key]], database);
+  const consumers = await run(groups.map(group => ["XINFO", "CONSUMERS", key, group.name]), database);
+  const names = list => list.map(it => `${label(it.name)}: ${it.pending} pending, idle ${duration(it.idle / 1000)}`).join("\n");
+  const rows = groups.map((it, at) => [label(it.name), it.lag === null ? "unknown" : number(it.lag), number(it.pending), it["last-delivered-id"], names(consumers[at])]);
+  return [element("h3", "Consumer groups"), element("div", table(["group", "lag", "pending", "last delivered", "consumers"], rows), "rows")];
+}
+
+function keyActions(view, ttl) {
+  const { key } = view;
+  const seconds = Object.assign(element("input"), { value: ttl > 0 ? ttl : "", placeholder: "TTL in seconds", ariaLabel: "TTL in seconds", pattern: "[1-9][0-9]*" });
+  const rename = () => {
+    $("editor").replaceChildren(element("h3", `Rename ${label(key)}`), form(["key"], [key], "Rename", async ([name]) => {
+      if (!(await run([["RENAMENX", key, name]], view.database))[0]) throw new Error("A key with this name exists.");
+      await Promise.all([change({ ...view, key: name }), view.onChange(key)]);
+    }));
+  };
+  const made = element("form", [
+    seconds, element("button", "Set TTL", "change"), button("Rename", rename, "change"),
+    button("Delete", () => confirm(`Delete ${label(key)}?`) && change(view, ["DEL", key]), "change"), button("Reload", () => change(view)),
+  ]);
+  made.onsubmit = handler("key-error", () => change(view, seconds.value ? ["EXPIRE", key, seconds.value] : ["PERSIST", key]));
+  return made;
+}
+
+async function show(view) {
+  current = view;
+  const { key, database } = view, parts = [element("h3", label(key))];
+  const [name, ttl] = await run([["TYPE", key], ["TTL", key]], database), type = TYPES[name];
+  if (type) {
+    const [length, size] = await send([[type.length, key], ["MEMORY", "USAGE", key, "SAMPLES", 0]], database);
+    if (length.error) throw new Error(length.error);
+    const facts = [name, `length ${number(length)}`, size > 0 && `${bytes(size)} in memory`, ttl > 0 ? `expires in ${duration(ttl)}` : "no expiry"];
+    parts.push(element("p", facts.filter(Boolean).join(" · "), "faint"), keyActions(view, ttl));
+    parts.push(...name === "string" ? await stringParts(view, length) : await collectionParts(view, type));
+    if (name === "stream") parts.push(...await groupParts(view));
+  } else {
+    parts.push(element("p", "The key does not exist.", "faint"));
+  }
+  // Another key was opened meanwhile.
+  if (current !== view) return;
+  $("editor").replaceChildren(...parts);
+  showLock();
+}
+
+// `onChange` gets each key that the editor has changed.
+export function openKey(key, database, onChange) {
+  $("key-error").textContent = "";
+  return show({ key, database, onChange, positions: [] });
+}
+
+export function newKey(database, onChange) {
+  const choice = element("select", Object.keys(TYPES).map(name => new Option(name))), place = element("div");
+  choice.ariaLabel = "type of the new key";
+  choice.onchange = () => {
+    const type = TYPES[choice.value];
+    place.replaceChildren(form(["key", ...type.inputs], [], "Create", async ([key, ...row]) => {
+      if ((await run([["EXISTS", key]], database))[0]) throw new Error("A key with this name exists.");
+      await change({ key, database, onChange, positions: [] }, type.add(key, row));
+    }));
+    showLock();
+  };
+  current = null;
+  $("editor").replaceChildren(element("h3", "New key"), element("p", choice), place);
+  choice.onchange();
+}
+
+export function closeKey() {
+  current = null;
+  $("editor").replaceChildren(element("p", "Select a key.", "faint"));
+}
+
+export function showLock() {
+  document.querySelectorAll(".change").forEach(button => { button.disabled = !$("unlock").checked; });
+}
