@@ -26,11 +26,23 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} is {{ $value }} entries behind in shard {{ $labels.shard }}."
       - alert: MarlineSlowDisk
-        expr: marline_log_write_seconds > 0.5
+        expr: histogram_quantile(0.99, rate(marline_sync_seconds_bucket[5m])) > 0.5
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Writes to the log of {{ $labels.instance }} take {{ $value | humanizeDuration }}."
+          summary: "Syncs of the log of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99)."
+      - alert: MarlineSlowCommits
+        expr: histogram_quantile(0.99, rate(marline_commit_seconds_bucket[5m])) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Commits of {{ $labels.instance }} take {{ $value | humanizeDuration }} (p99): look at the disks of all replicas, and the network."
+      - alert: MarlineHighLatency
+        expr: histogram_quantile(0.99, rate(marline_request_seconds_bucket[5m])) > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients of {{ $labels.instance }} wait {{ $value | humanizeDuration }} for a reply (p99)."
       - alert: MarlineManyElections
         expr: max by (shard) (changes(marline_replica_term[10m])) > 5
         labels: {severity: warning}

@@ -17,6 +17,8 @@ use std::collections::VecDeque;
 use crate::reactor::timer::Nanos;
 use crate::shard::ProposedEntries;
 
+use super::histogram::Histogram;
+
 /// Shortest sync for which a batch is delayed: timers of the kernel are no more precise than a millisecond.
 const SLOW_SYNC_NANOS: Nanos = 2_000_000;
 /// Number of batches that are not delayed after one for which few commands arrived.
@@ -52,6 +54,8 @@ pub struct Batch<T> {
     entries: Vec<(usize, ProposedEntries)>,
     /// Whether some of its entries are committed.
     is_partial: bool,
+    /// When its entries were proposed.
+    proposed_at: Nanos,
 }
 
 #[derive(Default)]
@@ -72,6 +76,8 @@ struct Delay {
 /// The batches of all shards. Shards are named by their index in the keyspace.
 #[derive(Default)]
 pub struct Batches<T> {
+    /// The time from the proposal of each batch to its commit.
+    pub commits: Histogram,
     is_split: bool,
     lanes: Vec<Lane<T>>,
     /// Number of commands in open batches.
@@ -159,14 +165,21 @@ impl<T: Default> Batches<T> {
     }
 
     /// The open batch of a shard waits for these entries from now on.
-    pub(super) fn propose(&mut self, shard: usize, entries: Vec<(usize, ProposedEntries)>) {
+    pub(super) fn propose(
+        &mut self,
+        now: Nanos,
+        shard: usize,
+        entries: Vec<(usize, ProposedEntries)>,
+    ) {
         let (lane, batch) = (self.lane(shard), self.take_open(shard));
         self.proposed += 1;
         self.proposed_commands += batch.commands;
         self.acking += usize::from(batch.acks_on_leader);
-        self.lanes[lane]
-            .proposed
-            .push_back(Batch { entries, ..batch });
+        self.lanes[lane].proposed.push_back(Batch {
+            entries,
+            proposed_at: now,
+            ..batch
+        });
     }
 
     fn pop(&mut self, lane: usize) -> Option<T> {
@@ -182,6 +195,7 @@ impl<T: Default> Batches<T> {
     /// a log, so an entry that is not in the log up to here never will be.
     pub(super) fn on_applied(
         &mut self,
+        now: Nanos,
         shard: usize,
         (term, index): (u64, u64),
         mut end: impl FnMut(T, Outcome),
@@ -200,6 +214,7 @@ impl<T: Default> Batches<T> {
                 if !batch.entries.is_empty() {
                     return;
                 }
+                self.commits.add(now.saturating_sub(batch.proposed_at), 1);
                 Outcome::Committed
             } else if batch.is_partial {
                 Outcome::Unknown
@@ -329,6 +344,7 @@ mod tests {
             batches.add(0, true, 1, 10).unwrap().held = held;
             batches.propose(
                 0,
+                0,
                 vec![(
                     0,
                     ProposedEntries {
@@ -344,7 +360,7 @@ mod tests {
 
     fn apply(batches: &mut Batches<u8>, term: u64, index: u64) -> Vec<(u8, Outcome)> {
         let mut ended = Vec::new();
-        batches.on_applied(0, (term, index), |held, outcome| {
+        batches.on_applied(0, 0, (term, index), |held, outcome| {
             ended.push((held, outcome))
         });
         ended

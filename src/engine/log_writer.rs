@@ -39,6 +39,7 @@ use crate::reactor::timer::Nanos;
 use crate::shard::section::RecordData;
 use crate::testing::failpoint::{self, Point};
 
+use super::histogram::Histogram;
 use super::{Engine, Event, Thread};
 use segments::Segments;
 use space::Space;
@@ -98,6 +99,8 @@ pub struct LogStats {
     pub last_ns: Nanos,
     /// Duration of the longest one.
     pub max_ns: Nanos,
+    /// Durations of syncs, each with its write unless it ran in the background.
+    pub syncs: Histogram,
     /// Bytes written since snapshots were last queued because of the length of the log.
     pub bytes_since_snapshot: u64,
 }
@@ -461,7 +464,7 @@ impl<T: Default + 'static> Engine<T> {
     }
 
     fn on_background_sync(&mut self, synced: io::Result<Synced>, started: Nanos) {
-        self.record_disk_time(started);
+        self.record_disk_time(started, true);
         let Some(log) = &mut self.log.log else { return };
         match synced {
             Ok(synced) => {
@@ -479,8 +482,9 @@ impl<T: Default + 'static> Engine<T> {
         }
     }
 
-    fn record_disk_time(&mut self, started: Nanos) {
+    fn record_disk_time(&mut self, started: Nanos, is_sync: bool) {
         let took = self.clock.now.saturating_sub(started);
+        self.log.stats.syncs.add(took, u32::from(is_sync));
         self.log.stats.last_ns = took;
         self.log.stats.max_ns = self.log.stats.max_ns.max(took);
         if took >= 1_000_000 {
@@ -513,7 +517,7 @@ impl<T: Default + 'static> Engine<T> {
 
     fn on_written(&mut self, written: Written, started: Nanos) {
         failpoint::reach(Point::WriteResultReceived);
-        self.record_disk_time(started);
+        self.record_disk_time(started, written.is_synced);
         let writer = &mut self.log;
         let Some(log) = &mut writer.log else { return };
         log.wal = Some(written.wal);

@@ -27,6 +27,7 @@
 pub mod batches;
 mod clock;
 pub mod eviction;
+pub mod histogram;
 pub mod interpreter;
 pub mod keyspace;
 pub mod log_writer;
@@ -481,7 +482,7 @@ impl<T: Default + 'static> Engine<T> {
             match of_lane.iter().map(propose).collect() {
                 Some(entries) => {
                     failpoint::reach(Point::BatchProposed);
-                    self.batches.propose(of_lane[0], entries);
+                    self.batches.propose(self.clock.now, of_lane[0], entries);
                 }
                 // Raft accepts nothing while the leadership is being transferred.
                 None => self.discard_open(of_lane[0], Outcome::NotLeader),
@@ -580,7 +581,7 @@ impl<T: Default + 'static> Engine<T> {
             failpoint::reach(Point::EntryCommitted);
             self.keyspace.apply_entry(index, &mut self.changes);
             let end = |held, outcome| self.events.push_back(Event::Finished(held, outcome));
-            self.batches.on_applied(index, at, end);
+            self.batches.on_applied(self.clock.now, index, at, end);
         }
         failpoint::reach(Point::ShardApplied);
         self.keyspace.finish_apply(index);

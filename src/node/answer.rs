@@ -151,6 +151,8 @@ fn on_answered(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, count: u3
     };
     let pending = &mut client.pending;
     pending.count -= count;
+    let latencies = &mut node.metrics.stats.latencies;
+    pending.arrivals.answer(count, net.clock(), latencies);
     if pending.count == 0 {
         // What the leader alone has acknowledged may not be committed yet.
         (pending.bytes, pending.has_writes) = (0, client.modes.ack_on_leader);

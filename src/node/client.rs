@@ -18,6 +18,7 @@ use crate::reactor::timer::Nanos;
 use crate::testing::buggify::{self, Size};
 use crate::wire::reply::ReplyFormat;
 
+use super::arrivals::Arrivals;
 use super::login::Login;
 use super::peers::PeerIdentity;
 use super::peers::request::PendingReply;
@@ -139,6 +140,8 @@ pub struct PendingReplies {
 
     /// Expected length of the reply to a forwarded read, according to the last ones.
     pub forwarded_reply_bytes: Option<usize>,
+    /// When their requests arrived.
+    pub arrivals: Arrivals,
     /// Their order.
     pub queue: ReplyQueue,
     /// The reply to a WAIT in a cluster, which CLIENT UNBLOCK can send earlier.

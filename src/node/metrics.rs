@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::command::id::CommandId;
 use crate::command::rows::ROWS;
+use crate::engine::histogram::{BUCKETS, Histogram, bucket};
 use crate::reactor::stats::Stats as ReactorStats;
 use crate::reactor::timer::Nanos;
 
@@ -15,8 +16,6 @@ use super::latency::LatencyEvents;
 use super::overview::History;
 use super::slowlog::SlowLog;
 
-/// Buckets of a histogram: bucket `n` counts calls of less than `2^n` microseconds.
-pub const BUCKETS: usize = 32;
 /// Error codes that are counted individually.
 const ERROR_CODES_MAX: usize = 128;
 
@@ -43,6 +42,8 @@ pub struct Stats {
     pub commands: u64,
     /// Commands of clients that another node executed.
     pub forwarded: u64,
+    /// The time from the arrival of requests to their replies.
+    pub latencies: Histogram,
     /// Accepted connections.
     pub connections: u64,
     /// Connections that were rejected because of `maxclients`.
@@ -73,17 +74,6 @@ impl Stats {
         used.map(|(spec, stats)| (spec.name, stats))
     }
 
-    /// Calls of all commands by duration; see [`BUCKETS`].
-    pub fn histogram(&self) -> [u64; BUCKETS] {
-        let mut all = [0; BUCKETS];
-        for stats in &self.by_command {
-            for (sum, count) in all.iter_mut().zip(stats.histogram) {
-                *sum += count;
-            }
-        }
-        all
-    }
-
     /// Counts an error reply by its code, the first word of `text`.
     pub fn count_error(&mut self, text: &[u8]) {
         let code = text.split(|&byte| byte == b' ').next().unwrap_or_default();
@@ -98,9 +88,7 @@ impl Stats {
         let stats = self.of(command);
         stats.calls += count;
         stats.nanos += nanos;
-        let micros = nanos / count.max(1) / 1_000;
-        let bucket = (64 - micros.leading_zeros()) as usize;
-        stats.histogram[bucket.min(BUCKETS - 1)] += count;
+        stats.histogram[bucket(nanos / count.max(1))] += count;
         self.commands += if is_own { count } else { 0 };
     }
 }

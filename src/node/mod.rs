@@ -19,6 +19,7 @@
 //! soon.
 
 pub mod answer;
+pub mod arrivals;
 pub mod blocked;
 pub mod client;
 pub mod client_memory;

@@ -21,7 +21,7 @@ pub struct Sample {
     pub unix_s: u64,
     /// Commands per second.
     pub commands: u64,
-    /// Microseconds that the median command took, 99 % and 99.9 % of them: upper bounds, powers of two.
+    /// p50, p99 and p99.9 of the latency of requests, in microseconds: upper bounds, powers of two.
     pub took_us: [u64; 3],
     /// Memory of keys and values, in bytes.
     pub memory: usize,
@@ -55,7 +55,7 @@ impl fmt::Display for Sample {
 pub struct History {
     /// Oldest first.
     pub samples: VecDeque<Sample>,
-    /// Calls by duration at the last sample.
+    /// Requests by latency at the last sample.
     histogram: Vec<u64>,
 }
 
@@ -65,7 +65,7 @@ impl History {
         self.samples.back().copied().unwrap_or_default()
     }
 
-    /// Adds a sample. `histogram`: calls of all commands by duration.
+    /// Adds a sample. `histogram`: all requests by latency.
     fn add(&mut self, sample: Sample, histogram: &[u64]) {
         let before = std::mem::replace(&mut self.histogram, histogram.to_vec());
         // After CONFIG RESETSTAT the counters are lower.
@@ -112,7 +112,7 @@ impl Node {
             clients: self.clients.len(),
             lag,
         };
-        let histogram = self.metrics.stats.histogram();
+        let histogram = self.metrics.stats.latencies.buckets;
         self.metrics.history.add(sample, &histogram);
     }
 

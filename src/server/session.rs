@@ -26,6 +26,7 @@ use crate::cluster::links::INBOUND_TIMEOUT;
 use crate::cluster::{self, handshake};
 use crate::exec::admit::SLICE_NANOS;
 use crate::exec::blocking;
+use crate::node::arrivals::{Stop, Stopwatch};
 use crate::node::blocked::Location;
 use crate::node::client::{Client, ClientAddress};
 use crate::node::context::{Context, DelayedReply, Flow, Until, Wait};
@@ -129,6 +130,7 @@ pub struct Session {
     /// Whether only the end of the connection ends the wait.
     waits_forever: bool,
     interjection: Option<Interjection>,
+    stopwatch: Stopwatch,
     /// Why only another node may use this connection, if so: the error of a client.
     nodes_only: Option<&'static str>,
 }
@@ -192,6 +194,12 @@ impl Session {
         }
         ctx.end_run();
         drop(ctx);
+        let stop = match self.phase {
+            Phase::Held => Stop::Held,
+            Phase::Draining => Stop::Draining,
+            _ => Stop::Other,
+        };
+        self.stopwatch.record(cx, stop, used < input.len());
         output::send(&mut cx.app.clients, &mut cx.net, conn, &mut out, Vec::new());
         cx.app.scratch.replies = Scratch::reuse(out);
         self.check_congestion(cx.net.is_congested());
@@ -285,7 +293,9 @@ impl Session {
                 ctx.node.waiting.paused.push(ctx.conn);
             }
         }
-        !matches!(flow, Flow::Drain | Flow::Locked | Flow::Paused)
+        let is_done = !matches!(flow, Flow::Drain | Flow::Locked | Flow::Paused);
+        self.stopwatch.finished += u32::from(is_done && !matches!(flow, Flow::Wait(_)));
+        is_done
     }
 
     /// Answers a request that violates the protocol. Returns how many bytes of `input` are used.
@@ -670,6 +680,7 @@ impl SessionFactory {
             timer: None,
             waits_forever: false,
             interjection: None,
+            stopwatch: Stopwatch::default(),
             nodes_only,
         })
     }

@@ -37,7 +37,7 @@ enum Shown {
 use Shown::{Always, ByName, InAll};
 
 /// Sections by name.
-const SECTIONS: [(&str, Shown, Section); 16] = [
+const SECTIONS: [(&str, Shown, Section); 17] = [
     ("Server", Always, server),
     ("Clients", Always, clients),
     ("Memory", Always, memory),
@@ -47,6 +47,7 @@ const SECTIONS: [(&str, Shown, Section); 16] = [
     ("CPU", Always, cpu),
     ("Modules", Always, |_, _| {}),
     ("Commandstats", InAll, command_stats),
+    ("Latency", InAll, latency),
     ("Errorstats", Always, error_stats),
     ("Cluster", Always, cluster),
     ("Keyspace", Always, keyspace),
@@ -404,6 +405,14 @@ fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
             ),
         );
     }
+}
+
+/// Histograms of what clients wait for.
+fn latency(it: &Observer<'_, '_>, out: &mut InfoWriter) {
+    let engine = &it.node.engine;
+    out.add("marline_request_latency", it.node.metrics.stats.latencies);
+    out.add("marline_commit_latency", engine.batches.commits);
+    out.add("marline_sync_latency", engine.log.stats.syncs);
 }
 
 /// The load of this node in each second of the last 15 minutes.

@@ -91,6 +91,16 @@ const BOUNDS_US: [i64; 12] = [
     1 << 22,
 ];
 
+/// The histograms of INFO: the field, the metric and its description.
+#[rustfmt::skip]
+const LATENCIES: [(&str, &str, &str); 3] = [
+    ("marline_request_latency", "marline_request_seconds", "Time from the arrival of a request to its reply, with disk and replication."),
+    ("marline_commit_latency", "marline_commit_seconds", "Time from the proposal of a batch of writes to its commit."),
+    ("marline_sync_latency", "marline_sync_seconds", "Time of a sync of the log."),
+];
+/// The upper bounds of their buckets are these powers of two, in microseconds: from 16 µs to 17 s.
+const LATENCY_POWERS: std::ops::RangeInclusive<u32> = 4..=24;
+
 type Labels = Vec<(&'static str, String)>;
 
 /// A value, or the calls by duration.
@@ -150,6 +160,30 @@ impl Metrics {
             );
         }
         self.add_databases(fields);
+        self.add_latencies(fields);
+    }
+
+    fn add_latencies(&mut self, fields: &BTreeMap<&str, &str>) {
+        for (field, name, help) in LATENCIES {
+            let Some(text) = fields.get(field) else {
+                continue;
+            };
+            let bounds = LATENCY_POWERS.map(|power| f64::from(1_u32 << power));
+            let mut buckets: Vec<(f64, u64)> = bounds
+                .chain([f64::INFINITY])
+                .map(|us| (us / 1e6, 0))
+                .collect();
+            let counts = text
+                .split(',')
+                .filter_map(|part| part.strip_prefix("below_")?.split_once('='));
+            for (bound, count) in counts {
+                let bound = bound.parse().unwrap_or(f64::INFINITY) / 1e6;
+                let at = buckets.partition_point(|(limit, _)| *limit < bound);
+                buckets[at].1 += count.parse().unwrap_or(0);
+            }
+            let sample = Sample::Histogram(part(text, ',', "usec") * 1e-6, buckets);
+            self.add((name, MetricType::Histogram, help), Labels::new(), sample);
+        }
     }
 
     /// Adds the number of keys in each database. Database 0 is always among them.
@@ -226,7 +260,7 @@ impl Metrics {
             }
             all.push((f64::INFINITY, count_up_to(i64::MAX) - counted));
             let sample = Sample::Histogram(part(text, ',', "usec") * 1e-6, all);
-            let help = "Calls of a command by duration.";
+            let help = "Time that the node has executed a command, without waiting.";
             let labels = vec![("cmd", command.to_owned())];
             self.add(
                 ("marline_command_seconds", MetricType::Histogram, help),
