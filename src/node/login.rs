@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ring::digest::{SHA256, digest};
+
 use crate::access::selector::Denial;
 use crate::access::token::Token;
 use crate::access::user::User;
@@ -59,6 +61,17 @@ impl Login {
         let token = self.token.as_ref();
         self.is_unlimited
             || self.user.may_read(key) && token.is_none_or(|token| token.scope.may_read(key))
+    }
+
+    /// The id under which the reply to a request with this id is kept. It depends on the user and the token, so that no
+    /// client can name the request of another login.
+    pub fn request_id(&self, id: u64) -> u64 {
+        let token = self.token.as_ref().map_or("", |token| &token.id);
+        let hash = digest(
+            &SHA256,
+            format!("{id} {token} {}", self.user.name).as_bytes(),
+        );
+        u64::from_le_bytes(*hash.as_ref().first_chunk().expect("a hash has 32 bytes"))
     }
 
     /// Whether its token is revoked.

@@ -15,6 +15,7 @@ use crate::exec::command::Step;
 use crate::exec::unit::{self, Place};
 use crate::node::client::{Client, ReplyMode};
 use crate::node::context::{Context, DelayedReply, Flow, Wait};
+use crate::node::peers::OWN_IDS_VERSION;
 use crate::node::{invalidation, monitor};
 use crate::wire::number;
 use crate::wire::reply::ReplyFormat;
@@ -140,6 +141,11 @@ fn once(
     command: Args<'_>,
     request_bytes: usize,
 ) -> Flow {
+    // During an upgrade, another attempt may run on a node that takes the id as it is.
+    let id = match ctx.node.common_version() >= OWN_IDS_VERSION {
+        true => ctx.client().connection.login.request_id(id),
+        false => id,
+    };
     let before = ctx.request;
     (ctx.request.id, ctx.request.is_repeated) = (Some(id), attempt > 1);
     let flow = request(ctx, command, request_bytes);

@@ -4,10 +4,11 @@ import shutil
 
 from access import secret_file
 from batch_jobs import Worker, finish, start
+from cluster import Cluster
 from harness import Skip, check, contains, equal, run, scenario
 from resp import encode, split
 from rights import rows
-from server import REDIS, Server
+from server import REDIS, Connection, Server, eventually
 
 
 def log_in(server, rules):
@@ -138,3 +139,20 @@ def jobs_read_keys_with_the_permissions_of_the_submitter(server):
 
     contains(result_of_stored_task("cat-first"), "only with --read-keys")
     contains(result_of_stored_task("cat-second", "--read-keys"), "hidden")
+
+
+@scenario(only_marline=True)
+def the_id_of_another_user_reveals_no_reply():
+    """REPL ONCE returns a kept reply only to the user that has sent the first attempt, on any node."""
+    with Cluster() as cluster:
+        first, second = cluster.nodes[:2]
+        equal(first.call("ACL", "SETUSER", "owner", "on", "nopass", "~*", "+@all", "-@admin"), "OK")
+        equal(first.call("RPUSH", "other", "hidden", "next"), 2)
+        with log_in(first, "~own +@all -@admin") as app:
+            for node, attempt in ((first, 1), (second, 2)):
+                eventually(lambda node=node: node.call("AUTH", "owner", "any") == "OK", "a node lacks the user")
+                with Connection(node.port, login=("owner", "any")) as owner:
+                    equal(owner.call("REPL", "ONCE", attempt, 7, "BLPOP", "other", 0), [b"other", b"hidden"])
+            equal(app.call("REPL", "ONCE", 2, 7, "BLPOP", "own", 0.01), None)
+            replies = app.pipeline([["MULTI"], ["SET", "own", 1], ["REPL", "ONCE", 2, 7, "EXEC"]])
+            equal(list(replies), ["OK", "QUEUED", ["OK"]])

@@ -51,6 +51,8 @@ use snapshot_transfer::SnapshotTransfers;
 pub const VERSION: u32 = 11;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
 pub const TRANSFERS_VERSION: u32 = 11;
+/// The first version whose nodes give each login ids of its own for REPL ONCE.
+pub const OWN_IDS_VERSION: u32 = 11;
 /// The first version whose nodes know other databases than 0.
 const DATABASES_VERSION: u32 = 8;
 /// The first version whose nodes know other types than strings.
