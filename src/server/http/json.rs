@@ -59,7 +59,7 @@ pub fn error(text: &[u8]) -> Response {
         "NOAUTH" | "WRONGPASS" => 401,
         "NOPERM" | "DENIED" => 403,
         "WRONGTYPE" => 409,
-        "LOADING" | "CLUSTERDOWN" | "TRYAGAIN" => 503,
+        "BUSY" | "LOADING" | "CLUSTERDOWN" | "TRYAGAIN" => 503,
         "NOSPACE" => 507,
         "UNKNOWN" => 500,
         _ if detail.starts_with("too many failed authentications") => 429,
@@ -109,6 +109,7 @@ mod tests {
             ("NOAUTH Authentication required.", 401),
             ("NOPERM this user", 403),
             ("TRYAGAIN later", 503),
+            ("BUSY a script is running", 503),
             (
                 "ERR too many failed authentications from this address: try again in 2 seconds",
                 429,
