@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use super::{REPLICAS_MAX, renamed};
+use super::{REPLICAS_MAX, renamed, tls};
 
 /// One option.
 #[derive(Debug)]
@@ -82,12 +82,14 @@ pub const EVICTION_POLICIES: [&str; 8] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 80] = [
+pub static SETTINGS: [Setting; 84] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
     row("http-port", "", OptionalInteger(0, 65_535), Startup, "port for HTTP; 0 disables it; empty: port + 100 if the node listens on a loopback address, else none"),
     row("http-hosts", "", Text, Startup, "names under which HTTP clients may call the node, besides its addresses, localhost and the announced name; * allows all"),
+    row("http-on-main-port", "auto", Choice(&["auto", "yes", "no"]), Startup, "whether the port for commands answers HTTP too; auto: if the node listens on a loopback address and http-port is not 0"),
+    row("trusted-proxies", "", Text, Startup, "IP addresses of balancers on other hosts that may name the addresses of their clients (PROXY protocol), separated by commas"),
     row("unix-socket", "", Text, Startup, "path of a Unix socket to listen on as well"),
     row("unix-socket-perm", "", Text, Startup, "file mode of the Unix socket, for example 770: connecting needs write permission; empty: set by the umask"),
     row("announce", "", Text, Startup, "address for clients and other nodes, host:port, if it is not the one that the node listens on"),
@@ -107,7 +109,9 @@ pub static SETTINGS: [Setting; 80] = [
     row("cluster-secret-file", "", Text, Startup, "file with the secret that all nodes of the cluster have; required for nodes on other hosts"),
     row("tls-cert", "", Text, Startup, "certificate of the node (PEM); encrypts the connections of clients and nodes"),
     row("tls-key", "", Text, Startup, "key of the certificate (PEM)"),
-    row("tls-ca", "", Text, Startup, "certificate authorities (PEM) that have issued the certificates of all nodes"),
+    row("tls-ca", "", Text, Startup, "certificate authorities (PEM) that have issued the certificates of all nodes, and those of clients"),
+    row("tls-auth-clients", "no", Choice(&tls::CLIENT_AUTH), Startup, "whether clients need a certificate of an authority in tls-ca; optional: one that they present must be valid"),
+    row("tls-min-version", "1.2", Choice(&tls::VERSIONS), Startup, "oldest version of TLS that clients may use"),
     row("replicas", "3", Integer(1, REPLICAS_MAX as i64), Startup, "number of replicas of each shard"),
     row("seed", "", OptionalInteger(0, i64::MAX), Startup, "seed of the random numbers; empty takes one from the kernel"),
     row("maxclients", "10000", Integer(1, 1_000_000), Runtime, "maximum number of client connections"),

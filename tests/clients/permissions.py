@@ -3,9 +3,12 @@
 import shutil
 
 from access import secret_file
+from batch_jobs import Worker, finish, start
+from cluster import Cluster
 from harness import Skip, check, contains, equal, run, scenario
+from resp import encode, split
 from rights import rows
-from server import REDIS, Server
+from server import REDIS, Connection, Server, eventually
 
 
 def log_in(server, rules):
@@ -91,3 +94,65 @@ def the_log_needs_more_than_the_permission_for_info(server):
     for rules in ("+info +acl|log", "+info +info|log", "+info|log"):
         with log_in(server, rules) as app:
             contains(app.call("INFO", "LOG"), b"# Log")
+
+
+@scenario(only_marline=True)
+def weak_tables_are_returned_as_whole_replies(server):
+    """The garbage collector empties them while they are encoded. The next reply must not become a part of this one."""
+    script = """
+        local strong, weak = {}, setmetatable({}, {__mode = 'kv'})
+        for i = 1, 2000 do strong[i] = {i} weak[strong[i]] = strong[i] end
+        -- After a large allocation, the collector takes a step at every opportunity.
+        local large = string.rep('x', 2 ^ ARGV[2]) .. 'y'
+        return {[ARGV[1]] = weak}"""
+    with server.connect() as client:
+        for kind in ("map", "set"):
+            for power in range(16, 25):
+                client.send(encode(["EVAL", script, 0, kind, power]) + b"ECHO end\r\n")
+                while not client.buffer.endswith(b"$3\r\nend\r\n"):
+                    client.receive()
+                equal(len(split(client.buffer)), 2, "replies")
+                client.buffer = b""
+
+
+@scenario(only_marline=True)
+def jobs_read_keys_with_the_permissions_of_the_submitter(server):
+    """The worker may read everything. A task that names keys, stored by hand, reveals nothing either."""
+    lines = {f"own:{number:04}": "x" * 50 for number in range(2000)}
+    equal(server.call("MSET", "secret:1", "hidden", *(word for pair in lines.items() for word in pair)), "OK")
+    log_in(server, "~marline:* ~own:* +@all -@admin").close()
+    login = ["--user", "app", "--password-file", secret_file(server, "password", "any\n")]
+    with Worker([server], "cat", "cat"):
+        output, messages = finish(start([server], "cat", "--input", "keys:secret:", *login), code=1)
+        equal(output, "")
+        contains(messages, "NOPERM")
+        # More tasks than may wait at a time.
+        output, _ = finish(start([server], "cat", "--input", "keys:own:", "--split", "1kb", *login))
+        equal(output, "".join(f"{key}\t{value}\n" for key, value in lines.items()))
+
+    def result_of_stored_task(job, *options):
+        task = ["job", job, "task", 0, "input", encode(["keys", "secret:1"])]
+        server.call("HSET", f"marline:job:{{cat}}:{job}", "state", "running", "tasks", 1, "planned", 1)
+        server.call("XADD", "marline:tasks:{cat}", "*", *task)
+        with Worker([server], "cat", "cat", options=options):
+            return str(server.call("XREAD", "BLOCK", 20_000, "STREAMS", f"marline:results:{{cat}}:{job}", 0))
+
+    contains(result_of_stored_task("cat-first"), "only with --read-keys")
+    contains(result_of_stored_task("cat-second", "--read-keys"), "hidden")
+
+
+@scenario(only_marline=True)
+def the_id_of_another_user_reveals_no_reply():
+    """REPL ONCE returns a kept reply only to the user that has sent the first attempt, on any node."""
+    with Cluster() as cluster:
+        first, second = cluster.nodes[:2]
+        equal(first.call("ACL", "SETUSER", "owner", "on", "nopass", "~*", "+@all", "-@admin"), "OK")
+        equal(first.call("RPUSH", "other", "hidden", "next"), 2)
+        with log_in(first, "~own +@all -@admin") as app:
+            for node, attempt in ((first, 1), (second, 2)):
+                eventually(lambda node=node: node.call("AUTH", "owner", "any") == "OK", "a node lacks the user")
+                with Connection(node.port, login=("owner", "any")) as owner:
+                    equal(owner.call("REPL", "ONCE", attempt, 7, "BLPOP", "other", 0), [b"other", b"hidden"])
+            equal(app.call("REPL", "ONCE", 2, 7, "BLPOP", "own", 0.01), None)
+            replies = app.pipeline([["MULTI"], ["SET", "own", 1], ["REPL", "ONCE", 2, 7, "EXEC"]])
+            equal(list(replies), ["OK", "QUEUED", ["OK"]])
