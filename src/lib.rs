@@ -8,6 +8,7 @@
 //!
 //! ```text
 //!       main.rs                      the roles of the binary: node, cli, backup, check, import, leave
+//!  L12  process/                     the process of a node: start, signals, reload, the SQL engine
 //!  L11  server/                      sessions of clients, command handlers, the main loop
 //!  L10  cluster/                     the cluster protocol: forwarding, membership, snapshots for replicas
 //!  L9   exec/                        how a command, a transaction or a script runs on the node that leads its keys
@@ -88,3 +89,6 @@ pub mod cluster;
 // L11
 #[doc(hidden)]
 pub mod server;
+// L12
+#[doc(hidden)]
+pub mod process;

@@ -28,8 +28,9 @@ use marline::balance;
 use marline::cli::{self, Tool};
 use marline::jobs;
 use marline::offline;
-use marline::server::process::{self, EXIT_USAGE};
-use marline::server::{log_output, manual};
+use marline::process::manual;
+use marline::process::{self, EXIT_USAGE};
+use marline::server::log_output;
 
 /// Counts the bytes that are allocated.
 #[global_allocator]

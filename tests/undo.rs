@@ -1,5 +1,6 @@
 //! Uncommitted writes: a leader that executes ahead, undoes and rewinds is compared with a keyspace that has seen
 //! nothing but the committed commands, and with a follower that has seen nothing but the log.
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 use marline::command::data::Time;
 use marline::command::{parse, table};

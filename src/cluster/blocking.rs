@@ -3,15 +3,16 @@
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::exec::blocking::inverse;
-use crate::node::blocked::{BlockedCommand, Location};
+use crate::node::Node;
+use crate::node::clients::answer;
+use crate::node::clients::blocked::{BlockedCommand, Location};
+use crate::node::clients::transaction::Watcher;
 use crate::node::peers::frames::{self, REPEATABLE, WAITS};
 use crate::node::peers::request::{ForwardedRequest, PendingReply, ReplyTo};
-use crate::node::transaction::Watcher;
-use crate::node::{Node, answer};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::topology::map::NodeId;
-use crate::wire::reply::{ReplyFormat, encoded};
+use crate::wire::reply::{self, ReplyFormat, encoded};
 
 use super::{forward, route};
 
@@ -71,7 +72,7 @@ fn abandon(cx: &mut Cx<'_, Node>, conn: ConnId) {
             &[b"UNWATCH", &client, b"B"],
         );
     }
-    on_reply(cx, conn, &encoded(format, |reply| reply.nil_array()));
+    on_reply(cx, conn, &reply::encoded_nil_array(format));
 }
 
 /// The command of a client that waits on another node, with its connection.

@@ -20,9 +20,10 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve, table};
 use crate::exec::{account, blocking, call};
 use crate::node::Node;
-use crate::node::blocked::Location;
+use crate::node::clients::answer;
+use crate::node::clients::blocked::Location;
+use crate::node::clients::held::{BLOCKING, FORWARDED, Held, SILENT, WAITED};
 use crate::node::context::{Context, Flow};
-use crate::node::held::{BLOCKING, FORWARDED, Held, SILENT, WAITED};
 use crate::node::peers::KEPT_REPLIES_VERSION;
 use crate::node::peers::frames::{
     self, ACK_ON_LEADER, FRESH, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATABLE, REPEATED, WAITS,
@@ -30,7 +31,7 @@ use crate::node::peers::frames::{
 use crate::node::peers::gathering::{self, Gathering};
 use crate::node::peers::request::{ForwardedRequest, PendingReply, ReplyTo};
 use crate::node::peers::routes::Kind;
-use crate::node::{answer, invalidation};
+use crate::node::pubsub::invalidation;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use crate::command::parse;
 use crate::config::address::Address;
 use crate::node::Node;
-use crate::node::client::ClientAddress;
+use crate::node::clients::client::ClientAddress;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::PeerIdentity;
 use crate::node::peers::handshake::{

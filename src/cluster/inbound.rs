@@ -6,8 +6,9 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::{Node, invalidation};
+use crate::node::pubsub::invalidation;
 use crate::reactor::id::ConnId;
 use crate::shard::peer;
 use crate::store::HashSeed;

@@ -57,11 +57,12 @@ pub mod users;
 pub mod wait;
 
 use crate::engine::keyspace::Keyspace;
-use crate::node::notifications::EventClasses;
+use crate::node::Node;
 use crate::node::peers::link::{LinkEvent, Listening};
 use crate::node::peers::links::LinkId;
 use crate::node::peers::{Peers, SelfIdentity};
-use crate::node::{Node, invalidation};
+use crate::node::pubsub::invalidation;
+use crate::node::pubsub::notifications::EventClasses;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::shard::ELECTION_TICKS;

@@ -1,12 +1,13 @@
 //! Responses of other nodes to requests, and requests that remain without one.
 
 use crate::command::id::CommandId;
+use crate::node::Node;
+use crate::node::clients::answer;
 use crate::node::functions::is_change;
 use crate::node::peers::broadcast::Broadcast;
 use crate::node::peers::frames::{self, Response, WAITS};
 use crate::node::peers::links::LinkId;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
-use crate::node::{Node, answer};
 use crate::reactor::app::Cx;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{NodeId, ReplicaId};

@@ -17,12 +17,13 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::exec::call;
 use crate::exec::command::Handle;
 use crate::exec::unit::{self, Place};
+use crate::node::clients::answer;
 use crate::node::context::{Attempt, Context, Flow, ForwardedCommand};
 use crate::node::peers::forwarded::{Lane, Turn};
 use crate::node::peers::frames::{
     self, ACK_ON_LEADER, ANY, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATED, Request, Response, WAITS,
 };
-use crate::node::{Node, Scratch, answer, prefetch};
+use crate::node::{Node, Scratch, prefetch};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::testing::failpoint::{self, Point};

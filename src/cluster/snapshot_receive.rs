@@ -10,7 +10,7 @@ use std::io;
 use std::time::Duration;
 
 use crate::node::Node;
-use crate::node::answer;
+use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::Response;
 use crate::node::peers::snapshot_transfer::{Incoming, Worker};

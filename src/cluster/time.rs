@@ -1,8 +1,8 @@
 //! The time by which keys expire: see [`clocks`](crate::node::peers::clocks).
 
 use crate::node::Node;
-use crate::node::overview::Sample;
 use crate::node::peers::Peers;
+use crate::node::stats::overview::Sample;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;

@@ -25,15 +25,15 @@ use crate::exec::command::Handle;
 use crate::exec::unit::{self, Place};
 use crate::exec::{call, hold};
 use crate::node::Node;
+use crate::node::clients::held::READ;
 use crate::node::context::{Context, Flow};
-use crate::node::held::READ;
-use crate::node::invalidation;
-use crate::node::monitor;
 use crate::node::peers::KEPT_REPLIES_VERSION;
 use crate::node::peers::frames;
 use crate::node::peers::request::{ForwardedRequest, PendingReply};
+use crate::node::pubsub::invalidation;
+use crate::node::pubsub::monitor;
 
-use crate::node::transaction::{LeaderTerm, Transaction, Watcher};
+use crate::node::clients::transaction::{LeaderTerm, Transaction, Watcher};
 
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -229,7 +229,7 @@ pub fn on_exec_reply(node: &mut Node, pending: &PendingReply, bytes: &[u8]) {
     let is_last = pending.number + 1 == client.pending.queue.assigned();
     if let Some(db) = client.pending.selected.take_if(|_| is_last)
         && !reply::is_error(bytes)
-        && *bytes != reply::encoded(pending.format, |it| it.nil_array())
+        && *bytes != reply::encoded_nil_array(pending.format)
     {
         client.modes.db = db;
     }

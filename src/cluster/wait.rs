@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::command::id::CommandId;
 use crate::command::parse::integer;
 use crate::node::Node;
-use crate::node::answer;
+use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::Response;
 use crate::node::peers::request::PendingReply;

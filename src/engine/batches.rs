@@ -361,7 +361,7 @@ mod tests {
     fn apply(batches: &mut Batches<u8>, term: u64, index: u64) -> Vec<(u8, Outcome)> {
         let mut ended = Vec::new();
         batches.on_applied(0, 0, (term, index), |held, outcome| {
-            ended.push((held, outcome))
+            ended.push((held, outcome));
         });
         ended
     }

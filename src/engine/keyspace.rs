@@ -25,8 +25,8 @@ use crate::shard::recovery::Recovery;
 use crate::shard::{NO_REPLICA, Shard};
 use crate::shared::Shared;
 use crate::slot;
-use crate::store::prefetch::Step;
-use crate::store::undo_log::{COMMITTED, Mark};
+use crate::store::memory::prefetch::Step;
+use crate::store::undo::undo_log::{COMMITTED, Mark};
 use crate::store::{DeferredFree, Entry, HashSeed, KeyHash, Stamp};
 use crate::topology::map::META;
 use crate::wire::reply::Reply;
@@ -254,7 +254,7 @@ impl Keyspace {
     ) {
         self.write(self.index_of(number), at_ms, |shard, at| {
             shard.execute_change(change, at, &mut |db, key, effect| {
-                changes.add(db, key, effect)
+                changes.add(db, key, effect);
             });
         });
     }

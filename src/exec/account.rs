@@ -3,7 +3,8 @@
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::node::context::{Context, Flow};
-use crate::node::{monitor, slowlog};
+use crate::node::pubsub::monitor;
+use crate::node::stats::slowlog;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply;
 use crate::wire::request::{Args, OwnedArgs};

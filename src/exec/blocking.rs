@@ -27,19 +27,21 @@ use crate::command::op::ValueType;
 use crate::command::spec::CommandSpec;
 use crate::command::{parse, resolve, table};
 use crate::engine::keyspace::{DbKey, View};
-use crate::node::blocked::{BlockedCommand, Interest, Location, Waiter};
+use crate::node::Node;
+use crate::node::clients::answer;
+use crate::node::clients::blocked::{BlockedCommand, Interest, Location, Waiter};
+use crate::node::clients::held::{FORWARDED, READ, REPEATED, Ticket, WAITED};
+use crate::node::clients::transaction::Watcher;
 use crate::node::context::{Attempt, Context, Flow};
-use crate::node::held::{FORWARDED, READ, REPEATED, Ticket, WAITED};
 use crate::node::peers::frames::{self, Response};
-use crate::node::transaction::Watcher;
-use crate::node::{Node, answer};
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
-use crate::store::{Entry, stream};
+use crate::store::Entry;
+use crate::store::types::stream;
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::quote::split_line;
-use crate::wire::reply::{ReplyFormat, encoded};
+use crate::wire::reply::{self, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::hold;
@@ -294,7 +296,7 @@ pub fn end(
                 net,
                 &ticket,
                 1,
-                &encoded(ticket.format, |reply| reply.nil_array()),
+                &reply::encoded_nil_array(ticket.format),
                 Vec::new(),
             );
         }

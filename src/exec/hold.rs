@@ -4,13 +4,13 @@ use crate::command::encode::Change;
 use crate::command::id::CommandId;
 use crate::engine::interpreter::Scope;
 use crate::engine::keyspace::View;
-use crate::node::context::Context;
-use crate::node::held::{
+use crate::node::clients::held::{
     ACK_ON_LEADER, BLOCKING, CLOSES, Details, FORWARDED, HeldReply, Notice, READ, Ticket, WAITED,
 };
-use crate::node::notifications;
+use crate::node::context::Context;
 use crate::node::peers::{KEPT_REPLIES_VERSION, TRANSFERS_VERSION};
-use crate::node::tracking::Writer;
+use crate::node::pubsub::notifications;
+use crate::node::pubsub::tracking::Writer;
 use crate::wire::reply::{REPLY_TOO_LONG, encoded};
 use crate::wire::request::{Args, OwnedArgs};
 

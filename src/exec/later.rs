@@ -13,12 +13,13 @@ use std::time::Duration;
 use crate::command::data::Many;
 use crate::command::spec::CommandSpec;
 use crate::engine::keyspace::keys::KeysScan;
+use crate::node::Node;
+use crate::node::clients::answer;
+use crate::node::clients::held::Ticket;
 use crate::node::context::{Context, Flow};
-use crate::node::held::Ticket;
-use crate::node::{Node, answer};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
-use crate::store::lcs;
+use crate::store::types::lcs;
 use crate::testing::buggify::{self, Size};
 use crate::wire::reply::{Reply, encoded};
 

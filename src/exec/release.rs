@@ -6,13 +6,15 @@
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::engine::batches::Outcome;
-use crate::node::blocked::Location;
-use crate::node::context::{Attempt, Context, Flow, ForwardedCommand};
-use crate::node::held::{
+use crate::node::Node;
+use crate::node::clients::answer;
+use crate::node::clients::blocked::Location;
+use crate::node::clients::held::{
     ACK_ON_LEADER, ANSWERED, BLOCKING, CLOSES, FORWARDED, Held, HeldReply, READ, Ticket, WAITED,
 };
+use crate::node::context::{Attempt, Context, Flow, ForwardedCommand};
 use crate::node::peers::frames::Response;
-use crate::node::{Node, answer, notifications};
+use crate::node::pubsub::notifications;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::shared::Insertion;

@@ -7,8 +7,8 @@ use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::table;
 use crate::engine::keyspace::View;
+use crate::node::clients::held::{ACK_ON_LEADER, BLOCKING, CLOSES, READ, REPEATED};
 use crate::node::context::{Attempt, Context, Flow};
-use crate::node::held::{ACK_ON_LEADER, BLOCKING, CLOSES, READ, REPEATED};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::admit::{self, Needs, OUT_OF_MEMORY, Space};

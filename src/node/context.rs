@@ -12,13 +12,14 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::{Reply, ReplyFormat};
 
-use super::client::Client;
-use super::client::ReplyMode;
-use super::held::{FORWARDED, SILENT, Ticket};
-use super::message::{Message, TaskResult};
+use super::clients::client::Client;
+use super::clients::client::ReplyMode;
+use super::clients::held::{FORWARDED, SILENT, Ticket};
+use super::clients::message::{Message, TaskResult};
 
+use super::Node;
+use super::clients::output;
 use super::peers::request::PendingReply;
-use super::{Node, output};
 
 /// How a session continues after a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use crate::config::memory::EvictionOrder;
 use crate::engine::eviction::Candidates;
 use crate::engine::keyspace::memory::Reserved;
-use crate::store::usage::Tracking;
+use crate::store::memory::usage::Tracking;
 
 use super::{Node, process};
 

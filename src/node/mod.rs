@@ -3,59 +3,29 @@
 //! [`Node`] is shared by all sessions of a reactor. Commands run in [`exec`](crate::exec); everything here is state
 //! with the operations on it:
 //!
-//! - [`client`], [`client_memory`], [`reply_queue`], [`answer`], [`transaction`]: clients and the order of their
-//!   replies.
-//! - [`held`], [`blocked`]: what waits for a commit, and for elements.
-//! - [`functions`]: function libraries. [`memory`]: `maxmemory`.
-//! - [`users`], [`login`], [`passwords`]: their users, rights and passwords.
-//! - [`pubsub`], [`notifications`], [`monitor`], [`tail`]: what clients listen to.
-//! - [`tracking`], [`invalidation`]: what clients have in their caches.
-//! - [`queries`], [`scan`]: SQL, which another process computes.
-//! - [`metrics`], [`slowlog`], [`latency`], [`process`], [`status`]: what is measured and reported.
+//! - [`clients`]: their records, the order of their replies, and what waits for a commit or for elements.
+//! - [`auth`]: their users, rights and passwords. [`pubsub`]: what they listen to, and what they have in their caches.
+//! - [`functions`]: function libraries. [`long_script`]: a script that takes long. [`memory`]: `maxmemory`.
+//! - [`sql`]: SQL, which another process computes.
+//! - [`stats`], [`process`]: what is measured and reported.
 //! - [`peers`]: the other nodes of the cluster.
-//! - [`context`], [`message`]: what a command runs with, what it returns, and how its session learns of its end.
+//! - [`context`]: what a command runs with, and what it returns.
 //!
 //! Time: every command runs as of [`Engine::at_ms`], which never decreases. Expired keys are absent at once and removed
 //! soon.
 
-pub mod answer;
-pub mod arrivals;
-pub mod blocked;
-pub mod client;
-pub mod client_memory;
-
+pub mod auth;
+pub mod clients;
 pub mod context;
 pub mod functions;
-pub mod held;
-pub mod invalidation;
-
-pub mod latency;
-
-pub mod login;
 pub mod long_script;
 pub mod memory;
-pub mod message;
-pub mod metrics;
-pub mod monitor;
-pub mod notifications;
-pub mod output;
-pub mod overview;
-pub mod passwords;
 pub mod peers;
 pub mod prefetch;
 pub mod process;
 pub mod pubsub;
-pub mod queries;
-
-pub mod reply_queue;
-pub mod scan;
-
-pub mod slowlog;
-pub mod status;
-pub mod tail;
-pub mod tracking;
-pub mod transaction;
-pub mod users;
+pub mod sql;
+pub mod stats;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -79,24 +49,24 @@ use crate::store::HashSeed;
 use crate::wire::reply::Reply;
 use crate::wire::request::Parser;
 
-use blocked::Blocked;
-use client::Clients;
-use held::{Held, Notice, Ticket};
+use auth::passwords::Passwords;
+use auth::users::Access;
+use clients::blocked::Blocked;
+use clients::client::Clients;
+use clients::held::{Held, Notice, Ticket};
+use clients::message::{Message, TaskResult};
+use clients::reply_queue::Corks;
+use clients::transaction::Watches;
 use long_script::LongScript;
 use memory::Memory;
-use message::{Message, TaskResult};
-use metrics::Metrics;
-use notifications::EventClasses;
-use passwords::Passwords;
 use peers::Peers;
 use peers::secrets::ClusterSecrets;
 use pubsub::PubSub;
-use queries::Queries;
-use reply_queue::Corks;
-use tail::Tails;
-use tracking::Tracking;
-use transaction::Watches;
-use users::Access;
+use pubsub::notifications::EventClasses;
+use pubsub::tail::Tails;
+use pubsub::tracking::Tracking;
+use sql::queries::Queries;
+use stats::metrics::Metrics;
 
 /// The options of a node.
 pub struct Config {

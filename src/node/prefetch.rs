@@ -8,7 +8,7 @@ use crate::command::spec::Keys;
 use crate::command::table;
 use crate::config::KEY_BYTES_MAX;
 use crate::engine::keyspace::{Keyspace, Location};
-use crate::store::prefetch::Step;
+use crate::store::memory::prefetch::Step;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Limits, Parser, Progress};
 

@@ -3,6 +3,12 @@
 //! A message is encoded once for each reply format among its receivers and written to their output buffers; it is not
 //! stored. A receiver that does not read is closed when its buffer exceeds the limit.
 
+pub mod invalidation;
+pub mod monitor;
+pub mod notifications;
+pub mod tail;
+pub mod tracking;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -12,7 +18,7 @@ use crate::reactor::id::ConnId;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
-use super::client::{SubscriptionKind, Subscriptions};
+use super::clients::client::{SubscriptionKind, Subscriptions};
 use super::context::Context;
 
 /// Connections by the name that they are subscribed to.

@@ -9,11 +9,12 @@ use crate::access::selector::Denial;
 use crate::access::user::{DEFAULT, User};
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::{resolve, sort};
+use crate::node::Node;
+use crate::node::auth::login::Login;
+use crate::node::auth::passwords;
+use crate::node::auth::users::{Denied, end_login_with_token, may_receive};
+use crate::node::clients::transaction::Transaction;
 use crate::node::context::{Context, Flow};
-use crate::node::login::Login;
-use crate::node::transaction::Transaction;
-use crate::node::users::{Denied, end_login_with_token, may_receive};
-use crate::node::{Node, passwords};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::audit;

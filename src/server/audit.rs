@@ -17,9 +17,9 @@ use crate::command::id::CommandId;
 use crate::command::parse;
 use crate::command::redaction::redact;
 use crate::command::spec::{CommandSpec, flag};
+use crate::node::auth::users::Denied;
 use crate::node::context::Context;
-use crate::node::slowlog::shorten;
-use crate::node::users::Denied;
+use crate::node::stats::slowlog::shorten;
 use crate::wire::quote;
 use crate::wire::request::{Args, OwnedArgs};
 

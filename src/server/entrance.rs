@@ -8,7 +8,7 @@
 use std::net::SocketAddr;
 
 use crate::node::Node;
-use crate::node::message::Message;
+use crate::node::clients::message::Message;
 use crate::node::peers::handshake::is_same_machine;
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Factory, Protocol, Reason};

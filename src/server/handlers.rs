@@ -6,7 +6,7 @@ use crate::command::id::ServerCommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Handle;
 use crate::exec::script::NOT_ALLOWED;
-use crate::node::client::Client;
+use crate::node::clients::client::Client;
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::peers::ScriptKind;
 use crate::wire::reply::Reply;

@@ -7,10 +7,12 @@ use crate::engine::batches::Outcome;
 use crate::engine::recovery::Loaded;
 use crate::engine::{Event, Job, Thread};
 use crate::exec::{admit, blocking, release};
-use crate::node::answer;
-use crate::node::held::Held;
-use crate::node::message::{Message, TaskResult};
-use crate::node::{Node, Stopping, invalidation, notifications, scan, tail};
+use crate::node::clients::answer;
+use crate::node::clients::held::Held;
+use crate::node::clients::message::{Message, TaskResult};
+use crate::node::pubsub::{invalidation, notifications, tail};
+use crate::node::sql::scan;
+use crate::node::{Node, Stopping};
 use crate::reactor::app::{App, Cx};
 use crate::reactor::timer::Nanos;
 

@@ -20,12 +20,7 @@ pub mod handlers;
 pub mod http;
 pub mod log_output;
 pub mod main_loop;
-pub mod manual;
-pub mod process;
-pub mod reload;
 pub mod session;
-pub mod sql_engine;
-pub mod unix_socket;
 pub mod user_files;
 
 use std::io;
@@ -38,7 +33,9 @@ use crate::config::{self, Options};
 use crate::data::files::Files;
 use crate::data::{libraries_file, users_file};
 use crate::exec::blocking;
-use crate::node::{Node, Stopping, client_memory, notifications};
+use crate::node::clients::client_memory;
+use crate::node::pubsub::notifications;
+use crate::node::{Node, Stopping};
 use crate::reactor::Reactor;
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Backend;
@@ -106,7 +103,7 @@ pub fn start<B: Backend>(mut backend: B, node: Node) -> io::Result<(Reactor<B, N
 }
 
 /// How to listen on an address.
-fn listen_options(options: &Options, addr: SocketAddr) -> ListenOptions {
+pub(crate) fn listen_options(options: &Options, addr: SocketAddr) -> ListenOptions {
     ListenOptions {
         addr,
         backlog: options.backlog,

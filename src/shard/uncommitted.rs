@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 use super::section::STAMP_BYTES;
 use crate::store::Stamp;
-use crate::store::undo_log::Mark;
+use crate::store::undo::undo_log::Mark;
 
 /// A shorter entry is copied when it is closed, so that its buffer is reused and the log keeps no unused capacity.
 const COPIED_BYTES_MAX: usize = 64 << 10;

@@ -3,13 +3,11 @@
 //! A write first checks its conditions, then replies (possibly with the old value, straight from the heap), then
 //! changes the key. Replies for absent keys are those of Redis.
 
+use super::memory::usage::{Tracking, idle_seconds};
 use super::serialized::value_of;
-use super::usage::{Tracking, idle_seconds};
+use super::types::{bitfield, bits, geo, hash, hyperloglog_ops, list, set, sorted_set, stream_ops};
 use super::visit::Visit;
-use super::{
-    Entry, NOT_FINITE, TOO_LONG, WOULD_OVERFLOW, WRONG_TYPE, bitfield, bits, geo, hash,
-    hyperloglog_ops, list, set, sorted_set, stream_ops,
-};
+use super::{Entry, NOT_FINITE, TOO_LONG, WOULD_OVERFLOW, WRONG_TYPE};
 use crate::command::float;
 use crate::command::op::{
     Action, Encoding, Event, ExpireCondition, GetExExpiry, Set, SetAnswer, SetCondition, SetExpiry,
@@ -444,7 +442,7 @@ fn set_range(visit: &mut Visit<'_, '_>, offset: u64, part: &[u8], reply: &mut Re
     let (start, end) = (offset as usize, end as usize);
     reply.count(old_len.max(end));
     visit.edit(end, Some(start..end), |value, _| {
-        value[start..end].copy_from_slice(part)
+        value[start..end].copy_from_slice(part);
     });
     visit.changed(Event::SetRange);
 }

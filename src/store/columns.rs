@@ -21,9 +21,9 @@
 
 use serde_json::{Map, Value as Json};
 
-use super::collection::View;
 use super::databases::read_block;
-use super::records::{Records, split_expiry};
+use super::structures::collection::View;
+use super::structures::records::{Records, split_expiry};
 use super::{Entry, is_expired};
 use crate::command::op::ValueType;
 use crate::command::operands::score_of;

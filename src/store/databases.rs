@@ -18,10 +18,10 @@ use crate::config::DATABASES;
 use crate::shared::Shared;
 use crate::wire::reply::{Reply, ReplyFormat};
 
-use super::prefetch::Step;
+use super::memory::prefetch::Step;
+use super::memory::usage::Tracking;
 use super::recent_replies::RecentReplies;
-use super::undo_log::{COMMITTED, Mark};
-use super::usage::Tracking;
+use super::undo::undo_log::{COMMITTED, Mark};
 use super::{DeferredFree, Entry, HashSeed, KeyHash, Source, Stamp, Store, read_entries};
 
 /// First byte of a block that is not from database 0. No entry begins with it.

@@ -1,8 +1,8 @@
 //! Filling a store from the blocks of a snapshot.
 
-use super::collection::Large;
-use super::dict::Dict;
-use super::table::Item;
+use super::structures::collection::Large;
+use super::structures::dict::Dict;
+use super::structures::table::Item;
 use super::visit::Visit;
 use super::{Entry, Store, snapshot};
 use crate::command::binary::Reader;

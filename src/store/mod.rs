@@ -8,59 +8,31 @@
 //! ```
 //!
 //! - Only operations and their undo change it. The same operations at the same times in the same order give the
-//!   same state and the same replies on every replica. The store reads no clock. (The [`usage`] of keys is not part of
-//!   the state, because reads are not replicated.)
+//!   same state and the same replies on every replica. The store reads no clock. (The [`memory::usage`] of keys is not
+//!   part of the state, because reads are not replicated.)
 //! - A key is hashed once per operation. Reads and overwrites allocate nothing.
-//! - No call takes long: see [`dict`] for growth, [`heap`] for memory, [`scan`] for iteration. The exceptions are
+//! - No call takes long: see [`structures`] for growth and iteration, and [`memory`]. The exceptions are
 //!   operations on huge values, which take time in proportion to their bytes.
 //! - An expired key is absent for every reader from the millisecond after its expiry on. It is removed when an
 //!   operation finds it, and by [`Store::sweep`]. A read removes it only if no write with an earlier time can follow
 //!   ([`Store::set_settled`]), because reads are not in the log.
-//! - A write that is not committed yet leaves records in the [`undo_log`]. Its key is *pending*: reads and sweeps do
+//! - A write that is not committed yet leaves records in the [`undo`] log. Its key is *pending*: reads and sweeps do
 //!   not remove it, even if it has expired.
-//! - A value is a string or a [`collection`]: a list, a set, a sorted set or a hash.
+//! - A value is a string or a collection: a list, a set, a sorted set or a hash.
 //!
 //! Not here: operations on several keys (split above the store), the choice of keys to evict, files.
 
 mod apply;
-mod bitfield;
-mod bits;
-pub mod collection;
 pub mod columns;
 pub mod databases;
-mod dict;
-mod entry;
-mod field_expiry;
-pub mod geo;
-mod hash;
-mod heap;
-mod hyperloglog;
-pub mod hyperloglog_ops;
-mod index;
-pub mod lcs;
-mod list;
 mod load;
-mod long;
-pub mod multi_key;
-pub mod prefetch;
+pub mod memory;
 mod recent_replies;
-mod records;
-mod restore;
-mod save;
-mod scan;
-mod sequence;
 pub mod serialized;
-mod set;
 mod snapshot;
-pub mod sort;
-mod sorted_set;
-pub mod stream;
-mod stream_ops;
-mod table;
-mod tree;
-mod uncommitted;
-pub mod undo_log;
-pub mod usage;
+pub mod structures;
+pub mod types;
+pub mod undo;
 mod visit;
 
 use std::borrow::Cow;
@@ -69,6 +41,7 @@ use std::fmt;
 use std::hash::Hasher;
 use std::str::FromStr;
 
+use bytes::Bytes;
 use fastrand::Rng;
 use siphasher::sip::SipHasher13;
 
@@ -77,15 +50,14 @@ use crate::command::op::{Action, Effect, Encoding, Event, Op, ValueType};
 use crate::pulse;
 use crate::shared::Shared;
 use crate::wire::reply::Reply;
-use bytes::Bytes;
-use collection::{Large, View};
-use dict::Dict;
-use long::Long;
-use scan::is_expired;
-use snapshot::{Budget, Snapshot};
 
-use undo_log::{COMMITTED, Mark};
-use usage::{Tracking, Usage};
+use memory::long::Long;
+use memory::usage::{Tracking, Usage};
+use snapshot::{Budget, Snapshot};
+use structures::collection::{Large, View};
+use structures::dict::Dict;
+use structures::scan::is_expired;
+use undo::undo_log::{COMMITTED, Mark};
 use visit::Visit;
 
 /// Expired fields of a hash that one sweep removes, in about a millisecond.
@@ -372,7 +344,7 @@ impl Store {
     /// entry is in the index: take the first step for several keys, so that their fetches overlap, then the second.
     /// Returns whether the next step may fetch more.
     #[inline]
-    pub fn prefetch(&self, hash: KeyHash, step: prefetch::Step) -> bool {
+    pub fn prefetch(&self, hash: KeyHash, step: memory::prefetch::Step) -> bool {
         self.dict.prefetch(hash.0, step)
     }
 
@@ -390,7 +362,8 @@ impl Store {
         if entry.has_expired(at_ms) {
             return None;
         }
-        let is_inline = entry.value.len() <= entry::INLINE_BYTES_MAX && entry.large.is_none();
+        let is_inline =
+            entry.value.len() <= memory::entry::INLINE_BYTES_MAX && entry.large.is_none();
         let copy = is_inline.then(|| Shared::from(entry.value.to_vec()));
         copy.or_else(|| self.dict.share(at))
     }
@@ -661,7 +634,7 @@ impl Store {
             hasher.write(&[entry.encoding.code()]);
             match entry.encoding.has_expiring_fields() {
                 false => hasher.write(&entry.flat()),
-                true => hasher.write(&field_expiry::unexpired(&entry.flat(), at_ms)),
+                true => hasher.write(&types::field_expiry::unexpired(&entry.flat(), at_ms)),
             }
             sum = sum.wrapping_add(hasher.finish());
         });

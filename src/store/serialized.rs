@@ -1,9 +1,9 @@
 //! Entries of the store as values of a Redis dump, for DUMP, RESTORE and imports.
 
 use super::Entry;
-use super::collection::{Collection, Large, View};
-use super::stream::{Group, Header, Pending, Stream, StreamMut};
-use super::tree::Tree;
+use super::structures::collection::{Collection, Large, View};
+use super::structures::tree::Tree;
+use super::types::stream::{Group, Header, Pending, Stream, StreamMut};
 use crate::command::op::{Encoding, ValueType};
 use crate::command::operands::score_of;
 use crate::command::stream_id::StreamId;

@@ -46,11 +46,11 @@
 use std::collections::VecDeque;
 
 use super::Entry;
-use super::collection::{Large, View};
-use super::entry::{self, Head};
-use super::heap::Heap;
-use super::long::Long;
-use super::table::Table;
+use super::memory::entry::{self, Head};
+use super::memory::heap::Heap;
+use super::memory::long::Long;
+use super::structures::collection::{Large, View};
+use super::structures::table::Table;
 use crate::command::binary::{Coded, Malformed, Reader, put_fixed, put_number};
 use crate::command::op::Encoding;
 

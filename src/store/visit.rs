@@ -9,16 +9,16 @@
 
 use std::ops::Range;
 
-use super::collection::{Collection, Large, View};
-use super::dict::{Dict, Place};
-use super::entry::{self, Head};
-use super::long::Long;
-use super::records;
-use super::save::{self, Write};
-use super::scan::is_expired;
-use super::table::{self, Item};
-use super::undo_log::{COMMITTED, Mark};
-use super::usage::{Tracking, Usage};
+use super::memory::entry::{self, Head};
+use super::memory::long::Long;
+use super::memory::usage::{Tracking, Usage};
+use super::structures::collection::{Collection, Large, View};
+use super::structures::dict::{Dict, Place};
+use super::structures::records;
+use super::structures::scan::is_expired;
+use super::structures::table::{self, Item};
+use super::undo::save::{self, Write};
+use super::undo::undo_log::{COMMITTED, Mark};
 use super::{Entry, Source};
 use crate::command::op::{Effect, Encoding, Event, ValueType};
 use crate::shared::{SHARED_BYTES_MIN, Shared, SharedSlice};

@@ -657,6 +657,13 @@ pub fn encoded(format: ReplyFormat, write: impl FnOnce(&mut Reply<'_>)) -> Vec<u
     out
 }
 
+/// The reply of a blocking command without an element, and of a transaction whose watch is broken.
+pub fn encoded_nil_array(format: ReplyFormat) -> Vec<u8> {
+    let mut out = Vec::new();
+    Reply::new(&mut out, format).nil_array();
+    out
+}
+
 /// Whether an encoded reply is an error.
 pub fn is_error(reply: &[u8]) -> bool {
     reply.starts_with(b"-") || reply.starts_with(b"{\"error\"")

@@ -6,8 +6,9 @@ use crate::command::op::{Action, Encoding, Event, Op, ValueType};
 use crate::command::operands::{End, GeoSearch, Page, PopCount, SortedRange};
 use crate::command::sort::{Pattern, Sort};
 use crate::command::stream_id::{Count, GroupRead, NoAck, Now, OptionalId, StreamId};
-use crate::store::multi_key::{self, Members};
-use crate::store::{Entry, WRONG_TYPE, geo, sort, stream};
+use crate::store::types::multi_key::{self, Members};
+use crate::store::types::{geo, sort, stream};
+use crate::store::{Entry, WRONG_TYPE};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -148,8 +149,8 @@ impl Interpreter<'_> {
         let (element, _) = multi_key::popped(source, Pop::List(ends[0]), 1)?
             .pop()
             .ok_or(WRONG_TYPE)?;
-        let range = [0..element.len()];
-        let elements = Args::new(&element, &range).into();
+        let range = 0..element.len();
+        let elements = Args::new(&element, std::slice::from_ref(&range)).into();
         let push = match ends[1] {
             End::Left => Action::LPush { elements },
             End::Right => Action::RPush { elements },

@@ -3,7 +3,8 @@
 use crate::command::data::{BitOperator, Counted, LcsAnswer};
 use crate::command::encode::{Change, Transfer, TransferKind};
 use crate::command::op::{Action, Encoding, Event, Op, Set, SetAnswer, SetExpiry};
-use crate::store::{WRONG_TYPE, hyperloglog_ops, lcs, serialized};
+use crate::store::types::{hyperloglog_ops, lcs};
+use crate::store::{WRONG_TYPE, serialized};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 

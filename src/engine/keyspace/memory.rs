@@ -2,7 +2,7 @@
 
 use crate::shard::Shard;
 use crate::store::DeferredFree;
-use crate::store::usage::Tracking;
+use crate::store::memory::usage::Tracking;
 
 use super::Keyspace;
 

@@ -11,7 +11,7 @@ use crate::reactor::timer::Nanos;
 use crate::topology::map::NodeId;
 use crate::wire::request::OwnedArgs;
 
-use super::super::tracking::Writer;
+use super::super::pubsub::tracking::Writer;
 use super::frames::{self, Head};
 use super::link::{Link, Listening};
 use super::request::PendingReply;

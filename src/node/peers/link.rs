@@ -21,7 +21,7 @@ use crate::store::HashSeed;
 use crate::topology::map::{Map, NodeId};
 
 use super::super::Node;
-use super::super::notifications::EventClasses;
+use super::super::pubsub::notifications::EventClasses;
 use super::handshake::{Identity, Initiator};
 
 /// Longest piece of a frame, in bytes.

@@ -215,7 +215,7 @@ pub struct Health {
     pub shards_without_majority: usize,
     /// Why this node waits for a cluster.
     pub waiting: String,
-    /// By name: the latest [load](super::overview::Sample) of the other members.
+    /// By name: the latest [load](super::stats::overview::Sample) of the other members.
     pub states: BTreeMap<String, String>,
 }
 

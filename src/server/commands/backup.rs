@@ -20,8 +20,8 @@ use crate::disk::publish::is_temporary;
 use crate::disk::{DIRECTORY, Disk};
 use crate::engine::snapshots::{BackupError, QueuedBackup};
 use crate::node::Node;
+use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, Wait};
-use crate::node::message::{Message, TaskResult};
 use crate::wire::number;
 use crate::wire::request::Args;
 

@@ -7,7 +7,7 @@ use crate::config::table;
 use crate::config::values::{Origin, Values};
 use crate::node::context::{Context, Flow, Observer};
 
-use crate::node::metrics::Stats;
+use crate::node::stats::metrics::Stats;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 

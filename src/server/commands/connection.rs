@@ -2,9 +2,9 @@
 
 use crate::command::parse::{self, SYNTAX};
 use crate::config::REDIS_VERSION;
-use crate::node::client::{Client, Modes};
+use crate::node::clients::client::{Client, Modes};
 use crate::node::context::{Context, Flow};
-use crate::node::invalidation;
+use crate::node::pubsub::invalidation;
 use crate::server::access;
 use crate::wire::number;
 use crate::wire::reply::{Reply, ReplyFormat};

@@ -13,7 +13,8 @@ use crate::config::renamed;
 use crate::disk::encryption::require_private;
 use crate::node::context::Observer;
 
-use crate::node::{client_memory, process};
+use crate::node::clients::client_memory;
+use crate::node::process;
 use crate::tls::expiry;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;

@@ -13,8 +13,8 @@ use crate::data::files::{Files, Keys};
 use crate::disk::encryption::Keyring;
 use crate::disk::header::{HEADER_BYTES, Header, Kind};
 use crate::disk::{Damage, Disk};
+use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, Wait};
-use crate::node::message::{Message, TaskResult};
 use crate::wire::request::Args;
 
 const NOT_ENCRYPTED: &str =

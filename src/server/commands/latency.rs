@@ -4,7 +4,7 @@ use crate::command::glob::Glob;
 use crate::command::table;
 use crate::engine::histogram::BUCKETS;
 use crate::node::context::{Context, Flow, Observer};
-use crate::node::latency::{Spike, Spikes};
+use crate::node::stats::latency::{Spike, Spikes};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 

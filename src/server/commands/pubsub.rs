@@ -6,7 +6,7 @@ use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
 use crate::command::table;
 use crate::config::{CHANNEL_BYTES_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX};
-use crate::node::client::SubscriptionKind;
+use crate::node::clients::client::SubscriptionKind;
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::pubsub::Subscribers;
 use crate::wire::reply::Reply;

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::node::context::{Context, Flow, Observer};
-use crate::node::tail;
+use crate::node::pubsub::tail;
 use crate::shard::Shard;
 use crate::topology::map::{ReplicaId, shard_name};
 use crate::wire::number;

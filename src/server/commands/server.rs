@@ -2,8 +2,9 @@
 
 use crate::cluster::wait as cluster_wait;
 use crate::command::parse::{self, SYNTAX, integer};
+use crate::node::clients::client_memory;
 use crate::node::context::{Context, DelayedReply, Flow, Observer, Until, Wait};
-use crate::node::{client_memory, process};
+use crate::node::process;
 use crate::wire::number;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;

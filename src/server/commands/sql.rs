@@ -8,8 +8,8 @@ use crate::command::parse;
 use crate::config::address::Address;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::queries::{self, Task};
-use crate::node::scan::{self, MOVED, Scan, Selection};
+use crate::node::sql::queries::{self, Task};
+use crate::node::sql::scan::{self, MOVED, Scan, Selection};
 use crate::store::columns::{ColumnReader, Table};
 use crate::wire::request::Args;
 

@@ -29,8 +29,8 @@ mod state;
 use std::time::Duration;
 
 use crate::node::Node;
-use crate::node::client::{ClientAddress, Unconverted};
-use crate::node::message::Message;
+use crate::node::clients::client::{ClientAddress, Unconverted};
+use crate::node::clients::message::Message;
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Protocol, Reason};
 use crate::reactor::timer::Nanos;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use crate::access::user::User;
 use crate::node::Node;
+use crate::node::auth::login::Login;
 use crate::node::context::Context;
-use crate::node::login::Login;
 use crate::reactor::app::Cx;
 use crate::server::commands::connection;
 use crate::wire::reply::{Reply, ReplyFormat};

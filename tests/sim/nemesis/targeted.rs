@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use marline::node::Node;
-use marline::node::status::ReplicaStatus;
+use marline::node::stats::status::ReplicaStatus;
 use marline::topology::map::ReplicaId;
 
 use super::super::world::World;

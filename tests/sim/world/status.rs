@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use marline::config::address::Address;
 use marline::node::Node;
-use marline::node::status::ReplicaStatus;
+use marline::node::stats::status::ReplicaStatus;
 use marline::reactor::stats::ResourceUsage;
 use marline::shard::Clocks;
 use marline::slot;

@@ -1,0 +1,5 @@
+//! Users, passwords and logins.
+
+pub mod login;
+pub mod passwords;
+pub mod users;

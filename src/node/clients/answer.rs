@@ -1,0 +1,238 @@
+//! Sending replies that follow later than their commands.
+//!
+//! The replies of one client are sent in the order of its commands. Over several batches, and with replies from other
+//! nodes, [`ReplyQueue`](super::reply_queue::ReplyQueue) restores it.
+
+use std::borrow::Cow;
+
+use crate::reactor::app::Cx;
+use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
+use crate::shared::Insertion;
+use crate::testing::failpoint::{self, Point};
+use crate::wire::reply::{self, Reply, ReplyFormat};
+
+use super::client::Client;
+use super::held::{ANSWERED, FORWARDED, SILENT, Ticket, WAITED};
+use super::message::Message;
+use super::output;
+use super::reply_queue::CORK;
+use crate::node::peers::frames::Response;
+use crate::node::{Node, Scratch};
+
+/// The reply if the outcome is unknown.
+pub const UNKNOWN: &str =
+    "UNKNOWN the leader of the shard was lost: the write was either applied or never will be";
+
+/// Whether a client is disconnected if the outcome of its write is unknown. Programs written for Redis know what to do
+/// then, but many stop at an error that Redis does not have. People and HTTP clients get the error.
+pub fn disconnects_if_unknown(node: &Node, conn: ConnId) -> bool {
+    let is_program = |client: &Client| {
+        let format = client.modes.format;
+        matches!(format, ReplyFormat::Resp2 | ReplyFormat::Resp3)
+            && client.pending.unconverted.is_none()
+    };
+    node.config.options.disconnects_if_unknown && node.clients.get(conn).is_some_and(is_program)
+}
+
+/// Adds a response to a forwarded command to those of this turn.
+pub fn respond(node: &mut Node, link: ConnId, id: u64, response: Response<'_>) {
+    if let Some(peers) = &mut node.peers {
+        peers.forwarded.respond(link, id, response);
+    }
+}
+
+/// Rejects a forwarded command because another node leads its shard.
+pub fn reject_forwarded(node: &mut Node, link: ConnId, shard: u16, id: u64) {
+    let leader = node.engine.keyspace.leader(shard).unwrap_or(0);
+    if let Some(peers) = &mut node.peers {
+        peers.forwarded.reject((link, shard), id, leader);
+    }
+}
+
+/// Sends the replies to `count` commands, with long values inserted, to their client or its node.
+pub fn answer(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    ticket: &Ticket,
+    count: u32,
+    reply: &[u8],
+    shared: Vec<Insertion>,
+) {
+    if ticket.flags & (FORWARDED | ANSWERED) == FORWARDED {
+        let response = match ticket.id.filter(|_| ticket.has(WAITED)) {
+            Some(id) => Response::Served(id, reply),
+            None => Response::Reply(reply),
+        };
+        respond(node, ticket.conn, ticket.number, response);
+    } else if !ticket.has(ANSWERED) {
+        let reply = match ticket.has(WAITED) {
+            true => end_blocked(node, net, ticket.conn, reply),
+            false => reply.into(),
+        };
+        match ticket.has(SILENT) {
+            true => send(node, net, (ticket.conn, ticket.number), &[], Vec::new()),
+            false => send(node, net, (ticket.conn, ticket.number), &reply, shared),
+        }
+    }
+    if count > 0 {
+        on_answered(node, net, ticket.conn, count);
+    }
+}
+
+/// Removes the blocked command of a client. Returns its reply: this one, or the error of CLIENT UNBLOCK instead of nil.
+pub fn end_blocked<'r>(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    conn: ConnId,
+    reply: &'r [u8],
+) -> Cow<'r, [u8]> {
+    let Some(command) = node.waiting.blocked.commands.remove(&conn) else {
+        return reply.into();
+    };
+    if let Some(timer) = command.timer {
+        net.cancel(timer);
+    }
+    let format = command.reply.format;
+    match command
+        .error
+        .filter(|_| *reply == reply::encoded_nil_array(format))
+    {
+        Some(text) => reply::encoded(format, |reply| reply.error(text)).into(),
+        None => reply.into(),
+    }
+}
+
+/// Sends a client the reply to the pending command with this number, which another node or a later turn returned.
+pub fn deliver(cx: &mut Cx<'_, Node>, conn: ConnId, number: u64, reply: &[u8]) {
+    failpoint::reach(Point::ForwardedReplyDelivered);
+    send(cx.app, &mut cx.net, (conn, number), reply, Vec::new());
+    on_answered(cx.app, &mut cx.net, conn, 1);
+}
+
+/// Sends a long reply that another thread has computed, without a copy if it is the next one.
+pub fn deliver_long(cx: &mut Cx<'_, Node>, ticket: &Ticket, mut reply: Vec<u8>) {
+    let client = cx
+        .app
+        .clients
+        .get_mut(ticket.conn)
+        .filter(|_| !ticket.has(FORWARDED | SILENT));
+    match client
+        .map(|client| &mut client.pending.queue)
+        .filter(|queue| queue.is_next(ticket.number))
+    {
+        Some(queue) => {
+            queue.advance(&mut reply);
+            write_out(cx.app, &mut cx.net, ticket.conn, &mut reply, Vec::new());
+            on_answered(cx.app, &mut cx.net, ticket.conn, 1);
+        }
+        None => answer(cx.app, &mut cx.net, ticket, 1, &reply, Vec::new()),
+    }
+    cx.net.free(reply);
+}
+
+/// Moves what a command has replied at once, after the first `before` bytes, behind the pending replies of its client.
+pub fn keep_in_order(client: &mut Client, reply: &mut Reply<'_>, before: usize) {
+    if reply.len() > before && client.pending.queue.next_number() < client.pending.queue.assigned()
+    {
+        reply.copy_shared(before);
+        client.pending.keep_behind(reply.written_from(before));
+        reply.truncate(before);
+    }
+}
+
+/// Commands of a client have been answered.
+fn on_answered(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, count: u32) {
+    let Some(client) = node
+        .clients
+        .get_mut(conn)
+        .filter(|client| client.peer.is_none())
+    else {
+        return;
+    };
+    let pending = &mut client.pending;
+    pending.count -= count;
+    let latencies = &mut node.metrics.stats.latencies;
+    pending.arrivals.answer(count, net.clock(), latencies);
+    if pending.count == 0 {
+        // What the leader alone has acknowledged may not be committed yet.
+        (pending.bytes, pending.has_writes) = (0, client.modes.ack_on_leader);
+        if std::mem::take(&mut pending.notify_when_drained) {
+            net.post(conn, Message::Drained);
+        }
+    }
+}
+
+fn send(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    (conn, number): (ConnId, u64),
+    reply: &[u8],
+    shared: Vec<Insertion>,
+) {
+    let Some(client) = node.clients.get_mut(conn) else {
+        return;
+    };
+    let queue = &mut client.pending.queue;
+    if !queue.is_next(number) {
+        return queue.keep(number, &output::joined(reply, shared));
+    }
+    let mut out = std::mem::take(&mut node.scratch.forwarded);
+    out.extend_from_slice(reply);
+    queue.advance(&mut out);
+    write_out(node, net, conn, &mut out, shared);
+    node.scratch.forwarded = Scratch::reuse(out);
+}
+
+/// Writes replies to a client, or corks them until the rest of their burst has arrived.
+fn write_out(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    conn: ConnId,
+    out: &mut Vec<u8>,
+    shared: Vec<Insertion>,
+) {
+    let may_cork = node.engine.batches.is_split() && node.lifecycle.stopping.accepts_writes();
+    let Some(client) = node.clients.get_mut(conn) else {
+        return;
+    };
+    if !shared.is_empty() {
+        let mut corked = client.pending.queue.uncork();
+        output::send(&mut node.clients, net, conn, &mut corked, Vec::new());
+    } else if may_cork && client.peer.is_none() && client.pending.queue.cork(out) {
+        if node.waiting.corks.add(conn) {
+            net.call_later(CORK, on_cork_timer);
+        }
+        return;
+    }
+    output::send(&mut node.clients, net, conn, out, shared);
+}
+
+/// Closes the connection of a client after the replies that are complete.
+pub fn disconnect(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    if let Some(client) = node.clients.get_mut(conn) {
+        let mut corked = client.pending.queue.uncork();
+        output::send(&mut node.clients, net, conn, &mut corked, Vec::new());
+    }
+    net.lose(conn);
+}
+
+fn on_cork_timer(cx: &mut Cx<'_, Node>) {
+    if uncork(cx.app, &mut cx.net) {
+        cx.net.call_later(CORK, on_cork_timer);
+    }
+}
+
+/// Sends replies that have been corked long enough. Returns true if there are more; a second call sends those.
+pub fn uncork(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
+    let (due, is_more) = node.waiting.corks.take_due();
+    for conn in due {
+        let client = node.clients.get_mut(conn);
+        let mut corked = client.map_or_else(Vec::new, |client| client.pending.queue.uncork());
+        if !corked.is_empty() {
+            failpoint::reach(Point::RepliesUncorked);
+            output::send(&mut node.clients, net, conn, &mut corked, Vec::new());
+        }
+    }
+    is_more
+}

@@ -1,0 +1,11 @@
+//! Clients: their records, what they wait for, and the way of their replies.
+
+pub mod answer;
+pub mod blocked;
+pub mod client;
+pub mod client_memory;
+pub mod held;
+pub mod message;
+pub mod output;
+pub mod reply_queue;
+pub mod transaction;

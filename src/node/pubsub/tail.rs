@@ -1,0 +1,141 @@
+//! REPL TAIL: the committed log as lines, as this node applies it.
+//!
+//! ```text
+//!   shard=3 index=17 term=2 at=1764115200000 SET k v
+//! ```
+//!
+//! One line for each change, in the order of the shard's log; several lines may have the same index. `db=3` precedes a
+//! command in database 3. A client that reconnects names the entry to continue after, as long as that is still in
+//! memory; on a standalone node none is. Changes of members, time stamps and kept replies have no line.
+
+use crate::command::encode;
+use crate::command::encode::{Change, describe};
+use crate::engine::AppliedEntry;
+use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
+use crate::topology::map::{META, shard_name};
+use crate::wire::reply::Reply;
+
+use crate::node::Node;
+
+/// Unread bytes at which a client is closed.
+const UNREAD_BYTES_MAX: usize = 32 << 20;
+/// Bytes of the log that are read at a time.
+const READ_BYTES_MAX: usize = 16 << 20;
+
+/// Clients that follow the log.
+#[derive(Debug, Default)]
+pub struct Tails {
+    /// With the shard that each follows; `None`: all.
+    clients: Vec<(ConnId, Option<u16>)>,
+    /// By shard: the last entry that was reported.
+    reported: Vec<u64>,
+}
+
+impl Tails {
+    /// Whether no client follows the log.
+    pub fn is_empty(&self) -> bool {
+        self.clients.is_empty()
+    }
+
+    /// Lets a client follow a shard, or all shards.
+    pub fn add(&mut self, conn: ConnId, shard: Option<u16>) {
+        self.remove(conn);
+        self.clients.push((conn, shard));
+    }
+
+    /// Removes a client.
+    pub fn remove(&mut self, conn: ConnId) {
+        self.clients.retain(|&(client, _)| client != conn);
+    }
+
+    /// Whether a client follows the log.
+    pub fn contains(&self, conn: ConnId) -> bool {
+        self.clients.iter().any(|&(client, _)| client == conn)
+    }
+
+    /// Notes that an entry is reported. Returns false if it was before.
+    fn is_new(&mut self, entry: &AppliedEntry) -> bool {
+        let shard = usize::from(entry.shard);
+        if self.reported.len() <= shard {
+            self.reported.resize(shard + 1, 0);
+        }
+        let is_new = self.reported[shard] < entry.index;
+        self.reported[shard] = self.reported[shard].max(entry.index);
+        is_new
+    }
+}
+
+/// The lines of the applied entries after `index`; `None` if one of them is no longer in memory.
+pub fn lines_after(node: &Node, shard: u16, index: u64) -> Option<Vec<String>> {
+    let shard = node.engine.keyspace.shard(shard);
+    let applied = shard.applied().index;
+    let (mut lines, mut next) = (Vec::new(), index + 1);
+    while next <= applied {
+        let entries = shard.entries_after(next - 1, READ_BYTES_MAX);
+        next = entries.last()?.index + 1;
+        for entry in entries.iter().filter(|entry| entry.index <= applied) {
+            if let Some((at_ms, changes)) = shard.changes_of(entry) {
+                let (number, index, term) = (shard.number(), entry.index, entry.term);
+                let head = format!(
+                    "shard={} index={index} term={term} at={at_ms}",
+                    shard_name(number)
+                );
+                append_lines(&mut lines, &head, changes);
+            }
+        }
+    }
+    Some(lines)
+}
+
+fn append_lines(lines: &mut Vec<String>, head: &str, mut changes: &[u8]) {
+    while let Ok((change, used)) = encode::decode(changes) {
+        let db = match change.db() {
+            0 => String::new(),
+            db => format!(" db={db}"),
+        };
+        if !matches!(change, Change::Reply(..) | Change::Transaction(_)) {
+            lines.push(format!("{head}{db} {}", describe(&change)));
+        }
+        changes = &changes[used..];
+        if changes.is_empty() {
+            break;
+        }
+    }
+}
+
+/// Sends an applied entry to the clients that follow its shard.
+pub fn report(node: &mut Node, net: &mut Net<'_, Node>, entry: &AppliedEntry) {
+    if entry.shard == META || !node.listeners.tails.is_new(entry) {
+        return;
+    }
+    let AppliedEntry {
+        index, term, at_ms, ..
+    } = entry;
+    let head = format!(
+        "shard={} index={index} term={term} at={at_ms}",
+        shard_name(entry.shard)
+    );
+    let mut lines = Vec::new();
+    append_lines(&mut lines, &head, &entry.changes);
+    for &(conn, shard) in &node.listeners.tails.clients {
+        if shard.is_none_or(|shard| shard == entry.shard) {
+            send(node, net, conn, &lines);
+        }
+    }
+}
+
+fn send(node: &Node, net: &mut Net<'_, Node>, conn: ConnId, lines: &[String]) {
+    let Some(client) = node.clients.get(conn) else {
+        return;
+    };
+    if net.out_len_of(conn) > UNREAD_BYTES_MAX {
+        let address = &client.connection.peer;
+        log::warn!("closing client {address}: 32 MiB of unread REPL TAIL lines");
+        return net.abort(conn);
+    }
+    let mut out = Vec::new();
+    let mut reply = Reply::new(&mut out, client.modes.format);
+    lines.iter().for_each(|line| reply.simple(line));
+    net.write_to(conn, &out);
+}

@@ -1,0 +1,4 @@
+//! What the node does for the SQL engine.
+
+pub mod queries;
+pub mod scan;

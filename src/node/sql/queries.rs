@@ -1,0 +1,385 @@
+//! SQL: clients that wait for the result of a query, and the connections of the engine that computes it.
+//!
+//! The engine is a process of its own, `marline-sql`, and a client of its node:
+//!
+//! ```text
+//!   client                  node                     engine
+//!                                 ◀─ REPL SQL NEXT ───────── each connection takes one query at a time
+//!   SQL SELECT … ─▶ waiting ──────── query, rights ────────▶
+//!                ◀─ rows ──────── ◀─ REPL SQL ROWS bytes ─── as the client receives them; OK when it has read enough
+//!                ◀─ end ───────── ◀─ REPL SQL END [error] ──
+//! ```
+//!
+//! While a connection of the engine has a query, it has the user and the database of the client: what the query writes,
+//! the client could write. If the client leaves, the node closes the connection, and the engine cancels the query.
+//! Connections of the engine also read the keys of this node: see [`scan`](super::scan).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use serde_json::{Value as Json, json};
+
+use crate::access::user::User;
+use crate::reactor::app::Cx;
+use crate::reactor::id::ConnId;
+use crate::script::library;
+use crate::wire::reply::ReplyFormat;
+
+use super::scan::{self, Scan};
+use crate::node::auth::login::Login;
+use crate::node::clients::client::{Client, ReplyMode};
+use crate::node::clients::message::{Message, TaskResult};
+use crate::node::clients::output;
+use crate::node::context::{Context, Flow, Wait};
+use crate::node::{Node, Stopping};
+
+/// Why there is no engine.
+pub const NOT_INSTALLED: &str =
+    "ERR SQL needs the program marline-sql beside marline: scripts/install sql builds it";
+/// The error of a client whose query was running when the engine ended.
+const ENGINE_LOST: &str =
+    "ERR the SQL engine has ended while it ran this query: the log of the node has the reason";
+
+/// What a connection of the engine does.
+#[derive(Default)]
+pub enum Task {
+    /// Nothing.
+    #[default]
+    None,
+    /// It waits for a query.
+    Ready,
+    /// It runs a query.
+    Query(Running),
+    /// It reads keys.
+    Scan(Box<Scan>),
+}
+
+/// The client of a query.
+#[derive(Clone, Copy)]
+struct ReplyTo {
+    conn: ConnId,
+    /// Whether it wants no reply.
+    is_silent: bool,
+    /// Whether a person may have typed the query.
+    is_typed: bool,
+    /// Whether it has received the empty line before a text.
+    has_begun: bool,
+}
+
+/// A query that is running.
+pub struct Running {
+    query: Query,
+    has_output: bool,
+    /// Whether the engine waits until the client has read enough.
+    is_paused: bool,
+}
+
+/// A query.
+struct Query {
+    client: ReplyTo,
+    /// What the engine receives.
+    description: Vec<u8>,
+    /// Whether an engine was lost while it ran.
+    is_repeated: bool,
+}
+
+/// See the module.
+#[derive(Default)]
+pub struct Queries {
+    waiting: VecDeque<Query>,
+    engines: BTreeMap<ConnId, Task>,
+    /// Whether there is an engine, which may have to start.
+    pub is_installed: bool,
+    /// Whether the present engine has connected.
+    has_connected: bool,
+}
+
+impl Queries {
+    /// Notes a new connection of the engine.
+    pub fn add_engine(&mut self, conn: ConnId) {
+        self.engines.insert(conn, Task::None);
+        self.has_connected = true;
+    }
+
+    /// Whether a connection is one of the engine.
+    pub fn is_engine(&self, conn: ConnId) -> bool {
+        self.engines.contains_key(&conn)
+    }
+
+    /// What a connection of the engine does; `None`: it is not one.
+    pub fn task(&mut self, conn: ConnId) -> Option<&mut Task> {
+        self.engines.get_mut(&conn)
+    }
+
+    /// The scan of a connection of the engine.
+    pub fn scan(&mut self, conn: ConnId) -> Option<&mut Scan> {
+        match self.engines.get_mut(&conn) {
+            Some(Task::Scan(scan)) => Some(scan),
+            _ => None,
+        }
+    }
+
+    /// The scans of this node's keys.
+    pub fn scans(&mut self) -> impl Iterator<Item = &mut Scan> {
+        self.engines.values_mut().filter_map(|task| match task {
+            Task::Scan(scan) => Some(&mut **scan),
+            _ => None,
+        })
+    }
+
+    /// Removes the first query that may begin. Repeated queries run one at a time: one of them may have ended the
+    /// engine, and must not end the others again.
+    fn take_next(&mut self) -> Option<Query> {
+        let is_repeated = |task: &Task| matches!(task, Task::Query(it) if it.query.is_repeated);
+        let is_repeating = self.engines.values().any(is_repeated);
+        let may_begin = |query: &Query| !(is_repeating && query.is_repeated);
+        let at = self.waiting.iter().position(may_begin)?;
+        self.waiting.remove(at)
+    }
+
+    fn query_of(&mut self, client: ConnId) -> Option<(ConnId, &mut Running)> {
+        self.engines
+            .iter_mut()
+            .find_map(|(&conn, task)| match task {
+                Task::Query(running) if running.query.client.conn == client => {
+                    Some((conn, running))
+                }
+                _ => None,
+            })
+    }
+}
+
+/// The rules of a user without its passwords.
+fn rights(user: &User) -> String {
+    let mut user = user.clone();
+    user.passwords.clear();
+    user.text()
+}
+
+/// The rules that decide which keys a client may read: those of its user, and of its token. Empty: all keys.
+fn readers(login: &Login) -> Vec<String> {
+    if login.is_unlimited {
+        return Vec::new();
+    }
+    let scope = login.token.as_ref().map(|token| &token.scope);
+    [&*login.user]
+        .into_iter()
+        .chain(scope)
+        .map(rights)
+        .collect()
+}
+
+/// The tables that `TABLE ADD` has defined: libraries of functions with the engine `sql`.
+fn tables(node: &Node) -> Json {
+    let libraries = node.scripts.functions.libraries().iter();
+    let text = |(name, code): (&String, &Arc<[u8]>)| {
+        let definition = library::table_definition(code)?;
+        Some((name.clone(), Json::from(definition)))
+    };
+    Json::Object(libraries.filter_map(text).collect())
+}
+
+/// Runs a query of the present client. The reply follows.
+pub fn submit(ctx: &mut Context<'_, '_, '_>, text: &[u8]) -> Flow {
+    if !ctx.node.waiting.queries.is_installed {
+        return ctx.error(NOT_INSTALLED);
+    }
+    let tables = tables(ctx.node);
+    let format = match ctx.reply.format() {
+        ReplyFormat::Resp2 => "resp2",
+        ReplyFormat::Resp3 => "resp3",
+        ReplyFormat::Line => "line",
+        ReplyFormat::Json => "json",
+    };
+    let is_typed = ctx.is_typed;
+    let client = ctx.client();
+    let description = json!({
+        "text": String::from_utf8_lossy(text),
+        "format": format,
+        "db": client.modes.db,
+        "readers": readers(&client.connection.login),
+        "tables": tables,
+    });
+    let query = Query {
+        client: ReplyTo {
+            conn: client.conn,
+            is_silent: client.modes.replies != ReplyMode::On,
+            is_typed,
+            has_begun: false,
+        },
+        description: description.to_string().into_bytes(),
+        is_repeated: false,
+    };
+    let queries = &mut ctx.node.waiting.queries;
+    let is_ready = |(_, task): &(&ConnId, &Task)| matches!(task, Task::Ready);
+    let ready = queries.engines.iter().find(is_ready).map(|(&conn, _)| conn);
+    match ready {
+        Some(conn) => {
+            let description = assign(ctx.node, conn, query);
+            let description = TaskResult::Bulk(description);
+            ctx.net.post(conn, Message::Done(description));
+        }
+        None => queries.waiting.push_back(query),
+    }
+    Flow::Wait(Wait::FOR_TASK)
+}
+
+/// Gives a query to a connection of the engine, with the user and the database of its client. Returns its description.
+fn assign(node: &mut Node, conn: ConnId, query: Query) -> Vec<u8> {
+    let of_client = |client: &Client| (client.connection.login.clone(), client.modes.db);
+    let session = node.clients.get(query.client.conn).map(of_client);
+    if let (Some((login, db)), Some(engine)) = (session, node.clients.get_mut(conn)) {
+        engine.connection.login = login;
+        engine.modes.db = db;
+    }
+    let description = query.description.clone();
+    let running = Running {
+        query,
+        has_output: false,
+        is_paused: false,
+    };
+    node.waiting
+        .queries
+        .engines
+        .insert(conn, Task::Query(running));
+    description
+}
+
+/// REPL SQL NEXT: the next query.
+pub fn next(ctx: &mut Context<'_, '_, '_>) -> Flow {
+    let queries = &mut ctx.node.waiting.queries;
+    match queries.take_next() {
+        Some(query) => {
+            let description = assign(ctx.node, ctx.conn, query);
+            ctx.reply.bulk(&description);
+            Flow::Continue
+        }
+        None => {
+            queries.engines.insert(ctx.conn, Task::Ready);
+            Flow::Wait(Wait::FOR_TASK)
+        }
+    }
+}
+
+/// REPL SQL ROWS: a part of the result, as the client receives it.
+pub fn rows(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) -> Flow {
+    let Some(Task::Query(running)) = ctx.node.waiting.queries.task(ctx.conn) else {
+        return ctx.error("ERR no query");
+    };
+    let client = running.query.client.conn;
+    let is_first = !std::mem::replace(&mut running.has_output, true);
+    if !running.query.client.is_silent {
+        let begun = (is_first && running.query.client.has_begun).then(|| bytes.strip_prefix(b"\n"));
+        let mut bytes = begun.flatten().unwrap_or(bytes).to_vec();
+        let clients = &mut ctx.node.clients;
+        output::send(clients, ctx.net, client, &mut bytes, Vec::new());
+    }
+    if !ctx.net.is_congested_of(client) {
+        ctx.reply.ok();
+        return Flow::Continue;
+    }
+    if let Some((_, query)) = ctx.node.waiting.queries.query_of(client) {
+        query.is_paused = true;
+    }
+    Flow::Wait(Wait::FOR_TASK)
+}
+
+/// REPL SQL END: the result is complete, or there is an error.
+pub fn end(ctx: &mut Context<'_, '_, '_>, error: Option<&[u8]>) -> Flow {
+    let task = ctx.node.waiting.queries.task(ctx.conn).map(std::mem::take);
+    if let Some(Task::Query(running)) = task {
+        let result = error.map_or(TaskResult::Sent, |text| {
+            TaskResult::Error(String::from_utf8_lossy(text).into_owned())
+        });
+        let client = running.query.client.conn;
+        ctx.net.post(client, Message::Done(result));
+    }
+    ctx.reply.ok();
+    Flow::Continue
+}
+
+/// The client has read enough of its replies.
+pub fn on_drained(cx: &mut Cx<'_, Node>, client: ConnId) {
+    if let Some((conn, query)) = cx.app.waiting.queries.query_of(client)
+        && std::mem::take(&mut query.is_paused)
+    {
+        cx.net.post(conn, Message::Done(TaskResult::Ok));
+    }
+}
+
+/// A client has ended its input, and may have left. Returns true if its connection is to be closed.
+///
+/// Programs end it only then, as in Redis. After `echo 'SQL …' | nc -N`, the client waits for its result, which begins
+/// with an empty line: that line is sent now, and ends the connection of a client that has left.
+pub fn on_end_of_input(cx: &mut Cx<'_, Node>, conn: ConnId) -> bool {
+    let queries = &mut cx.app.waiting.queries;
+    let waiting = queries.waiting.iter_mut().map(|query| &mut query.client);
+    let found = waiting.into_iter().find(|client| client.conn == conn);
+    let (client, has_output) = match found {
+        Some(client) => (client, false),
+        None => match queries.query_of(conn) {
+            Some((_, running)) => (&mut running.query.client, running.has_output),
+            None => return false,
+        },
+    };
+    if !client.is_typed {
+        return true;
+    }
+    let format = cx.app.clients.get(conn).map(|it| it.modes.format);
+    if format == Some(ReplyFormat::Line) && !has_output && !client.has_begun {
+        client.has_begun = true;
+        cx.net.write_to(conn, b"\n");
+    }
+    false
+}
+
+/// A connection is closed: that of a client, whose query is cancelled, or one of the engine.
+pub fn remove(cx: &mut Cx<'_, Node>, conn: ConnId) {
+    let queries = &mut cx.app.waiting.queries;
+    queries.waiting.retain(|query| query.client.conn != conn);
+    if let Some((engine, _)) = queries.query_of(conn) {
+        cx.net.abort(engine);
+    }
+    match queries.engines.remove(&conn) {
+        // The client has left, and the query is cancelled.
+        Some(Task::Query(running)) if cx.app.clients.get(running.query.client.conn).is_none() => {}
+        // The query of another client may be the reason.
+        Some(Task::Query(Running {
+            mut query,
+            has_output: false,
+            ..
+        })) if !query.is_repeated => {
+            query.is_repeated = true;
+            queries.waiting.push_front(query);
+        }
+        Some(Task::Query(running)) => fail(cx, running.query.client.conn, running.has_output),
+        Some(Task::Scan(scan)) => scan::abandon(cx.app, &scan),
+        _ => {}
+    }
+}
+
+/// Reports to a client that the engine was lost. A reply that is incomplete and not text cannot be ended.
+fn fail(cx: &mut Cx<'_, Node>, client: ConnId, has_output: bool) {
+    let format = cx.app.clients.get(client).map(|it| it.modes.format);
+    if has_output && format != Some(ReplyFormat::Line) {
+        return cx.net.abort(client);
+    }
+    if has_output {
+        cx.net.write_to(client, b"\n");
+    }
+    let error = TaskResult::Error(ENGINE_LOST.to_owned());
+    cx.net.post(client, Message::Done(error));
+}
+
+/// The process of the engine has ended. Queries wait for the next one, unless this one could not start. `how`: for the
+/// log.
+pub fn on_engine_exit(cx: &mut Cx<'_, Node>, how: &str) {
+    if cx.app.lifecycle.stopping == Stopping::No {
+        log::warn!("the SQL engine has ended: {how}; starting it again");
+    }
+    if !std::mem::take(&mut cx.app.waiting.queries.has_connected) {
+        for query in std::mem::take(&mut cx.app.waiting.queries.waiting) {
+            fail(cx, query.client.conn, false);
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Counters of the node, and how commands are timed without reading the clock for each.
+//!
+//! Reading the clock costs up to a tenth of a SET. A *run* of the same quick command shares two readings; commands that
+//! may take long are timed individually.
+
+use std::collections::BTreeMap;
+
+use crate::command::id::CommandId;
+use crate::command::rows::ROWS;
+use crate::engine::histogram::{BUCKETS, Histogram, bucket};
+use crate::reactor::stats::Stats as ReactorStats;
+use crate::reactor::timer::Nanos;
+
+use super::latency::LatencyEvents;
+use super::overview::History;
+use super::slowlog::SlowLog;
+use crate::node::context::Context;
+
+/// Error codes that are counted individually.
+const ERROR_CODES_MAX: usize = 128;
+
+/// Counters of one command.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CommandStats {
+    /// Calls that ran.
+    pub calls: u64,
+    /// Their total duration.
+    pub nanos: u64,
+    /// Calls that were rejected before they ran.
+    pub rejected: u64,
+    /// Calls that ran and returned an error.
+    pub failed: u64,
+    /// Calls by duration; see [`BUCKETS`].
+    pub histogram: [u64; BUCKETS],
+}
+
+/// Counters since the start or CONFIG RESETSTAT.
+#[derive(Debug, Default)]
+pub struct Stats {
+    by_command: Vec<CommandStats>,
+    /// Commands that ran for clients of this node.
+    pub commands: u64,
+    /// Commands of clients that another node executed.
+    pub forwarded: u64,
+    /// The time from the arrival of requests to their replies.
+    pub latencies: Histogram,
+    /// Accepted connections.
+    pub connections: u64,
+    /// Connections that were rejected because of `maxclients`.
+    pub rejected_connections: u64,
+    /// Clients that were closed because of `maxmemory-clients`.
+    pub evicted_clients: u64,
+    /// Writes that were acknowledged by the leader only and may be lost.
+    pub leader_acked_lost: u64,
+    /// Error replies by code.
+    pub errors: BTreeMap<String, u64>,
+    /// Largest memory of keys and values, in bytes.
+    pub memory_peak: usize,
+}
+
+impl Stats {
+    /// The counters of a command.
+    pub fn of(&mut self, command: CommandId) -> &mut CommandStats {
+        if self.by_command.is_empty() {
+            self.by_command.resize(ROWS.len(), CommandStats::default());
+        }
+        &mut self.by_command[command as usize]
+    }
+
+    /// Counters of all commands that were called or rejected, by name.
+    pub fn used(&self) -> impl Iterator<Item = (&'static str, &CommandStats)> {
+        let all = ROWS.iter().zip(&self.by_command);
+        let used = all.filter(|(_, stats)| stats.calls + stats.rejected > 0);
+        used.map(|(spec, stats)| (spec.name, stats))
+    }
+
+    /// Counts an error reply by its code, the first word of `text`.
+    pub fn count_error(&mut self, text: &[u8]) {
+        let code = text.split(|&byte| byte == b' ').next().unwrap_or_default();
+        let code = String::from_utf8_lossy(&code[..code.len().min(32)]).into_owned();
+        if self.errors.len() < ERROR_CODES_MAX || self.errors.contains_key(&code) {
+            *self.errors.entry(code).or_default() += 1;
+        }
+    }
+
+    /// Counts calls of a command that took `nanos` together. `is_own`: they are of clients of this node.
+    pub fn add_run(&mut self, (command, is_own): (CommandId, bool), count: u64, nanos: u64) {
+        let stats = self.of(command);
+        stats.calls += count;
+        stats.nanos += nanos;
+        stats.histogram[bucket(nanos / count.max(1))] += count;
+        self.commands += if is_own { count } else { 0 };
+    }
+}
+
+/// Rates per second: exponential means over about 1.6 s, as steady as Redis's mean of 16 samples.
+#[derive(Debug, Default)]
+pub struct Rates {
+    /// Commands.
+    pub commands: Rate,
+    /// Bytes read from clients.
+    pub bytes_read: Rate,
+    /// Bytes written to clients.
+    pub bytes_written: Rate,
+}
+
+/// The rate of a counter.
+#[derive(Debug, Default)]
+pub struct Rate {
+    /// Per second.
+    pub per_second: u64,
+    last: u64,
+}
+
+impl Rate {
+    /// Takes a sample of the counter. `samples`: samples per second.
+    pub fn sample(&mut self, count: u64, samples: u64) {
+        let added = count.saturating_sub(self.last);
+        self.last = count;
+        self.per_second = (self.per_second * 15 + added * samples) / 16;
+    }
+}
+
+/// The run of commands that is being timed.
+#[derive(Debug, Default)]
+struct Run {
+    /// The command, and whether it runs for clients of this node.
+    command: Option<(CommandId, bool)>,
+    count: u64,
+    since: Nanos,
+}
+
+/// Everything that the node measures.
+#[derive(Debug, Default)]
+pub struct Metrics {
+    /// Counters.
+    pub stats: Stats,
+    /// Rates.
+    pub rates: Rates,
+    /// The last minutes.
+    pub history: History,
+    /// The reactor's counters at the last CONFIG RESETSTAT.
+    pub reactor_base: ReactorStats,
+    /// Slow commands.
+    pub slow_log: SlowLog,
+    /// Latency spikes.
+    pub latency: LatencyEvents,
+    /// Whether every command is timed individually, because a threshold asks for short ones.
+    pub times_each: bool,
+    run: Run,
+}
+
+impl Metrics {
+    /// The last reading of the monotonic clock. A session takes one after it has received its requests.
+    #[inline]
+    pub fn clock(&self) -> Nanos {
+        self.run.since
+    }
+
+    /// Ends the present run. Returns its duration in nanoseconds.
+    pub fn end_run(&mut self, now: Nanos) -> u64 {
+        let nanos = now.saturating_sub(self.run.since);
+        self.run.since = now;
+        if let Some(command) = self.run.command.take() {
+            let count = std::mem::take(&mut self.run.count);
+            self.stats.add_run(command, count, nanos);
+        }
+        nanos
+    }
+}
+
+impl Context<'_, '_, '_> {
+    /// Counts a command that ran as part of the present run.
+    #[inline]
+    pub fn count(&mut self, command: CommandId) {
+        let command = (command, self.forwarded.is_none());
+        if self.node.metrics.run.command != Some(command) {
+            self.end_run();
+            self.node.metrics.run.command = Some(command);
+        }
+        self.node.metrics.run.count += 1;
+    }
+
+    /// Ends the present run. Returns its duration in nanoseconds.
+    pub fn end_run(&mut self) -> u64 {
+        let now = self.net.clock();
+        self.node.metrics.end_run(now)
+    }
+
+    /// Counts the error reply that was written after the first `before` bytes.
+    pub fn count_error(&mut self, command: CommandId, before: usize) {
+        let stats = &mut self.node.metrics.stats;
+        stats.of(command).failed += 1;
+        if std::mem::take(&mut self.is_error_counted) {
+            return;
+        }
+        let text = self.reply.written_from(before);
+        let text = text.strip_prefix(b"-").unwrap_or(b"ERR");
+        stats.count_error(text.split(|&byte| byte == b'\r').next().unwrap_or_default());
+    }
+}

@@ -1,0 +1,8 @@
+//! What the node counts and reports about itself.
+
+pub mod arrivals;
+pub mod latency;
+pub mod metrics;
+pub mod overview;
+pub mod slowlog;
+pub mod status;

@@ -1,0 +1,320 @@
+//! The process of a node: its command line, data directory, signals and exit codes.
+//!
+//! Exit codes: 0 stopped on request, 1 cannot start or continue, 2 wrong usage, 74 disk failure or damaged data, 78
+//! invalid configuration.
+
+pub mod manual;
+pub mod reload;
+pub mod sql_engine;
+pub mod unix_socket;
+
+use std::fmt::Display;
+use std::io::{self, ErrorKind, Write};
+use std::net::SocketAddr;
+use std::process::exit;
+use std::time::Duration;
+
+use sd_notify::NotifyState;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use crate::access::token::TokenKeys;
+use crate::config::renamed;
+use crate::config::values::{self, Values};
+use crate::config::{Options, UnixSocket};
+use crate::data::files::Files;
+use crate::data::opening::{self, kernel_entropy};
+use crate::disk::real::Lock;
+use crate::node::Node;
+use crate::node::peers::secrets::ClusterSecrets;
+use crate::node::process::memory_bytes_max;
+use crate::reactor::Reactor;
+use crate::reactor::app::Cx;
+use crate::reactor::backend::Backend;
+use crate::reactor::limits::raise_descriptor_limit;
+use crate::reactor::mio_backend::MioBackend;
+use crate::tls;
+
+use crate::server::entrance::Port;
+use crate::server::session::SessionFactory;
+use crate::server::{log_output, user_files};
+
+use reload::Reload;
+
+const EXIT_FAILURE: i32 = 1;
+/// Wrong usage.
+pub const EXIT_USAGE: i32 = 2;
+const EXIT_IO: i32 = 74;
+const EXIT_CONFIG: i32 = 78;
+
+/// The forms of the command line.
+pub const USAGE: &str = "\
+Usage: marline [node] [options]               run a node
+       marline balance --nodes LIST           one address for the nodes of a cluster
+       marline demo                           show three nodes, of which one fails
+       marline cli [options] [command ...]    send commands to a node
+       marline backup HOST:PORT FILE          back up a running node or cluster
+       marline backup --verify FILE           verify a backup
+       marline import HOST:PORT PATH          restore a backup; import a data directory or a Redis dump
+       marline restore FILE --data DIR        create the data directory of a standalone node from a backup
+       marline feed KEY                       append lines of stdin, a file or connections to a stream
+       marline check DIR                      verify a data directory
+       marline leave HOST:PORT                remove a node from its cluster
+       marline tls init DIR --nodes HOSTS     create certificates for encrypted connections
+       marline doctor HOST:PORT               report what is open, weak or about to fail on a node
+       marline token --user NAME …            create a token, which replaces a password for some time
+       marline work NAME -- PROGRAM …         offer a program for the tasks of jobs
+       marline map NAME --input FILES         run an offered program for each part of an input
+       marline jobs [list]                    show and change jobs
+       marline manual [bash|zsh|fish]         print the manual page, or completions for a shell
+
+`marline COMMAND --help` describes a command. The options of a node can also be set in the environment
+(MARLINE_PORT=8002) and in the file that --config names (port 8002).";
+
+/// Descriptors that are not for clients: files, connections to other nodes, and connections that are being refused.
+const RESERVED_DESCRIPTORS: usize = 256;
+/// Time between two checks whether the data are loaded.
+const LOADING_INTERVAL: Duration = Duration::from_millis(50);
+/// Threads for work that would block the event loop.
+const POOL_THREADS: usize = 2;
+
+/// Prints an error and ends the process.
+pub fn fail(code: i32, error: impl Display) -> ! {
+    log_output::flush();
+    eprintln!("marline: {error}");
+    exit(code);
+}
+
+/// Prints a text and ends the process. The reader may have read enough, as in `marline --print-config | head -1`.
+fn print_and_exit(text: &str) -> ! {
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            fail(EXIT_FAILURE, format!("cannot write to stdout: {error}"))
+        }
+        _ => exit(0),
+    }
+}
+
+/// Runs a node with these command-line arguments until it stops.
+pub fn run(args: &[String]) -> ! {
+    let flags = values::flags();
+    let matches = renamed::parse_flags(&flags, args).unwrap_or_else(|error| {
+        let error = values::flag_error(&error);
+        fail(EXIT_USAGE, format!("{error}\nTry: marline --help"))
+    });
+    if matches.opt_present("help") {
+        print_and_exit(&flags.usage(USAGE));
+    }
+    if matches.opt_present("version") {
+        print_and_exit(concat!("marline ", env!("CARGO_PKG_VERSION"), "\n"));
+    }
+    if let Some(word) = matches.free.first() {
+        let error = format!("unexpected argument '{word}'\nTry: marline --help");
+        fail(EXIT_USAGE, error);
+    }
+    let (values, options) = configuration(&matches);
+    log_output::start(values.get("log-format") == log_output::JSON);
+    serve(values, options, args.to_vec())
+}
+
+/// Reads the configuration. Ends the process if it is invalid, or was only to be printed or checked.
+fn configuration(matches: &getopts::Matches) -> (Values, Options) {
+    let values = reload::gather(matches).unwrap_or_else(|invalid| fail(EXIT_CONFIG, invalid));
+    let options = Options::read(&values)
+        .unwrap_or_else(|(name, reason)| fail(EXIT_CONFIG, format!("{name}: {reason}")));
+    if matches.opt_present("print-config") {
+        let lines = values.iter().map(|(setting, value, origin)| {
+            let value = if value.is_empty() { "\"\"" } else { value };
+            format!("{:<28} {value:<14} # {origin}\n", setting.name)
+        });
+        print_and_exit(&lines.collect::<String>());
+    }
+    if matches.opt_present("check-config") {
+        print_and_exit("the configuration is valid\n");
+    }
+    (values, options)
+}
+
+/// Opens the data directory, which stays locked until the second value is dropped; `None`: all data is in memory.
+fn open_data(options: &Options, at_ms: u64) -> Option<(Files, Lock)> {
+    let directory = options.data.as_deref()?;
+    let opened = opening::open(directory, options.encryption_keys.as_deref(), at_ms);
+    Some(opened.unwrap_or_else(|error| fail(EXIT_FAILURE, error)))
+}
+
+fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
+    let seed = options.seed.or_else(|| getrandom::u64().ok());
+    let seed = seed.unwrap_or_else(|| {
+        let error = "the kernel provides no random numbers; set a seed with --seed NUMBER";
+        fail(EXIT_FAILURE, error)
+    });
+    let (address, unix_socket) = (options.bind.clone(), options.unix_socket.clone());
+    let (http_port, is_http_chosen) = (options.http_port, !values.get("http-port").is_empty());
+    let backend = MioBackend::with_threads(POOL_THREADS, seed);
+    let mut backend = backend.unwrap_or_else(|error| fail(EXIT_FAILURE, error));
+    let opened = open_data(&options, backend.wall_ms());
+    let reload = Reload::new(args, options.clone());
+    let tls = options.tls.as_ref().map(|files| {
+        tls::load(files, options.tls_policy, !options.is_standalone())
+            .unwrap_or_else(|error| fail(EXIT_CONFIG, format!("tls-cert: {error}")))
+    });
+    let is_encrypted = tls.is_some();
+    let mut node = create_node(values, options, seed);
+    if let Some((files, _)) = &opened {
+        node = node.with_files(files.clone());
+    }
+    let (mut reactor, address) = crate::server::start(backend, node).unwrap_or_else(|error| {
+        let error = format!("cannot listen on {address}: {error}; --port selects another port");
+        fail(EXIT_FAILURE, error)
+    });
+    let (ip, port) = (address.ip(), address.port());
+    let hint = match is_encrypted {
+        true => format!("marline cli --tls-ca FILE -h {ip} -p {port}"),
+        false => format!("nc {ip} {port}"),
+    };
+    if let Some(loaded) = tls {
+        reactor.with(|cx| reload::use_certificate(cx, loaded));
+    }
+    if let Some(socket) = &unix_socket {
+        listen_unix(&mut reactor, socket);
+    }
+    if let Some(port) = http_port {
+        listen_http(&mut reactor, SocketAddr::new(ip, port), is_http_chosen);
+    }
+    if let Err(error) = sql_engine::start(&mut reactor) {
+        fail(
+            EXIT_FAILURE,
+            format!("cannot start the SQL engine: {error}"),
+        );
+    }
+    handle_signals(&reactor, reload);
+    reactor.with(notify_when_ready);
+    let version = env!("CARGO_PKG_VERSION");
+    log::info!("marline {version} listens on {address} (seed {seed}); try: {hint}");
+    let ended = reactor.run();
+    let code = match (&ended, reactor.app().fatal()) {
+        (Err(error), _) => {
+            log::error!("the event loop failed: {error}");
+            EXIT_FAILURE
+        }
+        // The reason is in the log.
+        (Ok(()), Some(_)) => EXIT_IO,
+        (Ok(()), None) => {
+            log::info!("stopped");
+            0
+        }
+    };
+    if let Some(UnixSocket { path, .. }) = unix_socket
+        && let Err(error) = std::fs::remove_file(&path)
+    {
+        log::warn!("cannot remove {path}: {error}");
+    }
+    log_output::flush();
+    // Without drops: returning millions of keys to the allocator one by one would take seconds.
+    exit(code);
+}
+
+/// A node with the users, secrets and keys of its files. Ends the process if one is invalid.
+fn create_node(values: Values, options: Options, seed: u64) -> Node {
+    let descriptors = raise_descriptor_limit();
+    let clients_max = (descriptors / 2).max(descriptors.saturating_sub(RESERVED_DESCRIPTORS));
+    let mut password_key = [0; 32];
+    kernel_entropy()(&mut password_key);
+    let users = user_files::read(&options).unwrap_or_else(|error| fail(EXIT_CONFIG, error));
+    let secrets = options.cluster_secret_file.as_deref().map(|path| {
+        let secrets = ClusterSecrets::read(path, kernel_entropy);
+        secrets.unwrap_or_else(|error| fail(EXIT_CONFIG, format!("cluster-secret-file: {error}")))
+    });
+    let token_keys = options.token_keys.as_deref().map(|path| {
+        let keys = TokenKeys::read(path);
+        keys.unwrap_or_else(|error| fail(EXIT_CONFIG, format!("token-keys: {error}")))
+    });
+    let node = Node::new(values, options, seed)
+        .with_clients_max(clients_max)
+        .with_memory_bytes_max(memory_bytes_max())
+        .with_password_key(password_key)
+        .with_token_keys(token_keys.unwrap_or_default())
+        .with_users(users);
+    match secrets {
+        Some(secrets) => node.with_cluster_secrets(secrets),
+        None => node,
+    }
+}
+
+/// Accepts clients through a Unix socket, too.
+fn listen_unix(reactor: &mut Reactor<MioBackend, Node>, socket: &UnixSocket) {
+    let path = &socket.path;
+    let listener = unix_socket::listen(socket, reactor.app().config.options.backlog);
+    let factory = SessionFactory {
+        unix_socket: Some(path.as_str().into()),
+        ..SessionFactory::default()
+    };
+    let listens = listener.and_then(|listener| reactor.listen_unix(listener, Box::new(factory)));
+    match listens {
+        Ok(_) => log::info!("listening on {path}"),
+        Err(error) => fail(EXIT_FAILURE, format!("cannot listen on {path}: {error}")),
+    }
+}
+
+/// Accepts HTTP clients, too. If the port is the default one and taken, the node works without it.
+fn listen_http(reactor: &mut Reactor<MioBackend, Node>, addr: SocketAddr, is_chosen: bool) {
+    let options = &reactor.app().config.options;
+    let listen = crate::server::listen_options(options, addr);
+    match reactor.listen(&listen, Box::new(Port::Http)) {
+        Ok((_, addr)) => {
+            reactor.with(|cx| cx.app.lifecycle.http_port = addr.port());
+            log::info!("listening on http://{addr}");
+        }
+        Err(error) if is_chosen => fail(
+            EXIT_FAILURE,
+            format!("cannot listen on {addr}: {error}; see --http-port"),
+        ),
+        Err(error) => log::warn!("no HTTP: cannot listen on {addr}: {error}; see --http-port"),
+    }
+}
+
+/// Notifies systemd once the data are loaded. Without systemd, this has no effect.
+fn notify_when_ready(cx: &mut Cx<'_, Node>) {
+    if cx.app.is_loading() {
+        cx.net.call_later(LOADING_INTERVAL, notify_when_ready);
+    } else if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
+        log::warn!("cannot notify systemd: {error}");
+    }
+}
+
+/// The first SIGTERM or SIGINT shuts the node down, the second ends the process immediately. SIGHUP reads files again;
+/// without any it ends the process, as usual.
+fn handle_signals(reactor: &Reactor<MioBackend, Node>, reload: Reload) {
+    let remote = reactor.remote();
+    let hangup = reload.has_files().then_some(SIGHUP);
+    let mut signals = match Signals::new([SIGTERM, SIGINT].into_iter().chain(hangup)) {
+        Ok(signals) => signals,
+        Err(error) => {
+            log::warn!("cannot handle signals: {error}; SIGTERM and SIGINT end the node at once");
+            return;
+        }
+    };
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this thread only waits for signals"
+    )]
+    std::thread::spawn(move || {
+        let mut is_stopping = false;
+        for signal in signals.forever() {
+            if signal == SIGHUP {
+                reload.run(&remote);
+                continue;
+            }
+            if std::mem::replace(&mut is_stopping, true) {
+                log::warn!("stopped by a second signal, without waiting for clients");
+                log_output::flush();
+                exit(0);
+            }
+            log::info!(
+                "stopping: accepting no clients, sending outstanding replies; a second signal stops at once"
+            );
+            let _ = sd_notify::notify(&[NotifyState::Stopping]);
+            remote.call(|cx| crate::server::stop(cx.app, &mut cx.net));
+        }
+    });
+}

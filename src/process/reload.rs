@@ -1,0 +1,162 @@
+//! What SIGHUP changes: a node reads its files again, and keeps what it has if one is invalid.
+//!
+//! Of the configuration file, only options that [can change at runtime](Mutability) take effect. What `CONFIG SET` has
+//! changed stays, unless the file has the option, too.
+
+use std::path::Path;
+
+use getopts::Matches;
+
+use crate::access::token::TokenKeys;
+use crate::cluster::handshake;
+use crate::config::renamed;
+use crate::config::table::Mutability;
+use crate::config::values::{self, Invalid, Origin, Values};
+use crate::config::{Options, TlsFiles};
+use crate::data::files::IDENTITY;
+use crate::data::opening::kernel_entropy;
+use crate::node::Node;
+use crate::node::peers::secrets::ClusterSecrets;
+use crate::reactor::app::Cx;
+use crate::reactor::remote::Remote;
+use crate::tls;
+
+use crate::server::user_files;
+
+/// Reads the configuration: file, environment and command line.
+///
+/// # Errors
+/// The first invalid value.
+pub fn gather(matches: &Matches) -> Result<Values, Invalid> {
+    let variables: Vec<(String, String)> = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .collect();
+    let read =
+        |path: &str| std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"));
+    values::gather(matches, &variables, read)
+}
+
+/// The files of a node.
+pub struct Reload {
+    /// The command line.
+    args: Vec<String>,
+    options: Options,
+}
+
+impl Reload {
+    /// The files that these options name.
+    pub fn new(args: Vec<String>, options: Options) -> Reload {
+        Reload { args, options }
+    }
+
+    /// Whether there are any.
+    pub fn has_files(&self) -> bool {
+        let options = &self.options;
+        let has_config = std::env::var_os("MARLINE_CONFIG").is_some()
+            || self.args.iter().any(|arg| arg.starts_with("--config"));
+        let files = [
+            &options.cluster_secret_file,
+            &options.token_keys,
+            &options.users,
+            &options.password_file,
+        ];
+        has_config || options.tls.is_some() || files.into_iter().any(Option::is_some)
+    }
+
+    /// Reads them again.
+    pub fn run(&self, remote: &Remote<Node>) {
+        let options = &self.options;
+        self.reload_config(remote);
+        if let Some(path) = &options.cluster_secret_file {
+            reload_secrets(remote, path);
+        }
+        if let Some(path) = &options.token_keys {
+            reload_token_keys(remote, path);
+        }
+        if let Some(files) = &options.tls {
+            reload_certificates(remote, files, options);
+        }
+        if options.users.is_some() || options.password_file.is_some() {
+            reload_users(remote, options);
+        }
+    }
+
+    fn reload_config(&self, remote: &Remote<Node>) {
+        let matches = renamed::parse_flags(&values::flags(), &self.args);
+        match matches.map(|matches| gather(&matches)) {
+            Ok(Ok(values)) => remote.call(move |cx| apply(cx.app, &values)),
+            Ok(Err(error)) => log::error!("the configuration is unchanged: {error}"),
+            Err(error) => log::error!("the configuration is unchanged: {error}"),
+        }
+    }
+}
+
+/// Changes the options that the configuration file has changed.
+fn apply(node: &mut Node, new: &Values) {
+    let is_file = |origin: &Origin| matches!(origin, Origin::File(path, _) if path != IDENTITY);
+    let mut values = node.config.values.clone();
+    let mut changed = Vec::new();
+    for ((setting, value, origin), (_, old, old_origin)) in
+        new.iter().zip(node.config.values.iter())
+    {
+        let name = setting.name;
+        if value == old || !(is_file(origin) || is_file(old_origin)) {
+            continue;
+        }
+        if setting.mutability != Mutability::Runtime {
+            log::warn!("{name} changes to '{value}' when the node is restarted");
+        } else if values.set(name, value, origin.clone()).is_ok() {
+            changed.push(format!("{name} {value}"));
+        }
+    }
+    if changed.is_empty() {
+        return;
+    }
+    match Options::read(&values) {
+        Ok(options) => {
+            node.apply_config(values, options);
+            log::info!("changed the configuration: {}", changed.join(", "));
+        }
+        Err((name, reason)) => log::error!("the configuration is unchanged: {name}: {reason}"),
+    }
+}
+
+fn reload_secrets(remote: &Remote<Node>, path: &Path) {
+    match ClusterSecrets::read(path, kernel_entropy) {
+        Ok(secrets) => remote.call(|cx| handshake::replace_secrets(cx, secrets)),
+        Err(error) => log::error!("the cluster secrets are unchanged: {error}"),
+    }
+}
+
+fn reload_token_keys(remote: &Remote<Node>, path: &Path) {
+    match TokenKeys::read(path) {
+        Ok(keys) => remote.call(|cx| cx.app.replace_token_keys(keys, &mut cx.net)),
+        Err(error) => log::error!("the keys of tokens are unchanged: {error}"),
+    }
+}
+
+/// Encrypts new connections with this certificate.
+pub fn use_certificate(cx: &mut Cx<'_, Node>, loaded: tls::Loaded) {
+    cx.app.lifecycle.certificate_expires_ms = Some(loaded.expires_ms);
+    cx.net.set_tls(Some(loaded.config));
+}
+
+fn reload_certificates(remote: &Remote<Node>, files: &TlsFiles, options: &Options) {
+    match tls::load(files, options.tls_policy, !options.is_standalone()) {
+        Ok(loaded) => {
+            remote.call(|cx| use_certificate(cx, loaded));
+            log::info!("using the certificate {}", files.certificate.display());
+        }
+        Err(error) => log::error!("the certificates are unchanged: {error}"),
+    }
+}
+
+fn reload_users(remote: &Remote<Node>, options: &Options) {
+    match user_files::read(options) {
+        Ok(users) => remote.call(|cx| {
+            cx.app.access.users.configure(users);
+            cx.app.update_logins(&mut cx.net);
+        }),
+        Err(error) => log::error!("the users of files are unchanged: {error}"),
+    }
+}

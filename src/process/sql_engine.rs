@@ -1,0 +1,233 @@
+//! The process of the SQL engine: `marline-sql`, beside the binary of the node.
+//!
+//! It is started when the node is ready, and again when it has ended. It ends with the node. Its configuration is JSON
+//! in its environment, which other users of the machine cannot read. It connects to a Unix socket in a directory of its
+//! own, where it also keeps what exceeds its memory. It writes heartbeats to its standard output, and is killed if
+//! they stop, or if the hash seed changes, from which its token is derived.
+
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind, Read};
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use ring::hmac::{self, HMAC_SHA256, Key};
+use serde_json::json;
+
+use crate::config::{Options, UnixSocket};
+use crate::node::Node;
+use crate::node::sql::queries;
+use crate::reactor::Reactor;
+use crate::reactor::app::Cx;
+use crate::reactor::mio_backend::MioBackend;
+use crate::reactor::remote::Remote;
+use crate::store::HashSeed;
+
+use super::unix_socket;
+use crate::server::session::SessionFactory;
+
+/// The name of the program.
+const PROGRAM: &str = "marline-sql";
+/// The variable with the configuration of the engine.
+const CONFIGURATION: &str = "MARLINE_SQL";
+/// Time between two checks whether the node is ready.
+const READY_INTERVAL: Duration = Duration::from_millis(200);
+/// Time after which the engine is started again.
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+/// Time without a heartbeat after which the engine is killed.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time between two checks whether the hash seed has changed.
+const SEED_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest path of a Unix socket on Linux and macOS, in bytes.
+const SOCKET_PATH_MAX: usize = 100;
+
+/// Starts the engine if it is installed.
+///
+/// # Errors
+/// It is configured, but cannot be started.
+pub fn start(reactor: &mut Reactor<MioBackend, Node>) -> io::Result<()> {
+    let options = reactor.app().config.options.clone();
+    let Some(program) = find(&options) else {
+        return Ok(());
+    };
+    if !program.exists() {
+        let reason = format!("sql-engine: there is no file {}", program.display());
+        return Err(io::Error::new(ErrorKind::NotFound, reason));
+    }
+    let directory = create_directory(&options)?;
+    let socket = directory.join("socket");
+    let path = socket.display().to_string();
+    let unix = UnixSocket {
+        path: path.clone(),
+        mode: Some(0o600),
+    };
+    let factory = SessionFactory {
+        unix_socket: Some(path.as_str().into()),
+        is_for_engine: true,
+        ..SessionFactory::default()
+    };
+    let listener = unix_socket::listen(&unix, options.backlog)?;
+    reactor.listen_unix(listener, Box::new(factory))?;
+    let remote = reactor.remote();
+    reactor.with(|cx| {
+        cx.app.waiting.queries.is_installed = true;
+        start_when_ready(
+            cx,
+            Arc::new(Launch {
+                program,
+                directory,
+                remote,
+            }),
+        );
+    });
+    Ok(())
+}
+
+/// The program, or where it should be: the configured one, or the one beside this binary if it exists.
+fn find(options: &Options) -> Option<PathBuf> {
+    match options.sql.engine.as_str() {
+        "none" => None,
+        "" => {
+            let own = std::env::current_exe().ok()?;
+            Some(own.with_file_name(PROGRAM)).filter(|path| path.exists())
+        }
+        path => Some(PathBuf::from(path)),
+    }
+}
+
+/// An empty directory that only this user can read.
+fn create_directory(options: &Options) -> io::Result<PathBuf> {
+    let of_process = || std::env::temp_dir().join(format!("marline-sql-{}", std::process::id()));
+    let in_data = options.data.as_ref().map(|data| data.join("sql"));
+    let is_short = |path: &PathBuf| path.as_os_str().len() < SOCKET_PATH_MAX;
+    let directory = in_data.filter(is_short).unwrap_or_else(of_process);
+    match fs::remove_dir_all(&directory) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    DirBuilder::new().mode(0o700).create(&directory)?;
+    Ok(directory)
+}
+
+struct Launch {
+    program: PathBuf,
+    directory: PathBuf,
+    remote: Remote<Node>,
+}
+
+/// Starts the engine as soon as the secrets of the cluster are known.
+fn start_when_ready(cx: &mut Cx<'_, Node>, launch: Arc<Launch>) {
+    let peers = cx.app.peers.as_ref();
+    let has_map = !cx.app.is_clustered() || peers.is_some_and(|peers| peers.map.is_some());
+    if cx.app.is_loading() || !has_map {
+        let again = move |cx: &mut Cx<'_, Node>| start_when_ready(cx, launch);
+        cx.net.call_later(READY_INTERVAL, again);
+        return;
+    }
+    let configuration = configuration(cx.app, &launch.directory);
+    let (sender, updates) = mpsc::channel();
+    if cx.app.is_clustered() {
+        watch_seed(
+            cx,
+            cx.app.engine.hash_seed(),
+            launch.directory.clone(),
+            sender,
+        );
+    }
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this thread only waits for the process"
+    )]
+    std::thread::spawn(move || run(&launch, configuration, &updates));
+}
+
+/// Sends a new configuration whenever the hash seed differs from the `known` one.
+fn watch_seed(
+    cx: &mut Cx<'_, Node>,
+    known: HashSeed,
+    directory: PathBuf,
+    updates: mpsc::Sender<String>,
+) {
+    let seed = cx.app.engine.hash_seed();
+    if seed == known || updates.send(configuration(cx.app, &directory)).is_ok() {
+        cx.net.call_later(SEED_INTERVAL, move |cx| {
+            watch_seed(cx, seed, directory, updates);
+        });
+    }
+}
+
+/// What the engine needs to know. The token proves to the engines of other nodes that it belongs to the cluster.
+fn configuration(node: &Node, directory: &Path) -> String {
+    let options = &node.config.options;
+    let seed = node.engine.hash_seed();
+    let key = [seed.0.to_le_bytes(), seed.1.to_le_bytes()].concat();
+    let token = hmac::sign(&Key::new(HMAC_SHA256, &key), b"marline sql");
+    let hex = token.as_ref().iter().map(|byte| format!("{byte:02x}"));
+    let port = options.sql.port_of(node.lifecycle.listening.port());
+    let tls = options.tls.as_ref().map(|files| {
+        json!({"certificate": files.certificate, "key": files.key, "authorities": files.authorities})
+    });
+    let configuration = json!({
+        "socket": directory.join("socket"),
+        "directory": directory,
+        "listen": SocketAddr::new(node.lifecycle.listening.ip(), port).to_string(),
+        "token": hex.collect::<String>(),
+        "tls": tls,
+        "memory": options.sql.memory,
+        "timeout": options.sql.timeout.as_secs(),
+        "input": options.sql.directories,
+        "output": options.sql.output,
+    });
+    configuration.to_string()
+}
+
+/// Runs the engine until the node ends.
+fn run(launch: &Launch, mut configuration: String, updates: &mpsc::Receiver<String>) {
+    loop {
+        let how = supervise(&launch.program, &mut configuration, updates)
+            .unwrap_or_else(|error| error.to_string());
+        launch
+            .remote
+            .call(move |cx| queries::on_engine_exit(cx, &how));
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "this thread has nothing else to do"
+        )]
+        std::thread::sleep(RESTART_PAUSE);
+    }
+}
+
+/// Runs the engine until it exits, hangs or gets another configuration. Returns the reason, for the log.
+fn supervise(
+    program: &Path,
+    configuration: &mut String,
+    updates: &mpsc::Receiver<String>,
+) -> io::Result<String> {
+    let (mut heartbeats, output) = UnixStream::pair()?;
+    heartbeats.set_read_timeout(Some(HEARTBEAT_TIMEOUT))?;
+    let mut process = Command::new(program)
+        .env(CONFIGURATION, &configuration)
+        .stdout(OwnedFd::from(output))
+        .spawn()?;
+    let reason = loop {
+        match heartbeats.read(&mut [0; 64]) {
+            Ok(0) => return Ok(process.wait()?.to_string()),
+            Err(error) if error.kind() != ErrorKind::Interrupted => {
+                break format!("killed after {HEARTBEAT_TIMEOUT:?} without a heartbeat");
+            }
+            _ => {}
+        }
+        if let Some(latest) = updates.try_iter().last() {
+            *configuration = latest;
+            break "stopped because the hash seed has changed".to_owned();
+        }
+    };
+    process.kill()?;
+    process.wait()?;
+    Ok(reason)
+}

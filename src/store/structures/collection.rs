@@ -1,0 +1,659 @@
+//! Lists, sets, hashes and sorted sets, as elements with a name and a value.
+//!
+//! ```text
+//! record of     flat                                  in a tree
+//! list          value                                 value
+//! set           member                                hash, member
+//! hash          length of the field, field, value     hash, length of the field, field, value
+//!               80 00, expiry, the same               hash, 80 00, expiry, the same; and in a second: expiry, hash
+//! sorted set    length of the score, score, member    score, member; and in a second tree: hash, score, member
+//! ```
+//!
+//! A small collection is flat: the value of its key, like a string. It becomes [`Large`] when it has more elements than
+//! Redis keeps in a listpack, or longer ones, and remains so. Sorted sets are in the order of their scores, with
+//! members in the order of their bytes. Large sets and hashes are in the order of the hashes of their names, small ones
+//! in the order of insertion. So the order depends on the elements and the operations only, and is the same on all
+//! replicas.
+//!
+//! A hash has records with an expiry only in an encoding of its own, which it keeps: others pay nothing for them.
+//! Fields that have expired are absent for every reader from the next millisecond on; see [`View::at`]. The second tree
+//! has them in the order of their times: they are counted and removed without a search.
+//!
+//! The hash has no secret: no choice of names unbalances a tree. It is SipHash-1-3. A score is stored so that its eight
+//! bytes have the order of the numbers. A flat sorted set omits the zeros at their end; a small integer takes two bytes
+//! then.
+
+use std::fmt;
+use std::ops::Range;
+
+use siphasher::sip::SipHasher13;
+
+use super::records::{self, Records, split_expiry};
+use super::sequence::{Items, Sequence};
+use super::tree::Tree;
+use crate::command::op::{Encoding, ValueType};
+use crate::command::operands::{
+    FIELD_EXPIRY_MARK, SCORE_BYTES, score_bytes, score_of, score_order,
+};
+use crate::store::memory::entry::{varint, write_varint};
+use crate::store::{Entry, is_expired};
+use crate::wire::number;
+
+/// Redis's `hash-max-listpack-entries`, `zset-max-listpack-entries` and `set-max-listpack-entries`.
+const ELEMENTS_MAX: usize = 128;
+/// Redis's `hash-max-listpack-value` and the like.
+const ELEMENT_BYTES_MAX: usize = 64;
+/// Redis's `set-max-intset-entries`.
+const INTEGERS_MAX: usize = 512;
+/// A flat list becomes a tree when it gets longer.
+const LIST_BYTES_MAX: usize = 2048;
+pub(in crate::store) const HASH_BYTES: usize = 8;
+
+/// The elements of a large collection.
+#[derive(Clone, Default)]
+pub struct Large {
+    pub(in crate::store) items: Tree,
+    /// Of a sorted set: its members by their hashes. Of a hash: when its fields expire.
+    pub(in crate::store) names: Tree,
+}
+
+impl fmt::Debug for Large {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} elements", self.items.len())
+    }
+}
+
+impl Large {
+    /// A collection with the elements that a flat one has, if this encoding is that of a large one.
+    pub(in crate::store) fn from_flat(encoding: Encoding, flat: &[u8]) -> Option<Large> {
+        let mut all = Collection::large(encoding, Large::default());
+        if encoding.is_tree() {
+            all.extend(flat);
+        }
+        all.into_large()
+    }
+
+    /// Number of records that a flat collection with the same elements has.
+    pub(in crate::store) fn flat_len(&self, encoding: Encoding) -> usize {
+        let state = if encoding == Encoding::Stream {
+            self.names.len()
+        } else {
+            0
+        };
+        state + self.items.len()
+    }
+
+    pub(in crate::store) fn allocated(&self) -> usize {
+        self.items.allocated() + self.names.allocated()
+    }
+}
+
+/// A collection in the store.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct View<'a> {
+    pub(in crate::store) encoding: Encoding,
+    pub(in crate::store) items: Items<'a>,
+    pub(in crate::store) names: Option<&'a Tree>,
+    /// Fields that had expired at this time are absent, except for methods on positions; 0: none are.
+    pub(in crate::store) at_ms: u64,
+}
+
+/// An element that was found.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Found<'a> {
+    /// Its position. Of a large sorted set, that in the second tree.
+    pub(in crate::store) at: usize,
+    pub(in crate::store) value: &'a [u8],
+    /// When it expires: only fields of a hash do.
+    pub(in crate::store) expire_at_ms: Option<u64>,
+}
+
+/// A name and its value: a field and its value, a member and its score. A member of a set and an element of a list have
+/// no value.
+pub(in crate::store) type Element<'a> = (&'a [u8], &'a [u8]);
+
+fn has_second_tree(encoding: Encoding) -> bool {
+    matches!(
+        encoding,
+        Encoding::SortedSetTree | Encoding::Stream | Encoding::HashTreeExpiring
+    )
+}
+
+fn hash_of(name: &[u8]) -> [u8; HASH_BYTES] {
+    SipHasher13::new_with_keys(0, 0).hash(name).to_be_bytes()
+}
+
+/// Splits a record of a flat collection.
+#[inline]
+fn split_flat(kind: ValueType, record: &[u8]) -> Element<'_> {
+    match (kind, record) {
+        (ValueType::SortedSet, [len, rest @ ..]) => {
+            let (score, member) = rest.split_at(usize::from(*len));
+            (member, score)
+        }
+        _ => split(kind, record),
+    }
+}
+
+/// Appends a record to a flat sorted set.
+pub(in crate::store) fn push_scored(flat: &mut Vec<u8>, score: f64, member: &[u8]) {
+    let score = score_bytes(score);
+    let score = without_zeros(&score);
+    records::push(flat, &[&[score.len() as u8], score, member]);
+}
+
+/// The bytes of a score as a flat sorted set has them.
+fn without_zeros(score: &[u8]) -> &[u8] {
+    let len = score.iter().rposition(|&byte| byte != 0);
+    &score[..len.map_or(0, |last| last + 1)]
+}
+
+/// Splits a record of a large collection, without its hash.
+#[inline]
+fn split(kind: ValueType, record: &[u8]) -> Element<'_> {
+    match kind {
+        ValueType::Hash => {
+            let (_, record) = split_expiry(record);
+            let (len, begin) = varint(record, 0);
+            record[begin..].split_at(len)
+        }
+        ValueType::SortedSet => {
+            let (score, member) = record.split_at(SCORE_BYTES);
+            (member, score)
+        }
+        _ => (record, &[]),
+    }
+}
+
+impl<'a> View<'a> {
+    pub(in crate::store) fn of(entry: Entry<'a>) -> View<'a> {
+        let is_sorted = has_second_tree(entry.encoding);
+        View {
+            encoding: entry.encoding,
+            items: match entry.large {
+                Some(large) => Items::Tree(&large.items),
+                None => Items::Flat(entry.value),
+            },
+            names: entry.large.filter(|_| is_sorted).map(|large| &large.names),
+            at_ms: 0,
+        }
+    }
+
+    /// The collection without the fields that had expired at this time.
+    #[inline]
+    pub(in crate::store) fn at(self, at_ms: u64) -> View<'a> {
+        View { at_ms, ..self }
+    }
+
+    pub(in crate::store) fn len(self) -> usize {
+        match self.encoding.has_expiring_fields() {
+            false => self.items.len(),
+            true => self.items.len() - self.expired(),
+        }
+    }
+
+    #[inline]
+    pub(in crate::store) fn without_hash(self, record: &[u8]) -> &[u8] {
+        let kind = self.encoding.value_type();
+        match self.items {
+            Items::Tree(_) if matches!(kind, ValueType::Hash | ValueType::Set) => {
+                &record[HASH_BYTES..]
+            }
+            _ => record,
+        }
+    }
+
+    /// The element of a record in `items`.
+    #[inline]
+    pub(in crate::store) fn element(self, record: &'a [u8]) -> Element<'a> {
+        let kind = self.encoding.value_type();
+        match self.items {
+            Items::Flat(_) => split_flat(kind, record),
+            Items::Tree(_) => split(kind, self.without_hash(record)),
+        }
+    }
+
+    /// The elements in this range, which must exist.
+    pub(in crate::store) fn elements(
+        self,
+        range: Range<usize>,
+    ) -> impl ExactSizeIterator<Item = Element<'a>> {
+        self.items
+            .iter(range)
+            .map(move |record| self.element(record))
+    }
+
+    /// All elements of a collection that is not a hash.
+    pub(in crate::store) fn all(self) -> impl Iterator<Item = Element<'a>> {
+        self.items.all().map(move |record| self.element(record))
+    }
+
+    /// The records by which names are found.
+    fn by_name(self) -> Items<'a> {
+        match self.names {
+            Some(names) if self.encoding == Encoding::SortedSetTree => Items::Tree(names),
+            _ => self.items,
+        }
+    }
+
+    /// The value of a name, with its position, or the position at which it would be inserted; see [`Found`].
+    pub(in crate::store) fn find(self, name: &[u8]) -> Result<(usize, &'a [u8]), usize> {
+        self.locate(name).map(|found| (found.at, found.value))
+    }
+
+    /// As [`find`](Self::find), also if the field has expired.
+    #[inline]
+    pub(in crate::store) fn locate(self, name: &[u8]) -> Result<Found<'a>, usize> {
+        let kind = self.encoding.value_type();
+        let found = |at, value, record| Found {
+            at,
+            value,
+            expire_at_ms: match kind {
+                ValueType::Hash => split_expiry(record).0,
+                _ => None,
+            },
+        };
+        match self.by_name() {
+            Items::Flat(bytes) => {
+                let mut count = 0;
+                for record in Records(bytes) {
+                    let (other, value) = split_flat(kind, record);
+                    // Names often differ only at their end.
+                    if other.last() == name.last() && other == name {
+                        return Ok(found(count, value, record));
+                    }
+                    count += 1;
+                }
+                Err(count)
+            }
+            Items::Tree(tree) => {
+                let hash = hash_of(name);
+                let before = |record: &[u8]| {
+                    let (other, rest) = record.split_at(HASH_BYTES);
+                    (other, split(kind, rest).0) < (&hash[..], name)
+                };
+                let (at, record) = tree.seek(Some(u64::from_be_bytes(hash)), &before);
+                let rest = record.and_then(|record| record.strip_prefix(&hash));
+                match rest.map(|rest| (split(kind, rest), rest)) {
+                    Some(((other, value), rest)) if other == name => Ok(found(at, value, rest)),
+                    _ => Err(at),
+                }
+            }
+        }
+    }
+
+    /// The value of a name.
+    #[inline]
+    pub(in crate::store) fn get(self, name: &[u8]) -> Option<&'a [u8]> {
+        self.get_timed(name).map(|found| found.value)
+    }
+
+    /// The value of a field, and when it expires.
+    #[inline]
+    pub(in crate::store) fn get_timed(self, name: &[u8]) -> Option<Found<'a>> {
+        let found = self.locate(name).ok();
+        found.filter(|found| !is_expired(found.expire_at_ms, self.at_ms))
+    }
+
+    /// The number of members before one with this score.
+    pub(in crate::store) fn rank(self, score: &[u8], member: &[u8]) -> usize {
+        let score = score_order(score);
+        let before = |record: &[u8]| {
+            let (other, its_score) = self.element(record);
+            (score_order(its_score), other) < (score, member)
+        };
+        self.items.seek(Some(score), &before).0
+    }
+
+    /// Elements for HSCAN and the like, and the next cursor. Those of a small collection are returned at once. In a
+    /// large one, a cursor is a hash: an element that exists during the whole scan is returned exactly once.
+    pub(in crate::store) fn scan(self, cursor: u64, count: usize) -> (Vec<Element<'a>>, u64) {
+        let Items::Tree(tree) = self.by_name() else {
+            return match self.encoding.has_expiring_fields() {
+                false => (self.all().collect(), 0),
+                true => (self.fields().map(|(field, _)| field).collect(), 0),
+            };
+        };
+        let kind = self.encoding.value_type();
+        let (begin, _) = tree.seek(Some(cursor), &|record| record < &cursor.to_be_bytes()[..]);
+        let (mut found, mut seen, mut last) = (Vec::new(), 0, None);
+        for record in Items::Tree(tree).iter(begin..tree.len()) {
+            let (hash, rest) = record.split_at(HASH_BYTES);
+            if seen >= count && last != Some(hash) {
+                let next = hash
+                    .first_chunk()
+                    .map_or(0, |bytes| u64::from_be_bytes(*bytes));
+                return (found, next);
+            }
+            if !self.has_expired(record) {
+                found.push(split(kind, rest));
+            }
+            seen += 1;
+            last = Some(hash);
+        }
+        (found, 0)
+    }
+
+    /// Appends the elements as a flat collection has them.
+    pub(in crate::store) fn flatten(self, range: Range<usize>, out: &mut Vec<u8>) {
+        let kind = self.encoding.value_type();
+        if let (ValueType::Stream, Some(state)) = (kind, self.names) {
+            let len = state.len();
+            let of_state = Items::Tree(state).iter(range.start.min(len)..range.end.min(len));
+            of_state.for_each(|record| records::push(out, &[&[1], record]));
+            let entries = range.start.saturating_sub(len)..range.end.saturating_sub(len);
+            let entries = self.items.iter(entries);
+            return entries.for_each(|record| records::push(out, &[&[0], record]));
+        }
+        for record in self.items.iter(range) {
+            match (kind, self.items) {
+                (ValueType::SortedSet, Items::Tree(_)) => {
+                    let (member, score) = self.element(record);
+                    push_scored(out, score_of(score), member);
+                }
+                _ => records::push(out, &[self.without_hash(record)]),
+            }
+        }
+    }
+}
+
+/// A collection that is being changed.
+pub(in crate::store) struct Collection {
+    pub(in crate::store) encoding: Encoding,
+    pub(in crate::store) items: Sequence,
+    pub(in crate::store) names: Tree,
+    pub(in crate::store) is_changed: bool,
+    /// The time of the change; see [`View::at`].
+    pub(in crate::store) at_ms: u64,
+}
+
+impl Collection {
+    /// A collection without elements. While it is flat, they are added to `buffer`, which is empty.
+    pub(in crate::store) fn empty(kind: ValueType, buffer: Vec<u8>) -> Collection {
+        match kind.empty() {
+            Encoding::Stream => Collection::large(Encoding::Stream, Large::default()),
+            encoding => Collection::flat(encoding, buffer),
+        }
+    }
+
+    /// A flat collection with these records.
+    pub(in crate::store) fn flat(encoding: Encoding, records: Vec<u8>) -> Collection {
+        Collection {
+            encoding,
+            items: Sequence::Flat(records),
+            names: Tree::default(),
+            is_changed: false,
+            at_ms: 0,
+        }
+    }
+
+    /// A large collection.
+    pub(in crate::store) fn large(encoding: Encoding, large: Large) -> Collection {
+        Collection {
+            encoding,
+            items: Sequence::Tree(large.items),
+            names: large.names,
+            is_changed: false,
+            at_ms: 0,
+        }
+    }
+
+    /// Takes the records of a flat collection. Empty if it is large.
+    pub(in crate::store) fn take_flat(&mut self) -> Vec<u8> {
+        match &mut self.items {
+            Sequence::Flat(bytes) => std::mem::take(bytes),
+            Sequence::Tree(_) => Vec::new(),
+        }
+    }
+
+    /// The elements, if the collection is large.
+    pub(in crate::store) fn into_large(self) -> Option<Large> {
+        match self.items {
+            Sequence::Tree(items) if self.encoding.is_tree() => Some(Large {
+                items,
+                names: self.names,
+            }),
+            _ => None,
+        }
+    }
+
+    pub(in crate::store) fn view(&self) -> View<'_> {
+        let is_sorted = has_second_tree(self.encoding);
+        View {
+            encoding: self.encoding,
+            items: self.items.items(),
+            names: is_sorted.then_some(&self.names),
+            at_ms: self.at_ms,
+        }
+    }
+
+    /// Adds elements that a flat collection of the same type has.
+    pub(in crate::store) fn extend(&mut self, flat: &[u8]) {
+        let kind = self.encoding.value_type();
+        for record in Records(flat) {
+            let (name, value) = split_flat(kind, record);
+            match kind {
+                ValueType::SortedSet => {
+                    self.set_score(self.find_score(name), name, score_of(value));
+                }
+                ValueType::Stream => self.add_stream_record(record),
+                ValueType::Hash => drop(self.set_until(name, value, split_expiry(record).0)),
+                ValueType::Set => drop(self.set(name, value)),
+                _ => self.insert(usize::MAX, name),
+            }
+        }
+    }
+
+    fn add_stream_record(&mut self, record: &[u8]) {
+        self.is_changed = true;
+        match record.split_first() {
+            Some((0, entry)) => self.items.insert(usize::MAX, &[entry]),
+            Some((_, state)) => {
+                let (at, _) = self.names.seek(None, &|other| other < state);
+                self.names.insert(at, &[state]);
+            }
+            None => {}
+        }
+    }
+
+    pub(in crate::store) fn is_empty(&self) -> bool {
+        match self.encoding {
+            Encoding::HashTreeExpiring => self.view().len() == 0,
+            Encoding::Stream => self.items.is_empty() && self.names.len() == 0,
+            _ => self.items.is_empty(),
+        }
+    }
+
+    fn make_large(&mut self) {
+        let (mut large, flat) = (
+            Collection::large(self.encoding.large(), Large::default()),
+            self.take_flat(),
+        );
+        large.extend(&flat);
+        let at_ms = self.at_ms;
+        *self = large;
+        (self.is_changed, self.at_ms) = (true, at_ms);
+    }
+
+    /// Sets the value of a field, which then has no expiry, or adds a member. Returns whether it is new.
+    pub(in crate::store) fn set(&mut self, name: &[u8], value: &[u8]) -> bool {
+        self.set_until(name, value, None)
+    }
+
+    /// Sets the value and the expiry of a field, or adds a member. Returns whether it is new.
+    pub(in crate::store) fn set_until(
+        &mut self,
+        name: &[u8],
+        value: &[u8],
+        expire_at_ms: Option<u64>,
+    ) -> bool {
+        let found = self.view().locate(name);
+        let old_ms = found.ok().and_then(|found| found.expire_at_ms);
+        let found = found.map(|found| found.at);
+        let is_set = self.encoding.value_type() == ValueType::Set;
+        if is_set && found.is_ok() {
+            return false;
+        }
+        self.is_changed = true;
+        let count = found.map_or_else(|count| count, |_| 0) + 1;
+        if !self.encoding.is_tree() && !self.may_stay_flat(count, name, value) {
+            self.make_large();
+            return self.set_until(name, value, expire_at_ms);
+        }
+        if expire_at_ms.is_some() {
+            self.encoding = self.encoding.with_expiring_fields();
+        }
+        let hash = self.encoding.is_tree().then(|| hash_of(name));
+        if let Some(hash) = hash.filter(|_| old_ms != expire_at_ms) {
+            self.move_time(hash, old_ms, expire_at_ms);
+        }
+        let mut head = [0; 20];
+        let mut len = 0;
+        if let Some(at_ms) = expire_at_ms {
+            let (mark, time) = (FIELD_EXPIRY_MARK, at_ms.to_le_bytes());
+            len = mark.len() + time.len();
+            head[..mark.len()].copy_from_slice(&mark);
+            head[mark.len()..len].copy_from_slice(&time);
+        }
+        if !is_set {
+            len = write_varint(&mut head, len, name.len());
+        }
+        let hash = hash.as_ref().map_or(&[][..], |hash| hash);
+        let record = [hash, &head[..len], name, value];
+        match found {
+            Ok(at) => self.items.replace(at, &record),
+            Err(_) if hash.is_empty() => self.items.insert(usize::MAX, &record),
+            Err(at) => self.items.insert(at, &record),
+        }
+        found.is_err() || is_expired(old_ms, self.at_ms)
+    }
+
+    /// Sets the encoding that a collection of `count` elements with these names has.
+    pub(in crate::store) fn adjust_encoding<'n>(
+        &mut self,
+        count: usize,
+        mut names: impl Iterator<Item = &'n [u8]>,
+    ) {
+        if !names.all(|name| self.may_stay_flat(count, name, &[])) {
+            self.encoding = self.encoding.large();
+        }
+    }
+
+    /// Whether the collection is still small with a new or changed element.
+    fn may_stay_flat(&mut self, count: usize, name: &[u8], value: &[u8]) -> bool {
+        if self.encoding == Encoding::Integers {
+            if number::parse_i64(name).is_some() {
+                return count <= INTEGERS_MAX;
+            }
+            self.encoding = Encoding::SetFlat;
+        }
+        count <= ELEMENTS_MAX && name.len().max(value.len()) <= ELEMENT_BYTES_MAX
+    }
+
+    /// Removes a field or a member. Returns whether it existed.
+    pub(in crate::store) fn remove_name(&mut self, name: &[u8]) -> bool {
+        let Some(Found {
+            at,
+            value,
+            expire_at_ms,
+        }) = self.view().get_timed(name)
+        else {
+            return false;
+        };
+        let at = match self.encoding {
+            Encoding::SortedSetTree => self.view().rank(value, name),
+            _ => at,
+        };
+        if self.encoding == Encoding::HashTreeExpiring {
+            self.move_time(hash_of(name), expire_at_ms, None);
+        }
+        self.remove(at..at + 1);
+        true
+    }
+
+    /// The position of a member in the records by name and its score, or the position at which it would be inserted.
+    pub(in crate::store) fn find_score(&self, member: &[u8]) -> Result<(usize, f64), usize> {
+        let found = self.view().find(member);
+        found.map(|(at, score)| (at, score_of(score)))
+    }
+
+    /// Sets the score of a member. `found`: what [`find_score`](Self::find_score) returns for it.
+    pub(in crate::store) fn set_score(
+        &mut self,
+        found: Result<(usize, f64), usize>,
+        member: &[u8],
+        score: f64,
+    ) {
+        let new = score_bytes(score);
+        let old = found.ok().map(|(_, old)| old);
+        if old == Some(score) {
+            return;
+        }
+        let count = found.map_or_else(|count| count, |_| 0) + 1;
+        if !self.encoding.is_tree() && !self.may_stay_flat(count, member, &[]) {
+            self.make_large();
+            return self.set_score(self.find_score(member), member, score);
+        }
+        self.is_changed = true;
+        if let Some(old) = old {
+            let at = match found {
+                Ok((at, _)) if !self.encoding.is_tree() => at,
+                _ => self.view().rank(&score_bytes(old), member),
+            };
+            self.items.remove(at..at + 1);
+        }
+        let at = self.view().rank(&new, member);
+        if !self.encoding.is_tree() {
+            let new = without_zeros(&new);
+            self.items.insert(at, &[&[new.len() as u8], new, member]);
+        } else {
+            self.items.insert(at, &[&new, member]);
+            let (hash, new) = (hash_of(member), &new[..]);
+            let record = [&hash, new, member];
+            match found {
+                Ok((at, _)) => self.names.replace(at, &record),
+                Err(at) => self.names.insert(at, &record),
+            }
+        }
+    }
+
+    /// Removes the elements in this range, not of a hash.
+    pub(in crate::store) fn remove(&mut self, range: Range<usize>) {
+        if range.is_empty() {
+            return;
+        }
+        self.is_changed = true;
+        if self.encoding == Encoding::SortedSetTree {
+            let removed: Vec<Box<[u8]>> = (self.view().elements(range.clone()))
+                .map(|(member, _)| member.into())
+                .collect();
+            for member in removed {
+                if let Ok((at, _)) = self.view().find(&member) {
+                    self.names.remove(at..at + 1);
+                }
+            }
+        }
+        self.items.remove(range);
+    }
+
+    /// Inserts a value into a list.
+    pub(in crate::store) fn insert(&mut self, index: usize, value: &[u8]) {
+        self.items.insert(index, &[value]);
+        self.check_list();
+    }
+
+    /// Replaces a value of a list.
+    pub(in crate::store) fn replace(&mut self, index: usize, value: &[u8]) {
+        self.items.replace(index, &[value]);
+        self.check_list();
+    }
+
+    fn check_list(&mut self) {
+        self.is_changed = true;
+        if let Sequence::Flat(bytes) = &self.items
+            && bytes.len() > LIST_BYTES_MAX
+        {
+            self.make_large();
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! The dictionary, and the containers of collections.
+
+pub mod collection;
+pub(super) mod dict;
+pub(super) mod records;
+pub(super) mod scan;
+pub(super) mod sequence;
+pub(super) mod table;
+pub(super) mod tree;

@@ -1,0 +1,584 @@
+//! A sequence of records of any length: the elements of a large collection.
+//!
+//! ```text
+//! inner node: children, each with the number of its records and the first eight bytes of its first one
+//! leaf: up to 2 KiB of records, or a single longer one
+//! ```
+//!
+//! A B+ tree in which each child knows how many records it has, so that a position is found as fast as a sorted record
+//! (order statistics; Knuth, The Art of Computer Programming, volume 3, 6.2.3). The order is up to the caller: a list
+//! is in the order of its positions, everything else is sorted by the bytes of its records.
+//!
+//! Nodes are shared: a clone takes constant time, and the next change of either tree copies the nodes on its path only.
+//! So a snapshot, COPY, or another thread can have all of a collection while it changes.
+//!
+//! Invariants: no node is empty; two neighbouring nodes that a removal has shrunk are
+//! joined if they fill half a node together.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use prefetch_index::prefetch_index;
+
+use super::records::{self, Parts, Records};
+use crate::pulse;
+
+/// A leaf with more than one record splits when it gets longer.
+const LEAF_BYTES_MAX: usize = 2048;
+/// The work of reading a leaf, for [`pulse`].
+const LEAF_UNITS: usize = 4;
+const CHILDREN_MAX: usize = 64;
+/// Bytes that each record takes besides its own, estimated: free capacity, and its share of the nodes.
+const OVERHEAD_DIVISOR: usize = 6;
+
+/// Before more records are removed at once, the tree is cloned for an undo instead of their being copied.
+const NOTED_RECORDS_MAX: usize = 256;
+/// Capacity that the buffer of edits keeps, in bytes.
+const NOTED_BYTES_KEPT: usize = 16 << 10;
+
+/// A sequence of records in a B+ tree whose nodes are shared between clones.
+#[derive(Default)]
+pub(in crate::store) struct Tree {
+    root: Option<Child>,
+    bytes: usize,
+    /// Where changes are noted, during an operation that may be undone.
+    edits: Option<Box<Edits>>,
+}
+
+impl Clone for Tree {
+    fn clone(&self) -> Tree {
+        Tree {
+            root: self.root.clone(),
+            bytes: self.bytes,
+            edits: None,
+        }
+    }
+}
+
+/// What the changes of one operation have replaced in a tree.
+#[derive(Default)]
+pub(in crate::store) struct Edits {
+    /// For each change: the removed records, then three numbers of eight bytes: their length in bytes, their position,
+    /// and how many records took their place.
+    bytes: Vec<u8>,
+    /// The tree before the first removal of many records. Later changes are not noted.
+    before: Option<Tree>,
+}
+
+impl Edits {
+    pub(in crate::store) fn is_empty(&self) -> bool {
+        self.bytes.is_empty() && self.before.is_none()
+    }
+
+    pub(in crate::store) fn clear(&mut self) {
+        self.bytes.clear();
+        self.bytes.shrink_to(NOTED_BYTES_KEPT);
+        self.before = None;
+    }
+
+    /// The argument of [`Tree::revert`], unless many records were removed.
+    pub(in crate::store) fn patch(&self) -> Option<&[u8]> {
+        self.before.is_none().then_some(&self.bytes)
+    }
+
+    /// The tree before the changes, given the tree after them.
+    pub(in crate::store) fn tree_before(&self, after: &Tree) -> Tree {
+        let mut tree = self.before.as_ref().unwrap_or(after).clone();
+        tree.revert(&self.bytes);
+        tree
+    }
+}
+
+/// The buffer for removed records, if they are noted.
+type Noted<'n> = Option<&'n mut Vec<u8>>;
+
+fn noted(edits: &mut Option<Box<Edits>>) -> Noted<'_> {
+    let edits = edits.as_deref_mut().filter(|edits| edits.before.is_none());
+    edits.map(|edits| &mut edits.bytes)
+}
+
+fn note(noted: &mut Noted<'_>, records: &[u8]) {
+    if let Some(bytes) = noted {
+        bytes.extend_from_slice(records);
+    }
+}
+
+fn end_edit(noted: Noted<'_>, numbers: [usize; 3]) {
+    if let Some(bytes) = noted {
+        bytes.extend_from_slice(numbers.map(|it| (it as u64).to_le_bytes()).as_flattened());
+    }
+}
+
+#[derive(Clone)]
+struct Child {
+    node: Arc<Node>,
+    /// Number of records.
+    len: usize,
+    /// The first bytes of the first record, big-endian.
+    first: u64,
+}
+
+#[derive(Clone)]
+enum Node {
+    Leaf(Vec<u8>),
+    Inner(Vec<Child>),
+}
+
+/// The first eight bytes of a record, big-endian; `None` if it is shorter.
+#[inline]
+fn first_bytes(record: &[u8]) -> Option<u64> {
+    let bytes = record.first_chunk();
+    bytes.map(|bytes| u64::from_be_bytes(*bytes))
+}
+
+impl Tree {
+    /// Number of records.
+    pub(in crate::store) fn len(&self) -> usize {
+        self.root.as_ref().map_or(0, |root| root.len)
+    }
+
+    /// Fetches the root into the cache.
+    pub(in crate::store) fn prefetch_root(&self) {
+        if let Some(root) = &self.root {
+            prefetch_index(std::slice::from_ref(&*root.node), 0);
+        }
+    }
+
+    /// Fetches the first and the last record into the cache, if the tree is a single leaf.
+    pub(in crate::store) fn prefetch_ends(&self) {
+        if let Some(Node::Leaf(bytes)) = self.root.as_ref().map(|root| &*root.node) {
+            prefetch_index(bytes, 0);
+            prefetch_index(bytes, bytes.len() - 1);
+        }
+    }
+
+    /// Bytes of memory, estimated.
+    pub(in crate::store) fn allocated(&self) -> usize {
+        self.bytes + self.bytes / OVERHEAD_DIVISOR
+    }
+
+    /// The leaf with record number `index`, and the number of its first record.
+    pub(in crate::store) fn leaf(&self, index: usize) -> (usize, Records<'_>) {
+        pulse::tick(LEAF_UNITS);
+        let Some(mut child) = self.root.as_ref() else {
+            return (0, Records(&[]));
+        };
+        let mut begin = 0;
+        loop {
+            match &*child.node {
+                Node::Leaf(records) => return (begin, Records(records)),
+                Node::Inner(children) => {
+                    let mut rest = children.iter();
+                    child = rest.next().expect("an inner node is not empty");
+                    while index >= begin + child.len
+                        && let Some(next) = rest.next()
+                    {
+                        begin += child.len;
+                        child = next;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Number of sorted records before the first one that is not `before` what is searched, and that one. `first`: its
+    /// first eight bytes, if they decide the order of records in which they differ.
+    pub(in crate::store) fn seek(
+        &self,
+        first: Option<u64>,
+        before: &dyn Fn(&[u8]) -> bool,
+    ) -> (usize, Option<&[u8]>) {
+        pulse::tick(1);
+        let is_before = |child: &Child| match first {
+            Some(first) if child.first != first => child.first < first,
+            _ => before(child.first_record()),
+        };
+        let Some(mut child) = self.root.as_ref() else {
+            return (0, None);
+        };
+        let mut count = 0;
+        loop {
+            match &*child.node {
+                Node::Leaf(records) => {
+                    let is_before = |record: &[u8]| match (first, first_bytes(record)) {
+                        (Some(first), Some(own)) if own != first => own < first,
+                        _ => before(record),
+                    };
+                    for record in Records(records) {
+                        if !is_before(record) {
+                            return (count, Some(record));
+                        }
+                        count += 1;
+                    }
+                    let next = (count < self.len()).then(|| self.leaf(count).1.next());
+                    return (count, next.flatten());
+                }
+                Node::Inner(children) => {
+                    let at = children.partition_point(is_before).saturating_sub(1);
+                    count += children[..at].iter().map(|child| child.len).sum::<usize>();
+                    child = &children[at];
+                }
+            }
+        }
+    }
+
+    /// Inserts a record that will have this number.
+    pub(in crate::store) fn insert(&mut self, index: usize, record: Parts<'_>) {
+        self.put(index..index, record);
+    }
+
+    /// Replaces a record.
+    pub(in crate::store) fn replace(&mut self, index: usize, record: Parts<'_>) {
+        self.put(index..index + 1, record);
+    }
+
+    /// Replaces one record or none.
+    fn put(&mut self, old: Range<usize>, record: Parts<'_>) {
+        pulse::tick_bytes(records::len(record));
+        let root = self
+            .root
+            .get_or_insert_with(|| Child::new(Node::Leaf(Vec::new())));
+        let (start, mut noted) = (old.start, noted(&mut self.edits));
+        let (right, removed) = root.put(old, record, &mut noted);
+        end_edit(noted, [removed, start, 1]);
+        self.bytes = self.bytes + records::len(record) - removed;
+        if let Some(right) = right {
+            *root = Child::new(Node::Inner(vec![root.clone(), right]));
+        }
+    }
+
+    /// Notes all changes in `edits`, which is empty.
+    pub(in crate::store) fn note_edits(&mut self, edits: Box<Edits>) {
+        self.edits = Some(edits);
+    }
+
+    /// The changes since [`note_edits`](Self::note_edits).
+    pub(in crate::store) fn take_edits(&mut self) -> Option<Box<Edits>> {
+        self.edits.take()
+    }
+
+    /// Reverts the changes in a [patch](Edits::patch), the last one first.
+    pub(in crate::store) fn revert(&mut self, mut patch: &[u8]) {
+        while let Some((rest, numbers)) = patch.split_last_chunk::<24>() {
+            let (numbers, _) = numbers.as_chunks();
+            let [len, start, inserted] =
+                [0, 1, 2].map(|at| u64::from_le_bytes(numbers[at]) as usize);
+            let removed;
+            (patch, removed) = rest.split_at(rest.len() - len);
+            self.remove(start..start + inserted);
+            for (index, record) in (start..).zip(Records(removed)) {
+                self.insert(index, &[record]);
+            }
+        }
+    }
+
+    /// Whether other trees have the same root, so that dropping this one frees nothing.
+    pub(in crate::store) fn is_shared(&self) -> bool {
+        let is_shared = |root: &Child| Arc::strong_count(&root.node) > 1;
+        self.root.as_ref().is_none_or(is_shared)
+    }
+
+    /// Removes records.
+    pub(in crate::store) fn remove(&mut self, range: Range<usize>) {
+        pulse::tick(1);
+        if range.len() > NOTED_RECORDS_MAX && noted(&mut self.edits).is_some() {
+            let before = Some(self.clone());
+            self.edits.get_or_insert_default().before = before;
+        }
+        let (start, mut noted) = (range.start, noted(&mut self.edits));
+        let Some(root) = self.root.as_mut().filter(|_| !range.is_empty()) else {
+            return;
+        };
+        if range.len() == root.len {
+            root.note(&mut noted);
+            end_edit(noted, [self.bytes, start, 0]);
+            (self.root, self.bytes) = (None, 0);
+            return;
+        }
+        let removed = root.remove(range, &mut noted);
+        end_edit(noted, [removed, start, 0]);
+        self.bytes -= removed;
+        while let Node::Inner(children) = &*root.node
+            && let [only] = &children[..]
+        {
+            *root = only.clone();
+        }
+    }
+}
+
+impl Child {
+    fn new(node: Node) -> Child {
+        let len = match &node {
+            Node::Leaf(records) => records::count(records),
+            Node::Inner(children) => children.iter().map(|child| child.len).sum(),
+        };
+        Child {
+            first: node.first(),
+            node: Arc::new(node),
+            len,
+        }
+    }
+
+    fn first_record(&self) -> &[u8] {
+        match &*self.node {
+            Node::Leaf(records) => Records(records).next().unwrap_or_default(),
+            Node::Inner(children) => children[0].first_record(),
+        }
+    }
+
+    /// Replaces one record or none. Returns a new node to the right if this one was split, and the number of bytes that
+    /// were replaced.
+    fn put(
+        &mut self,
+        old: Range<usize>,
+        record: Parts<'_>,
+        noted: &mut Noted<'_>,
+    ) -> (Option<Child>, usize) {
+        let is_after_all = old.start == self.len;
+        self.len = self.len + 1 - old.len();
+        let node = Arc::make_mut(&mut self.node);
+        let (right, removed) = match node {
+            Node::Leaf(bytes) => {
+                let at = match is_after_all {
+                    true => bytes.len(),
+                    false => records::offset(bytes, old.start),
+                };
+                let removed = records::offset(&bytes[at..], old.len());
+                note(noted, &bytes[at..at + removed]);
+                records::replace(bytes, at, removed, record);
+                let end = at + records::len(record);
+                (split_leaf(bytes, at..end).map(Node::Leaf), removed)
+            }
+            Node::Inner(children) => {
+                let (mut at, mut begin) = (0, 0);
+                while old.end > begin + children[at].len {
+                    begin += children[at].len;
+                    at += 1;
+                }
+                let old = old.start - begin..old.end - begin;
+                let (right, removed) = children[at].put(old, record, noted);
+                right
+                    .into_iter()
+                    .for_each(|right| children.insert(at + 1, right));
+                let half = children.len() / 2;
+                let is_full = children.len() > CHILDREN_MAX;
+                (
+                    is_full.then(|| Node::Inner(children.split_off(half))),
+                    removed,
+                )
+            }
+        };
+        self.first = node.first();
+        let right = right.map(Child::new);
+        self.len -= right.as_ref().map_or(0, |right| right.len);
+        (right, removed)
+    }
+
+    /// Removes records, but not all. Returns the number of their bytes.
+    fn remove(&mut self, range: Range<usize>, noted: &mut Noted<'_>) -> usize {
+        self.len -= range.len();
+        let node = Arc::make_mut(&mut self.node);
+        let removed = match node {
+            Node::Leaf(bytes) => {
+                let begin = records::offset(bytes, range.start);
+                let len = records::offset(&bytes[begin..], range.len());
+                note(noted, &bytes[begin..begin + len]);
+                bytes.drain(begin..begin + len);
+                if bytes.capacity() / 2 > bytes.len() {
+                    bytes.shrink_to_fit();
+                }
+                len
+            }
+            Node::Inner(children) => remove_from(children, range, noted),
+        };
+        self.first = node.first();
+        removed
+    }
+
+    /// Notes all records as removed.
+    fn note(&self, noted: &mut Noted<'_>) {
+        match &*self.node {
+            Node::Leaf(records) => note(noted, records),
+            Node::Inner(children) if noted.is_some() => {
+                children.iter().for_each(|child| child.note(noted));
+            }
+            Node::Inner(_) => {}
+        }
+    }
+
+    /// Bytes of all records.
+    fn bytes(&self) -> usize {
+        match &*self.node {
+            Node::Leaf(records) => records.len(),
+            Node::Inner(children) => children.iter().map(Child::bytes).sum(),
+        }
+    }
+}
+
+impl Node {
+    fn first(&self) -> u64 {
+        match self {
+            Node::Leaf(records) => {
+                let first = Records(records).next();
+                first.and_then(first_bytes).unwrap_or(0)
+            }
+            Node::Inner(children) => children[0].first,
+        }
+    }
+
+    /// Whether two nodes together fill at most half of one.
+    fn is_half_with(&self, other: &Node) -> bool {
+        match (self, other) {
+            (Node::Leaf(one), Node::Leaf(other)) => one.len() + other.len() <= LEAF_BYTES_MAX / 2,
+            (Node::Inner(one), Node::Inner(other)) => one.len() + other.len() <= CHILDREN_MAX / 2,
+            _ => false,
+        }
+    }
+}
+
+/// Splits a leaf that is too long. After a record at one of its ends was inserted, that one alone goes to the other
+/// leaf: records that arrive in order fill the leaves.
+fn split_leaf(bytes: &mut Vec<u8>, new: Range<usize>) -> Option<Vec<u8>> {
+    if bytes.len() <= LEAF_BYTES_MAX || new.len() == bytes.len() {
+        return None;
+    }
+    let cut = if new.end == bytes.len() {
+        new.start
+    } else if new.start == 0 {
+        new.end
+    } else {
+        let (mut rest, mut cut) = (Records(bytes), 0);
+        while cut < bytes.len() / 2 {
+            let begin = cut;
+            rest.next();
+            cut = bytes.len() - rest.0.len();
+            if rest.0.is_empty() {
+                cut = begin;
+                break;
+            }
+        }
+        cut
+    };
+    let right = bytes[cut..].to_vec();
+    bytes.truncate(cut);
+    bytes.shrink_to_fit();
+    Some(right)
+}
+
+/// Removes records below an inner node, but not all. Returns the number of their bytes.
+fn remove_from(children: &mut Vec<Child>, range: Range<usize>, noted: &mut Noted<'_>) -> usize {
+    let (mut begin, mut bytes, mut first) = (0, 0, None::<usize>);
+    let mut at = 0;
+    children.retain_mut(|child| {
+        let end = begin + child.len;
+        let part = range.start.clamp(begin, end) - begin..range.end.clamp(begin, end) - begin;
+        begin = end;
+        if !part.is_empty() {
+            first.get_or_insert(at);
+            if part.len() == child.len {
+                child.note(noted);
+                bytes += child.bytes();
+                return false;
+            }
+            bytes += child.remove(part, noted);
+        }
+        at += 1;
+        true
+    });
+    let first = first.unwrap_or(0);
+    for left in [first, first.saturating_sub(1)] {
+        if let Some([one, other]) = children.get(left..left + 2)
+            && one.node.is_half_with(&other.node)
+        {
+            let right = children.remove(left + 1);
+            children[left].join(&right);
+        }
+    }
+    bytes
+}
+
+impl Child {
+    /// Appends the records of the next node.
+    fn join(&mut self, right: &Child) {
+        self.len += right.len;
+        match (Arc::make_mut(&mut self.node), &*right.node) {
+            (Node::Leaf(left), Node::Leaf(right)) => left.extend_from_slice(right),
+            (Node::Inner(left), Node::Inner(right)) => left.extend_from_slice(right),
+            _ => unreachable!("neighbours have the same height"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn records(tree: &Tree) -> Vec<Vec<u8>> {
+        let (mut all, mut index) = (Vec::new(), 0);
+        while index < tree.len() {
+            let (begin, leaf) = tree.leaf(index);
+            assert_eq!(begin, index);
+            all.extend(leaf.map(<[u8]>::to_vec));
+            index = all.len();
+        }
+        all
+    }
+
+    #[test]
+    fn a_tree_is_a_sequence() {
+        let mut random = fastrand::Rng::with_seed(7);
+        for _ in 0..20 {
+            let (mut tree, mut model) = (Tree::default(), Vec::new());
+            for step in 0..3_000 {
+                let len = model.len();
+                if random.u8(..4) == 0 && len > 0 {
+                    let index = random.usize(..len);
+                    let record = vec![random.u8(..); random.usize(..300)];
+                    tree.replace(index, &[&record]);
+                    model[index] = record;
+                } else if random.usize(..10) < if step < 2_000 { 8 } else { 2 } || len == 0 {
+                    let index = [0, len, random.usize(..=len)][random.usize(..3)];
+                    let bytes = if random.u8(..) == 0 {
+                        5_000
+                    } else {
+                        random.usize(..60)
+                    };
+                    let record = vec![random.u8(..); bytes];
+                    tree.insert(index, &[&record[..bytes / 2], &record[bytes / 2..]]);
+                    model.insert(index, record);
+                } else {
+                    let begin = random.usize(..len);
+                    let most = if random.u8(..) == 0 {
+                        len - begin
+                    } else {
+                        3.min(len - begin)
+                    };
+                    let range = begin..begin + random.usize(..=most);
+                    tree.remove(range.clone());
+                    model.drain(range);
+                }
+            }
+            assert_eq!(records(&tree), model);
+            assert_eq!(tree.bytes, tree.root.as_ref().map_or(0, Child::bytes));
+            let copy = tree.clone();
+            tree.remove(0..tree.len() / 2);
+            assert_eq!(records(&copy), model);
+        }
+    }
+
+    #[test]
+    fn sorted_records_are_found() {
+        let mut random = fastrand::Rng::with_seed(8);
+        let (mut tree, mut model) = (Tree::default(), Vec::<[u8; 8]>::new());
+        for _ in 0..5_000 {
+            let key = random.u64(..3_000).to_be_bytes();
+            let before = |record: &[u8]| record < &key[..];
+            let (at, found) = tree.seek(Some(u64::from_be_bytes(key)), &before);
+            assert_eq!(at, model.partition_point(|other| *other < key));
+            assert_eq!(tree.seek(None, &before).0, at);
+            assert_eq!(found, model.get(at).map(|key| &key[..]));
+            tree.insert(at, &[&key]);
+            model.insert(at, key);
+        }
+    }
+}

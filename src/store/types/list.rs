@@ -1,0 +1,272 @@
+//! The operations on lists.
+
+use std::ops::Range;
+
+use crate::command::op::{Event, ValueType};
+use crate::command::operands::PopCount;
+use crate::command::operands::{End, ListSearch, Side};
+use crate::command::strings::Strings;
+use crate::store::structures::collection::{Collection, View};
+use crate::store::visit::Visit;
+use crate::wire::reply::Reply;
+
+const LIST: ValueType = ValueType::List;
+
+/// The positions `start..=stop` of `len` elements; negative ones count from the end.
+pub(in crate::store) fn range(len: usize, start: i64, stop: i64) -> Range<usize> {
+    let from_start = |position: i64| match position < 0 {
+        true => (len as i64).saturating_add(position),
+        false => position,
+    };
+    let begin = usize::try_from(from_start(start)).unwrap_or(0);
+    let end = usize::try_from(from_start(stop).saturating_add(1)).unwrap_or(0);
+    match begin < end.min(len) {
+        true => begin..end.min(len),
+        false => 0..0,
+    }
+}
+
+fn position(len: usize, index: i64) -> Option<usize> {
+    let range = range(len, index, index);
+    (!range.is_empty() && (index >= 0 || index.unsigned_abs() <= len as u64)).then_some(range.start)
+}
+
+pub(in crate::store) fn push(
+    visit: &mut Visit<'_, '_>,
+    elements: Strings<'_>,
+    end: End,
+    only_if_present: bool,
+    reply: &mut Reply<'_>,
+) {
+    if only_if_present && !visit.exists() {
+        return reply.int(0);
+    }
+    let len = visit.edit_collection(LIST, |list| {
+        let index = if end == End::Left { 0 } else { usize::MAX };
+        elements
+            .iter()
+            .for_each(|element| list.insert(index, element));
+        list.view().len()
+    });
+    reply.count(len);
+    visit.changed(match end {
+        End::Left => Event::LPush,
+        End::Right => Event::RPush,
+    });
+}
+
+pub(in crate::store) fn pop(
+    visit: &mut Visit<'_, '_>,
+    count: PopCount,
+    end: End,
+    reply: &mut Reply<'_>,
+) {
+    if !visit.exists() {
+        return match count.0 {
+            None => reply.nil(),
+            Some(_) => reply.nil_array(),
+        };
+    }
+    if count.0 == Some(0) {
+        return reply.array(0);
+    }
+    visit.edit_collection(LIST, |list| {
+        let len = list.view().len();
+        let popped = ends(len, count.most(), end);
+        if count.0.is_some() {
+            reply.array(popped.len());
+        }
+        from_end(list, popped.clone(), end, |element| reply.bulk(element));
+        list.remove(popped);
+    });
+    visit.changed(match end {
+        End::Left => Event::LPop,
+        End::Right => Event::RPop,
+    });
+}
+
+/// The positions of up to `count` elements at one end.
+pub(in crate::store) fn ends(len: usize, count: usize, end: End) -> Range<usize> {
+    match end {
+        End::Left => 0..count.min(len),
+        End::Right => len - count.min(len)..len,
+    }
+}
+
+fn from_end(list: &Collection, range: Range<usize>, end: End, f: impl FnMut(&[u8])) {
+    let items = list.view().items;
+    match end {
+        End::Right if range.len() > 1 => items.iter_back(range).for_each(f),
+        _ => items.iter(range).for_each(f),
+    }
+}
+
+pub(in crate::store) fn index(visit: &mut Visit<'_, '_>, index: i64, reply: &mut Reply<'_>) {
+    let found = visit
+        .collection()
+        .and_then(|list| list.items.get(position(list.len(), index)?));
+    reply.bulk_or_nil(found);
+}
+
+pub(in crate::store) fn elements(
+    visit: &mut Visit<'_, '_>,
+    start: i64,
+    stop: i64,
+    reply: &mut Reply<'_>,
+) {
+    let Some(list) = visit.collection() else {
+        return reply.array(0);
+    };
+    let range = range(list.len(), start, stop);
+    reply.array(range.len());
+    list.items
+        .iter(range)
+        .for_each(|element| reply.bulk(element));
+}
+
+pub(in crate::store) fn search(
+    visit: &mut Visit<'_, '_>,
+    element: &[u8],
+    search: ListSearch,
+    reply: &mut Reply<'_>,
+) {
+    let list = visit.collection();
+    let len = list.map_or(0, View::len);
+    let compared = if search.compared_max == 0 {
+        len
+    } else {
+        search.compared_max.min(len)
+    };
+    let skipped = usize::try_from(search.rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
+    let count = match search.count {
+        None => 1,
+        Some(0) => usize::MAX,
+        Some(count) => count,
+    };
+    let is_equal = |(_, other): &(usize, &[u8])| *other == element;
+    let found: Vec<usize> = match list {
+        None => Vec::new(),
+        Some(list) if search.rank > 0 => {
+            let all = list.items.iter(0..compared).enumerate().filter(is_equal);
+            all.skip(skipped).take(count).map(|(at, _)| at).collect()
+        }
+        Some(list) => {
+            let all = list
+                .items
+                .iter_back(len - compared..len)
+                .enumerate()
+                .filter(is_equal);
+            all.skip(skipped)
+                .take(count)
+                .map(|(at, _)| len - 1 - at)
+                .collect()
+        }
+    };
+    match (search.count, found.first()) {
+        (None, Some(&at)) => reply.count(at),
+        (None, None) => reply.nil(),
+        (Some(_), _) => {
+            reply.array(found.len());
+            found.into_iter().for_each(|at| reply.count(at));
+        }
+    }
+}
+
+pub(in crate::store) fn set(
+    visit: &mut Visit<'_, '_>,
+    index: i64,
+    element: &[u8],
+    reply: &mut Reply<'_>,
+) {
+    if !visit.exists() {
+        return reply.error("ERR no such key");
+    }
+    let is_set = visit.edit_collection(LIST, |list| {
+        let at = position(list.view().len(), index);
+        at.inspect(|&at| list.replace(at, element)).is_some()
+    });
+    match is_set {
+        false => reply.error("ERR index out of range"),
+        true => {
+            reply.ok();
+            visit.changed(Event::LSet);
+        }
+    }
+}
+
+pub(in crate::store) fn insert(
+    visit: &mut Visit<'_, '_>,
+    side: Side,
+    pivot: &[u8],
+    element: &[u8],
+    reply: &mut Reply<'_>,
+) {
+    if !visit.exists() {
+        return reply.int(0);
+    }
+    let len = visit.edit_collection(LIST, |list| {
+        let at = list.view().items.all().position(|other| other == pivot)?;
+        list.insert(at + usize::from(side == Side::After), element);
+        Some(list.view().len())
+    });
+    match len {
+        None => reply.int(-1),
+        Some(len) => {
+            reply.count(len);
+            visit.changed(Event::LInsert);
+        }
+    }
+}
+
+pub(in crate::store) fn remove(
+    visit: &mut Visit<'_, '_>,
+    count: i64,
+    element: &[u8],
+    reply: &mut Reply<'_>,
+) {
+    let removed = visit.edit_collection(LIST, |list| {
+        let (items, len) = (list.view().items, list.view().len());
+        let is_equal = |(_, other): &(usize, &[u8])| *other == element;
+        let most = match count.unsigned_abs() {
+            0 => usize::MAX,
+            count => usize::try_from(count).unwrap_or(usize::MAX),
+        };
+        // From the last to the first, so that the positions of the others remain valid.
+        let found: Vec<usize> = match count < 0 {
+            true => {
+                let all = items.iter_back(0..len).enumerate().filter(is_equal);
+                all.take(most).map(|(at, _)| len - 1 - at).collect()
+            }
+            false => {
+                let all = items.all().enumerate().filter(is_equal);
+                let mut found: Vec<usize> = all.take(most).map(|(at, _)| at).collect();
+                found.reverse();
+                found
+            }
+        };
+        found.iter().for_each(|&at| list.remove(at..at + 1));
+        found.len()
+    });
+    reply.count(removed);
+    if removed > 0 {
+        visit.changed(Event::LRem);
+    }
+}
+
+pub(in crate::store) fn trim(
+    visit: &mut Visit<'_, '_>,
+    start: i64,
+    stop: i64,
+    reply: &mut Reply<'_>,
+) {
+    reply.ok();
+    if visit.exists() {
+        visit.edit_collection(LIST, |list| {
+            let len = list.view().len();
+            let kept = range(len, start, stop);
+            list.remove(kept.end..len);
+            list.remove(0..kept.start);
+        });
+        visit.changed(Event::LTrim);
+    }
+}

@@ -1,0 +1,17 @@
+//! The operations on each type of value.
+
+pub(super) mod bitfield;
+pub(super) mod bits;
+pub(super) mod field_expiry;
+pub mod geo;
+pub(super) mod hash;
+pub(super) mod hyperloglog;
+pub mod hyperloglog_ops;
+pub mod lcs;
+pub(super) mod list;
+pub mod multi_key;
+pub(super) mod set;
+pub mod sort;
+pub(super) mod sorted_set;
+pub mod stream;
+pub(super) mod stream_ops;

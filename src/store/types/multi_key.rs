@@ -1,0 +1,205 @@
+//! What commands on several collections read: the engine looks up the keys.
+
+use std::collections::BTreeMap;
+
+use super::list;
+use super::sorted_set::{self, members};
+use crate::command::combine::{Combine, CombineAnswer, SetOperator};
+use crate::command::data::Pop;
+use crate::command::op::{Encoding, ValueType};
+use crate::command::operands::End;
+use crate::command::operands::{Page, SortedRange, score_bytes, score_of};
+use crate::pulse;
+use crate::store::Entry;
+use crate::store::WRONG_TYPE;
+use crate::store::structures::collection::{Collection, View, push_scored};
+use crate::store::structures::records;
+use crate::wire::reply::Reply;
+
+/// Members with their scores. Those of a set have the score 1.
+pub type Members<'e> = Vec<(&'e [u8], f64)>;
+
+/// Removed elements of a list, or removed members with their scores.
+pub type Popped = Vec<(Box<[u8]>, Option<f64>)>;
+
+/// A score multiplied by a weight; 0 if that is not a number. A member of a set has no score, which counts as 1.
+fn weigh(score: &[u8], weight: f64) -> f64 {
+    let score = match score.is_empty() {
+        true => 1.0,
+        false => score_of(score),
+    };
+    let product = score * weight;
+    if product.is_nan() { 0.0 } else { product }
+}
+
+/// The members of an entry, multiplied by a weight.
+fn weighted<'e>(entry: &Entry<'e>, weight: f64) -> impl Iterator<Item = (&'e [u8], f64)> {
+    let view = View::of(*entry);
+    view.all()
+        .map(move |(member, score)| (member, weigh(score, weight)))
+}
+
+/// Combines the sets or sorted sets in `entries`, which are the sources of `combine` in order.
+///
+/// # Errors
+/// One has another type.
+pub fn combine<'e>(
+    combine: &Combine<'_>,
+    entries: &[Option<Entry<'e>>],
+) -> Result<Members<'e>, &'static str> {
+    let is_valid = |entry: &Entry<'_>| match entry.encoding.value_type() {
+        ValueType::Set => true,
+        ValueType::SortedSet => combine.is_sorted,
+        _ => false,
+    };
+    if !entries.iter().flatten().all(is_valid) {
+        return Err(WRONG_TYPE);
+    }
+    let weight = |at: usize| combine.weights.get(at).copied().unwrap_or(1.0);
+    let all = |at: usize| {
+        let entry = entries[at]
+            .as_ref()
+            .map(|entry| weighted(entry, weight(at)));
+        entry.into_iter().flatten()
+    };
+    let has = |at: usize, member: &[u8]| {
+        let score = entries[at].and_then(|entry| View::of(entry).get(member))?;
+        Some(weigh(score, weight(at)))
+    };
+    // Sums of scores depend on the order: Redis begins with the smallest source.
+    let len = |at: &usize| entries[*at].map_or(0, |entry| View::of(entry).len());
+    let mut order: Vec<usize> = (0..entries.len()).collect();
+    order.sort_by_key(len);
+    let mut found: Members<'e> = match combine.operator {
+        SetOperator::Union => {
+            let mut found = BTreeMap::new();
+            for (member, score) in order.iter().copied().flat_map(all) {
+                pulse::tick(1);
+                let sum = found.entry(member).or_insert(None::<f64>);
+                *sum = Some(sum.map_or(score, |sum| combine.aggregate.of(sum, score)));
+            }
+            found
+                .into_iter()
+                .map(|(member, score)| (member, score.unwrap_or(0.0)))
+                .collect()
+        }
+        SetOperator::Difference => {
+            let is_only_first =
+                |(member, _): &(&[u8], f64)| (1..entries.len()).all(|at| has(at, member).is_none());
+            all(0).filter(is_only_first).collect()
+        }
+        SetOperator::Intersection => {
+            let (smallest, others) = order.split_first().expect("there is a source");
+            let of_all = |(member, score): (&'e [u8], f64)| {
+                let sum = others.iter().try_fold(score, |sum, &at| {
+                    has(at, member).map(|score| combine.aggregate.of(sum, score))
+                });
+                sum.map(|sum| (member, sum))
+            };
+            let limit = match combine.answer {
+                CombineAnswer::Count { limit } => limit,
+                _ => usize::MAX,
+            };
+            all(*smallest).filter_map(of_all).take(limit).collect()
+        }
+    };
+    if combine.is_sorted {
+        // No two members are equal.
+        found.sort_unstable_by(|(a, a_score), (b, b_score)| {
+            pulse::tick(1);
+            (score_bytes(*a_score), a).cmp(&(score_bytes(*b_score), b))
+        });
+    }
+    Ok(found)
+}
+
+/// Replies with the combination of `entries` or its size.
+pub fn reply_combined(combine: &Combine<'_>, entries: &[Option<Entry<'_>>], reply: &mut Reply<'_>) {
+    let found = match self::combine(combine, entries) {
+        Ok(found) => found,
+        Err(text) => return reply.error(text),
+    };
+    match combine.answer {
+        CombineAnswer::Elements { with_scores } if combine.is_sorted => {
+            sorted_set::put_members(found.into_iter(), with_scores, reply);
+        }
+        CombineAnswer::Elements { .. } => {
+            reply.set(found.len());
+            found.iter().for_each(|(member, _)| reply.bulk(member));
+        }
+        _ => reply.count(found.len()),
+    }
+}
+
+/// A set or a sorted set with these members, as a value to store. The members of a sorted set are in their order.
+pub fn to_value(members: &Members<'_>, is_sorted: bool) -> (Encoding, Vec<u8>) {
+    let kind = if is_sorted {
+        ValueType::SortedSet
+    } else {
+        ValueType::Set
+    };
+    let mut flat = Vec::new();
+    for (member, score) in members {
+        pulse::tick_bytes(member.len());
+        match is_sorted {
+            true => push_scored(&mut flat, *score, member),
+            false => records::push(&mut flat, &[member]),
+        }
+    }
+    let mut all = Collection::flat(kind.empty(), Vec::new());
+    let names = members.iter().map(|(member, _)| *member);
+    all.adjust_encoding(members.len(), names);
+    (all.encoding, flat)
+}
+
+/// The members of a range of a sorted set.
+///
+/// # Errors
+/// The entry has another type.
+pub fn range<'e>(
+    entry: Option<Entry<'e>>,
+    range: SortedRange<'_>,
+    page: Page,
+) -> Result<Members<'e>, &'static str> {
+    let Some(entry) = entry else {
+        return Ok(Vec::new());
+    };
+    if entry.encoding.value_type() != ValueType::SortedSet {
+        return Err(WRONG_TYPE);
+    }
+    let view = View::of(entry);
+    let positions = sorted_set::page_of(view, range, page);
+    let found = members(view, positions, false);
+    Ok(found
+        .into_iter()
+        .map(|(member, score)| (member, score_of(score)))
+        .collect())
+}
+
+/// The elements that a pop of up to `count` will remove, in the order of the reply.
+///
+/// # Errors
+/// The entry has another type.
+pub fn popped(entry: Entry<'_>, pop: Pop, count: usize) -> Result<Popped, &'static str> {
+    let (kind, end) = match pop {
+        Pop::List(end) => (ValueType::List, end),
+        Pop::Min => (ValueType::SortedSet, End::Left),
+        Pop::Max => (ValueType::SortedSet, End::Right),
+    };
+    if entry.encoding.value_type() != kind {
+        return Err(WRONG_TYPE);
+    }
+    let view = View::of(entry);
+    let range = list::ends(view.len(), count, end);
+    let found = members(view, range, end == End::Right);
+    let score = |score: &[u8]| (kind == ValueType::SortedSet).then(|| score_of(score));
+    Ok(found
+        .into_iter()
+        .map(|(name, value)| (name.into(), score(value)))
+        .collect())
+}
+
+/// Whether a set or a sorted set has a member.
+pub fn has_member(entry: Entry<'_>, member: &[u8]) -> bool {
+    View::of(entry).get(member).is_some()
+}
