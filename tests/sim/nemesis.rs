@@ -43,6 +43,7 @@ enum Step {
     SlowDisk(usize),
     Disk(usize),
     Full(usize),
+    Memory(usize),
     Secret(usize),
     /// A node is armed. After it has stopped, it is down for this many nanoseconds.
     Armed(usize, u64),
@@ -323,6 +324,7 @@ impl Nemesis {
                 }
                 Step::SlowDisk(node) => world.slow_disk(node, None),
                 Step::Full(node) => world.limit_disk(node, None),
+                Step::Memory(node) => world.set_maxmemory(node, 0),
                 Step::Secret(node) => world.set_secrets(node, &["right"]),
                 Step::Disk(node) => {
                     world.repair_disk(node);

@@ -130,6 +130,35 @@ fn draw_weights(
     weights
 }
 
+/// Draws the frequency of [`FaultKind::MemoryFull`], which a third of all seeds have.
+fn draw_memory_weight(seed: u64) -> Option<(FaultKind, u32)> {
+    let mut rng = Rng::with_seed(seed.rotate_left(40));
+    (rng.u8(..3) == 0).then(|| (FaultKind::MemoryFull, rng.u32(2..=8)))
+}
+
+/// Draws the kind of data loss that is allowed, if any.
+fn draw_disk_loss(rng: &mut Rng) -> Option<FaultKind> {
+    let loses_disks = rng.u8(..3) == 0;
+    let kinds = [
+        FaultKind::Wipe,
+        FaultKind::Rot,
+        FaultKind::Rot,
+        FaultKind::Restore,
+    ];
+    loses_disks.then_some(kinds[rng.usize(..4)])
+}
+
+/// Draws the number of shards.
+fn draw_shards(seed: u64, failpoint: Option<Point>, changes_members: bool) -> u16 {
+    let has_several = Rng::with_seed(seed.rotate_left(32)).u8(..3) == 0
+        || failpoint.is_some_and(failpoints::needs_several_shards);
+    match (has_several, changes_members) {
+        (false, _) => 1,
+        (true, false) => 2,
+        (true, true) => 4,
+    }
+}
+
 impl Swarm {
     pub fn draw(seed: u64) -> Swarm {
         let mut rng = Rng::with_seed(seed);
@@ -140,8 +169,6 @@ impl Swarm {
         let failpoint = Some(failpoint).filter(|_| failpoint_rng.u8(..4) > 0);
         let needs_changes = failpoint.is_some_and(failpoints::needs_membership_changes);
         let needs_snapshots = failpoint.is_some_and(failpoints::needs_snapshots);
-        let has_several_shards = Rng::with_seed(seed.rotate_left(32)).u8(..3) == 0
-            || failpoint.is_some_and(failpoints::needs_several_shards);
         let changes_members = rng.u8(..4) == 0 || needs_changes;
         // With more nodes than replicas, some nodes forward all commands for a shard.
         let nodes = match changes_members {
@@ -153,14 +180,7 @@ impl Swarm {
             false => Mix::ALL[rng.usize(..Mix::ALL.len())],
         };
         let faults = draw_network(&mut rng, mix);
-        let loses_disks = rng.u8(..3) == 0;
-        let disk_loss = [
-            FaultKind::Wipe,
-            FaultKind::Rot,
-            FaultKind::Rot,
-            FaultKind::Restore,
-        ][rng.usize(..4)];
-        let disk_loss = loses_disks.then_some(disk_loss);
+        let disk_loss = draw_disk_loss(&mut rng);
         // Drawn separately too: other seeds stay what they were.
         let mut secret_rng = Rng::with_seed(seed.rotate_left(16));
         let has_secret = secret_rng.u8(..3) == 0;
@@ -172,11 +192,7 @@ impl Swarm {
                 [rng.usize(..2).max(needs_snapshots.into())],
             nodes,
             joiners: if changes_members { 5 - nodes } else { 0 },
-            shards: match (has_several_shards, changes_members) {
-                (false, _) => 1,
-                (true, false) => 2,
-                (true, true) => 4,
-            },
+            shards: draw_shards(seed, failpoint, changes_members),
             is_encrypted: rng.bool(),
             segment_bytes: [16 << 10, 64 << 10][rng.usize(..2)],
             mixes_versions: rng.u8(..3) == 0,
@@ -188,6 +204,7 @@ impl Swarm {
         if has_secret && secret_rng.bool() {
             weights.push((FaultKind::WrongSecret, secret_rng.u32(1..=4)));
         }
+        weights.extend(draw_memory_weight(seed));
         if failpoint.is_some() {
             weights.push((FaultKind::Halt, failpoint_rng.u32(1..=4)));
         }
@@ -208,7 +225,7 @@ impl Swarm {
             failpoint,
             leader_faults: [0, 5][rng.usize(..2)],
             has_triggers: rng.bool(),
-            moves_replicas: changes_members || loses_disks,
+            moves_replicas: changes_members || disk_loss.is_some(),
         }
     }
 

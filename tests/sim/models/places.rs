@@ -12,8 +12,9 @@ use super::{Model, Outcome, Span, World, numbers};
 
 const KEYS: &str = "{places}list {places}set {places}hash {places}scores {places}exists";
 const ELEMENTS: u64 = 8;
-/// The first script creates the elements.
-const CREATE: &str = "if redis.call('SETNX', KEYS[5], 1) == 1 then \
+/// The first script creates the elements. The first write of a later one removes an element, which `maxmemory` and a
+/// full disk allow: the script must then be able to add it, too.
+const CREATE: &str = "if redis.call('EXISTS', KEYS[5]) == 0 then redis.call('SET', KEYS[5], 1) \
                       redis.call('RPUSH', KEYS[1], 1, 2, 3, 4, 5, 6, 7, 8) end";
 const MOVES: [&str; 4] = [
     "local e = redis.call('LPOP', KEYS[1]) if e then redis.call('SADD', KEYS[2], e) end",

@@ -54,6 +54,13 @@ impl Nemesis {
                 world.set_secrets(node, &["wrong"]);
                 return Some(vec![Step::Secret(node)]);
             }
+            FaultKind::MemoryFull => {
+                let hits_all = rng.bool();
+                let nodes: Vec<usize> =
+                    world.nodes().filter(|&it| hits_all || it == node).collect();
+                nodes.iter().for_each(|&node| world.set_maxmemory(node, 1));
+                return Some(nodes.into_iter().map(Step::Memory).collect());
+            }
             FaultKind::Halt => {
                 self.arm_node(world, rng, node);
                 return Some(Vec::new());

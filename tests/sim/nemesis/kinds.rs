@@ -29,6 +29,8 @@ pub enum FaultKind {
     DiskFailure,
     /// A disk is full.
     DiskFull,
+    /// One node or all exceed `maxmemory`, and evict nothing.
+    MemoryFull,
     /// The wall clock of one node, always the same, is set ahead or right.
     ClockJump,
     /// A monotonic clock runs too fast or too slow.
@@ -74,7 +76,7 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// The kinds that any cluster may have. The others are triggered, or need a cluster secret.
+    /// The kinds that any cluster may have. The others are triggered, or drawn separately.
     pub const ALL: [FaultKind; 30] = [
         FaultKind::Crash,
         FaultKind::Vanish,

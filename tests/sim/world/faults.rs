@@ -1,4 +1,4 @@
-//! Faults of machines, links, disks and clocks.
+//! Faults of machines, links, disks, memory and clocks.
 
 use std::time::Duration;
 
@@ -213,6 +213,14 @@ impl World {
         let disk = &self.machine(node).disk;
         let used: u64 = disk.contents().values().map(|it| it.len() as u64).sum();
         disk.limit(bytes.map_or(u64::MAX, |bytes| used + bytes));
+    }
+
+    /// Sets `maxmemory` of a running node until its next start; 0: unlimited.
+    pub fn set_maxmemory(&mut self, node: usize, bytes: usize) {
+        self.log_node(node, &format!("maxmemory {bytes}"));
+        if let Some(process) = &mut self.machine(node).process {
+            process.with(|cx| cx.app.config.options.memory.bytes_max = bytes);
+        }
     }
 
     /// Sets the offset of the wall clock of a node.
