@@ -1,6 +1,6 @@
 //! Marline: a distributed key-value store and data processor that you drive by typing lines.
 //!
-//! The API consists of [`client`], [`reactor`], [`tls::read_client`] and [`wire::decode`]. The other modules are public
+//! The API consists of [`client`], [`reactor`], [`tls`] and [`wire::decode`]. The other modules are public
 //! only for the binary and the tests: they are hidden here, and change without notice.
 //!
 //! The modules are declared from the lowest layer to the highest. A module imports only from lower layers, never from
@@ -8,6 +8,7 @@
 //!
 //! ```text
 //!       main.rs                      the roles of the binary: node, cli, backup, check, import, leave
+//!  L12  process/                     the process of a node: start, signals, reload, the SQL engine
 //!  L11  server/                      sessions of clients, command handlers, the main loop
 //!  L10  cluster/                     the cluster protocol: forwarding, membership, snapshots for replicas
 //!  L9   exec/                        how a command, a transaction or a script runs on the node that leads its keys
@@ -88,3 +89,6 @@ pub mod cluster;
 // L11
 #[doc(hidden)]
 pub mod server;
+// L12
+#[doc(hidden)]
+pub mod process;

@@ -1,6 +1,7 @@
 //! The state of the balancer: clients, nodes, and the connections between them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use slab::Slab;
@@ -14,13 +15,14 @@ use super::metrics::Metrics;
 use super::nodes::{Need, Nodes};
 use super::replies::{Malformed, Replies, Responses};
 
-/// What distinguishes the connections to a node from each other. Requests may use any one that fits.
+/// What distinguishes the connections to a node from each other. Requests may use any one that fits. Each belongs
+/// to the address of a client on another machine, or to the balancer's own machine (`None`).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
     /// For commands, after these settings.
-    Commands(Rc<Settings>),
+    Commands(Option<IpAddr>, Rc<Settings>),
     /// For HTTP, with these credentials: a node remembers the last ones.
-    Http(Rc<str>),
+    Http(Option<IpAddr>, Rc<str>),
 }
 
 /// The present request of an HTTP client.
@@ -41,6 +43,8 @@ pub struct HttpRequest {
 pub struct Client {
     /// How many clients came before it.
     pub number: usize,
+    /// Its address; `None` on the balancer's own machine.
+    pub address: Option<SocketAddr>,
     /// Its requests.
     pub conversation: Conversation,
     /// `None`: it sends commands.
@@ -56,9 +60,10 @@ pub struct Client {
 impl Client {
     /// What the next connection must fit.
     pub fn access(&self) -> Access {
+        let ip = self.address.map(|address| address.ip());
         match &self.http {
-            Some(request) => Access::Http(Rc::clone(&request.authorization)),
-            None => Access::Commands(Rc::clone(self.conversation.settings())),
+            Some(request) => Access::Http(ip, Rc::clone(&request.authorization)),
+            None => Access::Commands(ip, Rc::clone(self.conversation.settings())),
         }
     }
 
@@ -151,6 +156,8 @@ pub struct Balancer {
     pub metrics: Metrics,
     /// The request with which the balancer itself authenticates; empty: it does not.
     pub login: Vec<u8>,
+    /// When the certificate in use expires, in Unix milliseconds.
+    pub certificate_expires_ms: Option<u64>,
     /// Whether clients are disconnected as soon as they have their replies.
     pub is_draining: bool,
 }
@@ -172,7 +179,7 @@ impl App for Balancer {
 
 impl Balancer {
     /// A balancer for these nodes.
-    pub fn new(nodes: Nodes, login: Vec<u8>) -> Balancer {
+    pub fn new(nodes: Nodes) -> Balancer {
         Balancer {
             nodes,
             clients: BTreeMap::new(),
@@ -181,17 +188,19 @@ impl Balancer {
             idle: Vec::new(),
             accepted: 0,
             metrics: Metrics::default(),
-            login,
+            login: Vec::new(),
+            certificate_expires_ms: None,
             is_draining: false,
         }
     }
 
     /// A client has connected.
-    pub fn add_client(&mut self, id: ConnId) {
+    pub fn add_client(&mut self, id: ConnId, peer: SocketAddr) {
         self.accepted += 1;
         let number = self.accepted;
         let client = Client {
             number,
+            address: Some(peer).filter(|peer| !peer.ip().to_canonical().is_loopback()),
             ..Client::default()
         };
         self.clients.insert(id, client);

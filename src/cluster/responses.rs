@@ -1,12 +1,13 @@
 //! Responses of other nodes to requests, and requests that remain without one.
 
 use crate::command::id::CommandId;
+use crate::node::Node;
+use crate::node::clients::answer;
 use crate::node::functions::is_change;
 use crate::node::peers::broadcast::Broadcast;
 use crate::node::peers::frames::{self, Response, WAITS};
 use crate::node::peers::links::LinkId;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
-use crate::node::{Node, answer};
 use crate::reactor::app::Cx;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{NodeId, ReplicaId};
@@ -103,7 +104,7 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
                 {
                     changed_map::on_response(cx, pending, &request.args, reply);
                 }
-                _ if request.flags & WAITS != 0 => blocking::on_reply(cx, pending.conn, reply),
+                _ if request.flags & WAITS != 0 => blocking::on_attempt_reply(cx, &pending, reply),
                 _ => forward::deliver(cx, &pending, reply),
             }
         }
@@ -168,5 +169,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         }
     }
     fail(cx, undone, NO_LEADER);
-    fail(cx, expired.unknown, answer::UNKNOWN);
+    let mut unknown = expired.unknown;
+    unknown.retain(|request| !blocking::on_late(cx.app, request));
+    fail(cx, unknown, answer::UNKNOWN);
 }

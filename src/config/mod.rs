@@ -3,6 +3,7 @@
 //! - [`address`]: hosts with ports.
 //! - [`memory`]: `maxmemory`, and what happens when it is reached.
 //! - [`table`]: one row for each option.
+//! - [`tls`]: versions and client certificates.
 //! - [`values`]: the value of each option and its source (flag > environment > file > default).
 //!
 //! [`Options::read`] converts the texts to typed fields; no module above this layer parses an option. `CONFIG SET`
@@ -12,6 +13,7 @@ pub mod address;
 pub mod memory;
 pub mod renamed;
 pub mod table;
+pub mod tls;
 pub mod values;
 
 use std::net::IpAddr;
@@ -21,6 +23,7 @@ use std::time::Duration;
 use address::Address;
 use memory::MemoryLimit;
 use table::parse_bytes;
+use tls::TlsPolicy;
 use values::Values;
 
 /// The Redis version whose commands and replies are implemented; client libraries read it.
@@ -85,6 +88,10 @@ pub struct Options {
     pub http_port: Option<u16>,
     /// Names under which HTTP clients may call the node, besides those that it knows.
     pub http_hosts: Vec<String>,
+    /// Whether the port for commands answers HTTP too; `None`: if it has a loopback address.
+    pub http_on_main_port: Option<bool>,
+    /// Proxies on other hosts that may name the addresses of their clients.
+    pub trusted_proxies: Vec<IpAddr>,
     /// A Unix socket to listen on, too.
     pub unix_socket: Option<UnixSocket>,
     /// Address for clients and other nodes, if it differs from `bind`.
@@ -119,6 +126,8 @@ pub struct Options {
     pub cluster_secret_file: Option<PathBuf>,
     /// Files for encrypted connections; `None`: connections are not encrypted.
     pub tls: Option<TlsFiles>,
+    /// What encrypted ports demand of clients.
+    pub tls_policy: TlsPolicy,
     /// Number of replicas of each shard.
     pub replicas: u8,
     /// Seed of the random numbers; `None`: from the kernel.
@@ -244,10 +253,7 @@ impl Options {
         let unsigned = |name: &str| u64::try_from(integer(name)).unwrap_or_default();
         let size = |name: &str| parse_bytes(values.get(name)).unwrap_or_default() as usize;
         let seconds = |name| Some(Duration::from_secs(unsigned(name))).filter(|it| !it.is_zero());
-        let bind = Address::new(values.get("bind"), unsigned("port") as u16).ok_or_else(|| {
-            let reason = "argument must be an IP address or a host name, for example 127.0.0.1";
-            ("bind", reason.to_owned())
-        })?;
+        let bind = bind_address(values.get("bind"), unsigned("port") as u16)?;
         let announce = Some(values.get("announce")).filter(|text| !text.is_empty());
         let announce = announce.map(parse_address).transpose();
         let path = |name: &str| Some(values.get(name)).filter(|path| !path.is_empty());
@@ -259,6 +265,8 @@ impl Options {
             peer_port: Some(unsigned("peer-port") as u16).filter(|&port| port > 0),
             http_port: http_port(values, &bind),
             http_hosts: parse_list(values.get("http-hosts")),
+            http_on_main_port: http_on_main_port(values),
+            trusted_proxies: trusted_proxies(values)?,
             bind,
             unix_socket: unix_socket(values)?,
             announce: announce.map_err(|reason| ("announce", reason))?,
@@ -281,6 +289,7 @@ impl Options {
             join,
             cluster_secret_file: path("cluster-secret-file").map(PathBuf::from),
             tls: tls_files(values)?,
+            tls_policy: tls_policy(values)?,
             replicas: unsigned("replicas") as u8,
             seed: values.get("seed").parse().ok(),
             clients_max: unsigned("maxclients") as usize,
@@ -371,6 +380,11 @@ impl Options {
 const PASSWORDS_WITHOUT_SECRET: &str = "required in a cluster with --password-file or --users: without a secret, every \
     process of this host could connect as a node, which needs no password";
 
+fn bind_address(host: &str, port: u16) -> Result<Address, (&'static str, String)> {
+    let reason = "argument must be an IP address or a host name, for example 127.0.0.1";
+    Address::new(host, port).ok_or_else(|| ("bind", reason.to_owned()))
+}
+
 /// The data directory; `None`: all data is kept in memory.
 fn data_directory(values: &Values) -> Result<Option<PathBuf>, (&'static str, String)> {
     match values.get("data") {
@@ -404,6 +418,15 @@ fn tls_files(values: &Values) -> Result<Option<TlsFiles>, (&'static str, String)
     }
 }
 
+fn tls_policy(values: &Values) -> Result<TlsPolicy, (&'static str, String)> {
+    let has = |name: &str| !values.get(name).is_empty();
+    let (client_auth, version) = (
+        values.get("tls-auth-clients"),
+        values.get("tls-min-version"),
+    );
+    TlsPolicy::parse(client_auth, version, has("tls-cert"), has("tls-ca"))
+}
+
 /// The words between commas.
 fn parse_list(text: &str) -> Vec<String> {
     let words = text.split(',').map(str::trim);
@@ -419,6 +442,24 @@ fn http_port(values: &Values, bind: &Address) -> Option<u16> {
         "" => bind.port().checked_add(OFFSET).filter(|_| is_local),
         text => text.parse().ok().filter(|&port| port > 0),
     }
+}
+
+fn http_on_main_port(values: &Values) -> Option<bool> {
+    match values.get("http-on-main-port") {
+        "auto" => (values.get("http-port") == "0").then_some(false),
+        choice => Some(choice == "yes"),
+    }
+}
+
+fn trusted_proxies(values: &Values) -> Result<Vec<IpAddr>, (&'static str, String)> {
+    let parse = |text: &String| match text.parse::<IpAddr>() {
+        Ok(ip) => Ok(ip.to_canonical()),
+        Err(_) => Err(("trusted-proxies", format!("'{text}' is not an IP address"))),
+    };
+    parse_list(values.get("trusted-proxies"))
+        .iter()
+        .map(parse)
+        .collect()
 }
 
 fn unix_socket(values: &Values) -> Result<Option<UnixSocket>, (&'static str, String)> {

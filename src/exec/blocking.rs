@@ -12,9 +12,8 @@
 //! The cost does not depend on the number of clients that go on waiting.
 //!
 //! A command that another node or the balancer (`REPL ONCE`) has sent has an id, and every replica keeps its reply. If
-//! the leader is lost, the command is repeated, and either gets that reply or runs for the first time. An element is
-//! put back if its client has left before the reply. Only a client that is connected to the lost node itself can lose
-//! an element, as with Redis.
+//! the leader is lost, the command is repeated, and either gets that reply or runs for the first time. BLPOP, BRPOP,
+//! BZPOPMIN and BZPOPMAX put their element back if the client has left before the reply.
 //!
 //! A node of an earlier version, or one that has been silent, is not sent replies. It is notified ("ready"), and sends
 //! the command again. In MULTI and in scripts these commands do not wait.
@@ -28,19 +27,21 @@ use crate::command::op::ValueType;
 use crate::command::spec::CommandSpec;
 use crate::command::{parse, resolve, table};
 use crate::engine::keyspace::{DbKey, View};
-use crate::node::blocked::{BlockedCommand, Interest, Location, Waiter};
+use crate::node::Node;
+use crate::node::clients::answer;
+use crate::node::clients::blocked::{BlockedCommand, Interest, Location, Waiter};
+use crate::node::clients::held::{FORWARDED, READ, REPEATED, Ticket, WAITED};
+use crate::node::clients::transaction::Watcher;
 use crate::node::context::{Attempt, Context, Flow};
-use crate::node::held::{FORWARDED, READ, REPEATED, Ticket, WAITED};
 use crate::node::peers::frames::{self, Response};
-use crate::node::transaction::Watcher;
-use crate::node::{Node, answer};
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
-use crate::store::{Entry, stream};
+use crate::store::Entry;
+use crate::store::types::stream;
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::quote::split_line;
-use crate::wire::reply::{ReplyFormat, encoded};
+use crate::wire::reply::{self, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::hold;
@@ -150,10 +151,9 @@ pub fn repeat_reply(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
         .blocked
         .queues
         .remove_attempts(client, Some(id));
-    node.waiting
-        .blocked
-        .repeated
-        .extend(keyspace.has_uncommitted().then_some(id));
+    if keyspace.has_uncommitted() {
+        *node.waiting.blocked.repeated.entry(id).or_default() += 1;
+    }
     true
 }
 
@@ -296,7 +296,7 @@ pub fn end(
                 net,
                 &ticket,
                 1,
-                &encoded(ticket.format, |reply| reply.nil_array()),
+                &reply::encoded_nil_array(ticket.format),
                 Vec::new(),
             );
         }
@@ -498,6 +498,12 @@ fn words(format: ReplyFormat, reply: &[u8]) -> Option<Vec<Vec<u8>>> {
     values.into_iter().map(text).collect()
 }
 
+/// Whether the element that a command has removed can be put back.
+pub fn has_inverse(command: CommandId) -> bool {
+    use CommandId::{Blpop, Brpop, Bzpopmax, Bzpopmin};
+    matches!(command, Blpop | Brpop | Bzpopmin | Bzpopmax)
+}
+
 /// The command that puts back what a command has removed, according to its reply. `None`: it has removed nothing, or
 /// several elements.
 pub fn inverse(command: CommandId, format: ReplyFormat, reply: &[u8]) -> Option<OwnedArgs> {
@@ -514,10 +520,13 @@ pub fn inverse(command: CommandId, format: ReplyFormat, reply: &[u8]) -> Option<
 /// A client has left, or the node that has forwarded its command, before this reply: the element is put back, unless
 /// another attempt has got it. If the command is repeated later, it runs again.
 pub fn put_back(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, reply: &[u8]) {
-    let is_taken = !ticket.has(REPEATED)
-        && ticket
-            .id
-            .is_some_and(|id| node.waiting.blocked.repeated.contains(&id));
+    let repeats = ticket
+        .id
+        .and_then(|id| node.waiting.blocked.repeated.get_mut(&id));
+    let is_taken = repeats.is_some_and(|count| {
+        *count = count.saturating_sub(ticket.has(REPEATED).into());
+        *count > 0
+    });
     let can_write = node.engine.keyspace.can_execute(ticket.shard)
         && !node.engine.keyspace.is_transferring(ticket.shard);
     let Some(args) =

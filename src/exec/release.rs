@@ -6,13 +6,15 @@
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::engine::batches::Outcome;
-use crate::node::blocked::Location;
-use crate::node::context::{Attempt, Context, Flow, ForwardedCommand};
-use crate::node::held::{
+use crate::node::Node;
+use crate::node::clients::answer;
+use crate::node::clients::blocked::Location;
+use crate::node::clients::held::{
     ACK_ON_LEADER, ANSWERED, BLOCKING, CLOSES, FORWARDED, Held, HeldReply, READ, Ticket, WAITED,
 };
+use crate::node::context::{Attempt, Context, Flow, ForwardedCommand};
 use crate::node::peers::frames::Response;
-use crate::node::{Node, answer, notifications};
+use crate::node::pubsub::notifications;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::shared::Insertion;
@@ -123,8 +125,9 @@ fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: Hand
     if ticket.has(WAITED) && (!is_unknown || ticket.id.is_some()) {
         return blocking::wait_again(node, ticket.conn, is_unknown);
     }
+    // A read that has not waited before does not begin to.
     if let Some(args) = read.filter(|_| outcome == Outcome::NoSpace)
-        && run_again(cx, ticket, args.args(), Attempt::Wait, handle) != Flow::Locked
+        && run_again(cx, ticket, args.args(), Attempt::Withdraw, handle) != Flow::Locked
     {
         return;
     }
@@ -198,7 +201,7 @@ pub fn retry_blocked(cx: &mut Cx<'_, Node>, conn: ConnId, handle: Handle) {
     let Some(command) = cx.app.waiting.blocked.commands.get_mut(&conn) else {
         return;
     };
-    command.location = Location::Running;
+    (command.location, command.is_withdrawing) = (Location::Running, false);
     let attempt = if command.is_ending {
         Attempt::Withdraw
     } else {

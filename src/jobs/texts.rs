@@ -9,6 +9,7 @@ pub(super) const WORK: Help = Help {
         ("stall-limit", "SECONDS", "end a program without progress after this time (default 600; 0: never)"),
         ("memory", "BYTES", "memory that each process of the program may use, such as 512mb"),
         ("ok-exit", "CODES", "exit codes that mean success, such as 0,1 for grep (default 0)"),
+        ("read-keys", "", "read the keys that tasks of an older marline map name, with the permissions of the worker"),
         ("stream", "KEY", "run the program on the entries of this stream"),
         ("window", "TIME", "start a program for the entries of each period, such as 60s, 5m or 1h"),
         ("into", "KEY", "append the output to this stream (default: stdout)"),
@@ -35,7 +36,8 @@ and other workers repeat their tasks.
 
 Exit codes: 0 stopped on request · 1 error · 2 usage · 4 cannot connect.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA, MARLINE_LOG.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY, MARLINE_LOG.
 
 Examples:
   marline work count -- sh -c 'tr -cs A-Za-z \"\\n\" | sort | uniq -c'
@@ -74,7 +76,8 @@ then 1, and the messages name the task.
 Exit codes: 0 success · 1 a task has failed, or the results cannot be written · 2 usage · 4 cannot connect,
 or connection lost · 130 Ctrl-C.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Examples:
   marline map errors --input 'logs/*.gz' > errors.txt
@@ -98,6 +101,7 @@ attempts have failed. `retry` repeats the tasks that have failed four times.",
     notes: "
 Exit codes: 0 success · 1 there is no such job, or it has ended · 2 usage · 4 cannot connect.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 ",
 };

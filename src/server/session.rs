@@ -26,13 +26,16 @@ use crate::cluster::links::INBOUND_TIMEOUT;
 use crate::cluster::{self, handshake};
 use crate::exec::admit::SLICE_NANOS;
 use crate::exec::blocking;
-use crate::node::blocked::Location;
-use crate::node::client::{Client, ClientAddress};
+use crate::node::auth::login::Login;
+use crate::node::clients::blocked::Location;
+use crate::node::clients::client::{Client, ClientAddress};
+use crate::node::clients::message::{Message, TaskResult};
+use crate::node::clients::{answer, client_memory, output};
 use crate::node::context::{Context, DelayedReply, Flow, Until, Wait};
-use crate::node::login::Login;
-use crate::node::message::{Message, TaskResult};
 use crate::node::peers::handshake::is_same_machine;
-use crate::node::{Node, Scratch, answer, client_memory, output, prefetch, queries};
+use crate::node::sql::queries;
+use crate::node::stats::arrivals::{Stop, Stopwatch};
+use crate::node::{Node, Scratch, prefetch};
 use crate::reactor::app::Cx;
 use crate::reactor::limits::OutputLimits;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
@@ -129,6 +132,7 @@ pub struct Session {
     /// Whether only the end of the connection ends the wait.
     waits_forever: bool,
     interjection: Option<Interjection>,
+    stopwatch: Stopwatch,
     /// Why only another node may use this connection, if so: the error of a client.
     nodes_only: Option<&'static str>,
 }
@@ -192,6 +196,12 @@ impl Session {
         }
         ctx.end_run();
         drop(ctx);
+        let stop = match self.phase {
+            Phase::Held => Stop::Held,
+            Phase::Draining => Stop::Draining,
+            _ => Stop::Other,
+        };
+        self.stopwatch.record(cx, stop, used < input.len());
         output::send(&mut cx.app.clients, &mut cx.net, conn, &mut out, Vec::new());
         cx.app.scratch.replies = Scratch::reuse(out);
         self.check_congestion(cx.net.is_congested());
@@ -285,7 +295,9 @@ impl Session {
                 ctx.node.waiting.paused.push(ctx.conn);
             }
         }
-        !matches!(flow, Flow::Drain | Flow::Locked | Flow::Paused)
+        let is_done = !matches!(flow, Flow::Drain | Flow::Locked | Flow::Paused);
+        self.stopwatch.finished += u32::from(is_done && !matches!(flow, Flow::Wait(_)));
+        is_done
     }
 
     /// Answers a request that violates the protocol. Returns how many bytes of `input` are used.
@@ -351,12 +363,13 @@ impl Session {
             }
         }
         self.report_input(cx);
-        if self.phase == Phase::Open {
-            if self.has_ended {
-                self.end(cx);
-            } else if was_paused {
-                cx.net.resume_reading();
-            }
+        match self.phase {
+            Phase::Open if self.has_ended => self.end(cx),
+            Phase::Held | Phase::Closing => {}
+            // Only reading shows that a blocked client has left. A congested one may read only after it has sent
+            // everything.
+            _ if was_paused && !self.has_ended => cx.net.resume_reading(),
+            _ => {}
         }
     }
 
@@ -495,9 +508,15 @@ impl Protocol<Node> for Session {
         self.has_ended = true;
         let id = cx.net.id();
         let blocked = cx.app.waiting.blocked.commands.get(&id);
-        // A command that this node has served is answered.
-        let waits = blocked.is_some_and(|it| it.location != Location::Running || it.id.is_some());
-        if waits || queries::on_end_of_input(cx, id) {
+        // The client may still read. What cannot be put back is answered.
+        if blocked.is_some_and(|it| {
+            it.location == Location::Running && !blocking::has_inverse(it.reply.command)
+        }) {
+            self.input = None;
+            blocking::end(cx.app, &mut cx.net, id, None);
+            return;
+        }
+        if blocked.is_some() || queries::on_end_of_input(cx, id) {
             self.phase = Phase::Closing;
             cx.net.lose_connection();
             blocking::end(cx.app, &mut cx.net, id, None);
@@ -670,6 +689,7 @@ impl SessionFactory {
             timer: None,
             waits_forever: false,
             interjection: None,
+            stopwatch: Stopwatch::default(),
             nodes_only,
         })
     }

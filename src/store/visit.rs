@@ -9,16 +9,16 @@
 
 use std::ops::Range;
 
-use super::collection::{Collection, Large, View};
-use super::dict::{Dict, Place};
-use super::entry::{self, Head};
-use super::long::Long;
-use super::records;
-use super::save::{self, Write};
-use super::scan::is_expired;
-use super::table::{self, Item};
-use super::undo_log::{COMMITTED, Mark};
-use super::usage::{Tracking, Usage};
+use super::memory::entry::{self, Head};
+use super::memory::long::Long;
+use super::memory::usage::{Tracking, Usage};
+use super::structures::collection::{Collection, Large, View};
+use super::structures::dict::{Dict, Place};
+use super::structures::records;
+use super::structures::scan::is_expired;
+use super::structures::table::{self, Item};
+use super::undo::save::{self, Write};
+use super::undo::undo_log::{COMMITTED, Mark};
 use super::{Entry, Source};
 use crate::command::op::{Effect, Encoding, Event, ValueType};
 use crate::shared::{SHARED_BYTES_MIN, Shared, SharedSlice};
@@ -545,6 +545,13 @@ impl<'d, 'k> Visit<'d, 'k> {
             table.set_expiry(hash, at, expire_at_ms, heap);
         });
         self.changed(event);
+    }
+
+    /// Makes the key pending without changing it: an uncommitted write depends on it, so it must not be swept.
+    pub(super) fn pin(&mut self) {
+        if let (Some(at), Some(write)) = (self.at, self.write()) {
+            self.dict.save_expiry(write, at);
+        }
     }
 
     /// Removes the key, if it exists.

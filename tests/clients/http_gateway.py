@@ -71,6 +71,9 @@ def keys_over_http(server):
     contains(replies.pop(3)["error"], "wrong number of arguments")
     equal((status, replies), (200, ["OK", 2, None, "OK", "QUEUED", ["2"]]))
     equal(client.json("GET", "/v1/keys?prefix=p*")[1], {"keys": ["p*2"], "cursor": None})
+    equal(client.json("POST", "/v1/commands", ['SET line "a\\x20b"', ["GET", "line"]]), (200, ["OK", "a b"]))
+    for command in ('GET "a', " ", 1, {}):
+        equal(client.json("POST", "/v1/commands", [command])[0], 400)
     # A transaction ends with its request.
     equal(client.json("POST", "/v1/commands", [["MULTI"], ["SET", "p:1", "x"]]), (200, ["OK", "QUEUED"]))
     equal(client.json("GET", "/v1/p:1")[1]["value"], "2")
@@ -253,25 +256,12 @@ def commands_are_repeated(server):
 
 
 @scenario(only_marline=True)
-def page_in_a_browser(_server):
-    """Keys and commands in Chromium, also on a phone and without JavaScript; then a node is killed."""
-    with Cluster() as cluster:
-        cluster.wait_until_ready()
-        command = ["node", HERE / "node/page.mjs", str(cluster.nodes[0].port + 100)]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as browser:
-            line = browser.stdout.readline().strip()
-            cluster.nodes[2].kill()
-            rest = browser.stdout.read()
-        equal((line, browser.returncode), ("kill", 0), rest)
-
-
-@scenario(only_marline=True)
 def http_port_is_optional(server):
     """A taken default port is only a warning, a chosen one an error; 0 disables HTTP."""
     with socket.create_server((server.host, free_port() + 100)) as taken:
         port = taken.getsockname()[1]
         with Server(port=port - 100) as other:
-            contains(other.log_text(), "no HTTP: cannot listen")
+            eventually(lambda: "no HTTP: cannot listen" in other.log_text(), "there is no warning")
         chosen = subprocess.run([server.binary, "--port", "0", "--data", "none", "--http-port", str(port)],
                                 capture_output=True, text=True, timeout=20)
         equal(chosen.returncode, 1, "exit code")

@@ -51,6 +51,8 @@ use snapshot_transfer::SnapshotTransfers;
 pub const VERSION: u32 = 11;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
 pub const TRANSFERS_VERSION: u32 = 11;
+/// The first version whose nodes give each login ids of its own for REPL ONCE.
+pub const OWN_IDS_VERSION: u32 = 11;
 /// The first version whose nodes know other databases than 0.
 const DATABASES_VERSION: u32 = 8;
 /// The first version whose nodes know other types than strings.
@@ -213,7 +215,7 @@ pub struct Health {
     pub shards_without_majority: usize,
     /// Why this node waits for a cluster.
     pub waiting: String,
-    /// By name: the latest [load](super::overview::Sample) of the other members.
+    /// By name: the latest [load](super::stats::overview::Sample) of the other members.
     pub states: BTreeMap<String, String>,
 }
 

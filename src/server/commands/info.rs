@@ -13,7 +13,8 @@ use crate::config::renamed;
 use crate::disk::encryption::require_private;
 use crate::node::context::Observer;
 
-use crate::node::{client_memory, process};
+use crate::node::clients::client_memory;
+use crate::node::process;
 use crate::tls::expiry;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -37,7 +38,7 @@ enum Shown {
 use Shown::{Always, ByName, InAll};
 
 /// Sections by name.
-const SECTIONS: [(&str, Shown, Section); 16] = [
+const SECTIONS: [(&str, Shown, Section); 17] = [
     ("Server", Always, server),
     ("Clients", Always, clients),
     ("Memory", Always, memory),
@@ -47,6 +48,7 @@ const SECTIONS: [(&str, Shown, Section); 16] = [
     ("CPU", Always, cpu),
     ("Modules", Always, |_, _| {}),
     ("Commandstats", InAll, command_stats),
+    ("Latency", InAll, latency),
     ("Errorstats", Always, error_stats),
     ("Cluster", Always, cluster),
     ("Keyspace", Always, keyspace),
@@ -55,8 +57,6 @@ const SECTIONS: [(&str, Shown, Section); 16] = [
     ("History", ByName, history),
     ("Log", ByName, log_lines),
 ];
-
-const DAY_MS: i64 = 86_400_000;
 
 struct InfoWriter {
     text: String,
@@ -408,6 +408,14 @@ fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     }
 }
 
+/// Histograms of what clients wait for.
+fn latency(it: &Observer<'_, '_>, out: &mut InfoWriter) {
+    let engine = &it.node.engine;
+    out.add("marline_request_latency", it.node.metrics.stats.latencies);
+    out.add("marline_commit_latency", engine.batches.commits);
+    out.add("marline_sync_latency", engine.log.stats.syncs);
+}
+
 /// The load of this node in each second of the last 15 minutes.
 fn history(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     for sample in &it.node.metrics.history.samples {
@@ -443,8 +451,8 @@ fn security(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         .map(|path| path.display().to_string())
         .collect();
     out.add("marline_exposed_files", exposed.join(","));
-    if let Some(Ok(end_ms)) = tls.map(|tls| expiry::read_end(&tls.certificate)) {
-        let left_ms = end_ms.cast_signed() - it.node.engine.unix_ms().cast_signed();
-        out.add("marline_certificate_days_left", left_ms.div_euclid(DAY_MS));
+    if let Some(expires_ms) = it.node.lifecycle.certificate_expires_ms {
+        let days = expiry::days_left(expires_ms, it.node.engine.unix_ms());
+        out.add("marline_certificate_days_left", days);
     }
 }
