@@ -40,6 +40,10 @@ const LAST_REPLIES: Duration = Duration::from_secs(5);
 /// Two of the longest election timeouts (10 ticks, and 10 for the rank), and the timeout during which a restarted
 /// replica grants no votes.
 const LIVENESS: Duration = Duration::from_secs(5);
+/// The keys that the liveness check creates.
+const LIVE_KEYS: [&str; 4] = ["live-a", "live-b", "live-c", "live-d"];
+/// How long a resumed node stays isolated.
+const ISOLATION: Duration = Duration::from_millis(300);
 /// How long a former leader may take to learn the outcome of its last entries.
 const OUTCOMES: Duration = Duration::from_secs(6);
 /// Clients run until this many commands have succeeded ...
@@ -279,16 +283,38 @@ fn check_liveness(world: &mut World) {
     check_served(world, &nodes);
     match world.is_up(excluded) {
         false => world.start(excluded),
-        true if world.is_paused(excluded) => world.resume(excluded),
+        true if world.is_paused(excluded) => check_resumed(world, excluded),
         true => world.heal(),
     }
+}
+
+/// Resumes a node that was paused while [`LIVE_KEYS`] were created. It is isolated at first, so it may still act as a
+/// leader. A write that changes nothing in its stale store must not be answered from that store.
+fn check_resumed(world: &mut World, node: usize) {
+    world.isolate(node);
+    let clients = LIVE_KEYS.map(|key| {
+        let client = world.connect(node);
+        world.send(client, &format!("SET {key} {node} XX"));
+        (key, client)
+    });
+    world.resume(node);
+    world.run_for(ISOLATION);
+    for (key, client) in clients {
+        let is_missing = world.line(client).is_some_and(|reply| reply == "(nil)");
+        assert!(
+            !is_missing,
+            "node {node} has answered SET {key} XX from a stale store"
+        );
+        world.close(client);
+    }
+    world.heal();
 }
 
 /// Checks that each of these nodes serves every shard within [`LIVENESS`].
 fn check_served(world: &mut World, nodes: &[usize]) {
     let end = world.net.now() + LIVENESS.as_nanos() as u64;
     for &node in nodes {
-        for key in ["live-a", "live-b", "live-c", "live-d"] {
+        for key in LIVE_KEYS {
             let mut reply = world.request(node, &format!("SET {key} {node}"));
             // The command was rejected, or it can be repeated without harm.
             let is_repeatable = |reply: &str| is_rejection(reply) || reply.starts_with("-UNKNOWN");
