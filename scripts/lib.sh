@@ -66,7 +66,7 @@ suite() {
     log="$(mktemp)"
     step "$1" logged "$log" "${@:2}" || status=1
     read -r good bad < <(count_tests < "$log")
-    rm "$log"
+        rm "$log"
     passed=$((passed_before + good)) failed=$((failed_before + (bad > status ? bad : status)))
     return $status
 }

@@ -274,11 +274,12 @@ fn check_times(claims: &Value, now: u64) -> Result<u64, &'static str> {
     let time = |name: &str| match &claims[name] {
         Value::Null => Ok(None),
         time => {
-            let seconds = time.as_f64().ok_or("nbf, iat and exp must be numbers")?;
+            let seconds = time.as_f64().ok_or("nbf and exp must be numbers")?;
             Ok::<_, &'static str>(Some(seconds as u64))
         }
     };
-    let begin = time("nbf")?.max(time("iat")?).unwrap_or(now);
+    let issued = time("iat").ok().flatten().filter(|&issued| issued <= now);
+    let begin = time("nbf")?.max(issued).unwrap_or(now);
     match time("exp")?.unwrap_or_default() {
         end if end <= now => Err("it has expired"),
         _ if begin > now.saturating_add(CLOCK_DIFFERENCE_MAX) => Err("it is not valid yet"),

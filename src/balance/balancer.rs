@@ -125,6 +125,8 @@ pub struct Upstream {
     pub owner: Option<ConnId>,
     /// Its outgoing connection with all attempts.
     pub connector: Option<ConnectorId>,
+    /// Its connection while the replies to settings are missing. Requests would run even if one of those fails.
+    pub opening: Option<ConnId>,
     /// `None`: it is being established.
     pub conn: Option<ConnId>,
     /// Clients whose requests were sent through a shared connection, in order, and how many replies each gets.

@@ -106,18 +106,10 @@ impl Protocol<Balancer> for ClientProtocol {
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {
-        let client = cx.app.clients.get_mut(&cx.net.id());
-        let Some(client) =
-            client.filter(|it| it.conversation.is_raw() || !it.conversation.is_idle())
-        else {
-            return cx.net.lose_connection();
-        };
-        // After the last reply, the connection is closed.
-        client.has_ended = true;
-        let upstream = client.upstream.filter(|_| client.conversation.is_raw());
-        let conn = upstream.and_then(|key| cx.app.upstreams.get(key)?.conn);
-        if let Some(conn) = conn {
-            cx.net.post(conn, Message::End);
+        match cx.app.clients.get(&cx.net.id()).map(|it| &it.conversation) {
+            // After the last reply, the connection is closed.
+            Some(it) if it.is_raw() || !it.is_idle() => relay::end(cx),
+            _ => cx.net.lose_connection(),
         }
     }
 

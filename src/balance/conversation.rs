@@ -91,7 +91,7 @@ const ATTEMPT: usize = 3;
 pub struct Settings(Vec<(CommandId, Vec<u8>)>);
 
 impl Settings {
-    /// Adds a request that has succeeded. The login comes first, because all others may need it.
+    /// Adds a request that has succeeded. A login takes the place of the first one: what follows that may need it.
     fn add(&mut self, id: CommandId, text: &[u8]) {
         let mut parser = Parser::default();
         let parsed = parser.next(text, &Limits::trusted(text.len()), false);
@@ -125,13 +125,10 @@ impl Settings {
     }
 
     fn replace(&mut self, id: CommandId, text: Vec<u8>) {
+        let earlier = self.0.iter().position(|(known, _)| *known == id);
         self.0.retain(|(known, _)| *known != id);
-        let at = if id == CommandId::Auth {
-            0
-        } else {
-            self.0.len()
-        };
-        self.0.insert(at, (id, text));
+        let at = earlier.filter(|_| id == CommandId::Auth);
+        self.0.insert(at.unwrap_or(self.0.len()), (id, text));
     }
 
     /// The requests, and how many there are.
@@ -169,6 +166,8 @@ pub struct Conversation {
     is_private: bool,
     /// Whether its connection has a state that cannot be repeated.
     is_fixed: bool,
+    /// Whether it has sent a command that may block.
+    may_block: bool,
     /// Whether bytes are only passed on.
     is_raw: bool,
     /// Bytes after the requests that the node does not have yet.
@@ -200,6 +199,11 @@ impl Conversation {
     pub fn is_movable(&self) -> bool {
         let is_bound = self.is_bound || self.queued.1 > 0;
         !(self.is_raw || is_bound || self.is_fixed || self.is_waiting())
+    }
+
+    /// Whether the node must learn at once that the client sends no more.
+    pub fn passes_on_end(&self) -> bool {
+        self.is_raw || self.may_block
     }
 
     /// What a connection must be sent before the requests of this client.
@@ -256,6 +260,7 @@ impl Conversation {
         self.is_private |= is_long || kind.is_none() || !(is_setting || is_shareable(spec));
         self.is_fixed |= !is_setting && spec.is_some_and(has_state);
         self.is_raw |= kind.is_none();
+        self.may_block |= spec.is_some_and(|spec| spec.is(flag::BLOCKING));
         let key = || {
             let spec = spec?;
             args.get(spec.keys.positions(args).next()?)
@@ -428,7 +433,7 @@ fn kind_of(spec: Option<&CommandSpec>, args: Args<'_>) -> Option<Kind> {
     // The node closes the connection, so no other client may share it.
     let is_http = args.get(2).is_some_and(|word| word.starts_with(b"HTTP/"));
     let is_invalid = spec.is_none_or(|spec| !spec.takes(args.len()));
-    if is_invalid && (is_http || parse::is(args.at(0), "HOST:")) {
+    if is_invalid && (is_http || parse::is(args.at(0), "HOST:") || parse::is(args.at(0), "PROXY")) {
         return None;
     }
     let Some(spec) = spec else {

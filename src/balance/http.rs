@@ -140,8 +140,8 @@ impl Protocol<Balancer> for HttpProtocol {
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {
-        match cx.app.clients.get_mut(&cx.net.id()) {
-            Some(client) if !client.conversation.is_idle() => client.has_ended = true,
+        match cx.app.clients.get(&cx.net.id()) {
+            Some(client) if !client.conversation.is_idle() => relay::end(cx),
             _ => cx.net.lose_connection(),
         }
     }

@@ -38,6 +38,8 @@ pub struct Node {
     is_ready: bool,
     /// Whether it is busy with long commands, according to the last report of any node.
     pub is_busy: bool,
+    /// False if its last report shows a release that does not understand the PROXY protocol.
+    pub knows_proxy_header: bool,
     /// Slots that it leads.
     slots: usize,
     avoided_until: Nanos,
@@ -55,6 +57,7 @@ impl Node {
             is_member: true,
             is_ready: true,
             is_busy: false,
+            knows_proxy_header: true,
             slots: 0,
             avoided_until: 0,
             load: BTreeMap::new(),
@@ -196,6 +199,8 @@ impl Nodes {
             .and_then(|own| own.get("address"))
             .map(|&own| own.to_owned());
         it.is_ready = fields.get("marline_ready") != Some(&"0");
+        it.knows_proxy_header = fields.contains_key("marline_proxy_protocol")
+            || !fields.contains_key("marline_version");
         if let Some(port) = fields.get("marline_http_port") {
             it.http_port = port.parse().unwrap_or_default();
         }

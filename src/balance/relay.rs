@@ -38,8 +38,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const NO_NODE: &str = "CLUSTERDOWN no node can be reached: the command was not executed";
 /// The error of HTTP requests after a node was lost.
 const UNKNOWN: &str = "UNKNOWN the node that ran the command was lost: it may have been executed";
-/// The first bytes of the errors with which a node refuses the address of a client, and closes the connection.
-const REFUSALS: [&[u8]; 2] = [b"-DENIED ", b"-ERR max number of clients per address"];
+/// The first bytes of the errors with which a node refuses the address of a client, or the header that names it.
+const REFUSALS: [&[u8]; 3] = [
+    b"-DENIED ",
+    b"-ERR max number of clients per address",
+    b"-ERR unknown command 'PROXY'",
+];
 /// Longest argument: that of the nodes is not longer.
 pub const ARGUMENT_BYTES_MAX: usize = 512 << 20;
 /// A value of any length must fit. Reading is paused long before.
@@ -100,6 +104,21 @@ pub fn resume(cx: &mut Cx<'_, Balancer>) {
 fn own_connection(app: &Balancer, id: ConnId) -> Option<ConnId> {
     let upstream = app.upstreams.get(app.clients.get(&id)?.upstream?)?;
     upstream.conn.filter(|_| upstream.owner == Some(id))
+}
+
+/// The client of this connection sends no more. Its node learns that if a command may block: otherwise that would take
+/// an element which nobody reads.
+pub fn end(cx: &mut Cx<'_, Balancer>) {
+    let id = cx.net.id();
+    let conn = own_connection(cx.app, id);
+    let Some(client) = cx.app.clients.get_mut(&id) else {
+        return;
+    };
+    client.has_ended = true;
+    let is_passed_on = client.http.is_some() || client.conversation.passes_on_end();
+    if let Some(conn) = conn.filter(|_| is_passed_on) {
+        cx.net.post(conn, Message::End);
+    }
 }
 
 /// The client of this connection has left.
@@ -219,6 +238,7 @@ fn open(
         access,
         owner,
         connector: None,
+        opening: None,
         conn: None,
         waiting: VecDeque::new(),
         skipped: 0,
@@ -255,7 +275,7 @@ fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
             let upstream = &mut app.upstreams[key];
             let is_last = matches!(&upstream.scanner, Scanner::Responses(it) if it.is_last());
             upstream.owner = None;
-            if !is_last {
+            if !is_last && !client.has_ended {
                 app.idle.push(key);
             }
         }
@@ -287,7 +307,7 @@ fn reply_errors(cx: &mut Cx<'_, Balancer>, id: ConnId, count: usize, text: &str)
 fn retire(app: &mut Balancer, key: usize) {
     app.idle.retain(|idle| *idle != key);
     if let Some(upstream) = app.upstreams.get_mut(key) {
-        upstream.conn = None;
+        (upstream.opening, upstream.conn) = (None, None);
         let place = (upstream.node, upstream.access.clone());
         if app.shared.get(&place) == Some(&key) {
             app.shared.remove(&place);
@@ -306,7 +326,7 @@ fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool) {
     let clients: Vec<ConnId> = upstream.owner.into_iter().chain(waiting).collect();
     let has_requests = |id: &ConnId| {
         let client = cx.app.clients.get(id);
-        client.is_some_and(|client| client.conversation.is_waiting())
+        client.is_some_and(|client| client.conversation.is_waiting() && !client.has_ended)
     };
     // Connections are also closed for a good reason: after QUIT, or because no client needs them.
     let is_released = upstream.connector.is_none();
@@ -326,7 +346,8 @@ fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool) {
         cx.net.resume_reading_of(id);
         if was_connected {
             let was_waiting = client.conversation.is_waiting();
-            match client.conversation.on_lost(is_cut) {
+            let has_left = client.has_ended && client.conversation.passes_on_end();
+            match !has_left && client.conversation.on_lost(is_cut) {
                 true => {
                     cx.app.metrics.repeated.inc_by(u64::from(was_waiting));
                 }
@@ -395,6 +416,9 @@ impl UpstreamProtocol {
                     self.settings -= usize::from(is_complete);
                     upstream.skipped -= usize::from(is_complete);
                     data = &data[used..];
+                    if self.settings == 0 {
+                        self.send_requests(cx);
+                    }
                 }
                 _ => {
                     log::info!("closing clients: a node no longer accepts their login or settings");
@@ -404,6 +428,34 @@ impl UpstreamProtocol {
             }
         }
         Some(data).filter(|data| !data.is_empty())
+    }
+
+    /// Sends the requests that have waited for this connection, after the node has accepted all settings.
+    fn send_requests(&self, cx: &mut Cx<'_, Balancer>) {
+        let app = &mut *cx.app;
+        let Some(upstream) = app.upstreams.get_mut(self.key) else {
+            return;
+        };
+        upstream.conn = upstream.opening.take();
+        let clients = &mut app.clients;
+        upstream.waiting.retain_mut(|(id, count)| {
+            let Some(client) = clients.get_mut(id) else {
+                return false;
+            };
+            let requests = client.conversation.take_shared();
+            cx.net.write(requests.0);
+            *count = requests.1;
+            true
+        });
+        if let Some(client) = upstream.owner.and_then(|id| clients.get_mut(&id)) {
+            let (queued, count) = client.conversation.queued();
+            upstream.skipped += count;
+            cx.net.write(queued);
+            cx.net.write(client.conversation.take_unsent());
+            if client.has_ended && client.conversation.passes_on_end() {
+                cx.net.lose_write_connection();
+            }
+        }
     }
 
     /// Passes replies to the client that owns the connection.
@@ -509,8 +561,10 @@ impl Protocol<Balancer> for UpstreamProtocol {
         let Some(upstream) = app.upstreams.get_mut(self.key) else {
             return cx.net.abort_connection();
         };
-        upstream.conn = Some(cx.net.id());
-        cx.net.write(proxy_header(self.client).as_bytes());
+        upstream.opening = Some(cx.net.id());
+        if app.nodes.get(upstream.node).knows_proxy_header {
+            cx.net.write(proxy_header(self.client).as_bytes());
+        }
         if let Access::Commands(_, settings) = &upstream.access {
             let (requests, count) = settings.requests();
             (upstream.skipped, self.settings) = (count, count);
@@ -518,24 +572,8 @@ impl Protocol<Balancer> for UpstreamProtocol {
             cx.net.write(b"\r\n");
             cx.net.write(&requests);
         }
-        let clients = &mut app.clients;
-        upstream.waiting.retain_mut(|(id, count)| {
-            let Some(client) = clients.get_mut(id) else {
-                return false;
-            };
-            let requests = client.conversation.take_shared();
-            cx.net.write(requests.0);
-            *count = requests.1;
-            true
-        });
-        if let Some(client) = upstream.owner.and_then(|id| clients.get_mut(&id)) {
-            let (queued, count) = client.conversation.queued();
-            upstream.skipped += count;
-            cx.net.write(queued);
-            cx.net.write(client.conversation.take_unsent());
-            if client.has_ended && client.conversation.is_raw() {
-                cx.net.lose_write_connection();
-            }
+        if self.settings == 0 {
+            self.send_requests(cx);
         }
     }
 

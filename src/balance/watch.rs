@@ -76,7 +76,7 @@ impl Protocol<Balancer> for Watch {
         }
         let upstreams = cx.app.upstreams.iter();
         let own = upstreams.filter(|(_, upstream)| upstream.node == self.node);
-        own.filter_map(|(_, upstream)| upstream.conn)
+        own.filter_map(|(_, upstream)| upstream.conn.or(upstream.opening))
             .for_each(|conn| cx.net.abort(conn));
         cx.net.abort_connection();
     }

@@ -407,6 +407,9 @@ fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, key: &DbK
     if ticket.has(FORWARDED) && !can_answer(node, net.now(), &waiter) {
         return notify(node, net.now(), waiter);
     }
+    if net.is_disconnecting_of(ticket.conn) && end(node, net, ticket.conn, None) {
+        return;
+    }
     let Some(mut command) = parsed(node, &waiter) else {
         return;
     };
@@ -443,8 +446,14 @@ fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, key: &DbK
     }
 }
 
-/// At every tick: notifies the nodes of clients that began to wait in another term, and checks all keys.
-pub fn tick(node: &mut Node, now: Nanos) {
+/// At every tick: ends the commands of clients that are being disconnected, notifies the nodes of clients that began to
+/// wait in another term, and checks all keys.
+pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
+    let (now, commands) = (net.now(), node.waiting.blocked.commands.iter());
+    let leaving = commands.filter(|(conn, it)| !it.is_ending && net.is_disconnecting_of(**conn));
+    for conn in leaving.map(|(&conn, _)| conn).collect::<Vec<_>>() {
+        end(node, net, conn, None);
+    }
     let (keyspace, blocked) = (&node.engine.keyspace, &mut node.waiting.blocked);
     blocked.queues.on_all_changed();
     blocked

@@ -5,6 +5,7 @@
 //! command.
 
 use crate::access::selector::Denial;
+use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve, sort, table};
 use crate::engine::interpreter::Scope;
@@ -21,9 +22,9 @@ use crate::slot;
 use crate::wire::reply::{self, Reply};
 use crate::wire::request::Args;
 
-use super::account;
 use super::admit::{self, Space};
 use super::call::Call;
+use super::{account, hold};
 
 /// The error of a command with another number of arguments.
 const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
@@ -35,6 +36,8 @@ pub type Execute<'e> = &'e dyn Fn(&mut Context<'_, '_, '_>, &'static CommandSpec
 
 /// Runs a script, and replies with its result. If it was stopped, this sets [`Context::abort`].
 pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>) -> Flow {
+    // A transaction that has begun to write is completed.
+    let has_written = hold::has_written(ctx);
     // Its commands need the whole node.
     let (scripts, errors) = (std::mem::take(&mut ctx.node.scripts), ctx.reply.errors());
     let mut running = Running {
@@ -48,7 +51,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         call,
         execute,
         db: ctx.db,
-        has_written: false,
+        has_written,
         has_read: false,
         has_failed: false,
         timer: ScriptTimer::new(&scripts, &call.program),
@@ -141,7 +144,8 @@ impl Running<'_, '_> {
         if spec.is(flag::NOSCRIPT) {
             return Err(NOT_ALLOWED.into());
         }
-        if spec.is(flag::WRITE) && self.call.is_readonly {
+        let publishes = matches!(spec.id, CommandId::Publish | CommandId::Spublish);
+        if (spec.is(flag::WRITE) || publishes) && self.call.is_readonly {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
         if let Some(text) = missing_feature(self.node.common_version(), self.db, spec, args) {

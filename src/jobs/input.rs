@@ -96,7 +96,7 @@ impl Input {
             _ => Vec::new(),
         });
         let mut words: Vec<Vec<u8>> = words.collect();
-        let kind = words.remove(0);
+        let kind = (!words.is_empty()).then(|| words.remove(0))?;
         let text = |word: &Vec<u8>| str::from_utf8(word).ok().map(str::to_owned);
         let number = |word: &Vec<u8>| str::from_utf8(word).ok()?.parse().ok();
         match (kind.as_slice(), words.as_slice()) {

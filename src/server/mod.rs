@@ -163,7 +163,7 @@ fn tick(cx: &mut Cx<'_, Node>) {
         node.set_tracking();
     }
     notifications::report_committed(node, &mut cx.net);
-    blocking::tick(node, now);
+    blocking::tick(node, &mut cx.net);
     sample(cx);
     client_memory::evict(cx.app, &mut cx.net);
     cluster::tick(cx);

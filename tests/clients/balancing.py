@@ -71,7 +71,7 @@ def calls(node, command):
 def balancer_is_like_a_node(_server):
     """Pipelines, transactions, subscriptions, netcat, large values, errors, and HTTP."""
     with Cluster() as cluster, Balancer(cluster.nodes) as balancer:
-        client = redis.Redis(port=balancer.port)
+        client = redis.Redis(port=balancer.port, socket_timeout=60)
         with client.pipeline(transaction=False) as pipeline:
             for number in range(20_000):
                 pipeline.set(f"k{number}", number).get(f"k{number}")

@@ -145,7 +145,7 @@ def long_commands_and_scripts_cause_no_election():
           for _, key in ipairs(page[2]) do count = count + redis.call('DEL', key) end
         until cursor == '0'
         return count"""
-    with Cluster() as cluster:
+    with Cluster(options=("--script-time-limit", 119_000)) as cluster:
         leader, follower = roles(cluster)
         before = terms(cluster)
         with leader.connect(120) as direct, follower.connect(120) as forwarded:

@@ -238,20 +238,22 @@ def nothing_forbidden_is_seen_or_changed_on_any_path():
             "HTTP": lambda user: Http(follower, user),
             "HTTP through the balancer": lambda user: Http(balancer, user),
         }
-        logins = {"none": None, "restricted": "restricted", "revoked": "revoked"}
-        clients = {(path, login): connect(user) for path, connect in paths.items() for login, user in logins.items()}
-        for path in paths:
-            ((replies, _),) = clients[path, "revoked"].ask([[["EXISTS", "LIMIT"]]])
+        # Idle connections time out: those that outlast the revocation are used first, others are opened late.
+        revoked = {path: connect("revoked") for path, connect in reversed(paths.items())}
+        for path, client in revoked.items():
+            ((replies, _),) = client.ask([[["EXISTS", "LIMIT"]]])
             equal(replies, [0], f"{path}, before the revocation")
         set_user(admins, "revoked", "-@all", *(f"+{name}" for name in REMAINING))
         before, wrong = protected_state(admin), []
-        for ((path, login), client), context in itertools.product(clients.items(), CONTEXTS):
-            wrong += [f"{path}, {login}, {context}: {it}" for it in problems(client, login, context, table)]
+        for user, path in itertools.product(("revoked", None, "restricted"), revoked):
+            client, login = revoked[path] if user == "revoked" else paths[path](user), user or "none"
+            for context in CONTEXTS:
+                wrong += [f"{path}, {login}, {context}: {it}" for it in problems(client, login, context, table)]
         check(not wrong, f"{len(wrong)} problems:\n" + "\n".join(wrong[:200]))
         equal(protected_state(admin), before, "forbidden keys and settings")
         for node in cluster.nodes:
             node.check_not_exited()
-        return f"{len(table) * len(clients) * len(CONTEXTS)} cases"
+        return f"{len(table) * 3 * len(paths) * len(CONTEXTS)} cases"
 
 
 @scenario(only_marline=True)

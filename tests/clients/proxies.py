@@ -10,7 +10,7 @@ import sys
 
 from balancing import Balancer
 from harness import HERE, Skip, check, contains, equal, run, scenario
-from server import Connection, Server
+from server import Connection, Server, eventually
 
 FIRST, SECOND, NODE = "192.0.2.1", "192.0.2.2", "192.0.2.9"
 
@@ -102,3 +102,50 @@ def a_client_whose_login_cannot_be_repeated_is_disconnected(server):
         client.send(b"GET other\r\n")
         client.shutdown_write()
         equal(client.read_to_end(), b"")
+
+
+@scenario(only_marline=True)
+def no_request_runs_behind_a_login_that_has_failed(server):
+    equal(server.call("ACL", "SETUSER", "app", "on", ">password", "~*", "+@read"), "OK")
+    with Balancer([server]) as balancer, balancer.connect() as client:
+        equal(client.call("AUTH", "app", "password"), "OK")
+        equal(server.call("ACL", "DELUSER", "app"), 1)
+        client.send(b"MULTI\r\nSET k v\r\nEXEC\r\n")
+        equal(client.read_to_end(), b"")
+    equal(server.call("EXISTS", "k"), 0)
+
+
+@scenario(only_marline=True)
+def settings_before_a_login_are_repeated_before_it(server):
+    equal(server.call("ACL", "SETUSER", "app", "on", ">password", "~*", "+@read", "+@write"), "OK")
+    with Balancer([server]) as balancer, balancer.connect() as client:
+        for command in (["SELECT", 1], ["AUTH", "app", "password"], ["SET", "k", "v"]):
+            equal(client.call(*command), "OK")
+    contains(server.call("INFO", "keyspace").decode(), "db1:keys=1")
+
+
+@scenario(only_marline=True)
+def a_blocked_client_that_has_left_takes_no_element_on_any_path(server):
+    def wait_until_blocked(count):
+        eventually(lambda: f"blocked_clients:{count}" in server.call("INFO").decode(), f"not {count} blocked clients")
+
+    command = "BLMPOP 0 1 q LEFT"
+    body = f'["{command}"]'
+    post = f"POST /v1/commands HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n{body}"
+    with Balancer([server]) as balancer:
+        for port, request in (
+            (balancer.port, f"{command}\r\n"),
+            (server.port + 100, post),
+            (balancer.port + 100, post),
+        ):
+            with Connection(port) as client:
+                client.send(request.encode())
+                wait_until_blocked(1)
+            wait_until_blocked(0)
+    equal(server.call("ACL", "SETUSER", "worker", "on", ">password", "~*", "+@all"), "OK")
+    with server.connect() as client:
+        equal(client.call("AUTH", "worker", "password"), "OK")
+        client.send(f"{command}\r\n".encode())
+        wait_until_blocked(1)
+        equal(server.call("ACL", "DELUSER", "worker"), 1)
+        equal([server.call("RPUSH", "q", "job"), server.call("LLEN", "q")], [1, 1])

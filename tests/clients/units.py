@@ -6,7 +6,7 @@ import random
 import tempfile
 import time
 
-from deployment import NOSPACE, OOM, Error, expect, has_reply, pipeline, script, transaction
+from deployment import NOSPACE, OOM, Deployment, Error, expect, has_reply, pipeline, script, transaction
 from harness import HERE, check, equal, scenario
 from programs import worker
 from resp import encode
@@ -142,7 +142,13 @@ def unit_that_exceeds_maxmemory_is_completed(deployment):
 
 
 @scenario(only_marline=True)
-def units_are_whole_or_absent_on_a_full_disk(deployment):
+def units_are_whole_or_absent_on_a_full_disk():
+    """Clusters are left to the simulator: a write that fits the leader's log but not the followers' waits for space."""
+    with Deployment(False) as deployment:
+        move_jobs_on_a_full_disk(deployment)
+
+
+def move_jobs_on_a_full_disk(deployment):
     """Each unit moves a job and stores its result. The results grow until the rest of the log is too short."""
     client, jobs, done = deployment.connect(), [b"%d" % number for number in range(20)], []
     equal(client.call("RPUSH", "todo", *jobs), len(jobs))
@@ -154,8 +160,7 @@ def units_are_whole_or_absent_on_a_full_disk(deployment):
         expect(connection, ("LRANGE todo 0 -1", jobs[len(done) :]), ("LRANGE doing 0 -1", done))
         equal(sorted(connection.call("HKEYS", "results")), sorted(done), "jobs with a result")
 
-    # A write that fits the log of a leader, but not those of its followers, would wait for space.
-    for size in (1, 100_000, 20_000_000) if len(deployment.nodes) == 1 else (1, 20_000_000):
+    for size in (1, 100_000, 20_000_000):
         result = random.randbytes(size)
         for shebang in ("", "#!lua flags=allow-oom\n") if size < 1_000_000 else ("",):
             if (reply := client.call(*script(shebang + finish, result))) != NOSPACE:

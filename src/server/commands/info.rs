@@ -132,6 +132,7 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("tcp_port", node.lifecycle.listening.port());
     out.add("marline_ready", u8::from(node.unready_reason().is_none()));
     out.add("marline_http_port", node.lifecycle.http_port);
+    out.add("marline_proxy_protocol", 1);
     out.add("server_time_usec", node.engine.unix_ms() * 1000);
     out.add("marline_time_ahead_ms", node.engine.time().ahead_ms);
     out.add("uptime_in_seconds", uptime);

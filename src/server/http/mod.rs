@@ -316,7 +316,9 @@ impl Protocol<Node> for HttpSession {
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Node>) {
         self.has_ended = true;
-        if self.exchange.is_none() || self.is_streaming {
+        if cx.app.waiting.blocked.commands.contains_key(&cx.net.id()) {
+            self.session.read_closed(cx);
+        } else if self.exchange.is_none() || self.is_streaming {
             cx.net.lose_connection();
         }
     }

@@ -101,8 +101,8 @@ fn encoded(message: &Message) -> Vec<u8> {
 
 #[test]
 fn messages_are_decoded_as_encoded_and_truncated_ones_rejected() {
-    let seed = fastrand::u64(..);
-    println!("seed {seed}");
+    let seed = std::env::var("MARLINE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    println!("MARLINE_SEED={seed}");
     let mut random = Rng::with_seed(seed);
     for _ in 0..3_000 {
         let messages: Vec<Message> = (0..random.usize(1..4))
@@ -127,8 +127,8 @@ fn messages_are_decoded_as_encoded_and_truncated_ones_rejected() {
 
 #[test]
 fn decoded_messages_are_encoded_to_the_same_bytes() {
-    let seed = fastrand::u64(..);
-    println!("seed {seed}");
+    let seed = std::env::var("MARLINE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    println!("MARLINE_SEED={seed}");
     let mut random = Rng::with_seed(seed);
     for _ in 0..20_000 {
         let mut bytes = encoded(&random_message(&mut random));

@@ -538,8 +538,8 @@ fn the_size_of_reads_does_not_matter() {
 
 #[test]
 fn invalid_input_does_not_panic_or_exhaust_memory() {
-    let seed = fastrand::u64(..);
-    println!("seed {seed}");
+    let seed = std::env::var("MARLINE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    println!("MARLINE_SEED={seed}");
     let mut random = fastrand::Rng::with_seed(seed);
     let whole = rich();
     for _ in 0..20_000 {
