@@ -60,13 +60,16 @@ count_tests() {
         }'
 }
 
-# suite NAME COMMAND...: a step that counts as the tests that it reports. If it fails, at least one has failed.
+# suite NAME COMMAND...: a step that counts as the tests that it reports. If it fails or reports none, one has failed.
 suite() {
     local log status=0 good bad passed_before=$passed failed_before=$failed
     log="$(mktemp)"
     step "$1" logged "$log" "${@:2}" || status=1
     read -r good bad < <(count_tests < "$log")
-        rm "$log"
+    rm "$log"
+    if [ $((good + status)) -eq 0 ]; then
+        status=1 && failed_steps+=("$1: no test has run")
+    fi
     passed=$((passed_before + good)) failed=$((failed_before + (bad > status ? bad : status)))
     return $status
 }

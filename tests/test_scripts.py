@@ -21,6 +21,7 @@ def test_cluster_demo_ends_with_equal_replicas_without_the_tests_directory(tmp_p
     ("steps", "passed", "failed"),
     [
         ("step a true; suite b echo '== 7 passed, 3 deselected in 1.0s =='", 8, 0),
+        ("suite a echo 'test result: ok. 0 passed; 0 failed'", 0, 1),
         ("step a false; suite b echo '7 passed, 0 failed'", 7, 1),
         ("suite a printf 'test result: ok. %s passed; 0 failed; 1 ignored\\n\\n' 2 3", 5, 0),
         ("suite a sh -c 'echo == 2 failed, 7 passed, 1 error in 1.0s ==; false'", 7, 3),

@@ -228,6 +228,7 @@ impl Conversation {
     /// The client has sent a request. `random` becomes its id if it needs one.
     pub fn on_request(&mut self, args: Args<'_>, bytes: &[u8], random: u64) {
         let spec = resolve::command(args);
+        self.may_block |= spec.is_some_and(|spec| spec.is(flag::BLOCKING));
         let before = self.present;
         let kind = self.follow(kind_of(spec, args), args);
         let is_pop = spec.is_some_and(resolve::removes_elements) && !before.is_queueing;
@@ -260,7 +261,7 @@ impl Conversation {
         self.is_private |= is_long || kind.is_none() || !(is_setting || is_shareable(spec));
         self.is_fixed |= !is_setting && spec.is_some_and(has_state);
         self.is_raw |= kind.is_none();
-        self.may_block |= spec.is_some_and(|spec| spec.is(flag::BLOCKING));
+
         let key = || {
             let spec = spec?;
             args.get(spec.keys.positions(args).next()?)

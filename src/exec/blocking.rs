@@ -249,8 +249,10 @@ pub fn begin(
                 end(cx.app, &mut cx.net, conn, None);
             })
     });
+    ctx.node.waiting.blocked.arrivals += 1;
     let command = BlockedCommand {
         reply,
+        arrival: ctx.node.waiting.blocked.arrivals,
         client: ctx.client().id,
         args: OwnedArgs::copy(args),
         db: ctx.db,

@@ -220,6 +220,12 @@ impl Writer<'_, '_> {
                 .simple(&text.to_string_lossy().replace(['\r', '\n'], " "));
         } else if let Some(number) = as_number(field("double")?) {
             self.reply.double(number);
+        } else if let Value::String(digits) = field("big_number")? {
+            self.reply.bulk(&digits.as_bytes());
+        } else if let Value::Table(verbatim) = field("verbatim_string")?
+            && let text @ Value::String(_) = verbatim.raw_get("string")?
+        {
+            self.write(&text, depth)?;
         } else if let Value::Table(set) = field("set")? {
             let set = stable(&set, budget)?;
             self.reply.set(count_pairs(&set, budget, |_| ())?);

@@ -77,7 +77,9 @@ fn run(cx: &mut Cx<'_, Node>) {
 /// true if there were any.
 fn continue_blocked(cx: &mut Cx<'_, Node>) -> bool {
     let blocked = &mut cx.app.waiting.blocked;
-    let (due, has_ready) = (std::mem::take(&mut blocked.due), blocked.queues.has_ready());
+    let (mut due, has_ready) = (std::mem::take(&mut blocked.due), blocked.queues.has_ready());
+    // They keep their order on a new leader.
+    due.sort_by_key(|conn| blocked.commands.get(conn).map(|command| command.arrival));
     for &conn in &due {
         if !cluster::blocking::retry(cx, conn) {
             release::retry_blocked(cx, conn, handle);

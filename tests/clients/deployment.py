@@ -79,6 +79,8 @@ class Deployment:
         if not is_redis():
             for node, disk in zip(self.nodes, self.disks, strict=True):
                 node.environment.update(disk.environment())
+                # A sync that a busy machine delays would move the leadership.
+                disk.ignore_syncs = 3
         self.leader = self.front = self.nodes[0]
         self.cleanup = contextlib.ExitStack()
 
@@ -153,7 +155,7 @@ class Deployment:
 
     def delay_syncs(self, milliseconds):
         for disk in self.disks:
-            disk.slow_sync_ms = milliseconds
+            disk.slow_sync_ms, disk.ignore_syncs = milliseconds, 0
 
     def check_health(self):
         """Every node must answer, and all replicas must have the same data."""

@@ -213,3 +213,15 @@ def client_pause_all_delays_reads_of_every_origin(deployment):
     answered = [command for client, command in zip(clients, commands, strict=True) if has_reply(client)]
     check(not answered or time.monotonic() > end, f"answered during the pause: {answered}")
     equal([client.read_reply() for client in clients], [b"v", [b"v"], b"v"])
+
+
+
+@scenario()
+def read_only_scripts_cannot_publish(deployment):
+    expect(deployment.connect(), (("EVAL_RO", "return redis.call('PUBLISH', 'news', 'x')", 0), Error("read-only")))
+
+
+@scenario()
+def scripts_return_big_numbers_and_verbatim_strings(server):
+    equal(server.call(*script("return {big_number='123456789012345678901234567890'}")), b"1234567890" * 3)
+    equal(server.call(*script("return {verbatim_string={format='txt', string='hi'}}")), b"hi")

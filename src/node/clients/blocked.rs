@@ -33,6 +33,8 @@ pub struct BlockedCommand {
     pub reply: PendingReply,
     /// The id of its client.
     pub client: u64,
+    /// Orders the commands of this node by the time at which they began to wait.
+    pub arrival: u64,
     /// Its arguments.
     pub args: OwnedArgs,
     /// Its database.
@@ -76,6 +78,8 @@ impl BlockedCommand {
 pub struct Blocked {
     /// Commands of the clients of this node.
     pub commands: BTreeMap<ConnId, BlockedCommand>,
+    /// How many there have been.
+    pub arrivals: u64,
     /// Those that run again at the end of the turn.
     pub due: Vec<ConnId>,
     /// Clients of all nodes that wait for keys that this node leads.
