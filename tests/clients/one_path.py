@@ -215,7 +215,6 @@ def client_pause_all_delays_reads_of_every_origin(deployment):
     equal([client.read_reply() for client in clients], [b"v", [b"v"], b"v"])
 
 
-
 @scenario()
 def read_only_scripts_cannot_publish(deployment):
     expect(deployment.connect(), (("EVAL_RO", "return redis.call('PUBLISH', 'news', 'x')", 0), Error("read-only")))
