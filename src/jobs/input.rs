@@ -57,6 +57,15 @@ pub(super) fn version(file: &Metadata) -> (u64, i64) {
 }
 
 impl Input {
+    /// Whether it is a part of this file, under any of its names.
+    pub(super) fn is_part_of(&self, path: &Path) -> bool {
+        let Input::File(range) = self else {
+            return false;
+        };
+        let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+        identity(path).is_some_and(|it| identity(&range.path) == Some(it))
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let word = |text: &str| text.as_bytes().to_vec();
         let words = match self {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -40,6 +41,8 @@ struct Worker {
     config: Builder,
     /// Whether tasks may name keys, which are read with the permissions of the worker.
     reads_keys: bool,
+    /// The files with its password and its key: they would give a submitter its permissions.
+    secrets: Vec<PathBuf>,
     /// No further task is taken.
     is_draining: Arc<AtomicBool>,
     /// Running programs are ended.
@@ -95,11 +98,29 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
         program,
         config: arguments::client(&matches)?,
         reads_keys: matches.opt_present("read-keys"),
+        secrets: secret_files(&matches),
         is_draining: Arc::default(),
         is_stopped: Arc::default(),
         running: Mutex::default(),
     };
     worker.serve(slots.max(1))
+}
+
+fn secret_files(matches: &getopts::Matches) -> Vec<PathBuf> {
+    let names = [
+        ("password-file", "MARLINE_PASSWORD_FILE"),
+        ("tls-key", "MARLINE_TLS_CLIENT_KEY"),
+    ];
+    let file = |(option, variable)| {
+        matches
+            .opt_str(option)
+            .or_else(|| std::env::var(variable).ok())
+    };
+    names
+        .into_iter()
+        .filter_map(file)
+        .map(PathBuf::from)
+        .collect()
 }
 
 impl Worker {
@@ -243,6 +264,10 @@ impl Worker {
         };
         if input.names_keys() && !self.reads_keys {
             let reason = "the task names keys, which a worker reads only with --read-keys: upgrade marline map";
+            return queue.fail(task, consumer, reason, b"", true).map(|()| None);
+        }
+        if self.secrets.iter().any(|secret| input.is_part_of(secret)) {
+            let reason = "the task names a file with the credentials of the worker";
             return queue.fail(task, consumer, reason, b"", true).map(|()| None);
         }
         let description = input.describe();

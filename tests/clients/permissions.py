@@ -142,6 +142,17 @@ def jobs_read_keys_with_the_permissions_of_the_submitter(server):
 
 
 @scenario(only_marline=True)
+def a_job_cannot_read_the_password_of_its_worker(server):
+    log_in(server, "~* +@all").close()
+    password = secret_file(server, "password", "any\n")
+    (link := server.home / "link").hardlink_to(password)
+    with Worker([server], "cat", "cat", options=["--user", "app", "--password-file", password]):
+        output, messages = finish(start([server], "cat", "--input", link), code=1)
+    equal(output, "")
+    contains(messages, "credentials of the worker")
+
+
+@scenario(only_marline=True)
 def the_id_of_another_user_reveals_no_reply():
     """REPL ONCE returns a kept reply only to the user that has sent the first attempt, on any node."""
     with Cluster() as cluster:
