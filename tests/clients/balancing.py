@@ -201,7 +201,7 @@ def reads_through_the_balancer_survive_a_killed_leader(_server):
     return."""
     with Cluster() as cluster, Balancer(cluster.nodes) as balancer, contextlib.ExitStack() as stack:
         redis.Redis(port=balancer.port).set("a", "1")
-        stopped, failures, reads, written = threading.Event(), [], [], {}
+        stopped, failures, reads, written = threading.Event(), [], [], []
         stack.callback(stopped.set)
 
         def read(length):
@@ -225,8 +225,9 @@ def reads_through_the_balancer_survive_a_killed_leader(_server):
                 with contextlib.suppress(ConnectionError), Connection(balancer.port) as connection:
                     while not stopped.is_set():
                         number += 1
-                        if connection.call("SET", f"w{thread}", str(number)) == "OK":
-                            written[thread] = number
+                        # A key for each write: one without a reply may still be executed after later ones.
+                        if connection.call("SET", f"w{thread}:{number}", "v") == "OK":
+                            written.append(f"w{thread}:{number}")
         threads = [threading.Thread(target=read, args=(length,)) for length in (1, 1, 8, 8)]
         threads += [threading.Thread(target=write, args=(number,)) for number in range(4)]
         threads.append(threading.Thread(target=read_over_http))
@@ -252,9 +253,7 @@ def reads_through_the_balancer_survive_a_killed_leader(_server):
         equal(failures, [], "failed reads")
         cluster.wait_until_caught_up()
         client = redis.Redis(port=balancer.port)
-        for thread, number in written.items():
-            last = int(client.get(f"w{thread}"))
-            check(last >= number, f"an acknowledged write is lost: {last}, not {number}")
+        equal(client.exists(*written), len(written), "acknowledged writes")
         for node in cluster.nodes:
             node.kill()
         with Connection(balancer.port) as connection:
