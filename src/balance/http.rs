@@ -140,10 +140,9 @@ impl Protocol<Balancer> for HttpProtocol {
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {
-        match cx.app.clients.get(&cx.net.id()) {
-            Some(client) if !client.conversation.is_idle() => relay::end(cx),
-            _ => cx.net.lose_connection(),
-        }
+        // Requests that have arrived are answered first.
+        relay::end(cx);
+        self.run(cx);
     }
 
     fn pause_producing(&mut self, cx: &mut Cx<'_, Balancer>) {

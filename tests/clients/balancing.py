@@ -264,7 +264,7 @@ def reads_through_the_balancer_survive_a_killed_leader(_server):
                 node.launch()
             eventually(lambda: connection.call("GET", "a") in (None, b"1"), "the balancer does not recover", 30)
             eventually(lambda: balancer.get("/health")[0] == 200, "the balancer still reports a failure", 30)
-        return f"{sum(reads)} reads, {sum(written.values())} writes"
+        return f"{sum(reads)} reads, {len(written)} writes"
 
 
 @scenario(only_marline=True)
