@@ -177,8 +177,8 @@ def balancer_encrypts_and_authenticates(_server):
         encrypted = ["--tls-cert", certificates / "127.0.0.1.pem", "--tls-key", certificates / "127.0.0.1-key.pem"]
         login = ["--user", "balancer", "--password-file", home / "password"]
         with Balancer(cluster.nodes, ["--tls-ca", authority, *login]) as balancer:
-            client = redis.Redis(port=balancer.port, username="app", password="secret")
-            eventually(lambda: client.set("a", "1"), "the cluster does not answer", 20)
+            with Connection(balancer.port, login=("app", "secret")) as connection:
+                eventually(lambda: connection.call("SET", "a", "1") == "OK", "the cluster does not answer", 20)
             eventually(balancer.knows_leaders, "the balancer does not know the leaders")
             with Connection(balancer.port) as connection:
                 contains(str(connection.call("GET", "a")), "NOAUTH")
