@@ -8,7 +8,7 @@
 
 In the first three cases, every write is synced before its reply (--sync always, appendfsync always). A preloaded
 library replaces each sync of every server by a sleep of --sync-ms, so that the disk of the machine has no influence.
-Clients of three nodes connect to the leader, or where the table says so to a follower. The servers share all cores with
+Clients of three nodes connect to the leader, or in marked columns to a follower. The servers share all cores with
 the load, except in the case cpu. Each ratio compares Marline with the better peer: above 1, Marline is better.
 """
 

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! `nbf` and `jti` are optional, and `scp` may replace `scope`. The token names a key (`kid`); algorithm and issuer are
-//! those of the node's entry for that key, whatever the token says. The file of `--token-keys` has one key a line, and
+//! those of the node's entry for that key, regardless of its claims. The file of `--token-keys` has one key a line, and
 //! `#` begins a comment:
 //!
 //! ```text

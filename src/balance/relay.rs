@@ -107,7 +107,7 @@ fn own_connection(app: &Balancer, id: ConnId) -> Option<ConnId> {
 }
 
 /// The client of this connection sends no more. Its node learns that if a command may block: otherwise that would take
-/// an element which nobody reads.
+/// an element that is never read.
 pub fn end(cx: &mut Cx<'_, Balancer>) {
     let id = cx.net.id();
     let conn = own_connection(cx.app, id);
