@@ -13,8 +13,8 @@
 //!  L10  cluster/                     the cluster protocol: forwarding, membership, snapshots for replicas
 //!  L9   exec/                        how a command, a transaction or a script runs on the node that leads its keys
 //!  L8   node/  jobs/                 the state of a node; programs that share the work
-//!  L7   engine/  cli/  offline/      shards, log and snapshots without the network; client tools; tools that need no
-//!       balance/                     running node; one address for a cluster
+//!  L7   engine/  tools/  balance/    shards, log and snapshots without the network; command-line tools; one address
+//!                                    for a cluster
 //!  L6   data/                        the data directory: its files and its identity
 //!  L5   shard/                       one Raft group
 //!  L4   topology/                    the cluster map and its changes
@@ -70,11 +70,9 @@ pub mod data;
 #[doc(hidden)]
 pub mod balance;
 #[doc(hidden)]
-pub mod cli;
-#[doc(hidden)]
 pub mod engine;
 #[doc(hidden)]
-pub mod offline;
+pub mod tools;
 // L8
 #[doc(hidden)]
 pub mod jobs;

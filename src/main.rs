@@ -25,12 +25,11 @@ use std::process::exit;
 
 use cap::Cap;
 use marline::balance;
-use marline::cli::{self, Tool};
 use marline::jobs;
-use marline::offline;
 use marline::process::manual;
 use marline::process::{self, EXIT_USAGE};
 use marline::server::log_output;
+use marline::tools::{self, Tool};
 
 /// Counts the bytes that are allocated.
 #[global_allocator]
@@ -45,14 +44,14 @@ fn main() {
     };
     exit(match command {
         "node" => process::run(rest),
-        "cli" => cli::run(Tool::Cli, rest),
-        "import" => cli::run(Tool::Import, rest),
-        "backup" if rest.iter().any(|arg| arg == "--verify") => offline::verify::run(rest),
-        "backup" => cli::run(Tool::Backup, rest),
-        "leave" => cli::run(Tool::Leave, rest),
-        "doctor" => cli::run(Tool::Doctor, rest),
-        "restore" => offline::restore::run(rest),
-        "check" => offline::check::run(rest),
+        "cli" => tools::run(Tool::Cli, rest),
+        "import" => tools::run(Tool::Import, rest),
+        "backup" if rest.iter().any(|arg| arg == "--verify") => tools::backup::verify::run(rest),
+        "backup" => tools::run(Tool::Backup, rest),
+        "leave" => tools::run(Tool::Leave, rest),
+        "doctor" => tools::run(Tool::Doctor, rest),
+        "restore" => tools::restore::run(rest),
+        "check" => tools::check::run(rest),
         "balance" => {
             let format = std::env::var("MARLINE_LOG_FORMAT").unwrap_or_default();
             log_output::start(format == log_output::JSON);
@@ -64,10 +63,10 @@ fn main() {
             log_output::flush();
             code
         }
-        "demo" => offline::demo::run(rest),
-        "tls" => offline::certificates::run(rest),
+        "demo" => tools::demo::run(rest),
+        "tls" => tools::tls::run(rest),
         "manual" => manual::run(rest),
-        "token" => offline::token::run(rest),
+        "token" => tools::token::run(rest),
         unknown => {
             let words: Vec<String> = args.iter().map(|word| for_shell(word)).collect();
             let line = words.join(" ");

@@ -4,9 +4,9 @@ use getopts::Matches;
 
 use super::Failure;
 use super::job::check_name;
-use crate::cli::client_options;
 use crate::client::builder::Builder;
 use crate::config::table::parse_bytes;
+use crate::tools::client_options;
 
 /// The help of a command.
 pub(super) struct Help {

@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use super::job::{Job, JobId};
 use super::queue::Queue;
 use super::{Failure, arguments, texts};
-use crate::cli::output::counted;
 use crate::client::error::Error;
+use crate::tools::output::counted;
 
 const PATIENCE: Duration = Duration::from_secs(10);
 

@@ -21,9 +21,9 @@ use super::queue::Queue;
 use super::results::Results;
 use super::submit::{NewJob, POLL_INTERVAL, Plan, finished, start_reduce};
 use super::{EXIT_CONNECT, EXIT_INTERRUPTED, Failure, arguments, texts};
-use crate::cli::output::{counted, progress_bar};
 use crate::client::builder::Builder;
 use crate::client::error::Error;
+use crate::tools::output::{counted, progress_bar};
 
 /// How long a cluster that does not answer is waited for.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc;
 use std::thread;
 
-use marline::cli::Tool;
 use marline::disk::header::{HEADER_BYTES, Header, Kind};
+use marline::tools::Tool;
 
 /// The variable with the arguments of the tool, separated by [`SEPARATOR`].
 const ARGS: &str = "MARLINE_TEST_CLI_ARGS";
@@ -46,7 +46,7 @@ fn run_tool() {
         Some((name, rest)) if name == "leave" => (Tool::Leave, rest),
         _ => (Tool::Cli, args.as_slice()),
     };
-    std::process::exit(marline::cli::run(tool, rest));
+    std::process::exit(marline::tools::run(tool, rest));
 }
 
 /// The result of a run.

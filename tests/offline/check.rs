@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use marline::data::files::BALLAST;
 use marline::disk::encryption::Keyring;
-use marline::offline::Verdict;
+use marline::tools::offline::Verdict;
 use simulation::disk::SimDisk;
 
 use super::world::{SHARDS, World, check, digests_in, keyring, world};

@@ -12,12 +12,12 @@ use marline::disk::encryption::{Entropy, Keyring};
 use marline::disk::snapshot_file::write::SnapshotWriter;
 use marline::disk::wal::ActiveKey;
 use marline::disk::wal::writer::Wal;
-use marline::offline::Verdict;
-use marline::offline::check::Check;
 use marline::shard::Shard;
 use marline::shard::meta::Meta;
 use marline::shard::recovery::Recovery;
 use marline::store::{HashSeed, Stamp};
+use marline::tools::check::Check;
+use marline::tools::offline::Verdict;
 use marline::wire::reply::Reply;
 use simulation::disk::SimDisk;
 

@@ -6,17 +6,17 @@
 use std::io::{self, IsTerminal, Read};
 use std::thread;
 
-use super::connection::{Connection, ConnectionError, Expected, Reply, Target};
-use super::options::{Once, Options};
-use super::output::{Style, print, print_error_line, write_reply};
-use super::{EXIT_ERROR, EXIT_NIL, EXIT_OK, EXIT_USAGE, Failure};
+use crate::tools::connection::{Connection, ConnectionError, Expected, Reply, Target};
+use crate::tools::options::{Once, Options};
+use crate::tools::output::{Style, print, print_error_line, write_reply};
+use crate::tools::{EXIT_ERROR, EXIT_NIL, EXIT_OK, EXIT_USAGE, Failure};
 use crate::wire::decode::Value;
 
 /// Maximum length of a string in Marline and Redis.
 const ARGUMENT_BYTES_MAX: u64 = 512 << 20;
 
 /// Runs the command as often as requested. Returns the first exit code that is not 0.
-pub(super) fn run(options: &Options, command: &Once) -> Result<i32, Failure> {
+pub(in crate::tools) fn run(options: &Options, command: &Once) -> Result<i32, Failure> {
     let args = arguments(command)?;
     let mut connection = Connection::open(&Target::new(options)?, None)?;
     let printer = Printer::new(options, command);

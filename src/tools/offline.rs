@@ -1,10 +1,4 @@
-//! Tools that need no running node: for certificates, and for data directories and backups that no node is using.
-//!
-//! - [`certificates`]: `marline tls init DIR` creates the certificates of a cluster.
-//! - [`check`]: `marline check DIR` verifies a data directory.
-//! - [`demo`]: `marline demo` starts three nodes and kills one.
-//! - [`restore`]: `marline restore FILE --data DIR` creates a data directory from a backup.
-//! - [`verify`]: `marline backup --verify FILE` verifies a backup and prints its contents.
+//! What the tools that need no running node have in common: command line, keyrings and verdicts.
 //!
 //! The tools open files like a node: the directory is locked, and a keyring must be private. `check` also loads
 //! shards like a node at startup, so that a node can start from everything that it accepts. Results are printed to
@@ -13,13 +7,6 @@
 //! Exit codes: 0 intact, or done; 1 damaged, or failed; 2 wrong usage.
 //!
 //! Deliberately absent: repair. Damaged data is replaced by a backup, see `marline import`.
-
-pub mod certificates;
-pub mod check;
-pub mod demo;
-pub mod restore;
-pub mod token;
-pub mod verify;
 
 use std::fmt::Display;
 use std::io::Write;
@@ -35,9 +22,9 @@ use crate::disk::encryption::{KEY_BYTES, Keyring};
 use crate::disk::header::{HEADER_BYTES, Header, Kind};
 use crate::store::HashSeed;
 
-const EXIT_OK: i32 = 0;
-const EXIT_ERROR: i32 = 1;
-const EXIT_USAGE: i32 = 2;
+pub(super) const EXIT_OK: i32 = 0;
+pub(super) const EXIT_ERROR: i32 = 1;
+pub(super) const EXIT_USAGE: i32 = 2;
 
 /// Receives the lines that a tool prints.
 pub type Output<'o> = &'o mut dyn FnMut(&str);
@@ -54,7 +41,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    fn exit_code(self) -> i32 {
+    pub(super) fn exit_code(self) -> i32 {
         match self {
             Verdict::Intact | Verdict::NotDecrypted => EXIT_OK,
             Verdict::Damaged => EXIT_ERROR,
@@ -64,7 +51,7 @@ impl Verdict {
 
 /// Parses the command line of `marline TOOL` and runs the tool. Both results of `body` are exit codes: after an error,
 /// its message has been printed.
-fn run_tool(
+pub(super) fn run_tool(
     tool: &'static str,
     usage: &str,
     mut grammar: Options,
@@ -82,7 +69,7 @@ fn run_tool(
 ///
 /// # Errors
 /// The exit code: the help or an error was printed.
-fn parse_arguments(
+pub(super) fn parse_arguments(
     tool: &str,
     usage: &str,
     mut grammar: Options,
@@ -99,14 +86,14 @@ fn parse_arguments(
 }
 
 /// The command line of a tool.
-struct CommandLine {
-    matches: Matches,
-    tool: &'static str,
+pub(super) struct CommandLine {
+    pub(super) matches: Matches,
+    pub(super) tool: &'static str,
 }
 
 impl CommandLine {
     /// The only argument that is not an option.
-    fn argument(&self, name: &str) -> Result<PathBuf, i32> {
+    pub(super) fn argument(&self, name: &str) -> Result<PathBuf, i32> {
         match self.matches.free.as_slice() {
             [argument] => Ok(PathBuf::from(argument)),
             _ => Err(usage_error(
@@ -117,7 +104,7 @@ impl CommandLine {
     }
 
     /// Opens the keyrings that are given.
-    fn keyrings(&self) -> Result<Vec<Arc<Keyring>>, i32> {
+    pub(super) fn keyrings(&self) -> Result<Vec<Arc<Keyring>>, i32> {
         let paths = self.matches.opt_strs("encryption-keys").into_iter();
         let open = |path| Ok(opening::open_keyring(Path::new(&path), false, 0)?.keyring);
         let keyrings: Result<_, String> = paths.map(open).collect();
@@ -125,29 +112,29 @@ impl CommandLine {
     }
 
     /// Prints the error that ends the tool, and returns the exit code.
-    fn fail(&self, error: impl Display) -> i32 {
+    pub(super) fn fail(&self, error: impl Display) -> i32 {
         print_error(self.tool, &error);
         EXIT_ERROR
     }
 }
 
-fn usage_error(tool: &str, error: &dyn Display) -> i32 {
+pub(super) fn usage_error(tool: &str, error: &dyn Display) -> i32 {
     print_error(tool, &format!("{error}\nTry: marline {tool} --help"));
     EXIT_USAGE
 }
 
 /// Prints to stderr. A failure is ignored: there is no other place to report it.
-fn print_error(tool: &str, error: &dyn Display) {
+pub(super) fn print_error(tool: &str, error: &dyn Display) {
     let _ = writeln!(std::io::stderr().lock(), "marline {tool}: {error}");
 }
 
 /// Prints a line to stdout. A failure is ignored: the reader may have ended, as in `marline check DIR | head`.
-fn print(line: &str) {
+pub(super) fn print(line: &str) {
     let _ = writeln!(std::io::stdout().lock(), "{}", line.trim_end());
 }
 
 /// A random seed from the kernel.
-fn kernel_seed() -> HashSeed {
+pub(super) fn kernel_seed() -> HashSeed {
     let mut bytes = [0; 16];
     opening::kernel_entropy()(&mut bytes);
     let half = |at: usize| u64::from_le_bytes(std::array::from_fn(|i| bytes[at + i]));
@@ -156,7 +143,7 @@ fn kernel_seed() -> HashSeed {
 
 /// Whether a file can be decrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum KeyStatus {
+pub(super) enum KeyStatus {
     /// The file is not encrypted, or its key is in the keyring.
     Available,
     /// The file is encrypted, and there is no keyring.
@@ -168,7 +155,12 @@ enum KeyStatus {
 impl KeyStatus {
     /// The status of a segment, snapshot or backup. A file without a valid header is available, so that reading it
     /// reports the damage.
-    fn of(disk: &dyn Disk, name: &str, kind: Kind, keyring: Option<&Keyring>) -> KeyStatus {
+    pub(super) fn of(
+        disk: &dyn Disk,
+        name: &str,
+        kind: Kind,
+        keyring: Option<&Keyring>,
+    ) -> KeyStatus {
         let mut bytes = [0; HEADER_BYTES];
         let length = disk.read(name, 0, &mut bytes).unwrap_or(0);
         let header = Header::decode(&bytes[..length], kind, name);
@@ -181,12 +173,12 @@ impl KeyStatus {
     }
 }
 
-fn secret(keyring: Option<&Keyring>, id: u32) -> Option<[u8; KEY_BYTES]> {
+pub(super) fn secret(keyring: Option<&Keyring>, id: u32) -> Option<[u8; KEY_BYTES]> {
     keyring?.secret(id)
 }
 
 /// The encryption of a file, as printed.
-fn key_text(id: u32) -> String {
+pub(super) fn key_text(id: u32) -> String {
     match id {
         0 => "plain".to_owned(),
         id => format!("key {id}"),

@@ -3,22 +3,22 @@
 //! The keys of its snapshot are written as they arrive: unlike a file, it cannot be verified before. With `--follow`,
 //! the commands that the source executes meanwhile and afterwards are applied, too.
 
-use super::connection::Target;
 use super::expiries::Expiries;
 use super::follow::Follower;
-use super::import::{Importer, REPLY_TIMEOUT};
-use super::options::{Migration, Options};
-use super::output::{print_error, progress_bar};
+use super::importer::{Importer, REPLY_TIMEOUT};
 use super::replication::{self, BUFFER_HINT, Replication, Status};
-use super::{EXIT_ERROR, EXIT_OK, Failure, Tool};
 use crate::config::DATABASES;
+use crate::tools::connection::Target;
+use crate::tools::options::{Migration, Options};
+use crate::tools::output::{print_error, progress_bar};
+use crate::tools::{EXIT_ERROR, EXIT_OK, Failure, Tool};
 use crate::wire::rdb::{Event, Rdb, RdbError, UNREADABLE};
 
 const PUBLIC_PASSWORD: &str = "warning: every user of this machine can read the password of the source on the command \
     line; --source-password-file FILE avoids that";
 
 /// Imports from a running server. The exit code is 1 if anything was left out.
-pub(super) fn run(options: &Options, migration: &Migration) -> Result<i32, Failure> {
+pub(in crate::tools) fn run(options: &Options, migration: &Migration) -> Result<i32, Failure> {
     let mut source = Target::new(&migration.source)?.with_default_timeout(REPLY_TIMEOUT);
     if let Some(password) = &migration.password {
         print_error(Tool::Import, PUBLIC_PASSWORD);

@@ -11,9 +11,6 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::options::Import;
-use super::output::print_error;
-use super::{Failure, Tool, unix_time};
 use crate::command::op::Encoding;
 use crate::data::{backup, loading, opening};
 use crate::disk::encryption::Keyring;
@@ -24,6 +21,9 @@ use crate::shard::NO_REPLICA;
 use crate::shard::recovery::Recovery;
 use crate::store::Entry;
 use crate::store::serialized::value_of;
+use crate::tools::options::Import;
+use crate::tools::output::print_error;
+use crate::tools::{Failure, Tool, unix_time};
 use crate::wire::rdb::{Event, Key, Rdb, RdbError};
 
 const DRAW_INTERVAL: Duration = Duration::from_millis(100);

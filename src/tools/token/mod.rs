@@ -6,7 +6,7 @@ use std::path::Path;
 use getopts::Options;
 use jiff::Timestamp;
 
-use super::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
+use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
 use crate::access::revoked::LIFETIME_MAX;
 use crate::access::token::{Grant, TokenKeys};
 use crate::data::opening::kernel_entropy;

@@ -21,10 +21,10 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::Failure;
-use super::connection::{Connection, ConnectionError, Reply, Target};
 use crate::client::error::Cause;
 use crate::client::stream::Stream;
+use crate::tools::Failure;
+use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
 use crate::wire::encode::encode_request;
 use crate::wire::number::parse_u64;
 use crate::wire::request::{Limits, OwnedArgs, Parser, Progress};

@@ -20,14 +20,14 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::connection::{Connection, ConnectionError, Target};
 use super::expiries::Expiries;
-use super::import::REPLY_TIMEOUT;
-use super::output::{counted, print, print_error, print_error_line, progress_bar};
+use super::importer::REPLY_TIMEOUT;
 use super::replication::{BUFFER_HINT, Replication, Resumed, Status};
-use super::{Failure, Tool, interrupt_flag};
 use crate::client::error::{Cause, ErrorClass, classify};
 use crate::config::DATABASES;
+use crate::tools::connection::{Connection, ConnectionError, Target};
+use crate::tools::output::{counted, print, print_error, print_error_line, progress_bar};
+use crate::tools::{Failure, Tool, interrupt_flag};
 use crate::wire::encode::encode_request;
 use crate::wire::number::parse_u64;
 use crate::wire::quote::double_quoted;

@@ -20,13 +20,13 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::connection::{Connection, ConnectionError, Reply, Target};
-use super::options::{Import, Options};
-use super::output::{ErrorReplies, print, progress_bar};
 use super::source::Source;
-use super::{EXIT_ERROR, EXIT_OK, Failure, unix_time};
 use crate::client::error::{ErrorClass, classify};
 use crate::config::DATABASES;
+use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::tools::options::{Import, Options};
+use crate::tools::output::{ErrorReplies, print, progress_bar};
+use crate::tools::{EXIT_ERROR, EXIT_OK, Failure, unix_time};
 use crate::wire::decode::Value as ReplyValue;
 use crate::wire::encode::encode_request;
 use crate::wire::quote::double_quoted;
@@ -43,7 +43,7 @@ const RETRY_TIME: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Imports a source. The exit code is 1 if any of its keys is not in the node afterwards, except expired ones.
-pub(super) fn run(options: &Options, import: &Import) -> Result<i32, Failure> {
+pub(in crate::tools) fn run(options: &Options, import: &Import) -> Result<i32, Failure> {
     let bar = progress_bar(None, "{msg} {wide_bar} {percent}%, {eta}");
     let source = Source::open(import, &bar)?;
     let target = Target::new(options)?;

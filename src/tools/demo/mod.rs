@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use getopts::Options;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
+use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
 use crate::client::Client;
 use crate::data::opening::kernel_entropy;
 

@@ -19,8 +19,9 @@ use std::sync::Arc;
 
 use getopts::Options;
 
-use super::{
-    CommandLine, KeyStatus, Output, Verdict, kernel_seed, key_text, print, run_tool, secret, verify,
+use super::backup::verify;
+use super::offline::{
+    CommandLine, KeyStatus, Output, Verdict, kernel_seed, key_text, print, run_tool, secret,
 };
 use crate::command::encode;
 use crate::command::encode::describe;

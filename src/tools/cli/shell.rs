@@ -13,12 +13,12 @@ use rustyline::error::ReadlineError;
 use rustyline::history::MemHistory;
 use rustyline::{Config, Editor};
 
-use super::connection::{Connection, ConnectionError, Expected, Target};
 use super::hints::Hints;
 use super::history::{History, is_secret};
-use super::options::Options;
-use super::output::{Style, print, print_error, write_reply};
-use super::{EXIT_OK, Failure, Tool, interrupt_flag, split_args};
+use crate::tools::connection::{Connection, ConnectionError, Expected, Target};
+use crate::tools::options::Options;
+use crate::tools::output::{Style, print, print_error, write_reply};
+use crate::tools::{EXIT_OK, Failure, Tool, interrupt_flag, split_args};
 
 /// The duration of a command is printed if it exceeds this.
 const SLOW: Duration = Duration::from_millis(500);
@@ -35,7 +35,7 @@ A line is a command and its arguments: set greeting \"hello world\". In double q
 type LineEditor = Editor<Hints, MemHistory>;
 
 /// Runs the shell until the user ends it.
-pub(super) fn run(options: &Options) -> Result<i32, Failure> {
+pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
     let mut shell = Shell {
         options,
         target: Target::new(options)?,

@@ -1,22 +1,29 @@
-//! Command-line tools that connect to a node: `marline cli`, `import`, `backup` and `leave`.
+//! The command-line tools, one folder each.
+//!
+//! Tools that connect to a node:
+//!
+//! - `cli`: sends commands.
+//! - `import`: writes the keys of a dump, a backup, a data directory or a running server into a node or cluster.
+//! - [`backup`]: fetches a backup of a node or cluster into a file, or verifies one.
+//! - `leave`: removes a node from its cluster.
+//! - `doctor`: what is open, weak or about to fail on a node.
+//!
+//! Tools that need no running node:
+//!
+//! - [`check`]: verifies a data directory.
+//! - [`restore`]: creates a data directory from a backup.
+//! - [`demo`]: starts three nodes and kills one.
+//! - [`tls`], [`token`]: create the certificates of a cluster, and tokens for clients.
+//!
+//! What they share:
 //!
 //! - `options`: command line, environment and help texts.
 //! - [`client_options`]: the same options for other commands of the binary, which use the client library.
 //! - `connection`: connects, authenticates, sends commands and receives replies.
 //! - `prompt`: asks for a password.
-//! - [`output`]: replies, errors and progress as text.
-//! - `once`: one command from the arguments, with an exit code for scripts.
-//! - `script`: the lines of stdin, pipelined and in order.
-//! - `pipe`: stdin sent unchanged at full speed; replies are counted.
-//! - `shell`, `hints`, `history`: the interactive shell.
-//! - `import`: writes the keys of a `source` into a node or cluster: an `rdb` file, a backup, or a data directory.
-//! - `migrate`: imports from a running server of Redis or Valkey through `replication`. `follow` applies its writes,
-//!   and `expiries` delays the expiry of keys meanwhile.
-//! - `backup`: fetches a backup of a node or cluster into a file.
 //! - `members`: queries the members of a cluster.
-//! - `cluster`: the state of a cluster as a table.
-//! - `leave`: removes a node from its cluster.
-//! - `doctor`: what is open, weak or about to fail on a node.
+//! - [`output`]: replies, errors and progress as text.
+//! - [`offline`]: keyrings and verdicts, for the tools that read files.
 //!
 //! The tools speak RESP and work with any Redis; only `--json` and `HELP` require Marline. Deliberately different from
 //! redis-cli: no secrets on the command line, an error reply does not exit with 0, and nil differs from an empty
@@ -27,28 +34,23 @@
     reason = "the tools run outside the reactor: they block, and read the clock themselves"
 )]
 
-mod backup;
+pub mod backup;
+pub mod check;
+mod cli;
 pub mod client_options;
-mod cluster;
 mod connection;
+pub mod demo;
 mod doctor;
-mod expiries;
-mod follow;
-mod hints;
-mod history;
 mod import;
 mod leave;
 mod members;
-mod migrate;
-mod once;
+pub mod offline;
 mod options;
 pub mod output;
-mod pipe;
 mod prompt;
-mod replication;
-mod script;
-mod shell;
-mod source;
+pub mod restore;
+pub mod tls;
+pub mod token;
 
 use std::fmt;
 use std::io::{self, ErrorKind, IsTerminal};
@@ -58,7 +60,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::wire::quote::{Unbalanced, split_command};
 
+use cli::{cluster, once, pipe, script, shell};
 use connection::ConnectionError;
+use import::{importer, migrate};
 use options::{Mode, Options, Parsed};
 use output::{print, print_error};
 
@@ -116,9 +120,9 @@ pub fn run(tool: Tool, args: &[String]) -> i32 {
     let result = match &options.mode {
         Mode::Once(once) => once::run(&options, once),
         Mode::Pipe => pipe::run(&options),
-        Mode::Import(import) => import::run(&options, import),
+        Mode::Import(import) => importer::run(&options, import),
         Mode::Migrate(migration) => migrate::run(&options, migration),
-        Mode::Backup(file) => backup::run(&options, file),
+        Mode::Backup(file) => backup::fetch::run(&options, file),
         Mode::Cluster(cluster) => cluster::run(&options, cluster),
         Mode::Leave(wait) => leave::run(&options, *wait),
         Mode::Doctor => doctor::run(&options),

@@ -17,12 +17,12 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::connection::{Connection, ConnectionError, Reply, Target};
-use super::options::Options;
-use super::output::{ErrorReplies, print, print_error, progress_bar};
-use super::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Failure, Tool};
 use crate::client::error::Cause;
 use crate::client::stream::Stream;
+use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::tools::options::Options;
+use crate::tools::output::{ErrorReplies, print, print_error, progress_bar};
+use crate::tools::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Failure, Tool};
 use crate::wire::decode::Value;
 use crate::wire::encode::encode_request;
 
@@ -42,7 +42,7 @@ struct Sent {
 }
 
 /// Sends stdin. The exit code is 1 if any reply is an error.
-pub(super) fn run(options: &Options) -> Result<i32, Failure> {
+pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
     let connection = Connection::open(&Target::new(options)?, None)?;
     let stream = connection.stream()?;
     let stdin = io::stdin().as_fd().try_clone_to_owned();

@@ -11,11 +11,11 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 
-use super::connection::{Connection, ConnectionError, Expected, Reply, Target};
-use super::options::Options;
-use super::output::{Style, print, print_error_line, write_reply};
-use super::{EXIT_ERROR, EXIT_OK, Failure, split_args};
 use crate::client::stream::Stream;
+use crate::tools::connection::{Connection, ConnectionError, Expected, Reply, Target};
+use crate::tools::options::Options;
+use crate::tools::output::{Style, print, print_error_line, write_reply};
+use crate::tools::{EXIT_ERROR, EXIT_OK, Failure, split_args};
 use crate::wire::decode::Value;
 use crate::wire::encode::encode_request;
 use crate::wire::quote::Unbalanced;
@@ -37,7 +37,7 @@ enum Line {
 }
 
 /// Runs the script. The exit code is 1 if any line failed.
-pub(super) fn run(options: &Options) -> Result<i32, Failure> {
+pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
     let connection = Connection::open(&Target::new(options)?, None)?;
     let stream = connection.stream()?;
     let (sender, receiver) = sync_channel(UNANSWERED_MAX);

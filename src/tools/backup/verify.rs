@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use getopts::Options;
 
-use super::{CommandLine, Output, Verdict, key_text, print, run_tool};
 use crate::data::backup::{self, Backup};
 use crate::data::opening;
 use crate::disk::encryption::date;
 use crate::disk::{Damage, Disk};
+use crate::tools::offline::{CommandLine, Output, Verdict, key_text, print, run_tool};
 
 const USAGE: &str = "\
 Usage: marline backup --verify FILE [--encryption-keys FILE]
@@ -77,7 +77,7 @@ fn report(read: Result<Backup, Damage>, path: &Path, output: Output<'_>) -> Verd
 }
 
 /// Shards, keys and time of a backup.
-pub(super) fn summary(backup: &Backup) -> String {
+pub(in crate::tools) fn summary(backup: &Backup) -> String {
     let shards = backup.shards;
     let stamps = backup.parts().map(|part| part.applied.at_ms);
     match backup.encrypted() {

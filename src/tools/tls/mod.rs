@@ -6,7 +6,7 @@ use getopts::Options;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
+use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
 use crate::tls::create::{self, CA, Date, NodeFiles, Role};
 
 const TOOL: &str = "tls";

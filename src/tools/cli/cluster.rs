@@ -18,11 +18,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::connection::{Connection, ConnectionError, Target};
-use super::members::{self, Replica, TIMEOUT};
-use super::options::{Cluster, Options};
-use super::output::{counted, print};
-use super::{EXIT_ERROR, EXIT_OK, Failure};
+use crate::tools::connection::{Connection, ConnectionError, Target};
+use crate::tools::members::{self, Replica, TIMEOUT};
+use crate::tools::options::{Cluster, Options};
+use crate::tools::output::{counted, print};
+use crate::tools::{EXIT_ERROR, EXIT_OK, Failure};
 use crate::topology::map::{META, Map, Member, NodeId, shard_name};
 use crate::topology::plan::{self, Moves};
 
@@ -39,7 +39,7 @@ const LAG_MAX: u64 = 1000;
 const WAIT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Prints the state of the cluster once or repeatedly. The exit code is 0 if every shard has a leader.
-pub(super) fn run(options: &Options, cluster: &Cluster) -> Result<i32, Failure> {
+pub(in crate::tools) fn run(options: &Options, cluster: &Cluster) -> Result<i32, Failure> {
     let target = Target::new(options)?.with_default_timeout(TIMEOUT);
     let is_terminal = io::stdout().is_terminal();
     let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());

@@ -9,9 +9,9 @@
 
 use std::collections::BTreeMap;
 
-use super::connection::{Connection, ConnectionError, Reply, Target};
-use super::import::REPLY_TIMEOUT;
-use super::unix_time;
+use super::importer::REPLY_TIMEOUT;
+use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::tools::unix_time;
 use crate::wire::decode::Value;
 use crate::wire::encode::encode_request;
 use crate::wire::number::{parse_i64, parse_u64};

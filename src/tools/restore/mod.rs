@@ -7,7 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use getopts::Options;
 
-use super::{CommandLine, EXIT_OK, kernel_seed, print, run_tool, usage_error, verify};
+use super::backup::verify;
+use super::offline::{CommandLine, EXIT_OK, kernel_seed, print, run_tool, usage_error};
 use crate::data::files::{self, BACKUPS, Kind};
 use crate::data::identity::Identity;
 use crate::data::restore::{self, Source};

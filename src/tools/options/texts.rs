@@ -1,9 +1,9 @@
 //! Help texts of the tools.
 
-use crate::cli::Tool;
+use crate::tools::Tool;
 
 /// The texts before and after the list of options.
-pub(in crate::cli) fn help(tool: Tool) -> (&'static str, &'static str) {
+pub(in crate::tools) fn help(tool: Tool) -> (&'static str, &'static str) {
     match tool {
         Tool::Cli => (CLI_USAGE, CLI_NOTES),
         Tool::Import => (IMPORT_USAGE, IMPORT_NOTES),

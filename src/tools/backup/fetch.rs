@@ -24,14 +24,14 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::connection::{Connection, ConnectionError, Reply, Target};
-use super::options::Options;
-use super::output::{counted, print, print_error, progress_bar};
-use super::{EXIT_OK, Failure, Tool, interrupt_flag, members, unix_time};
 use crate::data::backup::{self, Backup};
 use crate::data::opening;
 use crate::disk::real::RealDisk;
 use crate::disk::{DIRECTORY, Disk};
+use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::tools::options::Options;
+use crate::tools::output::{counted, print, print_error, progress_bar};
+use crate::tools::{EXIT_OK, Failure, Tool, interrupt_flag, members, unix_time};
 use crate::topology::map::{Map, NodeId};
 use crate::wire::decode::Value;
 
@@ -42,7 +42,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_PAUSE: Duration = Duration::from_millis(500);
 
 /// Creates a backup and fetches it to `path`.
-pub(super) fn run(options: &Options, path: &Path) -> Result<i32, Failure> {
+pub(in crate::tools) fn run(options: &Options, path: &Path) -> Result<i32, Failure> {
     let begun = Instant::now();
     let (disk, file) = opening::open_parent(path).map_err(Failure::error)?;
     require_absent(path)?;

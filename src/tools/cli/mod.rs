@@ -1,0 +1,15 @@
+//! `marline cli`: sends commands to a node.
+//!
+//! - `once`: one command from the arguments, with an exit code for scripts.
+//! - `script`: the lines of stdin, pipelined and in order.
+//! - `pipe`: stdin sent unchanged at full speed; replies are counted.
+//! - `shell`, `hints`, `history`: the interactive shell.
+//! - `cluster`: the state of a cluster as a table.
+
+pub(super) mod cluster;
+mod hints;
+mod history;
+pub(super) mod once;
+pub(super) mod pipe;
+pub(super) mod script;
+pub(super) mod shell;
