@@ -1,6 +1,7 @@
 //! All options of a node: names, defaults, types and limits.
 //!
 //! - [`address`]: hosts with ports.
+//! - [`environment`]: variables that are not options.
 //! - [`memory`]: `maxmemory`, and what happens when it is reached.
 //! - [`table`]: one row for each option.
 //! - [`tls`]: versions and client certificates.
@@ -10,6 +11,7 @@
 //! reads a complete new set of options, so that its changes are applied together or not at all.
 
 pub mod address;
+pub mod environment;
 pub mod memory;
 pub mod renamed;
 pub mod table;

@@ -28,7 +28,7 @@ pub enum ValueType {
     Integer(i64, i64),
     /// Like `Integer`, or empty.
     OptionalInteger(i64, i64),
-    /// A number of bytes between two bounds, with an optional unit (`k kb m mb g gb`).
+    /// A number of bytes between two bounds, with an optional unit (see [`parse_bytes`]).
     Bytes(u64, u64),
     /// Redis's letters for classes of keyspace events.
     Events,
@@ -240,21 +240,26 @@ impl Setting {
     }
 }
 
-/// Parses a number of bytes with Redis's units: `k m g` are powers of 1,000, `kb mb gb` powers of 1,024.
+/// Parses a number of bytes with the units of Redis and Kubernetes: `k m g` are powers of 1,000; `kb mb gb`,
+/// `Ki Mi Gi Ti` and `KiB MiB GiB TiB` are powers of 1,024. A number with a unit may have a fraction.
 pub fn parse_bytes(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit: u64 = match &text[digits.len()..] {
-        "" | "b" => 1,
+    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let unit: u64 = match &text[number.len()..] {
+        "" | "b" => return number.parse().ok(),
         "k" => 1_000,
-        "kb" => 1 << 10,
+        "kb" | "ki" | "kib" => 1 << 10,
         "m" => 1_000_000,
-        "mb" => 1 << 20,
+        "mb" | "mi" | "mib" => 1 << 20,
         "g" => 1_000_000_000,
-        "gb" => 1 << 30,
+        "gb" | "gi" | "gib" => 1 << 30,
+        "ti" | "tib" => 1 << 40,
         _ => return None,
     };
-    digits.parse::<u64>().ok()?.checked_mul(unit)
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let scaled = format!("{whole}{fraction}").parse::<u64>().ok();
+    let divisor = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    u64::try_from(u128::from(scaled?) * u128::from(unit) / divisor).ok()
 }
 
 #[cfg(test)]
@@ -273,6 +278,12 @@ mod tests {
         assert_eq!(parse_bytes("1kb"), Some(1024));
         assert_eq!(parse_bytes("2M"), Some(2_000_000));
         assert_eq!(parse_bytes("3gb"), Some(3 << 30));
+        assert_eq!(parse_bytes("512Mi"), Some(512 << 20));
+        assert_eq!(parse_bytes("1.5Gi"), Some(3 << 29));
+        assert_eq!(parse_bytes("2TiB"), Some(2 << 40));
+        assert_eq!(parse_bytes("1.5"), None);
+        assert_eq!(parse_bytes("1.2.3Mi"), None);
+        assert_eq!(parse_bytes("Mi"), None);
         assert_eq!(parse_bytes("3tb"), None);
         assert_eq!(parse_bytes("x"), None);
         assert_eq!(parse_bytes("99999999999gb"), None);

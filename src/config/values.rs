@@ -9,6 +9,7 @@
 
 use std::fmt;
 
+use super::environment::is_service_link;
 use super::renamed;
 use super::table::{self, Mutability, SETTINGS, Setting, ValueType};
 
@@ -166,6 +167,9 @@ impl Values {
             let Some(name) = variable.strip_prefix("MARLINE_") else {
                 continue;
             };
+            if is_service_link(variable, text) {
+                continue;
+            }
             let name = name.to_ascii_lowercase().replace('_', "-");
             let is_option = |name: &str| table::find(name).is_some();
             // The names of some options end in "-file" themselves.
@@ -364,6 +368,24 @@ mod tests {
             bad(&["--port", "x"], &[], ""),
             "flag: port: argument couldn't be parsed into an integer"
         );
+    }
+
+    #[test]
+    fn the_variables_of_kubernetes_services_change_no_option() {
+        let variables = [
+            ("MARLINE_PORT", "tcp://10.96.0.7:8001"),
+            ("MARLINE_PORT_8001_TCP", "tcp://10.96.0.7:8001"),
+            ("MARLINE_PORT_8001_TCP_ADDR", "10.96.0.7"),
+            ("MARLINE_SERVICE_HOST", "10.96.0.7"),
+            ("MARLINE_SERVICE_PORT_CLIENT", "8001"),
+            ("MARLINE_HTTP_PORT", "tcp://[fd00::7]:8101"),
+            ("MARLINE_PEER_PORT", "udp://10.96.0.8:9001"),
+        ];
+        let values = gathered(&["--config", "f"], &variables, "port 7000").unwrap();
+        let ports = ["port", "http-port", "peer-port"].map(|name| values.get(name));
+        assert_eq!(ports, ["7000", "", ""]);
+        assert!(variables.iter().all(|it| is_service_link(it.0, it.1)));
+        assert!(gathered(&[], &[("MARLINE_PORT", "10.96.0.7:8001")], "").is_err());
     }
 
     #[test]

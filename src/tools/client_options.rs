@@ -7,6 +7,7 @@ use super::connection::Target;
 use super::options::{Mode, common_grammar, connection_options};
 use super::{EXIT_ERROR, EXIT_USAGE, Failure};
 use crate::client::builder::Builder;
+use crate::config::environment;
 
 /// The options `-h`, `-p`, `--user`, `--password-file`, `--askpass`, those of TLS, `--timeout` and `--help`.
 pub fn grammar() -> getopts::Options {
@@ -18,8 +19,7 @@ pub fn grammar() -> getopts::Options {
 /// # Errors
 /// The exit code, and the reason for the user.
 pub fn client(matches: &Matches) -> Result<Builder, (i32, String)> {
-    let environment = |name: &str| std::env::var(name).ok();
-    let options = connection_options(matches, environment, Mode::Session);
+    let options = connection_options(matches, environment::variable, Mode::Session);
     let options = options.map_err(|reason| (EXIT_USAGE, reason))?;
     match Target::new(&options) {
         Ok(target) => Ok(target.client()),

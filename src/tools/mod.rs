@@ -58,6 +58,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::config::environment;
 use crate::wire::quote::{Unbalanced, split_command};
 
 use cli::{cluster, once, pipe, script, shell};
@@ -104,7 +105,7 @@ impl fmt::Display for Tool {
 
 /// Runs a tool with the arguments after its name, and returns the exit code.
 pub fn run(tool: Tool, args: &[String]) -> i32 {
-    let options = match options::parse(tool, args, |name| std::env::var(name).ok()) {
+    let options = match options::parse(tool, args, environment::variable) {
         Ok(Parsed::Run(options)) => options,
         Ok(Parsed::Help(text)) => {
             return print(text.as_bytes()).map_or(EXIT_ERROR, |()| EXIT_OK);
