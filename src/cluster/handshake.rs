@@ -20,12 +20,12 @@ use crate::config::address::Address;
 use crate::node::Node;
 use crate::node::clients::client::ClientAddress;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::PeerIdentity;
 use crate::node::peers::handshake::{
     Candidate, Proven, REMOTE_WITHOUT_SECRET, REMOVED, REMOVED_WORD, SECRET_REQUIRED, WRONG_SECRET,
-    cluster_text, is_removed, is_same_machine,
+    cluster_text, is_removed, is_same_machine, parse_version_and_run, version_and_run_text,
 };
 use crate::node::peers::secrets::{ClusterSecrets, Role, Transcript};
+use crate::node::peers::{OLDEST_VERSION, PeerIdentity};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::testing::failpoint::{self, Point};
@@ -69,7 +69,8 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         true => &candidate.target,
         false => &peers.own.address,
     };
-    let (version, run) = (ctx.node.lifecycle.peer_version, &ctx.node.lifecycle.run_id);
+    let lifecycle = &ctx.node.lifecycle;
+    let (version, run) = version_and_run_text(lifecycle.peer_version, &lifecycle.run_id);
     let (cluster, name) = (cluster_text(peers.cluster_id()), &peers.own.name);
     let answer = format!("{version} {cluster} {name} {run} {own_address}");
     let admission = &mut ctx.node.access.admission;
@@ -104,7 +105,7 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         );
     }
     let needed = peers.map.as_ref().map_or(0, |map| map.version);
-    check_version(&word(2), node.lifecycle.peer_version, needed)?;
+    let run = check_version(&word(2), &word(5), needed)?;
     let has_secret = args.get(9).is_some();
     match &node.access.admission.secrets {
         Some(_) if !has_secret => return Err(SECRET_REQUIRED.to_owned()),
@@ -137,7 +138,7 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
     transcript.add(args.skip(2).iter());
     Ok(Candidate {
         name: name.into_owned(),
-        run: word(5).into_owned(),
+        run,
         address: match address.is_unspecified() {
             true => address.with_ip(ip),
             false => address,
@@ -148,15 +149,15 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
     })
 }
 
-/// Checks the version of a node. `own`: that of this one; `needed`: the lowest one that the cluster accepts.
-fn check_version(version: &str, own: u32, needed: u32) -> Result<(), String> {
-    match version.parse::<u32>() {
-        Ok(version) if version < needed => Err(format!(
+/// Checks the version of a node, and returns its run. `needed`: the lowest version that the cluster accepts.
+fn check_version(version: &str, run: &str, needed: u32) -> Result<String, String> {
+    match parse_version_and_run(version, run) {
+        Some((version, _)) if version < needed => Err(format!(
             "all nodes of this cluster have been upgraded to version {needed}: upgrade this one, too"
         )),
-        Ok(version) if version.abs_diff(own) <= 1 => Ok(()),
+        Some((OLDEST_VERSION.., run)) => Ok(run.to_owned()),
         _ => Err(format!(
-            "this node speaks version {own} with its peers, not {}",
+            "this node speaks version {OLDEST_VERSION} and later with its peers, not {}",
             version.escape_debug()
         )),
     }

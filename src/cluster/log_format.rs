@@ -7,15 +7,17 @@
 use crate::disk::header::{FIRST_VERSION, VERSION};
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::LOG_FORMAT_2_VERSION;
+use crate::node::peers::{FORMAT_3_VERSION, LOG_FORMAT_2_VERSION};
 use crate::reactor::app::Cx;
 use crate::wire::number;
 use crate::wire::request::Args;
 
 /// Raises the format if all members read the later one, according to the map that was just applied.
 pub fn on_map(node: &mut Node) {
-    if node.common_version() >= LOG_FORMAT_2_VERSION {
-        node.engine.log.raise_version(2);
+    for (version, format) in [(LOG_FORMAT_2_VERSION, 2), (FORMAT_3_VERSION, 3)] {
+        if node.common_version() >= version {
+            node.engine.log.raise_version(format);
+        }
     }
 }
 

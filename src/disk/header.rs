@@ -19,8 +19,8 @@ use super::Damage;
 pub const HEADER_BYTES: usize = 64;
 /// Latest version of the formats that this program reads: of the header and of all that follows it, down to the tags
 /// of operations. Any addition that an earlier release cannot read raises it; `tests/releases/formats.rs` checks that.
-/// Version 2 adds an operation to the log, so only segments have it.
-pub const VERSION: u16 = 2;
+/// docs/file-formats.md lists what each version adds.
+pub const VERSION: u16 = 3;
 /// The version that every release reads.
 pub const FIRST_VERSION: u16 = 1;
 /// Bytes of a salt.

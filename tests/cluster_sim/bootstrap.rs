@@ -203,28 +203,25 @@ fn a_cluster_works_without_disks() {
 }
 
 #[test]
-fn a_node_accepts_the_version_of_its_cluster_and_the_next_one_only() {
+fn a_node_accepts_the_version_of_its_cluster_and_later_ones() {
     let name = "0".repeat(40);
     let mut world = World::bootstrapped(Plan::new(seed()));
-    for (version, expected) in [
-        (
-            "10",
-            "-ERR all nodes of this cluster have been upgraded to version 11",
-        ),
-        ("11", "11 "),
-        ("12", "11 "),
-        (
-            "13",
-            "-ERR this node speaks version 11 with its peers, not 13",
-        ),
+    let too_old = "-ERR all nodes of this cluster have been upgraded to version 12";
+    for (version, run, expected) in [
+        ("10", "1", too_old),
+        ("11", "1", too_old),
+        ("11", "1/12", "11 "),
+        ("11", "1/14", "11 "),
         (
             "one",
-            "-ERR this node speaks version 11 with its peers, not one",
+            "1",
+            "-ERR this node speaks version 10 and later with its peers, not one",
         ),
     ] {
         world.close_request_clients();
-        let reply = world.request(1, &format!("REPL HELLO {version} - {name} 1 node:9 node:8"));
-        assert!(reply.starts_with(expected), "version {version}: {reply}");
+        let hello = format!("REPL HELLO {version} - {name} {run} node:9 node:8");
+        let reply = world.request(1, &hello);
+        assert!(reply.starts_with(expected), "{hello}: {reply}");
     }
 }
 

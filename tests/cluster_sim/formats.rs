@@ -27,7 +27,7 @@ fn the_log_has_a_later_format_only_when_all_members_read_it() {
             assert_eq!(versions(&world, node, "wal-"), [1].into());
         }
         world.kill(upgraded);
-        world.set_version(upgraded, 11);
+        world.set_version(upgraded, 12);
         world.start(upgraded);
     }
     world.run_for(Duration::from_secs(5));
@@ -35,7 +35,7 @@ fn the_log_has_a_later_format_only_when_all_members_read_it() {
     world.wait_until_replicas_are_equal();
     for node in 1..=3 {
         assert_eq!(world.request(node, "SAVE"), "OK");
-        assert_eq!(versions(&world, node, "wal-").last(), Some(&2));
+        assert_eq!(versions(&world, node, "wal-").last(), Some(&3));
         assert_eq!(versions(&world, node, "snapshot"), [1].into());
     }
 }

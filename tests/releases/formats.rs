@@ -243,8 +243,9 @@ fn nodes_of_1480b58_accept_the_announced_peer_version() {
     let theirs = map_file::read(open(&Sandbox::of("1480b58"), "node-1"))
         .unwrap()
         .version;
+    let (announced, _) = peers::handshake::version_and_run_text(peers::VERSION, "run");
     assert!(
-        peers::VERSION.abs_diff(theirs) <= 1,
-        "they reject it in REPL HELLO: announce later versions in another way"
+        announced.abs_diff(theirs) <= 1,
+        "they reject it in REPL HELLO"
     );
 }

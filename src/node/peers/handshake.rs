@@ -12,6 +12,9 @@ use crate::topology::map::Map;
 use super::secrets::{ClusterSecrets, Role, Transcript};
 use super::{Peers, SelfIdentity};
 
+/// The highest version that stands in the first word of a handshake.
+pub const PLAIN_VERSION_MAX: u32 = 11;
+
 /// The reason if another program answers.
 pub const NO_NODE: &str = "the answer is not that of a Marline node";
 /// The reason if the proofs of two nodes do not match.
@@ -57,20 +60,37 @@ pub fn cluster_text(cluster: Option<u64>) -> String {
     cluster.map_or_else(|| "-".to_owned(), |id| format!("{id:016x}"))
 }
 
+/// The words for the version and the run in a handshake. Nodes of version 10 reject a version above 11, so a later one
+/// follows the run, which they only compare.
+pub fn version_and_run_text(version: u32, run: &str) -> (u32, String) {
+    match version > PLAIN_VERSION_MAX {
+        true => (PLAIN_VERSION_MAX, format!("{run}/{version}")),
+        false => (version, run.to_owned()),
+    }
+}
+
+/// The inverse of [`version_and_run_text`].
+pub fn parse_version_and_run<'a>(version: &str, run: &'a str) -> Option<(u32, &'a str)> {
+    let (run, version) = run.split_once('/').unwrap_or((run, version));
+    Some((version.parse().ok()?, run))
+}
+
 /// Parses the reply to REPL HELLO: version, cluster, name, run, address. The nonce, if there is one, follows.
 fn parse_identity(text: &[u8]) -> Option<(Identity, Option<&str>)> {
     let text = str::from_utf8(text).ok()?;
     let mut words = text.split(' ');
-    let version = words.next()?.parse().ok()?;
+    let version = words.next()?;
     let cluster = match words.next()? {
         "-" => None,
         id => Some(u64::from_str_radix(id, 16).ok()?),
     };
+    let name = words.next()?.to_owned();
+    let (version, run) = parse_version_and_run(version, words.next()?)?;
     let identity = Identity {
         version,
         cluster,
-        name: words.next()?.to_owned(),
-        run: words.next()?.to_owned(),
+        name,
+        run: run.to_owned(),
         address: words.next()?.parse().ok()?,
     };
     Some((identity, words.next()))
@@ -118,6 +138,7 @@ impl Initiator {
         let SelfIdentity { name, address, .. } = &peers.own;
         let cluster = cluster_text(peers.cluster_id());
         let epoch = peers.map.as_ref().map_or(0, |map| map.epoch);
+        let (version, run) = version_and_run_text(version, run);
         let mut line = format!("{version} {cluster} {name} {run} {address} {target} {epoch}");
         if let Some(secrets) = secrets {
             line = format!("{line} {}", secrets.nonce());

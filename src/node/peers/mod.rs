@@ -47,8 +47,10 @@ use request::ForwardedRequest;
 use routes::Routes;
 use snapshot_transfer::SnapshotTransfers;
 
-/// Version of the protocol between nodes. Nodes whose versions differ by at most one talk to each other.
-pub const VERSION: u32 = 11;
+/// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
+pub const VERSION: u32 = 12;
+/// The earliest version that this one works with.
+pub const OLDEST_VERSION: u32 = 10;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
 pub const TRANSFERS_VERSION: u32 = 11;
 /// The first version whose nodes give each login ids of its own for REPL ONCE.
@@ -69,6 +71,8 @@ const FIELD_EXPIRY_VERSION: u32 = 10;
 pub const BUSY_VERSION: u32 = 11;
 /// The first version whose nodes read logs of format 2.
 pub const LOG_FORMAT_2_VERSION: u32 = 11;
+/// The first version whose nodes read files of format 3.
+pub const FORMAT_3_VERSION: u32 = 12;
 
 /// Whether the command gives fields of a hash an expiry, or may do so.
 fn sets_field_expiry(spec: &CommandSpec, args: Args<'_>) -> bool {
