@@ -26,9 +26,9 @@ use std::process::exit;
 use cap::Cap;
 use marline::balance;
 use marline::jobs;
+use marline::process::log_output;
 use marline::process::manual;
 use marline::process::{self, EXIT_USAGE};
-use marline::server::log_output;
 use marline::tools::{self, Tool};
 
 /// Counts the bytes that are allocated.

@@ -32,7 +32,8 @@ use marline::reactor::remote::Remote;
 use marline::server;
 use marline::shard::meta::Meta;
 use marline::shard::section;
-use marline::store::{HashSeed, Store};
+use marline::store::HashSeed;
+use marline::store::database::Store;
 use simulation::disk::SimDisk;
 
 use super::manual::{document, files, pages};

@@ -5,7 +5,8 @@
 use marline::command::data::{Command, Time};
 use marline::command::op::{Action, Effect, Encoding, Event, Op};
 use marline::command::{parse, table};
-use marline::store::{HashSeed, Store};
+use marline::store::HashSeed;
+use marline::store::database::Store;
 use marline::wire::reply::{Reply, ReplyFormat};
 use marline::wire::request::OwnedArgs;
 

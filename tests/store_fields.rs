@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use marline::command::data::{Command, Time};
 use marline::command::op::{Effect, Event};
 use marline::command::{parse, table};
-use marline::store::{HashSeed, Store};
+use marline::store::HashSeed;
+use marline::store::database::Store;
 use marline::wire::reply::{Reply, ReplyFormat};
 use marline::wire::request::OwnedArgs;
 

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use marline::command::encode::{Change, decode, encode_op};
 use marline::command::op::{Action, Op, Set, SetAnswer, SetExpiry};
-use marline::store::{HashSeed, Store};
+use marline::store::HashSeed;
+use marline::store::database::Store;
 use marline::wire::reply::{Reply, ReplyFormat};
 
 const KEYS: u64 = 10_000_000;

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use marline::command::op::{
     Action, Encoding, Event, GetExExpiry, Op, Set, SetAnswer, SetCondition, SetExpiry, TtlForm,
 };
-use marline::store::{HashSeed, Store};
+use marline::store::HashSeed;
+use marline::store::database::Store;
 use marline::wire::reply::{Reply, ReplyFormat};
 
 use crate::settings::seed;

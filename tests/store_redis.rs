@@ -16,7 +16,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use marline::command::data::{Command, Time};
 use marline::command::{parse, table};
-use marline::store::{HashSeed, Store};
+use marline::store::HashSeed;
+use marline::store::database::Store;
 use marline::wire::reply::{Reply, ReplyFormat};
 use marline::wire::request::OwnedArgs;
 

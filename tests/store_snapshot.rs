@@ -6,7 +6,8 @@ use marline::command::op::{
     Action, BitFieldOp, BitFieldVerb, Encoding, Event, GetExExpiry, Op, Overflow, Set, SetAnswer,
     SetCondition, SetExpiry,
 };
-use marline::store::{HashSeed, Store};
+use marline::store::HashSeed;
+use marline::store::database::Store;
 use marline::wire::reply::{Reply, ReplyFormat};
 
 use crate::settings::seed;

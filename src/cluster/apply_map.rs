@@ -14,7 +14,7 @@ use crate::node::context::Context;
 use crate::node::sql::scan;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
-use crate::shard::NO_REPLICA;
+use crate::shard::state::NO_REPLICA;
 use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{MAP_KEY, Map, ReplicaId, shard_name};

@@ -10,7 +10,7 @@ use crate::node::peers::link::Link;
 use crate::node::peers::{Outage, Peers};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
-use crate::shard::TICK_NANOS;
+use crate::shard::state::TICK_NANOS;
 use crate::topology::map::{Map, NodeId};
 
 /// Ticks after which an unreachable member, or a node that waits, is reported. A restart may be faster.

@@ -15,7 +15,7 @@
 use crate::node::peers::frames::{self, Head};
 use crate::node::peers::{Peers, Transfer};
 use crate::node::{Node, Stopping};
-use crate::shard::ELECTION_TICKS;
+use crate::shard::state::ELECTION_TICKS;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{Map, ReplicaId, shard_name};
 

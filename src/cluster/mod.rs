@@ -61,11 +61,11 @@ use crate::node::Node;
 use crate::node::peers::link::{LinkEvent, Listening};
 use crate::node::peers::links::LinkId;
 use crate::node::peers::{Peers, SelfIdentity};
+use crate::node::pubsub::event_classes::EventClasses;
 use crate::node::pubsub::invalidation;
-use crate::node::pubsub::notifications::EventClasses;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
-use crate::shard::ELECTION_TICKS;
+use crate::shard::state::ELECTION_TICKS;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{Map, NodeId, ReplicaId};
 

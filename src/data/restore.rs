@@ -15,9 +15,9 @@ use std::sync::Arc;
 use crate::disk::encryption::Keyring;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{DIRECTORY, Disk};
-use crate::shard::SOLE_REPLICA;
 use crate::shard::members::Members;
 use crate::shard::meta::{CONTINUES, Meta, Part};
+use crate::shard::state::SOLE_REPLICA;
 
 use super::backup::{self, Backup};
 use super::files::{self, FUNCTIONS, Files, Kind};

@@ -8,7 +8,7 @@
 use std::cell::Cell;
 
 use crate::reactor::timer::Nanos;
-use crate::shard::Clocks;
+use crate::shard::state::Clocks;
 
 /// While time is ahead of the clocks, this part of it is left out.
 const SLOWDOWN: Nanos = 32;

@@ -11,7 +11,8 @@ use fastrand::Rng;
 
 use crate::config::memory::{Eviction, EvictionOrder};
 use crate::shard::Shard;
-use crate::store::{Sample, Store};
+use crate::store::Sample;
+use crate::store::database::Store;
 
 use super::keyspace::{DbKey, Keyspace};
 

@@ -21,13 +21,15 @@ use std::ops::Range;
 use crate::command::encode::Change;
 use crate::command::op::{Effect, Event, Op};
 use crate::config::DATABASES;
+use crate::shard::Shard;
 use crate::shard::recovery::Recovery;
-use crate::shard::{NO_REPLICA, Shard};
+use crate::shard::state::NO_REPLICA;
 use crate::shared::Shared;
 use crate::slot;
+use crate::store::database::DeferredFree;
 use crate::store::memory::prefetch::Step;
 use crate::store::undo::undo_log::{COMMITTED, Mark};
-use crate::store::{DeferredFree, Entry, HashSeed, KeyHash, Stamp};
+use crate::store::{Entry, HashSeed, KeyHash, Stamp};
 use crate::topology::map::META;
 use crate::wire::reply::Reply;
 
@@ -548,7 +550,7 @@ impl Keyspace {
         }
     }
 
-    /// Whether a shard that this node leads is [full](crate::store::Store::is_full).
+    /// Whether a shard that this node leads is [full](crate::store::database::Store::is_full).
     pub fn is_full(&self) -> bool {
         self.sweep.full.is_some()
     }

@@ -35,6 +35,7 @@ pub mod log_writer;
 pub mod recovery;
 mod shard_sets;
 pub mod snapshots;
+pub mod startup;
 
 use std::collections::VecDeque;
 
@@ -42,9 +43,9 @@ use bytes::Bytes;
 
 use crate::command::data::Time;
 use crate::reactor::timer::Nanos;
-use crate::shard::Clocks;
 use crate::shard::recovery::Recovery;
 use crate::shard::section::{Base, RecordBuffer, RecordData};
+use crate::shard::state::Clocks;
 use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{META, shard_name};
@@ -53,9 +54,9 @@ use batches::{Batch, Batches, Outcome};
 use clock::Clock;
 use keyspace::{DbKey, KeyChanges, Keyspace};
 use log_writer::LogWriter;
-use log_writer::space::Room;
-use recovery::{Loaded, Progress, Startup};
+use log_writer::Room;
 use snapshots::{BackupError, Snapshots};
+use startup::{Loaded, Progress, Startup};
 
 /// Shards that are swept for expired keys in one tick.
 const SWEEP_SHARDS: usize = 4;

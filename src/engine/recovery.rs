@@ -15,9 +15,8 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
-use crate::config::Sync;
 use crate::data::files::{self, BALLAST, Files, IDENTITY, Kind, MAP};
 use crate::data::identity::{self, Identity};
 use crate::data::{loading, map_file};
@@ -27,8 +26,9 @@ use crate::disk::wal::writer::Wal;
 use crate::disk::wal::{ActiveKey, is_full};
 use crate::disk::{DIRECTORY, Damage, FileInfo, header};
 use crate::reactor::timer::Nanos;
+use crate::shard::Shard;
 use crate::shard::recovery::Recovery;
-use crate::shard::{SOLE_REPLICA, Shard};
+use crate::shard::state::SOLE_REPLICA;
 use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{META, Map};
@@ -37,81 +37,8 @@ use super::keyspace::Keyspace;
 use super::log_writer::LogWriter;
 use super::log_writer::segments::Segments;
 use super::snapshots::Snapshots;
+use super::startup::{FirstRecord, LoadOptions, Loaded, Loading, Progress};
 use super::{Engine, Event, Thread};
-
-/// Progress of loading; threads add to it.
-#[derive(Debug, Default)]
-pub struct Progress {
-    /// Bytes of the files to be read.
-    pub bytes_total: AtomicU64,
-    /// Bytes that were read.
-    pub bytes_read: AtomicU64,
-    /// Keys loaded from snapshots.
-    pub keys: AtomicU64,
-}
-
-impl Progress {
-    /// Progress in percent.
-    pub fn percent(&self) -> u64 {
-        let total = self.bytes_total.load(Ordering::Relaxed).max(1);
-        (self.bytes_read.load(Ordering::Relaxed) * 100 / total).min(100)
-    }
-}
-
-/// How a data directory is loaded.
-pub struct LoadOptions {
-    /// The identity that a new directory gets.
-    pub identity: Identity,
-    /// Whether the number of shards was configured: an existing directory must have the same one.
-    pub is_shard_count_given: bool,
-    /// Whether the node is neither a member of a cluster nor about to become one.
-    pub is_standalone: bool,
-    /// The data directory, for messages.
-    pub directory: String,
-    /// The address of the node, for messages.
-    pub address: String,
-    /// When records are synced.
-    pub sync: Sync,
-}
-
-/// What was loaded, beside the shards.
-pub struct Loaded {
-    /// The identity of the directory.
-    pub identity: Identity,
-    /// The last cluster map that was stored.
-    pub map: Option<Map>,
-}
-
-/// The state of a start.
-#[derive(Default)]
-pub(super) struct Startup {
-    loading: Option<Loading>,
-    /// The first record of a log that could not be begun on a full disk.
-    unwritten: Option<FirstRecord>,
-}
-
-impl Startup {
-    pub(super) fn is_loading(&self) -> bool {
-        self.loading.is_some()
-    }
-
-    pub(super) fn progress(&self) -> Option<&Progress> {
-        self.loading.as_ref().map(|loading| &*loading.progress)
-    }
-}
-
-/// Data that are being loaded.
-struct Loading {
-    options: LoadOptions,
-    files: Files,
-    progress: Arc<Progress>,
-    started: Nanos,
-    /// Number of snapshots that are not loaded yet.
-    snapshots_left: usize,
-    /// By index; `None` until its snapshot is loaded.
-    shards: Vec<Option<Recovery>>,
-    map: Option<Map>,
-}
 
 /// The contents of a data directory.
 struct Directory {
@@ -130,17 +57,6 @@ struct Replayed {
     segments: Segments,
     /// Number and last index of each shard's snapshot.
     saved: Vec<(u16, u64)>,
-}
-
-/// The first record of the new segment.
-struct FirstRecord {
-    files: Files,
-    end: End,
-    /// Version of the format.
-    version: u16,
-    payload: Vec<u8>,
-    number: u64,
-    last_indices: Vec<(u16, u64)>,
 }
 
 /// Reads the contents of the directory, which gets `options.identity` if it is new.

@@ -3,6 +3,7 @@
 //! Exit codes: 0 stopped on request, 1 cannot start or continue, 2 wrong usage, 74 disk failure or damaged data, 78
 //! invalid configuration.
 
+pub mod log_output;
 pub mod manual;
 pub mod reload;
 pub mod sql_engine;
@@ -37,7 +38,7 @@ use crate::tls;
 
 use crate::server::entrance::Port;
 use crate::server::session::SessionFactory;
-use crate::server::{log_output, user_files};
+use crate::server::user_files;
 
 use reload::Reload;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::cluster::{self, apply_map, forward, leader_transfer, serve, snapshot_send, time};
 use crate::engine::batches::Outcome;
-use crate::engine::recovery::Loaded;
+use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
 use crate::exec::{admit, blocking, release};
 use crate::node::clients::answer;

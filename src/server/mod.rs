@@ -18,7 +18,6 @@ pub mod dispatch;
 pub mod entrance;
 pub mod handlers;
 pub mod http;
-pub mod log_output;
 pub mod main_loop;
 pub mod session;
 pub mod user_files;
@@ -42,7 +41,7 @@ use crate::reactor::backend::Backend;
 
 use crate::reactor::limits::{Limits, ListenOptions};
 use crate::reactor::net::Net;
-use crate::shard::TICK_NANOS;
+use crate::shard::state::TICK_NANOS;
 use crate::testing::buggify::{self, Size};
 
 use entrance::Port;

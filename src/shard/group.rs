@@ -36,7 +36,7 @@ use super::log::Log;
 use super::members::Members;
 use super::peer::check::{Rejection, View, check, term_of};
 use super::section::{self, Base, Committed, HardState, RecordBuffer, STAMP_BYTES};
-use super::{AppliedState, Clocks, ELECTION_TICKS, Ready};
+use super::state::{AppliedState, Clocks, ELECTION_TICKS, Ready};
 use crate::testing::buggify::{self, Size};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{ReplicaId, shard_name};

@@ -22,7 +22,7 @@
 //! Sources: Ongaro's thesis, 6.4.1; etcd-io/raft issue 166 (length of the window); TiKV issue 15035 (votes after a
 //! restart).
 
-use super::{Clocks, ELECTION_TICKS, TICK_NANOS};
+use super::state::{Clocks, ELECTION_TICKS, TICK_NANOS};
 
 /// How long a voter's promise lasts: an election timeout, less one tick, less 5 % for clock drift.
 const PROMISE_NANOS: u64 = (ELECTION_TICKS as u64 - 1) * TICK_NANOS / 100 * 95;

@@ -28,8 +28,8 @@ use std::collections::{BTreeSet, VecDeque};
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
-use super::AppliedState;
 use super::members::Members;
+use super::state::AppliedState;
 use crate::testing::buggify::{self, Size};
 
 /// Bytes of applied entries that are kept for the followers of a small store.

@@ -15,7 +15,7 @@
 
 use super::members::Members;
 use super::section::{HardState, NUMBER_MAX};
-use super::{AppliedState, SOLE_REPLICA};
+use super::state::{AppliedState, SOLE_REPLICA};
 use crate::topology::map::META;
 
 /// Bit of a block's tag: the next block belongs to the same shard.

@@ -37,6 +37,7 @@ pub mod peer;
 pub mod recovery;
 pub mod replication;
 pub mod section;
+pub mod state;
 mod uncommitted;
 
 use bytes::Bytes;
@@ -45,11 +46,12 @@ use crate::command::encode::{self, Change};
 use crate::command::op::{Action, Effect, Op};
 use crate::pulse;
 use crate::shared::SHARED_BYTES_MIN;
+use crate::store::database::DeferredFree;
 use crate::store::databases::Databases;
 use crate::store::memory::prefetch::Step;
 use crate::store::memory::usage::Tracking;
 use crate::store::undo::undo_log::Mark;
-use crate::store::{DeferredFree, Entry, HashSeed, KeyHash, Source, Stamp};
+use crate::store::{Entry, HashSeed, KeyHash, Source, Stamp};
 use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::Reply;
 use group::Group;
@@ -58,16 +60,8 @@ use meta::Part;
 use peer::change::check_change;
 use recovery::Recovery;
 use section::{HardState, RecordBuffer, STAMP_BYTES};
+use state::{AppliedState, NO_REPLICA, Ready};
 use uncommitted::Uncommitted;
-
-/// Replica id of a shard of which this node has no replica.
-pub const NO_REPLICA: u64 = section::NUMBER_MAX;
-/// Replica id on a node that does not belong to a cluster: the only member of each group.
-pub const SOLE_REPLICA: u64 = 1;
-/// Nanoseconds between two ticks of raft.
-pub const TICK_NANOS: u64 = 100_000_000;
-/// Election timeout in ticks. A replica's rank in its group adds to it.
-pub const ELECTION_TICKS: usize = 10;
 
 /// Changes whose keys are prefetched together.
 const PREFETCH_MAX: usize = 16;
@@ -98,47 +92,10 @@ pub struct Shard {
     replaced: Option<DeferredFree>,
 }
 
-/// The result of [`Shard::process_ready`]: what must be persisted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ready {
-    /// Nothing.
-    Nothing,
-    /// The record: something was appended to it.
-    Written,
-    /// The record, which includes a term or vote of a group of several replicas: it must be synced whatever `--sync`
-    /// is.
-    Voted,
-    /// The record; and a snapshot up to this index has replaced the log and the store.
-    SnapshotInstalled(u64),
-}
-
-/// Both clocks of a node at one moment.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Clocks {
-    /// The monotonic clock, in nanoseconds.
-    pub now: u64,
-    /// The wall clock, in Unix milliseconds.
-    pub wall_ms: u64,
-}
-
-/// The position of a store in its log.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct AppliedState {
-    /// Index of the last entry that is applied completely.
-    pub index: u64,
-    /// Term of that entry.
-    pub term: u64,
-    /// The latest timestamp up to that entry, in unix milliseconds.
-    pub at_ms: u64,
-}
-
-impl Shard {
-    /// An empty shard with a single replica and no files.
-    pub fn new(number: u16, seed: HashSeed) -> Self {
-        Recovery::new(number, seed).finish()
-    }
-
-    fn assemble(number: u16, store: Databases, group: Group, applied: AppliedState) -> Self {
+impl Recovery {
+    /// The restored shard.
+    pub fn finish(self) -> Shard {
+        let (number, store, group, applied) = self.into_parts();
         let mut shard = Shard {
             number,
             store,
@@ -151,6 +108,13 @@ impl Shard {
         };
         shard.advance_expiry();
         shard
+    }
+}
+
+impl Shard {
+    /// An empty shard with a single replica and no files.
+    pub fn new(number: u16, seed: HashSeed) -> Self {
+        Recovery::new(number, seed).finish()
     }
 
     /// Changes the hash seed, and with it every [`KeyHash`]. No snapshot may be in progress.

@@ -22,7 +22,7 @@ use super::members::Members;
 use super::meta::Part;
 use super::peer::change::check_change;
 use super::section::{self, Base, HardState, NUMBER_MAX, Section};
-use super::{AppliedState, NO_REPLICA, SOLE_REPLICA, Shard};
+use super::state::{AppliedState, NO_REPLICA, SOLE_REPLICA};
 use crate::command::encode::{self, Change};
 use crate::store::databases::Databases;
 use crate::store::{HashSeed, Stamp};
@@ -387,8 +387,8 @@ impl Recovery {
         tail.for_each(|entry| section::put_entry(record, entry));
     }
 
-    /// The restored shard.
-    pub fn finish(mut self) -> Shard {
+    /// The parts of the restored shard.
+    pub(super) fn into_parts(mut self) -> (u16, Databases, Group, AppliedState) {
         self.log.set_hard_state(RaftHardState {
             term: self.state.term,
             vote: self.state.vote,
@@ -397,12 +397,13 @@ impl Recovery {
             ..RaftHardState::default()
         });
         let group = Group::new(self.number, self.replica, self.log, self.applied.index);
-        Shard::assemble(self.number, self.store, group, self.applied)
+        (self.number, self.store, group, self.applied)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::Shard;
     use super::super::fragment::Fragment;
     use super::section::Entry;
     use super::*;

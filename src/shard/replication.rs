@@ -14,14 +14,15 @@
 
 use raft::eraftpb::{Entry as RaftEntry, EntryType, Message, MessageType};
 
+use super::Shard;
 use super::fragment::{Fragment, Joiner};
 use super::log::Staged;
 use super::members::{Change, Members};
 use super::peer::check::Rejection;
 use super::recovery::Recovery;
 use super::section;
-use super::{AppliedState, Clocks, Shard};
-use crate::store::DeferredFree;
+use super::state::{AppliedState, Clocks};
+use crate::store::database::DeferredFree;
 use crate::testing::failpoint::{self, Point};
 
 /// A leader's view of another replica.

@@ -18,11 +18,12 @@ use crate::config::DATABASES;
 use crate::shared::Shared;
 use crate::wire::reply::{Reply, ReplyFormat};
 
+use super::database::{DeferredFree, Store, read_entries};
 use super::memory::prefetch::Step;
 use super::memory::usage::Tracking;
 use super::recent_replies::RecentReplies;
 use super::undo::undo_log::{COMMITTED, Mark};
-use super::{DeferredFree, Entry, HashSeed, KeyHash, Source, Stamp, Store, read_entries};
+use super::{Entry, HashSeed, KeyHash, Source, Stamp};
 
 /// First byte of a block that is not from database 0. No entry begins with it.
 const MARK: u8 = 0x80;

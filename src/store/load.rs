@@ -1,10 +1,11 @@
 //! Filling a store from the blocks of a snapshot.
 
-use super::structures::collection::Large;
+use super::database::Store;
 use super::structures::dict::Dict;
+use super::structures::large::Large;
 use super::structures::table::Item;
 use super::visit::Visit;
-use super::{Entry, Store, snapshot};
+use super::{Entry, snapshot};
 use crate::command::binary::Reader;
 
 /// Entries that are loaded together.

@@ -1,7 +1,8 @@
 //! Entries of the store as values of a Redis dump, for DUMP, RESTORE and imports.
 
 use super::Entry;
-use super::structures::collection::{Collection, Large, View};
+use super::structures::collection::{Collection, View};
+use super::structures::large::Large;
 use super::structures::tree::Tree;
 use super::types::stream::{Group, Header, Pending, Stream, StreamMut};
 use crate::command::op::{Encoding, ValueType};

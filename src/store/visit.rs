@@ -9,13 +9,14 @@
 
 use std::ops::Range;
 
+use super::is_expired;
 use super::memory::entry::{self, Head};
 use super::memory::long::Long;
 use super::memory::usage::{Tracking, Usage};
-use super::structures::collection::{Collection, Large, View};
+use super::structures::collection::{Collection, View};
 use super::structures::dict::{Dict, Place};
+use super::structures::large::Large;
 use super::structures::records;
-use super::structures::scan::is_expired;
 use super::structures::table::{self, Item};
 use super::undo::save::{self, Write};
 use super::undo::undo_log::{COMMITTED, Mark};

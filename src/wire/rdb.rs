@@ -23,6 +23,7 @@
 //! Deliberately absent: the contents of modules; module values from before Redis 4.0 GA and functions from before 7.0
 //! GA, whose length cannot be determined.
 
+pub mod error;
 mod input;
 mod module;
 mod output;
@@ -33,11 +34,11 @@ pub mod value;
 pub mod write;
 
 use std::borrow::Cow;
-use std::fmt;
 use std::io::Read;
 use std::ops::RangeInclusive;
 
 use super::number::parse_u64;
+use error::RdbError;
 use input::Input;
 use value::Value;
 
@@ -51,8 +52,6 @@ const LIBRARY: u8 = 245;
 const MARK_BYTES: usize = 40;
 /// The aux field with the database that is selected in the stream of commands after the dump.
 const STREAM_DB: &[u8] = b"repl-stream-db";
-/// Begins the reason of an error if the source of the bytes has failed.
-pub const UNREADABLE: &str = "cannot be read";
 /// The first version with a checksum.
 const VERSION_WITH_SUM: u32 = 5;
 
@@ -79,23 +78,6 @@ pub struct Key {
     /// Value of the key.
     pub value: Value,
 }
-
-/// An error in a dump.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RdbError {
-    /// Offset of the next byte to read.
-    pub offset: u64,
-    /// Why the dump cannot be read.
-    pub reason: String,
-}
-
-impl fmt::Display for RdbError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "at byte {}: {}", self.offset, self.reason)
-    }
-}
-
-impl std::error::Error for RdbError {}
 
 /// Reads a dump.
 pub struct Rdb<R> {

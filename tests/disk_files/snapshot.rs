@@ -13,7 +13,7 @@ use marline::disk::{Damage, Disk};
 use marline::shard::members::Members;
 use marline::shard::meta::{Meta, Part};
 use marline::shard::section::HardState;
-use marline::shard::{AppliedState, SOLE_REPLICA};
+use marline::shard::state::{AppliedState, SOLE_REPLICA};
 use marline::store::HashSeed;
 
 use super::entropy;

@@ -15,7 +15,7 @@ use marline::command::rows::ROWS;
 use marline::command::spec::{CommandSpec, Group};
 use marline::command::{encode, table};
 use marline::config::table::{Mutability, SETTINGS, Setting, ValueType};
-use marline::node::pubsub::notifications::EventClasses;
+use marline::node::pubsub::event_classes::EventClasses;
 
 use super::{document, pages, path};
 

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 use marline::node::Node;
 use marline::node::stats::status::ReplicaStatus;
-use marline::shard::AppliedState;
+use marline::shard::state::AppliedState;
 use marline::topology::map::{NodeId, ReplicaId};
 use simulation::disk::rot::Rot;
 

@@ -4,7 +4,8 @@ use crate::command::data::Time;
 use crate::command::encode::Change;
 use crate::command::glob::Glob;
 use crate::engine::keyspace::{CURSOR_SHARD_BITS, cursor_shard, put_keys};
-use crate::store::{Entry, Store};
+use crate::store::Entry;
+use crate::store::database::Store;
 use crate::wire::reply::Reply;
 
 use super::Interpreter;

@@ -2,7 +2,7 @@
 //!
 //! A key that exists from the first slice to the last one is found exactly once; see [`Store::scan`].
 //!
-//! [`Store::scan`]: crate::store::Store::scan
+//! [`Store::scan`]: crate::store::database::Store::scan
 
 use std::ops::Range;
 

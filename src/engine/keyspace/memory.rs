@@ -1,7 +1,7 @@
 //! The memory of the shards: how much there is, and what another thread frees.
 
 use crate::shard::Shard;
-use crate::store::DeferredFree;
+use crate::store::database::DeferredFree;
 use crate::store::memory::usage::Tracking;
 
 use super::Keyspace;

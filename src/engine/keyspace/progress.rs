@@ -1,7 +1,8 @@
 //! Progress of the shards: from proposed changes over the log record that all shards share to committed entries.
 
 use crate::shard::section::{self, HardState, RecordBuffer};
-use crate::shard::{ProposedEntries, Ready, Shard};
+use crate::shard::state::Ready;
+use crate::shard::{ProposedEntries, Shard};
 
 use super::{KeyChanges, Keyspace};
 

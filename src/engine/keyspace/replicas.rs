@@ -2,12 +2,14 @@
 
 use raft::eraftpb::Message;
 
+use crate::shard::Shard;
 use crate::shard::members::Change;
 use crate::shard::meta::Part;
 use crate::shard::peer::check::Rejection;
 use crate::shard::recovery::Recovery;
-use crate::shard::{Clocks, Shard};
-use crate::store::{DeferredFree, HashSeed};
+use crate::shard::state::Clocks;
+use crate::store::HashSeed;
+use crate::store::database::DeferredFree;
 use crate::testing::buggify::{self, Size};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::META;

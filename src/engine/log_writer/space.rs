@@ -22,38 +22,10 @@ use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
 
 use super::super::{Engine, Thread};
-use super::Log;
+use super::{Log, Room};
 
 /// Time between two attempts on a full disk.
 const RETRY_NANOS: Nanos = 1_000_000_000;
-
-/// What is allocated.
-#[derive(Default)]
-pub(super) struct Space {
-    /// Writes are rejected, at least until then.
-    pub(super) full_until: Option<Nanos>,
-    /// Whether a job is allocating.
-    is_allocating: bool,
-    /// Whether the space that the open batch needs could not be allocated.
-    is_denied: bool,
-    /// A segment that was allocated while a job held the log.
-    pub(super) next_segment: Option<Preallocated>,
-    /// Length of the ballast, or the length that it could not reach for lack of space; 0: there is none.
-    ballast_bytes: u64,
-    /// Whether a job is removing the ballast.
-    is_removing_ballast: bool,
-}
-
-/// Whether the log has space for a record.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in super::super) enum Room {
-    /// It has.
-    Enough,
-    /// Space is being allocated.
-    Soon,
-    /// None can be allocated.
-    None,
-}
 
 impl Log {
     /// Whether a record of at most `bytes` bytes can be written without allocating space.

@@ -21,8 +21,8 @@ use crate::store::HashSeed;
 use crate::topology::map::{Map, NodeId};
 
 use super::super::Node;
-use super::super::pubsub::notifications::EventClasses;
 use super::handshake::{Identity, Initiator};
+use crate::node::pubsub::event_classes::EventClasses;
 
 /// Longest piece of a frame, in bytes.
 pub const PIECE_BYTES_MAX: usize = 256 << 10;

@@ -2,6 +2,7 @@
 
 pub mod arrivals;
 pub mod latency;
+pub mod log_lines;
 pub mod metrics;
 pub mod overview;
 pub mod slowlog;

@@ -1,7 +1,8 @@
 //! The state of a node for operators, tests and the simulator.
 
+use crate::shard::Shard;
 use crate::shard::members::Members;
-use crate::shard::{AppliedState, Clocks, Shard};
+use crate::shard::state::{AppliedState, Clocks};
 use crate::topology::map::{Map, NodeId, ReplicaId};
 
 use crate::node::Node;

@@ -20,7 +20,7 @@ use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
 use super::connection::redis_mode;
-use crate::server::log_output;
+use crate::node::stats::log_lines;
 
 type Section = fn(&Observer<'_, '_>, &mut InfoWriter);
 
@@ -426,7 +426,7 @@ fn history(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 
 /// The latest lines of the log.
 fn log_lines(_: &Observer<'_, '_>, out: &mut InfoWriter) {
-    for (number, line) in (1..).zip(log_output::latest()) {
+    for (number, line) in (1..).zip(log_lines::latest()) {
         out.add(&format!("line{number}"), line);
     }
 }

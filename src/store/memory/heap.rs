@@ -35,7 +35,7 @@ use super::long::Long;
 use super::prefetch::Step;
 use crate::shared::{DEFERRED_FREE_BYTES_MIN, Shared};
 use crate::store::Entry;
-use crate::store::structures::collection::Large;
+use crate::store::structures::large::Large;
 use crate::testing::buggify::{self, Size};
 
 const PAGE_BYTES: usize = 32 * 1024;

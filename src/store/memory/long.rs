@@ -4,7 +4,7 @@
 //! reader still holds copies it.
 
 use crate::shared::{SHARED_BYTES_MIN, Shared};
-use crate::store::structures::collection::Large;
+use crate::store::structures::large::Large;
 
 /// See the module.
 pub(in crate::store) enum Long {

@@ -1,6 +1,6 @@
 //! The steps in which the memory of several keys is fetched, so that their cache misses overlap.
 
-/// The memory that [`Store::prefetch`](crate::store::Store::prefetch) fetches.
+/// The memory that [`Store::prefetch`](crate::store::database::Store::prefetch) fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// The line of the index in which the search begins.

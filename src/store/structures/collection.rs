@@ -23,11 +23,12 @@
 //! bytes have the order of the numbers. A flat sorted set omits the zeros at their end; a small integer takes two bytes
 //! then.
 
-use std::fmt;
+use std::borrow::Cow;
 use std::ops::Range;
 
 use siphasher::sip::SipHasher13;
 
+use super::large::Large;
 use super::records::{self, Records, split_expiry};
 use super::sequence::{Items, Sequence};
 use super::tree::Tree;
@@ -49,20 +50,6 @@ const INTEGERS_MAX: usize = 512;
 const LIST_BYTES_MAX: usize = 2048;
 pub(in crate::store) const HASH_BYTES: usize = 8;
 
-/// The elements of a large collection.
-#[derive(Clone, Default)]
-pub struct Large {
-    pub(in crate::store) items: Tree,
-    /// Of a sorted set: its members by their hashes. Of a hash: when its fields expire.
-    pub(in crate::store) names: Tree,
-}
-
-impl fmt::Debug for Large {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} elements", self.items.len())
-    }
-}
-
 impl Large {
     /// A collection with the elements that a flat one has, if this encoding is that of a large one.
     pub(in crate::store) fn from_flat(encoding: Encoding, flat: &[u8]) -> Option<Large> {
@@ -72,19 +59,19 @@ impl Large {
         }
         all.into_large()
     }
+}
 
-    /// Number of records that a flat collection with the same elements has.
-    pub(in crate::store) fn flat_len(&self, encoding: Encoding) -> usize {
-        let state = if encoding == Encoding::Stream {
-            self.names.len()
-        } else {
-            0
-        };
-        state + self.items.len()
-    }
-
-    pub(in crate::store) fn allocated(&self) -> usize {
-        self.items.allocated() + self.names.allocated()
+impl<'a> Entry<'a> {
+    /// The value as bytes; a large collection is copied.
+    pub fn flat(&self) -> Cow<'a, [u8]> {
+        match self.large {
+            None => Cow::Borrowed(self.value),
+            Some(large) => {
+                let mut flat = Vec::new();
+                View::of(*self).flatten(0..large.flat_len(self.encoding), &mut flat);
+                Cow::Owned(flat)
+            }
+        }
     }
 }
 

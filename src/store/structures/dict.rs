@@ -193,7 +193,7 @@ impl Dict {
         self.table(place.table).find(place.hash, key, &self.heap)
     }
 
-    /// See [`Store::prefetch`](crate::store::Store::prefetch).
+    /// See [`Store::prefetch`](crate::store::database::Store::prefetch).
     #[inline]
     pub(in crate::store) fn prefetch(&self, hash: u64, step: Step) -> bool {
         let index = self.table_of(hash).index();

@@ -2,6 +2,7 @@
 
 pub mod collection;
 pub(super) mod dict;
+pub mod large;
 pub(super) mod records;
 pub(super) mod scan;
 pub(super) mod sequence;

@@ -7,6 +7,7 @@
 use super::dict::{Dict, Place};
 use super::table::{Table, hash_of};
 use crate::pulse;
+use crate::store::is_expired;
 
 /// Bits of a scan cursor; `0..2^38`.
 pub(in crate::store) const CURSOR_BITS: u32 = 38;
@@ -20,7 +21,7 @@ const SAMPLED_TABLES_MAX: u32 = 1_000;
 const RANDOM_TABLES_MAX: usize = 64;
 
 impl Dict {
-    /// See [`Store::scan`](crate::store::Store::scan).
+    /// See [`Store::scan`](crate::store::database::Store::scan).
     pub(in crate::store) fn scan(
         &self,
         cursor: u64,
@@ -92,7 +93,7 @@ impl Dict {
         }
     }
 
-    /// See [`Store::random_key`](crate::store::Store::random_key).
+    /// See [`Store::random_key`](crate::store::database::Store::random_key).
     pub(in crate::store) fn random_key(&self, random: u64, at_ms: u64) -> Option<&[u8]> {
         let first = self.place_of_hash(random).table;
         let tables = self.tables();
@@ -191,10 +192,4 @@ impl Dict {
             self.preserve(table, Some(at));
         }
     }
-}
-
-/// Whether an entry has expired. As in Redis, it still exists in the millisecond of its expiry.
-#[inline]
-pub(in crate::store) fn is_expired(expire_at_ms: Option<u64>, at_ms: u64) -> bool {
-    expire_at_ms.is_some_and(|expire_at_ms| at_ms > expire_at_ms)
 }

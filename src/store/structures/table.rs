@@ -15,7 +15,8 @@
 //! fields may expire. [`snapshot`](crate::store::snapshot) explains the number of
 //! the snapshot.
 
-use super::collection::{Large, View};
+use super::collection::View;
+use super::large::Large;
 use crate::command::op::Encoding;
 use crate::shared::Shared;
 use crate::store::memory::entry::{self, Body, Head, INLINE_BYTES_MAX, Label, NEVER};

@@ -10,8 +10,8 @@ use crate::pulse;
 use crate::store::memory::entry::Head;
 use crate::store::memory::long::Long;
 use crate::store::memory::usage::Usage;
-use crate::store::structures::collection::Large;
 use crate::store::structures::dict::Dict;
+use crate::store::structures::large::Large;
 use crate::store::structures::table::Item;
 use crate::store::visit::Visit;
 

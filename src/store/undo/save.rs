@@ -6,8 +6,8 @@ use super::undo_log::{Kind, Mark};
 use crate::command::binary::{Reader, put_number, put_string};
 use crate::store::memory::entry::Head;
 use crate::store::memory::long::Long;
-use crate::store::structures::collection::Large;
 use crate::store::structures::dict::Dict;
+use crate::store::structures::large::Large;
 
 /// A longer string that is replaced moves to the undo log. A shorter one is copied, so that its memory is reused.
 const COPIED_BYTES_MAX: usize = 4 << 10;

@@ -1,7 +1,8 @@
 //! The uncommitted writes of a store: their commit, their undo, and the committed state below them.
 
 use super::undo_log::{COMMITTED, Mark, REWIND};
-use crate::store::{KeyHash, Store};
+use crate::store::KeyHash;
+use crate::store::database::Store;
 
 impl Store {
     /// Removes all keys. The former dictionary is kept until `mark` is committed.

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use crate::store::memory::long::Long;
-use crate::store::structures::collection::Large;
+use crate::store::structures::large::Large;
 
 /// Names a point to which writes can be undone: the start of a batch, a transaction or a script. Marks increase.
 pub type Mark = u64;

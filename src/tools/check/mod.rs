@@ -33,11 +33,12 @@ use crate::disk::publish::is_temporary;
 use crate::disk::snapshot_file::read;
 use crate::disk::wal::check::{Checked, Log};
 use crate::disk::{Damage, Disk, FileInfo};
+use crate::shard::Shard;
 use crate::shard::fragment::Fragment;
 use crate::shard::meta::Meta;
 use crate::shard::recovery::Recovery;
 use crate::shard::section::{self, Section};
-use crate::shard::{NO_REPLICA, Shard};
+use crate::shard::state::NO_REPLICA;
 use crate::store::HashSeed;
 use crate::topology::map::{META, shard_name};
 

@@ -12,7 +12,8 @@ use crate::tools::connection::Target;
 use crate::tools::options::{Migration, Options};
 use crate::tools::output::{print_error, progress_bar};
 use crate::tools::{EXIT_ERROR, EXIT_OK, Failure, Tool};
-use crate::wire::rdb::{Event, Rdb, RdbError, UNREADABLE};
+use crate::wire::rdb::error::{RdbError, UNREADABLE};
+use crate::wire::rdb::{Event, Rdb};
 
 const PUBLIC_PASSWORD: &str = "warning: every user of this machine can read the password of the source on the command \
     line; --source-password-file FILE avoids that";

@@ -17,14 +17,15 @@ use crate::disk::encryption::Keyring;
 use crate::disk::real::Lock;
 use crate::disk::{Damage, Disk};
 use crate::script::library::Libraries;
-use crate::shard::NO_REPLICA;
 use crate::shard::recovery::Recovery;
+use crate::shard::state::NO_REPLICA;
 use crate::store::Entry;
 use crate::store::serialized::value_of;
 use crate::tools::options::Import;
 use crate::tools::output::print_error;
 use crate::tools::{Failure, Tool, unix_time};
-use crate::wire::rdb::{Event, Key, Rdb, RdbError};
+use crate::wire::rdb::error::RdbError;
+use crate::wire::rdb::{Event, Key, Rdb};
 
 const DRAW_INTERVAL: Duration = Duration::from_millis(100);
 /// The first bytes of every file that Marline writes.

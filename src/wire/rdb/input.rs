@@ -4,7 +4,7 @@ use std::io::{ErrorKind, Read};
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
-use super::{RdbError, UNREADABLE};
+use super::error::{RdbError, UNREADABLE};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 /// Minimum length of a match in LZF.

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use super::RdbError;
+use super::error::RdbError;
 use super::input::Input;
 
 /// Alphabet of module names, with six bits for each letter.

@@ -2,10 +2,11 @@
 
 use std::io::Read;
 
+use super::error::RdbError;
 use super::input::Input;
 use super::packed::{self, Unpack};
 use super::value::Value;
-use super::{RdbError, module, stream};
+use super::{module, stream};
 use crate::wire::number::parse_i64;
 use crate::wire::request::OwnedArgs;
 

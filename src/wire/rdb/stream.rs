@@ -18,7 +18,7 @@
 
 use std::io::Read;
 
-use super::RdbError;
+use super::error::RdbError;
 use super::input::Input;
 use super::output::{length, string};
 use super::packed::{self, to_listpack};

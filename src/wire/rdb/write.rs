@@ -1,10 +1,11 @@
 //! Values as DUMP returns them: type, value, version (2, little-endian), CRC64 of all that (8). FUNCTION DUMP returns
 //! libraries in the same way, any number of opcodes with the code.
 
+use super::error::RdbError;
 use super::input::{Input, crc64};
 use super::output::{length, string};
 use super::value::Value;
-use super::{LIBRARY, RdbError, VALKEY_VERSIONS, VERSION_MAX, read, stream};
+use super::{LIBRARY, VALKEY_VERSIONS, VERSION_MAX, read, stream};
 use crate::wire::request::Args;
 
 /// The version of Redis 7.0.

@@ -6,8 +6,9 @@ use std::io::Read;
 
 #[cfg(not(test))]
 use libfuzzer_sys::fuzz_target;
+use marline::wire::rdb::error::RdbError;
 use marline::wire::rdb::value::Value;
-use marline::wire::rdb::{Event, Rdb, RdbError};
+use marline::wire::rdb::{Event, Rdb};
 
 /// LZF compresses 264 bytes to 3 at best: the highest possible ratio.
 const COMPRESSION_RATIO_MAX: usize = 88;

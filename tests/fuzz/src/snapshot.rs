@@ -89,7 +89,7 @@ fn load(disk: Arc<dyn Disk>) {
     // `check` rejects a shard that cannot be used, before `finish`.
     for shard in shards {
         if shard.check().is_ok() {
-            let is_alone = shard.replica() == marline::shard::SOLE_REPLICA;
+            let is_alone = shard.replica() == marline::shard::state::SOLE_REPLICA;
             assert!(shard.finish().last_index() > 0 || !is_alone);
         }
     }

@@ -7,7 +7,7 @@ use marline::config::address::Address;
 use marline::node::Node;
 use marline::node::stats::status::ReplicaStatus;
 use marline::reactor::stats::ResourceUsage;
-use marline::shard::Clocks;
+use marline::shard::state::Clocks;
 use marline::slot;
 use marline::topology::map::{Map, ReplicaId};
 use marline::topology::plan;

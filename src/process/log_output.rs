@@ -2,7 +2,6 @@
 //! for a stopped terminal. Lines that find no space in the queue are dropped and counted.
 
 use std::backtrace::Backtrace;
-use std::collections::VecDeque;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -11,16 +10,14 @@ use std::time::Duration;
 use env_logger::{Builder, Env, Target, WriteStyle};
 use jiff::Timestamp;
 
+use crate::node::stats::log_lines;
+
 /// Bytes of lines that wait for the thread.
 const QUEUED_BYTES_MAX: usize = 1 << 20;
 /// How long the end of the process waits until all lines are written.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
-/// Lines that are kept for INFO.
-const LATEST_MAX: usize = 100;
-
 struct Queue {
-    latest: VecDeque<String>,
     lines: Vec<u8>,
     dropped: u64,
     /// Whether the thread is writing lines that it has taken.
@@ -28,7 +25,6 @@ struct Queue {
 }
 
 static QUEUE: Mutex<Queue> = Mutex::new(Queue {
-    latest: VecDeque::new(),
     lines: Vec::new(),
     dropped: 0,
     is_writing: false,
@@ -49,10 +45,7 @@ impl Write for Output {
             true => queue.lines.extend_from_slice(line),
             false => queue.dropped += 1,
         }
-        if queue.latest.len() == LATEST_MAX {
-            queue.latest.pop_front();
-        }
-        queue.latest.push_back(plain(line));
+        log_lines::add(plain(line));
         CHANGED.notify_all();
         Ok(line.len())
     }
@@ -60,11 +53,6 @@ impl Write for Output {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-/// The latest lines, oldest first.
-pub fn latest() -> Vec<String> {
-    queue().latest.iter().cloned().collect()
 }
 
 /// A line without its end and the codes of colours (`ESC [ … m`).

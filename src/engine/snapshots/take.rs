@@ -1,0 +1,385 @@
+//! The steps of a snapshot or backup, from the queue to the published file.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use crate::data::backup;
+use crate::data::files::{self, Files};
+use crate::disk::snapshot_file::write::SnapshotWriter;
+use crate::disk::wal::is_full;
+use crate::disk::{DIRECTORY, Disk};
+use crate::engine::{Engine, Event, Thread};
+use crate::reactor::timer::Nanos;
+use crate::shard::meta::Meta;
+use crate::testing::failpoint::{self, Point};
+
+use super::{
+    AHEAD_BYTES_MAX, Active, BackupError, LastSnapshot, Policy, RETRY_PAUSE, Saved, Target,
+    split_block,
+};
+
+/// The job that begins the file.
+fn create_file(
+    files: Files,
+    target: Target,
+    meta: Meta,
+) -> impl FnOnce() -> io::Result<SnapshotWriter> {
+    move || match target {
+        Target::Backup(name, libraries) => backup::create(&files, &name, &meta, &libraries),
+        Target::Snapshot(shard, index) => {
+            let name = files::snapshot_name(shard, index);
+            let (key, mut entropy) = (files.active_key(), (files.entropy)());
+            SnapshotWriter::create(files.disk, &name, key, &mut entropy, &meta.encode())
+        }
+    }
+}
+
+fn remove_older(disk: &dyn Disk, shard: u16, index: u64) -> io::Result<()> {
+    for file in disk.list()? {
+        let snapshot = files::parse_snapshot_name(&file.name);
+        if snapshot.is_some_and(|(of, at)| of == shard && at < index) {
+            disk.remove(&file.name)?;
+        }
+    }
+    failpoint::reach(Point::OldSnapshotsRemoved);
+    disk.sync(DIRECTORY)
+}
+
+impl<T: Default + 'static> Engine<T> {
+    /// Queues snapshots that are due and starts the next one.
+    pub(in crate::engine) fn tick_snapshots(&mut self, policy: &Policy) {
+        if self.snapshots.files.is_some() && !self.is_loading() {
+            self.queue_due(policy);
+            self.begin_next();
+        }
+    }
+
+    fn queue_due(&mut self, policy: &Policy) {
+        let (snapshots, now) = (&mut self.snapshots, self.clock.now);
+        let log_bytes_max = policy.log_bytes_max.max(snapshots.last.bytes);
+        let is_log_long = self.log.stats.bytes_since_snapshot >= log_bytes_max;
+        let interval_ms = match self.log.is_full() {
+            true => Some(RETRY_PAUSE.as_millis() as u64),
+            false => policy.interval_ms,
+        };
+        for (&shard, saved) in &snapshots.saved {
+            let age_ms = now.saturating_sub(saved.since) / 1_000_000;
+            let is_old = interval_ms.is_some_and(|ms| age_ms >= ms);
+            if (is_log_long || is_old) && self.keyspace.applied(shard) > saved.index {
+                snapshots.queue.shards.insert(shard);
+            }
+        }
+        if is_log_long {
+            self.log.stats.bytes_since_snapshot = 0;
+        }
+    }
+
+    /// The next queued shard that has to be saved, with the index up to which it will be.
+    fn next_queued(&mut self) -> Option<(u16, u64)> {
+        let snapshots = &mut self.snapshots;
+        while let Some(shard) = snapshots.queue.shards.pop_first() {
+            let index = self.keyspace.applied(shard);
+            let is_forced = snapshots.queue.forced.remove(&shard);
+            let saved = snapshots.saved.get(&shard).map_or(0, |saved| saved.index);
+            if is_forced || index > saved && !self.keyspace.is_absent(shard) {
+                return Some((shard, index));
+            }
+        }
+        None
+    }
+
+    /// Starts the next snapshot or backup, unless one is being taken.
+    fn begin_next(&mut self) {
+        if self.snapshots.active.is_some() || self.clock.now < self.snapshots.paused_until {
+            return;
+        }
+        let Some(files) = self.snapshots.files.clone() else {
+            return;
+        };
+        let (target, shards) = if let Some(backup) = self.snapshots.queue.backups.front().cloned() {
+            if !self.can_back_up(&backup.shards) {
+                return;
+            }
+            let target = Target::Backup(backup.name, backup.libraries);
+            (target, VecDeque::from(backup.shards))
+        } else if let Some((shard, index)) = self.next_queued() {
+            (Target::Snapshot(shard, index), VecDeque::from([shard]))
+        } else {
+            return self.finish_queue();
+        };
+        let is_in_use = |shard: &u16| {
+            self.keyspace.is_snapshotting(*shard) || self.snapshots.receiving.contains(shard)
+        };
+        if shards.iter().any(is_in_use) {
+            // The shard is being sent to or received from another node: retried at the next tick.
+            if let Target::Snapshot(shard, _) = target {
+                self.snapshots.requeue(shard);
+            }
+            return;
+        }
+        failpoint::reach(Point::SnapshotBegun);
+        let parts = shards
+            .iter()
+            .map(|&shard| self.keyspace.begin_snapshot(shard));
+        let parts: Vec<_> = parts.collect();
+        let keys = parts.iter().map(|part| part.keys).sum();
+        let shard_count = self.keyspace.count();
+        let meta = Meta {
+            shards: shard_count,
+            parts,
+        };
+        let create = create_file(files, target.clone(), meta);
+        self.snapshots.active = Some(Active {
+            target,
+            shards,
+            blocks: VecDeque::new(),
+            bytes: 0,
+            writer: None,
+            started: self.clock.now,
+            keys,
+            is_invalid: false,
+        });
+        self.defer(Thread::Pool, create, Engine::on_blocks_written);
+        self.events.push_back(Event::ContinueSnapshot);
+    }
+
+    /// Whether this node can answer reads of these shards now. If not, the backup fails if this node does not lead one
+    /// of them; otherwise it begins when the lease is renewed.
+    fn can_back_up(&mut self, shards: &[u16]) -> bool {
+        let clocks = self.clocks(self.clock.now);
+        let keyspace = &mut self.keyspace;
+        let mut shards = shards.iter();
+        let unreadable = shards.find(|&&shard| !keyspace.can_read(shard, clocks));
+        if let Some(&shard) = unreadable
+            && !self.keyspace.is_leader(shard)
+        {
+            self.finish_backup(Err(BackupError::NotLeader(shard)));
+        }
+        unreadable.is_none()
+    }
+
+    /// All queued snapshots are done.
+    fn finish_queue(&mut self) {
+        let snapshots = &mut self.snapshots;
+        let has_finished = std::mem::take(&mut snapshots.has_finished);
+        let has_waiter = std::mem::take(&mut snapshots.queue.has_waiter);
+        if has_finished {
+            let keys = self.keyspace.len();
+            log::info!("snapshots: all changed shards are saved, {keys} keys");
+        }
+        if has_finished || has_waiter {
+            snapshots.saved_ms = self.clock.at_ms;
+            snapshots.saved_writes = self.changes.writes;
+        }
+        if has_waiter {
+            self.events.push_back(Event::SnapshotsFinished(true));
+        }
+    }
+
+    /// Takes the next slice of the snapshot: once a turn, after [`Event::ContinueSnapshot`].
+    pub fn continue_snapshot(&mut self, now: Nanos) {
+        self.clock.now = now;
+        let Some(active) = &mut self.snapshots.active else {
+            return;
+        };
+        if active.is_invalid {
+            let shards = std::mem::take(&mut active.shards);
+            shards
+                .into_iter()
+                .for_each(|shard| self.keyspace.abandon_snapshot(shard));
+        }
+        if let Some(&shard) = active.shards.front() {
+            let (blocks, is_done) = self.keyspace.next_snapshot_blocks(shard);
+            for block in blocks {
+                active.bytes += block.len();
+                active.blocks.extend(split_block(shard, block));
+            }
+            if is_done {
+                active.shards.pop_front();
+            }
+        }
+        let goes_on = !active.shards.is_empty() && active.bytes < AHEAD_BYTES_MAX;
+        self.feed_snapshot();
+        if goes_on {
+            self.events.push_back(Event::ContinueSnapshot);
+        }
+    }
+
+    /// Gives the writer the blocks that have gathered, if no job holds it.
+    pub(in crate::engine) fn feed_snapshot(&mut self) {
+        let Some(active) = &mut self.snapshots.active else {
+            return;
+        };
+        if active.blocks.is_empty() {
+            if active.shards.is_empty() {
+                self.publish_snapshot();
+            }
+            return;
+        }
+        let Some(mut writer) = active.writer.take() else {
+            return;
+        };
+        let blocks = std::mem::take(&mut active.blocks);
+        let write = move || {
+            for (tag, block) in &blocks {
+                writer.block(*tag, block)?;
+            }
+            Ok(writer)
+        };
+        self.defer(Thread::Pool, write, Engine::on_blocks_written);
+    }
+
+    fn on_blocks_written(&mut self, outcome: io::Result<SnapshotWriter>) {
+        let writer = match outcome {
+            Ok(writer) => writer,
+            Err(error) => return self.abandon_snapshot(&error),
+        };
+        let Some(active) = &mut self.snapshots.active else {
+            return;
+        };
+        let was_ahead = active.bytes >= AHEAD_BYTES_MAX;
+        active.writer = Some(writer);
+        active.bytes = active.blocks.iter().map(|(_, block)| block.len()).sum();
+        match was_ahead && !active.shards.is_empty() {
+            true => self.events.push_back(Event::ContinueSnapshot),
+            false => self.feed_snapshot(),
+        }
+    }
+
+    /// Publishes the snapshot after all blocks were written. A snapshot of one shard may hold a part of a record, whose
+    /// other parts must be durable in the log first.
+    fn publish_snapshot(&mut self) {
+        let Some(active) = &self.snapshots.active else {
+            return;
+        };
+        if active.is_invalid {
+            return self.discard_snapshot();
+        }
+        if !self.is_durable(active.started) {
+            return;
+        }
+        let active = self.snapshots.active.as_mut();
+        if let Some(writer) = active.and_then(|active| active.writer.take()) {
+            self.defer(
+                Thread::Pool,
+                move || writer.finish(),
+                Engine::on_snapshot_published,
+            );
+        }
+    }
+
+    /// Drops the snapshot of a shard that was replaced.
+    fn discard_snapshot(&mut self) {
+        let has_writer = |active: &mut Active| active.writer.is_some();
+        let Some(active) = self.snapshots.active.take_if(has_writer) else {
+            return;
+        };
+        if let Target::Backup(..) = active.target {
+            self.finish_backup(Err(BackupError::Incomplete));
+        }
+        self.begin_next();
+    }
+
+    fn finish_backup(&mut self, result: Result<(), BackupError>) {
+        if let Some(backup) = self.snapshots.queue.backups.pop_front() {
+            let finished = Event::BackupFinished(backup.name, result);
+            self.events.push_back(finished);
+        }
+    }
+
+    fn on_snapshot_published(&mut self, outcome: io::Result<u64>) {
+        let bytes = match outcome {
+            Ok(bytes) => bytes,
+            Err(error) => return self.abandon_snapshot(&error),
+        };
+        failpoint::reach(Point::SnapshotPublished);
+        let Some(active) = self.snapshots.active.take() else {
+            return;
+        };
+        let took_ms = self.clock.now.saturating_sub(active.started) / 1_000_000;
+        let keys = active.keys;
+        self.snapshots.last = LastSnapshot {
+            failed: false,
+            took_ms,
+            bytes,
+            keys,
+        };
+        match active.target {
+            Target::Snapshot(shard, index) => {
+                log::debug!(
+                    "shard {shard}: snapshot up to index {index}: {keys} keys, {bytes} bytes, {took_ms} ms"
+                );
+                self.snapshots.has_finished = true;
+                if self.keyspace.is_absent(shard) {
+                    self.log.segments.forget(shard);
+                }
+                self.on_shard_saved(shard, index);
+            }
+            Target::Backup(name, _) => {
+                log::info!("backup {name}: {keys} keys, {bytes} bytes, {took_ms} ms");
+                self.finish_backup(Ok(()));
+            }
+        }
+        self.begin_next();
+    }
+
+    /// Notes a snapshot that was received from a shard's leader and has replaced the shard.
+    pub(in crate::engine) fn record_installed(&mut self, shard: u16, index: u64) {
+        self.snapshots.on_shard_replaced(shard);
+        if self.snapshots.files.is_some() {
+            self.on_shard_saved(shard, index);
+        }
+    }
+
+    /// Removes the log segments and older snapshots that a new snapshot replaces.
+    fn on_shard_saved(&mut self, shard: u16, index: u64) {
+        let since = self.clock.now;
+        self.snapshots.saved.insert(shard, Saved { index, since });
+        let saved = self.snapshots.saved.clone();
+        self.recycle_log(|shard| saved.get(&shard).map_or(0, |saved| saved.index));
+        failpoint::reach(Point::LogTruncated);
+        let Some(files) = &self.snapshots.files else {
+            return;
+        };
+        let disk = Arc::clone(&files.disk);
+        self.defer(
+            Thread::Pool,
+            move || remove_older(&*disk, shard, index),
+            |engine, removed| match removed {
+                // They are removed after the next snapshot.
+                Err(error) if is_full(&error) => log::warn!("cannot remove old snapshots: {error}"),
+                Err(error) => engine.fail_disk(&error),
+                Ok(()) => {}
+            },
+        );
+    }
+
+    /// Gives up the snapshot after an error.
+    fn abandon_snapshot(&mut self, error: &io::Error) {
+        let Some(active) = self.snapshots.active.take() else {
+            return;
+        };
+        for &shard in &active.shards {
+            self.keyspace.abandon_snapshot(shard);
+        }
+        if !is_full(error) {
+            return self.fail_disk(error);
+        }
+        log::warn!(
+            "snapshot failed: {error}; retrying in {} s",
+            RETRY_PAUSE.as_secs()
+        );
+        let snapshots = &mut self.snapshots;
+        snapshots.last.failed = true;
+        snapshots.paused_until = self.clock.now + RETRY_PAUSE.as_nanos() as Nanos;
+        match active.target {
+            Target::Snapshot(shard, _) => snapshots.requeue(shard),
+            Target::Backup(..) => self.finish_backup(Err(BackupError::Incomplete)),
+        }
+        if std::mem::take(&mut self.snapshots.queue.has_waiter) {
+            self.events.push_back(Event::SnapshotsFinished(false));
+        }
+        self.on_disk_full(error);
+    }
+}

@@ -1,0 +1,37 @@
+//! The elements of a large collection: one or two trees, whose records [`collection`](super::collection) describes.
+
+use std::fmt;
+
+use crate::command::op::Encoding;
+
+use super::tree::Tree;
+
+/// The elements of a large collection.
+#[derive(Clone, Default)]
+pub struct Large {
+    pub(in crate::store) items: Tree,
+    /// Of a sorted set: its members by their hashes. Of a hash: when its fields expire.
+    pub(in crate::store) names: Tree,
+}
+
+impl fmt::Debug for Large {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} elements", self.items.len())
+    }
+}
+
+impl Large {
+    /// Number of records that a flat collection with the same elements has.
+    pub(in crate::store) fn flat_len(&self, encoding: Encoding) -> usize {
+        let state = if encoding == Encoding::Stream {
+            self.names.len()
+        } else {
+            0
+        };
+        state + self.items.len()
+    }
+
+    pub(in crate::store) fn allocated(&self) -> usize {
+        self.items.allocated() + self.names.allocated()
+    }
+}
