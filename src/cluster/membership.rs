@@ -27,6 +27,7 @@
 //!   REPL LEAVE node             a member shall hand over its replicas and then be removed
 //!   REPL COMPLETE shard epoch       the change of a shard that the map of this epoch requests is complete
 //!   REPL CANCEL shard epoch       it cannot be made, and its new replica has no vote
+//!   REPL LEADERS epoch shard node …   these nodes shall lead, see the module `failover`
 //!   REPL SETUSER, REPL DELUSER    users are changed, see the module `users`
 //!   FUNCTION LOAD, …              libraries of functions are changed, see the module `functions`
 //! ```
@@ -75,6 +76,8 @@ pub enum MembershipRequest {
     Complete(u16, u64),
     /// It cannot be made, and its new replica has no vote.
     Cancel(u16, u64),
+    /// In the map of this epoch, these nodes shall lead these shards; without any, the leaders shall be balanced.
+    Leaders(u64, Vec<(u16, NodeId)>),
 }
 
 /// Parses a request; `None` for other commands and for invalid arguments.
@@ -89,6 +92,11 @@ pub fn parse(command: CommandId, args: Args<'_>) -> Option<MembershipRequest> {
             Some(MembershipRequest::Complete(word(args, 2)?, word(args, 3)?))
         }
         CommandId::ReplCancel => Some(MembershipRequest::Cancel(word(args, 2)?, word(args, 3)?)),
+        CommandId::ReplLeaders => {
+            let pair = |at| Some((word(args, at)?, word(args, at + 1)?));
+            let leaders: Option<_> = (3..args.len()).step_by(2).map(pair).collect();
+            Some(MembershipRequest::Leaders(word(args, 2)?, leaders?))
+        }
         _ => None,
     }
 }
@@ -256,7 +264,12 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
         MembershipRequest::Cancel(shard, epoch) if *epoch == map.epoch => {
             Ok(plan::cancel(&map, *shard).unwrap_or_else(|| map.clone()))
         }
-        MembershipRequest::Complete(..) | MembershipRequest::Cancel(..) => Ok(map.clone()),
+        MembershipRequest::Leaders(epoch, leaders) if *epoch == map.epoch => {
+            plan::choose_leaders(&map, leaders)
+        }
+        MembershipRequest::Complete(..)
+        | MembershipRequest::Cancel(..)
+        | MembershipRequest::Leaders(..) => Ok(map.clone()),
     };
     match next {
         Ok(next) if next == map => {

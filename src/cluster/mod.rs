@@ -22,6 +22,7 @@
 //! - [`bootstrap`]: from a list of addresses to a cluster; [`apply_map`], [`membership`]: nodes join and leave;
 //!   [`leader_transfer`]: leaders move to where the map wants them; [`users`]: ACL SETUSER and DELUSER;
 //!   [`functions`]: libraries of functions; [`changed_map`]: the replies.
+//! - [`failover`]: an operator chooses the leaders; [`sentinel`]: the master for clients of Redis Sentinel.
 //! - [`time`]: the time by which keys expire; [`hash_seed`]: the order in which SCAN returns them.
 //! - [`busy`]: keep-alives during long commands.
 //! - [`log_format`]: when the log may have a later format.
@@ -34,6 +35,7 @@ pub mod bootstrap;
 pub mod broadcast;
 pub mod busy;
 pub mod changed_map;
+pub mod failover;
 pub mod forward;
 pub mod functions;
 pub mod handshake;
@@ -47,7 +49,7 @@ pub mod membership;
 pub mod responses;
 pub mod route;
 pub mod scatter_gather;
-
+pub mod sentinel;
 pub mod serve;
 pub mod snapshot_receive;
 pub mod snapshot_send;
@@ -140,6 +142,8 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     hash_seed::tick(cx.app);
     fail_after_lost_leadership(cx.app);
     leader_transfer::advance(cx.app);
+    failover::tick(cx);
+    sentinel::tick(cx);
     let Some(peers) = &mut cx.app.peers else {
         return;
     };

@@ -106,7 +106,7 @@ const MISSING: [(&[&str], &str); 5] = [
         "ERR slots cannot be assigned manually: the cluster places its shards itself, see CLUSTER SHARDS",
     ),
     (
-        &["FAILOVER", "REPLICATE", "REPLICAS", "SLAVES"],
+        &["REPLICATE", "REPLICAS", "SLAVES"],
         "ERR a node is not the replica of another node: each shard has its own replicas, see CLUSTER SHARDS",
     ),
     (
@@ -211,7 +211,7 @@ const ABSENT: [(&str, &str); 3] = [
     ),
     ("bgrewriteaof", "BGSAVE shortens the log"),
     (
-        "replicaof slaveof psync sync replconf failover",
+        "replicaof slaveof psync sync replconf",
         "nodes replicate as a cluster, see `marline --help`",
     ),
 ];

@@ -344,6 +344,9 @@ macro_rules! server_commands {
         ReplJoin "repl|join" 4 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "name address"
             "Between nodes: a node requests to join the cluster.",
+        ReplLeaders "repl|leaders" -3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
+            "epoch [shard node [shard node ...]]"
+            "Between nodes: the leaders that a FAILOVER has chosen.",
         ReplLeave "repl|leave" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "node"
             "Between nodes: a node is to be drained and then removed from the cluster.",
@@ -530,6 +533,9 @@ macro_rules! server_commands {
         Cluster "cluster" -2 [] NONE None "3.0.0"
             ""
             "Shows and changes the cluster, as in Redis Cluster.",
+        ClusterFailover "cluster|failover" -2 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "3.0.0"
+            "[FORCE]"
+            "Makes this node the leader of all shards of which it has a replica.",
         ClusterForget "cluster|forget" 3 [ADMIN] NONE Cluster "3.0.0"
             "node-id"
             "Removes a node, reachable or not: its replicas are rebuilt on other nodes first.",
@@ -563,5 +569,41 @@ macro_rules! server_commands {
         ClusterSlots "cluster|slots" 2 [] NONE Cluster "3.0.0"
             ""
             "Returns the ranges of slots with their leader and followers.",
+        Failover "failover" -1 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "6.2.0"
+            "[TO host port [FORCE]|BALANCE|ABORT] [TIMEOUT milliseconds]"
+            "Moves the leadership to other nodes, and replies when they lead.",
+        Sentinel "sentinel" -2 [] NONE None "2.8.4"
+            ""
+            "Answers clients of Redis Sentinel.",
+        SentinelCkquorum "sentinel|ckquorum" 3 [NOSCRIPT LOADING] NONE Cluster "2.8.4"
+            "master-name"
+            "Returns an error if this node reaches no majority.",
+        SentinelFailover "sentinel|failover" 3 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "2.8.4"
+            "master-name"
+            "The same as FAILOVER.",
+        SentinelGetMasterAddrByName "sentinel|get-master-addr-by-name" 3 [NOSCRIPT LOADING] NONE Cluster "2.8.4"
+            "master-name"
+            "Returns host and port of the leader; nil if this node reaches no majority.",
+        SentinelHelp "sentinel|help" 2 [LOADING] NONE Cluster "2.8.4"
+            ""
+            "Lists the subcommands.",
+        SentinelMaster "sentinel|master" 3 [NOSCRIPT LOADING] NONE Cluster "2.8.4"
+            "master-name"
+            "Returns address and state of the leader.",
+        SentinelMasters "sentinel|masters" 2 [NOSCRIPT LOADING] NONE Cluster "2.8.4"
+            ""
+            "Returns address and state of the leader, for each name in `sentinel-name`.",
+        SentinelMyid "sentinel|myid" 2 [NOSCRIPT LOADING] NONE Cluster "2.8.4"
+            ""
+            "Returns the name of this node.",
+        SentinelReplicas "sentinel|replicas" 3 [NOSCRIPT LOADING] NONE Cluster "2.8.4"
+            "master-name"
+            "Returns all members but the leader.",
+        SentinelSentinels "sentinel|sentinels" 3 [NOSCRIPT LOADING] NONE Cluster "2.8.4"
+            "master-name"
+            "Returns all members but this node.",
+        SentinelSlaves "sentinel|slaves" 3 [NOSCRIPT LOADING] NONE Cluster "2.8.4"
+            "master-name"
+            "The same as SENTINEL REPLICAS.",
     ] $($rest)* } };
 }

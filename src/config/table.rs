@@ -82,7 +82,7 @@ pub const EVICTION_POLICIES: [&str; 8] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 84] = [
+pub static SETTINGS: [Setting; 86] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -113,6 +113,8 @@ pub static SETTINGS: [Setting; 84] = [
     row("tls-auth-clients", "no", Choice(&tls::CLIENT_AUTH), Startup, "whether clients need a certificate of an authority in tls-ca; optional: one that they present must be valid"),
     row("tls-min-version", "1.2", Choice(&tls::VERSIONS), Startup, "oldest version of TLS that clients may use"),
     row("replicas", "3", Integer(1, REPLICAS_MAX as i64), Startup, "number of replicas of each shard"),
+    row("sentinel-name", "mymaster", Text, Runtime, "master names under which clients of Redis Sentinel find the nodes, separated by commas"),
+    row("sentinel-auth", "yes", YesNo, Runtime, "whether clients of Redis Sentinel need a password to ask for the addresses of the nodes"),
     row("seed", "", OptionalInteger(0, i64::MAX), Startup, "seed of the random numbers; empty takes one from the kernel"),
     row("maxclients", "10000", Integer(1, 1_000_000), Runtime, "maximum number of client connections"),
     row("maxclients-per-address", "0", Integer(0, 1_000_000), Runtime, "maximum number of client connections from one address of another host; 0 disables it"),

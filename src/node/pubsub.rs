@@ -16,9 +16,11 @@ use std::ops::Bound;
 use crate::command::glob::Glob;
 use crate::command::id::CommandId;
 use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
+use super::Node;
 use super::clients::client::{SubscriptionKind, Subscriptions};
 use super::context::Context;
 
@@ -112,6 +114,16 @@ impl PubSub {
 pub fn publish(ctx: &mut Context<'_, '_, '_>, channel: &[u8], message: &[u8]) -> usize {
     let receivers = ctx.node.listeners.pubsub.receivers(channel);
     send(ctx, &receivers, b"message", [channel, message])
+}
+
+/// Sends a message of the node itself to its subscribers. Patterns that begin with `*` do not receive it: in Redis, a
+/// client with such a pattern gets the messages of applications only.
+pub fn announce(node: &mut Node, net: &mut Net<'_, Node>, channel: &[u8], message: &[u8]) {
+    let mut receivers = node.listeners.pubsub.receivers(channel);
+    receivers.retain(|(_, pattern)| !pattern.as_ref().is_some_and(|it| it.starts_with(b"*")));
+    let mut unused = Vec::new();
+    let mut ctx = Context::new(node, net, Reply::discarded(&mut unused), ConnId::NONE);
+    send(&mut ctx, &receivers, b"message", [channel, message]);
 }
 
 /// Sends the message of PUBLISH or SPUBLISH to the subscribers on this node. Returns their number.

@@ -18,6 +18,7 @@ use crate::node::context::{Context, Flow};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::audit;
+use super::commands::sentinel;
 
 const NO_AUTH: &str = "NOAUTH Authentication required.";
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
@@ -45,7 +46,8 @@ fn denial_in(
     }
     let login = &ctx.client().connection.login;
     if !login.is_authenticated {
-        return (!spec.is(flag::NO_AUTH)).then(|| NO_AUTH.to_owned());
+        let is_open = spec.is(flag::NO_AUTH) || sentinel::is_open(ctx.node, spec.id, args);
+        return (!is_open).then(|| NO_AUTH.to_owned());
     }
     let denial = login.check(spec, args).err()?;
     // After pending replies, the command is checked again.

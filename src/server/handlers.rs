@@ -1,6 +1,6 @@
 //! The handler of each command. Its type limits what the command can do.
 
-use crate::cluster::{busy, handshake, inbound, log_format, serve, snapshot_receive};
+use crate::cluster::{busy, failover, handshake, inbound, log_format, serve, snapshot_receive};
 use crate::command::id::CommandId;
 use crate::command::id::ServerCommandId;
 use crate::command::spec::{CommandSpec, flag};
@@ -14,7 +14,7 @@ use crate::wire::request::Args;
 
 use super::commands::{
     acl, backup, client, cluster, command, config, connection, function, help, info, key, latency,
-    pubsub, repl, script, server, slowlog, sql, tracking, transaction,
+    pubsub, repl, script, sentinel, server, slowlog, sql, tracking, transaction,
 };
 
 /// The error of REPL ONCE with other arguments.
@@ -200,6 +200,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::LatencyLatest => Report(latency::latest),
         Id::LatencyReset => Admin(latency::reset),
         // The cluster.
+        Id::ClusterFailover => Admin(failover::cluster_failover),
         Id::ClusterForget => Admin(cluster::forget),
         Id::ClusterInfo => Report(cluster::info),
         Id::ClusterKeyslot => Report(cluster::key_slot),
@@ -213,6 +214,15 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ReplDigest => Admin(repl::digest),
         Id::ReplStatus => Report(repl::status),
         Id::ReplTail => Admin(repl::tail),
+        Id::Failover => Admin(failover::failover),
+        Id::SentinelCkquorum => Report(sentinel::check_quorum),
+        Id::SentinelFailover => Admin(sentinel::fail_over),
+        Id::SentinelGetMasterAddrByName => Report(sentinel::master_address),
+        Id::SentinelMaster => Report(sentinel::master),
+        Id::SentinelMasters => Report(sentinel::masters),
+        Id::SentinelMyid => Report(sentinel::my_id),
+        Id::SentinelReplicas | Id::SentinelSlaves => Report(sentinel::replicas),
+        Id::SentinelSentinels => Report(sentinel::sentinels),
         // SQL.
         Id::Sql | Id::Table => Admin(sql::query),
         Id::ReplSql => Admin(sql::engine),
@@ -237,11 +247,13 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ReplMap => Peer(inbound::map),
         Id::ReplBootstrap => Peer(inbound::first_map),
         // Requests to the leader of the meta shard, which nodes forward to it.
+        Id::ReplLeaders => Peer(|ctx, _| ctx.error(serve::NOT_DIRECT)),
         Id::ReplComplete | Id::ReplLeave | Id::ReplCancel | Id::ReplSetuser | Id::ReplDeluser => Peer(|ctx, _| ctx.error(serve::NOT_DIRECT)),
         // Containers of subcommands, and their HELP.
         Id::Acl | Id::AclHelp | Id::Client | Id::ClientHelp | Id::Cluster | Id::ClusterHelp | Id::CommandHelp | Id::Config | Id::ConfigHelp
         | Id::Debug | Id::DebugHelp | Id::Function | Id::FunctionHelp | Id::Key | Id::KeyHelp | Id::Latency
         | Id::Module | Id::ModuleHelp | Id::Script | Id::ScriptHelp | Id::LatencyHelp | Id::Memory | Id::MemoryHelp | Id::Object | Id::ObjectHelp | Id::Xgroup | Id::XgroupHelp | Id::Xinfo | Id::XinfoHelp | Id::Pubsub | Id::PubsubHelp
+        | Id::Sentinel | Id::SentinelHelp
         | Id::Repl | Id::ReplHelp | Id::Slowlog | Id::SlowlogHelp => Report(help::subcommands),
     }
 }

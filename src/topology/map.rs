@@ -9,6 +9,7 @@
 //!   replicas 3                                           replicas per shard, if there are enough nodes
 //!   next-node 5                                          number of the next node that joins
 //!   version 8                                            version that every node speaks; absent if it is 0
+//!   leaders chosen                                       optional: FAILOVER has chosen the leaders
 //!   node 1 3f9c… 127.0.0.1:8001                          number, name, address
 //!   node 2 77ab… node-2:8001 leaving                     is drained: its replicas move away, then it is forgotten
 //!   node 3 e001… 127.0.0.1:8004 lost                     the same, unless it returns: a new node has its address
@@ -194,6 +195,8 @@ pub struct Map {
     /// Version of the protocol between nodes that every member speaks; it never decreases. Commands with operations of
     /// a later version are rejected, because a node that does not know them could not apply its log.
     pub version: u32,
+    /// Whether the preferred leaders stay as FAILOVER has chosen them, until the replicas of a shard change.
+    pub has_chosen_leaders: bool,
     /// The members by number.
     pub nodes: BTreeMap<NodeId, Member>,
     /// The replicas of the meta shard.
@@ -273,6 +276,9 @@ impl Map {
         writeln!(text, "next-node {}", self.next_node)?;
         if self.version > 0 {
             writeln!(text, "version {}", self.version)?;
+        }
+        if self.has_chosen_leaders {
+            writeln!(text, "leaders chosen")?;
         }
         for (node, member) in &self.nodes {
             write!(text, "node {node} {} {}", member.name, member.address)?;
@@ -473,11 +479,12 @@ impl<'t> Reader<'t> {
         let replicas = number(self.field("replicas")?)?;
         let next_node = number(self.field("next-node")?)?;
         let mut nodes = BTreeMap::<NodeId, Member>::new();
-        let mut version = 0;
+        let (mut version, mut has_chosen_leaders) = (0, false);
         let meta = loop {
             let line = self.next();
             match line.and_then(|line| line.split_once(' ')) {
                 Some(("version", text)) if nodes.is_empty() => version = number(text)?,
+                Some(("leaders", "chosen")) => has_chosen_leaders = true,
                 Some(("node", _)) if nodes.len() == NODES_MAX => {
                     return Err(format!("there are at most {NODES_MAX} nodes"));
                 }
@@ -520,6 +527,7 @@ impl<'t> Reader<'t> {
             replicas,
             next_node,
             version,
+            has_chosen_leaders,
             nodes,
             meta,
             placements,

@@ -11,7 +11,8 @@
 //! 1. *Repair*: a shard with too few replicas gets another one. A replica on a draining node is replaced or, if too few
 //!    active nodes are left, removed. The shard with the fewest replicas on active nodes comes first.
 //! 2. *Balance*: a replica is replaced by one on a node with fewer replicas.
-//! 3. *Leaders*: the replicas of all shards are reordered, which moves no data.
+//! 3. *Leaders*: the replicas of all shards are reordered, which moves no data, unless an operator has
+//!    [chosen](choose_leaders) them.
 //! 4. *Forget*: a draining member without replicas is deleted from the map.
 //!
 //! This terminates. A repair reduces the number of replicas that are on draining nodes, missing, or superfluous, and
@@ -108,6 +109,7 @@ pub fn bootstrap(
         replicas,
         next_node: numbers.len() as NodeId + 1,
         version: 0,
+        has_chosen_leaders: false,
         nodes,
         meta: Placement::new(meta),
         placements: placements.iter().map(placed).collect(),
@@ -183,6 +185,30 @@ pub fn upgrade(map: &Map, version: u32) -> Option<Map> {
     Some(next)
 }
 
+/// Makes nodes the preferred leaders of shards in which they have a replica. Without any, balances the leaders. Returns
+/// an equal map if nothing changes.
+///
+/// # Errors
+/// The epochs are used up.
+pub fn choose_leaders(map: &Map, leaders: &[(u16, NodeId)]) -> Result<Map, MembershipError> {
+    let mut next = next_epoch(map).ok_or(MembershipError::Exhausted)?;
+    for &(shard, node) in leaders {
+        if let Some(Placement { replicas, next }) = next.placement_mut(shard) {
+            for list in [replicas].into_iter().chain(next) {
+                list.sort_by_key(|replica| replica.node() != node);
+            }
+        }
+    }
+    let balanced = Target::of(&next).order(&next);
+    next.has_chosen_leaders = balanced.is_some() && !leaders.is_empty();
+    if let Some(balanced) = balanced.filter(|_| leaders.is_empty()) {
+        (next.meta, next.placements) = (balanced.meta, balanced.placements);
+    }
+    let is_same = next.has_chosen_leaders == map.has_chosen_leaders
+        && next.every_placement().eq(map.every_placement());
+    Ok(if is_same { map.clone() } else { next })
+}
+
 /// Drains a node. Returns an equal map if it is being drained already.
 ///
 /// # Errors
@@ -256,14 +282,16 @@ pub fn next(map: &Map) -> Option<Map> {
     let target = Target::of(map);
     target
         .change(map)
-        .or_else(|| target.order(map))
+        .or_else(|| target.order(map).filter(|_| !map.has_chosen_leaders))
         .or_else(|| forget_drained(map))
 }
 
 /// Completes the pending change of a shard or of [`META`]; `None` if there is none.
 pub fn complete(map: &Map, shard: u16) -> Option<Map> {
     let changed = map.placement(shard)?.next.clone()?;
-    with_placement(map, shard, Placement::new(changed))
+    let mut next = with_placement(map, shard, Placement::new(changed))?;
+    next.has_chosen_leaders = false;
+    Some(next)
 }
 
 /// Cancels the pending change of a shard or of [`META`], nothing of which was carried out; `None` if there is none.

@@ -24,6 +24,9 @@ SIMILAR = {
     "debug|help": ["DEBUG", "SLEEP", "0"], "debug|object": ["DEBUG", "OBJECT", "1"], "debug|sleep": ["DEBUG", "SLEEP", "0"], "key|help": ["MEMORY", "HELP"],
     "key|rotate": ["BGREWRITEAOF"], "key|status": ["SAVE"], "repl|digest": ["SAVE"], "repl|help": ["MEMORY", "HELP"],
     "repl|once": ["MEMORY", "HELP"], "repl|status": ["SAVE"], "repl|tail": ["SAVE"],
+    **{f"sentinel|{name}": ["MEMORY", "HELP"] for name in (
+        "ckquorum", "get-master-addr-by-name", "help", "master", "masters", "myid", "replicas", "sentinels", "slaves")},
+    "sentinel|failover": ["FAILOVER"],
     "sql": ["INFO"], "table": ["INFO"],
     **dict.fromkeys(("hexpire", "hpexpire", "hexpireat", "hpexpireat", "hpersist", "hsetex"), ["HDEL", "KEY", "f"]),
     **dict.fromkeys(("httl", "hpttl", "hexpiretime", "hpexpiretime"), ["HGET", "KEY", "f"]),

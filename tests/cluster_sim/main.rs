@@ -12,6 +12,7 @@ mod addresses;
 mod bootstrap;
 mod clocks;
 mod disks;
+mod failover;
 mod formats;
 mod leaders;
 mod machines;

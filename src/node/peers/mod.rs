@@ -67,6 +67,8 @@ pub const KEPT_REPLIES_VERSION: u32 = 10;
 const SORT_VERSION: u32 = 10;
 /// The first version whose nodes know fields that expire.
 const FIELD_EXPIRY_VERSION: u32 = 10;
+/// The first version whose nodes know `REPL LEADERS`, and maps with chosen leaders.
+pub const FAILOVER_VERSION: u32 = 12;
 /// The first version whose nodes know `REPL BUSY`.
 pub const BUSY_VERSION: u32 = 11;
 /// The first version whose nodes read logs of format 2.
@@ -251,6 +253,21 @@ pub struct Transfer {
     pub started: u64,
 }
 
+/// A FAILOVER that a client has sent to this node.
+#[derive(Debug)]
+pub struct Failover {
+    /// The client that waits for the result; `None` if this failover reverts another one.
+    pub conn: Option<ConnId>,
+    /// By shard: the node that shall lead it. Empty: the leaders shall be balanced.
+    pub leaders: BTreeMap<u16, NodeId>,
+    /// The leaders to return to if it is aborted or times out.
+    pub former: Option<BTreeMap<u16, NodeId>>,
+    /// Whether the choice stays after the timeout.
+    pub is_forced: bool,
+    /// When it times out.
+    pub until: Nanos,
+}
+
 /// Transfers of leadership: one at a time.
 #[derive(Debug, Default)]
 pub struct LeaderTransfers {
@@ -262,9 +279,18 @@ pub struct LeaderTransfers {
     pub failures: u32,
     /// Nodes that should not lead because their disk is impaired, by their link.
     pub impaired: BTreeMap<ConnId, NodeId>,
+    /// The FAILOVER in progress.
+    pub failover: Option<Failover>,
+    /// The master that was last announced to clients of Sentinel.
+    pub master: Option<Address>,
 }
 
 impl LeaderTransfers {
+    /// Whether a client waits for a FAILOVER.
+    pub fn is_failing_over(&self) -> bool {
+        self.failover.as_ref().is_some_and(|it| it.conn.is_some())
+    }
+
     /// Whether a node has announced that its disk is impaired.
     pub fn is_impaired(&self, node: NodeId) -> bool {
         self.impaired.values().any(|&impaired| impaired == node)

@@ -11,7 +11,8 @@ use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
 use super::client::is_label;
-use super::transaction;
+use super::{sentinel, transaction};
+use crate::command::id::CommandId;
 use crate::exec::command::NO_CLUSTER;
 
 const HELLO_WITHOUT_AUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
@@ -81,7 +82,8 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     {
         return flow;
     }
-    if !ctx.client().connection.login.is_authenticated {
+    let is_open = sentinel::is_open(ctx.node, CommandId::Hello, args);
+    if !ctx.client().connection.login.is_authenticated && !is_open {
         return ctx.error(HELLO_WITHOUT_AUTH);
     }
     if let Some(name) = name {

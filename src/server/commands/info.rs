@@ -295,7 +295,12 @@ fn replication(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let lost = it.node.metrics.stats.leader_acked_lost;
     out.add("role", "master");
     out.add("connected_slaves", 0);
-    out.add("master_failover_state", "no-failover");
+    let peers = it.node.peers.as_ref();
+    let state = match peers.is_some_and(|peers| peers.transfers.is_failing_over()) {
+        true => "failover-in-progress",
+        false => "no-failover",
+    };
+    out.add("master_failover_state", state);
     out.add("master_replid", &it.node.lifecycle.run_id);
     out.add("master_replid2", "0".repeat(40));
     out.add("master_repl_offset", it.node.engine.keyspace.log_index());

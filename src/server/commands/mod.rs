@@ -16,6 +16,7 @@ pub mod latency;
 pub mod pubsub;
 pub mod repl;
 pub mod script;
+pub mod sentinel;
 pub mod server;
 pub mod slowlog;
 pub mod sql;

@@ -1,6 +1,7 @@
-"""celery_tasks.py PORTS NAME: a Celery worker with one process. Messages are acknowledged after their task.
+"""celery_tasks.py PORTS NAME [MASTER]: a Celery worker with one process. Messages are acknowledged after their task.
 
 PORTS: one server, or nodes of a cluster, such as 7001,7002: if one is lost, the worker connects to the next.
+MASTER: the ports are those of sentinels, which know a master of this name.
 """
 
 import sys
@@ -9,12 +10,16 @@ import jobs
 from celery import Celery, shared_task
 
 
-def create_app(*ports):
+def create_app(*ports, master_name=None):
     """The first port has the results."""
     brokers = ";".join(f"redis://127.0.0.1:{port}/0" for port in ports)
     app = Celery("celery_tasks", broker=brokers, backend=f"redis://127.0.0.1:{ports[0]}/1")
     app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True, worker_prefetch_multiplier=1,
                     broker_connection_retry_on_startup=True)
+    if master_name:
+        sentinels, options = brokers.replace("redis:", "sentinel:"), {"master_name": master_name}
+        app.conf.update(broker_url=sentinels, broker_transport_options=options,
+                        result_backend=sentinels, result_backend_transport_options=options)
     return app
 
 
@@ -37,5 +42,6 @@ def succeed_later(task):
 
 
 if __name__ == "__main__":
-    ports, name = sys.argv[1:]
-    create_app(*ports.split(",")).worker_main(["worker", "--hostname", name, "--concurrency", "1", "--loglevel", "INFO"])
+    ports, name, *master = sys.argv[1:]
+    app = create_app(*ports.split(","), master_name=master[0] if master else None)
+    app.worker_main(["worker", "--hostname", name, "--concurrency", "1", "--loglevel", "INFO"])

@@ -1,7 +1,14 @@
 # `ruby sidekiq_appends.rb EXECUTED ENQUEUED` enqueues numbered jobs until it is ended, and appends the number of each that was
 # enqueued to the second file. `sidekiq -r sidekiq_appends.rb` runs them: each appends its number to the first file.
-# REDIS_URL is the server.
+# REDIS_URL is the server, or SENTINEL_PORTS lists sentinels.
 require "sidekiq"
+
+if ENV["SENTINEL_PORTS"]
+  sentinels = ENV["SENTINEL_PORTS"].split(",").map { |port| {host: "127.0.0.1", port: port.to_i} }
+  settings = {url: "redis://mymaster", sentinels: sentinels, role: :master}
+  Sidekiq.configure_server { |config| config.redis = settings }
+  Sidekiq.configure_client { |config| config.redis = settings }
+end
 
 class AppendJob
   include Sidekiq::Worker

@@ -1,0 +1,74 @@
+//! The cluster in the terms of Redis Sentinel: every node is a sentinel, and the leader of the first shard is the
+//! master.
+//!
+//! Every node accepts all commands, so a client that uses another node than the master loses one hop and nothing else.
+//! During an election, a node that reaches a majority therefore names itself: it holds commands until there is a
+//! leader. A node without a majority names no master, so that clients ask the next one.
+
+use crate::config::address::Address;
+use crate::node::Node;
+use crate::node::peers::Peers;
+use crate::node::pubsub;
+use crate::reactor::app::Cx;
+use crate::topology::map::{Map, NodeId, ReplicaId};
+
+use super::{forward, route};
+
+/// The channel on which a node announces a new master.
+pub const SWITCH_CHANNEL: &[u8] = b"+switch-master";
+
+/// The names under which clients find the cluster.
+pub fn names(node: &Node) -> impl Iterator<Item = &str> {
+    let names = node.config.values.get("sentinel-name").split(',');
+    names.map(str::trim).filter(|name| !name.is_empty())
+}
+
+/// Whether this node reaches a majority of the replicas of the first shard.
+fn has_quorum(peers: &Peers, map: &Map) -> bool {
+    let voters = map.voters(0);
+    let is_up = |it: &&ReplicaId| it.node() == peers.own.node || peers.is_reachable(it.node());
+    voters.iter().filter(is_up).count() * 2 > voters.len()
+}
+
+/// The member that clients should use; `None` if this node reaches no majority.
+pub fn master(node: &Node) -> Option<NodeId> {
+    let peers = node.peers.as_ref().filter(|_| !route::has_no_map(node))?;
+    let map = peers.map.as_ref().filter(|map| has_quorum(peers, map))?;
+    // Without a replica, this node only guesses the leader, and another one each time.
+    let preferred = || {
+        let mut nodes = map.voters(0).iter().map(|replica| replica.node());
+        nodes.find(|&id| peers.is_reachable(id))
+    };
+    let leader = match node.engine.keyspace.is_absent(0) {
+        true => preferred(),
+        false => forward::leader_of(node, 0).filter(|&id| peers.is_reachable(id)),
+    };
+    leader.or(Some(peers.own.node))
+}
+
+/// At every tick: announces a new master to the subscribers of this node.
+pub fn tick(cx: &mut Cx<'_, Node>) {
+    let keyspace = &cx.app.engine.keyspace;
+    let is_elected = keyspace.is_absent(0) || keyspace.leader(0).is_some();
+    let (Some(master), Some(peers)) = (master(cx.app), &mut cx.app.peers) else {
+        return;
+    };
+    let is_substitute = master == peers.own.node && !cx.app.engine.keyspace.is_leader(0);
+    let member = peers.map.as_ref().and_then(|map| map.nodes.get(&master));
+    let Some(member) = member.filter(|_| is_elected && !is_substitute) else {
+        return;
+    };
+    if peers.transfers.master.as_ref() == Some(&member.address) {
+        return;
+    }
+    let new = member.address.clone();
+    let Some(old) = peers.transfers.master.replace(new.clone()) else {
+        return;
+    };
+    let words = |address: &Address| format!("{} {}", address.host(), address.port());
+    let message = |name| format!("{name} {} {}", words(&old), words(&new));
+    let messages: Vec<String> = names(cx.app).map(message).collect();
+    for message in messages {
+        pubsub::announce(cx.app, &mut cx.net, SWITCH_CHANNEL, message.as_bytes());
+    }
+}
