@@ -23,7 +23,7 @@
 //!  L2   command/  script/  tls/      the command table; arguments <-> commands <-> log records; Lua; certificates
 //!  L1   reactor/  wire/  disk/  slot the event loop; the text protocol; files; key -> slot -> shard
 //!  L0   named  shared  config       enums with names; long values without copies; options, defaults and limits;
-//!       pulse  testing/              a callback from within long computations; failpoints for tests
+//!       pulse  testing/  text        a callback from within long computations; failpoints for tests; users' text files
 //! ```
 
 // L0
@@ -38,6 +38,8 @@ pub mod pulse;
 pub mod shared;
 #[doc(hidden)]
 pub mod testing;
+#[doc(hidden)]
+pub mod text;
 // L1
 #[doc(hidden)]
 pub mod disk;

@@ -6,6 +6,8 @@
 use std::collections::HashMap;
 use std::error::Error;
 use std::fs;
+use std::io;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -71,6 +73,13 @@ pub struct Channels {
     tls: Option<ClientTlsConfig>,
 }
 
+/// A PEM file, which is ASCII, without a byte order mark and the zeros of UTF-16: the node accepts both.
+fn read_pem(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    let mut pem = fs::read(path)?;
+    pem.retain(|byte| byte.is_ascii() && *byte != 0);
+    Ok(pem)
+}
+
 impl Channels {
     /// No connection yet.
     ///
@@ -78,7 +87,7 @@ impl Channels {
     /// A file for TLS cannot be read.
     pub fn new(config: &Config) -> Result<Channels, Box<dyn Error>> {
         let authorities = config.tls.as_ref().and_then(|tls| tls.authorities.as_ref());
-        let authorities = authorities.map(fs::read).transpose()?;
+        let authorities = authorities.map(read_pem).transpose()?;
         let tls = authorities
             .map(|pem| ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)));
         Ok(Channels {
@@ -267,7 +276,7 @@ pub async fn serve(engine: Arc<Engine>) -> Result<(), Box<dyn Error>> {
     };
     let mut server = Server::builder().http2_keepalive_interval(Some(KEEP_ALIVE));
     if let Some(tls) = &config.tls {
-        let identity = Identity::from_pem(fs::read(&tls.certificate)?, fs::read(&tls.key)?);
+        let identity = Identity::from_pem(read_pem(&tls.certificate)?, read_pem(&tls.key)?);
         server = server.tls_config(ServerTlsConfig::new().identity(identity))?;
     }
     let service = InterceptedService::new(worker(&engine).clone().into_worker_server(), check);

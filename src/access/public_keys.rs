@@ -73,7 +73,7 @@ pub(super) fn read_set(path: &Path) -> Result<Vec<(String, PublicKey)>, String> 
             "{shown}: every user can change it; run: chmod o-w {shown}"
         ));
     }
-    let set: Value = serde_json::from_slice(&std::fs::read(path).map_err(unreadable)?)
+    let set: Value = serde_json::from_slice(&crate::text::read_bytes(path)?)
         .map_err(|error| format!("{shown}: {error}"))?;
     let keys = set["keys"].as_array().into_iter().flatten();
     let keys = keys.filter_map(|key| Some((key["kid"].as_str()?.to_owned(), web_key(key)?)));

@@ -127,8 +127,7 @@ impl Contents {
 
 /// The request with which the balancer authenticates.
 fn login(user: &str, path: &Path) -> Result<Vec<u8>, String> {
-    let content = std::fs::read_to_string(path);
-    let content = content.map_err(|error| format!("{}: {error}", path.display()))?;
+    let content = crate::text::read(path)?;
     let password = content.lines().next().unwrap_or_default();
     let mut request = Vec::new();
     encode_request(&["AUTH", user, password], &mut request);

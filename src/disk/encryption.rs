@@ -41,6 +41,7 @@ use zeroize::Zeroizing;
 use super::header::SALT_BYTES;
 use super::publish::{clear, publish, temporary};
 use super::{Damage, Disk};
+use crate::text;
 
 /// Bytes that encryption adds to a plaintext: the authentication tag.
 pub const TAG_BYTES: usize = 16;
@@ -142,15 +143,13 @@ impl Keyring {
         if length > KEYRING_BYTES_MAX {
             return Err(damage(0, "too long for a keyring file"));
         }
-        let text = std::str::from_utf8(&bytes[..length])
+        let bytes = Zeroizing::new(text::normalize(&bytes[..length]));
+        let text = std::str::from_utf8(&bytes)
             .map_err(|error| damage(error.valid_up_to(), "not valid UTF-8"))?;
         let (mut keys, mut at): (Vec<Key>, usize) = (Vec::new(), 0);
         for (index, line) in text.split_inclusive('\n').enumerate() {
             let invalid = |reason: &str| damage(at, &format!("line {}: {reason}", index + 1));
-            let fields: Vec<&str> = line
-                .trim_start_matches('\u{feff}')
-                .split_whitespace()
-                .collect();
+            let fields: Vec<&str> = line.split_whitespace().collect();
             match fields[..] {
                 [] => {}
                 [first, ..] if first.starts_with('#') => {
@@ -328,9 +327,7 @@ fn decode_hex(hex: &str) -> Option<Zeroizing<[u8; KEY_BYTES]>> {
 /// The file cannot be read, or [is not private](require_private).
 pub fn read_secrets(path: &Path) -> Result<Zeroizing<String>, String> {
     require_private(path)?;
-    let text = std::fs::read_to_string(path);
-    text.map(Zeroizing::new)
-        .map_err(|error| format!("{}: {error}", path.display()))
+    text::read(path).map(Zeroizing::new)
 }
 
 /// Checks that only the owner of a file with keys may read or write it. If root owns the file, a group may read it too:

@@ -19,6 +19,7 @@ use crate::node::Node;
 use crate::node::peers::secrets::ClusterSecrets;
 use crate::reactor::app::Cx;
 use crate::reactor::remote::Remote;
+use crate::text;
 use crate::tls;
 
 use crate::server::user_files;
@@ -31,8 +32,7 @@ pub fn gather(matches: &Matches) -> Result<Values, Invalid> {
     let variables: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
-    let read =
-        |path: &str| std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"));
+    let read = |path: &str| text::read(Path::new(path));
     values::gather(matches, &variables, read)
 }
 

@@ -206,7 +206,7 @@ fn is_missing(certificate: &Path, key: &Path) -> Result<bool, String> {
 fn read_key(path: &Path) -> Result<KeyPair, String> {
     let shown = path.display();
     require_private(path)?;
-    let text = std::fs::read_to_string(path).map_err(|error| format!("{shown}: {error}"))?;
+    let text = crate::text::read(path)?;
     KeyPair::from_pem(&text).map_err(|error| format!("{shown}: {error}"))
 }
 

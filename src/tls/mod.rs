@@ -34,6 +34,7 @@ use crate::config::TlsFiles;
 use crate::config::tls::{ClientAuth, TlsPolicy};
 use crate::disk::encryption::require_private;
 use crate::reactor::transport::{TlsConfig, TlsError};
+use crate::text;
 
 /// Reply to a client or node that does not use TLS.
 const PLAINTEXT_REPLY: &[u8] =
@@ -125,7 +126,7 @@ pub fn load(files: &TlsFiles, policy: TlsPolicy, has_peers: bool) -> Result<Load
 fn read_identity(certificate: &Path, key: &Path) -> Result<Identity, String> {
     require_private(key)?;
     let chain = read_certificates(certificate)?;
-    let key = PrivateKeyDer::from_pem_file(key)
+    let key = PrivateKeyDer::from_pem_slice(&text::read_bytes(key)?)
         .map_err(|error| format!("{}: {}", key.display(), pem_problem(&error, "private key")))?;
     Ok((chain, key))
 }
@@ -290,7 +291,8 @@ fn client(
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let shown = path.display();
     let problem = |error: pem::Error| format!("{shown}: {}", pem_problem(&error, "certificate"));
-    let certificates = CertificateDer::pem_file_iter(path).map_err(problem)?;
+    let content = text::read_bytes(path)?;
+    let certificates = CertificateDer::pem_slice_iter(&content);
     let certificates: Vec<_> = certificates.collect::<Result<_, _>>().map_err(problem)?;
     match certificates.is_empty() {
         true => Err(problem(pem::Error::NoItemsFound)),
@@ -300,7 +302,6 @@ fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String
 
 fn pem_problem(error: &pem::Error, item: &str) -> String {
     match error {
-        pem::Error::Io(error) => error.to_string(),
         pem::Error::NoItemsFound => format!("the file contains no {item} in PEM format"),
         error => error.to_string(),
     }

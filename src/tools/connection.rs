@@ -344,6 +344,7 @@ fn read_password(path: &Path) -> io::Result<Vec<u8>> {
     std::fs::File::open(path)?
         .take(PASSWORD_BYTES_MAX)
         .read_to_end(&mut content)?;
+    let mut content = crate::text::normalize(&content);
     let end = memchr::memchr2(b'\r', b'\n', &content).unwrap_or(content.len());
     content.truncate(end);
     match content.is_empty() {

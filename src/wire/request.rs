@@ -18,6 +18,7 @@
 use std::ops::Range;
 
 use super::{number, quote};
+use crate::text::BYTE_ORDER_MARK;
 
 /// Maximum size of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -393,6 +394,10 @@ impl Parser {
             return Err(ProtocolError::InlineTooBig);
         }
         let line = bytes[..end].strip_suffix(b"\r").unwrap_or(&bytes[..end]);
+        if line.starts_with(BYTE_ORDER_MARK) {
+            let consumed = BYTE_ORDER_MARK.len();
+            return Ok(Progress::Skipped { consumed });
+        }
         let consumed = end + 1;
         if comments && line.trim_ascii_start().first() == Some(&b'#') {
             return Ok(Progress::Skipped { consumed });

@@ -22,6 +22,7 @@ use serde_json::value::RawValue;
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::node::Node;
+use crate::text::to_utf8;
 use crate::wire::decode::Value;
 use crate::wire::http::{Method, Request, Response, parameter, percent_decoded, problem};
 use crate::wire::quote::split_command;
@@ -249,8 +250,9 @@ fn json_key(request: &Request, key: Vec<u8>) -> Result<Action, Response> {
                     "the body must be {\"value\": …}, with \"ttl\" in seconds if it expires",
                 )
             };
+            let body = to_utf8(&request.body);
             let body: BTreeMap<String, &RawValue> =
-                serde_json::from_slice(&request.body).map_err(|_| invalid())?;
+                serde_json::from_slice(&body).map_err(|_| invalid())?;
             let ttl = match body.get("ttl").map(|ttl| ttl.get()) {
                 None | Some("null") => None,
                 Some(text) if matches!(text.parse(), Ok(1_u64..)) => Some(text.as_bytes().to_vec()),
@@ -307,7 +309,8 @@ fn words(json: &RawValue) -> Result<Command, &'static str> {
 
 fn commands(body: &[u8]) -> Result<Vec<Command>, Response> {
     let invalid = |at: usize, reason: &str| problem(400, &format!("command {at}: {reason}"));
-    let parsed: Result<Vec<&RawValue>, _> = serde_json::from_slice(body);
+    let body = to_utf8(body);
+    let parsed: Result<Vec<&RawValue>, _> = serde_json::from_slice(&body);
     let parsed = parsed.map_err(|error| {
         let reason = format!(
             "the body must be an array of commands, like [[\"SET\", \"a\", \"1\"]]: {error}"

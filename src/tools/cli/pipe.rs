@@ -71,7 +71,8 @@ pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
 }
 
 /// The sending thread.
-fn send(mut input: File, mut stream: Stream, sent: &Sent, marker: Vec<u8>) {
+fn send(input: File, mut stream: Stream, sent: &Sent, marker: Vec<u8>) {
+    let mut input = crate::text::utf8(input);
     let mut buffer = vec![0; SEND_BUFFER_BYTES];
     loop {
         match input.read(&mut buffer) {

@@ -12,6 +12,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 
 use crate::client::stream::Stream;
+use crate::text::{BYTE_ORDER_MARK, lines};
 use crate::tools::connection::{Connection, ConnectionError, Expected, Reply, Target};
 use crate::tools::options::Options;
 use crate::tools::output::{Style, print, print_error_line, write_reply};
@@ -143,7 +144,7 @@ impl Printer {
 
 /// The sending thread. It ends with the input, or when the printer has ended.
 fn send_lines(mut stream: Stream, sender: &SyncSender<Line>) {
-    let mut input = BufReader::with_capacity(BUFFER_BYTES, io::stdin());
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, lines(io::stdin()));
     let (mut requests, mut text, mut number) = (Vec::new(), Vec::new(), 0);
     loop {
         text.clear();
@@ -209,6 +210,8 @@ fn flush(stream: &mut Stream, requests: &mut Vec<u8>) -> bool {
 
 /// The arguments of a line; none if it is empty or a comment.
 fn parse(line: &[u8]) -> Result<Vec<Vec<u8>>, Unbalanced> {
+    // Files that were concatenated have a byte order mark each.
+    let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
     match line.trim_ascii_start().starts_with(b"#") {
         true => Ok(Vec::new()),
         false => split_args(line),
