@@ -6,6 +6,7 @@
 use super::Failure;
 use super::lines::first_lines;
 use super::retry::{RetryingClient, companion};
+use crate::text::BYTE_ORDER_MARK;
 use crate::wire::decode::Value;
 
 /// Appends a batch if the stored position is the one before it. Returns the stored position.
@@ -82,7 +83,7 @@ impl Appender {
         &self.position
     }
 
-    /// Appends `lines`, each of which ends in a newline, and stores the `position` after them. Returns false if the
+    /// Appends `lines`, each of which ends in LF or CRLF, and stores the `position` after them. Returns false if the
     /// stored position has changed: another process has read the same source. [`Appender::position`] is then the new
     /// one, and nothing was appended.
     pub(super) fn append(&mut self, lines: &[u8], position: &str) -> Result<bool, Failure> {
@@ -95,7 +96,9 @@ impl Appender {
         let mut args: Vec<&[u8]> = options.iter().map(|text| text.as_bytes()).collect();
         let mut begin = 0;
         for end in memchr::memchr_iter(b'\n', lines) {
-            args.push(&lines[begin..end]);
+            let line = &lines[begin..end];
+            let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
+            args.push(line.strip_suffix(b"\r").unwrap_or(line));
             begin = end + 1;
         }
         let keys = [self.target.stream.as_str(), &self.position_key];

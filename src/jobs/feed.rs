@@ -25,7 +25,7 @@ use super::arguments::{self, Help};
 use super::lines::read_lines;
 use super::log_file::LogFile;
 use super::retry::RetryingClient;
-use super::{Failure, host_name};
+use super::{Failure, compression, host_name};
 
 /// How often a file without new lines, and the request to stop, are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -61,7 +61,8 @@ together with the lines: it can be stopped, killed and started again without los
 its sending side, it receives the number of its lines as soon as all of them are stored:
   nc -N 127.0.0.1 5140 < lines.txt
 
-A line may have up to 16 MiB.
+A line may have up to 16 MiB. It is stored as UTF-8, without LF, CRLF or a byte order mark. stdin and rotated
+files may be compressed with gzip, bzip2, xz or zstd.
 
 Exit codes: 0 end of stdin, Ctrl-C or SIGTERM · 1 the input cannot be read, a line is too long, or the
 cluster rejects the lines · 2 usage.
@@ -182,13 +183,17 @@ fn feed_stdin(
     let (sender, blocks) = sync_channel(BLOCKS_MAX);
     let is_stopping = Arc::clone(stop);
     let reader = thread::spawn(move || {
-        read_lines(&mut io::stdin().lock(), &is_stopping, |lines| {
-            // The receiver ends with the process.
-            let _ = sender.send(Block {
-                lines,
-                stored: None,
-            });
-        })
+        read_lines(
+            &mut compression::content(io::stdin().lock())?,
+            &is_stopping,
+            |lines| {
+                // The receiver ends with the process.
+                let _ = sender.send(Block {
+                    lines,
+                    stored: None,
+                });
+            },
+        )
     });
     append_blocks(appender, &blocks, stop)?;
     if stop.load(Ordering::Relaxed) {

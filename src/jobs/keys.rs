@@ -8,13 +8,15 @@ use std::time::Duration;
 use super::Failure;
 use super::queue::Queue;
 use crate::client::builder::Builder;
+use crate::text::BYTE_ORDER_MARK;
 
 /// Keys that are stored at once.
 const KEYS_MAX: usize = 500;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Stores each complete line that is written to it: the key after a prefix, and the value. A line without TAB is a key
-/// with an empty value. Storing the same lines again changes nothing.
+/// with an empty value, a blank line is skipped, and a line may end in CRLF. Storing the same lines again changes
+/// nothing.
 #[derive(Debug)]
 pub(super) struct KeyWriter {
     prefix: Vec<u8>,
@@ -35,7 +37,12 @@ impl KeyWriter {
 
     fn add_line(&mut self) {
         let line = std::mem::take(&mut self.line);
-        let tab = memchr::memchr(b'\t', &line).unwrap_or(line.len());
+        let line = line.strip_suffix(b"\r").unwrap_or(&line);
+        let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line);
+        if line.iter().all(|byte| *byte == b' ') {
+            return;
+        }
+        let tab = memchr::memchr(b'\t', line).unwrap_or(line.len());
         let value = line.get(tab + 1..).unwrap_or_default();
         self.pairs.push([&self.prefix, &line[..tab]].concat());
         self.pairs.push(value.to_vec());

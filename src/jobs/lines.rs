@@ -3,10 +3,12 @@
 use std::io::{self, ErrorKind, Read};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::text;
+
 /// Maximum length of a line, without its end.
 pub(super) const LINE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of lines in a batch: a node executes no other command while it appends them.
-const LINES_MAX: usize = 2000;
+pub(super) const LINES_MAX: usize = 2000;
 const READ_BYTES: usize = 64 << 10;
 
 /// The error for a line that is too long. `place`: where it begins.
@@ -66,8 +68,8 @@ impl Splitter {
     }
 }
 
-/// Passes blocks of complete lines to `pass` until the source ends. Each line ends in a newline, which is added to the
-/// last one if it is missing. Returns the number of lines.
+/// Passes blocks of complete lines to `pass` until the source ends, as UTF-8. Each line ends in a newline,
+/// which is added to the last one if it is missing. Returns the number of lines.
 ///
 /// # Errors
 /// The source fails, a line is too long, or `stop` is set. All complete lines before that were passed.
@@ -76,6 +78,7 @@ pub(super) fn read_lines(
     stop: &AtomicBool,
     mut pass: impl FnMut(Vec<u8>),
 ) -> io::Result<u64> {
+    let mut source = text::lines(source);
     let mut splitter = Splitter::default();
     let mut buffer = vec![0; READ_BYTES];
     loop {

@@ -7,20 +7,23 @@
 //! ```
 //!
 //! A position is found by the content before it, so that it does not matter under which name the file continues: it was
-//! renamed, or copied and truncated. A file that was last modified earlier is not searched. The reader continues with
-//! the next file when nothing was added to a rotated file for [`ROTATION_TIME`]; until then the program that writes it
-//! may not have opened the new one. Files that were rotated while nothing read them are read in the order of their
-//! modification, unless they are compressed.
+//! renamed, copied and truncated, or compressed. A file that was last modified earlier is not searched. The program
+//! that writes a rotated file may not have opened the new one yet, so the reader continues with the next file only when
+//! that has content, and nothing was added to the rotated one for [`ROTATION_TIME`] since. Files that were rotated
+//! while nothing read them are read in the order of their modification.
 
 use std::fmt;
-use std::fs::{self, File, Metadata};
+use std::fs::{self, Metadata};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use super::lines::{LINE_BYTES_MAX, first_lines, too_long};
+use super::compression::Compression;
+use super::lines::{LINE_BYTES_MAX, LINES_MAX, too_long};
+use super::rotation::{self, Candidate, Content, modified_ns};
+use crate::text::Encoding;
 
 /// How long nothing is added to a rotated file before the next one is read.
 const ROTATION_TIME: Duration = Duration::from_secs(2);
@@ -84,6 +87,18 @@ impl Position {
         self.offset.saturating_sub(CHECKED_BYTES)
     }
 
+    /// Whether `bytes` begin with those that identify the position.
+    fn is_identified_by(&self, bytes: &[u8]) -> bool {
+        let checked = bytes.get(..(self.offset - self.checked_from()) as usize);
+        checked.is_some_and(|it| it.is_empty() || crc32c::crc32c(it) == self.checksum)
+    }
+
+    /// Whether a file has the content before the position.
+    fn is_in(&self, file: &mut Content) -> io::Result<bool> {
+        let bytes = file.read(self.checked_from(), CHECKED_BYTES as usize)?;
+        Ok(self.is_identified_by(&bytes))
+    }
+
     /// The position after `count` more bytes; `bytes` ends there and begins at the bytes that identify this position.
     fn after(&self, count: usize, bytes: &[u8]) -> Position {
         let checked = bytes.len().min(CHECKED_BYTES as usize);
@@ -97,16 +112,15 @@ impl Position {
 }
 
 /// The reader of a log file; see the module documentation.
-#[derive(Debug)]
 pub(super) struct LogFile {
     path: PathBuf,
     /// The file that is being read, which may have been renamed; `None` until there is one.
-    file: Option<File>,
+    file: Option<Content>,
     position: Position,
     /// Number of bytes after the last complete line.
     unfinished: usize,
-    /// When the file was seen to grow last.
-    grown_at: Instant,
+    /// When the file was last seen to grow, or to have no successor.
+    current_at: Instant,
 }
 
 impl LogFile {
@@ -120,7 +134,7 @@ impl LogFile {
             file: None,
             position: position.unwrap_or_default(),
             unfinished: 0,
-            grown_at: Instant::now(),
+            current_at: Instant::now(),
         };
         log.find()?;
         Ok(log)
@@ -131,236 +145,190 @@ impl LogFile {
         self.position
     }
 
-    /// Returns the next complete lines, or `None` if there are none yet. Each ends in a newline.
+    /// Returns the next complete lines in UTF-8, or `None` if there are none yet. Each ends in a newline.
     ///
     /// # Errors
-    /// The file cannot be read, or a line is too long.
+    /// The file cannot be read or is compressed, or a line is too long.
     pub(super) fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let Some(file) = &self.file else {
+        let Some(file) = &mut self.file else {
             self.find()?;
             return Ok(None);
         };
         let modified_ns = modified_ns(&file.metadata()?);
+        let head = file.head()?;
+        if let Some(compression) = Compression::detect(&head) {
+            let name = compression.name();
+            let reason =
+                format!("it is compressed with {name}; pass it on stdin instead of with --file");
+            return Err(io::Error::new(ErrorKind::InvalidData, reason));
+        }
+        let (encoding, _) = Encoding::detect(&head);
         let from = self.position.checked_from();
         let checked = (self.position.offset - from) as usize;
-        let mut bytes = Vec::new();
         let mut size = READ_BYTES;
-        let end = loop {
-            let begun = bytes.len();
-            bytes.resize(checked + size, 0);
-            let count = begun + read_at(file, &mut bytes[begun..], from + begun as u64)?;
-            let is_end = count < bytes.len();
-            bytes.truncate(count);
-            if !is_at(&self.position, &bytes[..checked.min(count)], checked) {
+        loop {
+            let bytes = file.read(from, checked + size)?;
+            if !self.position.is_identified_by(&bytes) {
                 return self.on_truncation();
             }
-            let new = &bytes[checked.max(begun)..];
-            match memchr::memrchr(b'\n', new) {
-                Some(at) => {
-                    let end = checked.max(begun) + at + 1;
-                    break checked + first_lines(&bytes[checked..end]);
+            let new = &bytes[checked..];
+            match first_lines(encoding, new) {
+                Some(count) => {
+                    self.position = self.position.after(count, &bytes[..checked + count]);
+                    self.position.modified_ns = modified_ns;
+                    (self.unfinished, self.current_at) = (0, Instant::now());
+                    return Ok(Some(encoding.decode(&new[..count]).into()));
                 }
-                None if count - checked > LINE_BYTES_MAX => {
+                None if new.len() > LINE_BYTES_MAX => {
                     let place = format!("{} at byte {}", self.path.display(), self.position.offset);
                     return Err(too_long(&place));
                 }
-                None if is_end => return self.on_end(bytes.split_off(checked)),
+                None if new.len() < size => {
+                    return self.on_end(encoding.decode(new).into(), modified_ns);
+                }
                 None => size = (size * 2).min(LINE_BYTES_MAX + 1),
             }
-        };
-        bytes.truncate(end);
-        self.position = self.position.after(end - checked, &bytes);
-        self.position.modified_ns = modified_ns;
-        (self.unfinished, self.grown_at) = (0, Instant::now());
-        Ok(Some(bytes.split_off(checked)))
+        }
     }
 
     /// There is no complete line after the position. Opens the next file if this one was rotated and is complete.
-    fn on_end(&mut self, mut unfinished: Vec<u8>) -> io::Result<Option<Vec<u8>>> {
-        if unfinished.len() != self.unfinished {
-            (self.unfinished, self.grown_at) = (unfinished.len(), Instant::now());
+    fn on_end(
+        &mut self,
+        mut unfinished: Vec<u8>,
+        modified_ns: i128,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let count = memchr::memchr_iter(b'\r', &unfinished).take(2).count();
+        if count == 2 && (self.position.offset, self.unfinished) == (0, 0) {
+            let path = self.path.display();
+            log::warn!("{path}: waiting for an LF; if the lines end in CR, pass the file on stdin");
         }
-        if self.grown_at.elapsed() < ROTATION_TIME {
-            return Ok(None);
+        let next = self.successor(modified_ns)?;
+        if unfinished.len() != self.unfinished || next.is_none() {
+            (self.unfinished, self.current_at) = (unfinished.len(), Instant::now());
         }
-        let Some((next, metadata)) = self.successor()? else {
+        let Some(next) = next.filter(|_| self.current_at.elapsed() >= ROTATION_TIME) else {
             return Ok(None);
         };
-        let Some(file) = open(&next, &metadata)? else {
+        // A program that compresses the current file may give the result a later time.
+        if next.compression.is_some()
+            && self.position.offset > 0
+            && self.continue_in(&next)? == Some(true)
+        {
+            return Ok(None);
+        }
+        let Some(file) = Content::open(&next)? else {
             return Ok(None);
         };
-        log::info!(
-            "{}: continuing with the next file after rotation",
-            next.display()
-        );
+        let path = next.path.display();
+        log::info!("{path}: continuing with the next file after rotation");
         self.file = Some(file);
-        self.position = Position::beginning(&metadata);
-        self.unfinished = 0;
+        self.position = Position::beginning(&next.metadata);
+        (self.unfinished, self.current_at) = (0, Instant::now());
+        if unfinished.is_empty() {
+            return self.read();
+        }
         // The last line of the rotated file has no end.
-        let last = !unfinished.is_empty();
         unfinished.push(b'\n');
-        Ok(last.then_some(unfinished))
+        Ok(Some(unfinished))
     }
 
     /// The content before the position has changed: the file was truncated, and perhaps copied before.
     fn on_truncation(&mut self) -> io::Result<Option<Vec<u8>>> {
         self.file = None;
-        self.grown_at = Instant::now();
+        self.current_at = Instant::now();
         self.find()?;
         Ok(None)
     }
 
+    /// Continues in this file if it has the position, and returns whether it has; `None` if it was just renamed.
+    fn continue_in(&mut self, candidate: &Candidate) -> io::Result<Option<bool>> {
+        let Some(mut file) = Content::open(candidate)? else {
+            return Ok(None);
+        };
+        let has_position = self.position.is_in(&mut file)?;
+        if has_position {
+            self.position.inode = candidate.metadata.ino();
+            self.file = Some(file);
+        }
+        Ok(Some(has_position))
+    }
+
     /// Opens the file that has the position. If there is none, continues at the beginning of the first later one.
     fn find(&mut self) -> io::Result<()> {
-        let mut files = self.files()?;
-        files.retain(|(path, metadata)| {
-            *path == self.path || modified_ns(metadata) >= self.position.modified_ns
+        let position = self.position;
+        let is_same = |file: &Candidate| file.metadata.ino() == position.inode;
+        let mut files = rotation::list(&self.path)?;
+        files.retain(|file| {
+            file.path == self.path || modified_ns(&file.metadata) >= position.modified_ns
         });
-        files.sort_by_key(|(_, metadata)| metadata.ino() != self.position.inode);
-        for (path, metadata) in &files {
-            let Some(file) = open(path, metadata)? else {
-                return Ok(());
-            };
-            let from = self.position.checked_from();
-            let mut bytes = vec![0; (self.position.offset - from) as usize];
-            let count = read_at(&file, &mut bytes, from)?;
-            let is_same = metadata.ino() == self.position.inode;
-            if (is_same || self.position.offset > 0)
-                && is_at(&self.position, &bytes[..count], bytes.len())
-            {
-                self.position.inode = metadata.ino();
-                self.file = Some(file);
+        // Of the numbered names, only `app.1.log` is used for copies.
+        let may_be_copy =
+            |file: &Candidate| position.offset > 0 && matches!(file.number_mark, None | Some('.'));
+        let mut likely: Vec<&Candidate> = files
+            .iter()
+            .filter(|it| is_same(it) || may_be_copy(it))
+            .collect();
+        likely.sort_by_key(|file| (!is_same(file), file.number_mark.is_some()));
+        for file in likely {
+            if self.continue_in(file)? != Some(false) {
                 return Ok(());
             }
         }
-        let is_new = self.position == Position::default();
-        let mut files = files.iter();
-        let next = files.find(|(path, metadata)| {
-            *path == self.path || !is_new && modified_ns(metadata) > self.position.modified_ns
-        });
-        let Some((path, metadata)) = next else {
+        let is_later = |file: &Candidate| {
+            let is_unread =
+                position.offset == 0 || modified_ns(&file.metadata) > position.modified_ns;
+            position != Position::default() && file.number_mark.is_none() && is_unread
+        };
+        let Some(next) = files
+            .iter()
+            .find(|file| file.path == self.path || is_later(file))
+        else {
             return Ok(());
         };
         // A file that is renamed at this moment may not have been found.
-        if self.position.offset > 0 && self.grown_at.elapsed() < ROTATION_TIME {
+        if position.offset > 0 && self.current_at.elapsed() < ROTATION_TIME {
             return Ok(());
         }
-        let Some(file) = open(path, metadata)? else {
+        let Some(file) = Content::open(next)? else {
             return Ok(());
         };
-        if self.position.offset > 0 {
+        if position.offset > 0 {
             log::warn!(
                 "{}: there is no file any more that continues after byte {}; reading from the beginning",
-                path.display(),
-                self.position.offset
+                next.path.display(),
+                position.offset
             );
         }
         self.file = Some(file);
-        self.position = Position::beginning(metadata);
+        self.position = Position::beginning(&next.metadata);
         Ok(())
     }
 
-    /// The file after the present one, if that was rotated.
-    fn successor(&self) -> io::Result<Option<(PathBuf, Metadata)>> {
+    /// The first file with content after the current one, if that was rotated. `current_ns`: when it was last modified.
+    fn successor(&self, current_ns: i128) -> io::Result<Option<Candidate>> {
         let inode = self.position.inode;
         if fs::metadata(&self.path).is_ok_and(|metadata| metadata.ino() == inode) {
             return Ok(None);
         }
-        let files = self.files()?;
-        let present = files
-            .iter()
-            .position(|(_, metadata)| metadata.ino() == inode);
-        let is_later = |(path, metadata): &(PathBuf, Metadata)| {
-            *path == self.path || modified_ns(metadata) > self.position.modified_ns
+        let files = rotation::list(&self.path)?;
+        let current = files.iter().position(|file| file.metadata.ino() == inode);
+        let mark = current.and_then(|at| files[at].number_mark);
+        let is_next = |(at, file): &(usize, Candidate)| {
+            let is_later = match current {
+                Some(current) => *at > current,
+                // It was deleted or compressed.
+                None => file.path == self.path || modified_ns(&file.metadata) > current_ns,
+            };
+            is_later && file.metadata.len() > 0 && [None, mark].contains(&file.number_mark)
         };
-        Ok(match present {
-            Some(at) => files.into_iter().nth(at + 1),
-            // It was deleted or compressed.
-            None => files.into_iter().find(is_later),
-        })
-    }
-
-    /// The rotated files from the oldest, then the file itself. Rotation does not interrupt this.
-    fn files(&self) -> io::Result<Vec<(PathBuf, Metadata)>> {
-        let name = self.path.file_name().unwrap_or_default().to_string_lossy();
-        let directory = match self.path.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
-        };
-        let inode = fs::metadata(&self.path).ok().map(|it| it.ino());
-        let mut files = Vec::new();
-        for entry in fs::read_dir(directory)? {
-            let entry = entry?;
-            let is_rotated = is_rotated(&entry.file_name().to_string_lossy(), &name);
-            // It may have been renamed since.
-            if let Some(metadata) = entry
-                .metadata()
-                .ok()
-                .filter(|it| is_rotated && it.is_file())
-            {
-                files.push((entry.path(), metadata));
-            }
-        }
-        let latest = match fs::metadata(&self.path) {
-            Ok(metadata) => Some(metadata),
-            Err(error) if error.kind() == ErrorKind::NotFound => None,
-            Err(error) => return Err(error),
-        };
-        if latest.as_ref().map(MetadataExt::ino) != inode {
-            return self.files();
-        }
-        files.sort_by_key(|(_, metadata)| modified_ns(metadata));
-        files.extend(latest.map(|metadata| (self.path.clone(), metadata)));
-        Ok(files)
+        Ok(files.into_iter().enumerate().find(is_next).map(|it| it.1))
     }
 }
 
-fn modified_ns(metadata: &Metadata) -> i128 {
-    i128::from(metadata.mtime()) * 1_000_000_000 + i128::from(metadata.mtime_nsec())
-}
-
-/// Opens a file, unless it was renamed since its directory was read: the caller tries again later.
-fn open(path: &Path, metadata: &Metadata) -> io::Result<Option<File>> {
-    match File::open(path) {
-        Ok(file) => Ok((file.metadata()?.ino() == metadata.ino()).then_some(file)),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// Whether `bytes` are the `count` ones that identify the position.
-fn is_at(position: &Position, bytes: &[u8], count: usize) -> bool {
-    bytes.len() == count && (count == 0 || crc32c::crc32c(bytes) == position.checksum)
-}
-
-/// Reads until `bytes` is full or the file ends. Returns the number of bytes.
-fn read_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-    let mut count = 0;
-    while count < bytes.len() {
-        match file.read_at(&mut bytes[count..], offset + count as u64) {
-            Ok(0) => break,
-            Ok(more) => count += more,
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(count)
-}
-
-/// Whether `name` is a rotated version of the log file `of`: it has a number or a date at the end or before the
-/// extension, as in `app.log.1`, `app.log-20261224` and `app-20261224.log`.
-fn is_rotated(name: &str, of: &str) -> bool {
-    let is_version = |text: &str| {
-        let is_mark = |byte: u8| b".-_:T".contains(&byte);
-        text.starts_with(['.', '-', '_'])
-            && text.bytes().any(|byte| byte.is_ascii_digit())
-            && text
-                .bytes()
-                .all(|byte| byte.is_ascii_digit() || is_mark(byte))
-    };
-    let before_extension = of.rsplit_once('.').and_then(|(stem, extension)| {
-        let rest = name.strip_prefix(stem)?.strip_suffix(extension)?;
-        rest.strip_suffix('.')
-    });
-    name.strip_prefix(of).is_some_and(is_version) || before_extension.is_some_and(is_version)
+/// The length of the first complete lines in `bytes`, as many as a batch may have; `None` if there is none.
+fn first_lines(encoding: Encoding, bytes: &[u8]) -> Option<usize> {
+    let newline = encoding.newline();
+    let units = memchr::memchr_iter(b'\n', bytes).map(|at| at - at % newline.len());
+    let ends = units.filter(|at| bytes[*at..].starts_with(newline));
+    ends.take(LINES_MAX).last().map(|at| at + newline.len())
 }

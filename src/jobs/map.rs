@@ -14,6 +14,7 @@ use getopts::Matches;
 use indicatif::ProgressBar;
 use signal_hook::flag;
 
+use super::files::Decoding;
 use super::job::{Job, JobId};
 use super::keys::KeyWriter;
 use super::manage::failures;
@@ -180,7 +181,7 @@ enum Request {
 
 impl Request {
     fn new(matches: &Matches) -> Result<Request, Failure> {
-        let is_new = ["input", "reduce", "split"]
+        let is_new = ["input", "reduce", "split", "header", "header-rows", "raw"]
             .iter()
             .any(|name| matches.opt_present(name));
         match (matches.opt_str("resume"), &matches.free[..]) {
@@ -188,13 +189,15 @@ impl Request {
                 .map(Request::Resume)
                 .map_err(Failure::usage),
             (Some(_), _) => Err(Failure::usage(
-                "--resume cannot be combined with NAME, --input, --split or --reduce",
+                "--resume cannot be combined with NAME, --input, --split, --header, --raw or --reduce",
             )),
             // A shell may have replaced a pattern by several names, of which only the first one belongs to --input.
             (None, [name, more @ ..]) if matches.opt_present("input") => {
+                let sources = [matches.opt_strs("input").as_slice(), more].concat();
                 Ok(Request::Start(NewJob {
                     name: arguments::name(name)?,
-                    sources: [matches.opt_strs("input").as_slice(), more].concat(),
+                    decoding: decoding(matches, &sources)?,
+                    sources,
                     split: arguments::size(matches, "split")?,
                     reduce: matches
                         .opt_str("reduce")
@@ -206,6 +209,25 @@ impl Request {
                 "expected arguments: NAME --input SOURCE, or --resume ID",
             )),
         }
+    }
+}
+
+fn decoding(matches: &Matches, sources: &[String]) -> Result<Decoding, Failure> {
+    let is_in_cluster =
+        |source: &String| source.starts_with("keys:") || source.starts_with("stream:");
+    let rows = arguments::number(matches, "header-rows")?;
+    let rows = rows.or(matches.opt_present("header").then_some(1));
+    match (rows, matches.opt_present("raw")) {
+        (None, false) => Ok(Decoding::Text),
+        _ if sources.iter().any(is_in_cluster) => Err(Failure::usage(
+            "--header and --raw are for files and stdin, not for keys: and stream:",
+        )),
+        (None, true) => Ok(Decoding::Raw),
+        (Some(_), true) => Err(Failure::usage("--header cannot be combined with --raw")),
+        (Some(0), false) => Err(Failure::usage(
+            "--header-rows: a header has at least one row",
+        )),
+        (Some(rows), false) => Ok(Decoding::WithHeader(rows)),
     }
 }
 

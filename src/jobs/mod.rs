@@ -6,10 +6,11 @@
 //! - [`program`]: runs a program with an input and an output, within limits.
 //! - `job`: names and states of jobs. `queue`: tasks and jobs as keys of a cluster, and `scripts` that change them.
 //!   `replies` reads what the cluster returns.
-//! - `input`: how inputs are cut into tasks. `source` writes the input of a task to its program.
+//! - `input`: the inputs of tasks. `files` and the `blocks` of stdin are cut between lines or CSV `records`, after
+//!   their `compression` is undone. `source` writes the input of a task to its program.
 //! - `results`: the results of a job in the order of its tasks. `keys` stores them as keys.
-//! - `feed`: the lines of stdin, of connections, or of a `log_file` that is rotated. `appender` stores `lines` exactly
-//!   once.
+//! - `feed`: the lines of stdin, of connections, or of a `log_file` with its `rotation`. `appender` stores `lines`
+//!   exactly once.
 //! - `streams`: programs on a stream. `live` runs one program for all `entries`, `windows` one for each period of time;
 //!   both have a `stream_worker`.
 //! - `retry`: a client that repeats commands until the cluster has executed them.
@@ -23,8 +24,11 @@
 
 mod appender;
 mod arguments;
+mod blocks;
+mod compression;
 mod entries;
 mod feed;
+mod files;
 mod input;
 mod job;
 mod keys;
@@ -35,11 +39,15 @@ mod manage;
 mod map;
 pub mod program;
 mod queue;
+mod records;
 mod replies;
 mod results;
 mod retry;
+mod rotation;
 mod scripts;
 mod source;
+#[cfg(test)]
+mod splitting_tests;
 mod stream_worker;
 mod streams;
 mod submit;

@@ -4,10 +4,11 @@ use std::io::{self, Write};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use super::files::Decoding;
 use super::input::{self, Input};
 use super::job::{Job, JobId};
 use super::queue::Queue;
-use super::{Failure, source};
+use super::{Failure, blocks, source};
 use crate::client::error::Error;
 
 /// Default length of a task.
@@ -29,6 +30,7 @@ pub(super) struct NewJob {
     pub(super) sources: Vec<String>,
     /// Length of a task in bytes; `None`: the default.
     pub(super) split: Option<u64>,
+    pub(super) decoding: Decoding,
     /// The name of the program that gets all results.
     pub(super) reduce: Option<String>,
 }
@@ -56,7 +58,7 @@ pub(super) enum Plan {
     /// Inputs, and the length of a task with lines from the cluster.
     Known(Vec<Input>, u64),
     /// The lines of stdin, with the length of a task.
-    Stdin(u64),
+    Stdin(u64, Decoding),
 }
 
 impl Plan {
@@ -65,11 +67,16 @@ impl Plan {
         let lines_split = job.split.unwrap_or(STDIN_SPLIT);
         match &job.sources[..] {
             [source] if source == "-" => match lines_split {
-                split @ ..=STDIN_SPLIT_MAX => Ok(Plan::Stdin(split)),
+                split @ ..=STDIN_SPLIT_MAX => Ok(Plan::Stdin(split, job.decoding)),
                 _ => Err(Failure::usage("--split: a task of stdin has at most 16mb")),
             },
             sources => {
-                let inputs = input::plan(sources, job.split.unwrap_or(FILE_SPLIT), queue);
+                let inputs = input::plan(
+                    sources,
+                    job.split.unwrap_or(FILE_SPLIT),
+                    job.decoding,
+                    queue,
+                );
                 let inputs = inputs.map_err(Failure::error)?;
                 Ok(Plan::Known(inputs, lines_split.min(STDIN_SPLIT_MAX)))
             }
@@ -101,15 +108,14 @@ impl Plan {
                     }
                 }
             }
-            Plan::Stdin(split) => {
-                let mut stdin = io::stdin().lock();
-                let unreadable = |error| Failure::error(format!("cannot read stdin: {error}"));
-                loop {
-                    let block = input::read_block(&mut stdin, split).map_err(unreadable)?;
-                    if block.is_empty() || !tasks.add_lines(block)? {
-                        break;
-                    }
-                }
+            Plan::Stdin(split, decoding) => {
+                let mut added = Ok(true);
+                let read = blocks::cut(io::stdin().lock(), split, decoding, |block| {
+                    added = tasks.add_lines(block);
+                    matches!(added, Ok(true))
+                });
+                added?;
+                read.map_err(|error| Failure::error(format!("cannot read stdin: {error}")))?;
             }
         }
         queue.set(job, "planned", "1")?;
@@ -118,7 +124,7 @@ impl Plan {
     }
 }
 
-/// Adds tasks to a job. Lines that are written to it become tasks of about `split` bytes.
+/// Adds tasks to a job. Each write is a record; the records become tasks of about `split` bytes.
 struct Tasks<'t> {
     job: &'t JobId,
     queue: &'t mut Queue,
@@ -160,11 +166,9 @@ impl Tasks<'_> {
 
 impl Write for Tasks<'_> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        for line in data.split_inclusive(|byte| *byte == b'\n') {
-            self.lines.extend_from_slice(line);
-            if self.lines.len() as u64 >= self.split && line.ends_with(b"\n") {
-                self.flush()?;
-            }
+        self.lines.extend_from_slice(data);
+        if self.lines.len() as u64 >= self.split {
+            self.flush()?;
         }
         Ok(data.len())
     }

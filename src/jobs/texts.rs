@@ -24,8 +24,8 @@ Clients can only name a program, not choose it or its arguments. Start as many w
 machines; each needs the files of the jobs under the same paths.
 
 A program that fails is tried four times, on any worker, with pauses of 1, 2 and 4 s. The variables
-MARLINE_JOB, MARLINE_TASK, MARLINE_ATTEMPT and, for files, MARLINE_FILE describe the task. Files that end
-with .gz are decompressed. Without input, output and messages for --stall-limit, a program is ended.
+MARLINE_JOB, MARLINE_TASK, MARLINE_ATTEMPT and, for files, MARLINE_FILE describe the task. Without
+input, output and messages for --stall-limit, a program is ended.
 
 --stream KEY: the program gets the entries of a stream instead, as they arrive; several workers share them.
 With --window, it is started for each period of time, and its output is stored in --into exactly once.
@@ -51,6 +51,9 @@ pub(super) const MAP: Help = Help {
     options: &[
         ("input", "SOURCE", "files, a directory, - for stdin, keys:PREFIX or stream:KEY"),
         ("split", "BYTES", "length of a task (default 64mb, of stdin 1mb)"),
+        ("header", "", "the input is CSV: each task begins with its first record"),
+        ("header-rows", "N", "as --header, with the first N records, such as a title and the names"),
+        ("raw", "", "do not decode the input; only .gz files are decompressed"),
         ("reduce", "NAME", "offered program that gets all results as its input"),
         ("output", "FILE", "file for the results (default: stdout)"),
         ("into", "PREFIX", "store each line `key TAB value` of the results as a key"),
@@ -65,7 +68,11 @@ order of the input.",
     notes: "
 Sources: files, patterns such as 'logs/*.gz', and directories with all their files, which the workers must
 see under the same paths; - for stdin; keys:PREFIX for lines `key TAB value`; stream:KEY for a line of each
-entry. Files are cut at line ends into tasks of about --split bytes. Compressed files are not cut.
+entry. Files are cut at line ends into tasks of about --split bytes; .csv files and inputs with --header
+are cut between records.
+
+Programs get UTF-8 without a byte order mark, in lines that end in LF. gzip, bzip2, xz and zstd are
+decompressed. Files that are compressed or in UTF-16 are not cut.
 
 --reduce NAME: another offered program gets all results, in order, as one input, and its result is printed.
 

@@ -21,6 +21,7 @@ use super::submit::start_reduce;
 use super::{Failure, arguments, source, streams, texts};
 use crate::client::builder::Builder;
 use crate::client::error::Error;
+use crate::tools::client_options;
 
 /// Time between two renewals of the leases.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
@@ -98,29 +99,12 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
         program,
         config: arguments::client(&matches)?,
         reads_keys: matches.opt_present("read-keys"),
-        secrets: secret_files(&matches),
+        secrets: client_options::secret_files(&matches).map_err(Failure::usage)?,
         is_draining: Arc::default(),
         is_stopped: Arc::default(),
         running: Mutex::default(),
     };
     worker.serve(slots.max(1))
-}
-
-fn secret_files(matches: &getopts::Matches) -> Vec<PathBuf> {
-    let names = [
-        ("password-file", "MARLINE_PASSWORD_FILE"),
-        ("tls-key", "MARLINE_TLS_CLIENT_KEY"),
-    ];
-    let file = |(option, variable)| {
-        matches
-            .opt_str(option)
-            .or_else(|| std::env::var(variable).ok())
-    };
-    names
-        .into_iter()
-        .filter_map(file)
-        .map(PathBuf::from)
-        .collect()
 }
 
 impl Worker {

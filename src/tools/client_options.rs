@@ -1,6 +1,8 @@
 //! The connection options of the tools, for other commands of the binary that are clients of a cluster: hosts, user,
 //! password, TLS and timeout, from arguments and environment.
 
+use std::path::PathBuf;
+
 use getopts::Matches;
 
 use super::connection::Target;
@@ -26,4 +28,14 @@ pub fn client(matches: &Matches) -> Result<Builder, (i32, String)> {
         Err(Failure::Exit(code, reason)) => Err((code, reason)),
         Err(_) => Err((EXIT_ERROR, "cannot read the options".to_owned())),
     }
+}
+
+/// The files with the password of the client and the key of its certificate.
+///
+/// # Errors
+/// An option is invalid.
+pub fn secret_files(matches: &Matches) -> Result<Vec<PathBuf>, String> {
+    let options = connection_options(matches, environment::variable, Mode::Session)?;
+    let key = options.certificate.map(|(_, key)| key);
+    Ok(options.password_file.into_iter().chain(key).collect())
 }

@@ -1,0 +1,64 @@
+//! Cuts a stream, such as stdin, into the blocks that become tasks.
+
+use std::io::{self, BufRead, BufReader, Read};
+
+use super::compression;
+use super::files::Decoding;
+use super::records::{RECORD_BYTES_MAX, Records};
+use crate::text;
+
+/// Passes blocks of at least one line or record, and about `split` bytes, to `pass` until that returns false.
+///
+/// # Errors
+/// The source cannot be read, or a line or record is longer than [`RECORD_BYTES_MAX`].
+pub(super) fn cut(
+    source: impl Read,
+    split: u64,
+    decoding: Decoding,
+    mut pass: impl FnMut(Vec<u8>) -> bool,
+) -> io::Result<()> {
+    let mut source = BufReader::new(match decoding {
+        Decoding::Raw => Box::new(source) as Box<dyn Read>,
+        Decoding::Text | Decoding::WithHeader(_) => {
+            Box::new(text::lines(compression::content(source)?))
+        }
+    });
+    let Decoding::WithHeader(rows) = decoding else {
+        loop {
+            let block = read_lines(&mut source, split)?;
+            if block.is_empty() || !pass(block) {
+                return Ok(());
+            }
+        }
+    };
+    let mut records = Records::new(source);
+    let header = records.header(rows)?;
+    loop {
+        let mut block = header.clone();
+        while ((block.len() - header.len()) as u64) < split && records.read(&mut block)? > 0 {}
+        if block.is_empty() || !pass(block) || records.has_ended()? {
+            return Ok(());
+        }
+    }
+}
+
+/// Reads at least one line, and until `split` bytes; empty at the end.
+fn read_lines(input: &mut impl BufRead, split: u64) -> io::Result<Vec<u8>> {
+    let mut block = Vec::new();
+    input.by_ref().take(split).read_to_end(&mut block)?;
+    if !block.is_empty() && block.last() != Some(&b'\n') {
+        input
+            .by_ref()
+            .take(RECORD_BYTES_MAX as u64)
+            .read_until(b'\n', &mut block)?;
+    }
+    let last =
+        memchr::memrchr(b'\n', &block[..block.len().saturating_sub(1)]).map_or(0, |at| at + 1);
+    match block.len() - last > RECORD_BYTES_MAX {
+        true => Err(io::Error::other(format!(
+            "a line is longer than {} MiB",
+            RECORD_BYTES_MAX >> 20
+        ))),
+        false => Ok(block),
+    }
+}

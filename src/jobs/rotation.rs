@@ -1,0 +1,232 @@
+//! The files of a log that is rotated: their names, their order and their content.
+//!
+//! | name beside `app.log` | is a rotated file |
+//! |---|---|
+//! | `app.log.1`, `app.log-20261224`, `app-2026-12-24.log` | always |
+//! | `app.1.log`, `app-2.log` | if the log was rotated to such a name; otherwise it is the log of another process |
+//! | one of these with `.gz`, `.bz2`, `.xz` or `.zst` | likewise, when the uncompressed file is gone |
+
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use super::compression::{Compression, MAGIC_BYTES};
+
+/// Digits of a date. A shorter number before the extension may be that of a process.
+const DATE_DIGITS: usize = 8;
+
+/// The log itself, or a file that may be a rotated one.
+#[derive(Debug)]
+pub(super) struct Candidate {
+    pub(super) path: PathBuf,
+    pub(super) metadata: Metadata,
+    /// The character before a number, if that may as well distinguish the log of another process.
+    pub(super) number_mark: Option<char>,
+    pub(super) compression: Option<Compression>,
+}
+
+/// When a file was last modified, in nanoseconds since the Unix epoch.
+pub(super) fn modified_ns(metadata: &Metadata) -> i128 {
+    i128::from(metadata.mtime()) * 1_000_000_000 + i128::from(metadata.mtime_nsec())
+}
+
+/// The candidates from the oldest, then the log itself if it exists. Rotation does not interrupt this.
+pub(super) fn list(log: &Path) -> io::Result<Vec<Candidate>> {
+    let name = log.file_name().unwrap_or_default().to_string_lossy();
+    let directory = match log.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    };
+    let inode = fs::metadata(log).ok().map(|it| it.ino());
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let path = entry.path();
+        let compression = Compression::of_name(&path);
+        let plain = compression.map_or_else(|| path.clone(), |_| path.with_extension(""));
+        let Some(version) = version(
+            &plain.file_name().unwrap_or_default().to_string_lossy(),
+            &name,
+        ) else {
+            continue;
+        };
+        // It may have been renamed since, or may not be compressed completely.
+        let metadata = entry.metadata().ok().filter(Metadata::is_file);
+        if let Some(metadata) = metadata.filter(|_| compression.is_none() || !plain.exists()) {
+            files.push(Candidate {
+                path,
+                metadata,
+                number_mark: version.number_mark,
+                compression,
+            });
+        }
+    }
+    let latest = match fs::metadata(log) {
+        Ok(metadata) => Some(metadata),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Err(error) => return Err(error),
+    };
+    if latest.as_ref().map(MetadataExt::ino) != inode {
+        return list(log);
+    }
+    files.sort_by_key(|file| modified_ns(&file.metadata));
+    files.extend(latest.map(|metadata| Candidate {
+        path: log.to_owned(),
+        metadata,
+        number_mark: None,
+        compression: None,
+    }));
+    Ok(files)
+}
+
+/// What distinguishes the name of a candidate from that of the log.
+#[derive(Debug, PartialEq, Eq)]
+struct Version {
+    /// See [`Candidate::number_mark`].
+    number_mark: Option<char>,
+}
+
+/// `Some` if `name` is that of the log `of` with a number or a date at the end or before the extension.
+fn version(name: &str, of: &str) -> Option<Version> {
+    let digits = |text: &str| text.bytes().filter(u8::is_ascii_digit).count();
+    let is_version = |text: &&str| {
+        let is_mark = |byte: u8| b".-_:T".contains(&byte);
+        text.starts_with(['.', '-', '_'])
+            && digits(text) > 0
+            && text
+                .bytes()
+                .all(|byte| byte.is_ascii_digit() || is_mark(byte))
+    };
+    if name.strip_prefix(of).as_ref().is_some_and(is_version) {
+        return Some(Version { number_mark: None });
+    }
+    let (stem, extension) = of.rsplit_once('.')?;
+    let middle = name.strip_prefix(stem)?.strip_suffix(extension)?;
+    let middle = middle.strip_suffix('.').filter(is_version)?;
+    // `app-2-20261224.log` is a rotated file of `app-2.log`.
+    let first = middle[1..].split(|c: char| !c.is_ascii_digit()).next()?;
+    let is_date = digits(middle) >= DATE_DIGITS && first.len() >= 4;
+    Some(Version {
+        number_mark: middle.chars().next().filter(|_| !is_date),
+    })
+}
+
+/// The content of an open file.
+pub(super) struct Content {
+    file: File,
+    decompressed: Option<Decompressed>,
+}
+
+/// Compressed content, which can only be read forwards.
+struct Decompressed {
+    path: PathBuf,
+    reader: Box<dyn Read>,
+    head: Vec<u8>,
+    /// The bytes that were decompressed last, and their offset.
+    window: Vec<u8>,
+    offset: u64,
+}
+
+impl Content {
+    /// Opens a file, unless it was renamed since its directory was read: the caller tries again later.
+    pub(super) fn open(candidate: &Candidate) -> io::Result<Option<Content>> {
+        let file = match File::open(&candidate.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => opened?,
+        };
+        if file.metadata()?.ino() != candidate.metadata.ino() {
+            return Ok(None);
+        }
+        let mut decompressed = None;
+        if let Some(compression) = candidate.compression {
+            let content = decompressed.insert(Decompressed {
+                path: candidate.path.clone(),
+                reader: compression.decompress(file.try_clone()?),
+                head: Vec::new(),
+                window: Vec::new(),
+                offset: 0,
+            });
+            content.head = content.read(0, MAGIC_BYTES);
+        }
+        Ok(Some(Content { file, decompressed }))
+    }
+
+    pub(super) fn metadata(&self) -> io::Result<Metadata> {
+        self.file.metadata()
+    }
+
+    /// The first [`MAGIC_BYTES`].
+    pub(super) fn head(&mut self) -> io::Result<Vec<u8>> {
+        match &self.decompressed {
+            Some(content) => Ok(content.head.clone()),
+            None => self.read(0, MAGIC_BYTES),
+        }
+    }
+
+    /// The `count` bytes from `offset` on; fewer at the end. The offset is never lower than in the call before.
+    pub(super) fn read(&mut self, offset: u64, count: usize) -> io::Result<Vec<u8>> {
+        if let Some(content) = &mut self.decompressed {
+            return Ok(content.read(offset, count));
+        }
+        let (mut bytes, mut length) = (vec![0; count], 0);
+        while length < count {
+            match self
+                .file
+                .read_at(&mut bytes[length..], offset + length as u64)
+            {
+                Ok(0) => break,
+                Ok(more) => length += more,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        bytes.truncate(length);
+        Ok(bytes)
+    }
+}
+
+impl Decompressed {
+    /// The content ends where the file is damaged: later lines of the log must not wait for it.
+    fn read(&mut self, offset: u64, count: usize) -> Vec<u8> {
+        let distance = offset - self.offset;
+        let known = distance.min(self.window.len() as u64);
+        self.window.drain(..known as usize);
+        self.offset = offset;
+        let missing = count.saturating_sub(self.window.len()) as u64;
+        let reader = &mut self.reader;
+        let skipped = io::copy(&mut reader.take(distance - known), &mut io::sink());
+        if let Err(error) = skipped.and_then(|_| reader.take(missing).read_to_end(&mut self.window))
+        {
+            log::warn!("{}: skipping the rest: {error}", self.path.display());
+            self.reader = Box::new(io::empty());
+        }
+        self.window[..count.min(self.window.len())].to_vec()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_number_before_the_extension_may_be_another_process() {
+        for (name, expected) in [
+            ("worker.log.1", Some(None)),
+            ("worker.log-20261224", Some(None)),
+            ("worker-20261224.log", Some(None)),
+            ("worker-2026-12-24T07-00-00.000.log", Some(None)),
+            ("worker-2.log", Some(Some('-'))),
+            ("worker-2-20261224.log", Some(Some('-'))),
+            ("worker_4194304.log", Some(Some('_'))),
+            ("worker.1.log", Some(Some('.'))),
+            ("worker-2.log.1", None),
+            ("worker2.log", None),
+            ("worker.log.old", None),
+            ("worker.log", None),
+        ] {
+            let mark = version(name, "worker.log").map(|it| it.number_mark);
+            assert_eq!(mark, expected, "{name}");
+        }
+    }
+}
