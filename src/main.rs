@@ -25,6 +25,7 @@ use std::process::exit;
 
 use cap::Cap;
 use marline::balance;
+use marline::config::environment;
 use marline::jobs;
 use marline::process::log_output;
 use marline::process::manual;
@@ -42,6 +43,9 @@ fn main() {
         Some((first, rest)) if !first.starts_with('-') => (first.as_str(), rest),
         _ => ("node", args.as_slice()),
     };
+    if command != "node" {
+        environment::misspellings().for_each(|warning| eprintln!("marline: {warning}"));
+    }
     exit(match command {
         "node" => process::run(rest),
         "cli" => tools::run(Tool::Cli, rest),

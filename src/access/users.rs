@@ -142,21 +142,30 @@ pub fn decode(text: &str, new_settings: &dyn Fn() -> String) -> Result<Vec<User>
             continue;
         }
         let invalid = |reason: String| format!("line {}: {reason}", number + 1);
-        let definition = line.strip_prefix("user ").map(str::trim_start);
-        let definition =
-            definition.ok_or_else(|| invalid("expected 'user NAME RULES'".to_owned()))?;
-        let (name, rules) = definition.split_once(' ').unwrap_or((definition, ""));
-        let settings = new_settings();
-        let rules = rules.split(' ').map(|rule| match rule.strip_prefix('>') {
-            Some(word) => format!("#{}", password::hash(&settings, word.as_bytes())),
-            None => rule.to_owned(),
-        });
-        let rules = rules.collect::<Vec<_>>().join(" ");
-        let user = User::parse(name, &rules).map_err(invalid)?;
-        if users.iter().any(|known| known.name == name) {
+        let user = decode_line(line, &new_settings()).map_err(invalid)?;
+        let name = &user.name;
+        if users.iter().any(|known| known.name == *name) {
             return Err(invalid(format!("user {name} is defined twice")));
         }
         users.push(user);
     }
     Ok(users)
+}
+
+/// Reads a line `user NAME RULES`, which may end with `# comment`. `settings`: for the hashes of plain passwords.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn decode_line(line: &str, settings: &str) -> Result<User, String> {
+    let mut words = line
+        .split_ascii_whitespace()
+        .take_while(|word| *word != "#");
+    let (Some("user"), Some(name)) = (words.next(), words.next()) else {
+        return Err("expected 'user NAME RULES'".to_owned());
+    };
+    let rules = words.map(|rule| match rule.strip_prefix('>') {
+        Some(word) => format!("#{}", password::hash(settings, word.as_bytes())),
+        None => rule.to_owned(),
+    });
+    User::parse(name, &rules.collect::<Vec<_>>().join(" "))
 }

@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use super::id::CommandId;
 use super::rows::ROWS;
 use super::spec::{CommandSpec, Group, flag};
+use crate::config::spelling;
 
 /// Slots of the name index: a power of two, sparse enough that a lookup rarely probes twice.
 const INDEX_SLOTS: usize = 2048;
@@ -99,42 +100,9 @@ pub fn subcommands(container: &CommandSpec) -> impl Iterator<Item = &'static Com
     })
 }
 
-/// The command whose name is most similar to `typed`: at most one edit apart, two if `typed` is longer than five
-/// letters. An edit inserts, removes or replaces a letter, or swaps two neighbours.
+/// The command whose name is [most similar](spelling::nearest) to `typed`.
 pub fn nearest(typed: &[u8]) -> Option<&'static CommandSpec> {
-    let typed = typed.to_ascii_lowercase();
-    let edits_max = if typed.len() > 5 { 2 } else { 1 };
-    commands()
-        .map(|spec| (edits(&typed, spec.name.as_bytes()), spec))
-        .filter(|&(edits, spec)| edits <= edits_max && edits < spec.name.len())
-        .min_by_key(|&(edits, spec)| (edits, spec.name.len().abs_diff(typed.len())))
-        .map(|(_, spec)| spec)
-}
-
-/// The optimal string alignment distance, or `usize::MAX` if the lengths differ by more than two.
-fn edits(typed: &[u8], name: &[u8]) -> usize {
-    if typed.len().abs_diff(name.len()) > 2 {
-        return usize::MAX;
-    }
-    let width = name.len() + 1;
-    let mut cost = vec![0; (typed.len() + 1) * width];
-    for i in 0..=typed.len() {
-        for j in 0..width {
-            cost[i * width + j] = if i == 0 || j == 0 {
-                i + j
-            } else {
-                let wrong = usize::from(typed[i - 1] != name[j - 1]);
-                let mut best = (cost[(i - 1) * width + j] + 1)
-                    .min(cost[i * width + j - 1] + 1)
-                    .min(cost[(i - 1) * width + j - 1] + wrong);
-                if i > 1 && j > 1 && typed[i - 1] == name[j - 2] && typed[i - 2] == name[j - 1] {
-                    best = best.min(cost[(i - 2) * width + j - 2] + 1);
-                }
-                best
-            };
-        }
-    }
-    cost[cost.len() - 1]
+    find(spelling::nearest(typed, commands().map(|spec| spec.name))?.as_bytes())
 }
 
 impl CommandSpec {

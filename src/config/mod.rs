@@ -2,7 +2,10 @@
 //!
 //! - [`address`]: hosts with ports.
 //! - [`environment`]: variables that are not options.
+//! - [`mod@file`]: the syntax of the configuration file.
 //! - [`memory`]: `maxmemory`, and what happens when it is reached.
+//! - [`redis`], `redis_file`: the settings of Redis. [`notes`]: messages about those without effect.
+//! - [`spelling`]: suggestions for misspelt names.
 //! - [`table`]: one row for each option.
 //! - [`tls`]: versions and client certificates.
 //! - [`values`]: the value of each option and its source (flag > environment > file > default).
@@ -12,8 +15,13 @@
 
 pub mod address;
 pub mod environment;
+pub mod file;
 pub mod memory;
+pub mod notes;
+pub mod redis;
+mod redis_file;
 pub mod renamed;
+pub mod spelling;
 pub mod table;
 pub mod tls;
 pub mod values;
@@ -24,6 +32,7 @@ use std::time::Duration;
 
 use address::Address;
 use memory::MemoryLimit;
+use redis::ConfigUsers;
 use table::parse_bytes;
 use tls::TlsPolicy;
 use values::Values;
@@ -104,6 +113,8 @@ pub struct Options {
     pub password_file: Option<PathBuf>,
     /// File with users; `None`: only those that ACL SETUSER stores.
     pub users: Option<PathBuf>,
+    /// The users of the configuration file.
+    pub config_users: ConfigUsers,
     /// File with the keys of tokens; `None`: no token is accepted.
     pub token_keys: Option<PathBuf>,
     /// The audience that tokens must have.
@@ -259,7 +270,6 @@ impl Options {
         let announce = Some(values.get("announce")).filter(|text| !text.is_empty());
         let announce = announce.map(parse_address).transpose();
         let path = |name: &str| Some(values.get(name)).filter(|path| !path.is_empty());
-        let (password_file, users) = (path("password-file"), path("users"));
         let data = data_directory(values)?;
         let cluster = parse_cluster(values.get("cluster")).map_err(|reason| ("cluster", reason))?;
         let join = parse_join(values.get("join"), &cluster).map_err(|reason| ("join", reason))?;
@@ -273,8 +283,9 @@ impl Options {
             unix_socket: unix_socket(values)?,
             announce: announce.map_err(|reason| ("announce", reason))?,
             insecure: values.get("insecure") == "yes",
-            password_file: password_file.map(PathBuf::from),
-            users: users.map(PathBuf::from),
+            password_file: path("password-file").map(PathBuf::from),
+            users: path("users").map(PathBuf::from),
+            config_users: values.users.clone(),
             token_keys: path("token-keys").map(PathBuf::from),
             token_audience: values.get("token-audience").to_owned(),
             data,
@@ -320,7 +331,19 @@ impl Options {
             shutdown_timeout: Duration::from_secs(unsigned("shutdown-timeout")),
             sql: SqlOptions::read(values),
         };
-        options.check_hosts().map(|()| options.with_peer_ports())
+        options.checked(values)
+    }
+
+    /// Checks the options that depend on each other, and completes the addresses.
+    fn checked(self, values: &Values) -> Result<Options, (&'static str, String)> {
+        let replicas = (!self.is_standalone()).then_some(self.replicas);
+        redis::check_replicas(|name| values.get(name), replicas)?;
+        self.check_hosts().map(|()| self.with_peer_ports())
+    }
+
+    /// Whether a file defines users.
+    pub fn has_users(&self) -> bool {
+        self.password_file.is_some() || self.users.is_some() || !self.config_users.is_empty()
     }
 
     /// Lowers the limits of client buffers that are not configured, for a process that may use `memory_bytes`. A buffer
@@ -346,10 +369,7 @@ impl Options {
     /// Whether other hosts may reach the node: nodes that know the cluster secret, clients with a password, or all on
     /// purpose.
     pub fn is_protected(&self) -> bool {
-        self.insecure
-            || self.cluster_secret_file.is_some()
-            || self.password_file.is_some()
-            || self.users.is_some()
+        self.insecure || self.cluster_secret_file.is_some() || self.has_users()
     }
 
     /// Checks the ports, and whether the node may be reached by other hosts, and may reach them.
@@ -370,8 +390,7 @@ impl Options {
         if self.cluster_secret_file.is_none() {
             check_local(&self.cluster).map_err(|reason| ("cluster", reason))?;
             check_local(self.join.as_slice()).map_err(|reason| ("join", reason))?;
-            let has_passwords = self.password_file.is_some() || self.users.is_some();
-            if has_passwords && (self.join.is_some() || !self.cluster.is_empty()) {
+            if self.has_users() && !self.is_standalone() {
                 return Err(("cluster-secret-file", PASSWORDS_WITHOUT_SECRET.to_owned()));
             }
         }
@@ -379,8 +398,8 @@ impl Options {
     }
 }
 
-const PASSWORDS_WITHOUT_SECRET: &str = "required in a cluster with --password-file or --users: without a secret, every \
-    process of this host could connect as a node, which needs no password";
+const PASSWORDS_WITHOUT_SECRET: &str = "required in a cluster with --password-file, --users or requirepass: without \
+    a secret, every process of this host could connect as a node, which needs no password";
 
 fn bind_address(host: &str, port: u16) -> Result<Address, (&'static str, String)> {
     let reason = "argument must be an IP address or a host name, for example 127.0.0.1";

@@ -3,9 +3,14 @@
 use getopts::{Fail, Matches, Options};
 
 /// Options of a node, as flag, variable, line of the file and in CONFIG: old name, current name.
-pub const OPTIONS: [(&str, &str); 2] = [
+pub const OPTIONS: [(&str, &str); 7] = [
     ("seal-keys", "encryption-keys"),
     ("lua-time-limit", "busy-reply-threshold"),
+    ("hash-max-ziplist-entries", "hash-max-listpack-entries"),
+    ("hash-max-ziplist-value", "hash-max-listpack-value"),
+    ("zset-max-ziplist-entries", "zset-max-listpack-entries"),
+    ("zset-max-ziplist-value", "zset-max-listpack-value"),
+    ("list-max-ziplist-size", "list-max-listpack-size"),
 ];
 
 /// Flags of the tools: old name, current name.

@@ -45,7 +45,7 @@ pub enum Mutability {
     Runtime,
     /// At startup.
     Startup,
-    /// Never: `CONFIG GET` reports it for clients that expect Redis.
+    /// Never with an effect: `CONFIG GET` reports it for clients that expect Redis.
     Fixed,
 }
 
@@ -68,6 +68,9 @@ const fn row(
 use Mutability::{Fixed, Runtime, Startup};
 use ValueType::{Bytes, Choice, Events, Integer, OptionalInteger, Text, YesNo};
 
+/// The default of `data`.
+pub const DEFAULT_DATA: &str = "marline-data";
+
 /// The values of `maxmemory-policy`.
 pub const EVICTION_POLICIES: [&str; 8] = [
     "noeviction",
@@ -82,7 +85,7 @@ pub const EVICTION_POLICIES: [&str; 8] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 86] = [
+pub static SETTINGS: [Setting; 88] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -98,7 +101,7 @@ pub static SETTINGS: [Setting; 86] = [
     row("users", "", Text, Startup, "file with users: lines `user NAME RULES`, with the rules of ACL SETUSER"),
     row("token-keys", "", Text, Startup, "file with the keys of tokens (JWT), which are accepted in place of passwords"),
     row("token-audience", "marline", Text, Startup, "the audience (aud) that tokens must have"),
-    row("data", "marline-data", Text, Startup, "data directory; none keeps all data in memory"),
+    row("data", DEFAULT_DATA, Text, Startup, "data directory; none keeps all data in memory"),
     row("sync", "always", Choice(&["always", "1s", "never"]), Startup, "when writes are synced to disk: before the reply (always), every second (1s), or by the system (never)"),
     row("encryption-keys", "", Text, Startup, "keyring file for encryption at rest; created together with a new data directory"),
     row("snapshot-interval", "0", Integer(0, 86_400), Runtime, "seconds after which changed shards are snapshotted; 0: only when the log is long"),
@@ -154,18 +157,20 @@ pub static SETTINGS: [Setting; 86] = [
     row("save", "", Text, Fixed, "see snapshot-interval"),
     row("dir", "", Text, Fixed, "see data"),
     row("dbfilename", "", Text, Fixed, "see data"),
-    row("hash-max-listpack-entries", "128", Integer(128, 128), Fixed, "fields of a compact hash"),
-    row("hash-max-listpack-value", "64", Integer(64, 64), Fixed, "bytes of a field or value of a compact hash"),
-    row("set-max-intset-entries", "512", Integer(512, 512), Fixed, "members of a compact set of integers"),
-    row("set-max-listpack-entries", "128", Integer(128, 128), Fixed, "members of another compact set"),
-    row("set-max-listpack-value", "64", Integer(64, 64), Fixed, "bytes of a member of a compact set"),
-    row("zset-max-listpack-entries", "128", Integer(128, 128), Fixed, "members of a compact sorted set"),
-    row("zset-max-listpack-value", "64", Integer(64, 64), Fixed, "bytes of a member of a compact sorted set"),
+    row("hash-max-listpack-entries", "128", Bytes(0, 1 << 62), Fixed, "fields of a compact hash"),
+    row("hash-max-listpack-value", "64", Bytes(0, 1 << 62), Fixed, "bytes of a field or value of a compact hash"),
+    row("set-max-intset-entries", "512", Bytes(0, 1 << 62), Fixed, "members of a compact set of integers"),
+    row("set-max-listpack-entries", "128", Bytes(0, 1 << 62), Fixed, "members of another compact set"),
+    row("set-max-listpack-value", "64", Bytes(0, 1 << 62), Fixed, "bytes of a member of a compact set"),
+    row("zset-max-listpack-entries", "128", Bytes(0, 1 << 62), Fixed, "members of a compact sorted set"),
+    row("zset-max-listpack-value", "64", Bytes(0, 1 << 62), Fixed, "bytes of a member of a compact sorted set"),
+    row("list-max-listpack-size", "-2", Integer(-5, i64::MAX), Fixed, "size of a node of a list"),
+    row("min-replicas-to-write", "0", Integer(0, i64::MAX), Fixed, "see replicas"),
     row("io-threads", "1", Integer(1, 1), Fixed, "commands run on one thread"),
     row("hz", "10", Integer(10, 10), Fixed, "periodic tasks run every 100 ms"),
     row("cluster-enabled", "no", YesNo, Fixed, "yes on a member of a cluster"),
     row("protected-mode", "yes", YesNo, Fixed, "see insecure"),
-    row("requirepass", "", Text, Fixed, "see password-file"),
+    row("requirepass", "", Text, Fixed, "always empty: only the hashes of passwords are kept"),
     row("daemonize", "no", YesNo, Fixed, "the node runs in the foreground"),
     row("lazyfree-lazy-user-flush", "yes", YesNo, Fixed, "flushing never blocks"),
     row("supervised", "no", YesNo, Fixed, "systemd is notified whenever NOTIFY_SOCKET is set"),

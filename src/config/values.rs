@@ -9,9 +9,14 @@
 
 use std::fmt;
 
-use super::environment::is_service_link;
-use super::renamed;
+use log::Level;
+
+use super::environment::{self, is_service_link};
+use super::file::{self, BadLine, Line, ReadFile};
+use super::notes::Notes;
+use super::redis::{self, ConfigUsers};
 use super::table::{self, Mutability, SETTINGS, Setting, ValueType};
+use super::{redis_file, renamed, spelling};
 
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,11 +62,25 @@ impl fmt::Display for Invalid {
     }
 }
 
+impl From<BadLine> for Invalid {
+    fn from((line, reason): BadLine) -> Invalid {
+        Invalid {
+            origin: Origin::File(line.path, line.number),
+            name: line.name,
+            reason,
+        }
+    }
+}
+
 /// A value for every option.
 #[derive(Debug, Clone)]
 pub struct Values {
     /// In the order of [`SETTINGS`].
     values: Vec<(String, Origin)>,
+    /// The users of the configuration file.
+    pub users: ConfigUsers,
+    /// Messages about settings and variables without effect.
+    pub notes: Notes,
 }
 
 impl Default for Values {
@@ -73,6 +92,8 @@ impl Default for Values {
         };
         Values {
             values: SETTINGS.iter().map(default).collect(),
+            users: ConfigUsers::default(),
+            notes: Notes::default(),
         }
     }
 }
@@ -96,64 +117,107 @@ impl Values {
             .map(|(setting, (value, origin))| (setting, value.as_str(), origin))
     }
 
-    /// Sets one option.
+    /// Sets one option. The file and `CONFIG SET` may have [settings of Redis](redis) as well.
     ///
     /// # Errors
     /// The option is unknown, it cannot be set from this source, or the value is invalid.
     pub fn set(&mut self, name: &str, text: &str, origin: Origin) -> Result<(), Invalid> {
-        let file =
-            table::secret_file(name).filter(|_| origin != Origin::Command && !text.is_empty());
-        let checked = match table::find(name) {
-            _ if let Some(file) = file => Err(format!("secrets are read from files: use {file}")),
-            None => Err("unknown option; marline --help lists all options".to_owned()),
-            Some((index, setting)) => {
-                let is_settable = match setting.mutability {
-                    Mutability::Runtime => true,
-                    Mutability::Startup => origin != Origin::Command,
-                    Mutability::Fixed => false,
-                };
-                match is_settable {
-                    true => setting.check(text).map(|value| (index, value)),
-                    false => Err("can't set immutable config".to_owned()),
-                }
-            }
-        };
-        match checked {
-            Ok((index, value)) => {
-                self.values[index] = (value, origin);
-                Ok(())
-            }
-            Err(reason) => Err(Invalid {
-                origin,
-                name: name.to_owned(),
-                reason,
-            }),
-        }
+        let set = self.set_redis(name, text, &origin);
+        let set = set.unwrap_or_else(|| self.set_option(name, text, &origin));
+        set.map_err(|reason| Invalid {
+            origin,
+            name: name.to_owned(),
+            reason,
+        })
     }
 
-    /// Sets the options of a configuration file: `path` is its name, `text` its content.
+    fn set_option(&mut self, name: &str, text: &str, origin: &Origin) -> Result<(), String> {
+        if let Some(file) =
+            table::secret_file(name).filter(|_| *origin != Origin::Command && !text.is_empty())
+        {
+            return Err(format!("secrets are read from files: use {file}"));
+        }
+        let Some((index, setting)) = table::find(name) else {
+            return Err(
+                match spelling::nearest(name.as_bytes(), settable().map(|it| it.name)) {
+                    Some(meant) => format!("unknown option; did you mean {meant}?"),
+                    None => "unknown option; marline --help lists all options".to_owned(),
+                },
+            );
+        };
+        let is_settable = match setting.mutability {
+            Mutability::Runtime => true,
+            Mutability::Startup => *origin != Origin::Command,
+            Mutability::Fixed => false,
+        };
+        if !is_settable {
+            return Err("can't set immutable config".to_owned());
+        }
+        self.values[index] = (setting.check(text)?, origin.clone());
+        Ok(())
+    }
+
+    /// Applies a setting of Redis; `None` if it is none, or if the source has no such settings.
+    fn set_redis(&mut self, name: &str, text: &str, origin: &Origin) -> Option<Result<(), String>> {
+        let source = match origin {
+            Origin::File(path, _) => path.clone(),
+            Origin::Command => origin.to_string(),
+            Origin::Default | Origin::Environment(_) | Origin::Flag => return None,
+        };
+        let name = &redis::current_name(name);
+        Some(redis::translate(name, text)?.and_then(|effect| {
+            if let Some(reason) = self
+                .shortfall(name, text)
+                .filter(|_| *origin == Origin::Command)
+            {
+                return Err(reason.to_owned());
+            }
+            if let Some((option, value)) = effect.option {
+                self.set_option(option, &value, origin)?;
+            }
+            if let Some((index, setting)) = table::find(name).filter(|_| redis::is_reported(name)) {
+                self.values[index] = (setting.check(text)?, origin.clone());
+            }
+            if let Some((level, note)) = effect.note {
+                self.notes.add(&source, name, level, &note);
+            }
+            Ok(())
+        }))
+    }
+
+    /// Why the node is less durable than a setting of Redis demands, if it is.
+    fn shortfall(&self, name: &str, text: &str) -> Option<&'static str> {
+        redis::shortfall(name, text, self.get("data"), self.get("sync"))
+    }
+
+    /// Sets the options of a configuration file without `include` lines: `path` is its name, `text` its content.
     ///
     /// # Errors
     /// The first invalid line.
     pub fn set_from_file(&mut self, path: &str, text: &str) -> Result<(), Invalid> {
-        for (number, line) in text.lines().enumerate() {
-            let line = line.trim();
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            let (name, value) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
-            let value = value.trim();
-            let value = value
-                .strip_prefix('"')
-                .and_then(|rest| rest.strip_suffix('"'))
-                .unwrap_or(value);
-            self.set(name, value, Origin::File(path.to_owned(), number + 1))?;
+        let read = |path: &str| Err(format!("{path} cannot be included here"));
+        self.set_lines(path, text, &read).map(drop)
+    }
+
+    /// Sets the options of a configuration file, and returns its lines.
+    fn set_lines(
+        &mut self,
+        path: &str,
+        text: &str,
+        read: ReadFile<'_>,
+    ) -> Result<Vec<Line>, Invalid> {
+        let lines = file::parse(path, text, read, &mut self.notes)?;
+        let (lines, users) = redis_file::rewrite(lines, &mut self.notes)?;
+        self.users = users;
+        for line in &lines {
+            let origin = Origin::File(line.path.clone(), line.number);
+            self.set(&line.name, &line.value, origin)?;
         }
-        Ok(())
+        Ok(lines)
     }
 
     /// Sets the options of the environment; `read` reads the file that a `MARLINE_*_FILE` variable names.
-    /// Variables that name no option are ignored.
+    /// An unknown variable gets a [note](Values::notes).
     ///
     /// # Errors
     /// The first invalid variable.
@@ -164,13 +228,10 @@ impl Values {
     ) -> Result<(), Invalid> {
         let mut with_old_names = Vec::new();
         for (variable, text) in variables {
-            let Some(name) = variable.strip_prefix("MARLINE_") else {
+            let name = environment::option_name(variable);
+            let Some(name) = name.filter(|_| !is_service_link(variable, text)) else {
                 continue;
             };
-            if is_service_link(variable, text) {
-                continue;
-            }
-            let name = name.to_ascii_lowercase().replace('_', "-");
             let is_option = |name: &str| table::find(name).is_some();
             // The names of some options end in "-file" themselves.
             let (name, is_file) = match name.strip_suffix("-file") {
@@ -178,6 +239,12 @@ impl Values {
                 _ => (name, false),
             };
             if !is_option(&name) && table::secret_file(&name).is_none() {
+                if environment::is_unknown(variable, text) {
+                    let meant = environment::suggestion(variable);
+                    let hint = meant.map_or(String::new(), |it| format!("; did you mean {it}?"));
+                    let note = format!("ignored, because there is no such option{hint}");
+                    self.notes.add("environment", variable, Level::Warn, &note);
+                }
                 continue;
             }
             let origin = Origin::Environment(variable.clone());
@@ -189,7 +256,7 @@ impl Values {
                 })?,
                 false => text.clone(),
             };
-            let value = content.lines().next().unwrap_or("");
+            let value = content.split(['\r', '\n']).next().unwrap_or("");
             match renamed::option(&name) {
                 Some(_) => with_old_names.push((name, value.to_owned(), origin)),
                 None => self.set(&name, value, origin)?,
@@ -267,7 +334,7 @@ pub fn gather(
     variables: &[(String, String)],
     read: impl Fn(&str) -> Result<String, String>,
 ) -> Result<Values, Invalid> {
-    let mut values = Values::default();
+    let (mut values, mut lines) = (Values::default(), Vec::new());
     let variable = variables.iter().find(|(name, _)| name == "MARLINE_CONFIG");
     let variable = variable.map(|(name, path)| (path.clone(), Origin::Environment(name.clone())));
     let flag = matches.opt_str("config").map(|path| (path, Origin::Flag));
@@ -277,13 +344,20 @@ pub fn gather(
             name: "config".to_owned(),
             reason,
         })?;
-        values.set_from_file(&path, &text)?;
+        lines = values.set_lines(&path, &text, &read)?;
     }
     values.set_from_environment(variables, read)?;
     for setting in settable().filter(|setting| matches.opt_present(setting.name)) {
         let given = matches.opt_str(setting.name);
         let given = given.unwrap_or_else(|| "yes".to_owned());
         values.set(setting.name, &given, Origin::Flag)?;
+    }
+    for line in lines {
+        if let Some(reason) = values.shortfall(&line.name, &line.value) {
+            values
+                .notes
+                .add(&line.path, &line.name, Level::Warn, reason);
+        }
     }
     Ok(values)
 }
@@ -361,8 +435,12 @@ mod tests {
             "environment MARLINE_PASSWORD: password: secrets are read from files: use password-file"
         );
         assert_eq!(
-            bad(&["--config", "f"], &[], "requirepass canary\n"),
-            "f:1: requirepass: secrets are read from files: use password-file"
+            bad(&["--config", "f"], &[], "password canary\n"),
+            "f:1: password: secrets are read from files: use password-file"
+        );
+        assert_eq!(
+            bad(&[], &[("MARLINE_REQUIREPASS", "canary")], ""),
+            "environment MARLINE_REQUIREPASS: requirepass: secrets are read from files: use password-file"
         );
         assert_eq!(
             bad(&["--port", "x"], &[], ""),

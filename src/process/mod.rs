@@ -3,6 +3,7 @@
 //! Exit codes: 0 stopped on request, 1 cannot start or continue, 2 wrong usage, 74 disk failure or damaged data, 78
 //! invalid configuration.
 
+mod check;
 pub mod log_output;
 pub mod manual;
 pub mod reload;
@@ -88,6 +89,7 @@ pub fn fail(code: i32, error: impl Display) -> ! {
 
 /// Prints a text and ends the process. The reader may have read enough, as in `marline --print-config | head -1`.
 fn print_and_exit(text: &str) -> ! {
+    log_output::flush();
     match io::stdout().write_all(text.as_bytes()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             fail(EXIT_FAILURE, format!("cannot write to stdout: {error}"))
@@ -114,23 +116,26 @@ pub fn run(args: &[String]) -> ! {
         fail(EXIT_USAGE, error);
     }
     let (values, options) = configuration(&matches);
-    log_output::start(values.get("log-format") == log_output::JSON);
     serve(values, options, args.to_vec())
 }
 
-/// Reads the configuration. Ends the process if it is invalid, or was only to be printed or checked.
+/// Reads the configuration and starts the log. Ends the process if it is invalid, or was only to be printed or
+/// checked.
 fn configuration(matches: &getopts::Matches) -> (Values, Options) {
-    let values = reload::gather(matches).unwrap_or_else(|invalid| fail(EXIT_CONFIG, invalid));
+    let mut values = reload::gather(matches).unwrap_or_else(|invalid| fail(EXIT_CONFIG, invalid));
+    log_output::start(values.get("log-format") == log_output::JSON);
+    values.notes.log();
     let options = Options::read(&values)
         .unwrap_or_else(|(name, reason)| fail(EXIT_CONFIG, format!("{name}: {reason}")));
     if matches.opt_present("print-config") {
-        let lines = values.iter().map(|(setting, value, origin)| {
-            let value = if value.is_empty() { "\"\"" } else { value };
-            format!("{:<28} {value:<14} # {origin}\n", setting.name)
-        });
-        print_and_exit(&lines.collect::<String>());
+        let printed = check::printed(&values, &options);
+        print_and_exit(&printed.unwrap_or_else(|error| fail(EXIT_CONFIG, error)));
     }
     if matches.opt_present("check-config") {
+        let problems = check::problems(&options);
+        if !problems.is_empty() {
+            fail(EXIT_CONFIG, problems.join("\nmarline: "));
+        }
         print_and_exit("the configuration is valid\n");
     }
     (values, options)
@@ -285,7 +290,7 @@ fn notify_when_ready(cx: &mut Cx<'_, Node>) {
 
 /// The first SIGTERM or SIGINT shuts the node down, the second ends the process immediately. SIGHUP reads files again;
 /// without any it ends the process, as usual.
-fn handle_signals(reactor: &Reactor<MioBackend, Node>, reload: Reload) {
+fn handle_signals(reactor: &Reactor<MioBackend, Node>, mut reload: Reload) {
     let remote = reactor.remote();
     let hangup = reload.has_files().then_some(SIGHUP);
     let mut signals = match Signals::new([SIGTERM, SIGINT].into_iter().chain(hangup)) {

@@ -9,6 +9,7 @@ use getopts::Matches;
 
 use crate::access::token::TokenKeys;
 use crate::cluster::handshake;
+use crate::config::environment;
 use crate::config::renamed;
 use crate::config::table::Mutability;
 use crate::config::values::{self, Invalid, Origin, Values};
@@ -29,11 +30,8 @@ use crate::server::user_files;
 /// # Errors
 /// The first invalid value.
 pub fn gather(matches: &Matches) -> Result<Values, Invalid> {
-    let variables: Vec<(String, String)> = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect();
     let read = |path: &str| text::read(Path::new(path));
-    values::gather(matches, &variables, read)
+    values::gather(matches, &environment::variables(), read)
 }
 
 /// The files of a node.
@@ -64,9 +62,12 @@ impl Reload {
     }
 
     /// Reads them again.
-    pub fn run(&self, remote: &Remote<Node>) {
+    pub fn run(&mut self, remote: &Remote<Node>) {
+        let had_users = self.options.has_users();
+        if let Err(error) = self.reload_config(remote) {
+            log::error!("the configuration is unchanged: {error}");
+        }
         let options = &self.options;
-        self.reload_config(remote);
         if let Some(path) = &options.cluster_secret_file {
             reload_secrets(remote, path);
         }
@@ -76,18 +77,20 @@ impl Reload {
         if let Some(files) = &options.tls {
             reload_certificates(remote, files, options);
         }
-        if options.users.is_some() || options.password_file.is_some() {
+        if had_users || options.has_users() {
             reload_users(remote, options);
         }
     }
 
-    fn reload_config(&self, remote: &Remote<Node>) {
+    fn reload_config(&mut self, remote: &Remote<Node>) -> Result<(), String> {
         let matches = renamed::parse_flags(&values::flags(), &self.args);
-        match matches.map(|matches| gather(&matches)) {
-            Ok(Ok(values)) => remote.call(move |cx| apply(cx.app, &values)),
-            Ok(Err(error)) => log::error!("the configuration is unchanged: {error}"),
-            Err(error) => log::error!("the configuration is unchanged: {error}"),
-        }
+        let matches = matches.map_err(|error| error.to_string())?;
+        let values = gather(&matches).map_err(|error| error.to_string())?;
+        let options =
+            Options::read(&values).map_err(|(name, reason)| format!("{name}: {reason}"))?;
+        self.options.config_users = options.config_users;
+        remote.call(move |cx| apply(cx.app, &values));
+        Ok(())
     }
 }
 
@@ -96,6 +99,10 @@ fn apply(node: &mut Node, new: &Values) {
     let is_file = |origin: &Origin| matches!(origin, Origin::File(path, _) if path != IDENTITY);
     let mut values = node.config.values.clone();
     let mut changed = Vec::new();
+    if values.users != new.users {
+        values.users.clone_from(&new.users);
+        changed.push("users".to_owned());
+    }
     for ((setting, value, origin), (_, old, old_origin)) in
         new.iter().zip(node.config.values.iter())
     {
@@ -103,13 +110,16 @@ fn apply(node: &mut Node, new: &Values) {
         if value == old || !(is_file(origin) || is_file(old_origin)) {
             continue;
         }
-        if setting.mutability != Mutability::Runtime {
+        if setting.mutability == Mutability::Startup {
             log::warn!("{name} changes to '{value}' when the node is restarted");
         } else if values.set(name, value, origin.clone()).is_ok() {
             changed.push(format!("{name} {value}"));
         }
     }
+    values.notes.merge(&new.notes);
+    values.notes.log();
     if changed.is_empty() {
+        node.config.values.notes = values.notes;
         return;
     }
     match Options::read(&values) {

@@ -1,16 +1,37 @@
-//! Users that files define: `--password-file` and `--users`.
+//! Users that files define: `--password-file`, `--users`, and `requirepass` and `user` lines of the configuration.
 
 use crate::access::user::{DEFAULT, User};
 use crate::access::{password, users};
 use crate::config::Options;
+use crate::config::redis::ConfigUsers;
 use crate::data::opening::kernel_entropy;
-use crate::disk::encryption::read_secrets;
+use crate::disk::encryption::{read_secrets, require_private};
 
-/// Reads both files.
+/// Returns the users of all files.
 ///
 /// # Errors
 /// A file cannot be read, is accessible to other users of the system, or is malformed.
 pub fn read(options: &Options) -> Result<Vec<User>, String> {
+    let mut users = read_files(options)?;
+    add_configured(&options.config_users, &mut users)?;
+    Ok(users)
+}
+
+/// Returns the users of the configuration file alone.
+///
+/// # Errors
+/// As [`read`], if it has any.
+pub fn read_configured(options: &Options) -> Result<Vec<User>, String> {
+    if options.config_users.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut users = read_files(options)?;
+    let count = users.len();
+    add_configured(&options.config_users, &mut users)?;
+    Ok(users.split_off(count))
+}
+
+fn read_files(options: &Options) -> Result<Vec<User>, String> {
     let mut users = Vec::new();
     if let Some(path) = &options.users {
         let shown = path.display();
@@ -27,10 +48,45 @@ pub fn read(options: &Options) -> Result<Vec<User>, String> {
         if users.iter().any(|user| user.name == DEFAULT) {
             return Err(format!("{shown}: --users defines the default user as well"));
         }
-        let hash = password::hash(&new_settings(), word.as_bytes());
-        users.push(User::parse(DEFAULT, &format!("on #{hash} ~* &* +@all"))?);
+        users.push(default_user(word)?);
     }
     Ok(users)
+}
+
+/// As in Redis, another definition of the default user takes precedence over `requirepass`.
+fn add_configured(configured: &ConfigUsers, users: &mut Vec<User>) -> Result<(), String> {
+    for path in &configured.secret_files {
+        if let Err(reason) = require_private(path) {
+            log::warn!("the configuration contains a password: {reason}");
+        }
+    }
+    for (place, line) in &configured.lines {
+        let user = users::decode_line(line, &new_settings());
+        let user = user.map_err(|reason| format!("{place}: {reason}"))?;
+        if users.iter().any(|known| known.name == user.name) {
+            return Err(format!("{place}: user {} is defined twice", user.name));
+        }
+        users.push(user);
+    }
+    let Some(word) = &configured.password else {
+        return Ok(());
+    };
+    match users.iter().find(|user| user.name == DEFAULT) {
+        None => users.push(default_user(word)?),
+        Some(user) if user.is_open() => {
+            return Err(
+                "requirepass: the default user is also defined with nopass; remove one of the two"
+                    .to_owned(),
+            );
+        }
+        Some(_) => log::warn!("requirepass: no effect: the default user has another definition"),
+    }
+    Ok(())
+}
+
+fn default_user(word: &str) -> Result<User, String> {
+    let hash = password::hash(&new_settings(), word.as_bytes());
+    User::parse(DEFAULT, &format!("on #{hash} ~* &* +@all"))
 }
 
 fn new_settings() -> String {

@@ -344,7 +344,7 @@ fn store(ctx: &mut Context<'_, '_, '_>, users: UserRules, result: TaskResult) ->
 /// ACL LOAD.
 pub fn load(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     let options = ctx.node.config.options.clone();
-    if options.password_file.is_none() && options.users.is_none() {
+    if !options.has_users() {
         return ctx.error("ERR no file defines users: see the options --users and --password-file");
     }
     if ctx.in_transaction {

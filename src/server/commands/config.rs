@@ -2,6 +2,7 @@
 
 use crate::command::glob::Glob;
 use crate::config::Options;
+use crate::config::redis;
 use crate::config::renamed;
 use crate::config::table;
 use crate::config::values::{Origin, Values};
@@ -10,6 +11,8 @@ use crate::node::context::{Context, Flow, Observer};
 use crate::node::stats::metrics::Stats;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
+
+use super::requirepass;
 
 /// CONFIG GET pattern ...
 pub fn get(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
@@ -50,9 +53,17 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     if !pairs.len().is_multiple_of(2) {
         return ctx.error("ERR wrong number of arguments for 'config|set' command");
     }
+    let password = match requirepass::find(pairs) {
+        Ok(password) => password,
+        Err(reason) => return ctx.error(&failed(requirepass::NAME, reason)),
+    };
     match changed(&ctx.node.config.values, pairs) {
-        Ok((values, options)) => {
+        Ok((mut values, options)) => {
+            values.notes.log();
             ctx.node.apply_config(values, options);
+            if let Some(password) = password {
+                return requirepass::set(ctx, password);
+            }
             ctx.reply.ok();
             Flow::Continue
         }
@@ -63,18 +74,19 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 fn changed(values: &Values, pairs: Args<'_>) -> Result<(Values, Options), String> {
     let mut values = values.clone();
     let mut seen: Vec<String> = Vec::new();
-    let failed = |name: &str, reason: &str| {
-        format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
-    };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     for (name, value) in pairs.iter().step_by(2).zip(pairs.iter().skip(1).step_by(2)) {
         let name = text(name);
-        if table::find(&name).is_none() {
+        if table::find(&name).is_none() && !redis::is_setting(&name) {
             let text = "ERR Unknown option or number of arguments for CONFIG SET";
             return Err(format!("{text} - '{name}'"));
         }
         if seen.iter().any(|seen| seen.eq_ignore_ascii_case(&name)) {
             return Err(failed(&name, "duplicate parameter"));
+        }
+        if name.eq_ignore_ascii_case(requirepass::NAME) {
+            seen.push(name);
+            continue;
         }
         values
             .set(&name, &text(value), Origin::Command)
@@ -83,6 +95,10 @@ fn changed(values: &Values, pairs: Args<'_>) -> Result<(Values, Options), String
     }
     let options = Options::read(&values).map_err(|(name, reason)| failed(name, &reason))?;
     Ok((values, options))
+}
+
+fn failed(name: &str, reason: &str) -> String {
+    format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {reason}")
 }
 
 /// CONFIG REWRITE.

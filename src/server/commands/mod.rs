@@ -15,6 +15,7 @@ mod key_specifications;
 pub mod latency;
 pub mod pubsub;
 pub mod repl;
+pub mod requirepass;
 pub mod script;
 pub mod sentinel;
 pub mod server;

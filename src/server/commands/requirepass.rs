@@ -1,0 +1,48 @@
+//! `CONFIG SET requirepass`: the password of the default user. Like every stored user, it is durable and holds on all
+//! nodes.
+
+use crate::config::table::{self, Mutability};
+use crate::node::context::{Context, Flow};
+use crate::wire::request::{Args, OwnedArgs};
+
+use super::acl;
+
+/// The name of the setting.
+pub const NAME: &str = "requirepass";
+
+/// The password among the names and values of `CONFIG SET`, if there is one.
+///
+/// # Errors
+/// The command changes an option as well. The two changes would not be atomic.
+pub fn find(pairs: Args<'_>) -> Result<Option<&[u8]>, &'static str> {
+    let names = || pairs.iter().step_by(2);
+    let Some(at) = names().position(|name| name.eq_ignore_ascii_case(NAME.as_bytes())) else {
+        return Ok(None);
+    };
+    let mut settings = names().filter_map(|name| table::find(str::from_utf8(name).ok()?));
+    match settings.all(|(_, setting)| setting.mutability == Mutability::Fixed) {
+        true => Ok(Some(pairs.at(2 * at + 1))),
+        false => Err("change the password and other options with separate commands"),
+    }
+}
+
+/// Replaces the passwords of the default user; with an empty one, it needs none.
+pub fn set(ctx: &mut Context<'_, '_, '_>, password: &[u8]) -> Flow {
+    let is_open_to_nodes =
+        ctx.node.is_clustered() && ctx.node.config.options.cluster_secret_file.is_none();
+    if is_open_to_nodes && !password.is_empty() {
+        let text = "without cluster-secret-file, every process of this host can connect as a node, which needs no password";
+        let notes = &mut ctx.node.config.values.notes;
+        notes.add("CONFIG SET", NAME, log::Level::Warn, text);
+        notes.log();
+    }
+    let rule = match password {
+        [] => b"nopass".to_vec(),
+        _ => [b">", password].concat(),
+    };
+    let mut request = OwnedArgs::default();
+    for word in [&b"ACL"[..], b"SETUSER", b"default", b"resetpass", &rule] {
+        request.push(word);
+    }
+    acl::set_user(ctx, request.args())
+}
