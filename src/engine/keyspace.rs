@@ -413,9 +413,12 @@ impl Keyspace {
 
     /// The latest entry of `key`, unless it is missing or expired. Does not count as an access.
     pub fn lookup(&self, db: u8, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
-        let index = self.index_of_key(key);
-        self.see(index, db, key);
-        self.shards[index].lookup(db, key, at_ms)
+        let Location { shard, hash, .. } = self.locate(db, key);
+        let (shard, was_seen) = (&self.shards[shard], &self.writes.was_seen);
+        was_seen.set(
+            was_seen.get() || shard.has_uncommitted() && shard.store().is_pending(db, hash, key),
+        );
+        shard.store().get(db)?.lookup_hashed(hash, key, at_ms)
     }
 
     /// A reference to the value of `key`, for another thread. Does not count as an access.

@@ -197,7 +197,13 @@ impl Store {
 
     /// The entry of `key`, unless it has expired. Does not update the access time.
     pub fn lookup(&self, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
-        let place = self.dict.place(key);
+        self.lookup_hashed(self.hash(key), key, at_ms)
+    }
+
+    /// As [`lookup`](Self::lookup), for a key whose hash is known.
+    #[inline]
+    pub fn lookup_hashed(&self, hash: KeyHash, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
+        let place = self.dict.place_of_hash(hash.0);
         let entry = self.dict.entry(self.dict.find(place, key)?);
         (!entry.has_expired(at_ms)).then_some(entry)
     }

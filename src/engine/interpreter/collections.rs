@@ -146,9 +146,9 @@ impl Interpreter<'_> {
             reply.nil();
             return Ok(());
         };
-        let (element, _) = multi_key::popped(source, Pop::List(ends[0]), 1)?
-            .pop()
-            .ok_or(WRONG_TYPE)?;
+        let element = multi_key::element_at(source, ends[0])
+            .ok_or(WRONG_TYPE)?
+            .to_vec();
         let range = 0..element.len();
         let elements = Args::new(&element, std::slice::from_ref(&range)).into();
         let push = match ends[1] {
@@ -175,6 +175,14 @@ impl Interpreter<'_> {
             reply.nil_array();
             return Ok(());
         };
+        if let (Pop::List(end), None) = (pop, count) {
+            let element = multi_key::element_at(entry, end).ok_or(WRONG_TYPE)?;
+            reply.array(2);
+            reply.bulk(key);
+            reply.bulk(element);
+            self.change(key, pop_action(pop, Some(1)));
+            return Ok(());
+        }
         let elements = multi_key::popped(entry, pop, count.unwrap_or(1))?;
         self.change(key, pop_action(pop, Some(count.unwrap_or(1) as u64)));
         let has_scores = !matches!(pop, Pop::List(_));

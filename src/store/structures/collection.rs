@@ -256,8 +256,9 @@ impl<'a> View<'a> {
             Items::Tree(tree) => {
                 let hash = hash_of(name);
                 let before = |record: &[u8]| {
-                    let (other, rest) = record.split_at(HASH_BYTES);
-                    (other, split(kind, rest).0) < (&hash[..], name)
+                    let (other, rest) = record.split_first_chunk().unwrap_or((&hash, &[]));
+                    u64::from_be_bytes(*other) < u64::from_be_bytes(hash)
+                        || *other == hash && split(kind, rest).0 < name
                 };
                 let (at, record) = tree.seek(Some(u64::from_be_bytes(hash)), &before);
                 let rest = record.and_then(|record| record.strip_prefix(&hash));

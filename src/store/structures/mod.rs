@@ -3,6 +3,7 @@
 pub mod collection;
 pub(super) mod dict;
 pub mod large;
+mod leaf;
 pub(super) mod records;
 pub(super) mod scan;
 pub(super) mod sequence;

@@ -90,16 +90,24 @@ pub(in crate::store) fn push(bytes: &mut Vec<u8>, record: Parts<'_>) {
     replace(bytes, bytes.len(), 0, record);
 }
 
-/// Writes a record at the position `at`, in place of `old` bytes.
-pub(in crate::store) fn replace(bytes: &mut Vec<u8>, at: usize, old: usize, record: Parts<'_>) {
-    let new = len(record);
-    resize(bytes, at, old, new);
+/// Writes a record at the position `at`, in place of `old` bytes. Returns the number of its bytes.
+pub(in crate::store) fn replace(
+    bytes: &mut Vec<u8>,
+    at: usize,
+    old: usize,
+    record: Parts<'_>,
+) -> usize {
     let payload = record.iter().map(|part| part.len()).sum();
+    let new = varint_len(payload) + payload;
+    if new != old {
+        resize(bytes, at, old, new);
+    }
     let mut next = write_varint(bytes, at, payload);
     for part in record.iter().filter(|part| !part.is_empty()) {
         bytes[next..next + part.len()].copy_from_slice(part);
         next += part.len();
     }
+    new
 }
 
 /// Gives the `old` bytes at `at` the length `new`. The capacity grows by an eighth at least, and by half at the end:

@@ -123,12 +123,17 @@ impl<'a> Iterator for IterBack<'a> {
 
     fn next(&mut self) -> Option<&'a [u8]> {
         let index = self.range.next_back()?;
+        if self.range.is_empty() && self.leaf.is_empty() {
+            return self.items.get(index);
+        }
         if self.leaf.is_empty() {
             let (begin, leaf) = match self.items {
                 Items::Flat(bytes) => (0, Records(bytes)),
                 Items::Tree(tree) => tree.leaf(index),
             };
-            self.leaf.extend(leaf.take(index + 1 - begin));
+            let wanted = leaf.take(index + 1 - begin);
+            self.leaf
+                .extend(wanted.skip(self.range.start.saturating_sub(begin)));
         }
         self.leaf.pop()
     }

@@ -20,11 +20,10 @@ use std::sync::Arc;
 
 use prefetch_index::prefetch_index;
 
+use super::leaf::{LEAF_BYTES_MAX, Leaf};
 use super::records::{self, Parts, Records};
 use crate::pulse;
 
-/// A leaf with more than one record splits when it gets longer.
-const LEAF_BYTES_MAX: usize = 2048;
 /// The work of reading a leaf, for [`pulse`].
 const LEAF_UNITS: usize = 4;
 const CHILDREN_MAX: usize = 64;
@@ -70,10 +69,12 @@ impl Edits {
         self.bytes.is_empty() && self.before.is_none()
     }
 
+    #[inline]
     pub(in crate::store) fn clear(&mut self) {
         self.bytes.clear();
-        self.bytes.shrink_to(NOTED_BYTES_KEPT);
-        self.before = None;
+        if self.bytes.capacity() > NOTED_BYTES_KEPT || self.before.is_some() {
+            *self = Edits::default();
+        }
     }
 
     /// The argument of [`Tree::revert`], unless many records were removed.
@@ -98,7 +99,7 @@ fn noted(edits: &mut Option<Box<Edits>>) -> Noted<'_> {
 }
 
 fn note(noted: &mut Noted<'_>, records: &[u8]) {
-    if let Some(bytes) = noted {
+    if let Some(bytes) = noted.as_mut().filter(|_| !records.is_empty()) {
         bytes.extend_from_slice(records);
     }
 }
@@ -120,7 +121,7 @@ struct Child {
 
 #[derive(Clone)]
 enum Node {
-    Leaf(Vec<u8>),
+    Leaf(Leaf),
     Inner(Vec<Child>),
 }
 
@@ -146,7 +147,8 @@ impl Tree {
 
     /// Fetches the first and the last record into the cache, if the tree is a single leaf.
     pub(in crate::store) fn prefetch_ends(&self) {
-        if let Some(Node::Leaf(bytes)) = self.root.as_ref().map(|root| &*root.node) {
+        if let Some(Node::Leaf(leaf)) = self.root.as_ref().map(|root| &*root.node) {
+            let bytes = leaf.bytes();
             prefetch_index(bytes, 0);
             prefetch_index(bytes, bytes.len() - 1);
         }
@@ -157,7 +159,7 @@ impl Tree {
         self.bytes + self.bytes / OVERHEAD_DIVISOR
     }
 
-    /// The leaf with record number `index`, and the number of its first record.
+    /// The records of one leaf from number `index` or an earlier one on, and the number of the first of them.
     pub(in crate::store) fn leaf(&self, index: usize) -> (usize, Records<'_>) {
         pulse::tick(LEAF_UNITS);
         let Some(mut child) = self.root.as_ref() else {
@@ -166,16 +168,13 @@ impl Tree {
         let mut begin = 0;
         loop {
             match &*child.node {
-                Node::Leaf(records) => return (begin, Records(records)),
+                Node::Leaf(leaf) => {
+                    let (first, records) = leaf.near(index - begin);
+                    return (begin + first, records);
+                }
                 Node::Inner(children) => {
-                    let mut rest = children.iter();
-                    child = rest.next().expect("an inner node is not empty");
-                    while index >= begin + child.len
-                        && let Some(next) = rest.next()
-                    {
-                        begin += child.len;
-                        child = next;
-                    }
+                    let (at, before) = child_with(children, child.len, index - begin);
+                    (child, begin) = (&children[at], begin + before);
                 }
             }
         }
@@ -196,27 +195,25 @@ impl Tree {
         let Some(mut child) = self.root.as_ref() else {
             return (0, None);
         };
-        let mut count = 0;
+        let (mut count, mut next) = (0, None);
         loop {
             match &*child.node {
-                Node::Leaf(records) => {
-                    let is_before = |record: &[u8]| match (first, first_bytes(record)) {
+                Node::Leaf(leaf) => {
+                    let (at, record) = leaf.seek(|record| match (first, first_bytes(record)) {
                         (Some(first), Some(own)) if own != first => own < first,
                         _ => before(record),
-                    };
-                    for record in Records(records) {
-                        if !is_before(record) {
-                            return (count, Some(record));
-                        }
-                        count += 1;
-                    }
-                    let next = (count < self.len()).then(|| self.leaf(count).1.next());
-                    return (count, next.flatten());
+                    });
+                    return (count + at, record.or_else(|| next.map(Child::first_record)));
                 }
                 Node::Inner(children) => {
                     let at = children.partition_point(is_before).saturating_sub(1);
-                    count += children[..at].iter().map(|child| child.len).sum::<usize>();
-                    child = &children[at];
+                    let len =
+                        |children: &[Child]| children.iter().map(|child| child.len).sum::<usize>();
+                    count += match at < children.len() / 2 {
+                        true => len(&children[..at]),
+                        false => child.len - len(&children[at..]),
+                    };
+                    (child, next) = (&children[at], children.get(at + 1).or(next));
                 }
             }
         }
@@ -234,14 +231,15 @@ impl Tree {
 
     /// Replaces one record or none.
     fn put(&mut self, old: Range<usize>, record: Parts<'_>) {
-        pulse::tick_bytes(records::len(record));
+        let added = records::len(record);
+        pulse::tick_bytes(added);
         let root = self
             .root
-            .get_or_insert_with(|| Child::new(Node::Leaf(Vec::new())));
+            .get_or_insert_with(|| Child::new(Node::Leaf(Leaf::default())));
         let (start, mut noted) = (old.start, noted(&mut self.edits));
         let (right, removed) = root.put(old, record, &mut noted);
         end_edit(noted, [removed, start, 1]);
-        self.bytes = self.bytes + records::len(record) - removed;
+        self.bytes = self.bytes + added - removed;
         if let Some(right) = right {
             *root = Child::new(Node::Inner(vec![root.clone(), right]));
         }
@@ -306,10 +304,35 @@ impl Tree {
     }
 }
 
+/// The child that has record number `index` of `len`, or the last one, and the number of the records before it.
+#[inline]
+fn child_with(children: &[Child], len: usize, index: usize) -> (usize, usize) {
+    if index < len / 2 {
+        let (mut at, mut begin) = (0, 0);
+        while index >= begin + children[at].len {
+            begin += children[at].len;
+            at += 1;
+        }
+        return (at, begin);
+    }
+    let (mut at, mut begin) = (children.len(), len);
+    loop {
+        at -= 1;
+        begin -= children[at].len;
+        if index >= begin {
+            return (at, begin);
+        }
+    }
+}
+
 impl Child {
-    fn new(node: Node) -> Child {
-        let len = match &node {
-            Node::Leaf(records) => records::count(records),
+    fn new(mut node: Node) -> Child {
+        let len = match &mut node {
+            Node::Leaf(leaf) => {
+                let len = records::count(leaf.bytes());
+                leaf.spread(len);
+                len
+            }
             Node::Inner(children) => children.iter().map(|child| child.len).sum(),
         };
         Child {
@@ -321,7 +344,7 @@ impl Child {
 
     fn first_record(&self) -> &[u8] {
         match &*self.node {
-            Node::Leaf(records) => Records(records).next().unwrap_or_default(),
+            Node::Leaf(leaf) => Records(leaf.bytes()).next().unwrap_or_default(),
             Node::Inner(children) => children[0].first_record(),
         }
     }
@@ -334,32 +357,24 @@ impl Child {
         record: Parts<'_>,
         noted: &mut Noted<'_>,
     ) -> (Option<Child>, usize) {
-        let is_after_all = old.start == self.len;
-        self.len = self.len + 1 - old.len();
+        let (len, is_first) = (self.len, old.start == 0);
+        self.len = len + 1 - old.len();
         let node = Arc::make_mut(&mut self.node);
         let (right, removed) = match node {
-            Node::Leaf(bytes) => {
-                let at = match is_after_all {
-                    true => bytes.len(),
-                    false => records::offset(bytes, old.start),
-                };
-                let removed = records::offset(&bytes[at..], old.len());
-                note(noted, &bytes[at..at + removed]);
-                records::replace(bytes, at, removed, record);
-                let end = at + records::len(record);
-                (split_leaf(bytes, at..end).map(Node::Leaf), removed)
+            Node::Leaf(leaf) => {
+                let bytes = leaf.locate(old.clone(), len);
+                let removed = bytes.len();
+                note(noted, &leaf.bytes()[bytes.clone()]);
+                (leaf.put(old, bytes, record).map(Node::Leaf), removed)
             }
             Node::Inner(children) => {
-                let (mut at, mut begin) = (0, 0);
-                while old.end > begin + children[at].len {
-                    begin += children[at].len;
-                    at += 1;
-                }
+                // A new record follows the one before it in the same leaf.
+                let (at, begin) = child_with(children, len, old.end.saturating_sub(1));
                 let old = old.start - begin..old.end - begin;
                 let (right, removed) = children[at].put(old, record, noted);
-                right
-                    .into_iter()
-                    .for_each(|right| children.insert(at + 1, right));
+                if let Some(right) = right {
+                    children.insert(at + 1, right);
+                }
                 let half = children.len() / 2;
                 let is_full = children.len() > CHILDREN_MAX;
                 (
@@ -368,37 +383,43 @@ impl Child {
                 )
             }
         };
-        self.first = node.first();
-        let right = right.map(Child::new);
-        self.len -= right.as_ref().map_or(0, |right| right.len);
-        (right, removed)
+        if is_first {
+            self.first = node.first();
+        }
+        let Some(right) = right.map(Child::new) else {
+            return (None, removed);
+        };
+        self.len -= right.len;
+        if let Node::Leaf(leaf) = node {
+            leaf.spread(self.len);
+        }
+        (Some(right), removed)
     }
 
     /// Removes records, but not all. Returns the number of their bytes.
     fn remove(&mut self, range: Range<usize>, noted: &mut Noted<'_>) -> usize {
+        let (len, is_first) = (self.len, range.start == 0);
         self.len -= range.len();
         let node = Arc::make_mut(&mut self.node);
         let removed = match node {
-            Node::Leaf(bytes) => {
-                let begin = records::offset(bytes, range.start);
-                let len = records::offset(&bytes[begin..], range.len());
-                note(noted, &bytes[begin..begin + len]);
-                bytes.drain(begin..begin + len);
-                if bytes.capacity() / 2 > bytes.len() {
-                    bytes.shrink_to_fit();
-                }
-                len
+            Node::Leaf(leaf) => {
+                let bytes = leaf.locate(range.clone(), len);
+                note(noted, &leaf.bytes()[bytes.clone()]);
+                leaf.remove(range, bytes.clone());
+                bytes.len()
             }
-            Node::Inner(children) => remove_from(children, range, noted),
+            Node::Inner(children) => remove_from(children, len, range, noted),
         };
-        self.first = node.first();
+        if is_first {
+            self.first = node.first();
+        }
         removed
     }
 
     /// Notes all records as removed.
     fn note(&self, noted: &mut Noted<'_>) {
         match &*self.node {
-            Node::Leaf(records) => note(noted, records),
+            Node::Leaf(leaf) => note(noted, leaf.bytes()),
             Node::Inner(children) if noted.is_some() => {
                 children.iter().for_each(|child| child.note(noted));
             }
@@ -409,7 +430,7 @@ impl Child {
     /// Bytes of all records.
     fn bytes(&self) -> usize {
         match &*self.node {
-            Node::Leaf(records) => records.len(),
+            Node::Leaf(leaf) => leaf.bytes().len(),
             Node::Inner(children) => children.iter().map(Child::bytes).sum(),
         }
     }
@@ -418,8 +439,8 @@ impl Child {
 impl Node {
     fn first(&self) -> u64 {
         match self {
-            Node::Leaf(records) => {
-                let first = Records(records).next();
+            Node::Leaf(leaf) => {
+                let first = Records(leaf.bytes()).next();
                 first.and_then(first_bytes).unwrap_or(0)
             }
             Node::Inner(children) => children[0].first,
@@ -429,63 +450,37 @@ impl Node {
     /// Whether two nodes together fill at most half of one.
     fn is_half_with(&self, other: &Node) -> bool {
         match (self, other) {
-            (Node::Leaf(one), Node::Leaf(other)) => one.len() + other.len() <= LEAF_BYTES_MAX / 2,
+            (Node::Leaf(one), Node::Leaf(other)) => {
+                one.bytes().len() + other.bytes().len() <= LEAF_BYTES_MAX / 2
+            }
             (Node::Inner(one), Node::Inner(other)) => one.len() + other.len() <= CHILDREN_MAX / 2,
             _ => false,
         }
     }
 }
 
-/// Splits a leaf that is too long. After a record at one of its ends was inserted, that one alone goes to the other
-/// leaf: records that arrive in order fill the leaves.
-fn split_leaf(bytes: &mut Vec<u8>, new: Range<usize>) -> Option<Vec<u8>> {
-    if bytes.len() <= LEAF_BYTES_MAX || new.len() == bytes.len() {
-        return None;
+/// Removes some of the `len` records below an inner node, but not all. Returns the number of their bytes.
+fn remove_from(
+    children: &mut Vec<Child>,
+    len: usize,
+    range: Range<usize>,
+    noted: &mut Noted<'_>,
+) -> usize {
+    let (first, begin) = child_with(children, len, range.start);
+    let (mut at, mut skipped, mut left, mut bytes) = (first, range.start - begin, range.len(), 0);
+    while left > 0 {
+        let child = &mut children[at];
+        let count = left.min(child.len - skipped);
+        if count == child.len {
+            child.note(noted);
+            bytes += child.bytes();
+            children.remove(at);
+        } else {
+            bytes += child.remove(skipped..skipped + count, noted);
+            at += 1;
+        }
+        (skipped, left) = (0, left - count);
     }
-    let cut = if new.end == bytes.len() {
-        new.start
-    } else if new.start == 0 {
-        new.end
-    } else {
-        let (mut rest, mut cut) = (Records(bytes), 0);
-        while cut < bytes.len() / 2 {
-            let begin = cut;
-            rest.next();
-            cut = bytes.len() - rest.0.len();
-            if rest.0.is_empty() {
-                cut = begin;
-                break;
-            }
-        }
-        cut
-    };
-    let right = bytes[cut..].to_vec();
-    bytes.truncate(cut);
-    bytes.shrink_to_fit();
-    Some(right)
-}
-
-/// Removes records below an inner node, but not all. Returns the number of their bytes.
-fn remove_from(children: &mut Vec<Child>, range: Range<usize>, noted: &mut Noted<'_>) -> usize {
-    let (mut begin, mut bytes, mut first) = (0, 0, None::<usize>);
-    let mut at = 0;
-    children.retain_mut(|child| {
-        let end = begin + child.len;
-        let part = range.start.clamp(begin, end) - begin..range.end.clamp(begin, end) - begin;
-        begin = end;
-        if !part.is_empty() {
-            first.get_or_insert(at);
-            if part.len() == child.len {
-                child.note(noted);
-                bytes += child.bytes();
-                return false;
-            }
-            bytes += child.remove(part, noted);
-        }
-        at += 1;
-        true
-    });
-    let first = first.unwrap_or(0);
     for left in [first, first.saturating_sub(1)] {
         if let Some([one, other]) = children.get(left..left + 2)
             && one.node.is_half_with(&other.node)
@@ -502,7 +497,7 @@ impl Child {
     fn join(&mut self, right: &Child) {
         self.len += right.len;
         match (Arc::make_mut(&mut self.node), &*right.node) {
-            (Node::Leaf(left), Node::Leaf(right)) => left.extend_from_slice(right),
+            (Node::Leaf(left), Node::Leaf(right)) => left.join(right, self.len),
             (Node::Inner(left), Node::Inner(right)) => left.extend_from_slice(right),
             _ => unreachable!("neighbours have the same height"),
         }
@@ -529,7 +524,7 @@ mod tests {
         let mut random = fastrand::Rng::with_seed(7);
         for _ in 0..20 {
             let (mut tree, mut model) = (Tree::default(), Vec::new());
-            for step in 0..3_000 {
+            for step in 0..3_000_usize {
                 let len = model.len();
                 if random.u8(..4) == 0 && len > 0 {
                     let index = random.usize(..len);
@@ -539,7 +534,7 @@ mod tests {
                 } else if random.usize(..10) < if step < 2_000 { 8 } else { 2 } || len == 0 {
                     let index = [0, len, random.usize(..=len)][random.usize(..3)];
                     let bytes = if random.u8(..) == 0 {
-                        5_000
+                        [5_000, 70_000][random.usize(..2)]
                     } else {
                         random.usize(..60)
                     };
@@ -556,6 +551,10 @@ mod tests {
                     let range = begin..begin + random.usize(..=most);
                     tree.remove(range.clone());
                     model.drain(range);
+                }
+                if let Some(index) = step.checked_rem(model.len()) {
+                    let (begin, mut leaf) = tree.leaf(index);
+                    assert_eq!(leaf.nth(index - begin), Some(&model[index][..]));
                 }
             }
             assert_eq!(records(&tree), model);
@@ -577,8 +576,13 @@ mod tests {
             assert_eq!(at, model.partition_point(|other| *other < key));
             assert_eq!(tree.seek(None, &before).0, at);
             assert_eq!(found, model.get(at).map(|key| &key[..]));
-            tree.insert(at, &[&key]);
-            model.insert(at, key);
+            if at < model.len() && random.u8(..3) == 0 {
+                tree.remove(at..at + 1);
+                model.remove(at);
+            } else {
+                tree.insert(at, &[&key]);
+                model.insert(at, key);
+            }
         }
     }
 }

@@ -199,6 +199,16 @@ pub fn popped(entry: Entry<'_>, pop: Pop, count: usize) -> Result<Popped, &'stat
         .collect())
 }
 
+/// The element at one end of a list; `None` if the entry has another type.
+pub fn element_at(entry: Entry<'_>, end: End) -> Option<&[u8]> {
+    let items = View::of(entry).items;
+    match end {
+        _ if entry.encoding.value_type() != ValueType::List => None,
+        End::Left => items.get(0),
+        End::Right => items.get(items.len().checked_sub(1)?),
+    }
+}
+
 /// Whether a set or a sorted set has a member.
 pub fn has_member(entry: Entry<'_>, member: &[u8]) -> bool {
     View::of(entry).get(member).is_some()
