@@ -254,7 +254,13 @@ impl Store {
     /// Calls `found` for `count` keys or slightly more, and returns the cursor for the next call. The first cursor is
     /// 0; a returned 0 means that the scan is complete. Cursors are below 2^38. A key that exists during the whole
     /// scan is reported exactly once, whatever happens to other keys. A call may report nothing and not be the last.
-    pub fn scan(&self, cursor: u64, count: usize, at_ms: u64, found: &mut dyn FnMut(&[u8])) -> u64 {
+    pub fn scan<'s>(
+        &'s self,
+        cursor: u64,
+        count: usize,
+        at_ms: u64,
+        found: &mut dyn FnMut(&'s [u8]),
+    ) -> u64 {
         self.dict.scan(cursor, count, at_ms, found)
     }
 

@@ -4,7 +4,6 @@ use crate::command::data::Time;
 use crate::command::encode::Change;
 use crate::command::glob::Glob;
 use crate::engine::keyspace::{CURSOR_SHARD_BITS, cursor_shard, put_keys};
-use crate::store::Entry;
 use crate::store::database::Store;
 use crate::wire::reply::Reply;
 
@@ -53,7 +52,7 @@ impl Interpreter<'_> {
     ) {
         self.prepare_all();
         let (keyspace, db, at_ms) = (&*self.keyspace, self.db, self.time.at_ms);
-        let mut found: Vec<Box<[u8]>> = Vec::new();
+        let mut found = Vec::new();
         let glob = pattern.map(Glob::new);
         let mut seen = 0;
         let mut shard = usize::from(cursor_shard(cursor));
@@ -65,15 +64,17 @@ impl Interpreter<'_> {
             position = store.map_or(0, |store| {
                 store.scan(position, count - seen, at_ms, &mut |key| {
                     seen += 1;
-                    if glob.as_ref().is_none_or(|glob| glob.matches(key)) {
-                        found.push(key.into());
+                    let has_type = |name| {
+                        let entry = store.lookup(key, at_ms);
+                        entry.is_some_and(|entry| entry.encoding.value_type().is_named(name))
+                    };
+                    if glob.as_ref().is_none_or(|glob| glob.matches(key))
+                        && of_type.is_none_or(has_type)
+                    {
+                        found.push(key);
                     }
                 })
             });
-            if let (Some(name), Some(store)) = (of_type, store) {
-                let is_wanted = |entry: Entry<'_>| entry.encoding.value_type().is_named(name);
-                found.retain(|key| store.lookup(key, at_ms).is_some_and(is_wanted));
-            }
             shard += usize::from(position == 0);
         }
         let next = match shard >= keyspace.count().into() {

@@ -8,6 +8,7 @@ use super::dict::{Dict, Place};
 use super::table::{Table, hash_of};
 use crate::pulse;
 use crate::store::is_expired;
+use crate::store::memory::entry;
 
 /// Bits of a scan cursor; `0..2^38`.
 pub(in crate::store) const CURSOR_BITS: u32 = 38;
@@ -22,12 +23,12 @@ const RANDOM_TABLES_MAX: usize = 64;
 
 impl Dict {
     /// See [`Store::scan`](crate::store::database::Store::scan).
-    pub(in crate::store) fn scan(
-        &self,
+    pub(in crate::store) fn scan<'d>(
+        &'d self,
         cursor: u64,
         count: usize,
         at_ms: u64,
-        found: &mut dyn FnMut(&[u8]),
+        found: &mut dyn FnMut(&'d [u8]),
     ) -> u64 {
         let mut cursor = cursor & ((1 << CURSOR_BITS) - 1);
         let mut left = count.max(1);
@@ -54,40 +55,47 @@ impl Dict {
     }
 
     /// Emits the next `left` keys of a table in the order of their hashes, and returns the next cursor.
-    fn scan_part(
-        &self,
+    fn scan_part<'d>(
+        &'d self,
         table: &Table,
         cursor: u64,
         end: u64,
         left: &mut usize,
         at_ms: u64,
-        found: &mut dyn FnMut(&[u8]),
+        found: &mut dyn FnMut(&'d [u8]),
     ) -> u64 {
         let position = |at| hash_of(at, self.heap(), self.seed()) >> (64 - CURSOR_BITS);
-        let mut rest: Vec<(u64, u32)> = table
-            .addresses()
-            .map(|at| (position(at), at))
-            .filter(|&(position, _)| position >= cursor)
-            .collect();
+        let mut rest = Vec::with_capacity(table.len());
+        table.addresses().for_each(|at| {
+            let position = position(at);
+            if position >= cursor {
+                rest.push((position, at));
+            }
+        });
+        let mut next = end;
+        if *left < rest.len() {
+            let (_, &mut (last, _), later) = rest.select_nth_unstable(*left - 1);
+            // Keys at the same position are returned together, because the next call begins after it.
+            if later.iter().any(|&(position, _)| position > last) {
+                rest.retain(|&(position, _)| position <= last);
+                next = last + 1;
+            }
+        }
         rest.sort_unstable();
-        let mut take = rest.len().min(*left);
-        // Keys at the same position are returned together, because the next call begins after it.
-        while take > 0 && take < rest.len() && rest[take].0 == rest[take - 1].0 {
-            take += 1;
-        }
-        self.emit(rest[..take].iter().map(|&(_, at)| at), at_ms, found);
-        *left = left.saturating_sub(take);
-        if take == rest.len() {
-            end
-        } else {
-            rest[take - 1].0 + 1
-        }
+        self.emit(rest.iter().map(|&(_, at)| at), at_ms, found);
+        *left = left.saturating_sub(rest.len());
+        next
     }
 
-    fn emit(&self, addresses: impl Iterator<Item = u32>, at_ms: u64, found: &mut dyn FnMut(&[u8])) {
+    fn emit<'d>(
+        &'d self,
+        addresses: impl Iterator<Item = u32>,
+        at_ms: u64,
+        found: &mut dyn FnMut(&'d [u8]),
+    ) {
         for at in addresses {
             pulse::tick(1);
-            if !self.has_expired(at, at_ms) {
+            if !entry::may_expire(self.heap().get(at)) || !self.has_expired(at, at_ms) {
                 found(self.key(at));
             }
         }

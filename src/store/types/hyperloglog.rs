@@ -21,6 +21,8 @@
 //! (2007); the estimate by Ertl, *New cardinality estimation algorithms for HyperLogLog sketches* (2017),
 //! arXiv:1702.01284, section 3.
 
+use std::cell::RefCell;
+
 /// Error for a string that is no HyperLogLog.
 pub(in crate::store) const NOT_VALID: &str =
     "WRONGTYPE Key is not a valid HyperLogLog string value.";
@@ -54,6 +56,8 @@ const RUN_LEN_MAX: usize = 4;
 const SHORT_ZEROS_MAX: usize = 64;
 /// Number of runs that are examined for merging after a change.
 const MERGED_RUNS: usize = 5;
+/// Values that are kept with their estimates: 400 KB if all are dense.
+const COUNTED_VALUES: usize = 32;
 
 /// The registers of a HyperLogLog, one byte each.
 pub(in crate::store) type Registers = [u8; REGISTERS];
@@ -203,6 +207,18 @@ fn dense_register(value: &[u8], register: usize) -> u8 {
     (u16::from_le_bytes([value[at], next]) >> shift) as u8 & 0x3F
 }
 
+/// The registers of a dense value, four at a time.
+fn dense_registers(value: &[u8]) -> impl Iterator<Item = [u8; 4]> {
+    value[HEADER_BYTES..]
+        .as_chunks()
+        .0
+        .iter()
+        .map(|&[low, middle, high]| {
+            let bits = u32::from_le_bytes([low, middle, high, 0]);
+            [0, 1, 2, 3].map(|at| (bits >> (at * DENSE_BITS)) as u8 & 0x3F)
+        })
+}
+
 /// Raises a register of a dense value. Returns whether it was lower.
 pub(in crate::store) fn raise_dense(value: &mut [u8], rank: Rank) -> bool {
     if !is_lower(value, rank) {
@@ -319,16 +335,23 @@ pub(in crate::store) fn ranks(registers: &Registers) -> impl Iterator<Item = Ran
 /// The registers of the value are malformed.
 pub(in crate::store) fn merge(value: &[u8], registers: &mut Registers) -> Result<(), &'static str> {
     if is_dense(value) {
-        for (register, highest) in registers.iter_mut().enumerate() {
-            *highest = dense_register(value, register).max(*highest);
+        for (highest, four) in registers
+            .as_chunks_mut::<4>()
+            .0
+            .iter_mut()
+            .zip(dense_registers(value))
+        {
+            *highest = std::array::from_fn(|at| highest[at].max(four[at]));
         }
         return Ok(());
     }
     let (mut first, mut end) = (0, HEADER_BYTES);
     for run in runs(value) {
         let of_run = registers.get_mut(first..first + run.len).ok_or(CORRUPTED)?;
-        for highest in of_run {
-            *highest = run.value.max(*highest);
+        if run.value > 0 {
+            of_run
+                .iter_mut()
+                .for_each(|highest| *highest = run.value.max(*highest));
         }
         first += run.len;
         end += run.bytes;
@@ -347,17 +370,57 @@ pub(in crate::store) fn count(value: &[u8]) -> Result<u64, &'static str> {
     if stored >> 63 == 0 {
         return Ok(stored);
     }
-    let mut registers = [0; REGISTERS];
-    merge(value, &mut registers)?;
-    Ok(estimate(&registers))
+    let mut counts = [0; 1 << DENSE_BITS];
+    if is_dense(value) {
+        dense_registers(value)
+            .flatten()
+            .for_each(|register| counts[usize::from(register)] += 1);
+        return Ok(estimate_from(&counts));
+    }
+    let (mut registers, mut end) = (0, HEADER_BYTES);
+    for run in runs(value) {
+        (registers, end) = (registers + run.len, end + run.bytes);
+        if registers > REGISTERS {
+            return Err(CORRUPTED);
+        }
+        counts[usize::from(run.value)] += run.len as u32;
+    }
+    let is_complete = registers == REGISTERS && end == value.len();
+    is_complete.then(|| estimate_from(&counts)).ok_or(CORRUPTED)
 }
 
-/// The estimated number of different elements: algorithm 6 of Ertl's article.
+/// As [`count`], and fast if the value of this key was the same at its last count.
+///
+/// Redis stores the estimate in the value, but reads change nothing here. Recent values are therefore kept with their
+/// estimates; comparing one is much faster than counting it, and no write has to invalidate it.
+pub(in crate::store) fn count_of_key(key: &[u8], value: &[u8]) -> Result<u64, &'static str> {
+    thread_local! {
+        static COUNTED: RefCell<[(Vec<u8>, u64); COUNTED_VALUES]> = RefCell::default();
+    }
+    if value.len() > DENSE_BYTES {
+        return count(value);
+    }
+    COUNTED.with_borrow_mut(|all| {
+        let (counted, estimate) = &mut all[murmur_hash(key) as usize % COUNTED_VALUES];
+        if counted != value {
+            *estimate = count(value)?;
+            value.clone_into(counted);
+        }
+        Ok(*estimate)
+    })
+}
+
+/// The estimated number of different elements.
 pub(in crate::store) fn estimate(registers: &Registers) -> u64 {
-    let mut counts = [0u32; 1 << DENSE_BITS];
+    let mut counts = [0; 1 << DENSE_BITS];
     for &value in registers {
         counts[usize::from(value)] += 1;
     }
+    estimate_from(&counts)
+}
+
+/// The estimate, given how many registers have each value: algorithm 6 of Ertl's article.
+fn estimate_from(counts: &[u32; 1 << DENSE_BITS]) -> u64 {
     let [all, highest, zeros] = [REGISTERS as u32, counts[RANK_BITS + 1], counts[0]].map(f64::from);
     let mut sum = all * tau((all - highest) / all);
     for &count in counts[1..=RANK_BITS].iter().rev() {
@@ -411,6 +474,19 @@ mod tests {
         }
         invalidate_estimate(&mut value);
         value
+    }
+
+    #[test]
+    fn the_count_of_a_key_follows_its_value() {
+        for elements in [0, 10, 10, 11, 5_000, 5_000, 5_100, 10] {
+            let (value, mut registers) = (with_elements(elements), no_elements());
+            merge(&value, &mut registers).expect("valid");
+            assert_eq!(count_of_key(b"key", &value), Ok(estimate(&registers)));
+            assert_eq!(
+                count_of_key(b"key", &with_elements(9)[..20]),
+                Err(CORRUPTED)
+            );
+        }
     }
 
     #[test]

@@ -59,8 +59,11 @@ pub(in crate::store) fn add(
 }
 
 pub(in crate::store) fn count(visit: &mut Visit<'_, '_>, reply: &mut Reply<'_>) {
+    let key = visit.key();
     let count = match visit.read() {
-        Some(value) => hyperloglog::check(value).and_then(|()| hyperloglog::count(value)),
+        Some(value) => {
+            hyperloglog::check(value).and_then(|()| hyperloglog::count_of_key(key, value))
+        }
         None => Ok(0),
     };
     put_count(count, reply);
