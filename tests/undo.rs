@@ -36,7 +36,8 @@ const RARE_WRITES: &[&str] = &["FLUSHDB", "FLUSHALL", "SWAPDB 0 1"];
 const READS: &[&str] = &[
     "GET T", "MGET T T", "PTTL K", "TYPE K", "EXISTS K K", "OBJECT ENCODING K", "DUMP K", "LRANGE L 0 -1", "LINDEX L n",
     "HGETALL H", "HPTTL H FIELDS 1 m", "SMEMBERS S", "SINTER S S", "ZRANGE Z 0 -1 WITHSCORES", "ZRANK Z m",
-    "XINFO STREAM X FULL", "PFCOUNT P P",
+    "XINFO STREAM X FULL", "PFCOUNT P P", "PFCOUNT P", "STRLEN T", "GETBIT T n", "GETRANGE T n n", "GETRANGE T n -2",
+    "BITFIELD_RO T GET u8 n GET i33 n", "BITCOUNT T",
 ];
 
 fn fill(template: &str, rng: &mut fastrand::Rng) -> String {
@@ -221,4 +222,55 @@ fn the_source_of_an_uncommitted_copy_is_not_swept() {
     );
     leader.undo_open(0);
     assert_eq!(digest(&leader, at_ms), committed);
+}
+
+#[test]
+fn reads_of_a_long_string_see_none_of_many_patches() {
+    let (mut rng, at_ms) = (
+        fastrand::Rng::with_seed(crate::settings::seed()),
+        1_700_000_000_000,
+    );
+    let [mut leader, mut reference] = [0; 2].map(|_| Keyspace::new(1, SEED));
+    let writes = [
+        "SETRANGE t n m",
+        "SETBIT t n 1",
+        "APPEND t m",
+        "PEXPIRE t n",
+        "PERSIST t",
+        "SETRANGE t n v",
+    ];
+    let reads = [
+        "GET t",
+        "STRLEN t",
+        "PTTL t",
+        "GETBIT t n",
+        "GETRANGE t n n",
+        "GETRANGE t -9 -1",
+        "BITFIELD_RO t GET i64 n",
+    ];
+    for _ in 0..20 {
+        let set = (0, format!("SET t {}", "abcdefg".repeat(300)));
+        for keyspace in [&mut leader, &mut reference] {
+            run(keyspace, &set, at_ms, View::Latest);
+            commit(keyspace);
+        }
+        for step in 0..100 {
+            leader.begin_unit();
+            // Long values replace the patches by an image.
+            let write = fill(writes[rng.usize(..if step < 80 { 5 } else { 6 })], &mut rng);
+            run(&mut leader, &(0, write), at_ms, View::Latest);
+            let (latest, read) = (
+                digest(&leader, at_ms),
+                (0, fill(rng.choice(reads).unwrap(), &mut rng)),
+            );
+            let [got, expected] =
+                [&mut leader, &mut reference].map(|it| run(it, &read, at_ms, View::Committed));
+            assert!(got == expected, "{read:?} saw an uncommitted write");
+            assert_eq!(
+                digest(&leader, at_ms),
+                latest,
+                "{read:?} has changed the string"
+            );
+        }
+    }
 }

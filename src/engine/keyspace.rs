@@ -51,9 +51,9 @@ pub fn cursor_shard(cursor: u64) -> u16 {
 pub type DbKey = (u8, Box<[u8]>);
 
 /// Replies with an array of keys.
-pub fn put_keys(keys: &[Box<[u8]>], reply: &mut Reply<'_>) {
+pub fn put_keys(keys: &[impl AsRef<[u8]>], reply: &mut Reply<'_>) {
     reply.array(keys.len());
-    keys.iter().for_each(|key| reply.bulk(key));
+    keys.iter().for_each(|key| reply.bulk(key.as_ref()));
 }
 
 /// Changed keys and the counters of the keyspace.
@@ -365,7 +365,12 @@ impl Keyspace {
         if shard.has_uncommitted() && shard.store().is_pending(op.db, hash, op.key) {
             at.mark = self.writes.mark;
             match view {
-                View::Committed => self.rewind(op.db, op.key),
+                View::Committed => {
+                    self.shards[index]
+                        .store_mut()
+                        .rewind(op.db, hash, op.key, Some(&op.action));
+                    self.writes.rewound.push(index);
+                }
                 View::Latest => self.writes.was_seen.set(true),
             }
         }
@@ -380,7 +385,7 @@ impl Keyspace {
         let index = self.index_of_key(key);
         if self.shards[index].has_uncommitted() {
             let store = self.shards[index].store_mut();
-            store.rewind(db, store.hash(key), key);
+            store.rewind(db, store.hash(key), key, None);
             self.writes.rewound.push(index);
         }
     }

@@ -13,7 +13,7 @@
 use std::collections::VecDeque;
 
 use crate::command::encode::{Change, Transfer};
-use crate::command::op::{Effect, Op};
+use crate::command::op::{Action, Effect, Op};
 use crate::config::DATABASES;
 use crate::shared::Shared;
 use crate::wire::reply::{Reply, ReplyFormat};
@@ -285,10 +285,11 @@ impl Databases {
         self.stores.iter_mut().for_each(|store| store.undo(mark));
     }
 
-    /// Gives a key its committed state until [`forward`](Self::forward). Only reads may run in between.
-    pub fn rewind(&mut self, db: u8, hash: KeyHash, key: &[u8]) {
+    /// Gives a key its committed state until [`forward`](Self::forward). Only reads may run in between; with
+    /// `read`, only that one of this key.
+    pub fn rewind(&mut self, db: u8, hash: KeyHash, key: &[u8], read: Option<&Action<'_>>) {
         self.rewind_databases();
-        self.get_mut(db).dict.rewind(hash.0, key);
+        self.get_mut(db).dict.rewind(hash.0, key, read);
     }
 
     /// As [`rewind`](Self::rewind), for all keys.
@@ -556,7 +557,7 @@ impl Databases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::op::{Action, Encoding, Event};
+    use crate::command::op::{Encoding, Event};
 
     fn set(databases: &mut Databases, db: u8, key: &[u8]) {
         let action = Action::Put {

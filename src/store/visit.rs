@@ -18,7 +18,7 @@ use super::structures::dict::{Dict, Place};
 use super::structures::large::Large;
 use super::structures::records;
 use super::structures::table::{self, Item};
-use super::undo::save::{self, Write};
+use super::undo::save::Write;
 use super::undo::undo_log::{COMMITTED, Mark};
 use super::{Entry, Source};
 use crate::command::op::{Effect, Encoding, Event, ValueType};
@@ -325,10 +325,14 @@ impl<'d, 'k> Visit<'d, 'k> {
         self.effect.add(Event::New);
     }
 
-    /// Reverts a change of a long string, which had this encoding.
-    pub(super) fn revert_bytes(&mut self, encoding: Encoding, patch: &[u8]) {
+    /// Gives a long string its former encoding and length, and its former bytes at these positions.
+    pub(super) fn revert_bytes(
+        &mut self,
+        encoding: Encoding,
+        len: usize,
+        parts: &[(usize, &[u8])],
+    ) {
         let (at, place) = self.outside();
-        let (len, parts) = save::read_bytes(patch);
         if let Some(write) = self.begin_change() {
             let ranges = parts.iter().map(|(start, part)| *start..start + part.len());
             self.dict.save_bytes(
@@ -340,7 +344,7 @@ impl<'d, 'k> Visit<'d, 'k> {
         }
         self.dict.heap_mut().change_outside(place, |value| {
             value.resize(len, 0);
-            for (start, part) in parts {
+            for &(start, part) in parts {
                 value[start..][..part.len()].copy_from_slice(part);
             }
         });

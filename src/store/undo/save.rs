@@ -20,14 +20,6 @@ pub(in crate::store) struct Write<'k> {
     pub(in crate::store) mark: Mark,
 }
 
-/// The former length of a string in a patch of the kind [`Kind::Bytes`], and its former bytes with their positions.
-pub(in crate::store) fn read_bytes(patch: &[u8]) -> (usize, Vec<(usize, &[u8])>) {
-    let mut reader = Reader::new(patch);
-    let len = reader.number().unwrap_or_default() as usize;
-    let part = || Some((reader.number().ok()? as usize, reader.string().ok()?));
-    (len, std::iter::from_fn(part).collect())
-}
-
 impl Dict {
     #[inline]
     fn has_image(&self, write: Write<'_>) -> bool {

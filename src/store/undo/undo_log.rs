@@ -15,8 +15,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
+use super::history::History;
+use crate::store::memory::entry::Head;
 use crate::store::memory::long::Long;
-use crate::store::structures::large::Large;
 
 /// Names a point to which writes can be undone: the start of a batch, a transaction or a script. Marks increase.
 pub type Mark = u64;
@@ -94,8 +95,8 @@ pub(in crate::store) struct UndoLog {
     /// Values of records of the kind [`Kind::Long`], with their numbers.
     longs: VecDeque<(u64, Long)>,
     long_bytes: usize,
-    /// Committed states of large collections that were read, by the number of the oldest record of their key.
-    pub(in crate::store) views: BTreeMap<u64, Large>,
+    /// The merged records of keys that were read, until a commit or an undo.
+    pub(super) histories: BTreeMap<Box<[u8]>, History>,
 }
 
 impl Default for UndoLog {
@@ -108,7 +109,7 @@ impl Default for UndoLog {
             buckets: Vec::new(),
             longs: VecDeque::new(),
             long_bytes: 0,
-            views: BTreeMap::new(),
+            histories: BTreeMap::new(),
         }
     }
 }
@@ -239,9 +240,21 @@ impl UndoLog {
 
     /// A copy of a record, which shares its long value.
     pub(in crate::store) fn copy(&mut self, number: u64) -> Saved {
-        let record = *self.record(number);
         let next = self.records.get((number + 1 - self.front) as usize);
-        let end = next.map_or(self.bytes.len(), |next| next.at - self.dropped);
+        self.copy_until(
+            number,
+            next.map_or(self.bytes.len(), |next| next.at - self.dropped),
+        )
+    }
+
+    /// A copy of a patch without what follows its entry.
+    pub(in crate::store) fn copy_entry(&mut self, number: u64) -> Saved {
+        let begin = self.record(number).at - self.dropped;
+        self.copy_until(number, begin + Head::read(&self.bytes[begin..]).end())
+    }
+
+    fn copy_until(&mut self, number: u64, end: usize) -> Saved {
+        let record = *self.record(number);
         let long = self.longs.binary_search_by_key(&number, |(of, _)| *of);
         Saved {
             kind: record.kind,
@@ -273,7 +286,7 @@ impl UndoLog {
         if count == 0 {
             return;
         }
-        self.views.clear();
+        self.histories.clear();
         self.records.drain(..count);
         self.front += count as u64;
         while let Some((_, value)) = self.longs.pop_front_if(|(of, _)| *of < self.front) {
