@@ -167,9 +167,9 @@ fn find_program(
         return Ok((program, Some(flags)));
     }
     let hash = match command {
-        CommandId::Evalsha | CommandId::EvalshaRo => {
-            String::from_utf8_lossy(args.at(1)).to_ascii_lowercase()
-        }
+        CommandId::Evalsha | CommandId::EvalshaRo => str::from_utf8(args.at(1))
+            .unwrap_or_default()
+            .to_ascii_lowercase(),
         _ => scripts.add(args.at(1), true)?,
     };
     match scripts.text(&hash).map(shebang) {

@@ -5,6 +5,13 @@ pub(super) fn general(value: f64, digits: usize) -> String {
     if !value.is_finite() {
         return value.to_string().to_lowercase();
     }
+    // Up to 15 digits, the shortest text that identifies a number is also its rounded one.
+    if digits <= f64::DIGITS as usize && (1e-4..1.0e15).contains(&value.abs()) {
+        let text = value.to_string();
+        if text.len() <= digits {
+            return text;
+        }
+    }
     let text = format!("{value:.*e}", digits - 1);
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let exponent: i32 = exponent.parse().unwrap_or_default();

@@ -6,11 +6,13 @@
 
 use mlua::{Lua, LuaString, Value};
 
-use super::budget::{Budget, INSTRUCTION_BYTES};
-use super::failed;
+use super::budget::{Budget, INSTRUCTION_BYTES, INSTRUCTIONS_CHECKED};
+use super::{COMMANDS, failed};
 
 /// Depth of recursion: one level for each quantifier and parenthesis.
 const DEPTH_MAX: usize = 1_000;
+/// A search that cannot take more steps has no dry run. It counts at most as much as lets the budget check the time.
+const UNCHECKED_STEPS_MAX: usize = 1_000_000;
 /// Captures that Lua allows.
 const CAPTURES_MAX: usize = 32;
 
@@ -53,12 +55,18 @@ pub(super) fn dry_run(
     budget.count_text(whole.len())?;
     // A NUL byte ends a pattern.
     let pattern = &whole[..memchr::memchr(0, &whole).unwrap_or(whole.len())];
+    let cost = third.as_string().map_or(0, |it| it.as_bytes().len());
+    // The loading of a library is limited by its count alone, not by time.
+    if COMMANDS.is_set()
+        && let Some(steps) = steps_max(text.len(), pattern, whole.len() + cost)
+    {
+        return budget.count(steps.min(INSTRUCTIONS_CHECKED as usize));
+    }
     let mut search = Search::new(&text, budget);
     let result = match &name[..] {
         b"gmatch" => search.all(pattern, false, i32::MAX, 0),
         b"gsub" => {
             let limit = integer(lua, fourth)?.map_or(i32::MAX, |limit| limit as i32);
-            let cost = third.as_string().map_or(0, |it| it.as_bytes().len());
             let (is_anchored, pattern) = split_caret(pattern);
             search.all(pattern, is_anchored, limit, cost)
         }
@@ -81,6 +89,23 @@ pub(super) fn dry_run(
         Err(Abort::TooDeep) => failed(lua, "pattern too complex"),
         _ => budget.count(0),
     }
+}
+
+/// An upper bound of the steps of a search in a text of `len` bytes, if it is so low that no dry run is necessary.
+/// `cost`: that of one attempt which reads no part of the text twice.
+fn steps_max(len: usize, pattern: &[u8], cost: usize) -> Option<usize> {
+    // Each quantifier, and the start of the match, has at most one choice for each position. `%b` and `%1` read the
+    // text again.
+    let repeats = |&(at, byte): &(usize, &u8)| match byte {
+        b'*' | b'+' | b'-' | b'?' => true,
+        b'%' => matches!(pattern.get(at + 1), Some(b'b' | b'0'..=b'9')),
+        _ => false,
+    };
+    let choices = 1 + pattern.iter().enumerate().filter(repeats).count();
+    let steps = (len + 1)
+        .checked_pow(u32::try_from(choices).ok()?)?
+        .checked_mul(cost + 1)?;
+    (steps <= UNCHECKED_STEPS_MAX && pattern.len() < DEPTH_MAX).then_some(steps)
 }
 
 /// An integer argument, converted as in C. That conversion depends on the processor if the number is out of range.
