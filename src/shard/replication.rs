@@ -99,9 +99,13 @@ impl Shard {
         followers
     }
 
-    /// Bytes of memory of the applied entries, which are kept for followers.
+    /// Bytes of memory of the applied entries, which are kept for followers, and of received ones that are not applied.
     pub fn kept_log_bytes(&self) -> usize {
-        self.group.log().kept_bytes()
+        let log = self.group.log();
+        // The entries of a leader count as its uncommitted writes.
+        let unapplied =
+            (!self.has_uncommitted()).then(|| log.unapplied().map(|entry| entry.data.len()).sum());
+        log.kept_bytes() + unapplied.unwrap_or(0)
     }
 
     /// Advances raft's clock by one tick: [`TICK_NANOS`](super::TICK_NANOS) have passed.

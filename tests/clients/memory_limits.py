@@ -41,7 +41,7 @@ def counted_memory(connection):
 
 
 def overfill(deployment, limit):
-    """Pipelines SETs of three times the limit, while the memory of the leader must stay within 5 % of it. Returns the
+    """Pipelines SETs of three times the limit, while the memory of each node must stay within 5 % of it. Returns the
     replies, and checks that at least half of the limit holds values."""
     client, value = deployment.connect(), "x" * 8000
     observers = [deployment.connect(node) for node in deployment.nodes]
@@ -53,9 +53,7 @@ def overfill(deployment, limit):
     samples.append(list(map(counted_memory, observers)))
     for node, peak in zip(deployment.nodes, map(max, zip(*samples, strict=True)), strict=True):
         role = {deployment.front: "the client's follower", deployment.leader: "the leader"}.get(node, "a follower")
-        # A follower cannot evict for its own buffers.
-        most = 1.05 if node is deployment.leader else 1.5
-        check(peak <= most * limit, f"used_memory of {role} has reached {peak / limit:.1%} of maxmemory")
+        check(peak <= 1.05 * limit, f"used_memory of {role} has reached {peak / limit:.1%} of maxmemory")
     stored = client.call("DBSIZE") * len(value)
     check(limit / 2 < stored < limit, f"the values take {stored / limit:.0%} of maxmemory")
     return replies.result()

@@ -13,7 +13,7 @@ pub struct Reserved {
     pub free: usize,
     /// Bytes of removed values, which another thread frees.
     pub removed: usize,
-    /// Bytes of log entries that are kept for other nodes.
+    /// Bytes of log entries that are kept for other nodes, or that a follower has not applied yet.
     pub log: usize,
 }
 
