@@ -273,7 +273,7 @@ impl LogWriter {
     }
 
     /// Duration of the last write with its sync, if batches wait for syncs.
-    pub(super) fn sync_ns(&self) -> Option<Nanos> {
+    pub fn sync_ns(&self) -> Option<Nanos> {
         let log = self.log.as_ref()?;
         (log.sync == Sync::Always).then_some(self.stats.last_ns)
     }

@@ -9,7 +9,7 @@ use crate::cluster::transaction as cluster_transaction;
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, Group, flag};
 use crate::command::{parse, resolve, table};
-use crate::exec::account::{self, is_short};
+use crate::exec::account;
 use crate::exec::admit::OUT_OF_MEMORY;
 use crate::exec::command::Step;
 use crate::exec::unit::{self, Place};
@@ -156,7 +156,7 @@ fn once(
 /// The command with this name. In a pipeline it is most likely the previous one.
 fn look_up(ctx: &mut Context<'_, '_, '_>, name: &[u8]) -> Option<&'static CommandSpec> {
     let last = ctx.client().connection.last_command.map(table::spec);
-    last.filter(|spec| is_short(spec) && spec.name.as_bytes().eq_ignore_ascii_case(name))
+    last.filter(|spec| !spec.is_subcommand() && spec.name.as_bytes().eq_ignore_ascii_case(name))
         .or_else(|| table::find(name).filter(|spec| !spec.is_subcommand()))
 }
 

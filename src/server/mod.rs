@@ -18,6 +18,7 @@ pub mod dispatch;
 pub mod entrance;
 pub mod handlers;
 pub mod http;
+mod input;
 pub mod main_loop;
 pub mod session;
 pub mod user_files;

@@ -45,6 +45,7 @@ use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::{self, Limits, Parser, Progress, ProtocolError};
 
 use super::dispatch;
+use super::input::Input;
 
 /// Replies that are gathered before they are handed to the connection, in bytes.
 const BATCH_REPLY_BYTES_MAX: usize = 256 << 10;
@@ -83,35 +84,6 @@ enum Phase {
     Closing,
 }
 
-/// Input that has not been processed, and its parser.
-#[derive(Default)]
-pub(super) struct Input<P> {
-    pub(super) bytes: Vec<u8>,
-    used: usize,
-    pub(super) parser: P,
-}
-
-impl<P> Input<P> {
-    pub(super) fn len(&self) -> usize {
-        self.bytes.len() - self.used
-    }
-
-    /// The input, and the parser for it.
-    pub(super) fn rest(&mut self) -> (&[u8], &mut P) {
-        (&self.bytes[self.used..], &mut self.parser)
-    }
-
-    /// Removes the next `used` bytes. Their memory is freed once they are half of the buffer, so that each byte moves
-    /// at most once on average.
-    pub(super) fn advance(&mut self, used: usize) {
-        self.used += used;
-        if self.used * 2 >= self.bytes.len() {
-            self.bytes = self.bytes.split_off(self.used);
-            self.used = 0;
-        }
-    }
-}
-
 /// A reply that is not the result of a command. It is sent after the pending replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Interjection {
@@ -131,6 +103,8 @@ pub struct Session {
     timer: Option<TimerId>,
     /// Whether only the end of the connection ends the wait.
     waits_forever: bool,
+    /// Whether the present run has a reply that must not wait for a later write: one to a read, for example.
+    has_read: bool,
     interjection: Option<Interjection>,
     stopwatch: Stopwatch,
     /// Why only another node may use this connection, if so: the error of a client.
@@ -195,6 +169,7 @@ impl Session {
             }
         }
         ctx.end_run();
+        self.cork_before_write(&mut ctx);
         drop(ctx);
         let stop = match self.phase {
             Phase::Held => Stop::Held,
@@ -211,6 +186,15 @@ impl Session {
             Phase::Open | Phase::Congested | Phase::Waiting(_) | Phase::Draining => {}
         }
         used
+    }
+
+    /// At the end of a run whose last reply is held: lets the replies before it wait for that one.
+    fn cork_before_write(&mut self, ctx: &mut Context<'_, '_, '_>) {
+        let has_read = std::mem::take(&mut self.has_read);
+        if ctx.is_held && !has_read && self.phase == Phase::Open && !ctx.reply.is_empty() {
+            let cork = |out: &mut _| answer::cork_before_write(ctx.node, ctx.net, ctx.conn, out);
+            ctx.reply.flush_with(cork);
+        }
     }
 
     fn check_congestion(&mut self, is_congested: bool) {
@@ -268,6 +252,8 @@ impl Session {
                 {
                     answer::keep_in_order(client, &mut ctx.reply, before);
                 }
+                self.has_read =
+                    self.has_read || ctx.reply.len() > before && !ctx.client().is_writing();
                 if self.nodes_only.is_some() && ctx.client().peer.is_some() {
                     self.nodes_only = None;
                 }
@@ -493,11 +479,8 @@ impl Protocol<Node> for Session {
         let used = self.run(cx, data, &mut parser);
         let is_incomplete = used < data.len() || !parser.is_at_start();
         if is_incomplete && self.phase != Phase::Closing {
-            self.input = Some(Box::new(Input {
-                bytes: data[used..].to_vec(),
-                used: 0,
-                parser,
-            }));
+            let announced = parser.announced_bytes();
+            self.input = Some(Box::new(Input::new(&data[used..], announced, parser)));
             self.report_input(cx);
         } else {
             cx.app.scratch.parser = parser;
@@ -688,6 +671,7 @@ impl SessionFactory {
             input: None,
             timer: None,
             waits_forever: false,
+            has_read: false,
             interjection: None,
             stopwatch: Stopwatch::default(),
             nodes_only,

@@ -321,6 +321,14 @@ impl Parser {
         }
     }
 
+    /// The length that the incomplete request has at least, as far as it has announced that.
+    pub fn announced_bytes(&self) -> usize {
+        match self.state {
+            State::Bytes { at, len, .. } => at + len + 2,
+            _ => 0,
+        }
+    }
+
     /// Discards all input up to and including the next newline.
     pub fn discard_line(&mut self) {
         self.state = State::Discard;
@@ -431,6 +439,25 @@ impl Parser {
         Ok(())
     }
 
+    /// Adds the argument of `len` bytes at `at`, if it is complete. Returns the position after its line.
+    #[inline]
+    fn take_argument(
+        &mut self,
+        bytes: &[u8],
+        at: usize,
+        len: usize,
+    ) -> Result<Option<usize>, ProtocolError> {
+        let end = at + len;
+        match bytes.get(end..end + 2) {
+            None => Ok(None),
+            Some(b"\r\n") => {
+                self.ranges.push(at..end);
+                Ok(Some(end + 2))
+            }
+            Some(_) => Err(ProtocolError::ExpectedCrLf),
+        }
+    }
+
     fn multibulk(&mut self, bytes: &[u8], limits: &Limits) -> Result<Progress, ProtocolError> {
         loop {
             match self.state {
@@ -439,29 +466,29 @@ impl Parser {
                     Some((0, consumed)) => return Ok(Progress::Skipped { consumed }),
                     Some((left, at)) => self.state = State::Length { at, left },
                 },
-                State::Length { at, left } => {
-                    let Some((len, at)) = parse_length(bytes, at, limits)? else {
+                State::Length { mut at, mut left } => loop {
+                    let Some((len, begin)) = parse_length(bytes, at, limits)? else {
+                        self.state = State::Length { at, left };
                         return Ok(Progress::Incomplete);
                     };
-                    self.state = State::Bytes { at, len, left };
-                }
-                State::Bytes { at, len, left } => {
-                    let end = at + len;
-                    if bytes.len() < end + 2 {
+                    let Some(end) = self.take_argument(bytes, begin, len)? else {
+                        self.state = State::Bytes {
+                            at: begin,
+                            len,
+                            left,
+                        };
                         return Ok(Progress::Incomplete);
-                    }
-                    if bytes[end..end + 2] != *b"\r\n" {
-                        return Err(ProtocolError::ExpectedCrLf);
-                    }
-                    self.ranges.push(at..end);
-                    if left == 1 {
-                        return Ok(Progress::Request { consumed: end + 2 });
-                    }
-                    self.state = State::Length {
-                        at: end + 2,
-                        left: left - 1,
                     };
-                }
+                    (at, left) = (end, left - 1);
+                    if left == 0 {
+                        return Ok(Progress::Request { consumed: end });
+                    }
+                },
+                State::Bytes { at, len, left } => match self.take_argument(bytes, at, len)? {
+                    None => return Ok(Progress::Incomplete),
+                    Some(consumed) if left == 1 => return Ok(Progress::Request { consumed }),
+                    Some(at) => self.state = State::Length { at, left: left - 1 },
+                },
                 State::Start | State::Inline { .. } | State::Discard => {
                     unreachable!("not multibulk")
                 }

@@ -199,13 +199,35 @@ fn write_out(
     if !shared.is_empty() {
         let mut corked = client.pending.queue.uncork();
         output::send(&mut node.clients, net, conn, &mut corked, Vec::new());
-    } else if may_cork && client.peer.is_none() && client.pending.queue.cork(out) {
-        if node.waiting.corks.add(conn) {
-            net.call_later(CORK, on_cork_timer);
-        }
-        return;
+    } else if !may_cork || client.peer.is_some() {
+        client.pending.queue.cork_if(false, out);
+    } else if client.pending.queue.cork(out) {
+        return start_cork(node, net, conn);
     }
     output::send(&mut node.clients, net, conn, out, shared);
+}
+
+/// Corks the replies in `out`, which precede that of a held write, if it waits for a sync and they are short.
+pub fn cork_before_write(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    conn: ConnId,
+    out: &mut Vec<u8>,
+) {
+    let may_cork = node.engine.log.sync_ns().is_some() && node.lifecycle.stopping.accepts_writes();
+    if let Some(client) = node.clients.get_mut(conn).filter(|_| may_cork)
+        && client.peer.is_none()
+        && client.pending.count > 0
+        && client.pending.queue.cork_if(true, out)
+    {
+        start_cork(node, net, conn);
+    }
+}
+
+fn start_cork(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    if node.waiting.corks.add(conn) {
+        net.call_later(CORK, on_cork_timer);
+    }
 }
 
 /// Closes the connection of a client after the replies that are complete.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use crate::access::failures::network_of;
 use crate::command::id::CommandId;
+use crate::command::spec::flag;
 use crate::command::table;
 use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
@@ -291,6 +292,12 @@ pub struct Client {
 }
 
 impl Client {
+    /// Whether its last command was a write, or it has begun a transaction.
+    pub fn is_writing(&self) -> bool {
+        let last = self.connection.last_command.map(table::spec);
+        self.transaction.is_some() || last.is_some_and(|spec| spec.is(flag::WRITE))
+    }
+
     fn new(id: u64, conn: ConnId, connection: Connection) -> Self {
         Client {
             id,

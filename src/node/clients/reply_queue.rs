@@ -12,6 +12,9 @@
 //! costs this node and the client a system call for a few bytes. The replies whose turn has come are therefore *corked*
 //! until the burst is complete, up to [`CORKED_BYTES_MAX`] and for at most twice [`CORK`]; [`Corks`] lists their
 //! clients.
+//!
+//! The same holds for the replies to `MULTI`, to queued commands and to writes that have changed nothing, if a write of
+//! their pipeline waits for a sync. Replies to reads are not corked for that.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -95,8 +98,15 @@ impl ReplyQueue {
     /// replies are then prepended.
     pub fn cork(&mut self, out: &mut Vec<u8>) -> bool {
         let is_complete = self.next >= self.burst_end;
-        let bytes_max = buggify::size(Size::Corked, CORKED_BYTES_MAX);
-        if !is_complete && self.corked.len() + out.len() <= bytes_max {
+        self.cork_if(!is_complete, out)
+    }
+
+    /// As [`cork`](Self::cork), whatever the burst: `expects_more` decides.
+    #[inline]
+    pub fn cork_if(&mut self, expects_more: bool, out: &mut Vec<u8>) -> bool {
+        if expects_more
+            && self.corked.len() + out.len() <= buggify::size(Size::Corked, CORKED_BYTES_MAX)
+        {
             self.corked.append(out);
             return true;
         }

@@ -39,7 +39,8 @@ use crate::wire::encode::encode_request;
 use crate::wire::http::{Parser, Progress, Rejection, Request, Response, date, problem};
 use crate::wire::reply::ReplyFormat;
 
-use super::session::{Input, Session};
+use super::input::Input;
+use super::session::Session;
 use exchange::{Command, Exchange, Step};
 use state::Verified;
 
