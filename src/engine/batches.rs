@@ -7,10 +7,6 @@
 //! A standalone node has one lane: its batch spans all shards, whose entries are in one log record and commit together.
 //! In a cluster each shard has a lane of its own, because its entries may commit late or never. The batches of a lane
 //! end in order.
-//!
-//! On a disk that syncs slowly, the next batch is delayed for up to a quarter of the time a sync takes: clients that
-//! were just answered send their next writes a moment later and would otherwise wait for a whole additional sync. The
-//! delay ends as soon as as many commands have arrived as were answered, and is skipped for a while if few arrived.
 
 use std::collections::VecDeque;
 
@@ -19,12 +15,6 @@ use crate::shard::ProposedEntries;
 
 use super::histogram::Histogram;
 
-/// Shortest sync for which a batch is delayed: timers of the kernel are no more precise than a millisecond.
-const SLOW_SYNC_NANOS: Nanos = 2_000_000;
-/// Number of batches that are not delayed after one for which few commands arrived.
-const UNDELAYED_MAX: u8 = 15;
-/// Longest delay.
-const DELAY_NANOS_MAX: Nanos = 10_000_000;
 /// Number of emptied batches that are kept for their capacity.
 const SPARES_MAX: usize = 4;
 
@@ -64,15 +54,6 @@ struct Lane<T> {
     proposed: VecDeque<Batch<T>>,
 }
 
-/// The delay of the open batches.
-struct Delay {
-    until: Nanos,
-    /// Their commands when it began.
-    before: usize,
-    /// Commands that are expected to arrive.
-    expected: usize,
-}
-
 /// The batches of all shards. Shards are named by their index in the keyspace.
 #[derive(Default)]
 pub struct Batches<T> {
@@ -89,9 +70,6 @@ pub struct Batches<T> {
     /// Number of those with [`Batch::acks_on_leader`].
     acking: usize,
     bytes: usize,
-    delay: Option<Delay>,
-    /// Number of batches that will not be delayed.
-    undelayed: u8,
     spares: Vec<T>,
 }
 
@@ -266,40 +244,6 @@ impl<T: Default> Batches<T> {
     /// Whether a batch of a shard is proposed, or commands wait for its open one.
     pub(super) fn is_busy(&self, shard: usize) -> bool {
         self.is_awaited(shard) || self.lanes[self.lane(shard)].open.commands > 0
-    }
-
-    /// Delays the next batch if syncs are slow: `answered` commands were persisted by a sync that took `sync_ns`.
-    /// Returns when the delay ends at the latest.
-    pub(super) fn delay(&mut self, answered: usize, now: Nanos, sync_ns: Nanos) -> Option<Nanos> {
-        if sync_ns < SLOW_SYNC_NANOS {
-            return None;
-        }
-        if self.undelayed > 0 {
-            self.undelayed -= 1;
-            return None;
-        }
-        let until = now + (sync_ns / 4).min(DELAY_NANOS_MAX);
-        self.delay = Some(Delay {
-            until,
-            before: self.open_commands,
-            expected: answered,
-        });
-        Some(until)
-    }
-
-    /// Whether the next batch is still delayed.
-    pub(super) fn is_delayed(&mut self, now: Nanos) -> bool {
-        let Some(delay) = &self.delay else {
-            return false;
-        };
-        let arrived = self.open_commands.saturating_sub(delay.before);
-        let is_delayed = arrived < delay.expected && now < delay.until;
-        if !is_delayed {
-            let are_few = arrived < delay.expected / 4;
-            self.undelayed = if are_few { UNDELAYED_MAX } else { 0 };
-            self.delay = None;
-        }
-        is_delayed
     }
 
     /// Keeps what an ended batch has held, which is empty, for its capacity.

@@ -18,6 +18,7 @@
 //! - [`keyspace`]: the shards, and which one holds a key.
 //! - [`interpreter`]: from data commands to operations on single keys.
 //! - [`batches`]: what waits for the log.
+//! - [`delay`]: whether the next batch waits for more writes.
 //! - [`clock`]: the time by which keys expire.
 //! - [`log_writer`]: records on their way to the disk.
 //! - [`snapshots`]: snapshots and backups.
@@ -26,6 +27,7 @@
 
 pub mod batches;
 mod clock;
+mod delay;
 pub mod eviction;
 pub mod histogram;
 pub mod interpreter;
@@ -52,6 +54,7 @@ use crate::topology::map::{META, shard_name};
 
 use batches::{Batch, Batches, Outcome};
 use clock::Clock;
+use delay::Delay;
 use keyspace::{DbKey, KeyChanges, Keyspace};
 use log_writer::LogWriter;
 use log_writer::Room;
@@ -138,8 +141,8 @@ struct InflightRecord {
     writing: Option<u64>,
     /// When its write started.
     since: Nanos,
-    /// Commands that wait for it.
-    commands: usize,
+    /// Whether commands wait for it.
+    has_commands: bool,
 }
 
 impl InflightRecord {
@@ -168,6 +171,7 @@ pub struct Engine<T> {
     record: InflightRecord,
     events: VecDeque<Event<T>>,
     clock: Clock,
+    delay: Delay,
     hash_seed: HashSeed,
 }
 
@@ -189,11 +193,12 @@ impl<T: Default + 'static> Engine<T> {
                 number: 1,
                 writing: None,
                 since: 0,
-                commands: 0,
+                has_commands: false,
             },
 
             events: VecDeque::new(),
             clock: Clock::default(),
+            delay: Delay::default(),
             hash_seed,
         }
     }
@@ -230,6 +235,8 @@ impl<T: Default + 'static> Engine<T> {
             self.clock.keep(self.clock.at_ms);
         }
         self.clock.set(now, wall_ms, unix_ms);
+        self.delay
+            .advance(now, self.batches.proposed_commands() > 0);
         // Reads of a standalone node remove expired keys. In a cluster only time stamps in the log do.
         if !self.batches.is_split() && !self.is_loading() {
             self.clock.keep(self.clock.at_ms);
@@ -276,6 +283,7 @@ impl<T: Default + 'static> Engine<T> {
             true => self.keyspace.shards()[index].has_open_entry(),
             false => self.keyspace.has_open(),
         };
+        self.delay.on_arrived(if is_open { commands } else { 0 });
         self.batches.add(index, is_open, commands, bytes)
     }
 
@@ -463,7 +471,14 @@ impl<T: Default + 'static> Engine<T> {
     /// Proposes the open entries, unless a record is being written or the batch is delayed.
     fn propose_batches(&mut self) -> bool {
         let is_ready = self.record.writing.is_none() && self.log.is_ready();
-        if !self.keyspace.has_open() || !is_ready || self.batches.is_delayed(self.clock.now) {
+        self.delay
+            .advance(self.clock.now, self.batches.proposed_commands() > 0);
+        if !self.keyspace.has_open() || !is_ready {
+            return false;
+        }
+        if self.delay.until().is_some() {
+            self.events
+                .extend(self.delay.take_timer().map(Event::WakeAt));
             return false;
         }
         let has_room =
@@ -548,7 +563,7 @@ impl<T: Default + 'static> Engine<T> {
             return false;
         }
         (self.record.writing, self.record.since) = (Some(number), self.clock.now);
-        self.record.commands = self.batches.proposed_commands();
+        self.record.has_commands = self.batches.proposed_commands() > 0;
         let last_indices = self.keyspace.begin_write();
         let is_vote = self.keyspace.take_has_vote();
         failpoint::reach(Point::RecordSubmitted);
@@ -564,17 +579,14 @@ impl<T: Default + 'static> Engine<T> {
         failpoint::reach(Point::RecordDurable);
         self.keyspace.on_persisted(number);
         failpoint::reach(Point::RaftNotified);
-        if let Some(sync_ns) = self.log.sync_ns()
-            && let Some(until) = self
-                .batches
-                .delay(self.record.commands, self.clock.now, sync_ns)
-        {
-            self.events.push_back(Event::WakeAt(until));
+        if let Some(sync_ns) = self.log.sync_ns().filter(|_| self.record.has_commands) {
+            self.delay.on_synced(self.clock.now, sync_ns);
         }
     }
 
     /// Applies the committed entries of a shard, and ends the batches that wait for them.
     fn apply_shard(&mut self, index: usize) {
+        let pending = self.batches.len();
         while let Some(entry) = self.keyspace.shards()[index].next_committed() {
             let at = (entry.term, entry.index);
             if self.reports_entries && !entry.is_members {
@@ -591,6 +603,9 @@ impl<T: Default + 'static> Engine<T> {
             let end = |held, outcome| self.events.push_back(Event::Finished(held, outcome));
             self.batches.on_applied(self.clock.now, index, at, end);
         }
+        let waiting = self.batches.len();
+        self.delay
+            .on_committed(self.clock.now, pending - waiting, waiting);
         failpoint::reach(Point::ShardApplied);
         self.keyspace.finish_apply(index);
         let shard = &self.keyspace.shards()[index];

@@ -310,6 +310,11 @@ impl SimNet {
         self.world.borrow_mut().nodes[node].job_delay_max_ns = delay_max_ns;
     }
 
+    /// Adds a fixed time in nanoseconds to each job on the disk thread of a node.
+    pub fn set_disk_delay(&self, node: usize, delay_ns: u64) {
+        self.world.borrow_mut().nodes[node].disk_delay_ns = delay_ns;
+    }
+
     /// Runs no jobs of a node until the time `until`, like a hanging disk; its reactor continues. Then the held jobs
     /// run, in order. The longest of several stalls applies, also to the next process of the node.
     pub fn stall(&self, node: usize, until: Nanos) {
@@ -509,6 +514,7 @@ impl Backend for SimBackend {
         let longest = longest.unwrap_or(world.faults.job_delay_max_ns);
         let mut delay = world.rng.u64(0..=longest);
         if lane == Lane::Disk {
+            delay += world.nodes[node].disk_delay_ns;
             // Disk jobs finish in order.
             let free_at = world.nodes[node].disk_free_at.max(world.now) + delay;
             world.nodes[node].disk_free_at = free_at;

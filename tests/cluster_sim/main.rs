@@ -9,6 +9,7 @@
 #![allow(unreachable_pub, clippy::unwrap_used, reason = "a test")]
 
 mod addresses;
+mod batches;
 mod bootstrap;
 mod clocks;
 mod disks;

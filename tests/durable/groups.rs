@@ -94,6 +94,39 @@ fn a_batch_is_not_delayed_for_clients_that_do_not_write_again() {
         world.received(one);
         world.run_for(Duration::from_millis(100));
     }
-    // The rest of the running sync, the delay of a quarter of it, and one more sync; each takes at most 40 ms.
+    // The rest of the running sync, a delay of at most 10 ms, and one more sync; each takes at most 40 ms.
     assert!(longest < 95_000_000, "{longest} ns");
+}
+
+/// The first bytes that a client receives for a pipeline, if a sync takes 1.5 ms.
+fn first_replies(pipeline: &str) -> String {
+    let disks = Disks {
+        segment_bytes: 1 << 20,
+        ..Disks::plain()
+    };
+    let mut world = World::on_slow_disk(&disks, Duration::ZERO);
+    let client = line_client(&mut world);
+    assert_eq!(world.request(client, "SADD queues default"), "1");
+    world.run_for(Duration::from_secs(5));
+    world.net.set_disk_delay(0, 1_500_000);
+    world.send(client, pipeline);
+    let mut received = String::new();
+    world.run_until(|world| {
+        received = world.received(client);
+        !received.is_empty()
+    });
+    received
+}
+
+#[test]
+fn replies_before_a_write_are_sent_with_its_reply_unless_one_is_to_a_read() {
+    assert_eq!(
+        first_replies("SADD queues default\nLPUSH queue job\n"),
+        "0\n1\n"
+    );
+    assert_eq!(
+        first_replies("MULTI\nINCR counter\nEXEC\n"),
+        "OK\nQUEUED\n*1 1\n"
+    );
+    assert_eq!(first_replies("SCARD queues\nLPUSH queue job\n"), "1\n");
 }

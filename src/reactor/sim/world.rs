@@ -145,6 +145,8 @@ pub(super) struct Node {
     pub(super) disk_free_at: Nanos,
     /// Maximum delay of its jobs, if not that of [`Faults`].
     pub(super) job_delay_max_ns: Option<Nanos>,
+    /// What is added to the random delay of each job on the disk thread.
+    pub(super) disk_delay_ns: Nanos,
     pub(super) is_paused: bool,
     /// End of the current stall.
     stalled_until: Option<Nanos>,
@@ -229,6 +231,7 @@ impl World {
             wall_skew_ms: 0,
             disk_free_at: 0,
             job_delay_max_ns: None,
+            disk_delay_ns: 0,
             is_paused: false,
             stalled_until: None,
             is_off: false,

@@ -207,6 +207,13 @@ impl World {
         self.net.set_job_delay_max(self.machines[node - 1].at, most);
     }
 
+    /// Lets each write and sync of a node take this long, and up to a twentieth longer.
+    pub fn steady_disk(&mut self, node: usize, time: Duration) {
+        self.slow_disk(node, Some(time / 20));
+        self.net
+            .set_disk_delay(self.machines[node - 1].at, time.as_nanos() as u64);
+    }
+
     /// Limits the free space on the disk of a node; `None`: unlimited.
     pub fn limit_disk(&mut self, node: usize, bytes: Option<u64>) {
         self.log_node(node, &format!("disk: {bytes:?} bytes free"));

@@ -1,0 +1,120 @@
+//! The delay of the next batch on a disk that syncs slowly.
+//!
+//! Clients that were just answered often send their next writes a moment later. Without a delay they miss the next
+//! batch, so that two halves of the clients take turns, and each write takes two syncs:
+//!
+//! ```text
+//!   no delay   │ sync of A │ sync of B │ sync of A │ sync of B │      half of the clients in each sync
+//!   delay      │ sync of A │ │ sync of A, B │ │ sync of A, B │        all in each, after A has written again
+//! ```
+//!
+//! If `answered` commands return while `waiting` others are in the open batch, one sync for both is faster than one
+//! for each if all return within a sync: the answered ones within their share of it. That time is the *window*. The
+//! next batch is delayed until as many commands have arrived as were answered, at most for the window. In a cluster,
+//! the window begins when the followers have synced too; the next batch waits for that for at most one more sync.
+//!
+//! A delay in vain leaves the disk idle, and timers of the kernel add up to a millisecond to it. Each window is
+//! therefore observed, also without a delay, and a batch is delayed only if most recent windows were met. Clients that
+//! compute between their writes, and writes that do not follow replies, cause no delay.
+
+use crate::reactor::timer::Nanos;
+
+/// Shortest sync after which a batch is delayed.
+const SLOW_SYNC_NANOS: Nanos = 1_000_000;
+/// Longest window, and longest wait for a commit.
+const WINDOW_NANOS_MAX: Nanos = 10_000_000;
+/// What a window that is met adds to the score if it is for all pending commands. One for a part of them weighs less:
+/// it may be shorter than a round trip.
+const FULL_WEIGHT: usize = 64;
+/// The score from which batches are delayed.
+const DELAYING_SCORE: usize = 2 * FULL_WEIGHT;
+const SCORE_MAX: usize = 6 * FULL_WEIGHT;
+/// A missed window subtracts so many times its weight.
+const MISS_FACTOR: usize = 2;
+
+/// The time in which the clients that a commit has answered are expected to write again.
+struct Window {
+    until: Nanos,
+    /// Number of commands that have not arrived.
+    missing: usize,
+    weight: usize,
+}
+
+/// Decides whether the next batch is delayed.
+#[derive(Default)]
+pub(super) struct Delay {
+    /// How long the last sync that a batch has waited for took; 0 if that was not slow.
+    sync_ns: Nanos,
+    /// Until then the commit of a persisted batch is awaited.
+    commit_until: Option<Nanos>,
+    window: Option<Window>,
+    score: usize,
+    /// The end of the last delay for which a timer was set.
+    timer: Nanos,
+}
+
+impl Delay {
+    /// A sync that took `sync_ns` has persisted a batch.
+    pub(super) fn on_synced(&mut self, now: Nanos, sync_ns: Nanos) {
+        let is_slow = sync_ns >= SLOW_SYNC_NANOS;
+        self.sync_ns = if is_slow { sync_ns } else { 0 };
+        self.commit_until = is_slow.then(|| now + sync_ns.min(WINDOW_NANOS_MAX));
+    }
+
+    /// A commit has answered commands, while `waiting` others are pending.
+    pub(super) fn on_committed(&mut self, now: Nanos, answered: usize, waiting: usize) {
+        if self.sync_ns > 0 && answered > 0 {
+            self.commit_until = None;
+            let share = self.sync_ns / (answered + waiting) as Nanos * answered as Nanos;
+            let window = self.window.get_or_insert(Window {
+                until: now,
+                missing: 0,
+                weight: 0,
+            });
+            window.until = (window.until.max(now) + share).min(now + WINDOW_NANOS_MAX);
+            window.missing += answered;
+            window.weight += FULL_WEIGHT * answered / (answered + waiting);
+        }
+    }
+
+    /// Commands have joined an open batch.
+    #[inline]
+    pub(super) fn on_arrived(&mut self, commands: usize) {
+        if let Some(window) = &mut self.window {
+            window.missing = window.missing.saturating_sub(commands);
+        }
+    }
+
+    /// Ends the waits that are met or over. `has_proposed`: whether a batch waits for its commit.
+    pub(super) fn advance(&mut self, now: Nanos, has_proposed: bool) {
+        if !has_proposed {
+            self.commit_until = None;
+        } else if self.commit_until.take_if(|until| now >= *until).is_some() {
+            self.score = self.score.saturating_sub(MISS_FACTOR * FULL_WEIGHT);
+        }
+        if let Some(window) = self
+            .window
+            .take_if(|window| window.missing == 0 || now >= window.until)
+        {
+            self.score = match window.missing {
+                0 => (self.score + window.weight).min(SCORE_MAX),
+                _ => self.score.saturating_sub(MISS_FACTOR * window.weight),
+            };
+        }
+    }
+
+    /// Until when the next batch has to wait at most, if it has to.
+    pub(super) fn until(&self) -> Option<Nanos> {
+        let window = self.window.as_ref().map(|window| window.until);
+        window
+            .max(self.commit_until)
+            .filter(|_| self.score >= DELAYING_SCORE)
+    }
+
+    /// As [`until`](Self::until), each time once: the caller sets a timer.
+    pub(super) fn take_timer(&mut self) -> Option<Nanos> {
+        let until = self.until().filter(|&until| until != self.timer)?;
+        self.timer = until;
+        Some(until)
+    }
+}
