@@ -67,9 +67,13 @@ int fdatasync(int fd) { return fsync(fd); }
 """
 
 
-def add_options(parser: argparse.ArgumentParser) -> None:
+def add_peers_option(parser: argparse.ArgumentParser) -> None:
     installed = [os.path.join(os.environ.get("MARLINE_PEERS", ""), path) for path in PEERS.values()]
     parser.add_argument("--peers", nargs="+", default=installed, metavar="PROGRAM", help=f"({', '.join(PEERS)})")
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    add_peers_option(parser)
     parser.add_argument("--sync-ms", nargs="+", type=float, default=[0.2, 2], metavar="MS", help="syncs take (0.2 2)")
     parser.set_defaults(rounds=3, seconds=0.5)
 
