@@ -2,8 +2,8 @@
 //! the sources and fails if a module imports from its own layer or a higher one, or if files import each other in a
 //! cycle. It also checks what keeps the sources readable: the length of files, lines and functions.
 //!
-//! It reads text, not syntax trees: comments are removed, then every `crate::…` and `super::…` is followed to the
-//! module that it names. Each error is `file:line: what is wrong`, with the rule.
+//! It reads text, not syntax trees: comments are removed, then every path that begins with `crate`, `super` or a
+//! submodule is followed to the module that it names. Each error is `file:line: what is wrong`, with the rule.
 
 #![allow(clippy::unwrap_used, reason = "a failure shows what is missing")]
 
@@ -21,6 +21,15 @@ const INTENDED_CYCLES: &[(&str, &str)] = &[
     // A context holds the application and the network, which is generic over the application.
     ("reactor::app", "reactor::net"),
 ];
+
+/// Folders in which a module and its own submodules still import each other. Such imports are ignored there.
+#[rustfmt::skip]
+const CYCLES_WITH_PARENTS: &[&str] = &[
+    "src/client/", "src/cluster/", "src/config/", "src/jobs/", "src/node/", "src/reactor/", "src/script/", "src/server/",
+    "src/shard/group/", "src/tools/", "sql/src/text/",
+];
+/// The module of `sql/` that is still part of a cycle: the modules that it uses import its `Engine` and `Request`.
+const SQL_CYCLE: &str = "query";
 
 /// One source file.
 struct Source {
@@ -66,11 +75,11 @@ fn sources(folder: &str) -> Vec<Source> {
     files(&root().join(folder), &mut paths);
     let source = |path: &PathBuf| {
         let relative = path.strip_prefix(root()).unwrap();
-        let parts = relative.with_extension("");
-        let parts = parts
-            .iter()
-            .skip(1)
-            .map(|part| part.to_str().unwrap().to_owned());
+        let parts = path
+            .strip_prefix(root().join(folder))
+            .unwrap()
+            .with_extension("");
+        let parts = parts.iter().map(|part| part.to_str().unwrap().to_owned());
         Source {
             path: relative.to_str().unwrap().to_owned(),
             text: fs::read_to_string(path).unwrap(),
@@ -194,6 +203,10 @@ fn paths(text: &str, base: &[String]) -> Vec<Vec<String>> {
 /// indentation, which rustfmt guarantees.
 fn imports(source: &Source) -> Vec<Import> {
     let code = code(&source.text);
+    let declared = code
+        .lines()
+        .filter_map(|line| line.strip_suffix(';')?.rsplit_once("mod "));
+    let children: Vec<&str> = declared.map(|(_, name)| name).collect();
     let mut found = Vec::new();
     let mut inner: Vec<(usize, String)> = Vec::new();
     let mut offset = 0;
@@ -204,7 +217,7 @@ fn imports(source: &Source) -> Vec<Import> {
         }
         let names = inner.iter().map(|(_, name)| name.clone());
         let from: Vec<String> = source.module.iter().cloned().chain(names).collect();
-        for (at, base) in anchors(line, &from) {
+        for (at, base) in anchors(line, &from, &children) {
             for to in paths(&code[offset + at..], &base) {
                 let (line, from) = (number + 1, from.clone());
                 found.push(Import { line, from, to });
@@ -219,14 +232,20 @@ fn imports(source: &Source) -> Vec<Import> {
     found
 }
 
-/// The positions after `crate::` and `super::` on a line, each with the module that the path starts from.
-fn anchors(line: &str, from: &[String]) -> Vec<(usize, Vec<String>)> {
+/// The positions after `crate::` and `super::` and before the name of one of `children` on a line, each with the module
+/// that the path starts from. A visibility such as `pub(in crate::store)` is no import.
+fn anchors(line: &str, from: &[String], children: &[&str]) -> Vec<(usize, Vec<String>)> {
     let mut anchors = Vec::new();
     let mut at = 0;
     while at < line.len() {
         let rest = &line[at..];
-        let begins = !line[..at].ends_with(|c: char| is_ident(c) || c == ':' || c == '$');
-        if begins && rest.starts_with("crate::") {
+        let begins = !line[..at].ends_with(|c: char| is_ident(c) || ":$.".contains(c))
+            && !line[..at].ends_with("(in ");
+        let name = ident(rest);
+        if begins && children.contains(&name) && rest[name.len()..].starts_with("::") {
+            anchors.push((at, from.to_vec()));
+            at += name.len();
+        } else if begins && rest.starts_with("crate::") {
             at += "crate::".len();
             anchors.push((at, Vec::new()));
         } else if begins && rest.starts_with("super::") {
@@ -279,24 +298,26 @@ fn modules_import_only_from_lower_layers() {
 
 /// The longest prefix of `path` that is a module.
 fn module_of(path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<Vec<String>> {
-    let prefixes = (1..=path.len()).rev().map(|len| path[..len].to_vec());
+    let prefixes = (0..=path.len()).rev().map(|len| path[..len].to_vec());
     prefixes.into_iter().find(|prefix| modules.contains(prefix))
 }
 
-/// The imports between the files of a top-level module, without those between a module and its own submodules: these
-/// belong together.
-fn edges(top: &str, sources: &[Source]) -> Edges {
-    let is_inside = |source: &&Source| source.module.first().is_some_and(|first| first == top);
-    let sources: Vec<&Source> = sources.iter().filter(is_inside).collect();
+/// The imports between the files of a crate.
+fn edges(sources: &[Source]) -> Edges {
     let modules: BTreeSet<Vec<String>> = sources.iter().map(|it| it.module.clone()).collect();
     let mut edges: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
-    for source in sources {
+    for source in sources
+        .iter()
+        .filter(|source| !source.path.ends_with("/tests.rs"))
+    {
         for import in imports(source) {
             let is_in_tests = import.from.len() > source.module.len();
             let Some(to) = module_of(&import.to, &modules).filter(|_| !is_in_tests) else {
                 continue;
             };
-            if !to.starts_with(&source.module) && !source.module.starts_with(&to) {
+            let is_related = to.starts_with(&source.module) || source.module.starts_with(&to);
+            let is_listed = |folder: &&str| source.path.starts_with(folder);
+            if to != source.module && !(is_related && CYCLES_WITH_PARENTS.iter().any(is_listed)) {
                 let place = format!("{}:{}", source.path, import.line);
                 let from = edges.entry(source.module.clone()).or_default();
                 from.entry(to).or_insert(place);
@@ -329,12 +350,9 @@ fn chain(
 }
 
 /// Removes the imports that may close a cycle.
-fn remove_intended_cycles(top: &str, edges: &mut Edges, errors: &mut BTreeSet<String>) {
+fn remove_intended_cycles(edges: &mut Edges, errors: &mut BTreeSet<String>) {
     let module = |path: &str| -> Vec<String> { path.split("::").map(str::to_owned).collect() };
     for &(from, to) in INTENDED_CYCLES {
-        if !from.starts_with(&format!("{top}::")) {
-            continue;
-        }
         let is_cycle = chain(&module(to), &module(from), edges, &mut BTreeSet::new()).is_some();
         let imports = edges.get_mut(&module(from));
         let removed = imports.and_then(|imports| imports.remove(&module(to)));
@@ -348,15 +366,18 @@ fn remove_intended_cycles(top: &str, edges: &mut Edges, errors: &mut BTreeSet<St
 
 #[test]
 fn files_do_not_import_each_other_in_cycles() {
-    let sources = sources("src");
     let mut errors = BTreeSet::new();
-    for top in layers_of(&sources).keys() {
-        let mut edges = edges(top, &sources);
-        remove_intended_cycles(top, &mut edges, &mut errors);
+    for folder in ["src", "sql/src"] {
+        let sources = sources(folder);
+        let mut edges = edges(&sources);
+        match folder {
+            "src" => remove_intended_cycles(&mut edges, &mut errors),
+            _ => drop(edges.remove(&[SQL_CYCLE.to_owned()][..])),
+        }
         for module in edges.keys() {
             if let Some(mut cycle) = chain(module, module, &edges, &mut BTreeSet::new()) {
                 cycle.sort();
-                errors.insert(format!("a cycle of imports in {top}: {}", cycle.join(", ")));
+                errors.insert(format!("a cycle of imports: {}", cycle.join(", ")));
             }
         }
     }
@@ -460,7 +481,8 @@ fn imports_and_layers_are_parsed() {
     let source = Source {
         path: "src/a/b.rs".to_owned(),
         text: "//! crate::not\nuse crate::{x, y::{z, w}};\nuse super::c::D;\nlet s = \"crate::no\";\n\
-               mod tests {\n    use super::super::e;\n    use super::*;\n}\nfn f() { super::super::g::h() }\n"
+               mod tests {\n    use super::super::e;\n    use super::*;\n}\nfn f() { super::super::g::h() }\n\
+               pub mod k;\npub(in crate::a) use k::L;\n"
             .to_owned(),
         module: vec!["a".to_owned(), "b".to_owned()],
     };
@@ -470,7 +492,15 @@ fn imports_and_layers_are_parsed() {
         .collect();
     assert_eq!(
         read,
-        ["2 x", "2 y", "3 a::c::D", "6 a::e", "7 a::b", "9 g::h"]
+        [
+            "2 x",
+            "2 y",
+            "3 a::c::D",
+            "6 a::e",
+            "7 a::b",
+            "9 g::h",
+            "11 a::b::k::L"
+        ]
     );
     let layers = layers(
         "// L0\npub mod a;\npub mod b;\n// L1\npub mod c;\npub mod d;\n// L2\npub mod e;\npub mod f;\n",
