@@ -447,6 +447,8 @@ fn kind_of(spec: Option<&CommandSpec>, args: Args<'_>) -> Option<Kind> {
         | Id::Ssubscribe
         | Id::Monitor
         | Id::ReplTail
+        | Id::Replconf
+        | Id::Sync
         | Id::ClientReply
         | Id::ClientTracking
         | Id::Quit => return None,

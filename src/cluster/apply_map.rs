@@ -11,6 +11,7 @@ use crate::disk::Damage;
 use crate::disk::wal::is_full;
 use crate::node::Node;
 use crate::node::context::Context;
+use crate::node::dump;
 use crate::node::sql::scan;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
@@ -208,6 +209,7 @@ fn reconcile_replicas(node: &mut Node, epoch: u64, replicas: &[(u16, ReplicaId)]
             node.engine.remove_replica(number);
             snapshot_send::forget(node, number);
             scan::forget(node, number);
+            dump::forget(node, number);
         }
         if let Some(replica) = wanted {
             let seed = node.engine.hash_seed();

@@ -211,7 +211,7 @@ const ABSENT: [(&str, &str); 3] = [
     ),
     ("bgrewriteaof", "BGSAVE shortens the log"),
     (
-        "replicaof slaveof psync sync replconf",
+        "replicaof slaveof psync",
         "nodes replicate as a cluster, see `marline --help`",
     ),
 ];

@@ -290,6 +290,12 @@ macro_rules! server_commands {
         Backup "backup" -2 [ADMIN NOSCRIPT NO_MULTI] NONE Server "7.0.15"
             "name [shard ...] | LIST | READ name offset count | REMOVE name"
             "Makes a backup of shards that this node leads, in the data directory; lists, reads, removes backups.",
+        Replconf "replconf" -1 [ADMIN NOSCRIPT LOADING ALLOW_BUSY] NONE Server "3.0.0"
+            "[option value [option value ...]]"
+            "Prepares SYNC for redis-cli --rdb: accepts RDB-ONLY, CAPA and VERSION.",
+        Sync "sync" 1 [ADMIN NOSCRIPT NO_MULTI] NONE Server "1.0.0"
+            ""
+            "After REPLCONF RDB-ONLY 1, returns the keys of this node's replicas as an RDB file.",
         Key "key" -2 [] NONE None "7.0.15"
             ""
             "Manages the keys that encrypt the data at rest.",

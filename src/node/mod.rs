@@ -17,6 +17,7 @@
 pub mod auth;
 pub mod clients;
 pub mod context;
+pub mod dump;
 pub mod functions;
 pub mod long_script;
 pub mod memory;
@@ -183,6 +184,8 @@ pub struct Waiting {
     pub snapshots: Vec<ConnId>,
     /// Clients that wait for a backup, with its name.
     pub backups: Vec<(String, ConnId)>,
+    /// The client that receives an RDB file, and the shards that are still to be read.
+    pub dump: Option<(ConnId, VecDeque<u16>)>,
     /// The script that is running, if it takes long.
     pub script: Option<LongScript>,
     /// SQL queries.

@@ -12,6 +12,7 @@ use crate::node::peers::ScriptKind;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
+use super::commands::sync;
 use super::commands::{
     acl, backup, client, cluster, command, config, connection, function, help, info, key, latency,
     pubsub, repl, script, sentinel, server, slowlog, sql, tracking, transaction,
@@ -187,6 +188,8 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::FunctionLoad => Admin(function::load),
         Id::FunctionRestore => Admin(function::restore),
         Id::FunctionStats => Report(function::stats),
+        Id::Replconf => Admin(sync::replconf),
+        Id::Sync => Admin(sync::sync),
         Id::Backup => Admin(backup::backup),
         Id::KeyRotate => Admin(key::rotate),
         Id::KeyStatus => Admin(key::status),

@@ -10,6 +10,7 @@ use crate::exec::{admit, blocking, release};
 use crate::node::clients::answer;
 use crate::node::clients::held::Held;
 use crate::node::clients::message::{Message, TaskResult};
+use crate::node::dump;
 use crate::node::pubsub::{invalidation, notifications, tail};
 use crate::node::sql::scan;
 use crate::node::{Node, Stopping};
@@ -121,6 +122,7 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
         Event::SnapshotInstalled(shard) => {
             snapshot_send::forget(cx.app, shard);
             scan::forget(cx.app, shard);
+            dump::forget(cx.app, shard);
         }
         Event::SnapshotsFinished(is_done) => {
             cx.app

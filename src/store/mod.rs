@@ -26,6 +26,7 @@ mod apply;
 pub mod columns;
 pub mod database;
 pub mod databases;
+pub mod gatherer;
 mod load;
 pub mod memory;
 mod recent_replies;

@@ -1,4 +1,4 @@
-//! Reads dumps of Redis and Valkey (RDB files).
+//! Reads dumps of Redis and Valkey (RDB files); [`mod@file`] writes them.
 //!
 //! ```text
 //!   REDIS0010 | VALKEY080                     magic, version in four or three digits
@@ -24,6 +24,7 @@
 //! GA, whose length cannot be determined.
 
 pub mod error;
+pub mod file;
 mod input;
 mod module;
 mod output;
@@ -77,6 +78,17 @@ pub struct Key {
     pub expires_ms: Option<i64>,
     /// Value of the key.
     pub value: Value,
+}
+
+impl Key {
+    /// Lets the key and its fields expire earlier by this time.
+    pub fn expire_earlier(&mut self, ms: u64) {
+        self.expires_ms = self.expires_ms.map(|at| at.saturating_sub_unsigned(ms));
+        if let Value::ExpiringHash(_, times) = &mut self.value {
+            let times = times.iter_mut().flatten();
+            times.for_each(|at| *at = at.saturating_sub(ms));
+        }
+    }
 }
 
 /// Reads a dump.

@@ -127,6 +127,10 @@ pub struct Modes {
     pub ack_on_leader: bool,
     /// MONITOR.
     pub is_monitor: bool,
+    /// REPLCONF RDB-ONLY: SYNC returns a file, and no commands after it.
+    pub rdb_only: bool,
+    /// REPLCONF VERSION: that file is in the format of Valkey 9.
+    pub reads_valkey_dumps: bool,
 }
 
 /// Replies that a client waits for.

@@ -21,5 +21,6 @@ pub mod sentinel;
 pub mod server;
 pub mod slowlog;
 pub mod sql;
+pub mod sync;
 pub mod tracking;
 pub mod transaction;

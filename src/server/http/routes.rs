@@ -359,7 +359,7 @@ fn watch(request: &Request) -> Result<Action, Response> {
 }
 
 /// Commands that change the connection, or have no or many replies.
-const CONVERSATIONAL: [CommandId; 15] = [
+const CONVERSATIONAL: [CommandId; 17] = [
     CommandId::Auth,
     CommandId::ClientCaching,
     CommandId::ClientReply,
@@ -370,10 +370,12 @@ const CONVERSATIONAL: [CommandId; 15] = [
     CommandId::Punsubscribe,
     CommandId::Quit,
     CommandId::ReplTail,
+    CommandId::Replconf,
     CommandId::Reset,
     CommandId::Ssubscribe,
     CommandId::Subscribe,
     CommandId::Sunsubscribe,
+    CommandId::Sync,
     CommandId::Unsubscribe,
 ];
 

@@ -8,6 +8,14 @@ use crate::store::WRONG_TYPE;
 use crate::store::visit::Visit;
 use crate::wire::reply::Reply;
 
+/// The registers of a string, in any encoding; `None` if it is no valid HyperLogLog.
+pub fn registers_of(value: &[u8]) -> Option<Vec<u8>> {
+    hyperloglog::check(value).ok()?;
+    let mut registers = hyperloglog::no_elements();
+    hyperloglog::merge(value, &mut registers).ok()?;
+    Some(registers.to_vec())
+}
+
 pub(in crate::store) fn add(
     visit: &mut Visit<'_, '_>,
     elements: Strings<'_>,

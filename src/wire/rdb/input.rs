@@ -11,7 +11,7 @@ const BUFFER_BYTES: usize = 256 * 1024;
 const LZF_MATCH_MIN: usize = 2;
 
 /// CRC-64 with the reflected Jones polynomial, as in Redis.
-static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+pub(super) static CRC64: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// The checksum of these bytes.
 pub(super) fn crc64(bytes: &[u8]) -> u64 {

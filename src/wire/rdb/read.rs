@@ -18,7 +18,7 @@ pub(super) const SORTED_SET: u8 = 5;
 const MODULE_BEFORE_GA: u8 = 6;
 const MODULE: u8 = 7;
 /// Type 22 of Valkey 9; Redis uses the number for another format.
-const VALKEY_HASH: u8 = 22;
+pub(super) const VALKEY_HASH: u8 = 22;
 pub(super) const EXPIRING_HASH: u8 = 24;
 /// A sparse array of Redis 8.8.
 const ARRAY: u8 = 28;
@@ -221,7 +221,7 @@ fn hash<R: Read>(input: &mut Input<R>, expiry: Expiry) -> Result<Value, RdbError
                 .map(|time| before_ms.saturating_add(time)),
         });
     }
-    Ok(with_times(fields, times))
+    Ok(Value::hash(fields, times))
 }
 
 /// The same as one listpack: field, value, expiry.
@@ -239,14 +239,7 @@ fn triples<R: Read>(input: &mut Input<R>) -> Result<Value, RdbError> {
         }
     }
     match words.args().len().is_multiple_of(3) {
-        true => Ok(with_times(fields, times)),
+        true => Ok(Value::hash(fields, times)),
         false => Err(input.error("a field has no expiry")),
-    }
-}
-
-fn with_times(fields: OwnedArgs, times: Vec<Option<u64>>) -> Value {
-    match times.iter().any(Option::is_some) {
-        true => Value::ExpiringHash(fields, times),
-        false => Value::Hash(fields),
     }
 }

@@ -41,7 +41,7 @@ const SAME_FIELDS: i64 = 2;
 /// Redis's `stream-node-max-entries` and `stream-node-max-bytes`.
 const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
-/// The longest stream that is read.
+/// The longest stream that is read, in addition to twice the bytes of its nodes.
 const STREAM_BYTES_MAX: usize = 1 << 30;
 
 fn id<R: Read>(input: &mut Input<R>) -> Result<Id, RdbError> {
@@ -58,6 +58,7 @@ pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Stream, Rd
     let (mut stream, mut bytes_left) = (Stream::default(), STREAM_BYTES_MAX);
     for _ in 0..input.length()? {
         let (first, node) = (input.string()?, input.string()?);
+        bytes_left = bytes_left.saturating_add(2 * node.len());
         node_entries(&first, &node, &mut bytes_left, &mut stream.entries)
             .ok_or_else(|| input.error("a node of a stream is invalid"))?;
     }

@@ -4,6 +4,9 @@ use std::borrow::Cow;
 
 use crate::wire::request::OwnedArgs;
 
+/// Bytes for each element in addition to its own, at most, in a payload or a request.
+pub const ELEMENT_BYTES: usize = 24;
+
 /// The value of a key.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
@@ -23,6 +26,46 @@ pub enum Value {
     Stream(Box<Stream>),
     /// A value that was skipped: what it is.
     Other(Cow<'static, str>),
+}
+
+impl Value {
+    /// A hash with the expiry of each field, which may have none.
+    pub fn hash(fields: OwnedArgs, times: Vec<Option<u64>>) -> Value {
+        match times.iter().any(Option::is_some) {
+            true => Value::ExpiringHash(fields, times),
+            false => Value::Hash(fields),
+        }
+    }
+
+    /// The strings of a collection that is no stream.
+    fn words(&self) -> Option<&OwnedArgs> {
+        match self {
+            Value::List(all) | Value::Set(all) | Value::Hash(all) => Some(all),
+            Value::SortedSet(all, _) | Value::ExpiringHash(all, _) => Some(all),
+            Value::String(_) | Value::Stream(_) | Value::Other(_) => None,
+        }
+    }
+
+    /// Whether it is a collection without elements, which no key can have. A stream can be empty.
+    pub fn is_empty_collection(&self) -> bool {
+        self.words().is_some_and(|words| words.args().is_empty())
+    }
+
+    /// The approximate size of its payload.
+    pub fn bytes(&self) -> usize {
+        let bytes = |words: &OwnedArgs| {
+            words
+                .args()
+                .iter()
+                .map(|word| word.len() + ELEMENT_BYTES)
+                .sum::<usize>()
+        };
+        match self {
+            Value::String(text) => text.len(),
+            Value::Stream(stream) => stream.entries.iter().map(|(_, fields)| bytes(fields)).sum(),
+            value => value.words().map_or(0, bytes),
+        }
+    }
 }
 
 /// The id of an entry of a stream: milliseconds and a sequence number.

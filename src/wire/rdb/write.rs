@@ -12,7 +12,18 @@ use crate::wire::request::Args;
 const VERSION: u16 = 10;
 /// The version of Redis 7.4, the first one with fields that expire.
 const VERSION_WITH_FIELD_EXPIRY: u16 = 12;
+/// The version of Valkey 9, the first one with fields that expire.
+const VALKEY_VERSION: u16 = 80;
 const FOOTER_BYTES: usize = 10;
+
+/// The servers that a value is written for. Only hashes with fields that expire differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Dialect {
+    /// Redis 7.4 and later.
+    Redis,
+    /// Valkey 9 and later.
+    Valkey,
+}
 
 /// Why a payload cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,6 +109,23 @@ pub fn has_field_expiry(payload: &[u8]) -> bool {
 
 /// A value as DUMP returns it. Redis 7.0 and later can read it, a hash with fields that expire Redis 7.4 and later.
 pub fn payload(value: &Value) -> Vec<u8> {
+    payload_in(value, Dialect::Redis)
+}
+
+/// As [`payload`], in a dialect.
+pub fn payload_in(value: &Value, dialect: Dialect) -> Vec<u8> {
+    let mut out = encoded(value, dialect);
+    let version = match (value, dialect) {
+        (Value::ExpiringHash(..), Dialect::Redis) => VERSION_WITH_FIELD_EXPIRY,
+        (Value::ExpiringHash(..), Dialect::Valkey) => VALKEY_VERSION,
+        _ => VERSION,
+    };
+    push_footer(version, &mut out);
+    out
+}
+
+/// The type of a value and its bytes; nothing for one that was skipped.
+pub(super) fn encoded(value: &Value, dialect: Dialect) -> Vec<u8> {
     let mut out = Vec::new();
     let mut strings = |kind, width, all: Args<'_>| {
         out.push(kind);
@@ -108,6 +136,16 @@ pub fn payload(value: &Value) -> Vec<u8> {
         Value::List(all) => strings(read::LIST, 1, all.args()),
         Value::Set(all) => strings(read::SET, 1, all.args()),
         Value::Hash(all) => strings(read::HASH, 2, all.args()),
+        Value::ExpiringHash(fields, times) if dialect == Dialect::Valkey => {
+            out.push(read::VALKEY_HASH);
+            length(times.len() as u64, &mut out);
+            let mut words = fields.args().iter();
+            for time in times {
+                let pair = words.by_ref().take(2);
+                pair.for_each(|word| string(word, &mut out));
+                out.extend(time.unwrap_or(u64::MAX).to_le_bytes());
+            }
+        }
         Value::ExpiringHash(fields, times) => {
             out.push(read::EXPIRING_HASH);
             let earliest_ms = times.iter().flatten().min().copied().unwrap_or_default();
@@ -138,10 +176,5 @@ pub fn payload(value: &Value) -> Vec<u8> {
         }
         Value::Other(_) => {}
     }
-    let version = match value {
-        Value::ExpiringHash(..) => VERSION_WITH_FIELD_EXPIRY,
-        _ => VERSION,
-    };
-    push_footer(version, &mut out);
     out
 }

@@ -1,0 +1,211 @@
+//! Sends all keys as an RDB file, for `redis-cli --rdb`, while other clients are served.
+//!
+//! ```text
+//!   snapshots of all shards begin ─▶ a slice per turn ─▶ converted on another thread ─▶ $EOF:mark, the file, mark
+//! ```
+//!
+//! The file has the committed keys of this node's replicas at one moment, and is not written to the disk. Other
+//! snapshots of these shards wait meanwhile, so a client that does not read is disconnected.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::Node;
+use super::clients::message::{Message, TaskResult};
+use crate::reactor::app::Cx;
+use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
+use crate::store::databases;
+use crate::store::gatherer::Gatherer;
+use crate::wire::rdb::file::Encoder;
+use crate::wire::rdb::write::Dialect;
+
+/// Unread bytes at which the next slice waits.
+const AHEAD_BYTES_MAX: usize = 512 << 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Time after which a client that reads nothing is disconnected.
+const STALL_NANOS_MAX: Nanos = 30_000_000_000;
+
+/// Converts the blocks of snapshots.
+struct Converter {
+    gatherer: Gatherer,
+    encoder: Encoder,
+    /// How far the times of the store are ahead of the clock.
+    ahead_ms: u64,
+}
+
+impl Converter {
+    fn convert(&mut self, blocks: &[Vec<u8>], is_last: bool) {
+        let mut keys = Vec::new();
+        for block in blocks {
+            let read = databases::read_block(block, &mut |db, key, entry| {
+                keys.extend(self.gatherer.add(db, key, entry));
+                true
+            });
+            read.expect("a snapshot gathers valid blocks");
+        }
+        keys.extend(is_last.then(|| self.gatherer.finish()).flatten());
+        for mut key in keys {
+            key.expire_earlier(self.ahead_ms);
+            self.encoder.key(&key);
+        }
+    }
+}
+
+/// A file that is being sent.
+struct Transfer {
+    conn: ConnId,
+    mark: String,
+    /// `None` after the last key.
+    converter: Option<Converter>,
+    /// Converted bytes that are not written yet.
+    unsent: Bytes,
+    written_at: Nanos,
+}
+
+/// Starts to send the file to a client that waits for a task, as soon as no other snapshot is being taken.
+pub fn begin(cx: &mut Cx<'_, Node>, conn: ConnId, dialect: Dialect) {
+    let node = &mut *cx.app;
+    if node.clients.get(conn).is_none() {
+        return;
+    }
+    let keyspace = &node.engine.keyspace;
+    let shards = 0..keyspace.count();
+    // A replica that knows no leader may be far behind, and a new one is empty until it has received a snapshot.
+    let is_unfit = |&shard: &u16| {
+        let is_empty = !keyspace.is_leader(shard) && keyspace.applied(shard) == 0;
+        keyspace.is_absent(shard) || is_empty || keyspace.leader(shard).is_none()
+    };
+    if let Some(shard) = shards.clone().find(is_unfit) {
+        let text = format!(
+            "ERR this node has no current replica of shard {shard}; marline export saves every shard"
+        );
+        return cx.net.post(conn, Message::Done(TaskResult::Error(text)));
+    }
+    if node.waiting.dump.is_some() || shards.clone().any(|shard| keyspace.is_snapshotting(shard)) {
+        cx.net
+            .call_later(POLL_INTERVAL, move |cx| begin(cx, conn, dialect));
+        return;
+    }
+    for shard in shards.clone() {
+        node.engine.keyspace.begin_snapshot(shard);
+    }
+    node.waiting.dump = Some((conn, shards.collect()));
+    let mut encoder = Encoder::new(dialect);
+    let libraries = node.scripts.functions.libraries().values();
+    libraries.for_each(|code| encoder.library(code));
+    let mark: String = (0..4)
+        .map(|_| format!("{:010x}", cx.net.random() >> 24))
+        .collect();
+    let transfer = Transfer {
+        conn,
+        unsent: format!("$EOF:{mark}\r\n").into(),
+        mark,
+        converter: Some(Converter {
+            gatherer: Gatherer::default(),
+            encoder,
+            ahead_ms: node.engine.time().ahead_ms,
+        }),
+        written_at: cx.net.now(),
+    };
+    advance(cx, transfer);
+}
+
+/// Writes what is converted, or converts the next slice.
+fn advance(cx: &mut Cx<'_, Node>, mut transfer: Transfer) {
+    let conn = transfer.conn;
+    let is_lost = transfer.converter.is_some() && shards_of(cx.app, conn).is_none();
+    let is_stalled = cx.net.now().saturating_sub(transfer.written_at) > STALL_NANOS_MAX;
+    if is_lost || is_stalled || cx.app.clients.get(conn).is_none() {
+        if shards_of(cx.app, conn).is_some() {
+            abandon(cx.app, None);
+        }
+        if let Some(client) = cx.app.clients.get(conn) {
+            let reason = if is_lost {
+                "a replica was replaced"
+            } else {
+                "it has read nothing for 30 s"
+            };
+            log::warn!(
+                "closing client {} during SYNC: {reason}",
+                client.connection.peer
+            );
+        }
+        return cx.net.abort(conn);
+    }
+    if !transfer.unsent.is_empty() {
+        let is_full = cx.net.out_len_of(conn) >= AHEAD_BYTES_MAX;
+        if !is_full {
+            let piece = transfer
+                .unsent
+                .split_to(transfer.unsent.len().min(AHEAD_BYTES_MAX));
+            cx.net.write_to(conn, &piece);
+            transfer.written_at = cx.net.now();
+        }
+        let pause = if is_full {
+            POLL_INTERVAL
+        } else {
+            Duration::ZERO
+        };
+        cx.net.call_later(pause, move |cx| advance(cx, transfer));
+        return;
+    }
+    let (Some(mut converter), Some((_, shards))) =
+        (transfer.converter.take(), &mut cx.app.waiting.dump)
+    else {
+        return cx.net.post(conn, Message::Done(TaskResult::Sent));
+    };
+    let (mut blocks, is_last) = (Vec::new(), shards.is_empty());
+    if let Some(&shard) = shards.front() {
+        let is_done;
+        (blocks, is_done) = cx.app.engine.keyspace.next_snapshot_blocks(shard);
+        shards.pop_front_if(|_| is_done);
+    } else {
+        cx.app.waiting.dump = None;
+    }
+    let convert = move || {
+        converter.convert(&blocks, is_last);
+        if is_last {
+            let mut bytes = converter.encoder.finish();
+            bytes.extend_from_slice(transfer.mark.as_bytes());
+            transfer.unsent = bytes.into();
+        } else {
+            transfer.unsent = converter.encoder.take().into();
+            transfer.converter = Some(converter);
+        }
+        transfer
+    };
+    cx.net.defer_to_thread(convert, |cx, mut transfer| {
+        transfer.written_at = cx.net.now();
+        advance(cx, transfer);
+    });
+}
+
+/// The shards that are still to be read for this client.
+fn shards_of(node: &Node, conn: ConnId) -> Option<&VecDeque<u16>> {
+    let dump = node.waiting.dump.as_ref();
+    dump.filter(|(of, _)| *of == conn).map(|(_, shards)| shards)
+}
+
+/// Ends the snapshots, except that of a replica that was replaced.
+fn abandon(node: &mut Node, replaced: Option<u16>) {
+    let shards = node
+        .waiting
+        .dump
+        .take()
+        .into_iter()
+        .flat_map(|(_, shards)| shards);
+    for shard in shards.filter(|&shard| Some(shard) != replaced) {
+        node.engine.keyspace.abandon_snapshot(shard);
+    }
+}
+
+/// A replica was replaced, and with it the keys that the file would still get.
+pub fn forget(node: &mut Node, shard: u16) {
+    let dump = node.waiting.dump.as_ref();
+    if dump.is_some_and(|(_, shards)| shards.contains(&shard)) {
+        abandon(node, Some(shard));
+    }
+}

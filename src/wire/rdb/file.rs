@@ -1,0 +1,86 @@
+//! Writes a dump.
+//!
+//! The dialect of Redis has version 10, which Redis 7.0 and later and every Valkey load. The exception is a hash with
+//! fields that expire: it has type 24, which Redis knows since 7.4 and accepts in any version. Valkey has another type
+//! for it, and version 80.
+
+use crc::{Digest, Table};
+
+use super::input::CRC64;
+use super::output::{length, string};
+use super::write::{Dialect, encoded};
+use super::{Key, LIBRARY};
+
+const END: u8 = 255;
+const DATABASE: u8 = 254;
+const EXPIRY_MS: u8 = 252;
+
+/// Encodes a dump piece by piece.
+pub struct Encoder {
+    dialect: Dialect,
+    /// Bytes that were not taken yet.
+    out: Vec<u8>,
+    /// Of the bytes that were taken.
+    digest: Digest<'static, u64, Table<16>>,
+    db: Option<u64>,
+}
+
+impl Encoder {
+    /// Begins a dump.
+    pub fn new(dialect: Dialect) -> Encoder {
+        let header = match dialect {
+            Dialect::Redis => b"REDIS0010",
+            Dialect::Valkey => b"VALKEY080",
+        };
+        Encoder {
+            dialect,
+            out: header.to_vec(),
+            digest: CRC64.digest(),
+            db: None,
+        }
+    }
+
+    /// Adds a key, unless its value was skipped. The databases may be in any order.
+    pub fn key(&mut self, key: &Key) {
+        let value = encoded(&key.value, self.dialect);
+        let Some((&kind, value)) = value.split_first() else {
+            return;
+        };
+        if self.db.replace(key.db) != Some(key.db) {
+            self.out.push(DATABASE);
+            length(key.db, &mut self.out);
+        }
+        if let Some(at_ms) = key.expires_ms {
+            self.out.push(EXPIRY_MS);
+            self.out.extend(at_ms.to_le_bytes());
+        }
+        self.out.push(kind);
+        string(&key.name, &mut self.out);
+        self.out.extend_from_slice(value);
+    }
+
+    /// Adds a function library.
+    pub fn library(&mut self, code: &[u8]) {
+        self.out.push(LIBRARY);
+        string(code, &mut self.out);
+    }
+
+    /// Number of bytes that [`Encoder::take`] would return.
+    pub fn pending_bytes(&self) -> usize {
+        self.out.len()
+    }
+
+    /// Returns the next bytes of the dump.
+    pub fn take(&mut self) -> Vec<u8> {
+        self.digest.update(&self.out);
+        std::mem::take(&mut self.out)
+    }
+
+    /// Returns the last bytes of the dump.
+    pub fn finish(mut self) -> Vec<u8> {
+        self.out.push(END);
+        let mut out = self.take();
+        out.extend(self.digest.finalize().to_le_bytes());
+        out
+    }
+}
