@@ -5,6 +5,7 @@
 //! marline cli [options] …      sends commands to a node
 //! marline backup [options] …   fetches a backup of a node or cluster, or verifies one
 //! marline import [options] …   imports a backup, a data directory or a Redis dump
+//! marline export [options] …   writes an RDB file, or keeps another server up to date
 //! marline restore FILE …       creates a data directory from a backup
 //! marline leave [options] …    removes a node from its cluster
 //! marline check [options] …    verifies a data directory
@@ -50,6 +51,7 @@ fn main() {
         "node" => process::run(rest),
         "cli" => tools::run(Tool::Cli, rest),
         "import" => tools::run(Tool::Import, rest),
+        "export" => tools::run(Tool::Export, rest),
         "backup" if rest.iter().any(|arg| arg == "--verify") => tools::backup::verify::run(rest),
         "backup" => tools::run(Tool::Backup, rest),
         "leave" => tools::run(Tool::Leave, rest),

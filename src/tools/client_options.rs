@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use getopts::Matches;
 
 use super::connection::Target;
-use super::options::{Mode, common_grammar, connection_options};
+use super::options::{Mode, connection_options, table};
 use super::{EXIT_ERROR, EXIT_USAGE, Failure};
 use crate::client::builder::Builder;
 use crate::config::environment;
 
 /// The options `-h`, `-p`, `--user`, `--password-file`, `--askpass`, those of TLS, `--timeout` and `--help`.
 pub fn grammar() -> getopts::Options {
-    common_grammar()
+    table::of_client("")
 }
 
 /// The configuration of the client. Reads the password, if there is one.

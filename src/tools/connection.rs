@@ -38,6 +38,12 @@ const READY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const WAKE_INTERVAL: Duration = Duration::from_millis(100);
 const READ_BYTES: usize = 64 * 1024;
 const LINE_BYTES_MAX: usize = 1 << 30;
+/// Replaces the limits of strings and lines in a connection that copies values: a line of `REPL TAIL` quotes one.
+const COPIED_BYTES_MAX: usize = u32::MAX as usize;
+/// Minimum time for sending commands whose replies are read afterwards.
+const SEND_TIMEOUT_MIN: Duration = Duration::from_secs(30);
+const PUBLIC_PASSWORD: &str = "marline: warning: every user of this machine can read a password on the command line; \
+    a password file avoids that";
 const PASSWORD_BYTES_MAX: u64 = 64 * 1024;
 
 /// One reply.
@@ -146,7 +152,7 @@ impl ConnectionError {
     }
 
     /// Whether the node may be ready later: it starts, loads its data, or has no leader.
-    fn is_temporary(&self) -> bool {
+    pub(super) fn is_temporary(&self) -> bool {
         const CODES: [&[u8]; 4] = [b"LOADING", b"CLUSTERDOWN", b"TRYAGAIN", b"MASTERDOWN"];
         match self {
             ConnectionError::Cause(cause) => !matches!(cause, Cause::Protocol(_)),
@@ -222,7 +228,11 @@ impl<'o> Target<'o> {
                 let path = path.display();
                 format!("cannot read the password file {path}: {error}")
             })),
-            None => None,
+            None => options.password.clone().map(|password| {
+                // A failure is ignored: there is no other place to report it.
+                let _ = writeln!(io::stderr(), "{PUBLIC_PASSWORD}");
+                Ok(password)
+            }),
         };
         let password = password.transpose();
         let password = password.map_err(|error| Failure::Exit(EXIT_USAGE, error))?;
@@ -254,10 +264,9 @@ impl<'o> Target<'o> {
         }
     }
 
-    /// The same node, with a password that is not in the options.
-    pub(super) fn with_password(self, password: &[u8]) -> Target<'o> {
-        let login = Some(login(self.options, password.to_vec()));
-        Target { login, ..self }
+    /// The value of `--timeout`.
+    pub(super) fn given_timeout(&self) -> Option<Duration> {
+        self.options.timeout
     }
 
     /// Another node, with the same timeout and credentials.
@@ -416,12 +425,30 @@ impl Connection {
             connection.call(&[b"DBSIZE".to_vec()])?.checked("DBSIZE")?;
             connection.timeout = target.timeout;
         }
+        if target.options.db > 0 {
+            let db = target.options.db.to_string();
+            connection.call_words(&["SELECT", &db])?.checked("SELECT")?;
+        }
         if target.options.json {
             connection
                 .call(&[b"HELLO".to_vec(), b"JSON".to_vec()])?
                 .checked("HELLO JSON (--json requires a Marline node)")?;
         }
         Ok(connection)
+    }
+
+    /// Accepts replies of any length, and limits the time for sending. No reply may be pending.
+    pub(super) fn prepare_for_copying(&mut self) -> Result<(), ConnectionError> {
+        self.decoder = Decoder::new(Limits {
+            line_bytes_max: COPIED_BYTES_MAX,
+            text_bytes_max: COPIED_BYTES_MAX,
+            ..Limits::default()
+        });
+        let timeout = self.timeout.map(|timeout| timeout.max(SEND_TIMEOUT_MIN));
+        Ok(self
+            .stream
+            .set_write_timeout(timeout)
+            .map_err(Cause::Lost)?)
     }
 
     /// Another handle of the connection, for a thread that sends.
@@ -463,6 +490,11 @@ impl Connection {
                 return Ok(reply);
             }
         }
+    }
+
+    /// As [`Connection::call`], for a command that is text.
+    pub(super) fn call_words(&mut self, words: &[&str]) -> Result<Reply, ConnectionError> {
+        self.call(&words.iter().map(|&word| word.into()).collect::<Vec<_>>())
     }
 
     /// Switches to the format of the next reply, if its command changes the format.

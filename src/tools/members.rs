@@ -25,6 +25,10 @@ pub(super) struct Replica {
     /// Its shard, or [`META`].
     pub(super) shard: u16,
     pub(super) is_leader: bool,
+    pub(super) term: u64,
+    /// Indices of its last entry, and of the last applied one.
+    pub(super) index: u64,
+    pub(super) applied: u64,
     /// Number of keys, also of the meta shard.
     pub(super) keys: u64,
     /// Of a leader: the number of log entries that each follower lags behind.
@@ -36,12 +40,16 @@ impl Replica {
     pub(super) fn parse(line: &str) -> Option<Replica> {
         let (mut shard, mut keys) = (None, None);
         let (mut is_leader, mut lags) = (false, Vec::new());
+        let (mut term, mut index, mut applied) = (0, 0, 0);
         for word in line.split(' ') {
             let (name, value) = word.split_once('=')?;
             match name {
                 "shard" if value == "meta" => shard = Some(META),
                 "shard" => shard = Some(value.parse().ok()?),
                 "role" => is_leader = value == "leader",
+                "term" => term = value.parse().ok()?,
+                "index" => index = value.parse().ok()?,
+                "applied" => applied = value.parse().ok()?,
                 "keys" => keys = Some(value.parse().ok()?),
                 _ => {
                     if let Some(node) = name.strip_prefix("lag-") {
@@ -54,6 +62,9 @@ impl Replica {
         Some(Replica {
             shard: shard?,
             is_leader,
+            term,
+            index,
+            applied,
             keys: keys?,
             lags,
         })
@@ -148,6 +159,9 @@ mod tests {
         let leader = Replica {
             shard: 3,
             is_leader: true,
+            term: 2,
+            index: 90,
+            applied: 90,
             keys: 41,
             lags: vec![(2, 0), (3, 12)],
         };
@@ -155,6 +169,9 @@ mod tests {
         let meta = Replica {
             shard: META,
             is_leader: false,
+            term: 0,
+            index: 0,
+            applied: 0,
             keys: 2,
             lags: Vec::new(),
         };

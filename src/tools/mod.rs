@@ -4,6 +4,7 @@
 //!
 //! - `cli`: sends commands.
 //! - `import`: writes the keys of a dump, a backup, a data directory or a running server into a node or cluster.
+//! - `export`: writes keys into an RDB file, or keeps another server up to date.
 //! - [`backup`]: fetches a backup of a node or cluster into a file, or verifies one.
 //! - `leave`: removes a node from its cluster.
 //! - `doctor`: what is open, weak or about to fail on a node.
@@ -17,9 +18,10 @@
 //!
 //! What they share:
 //!
-//! - `options`: command line, environment and help texts.
+//! - `options`: command line, environment and help texts, and the table of all options.
 //! - [`client_options`]: the same options for other commands of the binary, which use the client library.
 //! - `connection`: connects, authenticates, sends commands and receives replies.
+//! - `transfer`: reads, writes and compares the keys of servers.
 //! - `prompt`: asks for a password.
 //! - `members`: queries the members of a cluster.
 //! - [`output`]: replies, errors and progress as text.
@@ -41,6 +43,7 @@ pub mod client_options;
 mod connection;
 pub mod demo;
 mod doctor;
+mod export;
 mod import;
 mod leave;
 mod members;
@@ -51,6 +54,7 @@ mod prompt;
 pub mod restore;
 pub mod tls;
 pub mod token;
+mod transfer;
 
 use std::fmt;
 use std::io::{self, ErrorKind, IsTerminal};
@@ -61,7 +65,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::config::environment;
 use crate::wire::quote::{Unbalanced, split_command};
 
-use cli::{cluster, once, pipe, script, shell};
+use cli::{cluster, once, pipe, scan, script, shell};
 use connection::ConnectionError;
 use import::{importer, migrate};
 use options::{Mode, Options, Parsed};
@@ -83,6 +87,8 @@ pub enum Tool {
     Cli,
     /// `marline import`: imports a Redis dump, a backup or a data directory.
     Import,
+    /// `marline export`: writes an RDB file, or keeps another server up to date.
+    Export,
     /// `marline backup`: fetches a backup.
     Backup,
     /// `marline leave`: removes a node from its cluster.
@@ -96,6 +102,7 @@ impl fmt::Display for Tool {
         f.write_str(match self {
             Tool::Cli => "cli",
             Tool::Import => "import",
+            Tool::Export => "export",
             Tool::Backup => "backup",
             Tool::Leave => "leave",
             Tool::Doctor => "doctor",
@@ -121,8 +128,10 @@ pub fn run(tool: Tool, args: &[String]) -> i32 {
     let result = match &options.mode {
         Mode::Once(once) => once::run(&options, once),
         Mode::Pipe => pipe::run(&options),
-        Mode::Import(import) => importer::run(&options, import),
-        Mode::Migrate(migration) => migrate::run(&options, migration),
+        Mode::Scan(keys) => scan::run(&options, keys),
+        Mode::Import(import, copying) => importer::run(&options, import, *copying),
+        Mode::Migrate(migration, copying) => migrate::run(&options, migration, *copying),
+        Mode::Export(export, copying) => export::run(&options, export, *copying),
         Mode::Backup(file) => backup::fetch::run(&options, file),
         Mode::Cluster(cluster) => cluster::run(&options, cluster),
         Mode::Leave(wait) => leave::run(&options, *wait),
@@ -156,6 +165,14 @@ impl Failure {
     /// A failure with exit code 1.
     fn error(message: impl Into<String>) -> Failure {
         Failure::Exit(EXIT_ERROR, message.into())
+    }
+
+    /// Adds a line to the message.
+    fn followed_by(self, line: &str) -> Failure {
+        match self {
+            Failure::Exit(code, message) => Failure::Exit(code, format!("{message}\n{line}")),
+            failure => failure,
+        }
     }
 
     /// Prints the message, and returns the exit code.
@@ -192,4 +209,14 @@ fn interrupt_flag() -> Arc<AtomicBool> {
 fn unix_time() -> Duration {
     let time = SystemTime::now().duration_since(UNIX_EPOCH);
     time.unwrap_or_default()
+}
+
+/// Milliseconds since the Unix epoch.
+fn unix_ms() -> i64 {
+    i64::try_from(unix_time().as_millis()).unwrap_or(i64::MAX)
+}
+
+/// The exit code of a tool that has copied everything, or not.
+fn exit_code(is_complete: bool) -> i32 {
+    if is_complete { EXIT_OK } else { EXIT_ERROR }
 }

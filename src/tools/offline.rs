@@ -54,30 +54,27 @@ impl Verdict {
 pub(super) fn run_tool(
     tool: &'static str,
     usage: &str,
-    mut grammar: Options,
+    grammar: &Options,
     args: &[String],
     body: fn(&CommandLine) -> Result<i32, i32>,
 ) -> i32 {
-    grammar.optmulti("", "encryption-keys", "keyring of encrypted files", "FILE");
     let matches = parse_arguments(tool, usage, grammar, args);
     matches
         .and_then(|matches| body(&CommandLine { matches, tool }))
         .unwrap_or_else(|code| code)
 }
 
-/// Parses the command line of a tool, which also has the option `--help`.
+/// Parses the command line of a tool.
 ///
 /// # Errors
 /// The exit code: the help or an error was printed.
 pub(super) fn parse_arguments(
     tool: &str,
     usage: &str,
-    mut grammar: Options,
+    grammar: &Options,
     args: &[String],
 ) -> Result<Matches, i32> {
-    grammar.optflag("", "help", "print this help");
-    let matches =
-        renamed::parse_flags(&grammar, args).map_err(|error| usage_error(tool, &error))?;
+    let matches = renamed::parse_flags(grammar, args).map_err(|error| usage_error(tool, &error))?;
     if matches.opt_present("help") {
         print(&grammar.usage(usage));
         return Err(EXIT_OK);

@@ -1,26 +1,30 @@
 //! Command lines of the tools: arguments and environment to [`Options`].
 //!
 //! The options of `marline cli` end at the first word that is not an option. The rest belongs to the command, so that
-//! `marline cli incrby k -5` needs no quotes. No option takes a secret: a password is read from a file.
+//! `marline cli incrby k -5` needs no quotes. No option takes a secret, except as a part of a URL.
 
-mod source;
+pub(super) mod table;
+#[cfg(test)]
+mod tests;
 mod texts;
-mod tls;
+mod url;
 
 use std::fmt;
 use std::net::Ipv6Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use getopts::{Fail, Matches, ParsingStyle};
+use getopts::{Fail, Matches};
 
 use super::Tool;
-use crate::config::renamed;
-use crate::config::table;
+use crate::config::table::secret_file;
+use crate::config::{DATABASES, renamed};
 use crate::wire::number::{parse_i64, parse_u64};
+use crate::wire::rdb::write::Dialect;
 
 const DEFAULT_HOST: &str = "127.0.0.1";
 const DEFAULT_PORT: u16 = 8001;
+const DEFAULT_SCAN_COUNT: u64 = 1000;
 /// Longer intervals and timeouts, beyond a year, are probably typing errors.
 const SECONDS_MAX: f64 = 366.0 * 86_400.0;
 
@@ -48,12 +52,16 @@ pub(super) struct Options {
     pub(super) wait: Option<Duration>,
     pub(super) user: Option<String>,
     pub(super) password_file: Option<PathBuf>,
+    /// The password in a URL.
+    pub(super) password: Option<Vec<u8>>,
     /// The password is read from the terminal.
     pub(super) asks_password: bool,
     /// Connections are encrypted, with the authorities in this file, or those of the system.
     pub(super) tls: Option<Option<PathBuf>>,
     /// The files with the client certificate and its key.
     pub(super) certificate: Option<(PathBuf, PathBuf)>,
+    /// The database that a connection selects.
+    pub(super) db: u8,
     pub(super) mode: Mode,
     /// Whether output is plain or formatted; `None`: plain unless stdout is a terminal.
     pub(super) raw: Option<bool>,
@@ -90,9 +98,13 @@ pub(super) enum Mode {
     /// The shell, or the lines of stdin if that is not a terminal.
     Session,
     /// Import keys.
-    Import(Import),
+    Import(Import, Copying),
     /// Import from a running server.
-    Migrate(Migration),
+    Migrate(Migration, Copying),
+    /// Export keys.
+    Export(Export, Copying),
+    /// List the keys.
+    Scan(Scan),
     /// Fetch a backup to this file.
     Backup(PathBuf),
     /// Print the state of the cluster.
@@ -111,7 +123,29 @@ pub(super) struct Cluster {
     pub(super) interval: Option<Duration>,
 }
 
-/// What to import, and how.
+/// Which keys to list, and how.
+#[derive(Debug)]
+pub(super) struct Scan {
+    pub(super) pattern: Option<String>,
+    /// Keys to examine in each step, and the time between two steps.
+    pub(super) count: u64,
+    pub(super) interval: Duration,
+}
+
+/// How keys are copied into a server.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Copying {
+    /// Later writes of the source are copied, too.
+    pub(super) follow: bool,
+    /// Both sides are compared at the end.
+    pub(super) verify: bool,
+    /// Other keys of the target are deleted.
+    pub(super) replace: bool,
+    /// Existing keys are not overwritten.
+    pub(super) keep_existing: bool,
+}
+
+/// The files to read keys from.
 #[derive(Debug)]
 pub(super) struct Import {
     /// A Redis dump, a backup, or a data directory.
@@ -120,21 +154,44 @@ pub(super) struct Import {
     pub(super) keyrings: Vec<PathBuf>,
     /// The directory may lack shards and the latest writes.
     pub(super) is_incomplete: bool,
-    /// Existing keys are not overwritten.
-    pub(super) keep_existing: bool,
 }
 
-/// Which running server to import from, and how.
+impl Import {
+    /// A backup as the source.
+    pub(super) fn of_backup(path: PathBuf, keyrings: Vec<PathBuf>) -> Import {
+        Import {
+            path,
+            keyrings,
+            is_incomplete: false,
+        }
+    }
+}
+
+/// Which running server to import from.
 #[derive(Debug)]
 pub(super) struct Migration {
     /// How to connect to the source.
     pub(super) source: Box<Options>,
-    /// The password in the address of the source.
-    pub(super) password: Option<Vec<u8>>,
-    /// The writes after the snapshot are imported, too.
-    pub(super) follow: bool,
-    /// Existing keys are not overwritten.
-    pub(super) keep_existing: bool,
+    /// All masters of its cluster are imported.
+    pub(super) is_cluster: bool,
+}
+
+/// What to export, and where to.
+#[derive(Debug)]
+pub(super) struct Export {
+    /// The source, unless it is the running node.
+    pub(super) stored: Option<Import>,
+    /// Keyring files for the backup of a running node.
+    pub(super) keyrings: Vec<PathBuf>,
+    pub(super) destination: Destination,
+}
+
+/// Where an export goes.
+#[derive(Debug)]
+pub(super) enum Destination {
+    /// An RDB file, and its dialect if one was chosen.
+    File(PathBuf, Option<Dialect>),
+    Server(Box<Options>),
 }
 
 /// One command.
@@ -158,9 +215,9 @@ pub(super) fn parse(
     args: &[String],
     environment: impl Fn(&str) -> Option<String>,
 ) -> Result<Parsed, String> {
-    let grammar = grammar(tool);
+    let grammar = table::of_client(&tool.to_string());
     let matches = renamed::parse_flags(&grammar, args).map_err(|error| match &error {
-        Fail::UnrecognizedOption(name) if table::secret_file(name).is_some() => {
+        Fail::UnrecognizedOption(name) if secret_file(name).is_some() => {
             format!("{name}: {PUBLIC_PASSWORD}")
         }
         error => error.to_string(),
@@ -174,6 +231,12 @@ pub(super) fn parse(
         (Tool::Import, [path]) => (None, import_mode(&matches, path)?),
         (Tool::Import, [node, path]) => (Some(node), import_mode(&matches, path)?),
         (Tool::Import, _) => return Err("expected arguments: [HOST:PORT] SOURCE".to_owned()),
+        (Tool::Export, [to]) => (None, export_mode(&matches, None, to)?),
+        (Tool::Export, [node, to]) if is_address(node) => {
+            (Some(node), export_mode(&matches, None, to)?)
+        }
+        (Tool::Export, [path, to]) => (None, export_mode(&matches, Some(path), to)?),
+        (Tool::Export, _) => return Err("expected arguments: [SOURCE] DESTINATION".to_owned()),
         (Tool::Backup, [file]) => (None, Mode::Backup(PathBuf::from(file))),
         (Tool::Backup, [node, file]) => (Some(node), Mode::Backup(PathBuf::from(file))),
         (Tool::Backup, _) => return Err("expected arguments: [HOST:PORT] FILE".to_owned()),
@@ -201,37 +264,190 @@ pub(super) fn parse(
             return Err("-s cannot be combined with -h or -p".to_owned());
         }
         output_options(&matches, &mut options)?;
+        redis_cli_options(&matches, &mut options)?;
     }
     Ok(Parsed::Run(Box::new(options)))
 }
 
-fn import_mode(matches: &Matches, path: &str) -> Result<Mode, String> {
-    let given = |names: &[&'static str]| {
-        let given = names.iter().find(|name| matches.opt_present(name));
-        given.copied()
-    };
-    if source::is_server(path) {
-        return match given(&["encryption-keys", "incomplete"]) {
-            Some(name) => Err(format!("--{name} has no effect on a running server")),
-            None if matches.opt_present("follow") && matches.opt_present("no-overwrite") => Err(
-                "--follow changes existing keys: it cannot be combined with --no-overwrite"
-                    .to_owned(),
-            ),
-            None => source::migration(matches, path).map(Mode::Migrate),
-        };
+/// Fails if one of these options is given. `reason` follows its name in the error.
+fn reject(matches: &Matches, names: &str, reason: &str) -> Result<(), String> {
+    let given = names.split(' ').find(|name| matches.opt_present(name));
+    given.map_or(Ok(()), |name| {
+        let dashes = if name.len() == 1 { "-" } else { "--" };
+        Err(format!("{dashes}{name} {reason}"))
+    })
+}
+
+fn copying(matches: &Matches) -> Result<Copying, String> {
+    let keep_existing = matches.opt_defined("no-overwrite") && matches.opt_present("no-overwrite");
+    if keep_existing {
+        reject(
+            matches,
+            "follow replace",
+            "changes existing keys: it cannot be combined with --no-overwrite",
+        )?;
+        reject(
+            matches,
+            "verify",
+            "would report the keys that --no-overwrite keeps",
+        )?;
     }
-    if let Some(name) = given(&source::OPTIONS) {
+    Ok(Copying {
+        follow: matches.opt_present("follow"),
+        verify: matches.opt_present("verify"),
+        replace: matches.opt_present("replace"),
+        keep_existing,
+    })
+}
+
+fn keyrings(matches: &Matches) -> Vec<PathBuf> {
+    let paths = matches.opt_strs("encryption-keys").into_iter();
+    paths.map(PathBuf::from).collect()
+}
+
+fn stored(matches: &Matches, path: &str) -> Import {
+    Import {
+        is_incomplete: matches.opt_present("incomplete"),
+        ..Import::of_backup(PathBuf::from(path), keyrings(matches))
+    }
+}
+
+fn import_mode(matches: &Matches, path: &str) -> Result<Mode, String> {
+    if !url::is_server(path) {
+        let names = "follow source-cluster source-password-file source-tls-ca source-tls-cert source-tls-key";
+        reject(
+            matches,
+            names,
+            "requires a running server as the source: redis://HOST:PORT",
+        )?;
+        return Ok(Mode::Import(stored(matches, path), copying(matches)?));
+    }
+    reject(
+        matches,
+        "encryption-keys incomplete",
+        "has no effect on a running server",
+    )?;
+    let migration = Migration {
+        source: server(matches, path, "source")?,
+        is_cluster: matches.opt_present("source-cluster"),
+    };
+    match migration.source.nodes.len() {
+        1 => Ok(Mode::Migrate(migration, copying(matches)?)),
+        _ => Err("name one server as the source".to_owned()),
+    }
+}
+
+fn export_mode(matches: &Matches, path: Option<&String>, to: &str) -> Result<Mode, String> {
+    match path {
+        Some(path) if url::is_server(path) => {
+            return Err("write the source as HOST:PORT".to_owned());
+        }
+        Some(_) => {
+            let names = "follow h p user password-file askpass tls tls-ca tls-cert tls-key";
+            reject(matches, names, "requires a running node as the source")?;
+        }
+        None => reject(
+            matches,
+            "incomplete",
+            "requires a data directory as the source",
+        )?,
+    }
+    let destination = if url::is_server(to) {
+        reject(matches, "format", "has no effect on a running server")?;
+        if path.is_none() {
+            reject(
+                matches,
+                "encryption-keys",
+                "has no effect between running servers",
+            )?;
+        }
+        Destination::Server(server(matches, to, "target")?)
+    } else {
+        let names = "follow verify replace target-password-file target-tls-ca target-tls-cert target-tls-key";
+        reject(
+            matches,
+            names,
+            "requires a running server as the destination: redis://HOST:PORT",
+        )?;
+        let dialect = match matches.opt_str("format").as_deref() {
+            None => None,
+            Some("redis") => Some(Dialect::Redis),
+            Some("valkey") => Some(Dialect::Valkey),
+            Some(other) => return Err(format!("--format: '{other}' is neither redis nor valkey")),
+        };
+        Destination::File(PathBuf::from(to), dialect)
+    };
+    let export = Export {
+        stored: path.map(|path| stored(matches, path)),
+        keyrings: keyrings(matches),
+        destination,
+    };
+    Ok(Mode::Export(export, copying(matches)?))
+}
+
+/// The other server of an import or export, from its URL and the options that begin with its `role`.
+fn server(matches: &Matches, url: &str, role: &str) -> Result<Box<Options>, String> {
+    let url = url::parse(url)?;
+    if !url.path.is_empty() {
         return Err(format!(
-            "--{name} requires a running server as the source: redis://HOST:PORT"
+            "all databases of the server are copied: leave out /{}",
+            url.path
         ));
     }
-    let keyrings = matches.opt_strs("encryption-keys");
-    Ok(Mode::Import(Import {
-        path: PathBuf::from(path),
-        keyrings: keyrings.into_iter().map(PathBuf::from).collect(),
-        is_incomplete: matches.opt_present("incomplete"),
-        keep_existing: matches.opt_present("no-overwrite"),
+    let value = |name: &str| matches.opt_str(&format!("{role}-{name}"));
+    let (password_file, authorities) = (value("password-file"), value("tls-ca").map(PathBuf::from));
+    if password_file.is_some() && url.password.is_some() {
+        return Err(format!(
+            "the address of the {role} and --{role}-password-file both have a password"
+        ));
+    }
+    if url.user.is_some() && password_file.is_none() && url.password.is_none() {
+        return Err(format!("a user name requires --{role}-password-file FILE"));
+    }
+    let certificate = certificate(
+        &format!("{role}-tls"),
+        [value("tls-cert"), value("tls-key")],
+    )?;
+    Ok(Box::new(Options {
+        nodes: url
+            .nodes
+            .iter()
+            .map(|node| address(node))
+            .collect::<Result<_, _>>()?,
+        socket: None,
+        wait: None,
+        user: url.user,
+        password_file: password_file.map(PathBuf::from),
+        password: url.password,
+        asks_password: false,
+        tls: (url.is_encrypted || authorities.is_some() || certificate.is_some())
+            .then_some(authorities),
+        certificate,
+        db: 0,
+        mode: Mode::Session,
+        raw: None,
+        json: false,
+        timeout: seconds(matches, "timeout")?,
     }))
+}
+
+/// The values of `--PREFIX-cert` and `--PREFIX-key` as paths.
+fn certificate(
+    prefix: &str,
+    files: [Option<String>; 2],
+) -> Result<Option<(PathBuf, PathBuf)>, String> {
+    match files {
+        [Some(certificate), Some(key)] => Ok(Some((certificate.into(), key.into()))),
+        [None, None] => Ok(None),
+        _ => Err(format!(
+            "--{prefix}-cert and --{prefix}-key belong together"
+        )),
+    }
+}
+
+/// Whether the source of an export is a node. The name of a file may contain a colon, too.
+fn is_address(text: &str) -> bool {
+    address(text).is_ok() && !text.contains('/') && !Path::new(text).exists()
 }
 
 /// Splits HOST:PORT; an IPv6 address is in brackets.
@@ -271,27 +487,68 @@ pub(super) fn connection_options(
         value("tls-cert", "MARLINE_TLS_CLIENT_CERT"),
         value("tls-key", "MARLINE_TLS_CLIENT_KEY"),
     ];
-    let certificate = tls::certificate("tls", files)?;
+    let certificate = certificate("tls", files)?;
     let options = Options {
         nodes: hosts.split(',').map(node).collect::<Result<_, _>>()?,
         socket: None,
         wait: None,
         user: matches.opt_str("user"),
         password_file: value("password-file", "MARLINE_PASSWORD_FILE").map(PathBuf::from),
+        password: None,
         asks_password: matches.opt_present("askpass"),
         tls: (is_encrypted || certificate.is_some()).then_some(authorities),
         certificate,
+        db: 0,
         mode,
         raw: None,
         json: false,
         timeout: seconds(matches, "timeout")?,
     };
-    match options.user.is_some() && options.password_file.is_none() && !options.asks_password {
+    require_password(&options)?;
+    Ok(options)
+}
+
+fn require_password(options: &Options) -> Result<(), String> {
+    let has_password =
+        options.password_file.is_some() || options.password.is_some() || options.asks_password;
+    match options.user.is_some() && !has_password {
         true => {
             Err("--user requires --askpass, --password-file or MARLINE_PASSWORD_FILE".to_owned())
         }
-        false => Ok(options),
+        false => Ok(()),
     }
+}
+
+/// Sets `-u` and `-n`.
+fn redis_cli_options(matches: &Matches, options: &mut Options) -> Result<(), String> {
+    let mut db = matches.opt_str("n");
+    if let Some(text) = matches.opt_str("u") {
+        reject(matches, "h p s", "cannot be combined with -u")?;
+        let url = url::parse(&text)?;
+        if url.password.is_some() {
+            reject(
+                matches,
+                "askpass password-file",
+                "cannot be combined with a password in -u",
+            )?;
+            options.password_file = None;
+        }
+        options.nodes = url
+            .nodes
+            .iter()
+            .map(|node| address(node))
+            .collect::<Result<_, _>>()?;
+        options.tls = options.tls.take().or(url.is_encrypted.then_some(None));
+        (options.user, options.password) = (options.user.take().or(url.user), url.password);
+        db = db.or(Some(url.path.to_owned()).filter(|path| !path.is_empty()));
+        require_password(options)?;
+    }
+    if let Some(text) = db {
+        let db = text.parse().ok().filter(|&db| db < DATABASES);
+        options.db = db
+            .ok_or_else(|| format!("'{text}' is not a database: use a number below {DATABASES}"))?;
+    }
+    Ok(())
 }
 
 /// Sets the output options of `marline cli`.
@@ -306,6 +563,7 @@ fn output_options(matches: &Matches, options: &mut Options) -> Result<(), String
         Mode::Pipe if json => {
             Err("--json has no effect with --pipe, which prints no replies".to_owned())
         }
+        Mode::Scan(_) if json => Err("--json cannot be combined with --scan".to_owned()),
         // The tool itself creates the JSON, from replies in RESP.
         Mode::Cluster(_) => {
             options.wait = seconds(matches, "wait")?;
@@ -319,102 +577,40 @@ fn output_options(matches: &Matches, options: &mut Options) -> Result<(), String
     }
 }
 
-/// The options that all tools have.
-pub(super) fn common_grammar() -> getopts::Options {
-    let mut grammar = getopts::Options::new();
-    grammar
-        .optopt(
-            "h",
-            "host",
-            "host of the node (default 127.0.0.1), or HOST:PORT,HOST:PORT to try several",
-            "HOST",
-        )
-        .optopt("p", "port", "port of the node (default 8001)", "PORT")
-        .optopt("", "user", "user name for authentication", "NAME")
-        .optopt(
-            "",
-            "password-file",
-            "file that contains the password",
-            "FILE",
-        )
-        .optflag("", "askpass", "ask for the password on the terminal");
-    tls::add_options(&mut grammar)
-        .optopt(
-            "",
-            "timeout",
-            "timeout for connecting and for each reply",
-            "SECONDS",
-        )
-        .optflag("", "help", "print this help");
-    grammar
-}
-
-fn grammar(tool: Tool) -> getopts::Options {
-    let mut grammar = common_grammar();
-    match tool {
-        Tool::Cli => grammar
-            .parsing_style(ParsingStyle::StopAtFirstFree)
-            .optopt("s", "socket", "Unix socket of the node", "PATH")
-            .optflag("", "pipe", "send stdin unchanged, and count the replies")
-            .optflag("", "cluster", "print the state of the cluster")
-            .optflag("", "json", "print each reply as a line of JSON")
-            .optflag("", "raw", "plain output, also on a terminal")
-            .optflag(
-                "",
-                "no-raw",
-                "formatted output, also if stdout is not a terminal",
-            )
-            .optopt("", "wait", "wait until the node is ready", "SECONDS")
-            .optflag("x", "", "read the last argument from stdin")
-            .optopt(
-                "r",
-                "",
-                "run the command N times (-1: until interrupted)",
-                "N",
-            )
-            .optopt("i", "", "interval of -r and --cluster", "SECONDS"),
-        Tool::Import => tls::add_source_options(&mut grammar)
-            .optflag("", "no-overwrite", "keep the values of existing keys")
-            .optflag(
-                "",
-                "follow",
-                "also import the writes of a running server, until Ctrl-C",
-            )
-            .optopt(
-                "",
-                "source-password-file",
-                "file that contains the password of a running server",
-                "FILE",
-            )
-            .optmulti(
-                "",
-                "encryption-keys",
-                "keyring of an encrypted source",
-                "FILE",
-            )
-            .optflag(
-                "",
-                "incomplete",
-                "import what one member of a lost cluster has",
-            ),
-        Tool::Backup | Tool::Doctor => &mut grammar,
-        Tool::Leave => grammar.optopt(
-            "",
-            "wait",
-            "maximum time to wait (default: until the node has left)",
-            "SECONDS",
-        ),
+fn scan_mode(matches: &Matches) -> Result<Mode, String> {
+    reject(
+        matches,
+        "pipe cluster x r",
+        "cannot be combined with --scan",
+    )?;
+    if !matches.free.is_empty() {
+        return Err("--scan takes no command; --pattern GLOB selects keys".to_owned());
+    }
+    let count = |text: String| {
+        let count = parse_u64(text.as_bytes()).filter(|&count| count > 0);
+        count.ok_or_else(|| format!("--count: '{text}' is not a positive number"))
     };
-    grammar
+    Ok(Mode::Scan(Scan {
+        pattern: matches.opt_str("pattern"),
+        count: matches
+            .opt_str("count")
+            .map_or(Ok(DEFAULT_SCAN_COUNT), count)?,
+        interval: seconds(matches, "i")?.unwrap_or_default(),
+    }))
 }
 
 fn cli_mode(matches: &Matches) -> Result<Mode, String> {
+    if matches.opt_present("scan") {
+        return scan_mode(matches);
+    }
+    reject(matches, "pattern count", "requires --scan")?;
     let mut args = matches.free.clone();
     let pipe = matches.opt_present("pipe");
     if matches.opt_present("cluster") {
         if !args.is_empty() || ["pipe", "x", "r"].iter().any(|it| matches.opt_present(it)) {
             return Err("--cluster cannot be combined with a command, --pipe, -x or -r".to_owned());
         }
+        reject(matches, "n", "has no effect with --cluster")?;
         let (json, interval) = (matches.opt_present("json"), seconds(matches, "i")?);
         return Ok(Mode::Cluster(Cluster { json, interval }));
     }
@@ -485,211 +681,5 @@ fn seconds(matches: &Matches, name: &str) -> Result<Option<Duration>, String> {
             Ok(Some(Duration::from_secs_f64(seconds)))
         }
         _ => Err(format!("'{text}' is not a positive number of seconds")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parsed(tool: Tool, line: &str, variables: &[(&str, &str)]) -> Result<Parsed, String> {
-        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        parse(tool, &args, |name| {
-            let found = variables.iter().find(|(known, _)| *known == name)?;
-            Some(found.1.to_owned())
-        })
-    }
-
-    fn options(tool: Tool, line: &str, variables: &[(&str, &str)]) -> Options {
-        match parsed(tool, line, variables) {
-            Ok(Parsed::Run(options)) => *options,
-            other => panic!("{line}: {other:?}"),
-        }
-    }
-
-    #[test]
-    fn arguments_override_the_environment() {
-        let variables = [("MARLINE_HOST", "db"), ("MARLINE_PORT", "9000")];
-        let both = options(Tool::Cli, "", &variables);
-        assert_eq!(both.to_string(), "db:9000");
-        let given = options(Tool::Cli, "-h ::1 -p 7000", &variables);
-        assert_eq!(given.to_string(), "[::1]:7000");
-        let several = options(Tool::Cli, "-h a:1,b,[::1]:2 --wait 3", &variables);
-        assert_eq!(several.to_string(), "a:1,b:9000,[::1]:2");
-        assert_eq!(several.wait, Some(Duration::from_secs(3)));
-        let neither = options(Tool::Cli, "", &[("MARLINE_HOST", "")]);
-        assert_eq!(neither.to_string(), "127.0.0.1:8001");
-    }
-
-    #[test]
-    fn a_command_begins_at_the_first_word_that_is_no_option() {
-        let Mode::Once(once) = options(Tool::Cli, "-p 1 incrby k -5 --json", &[]).mode else {
-            panic!("one command");
-        };
-        assert_eq!(once.args, ["incrby", "k", "-5", "--json"]);
-        assert_eq!((once.times, once.stdin_last), (Some(1), false));
-        let Mode::Once(once) = options(Tool::Cli, "-r -1 -i 0.5 set k -", &[]).mode else {
-            panic!("one command");
-        };
-        assert_eq!(
-            (once.args, once.times),
-            (vec!["set".to_owned(), "k".to_owned()], None)
-        );
-        assert!(once.stdin_last);
-        assert_eq!(once.interval, Duration::from_millis(500));
-    }
-
-    #[test]
-    fn import_takes_the_address_of_a_running_server() {
-        for (line, address, user, password) in [
-            ("redis://a", "a:6379", None, None),
-            ("rediss://[::1]:7/", "[::1]:7", None, None),
-            ("redis://:p%40%3a:@a:1", "a:1", None, Some("p@::")),
-            (
-                "valkey://me:s/@b@[::1]",
-                "[::1]:6379",
-                Some("me"),
-                Some("s/@b"),
-            ),
-        ] {
-            let Mode::Migrate(found) = options(Tool::Import, line, &[]).mode else {
-                panic!("{line}");
-            };
-            assert_eq!(found.source.to_string(), address, "{line}");
-            assert_eq!(found.source.user.as_deref(), user, "{line}");
-            assert_eq!(
-                found.password.as_deref(),
-                password.map(str::as_bytes),
-                "{line}"
-            );
-            assert_eq!(
-                found.source.tls.is_some(),
-                line.starts_with("rediss"),
-                "{line}"
-            );
-        }
-    }
-
-    #[test]
-    fn invalid_sources_of_an_import_are_rejected() {
-        for line in [
-            "--follow a",
-            "--follow --no-overwrite redis://a",
-            "--incomplete redis://a",
-            "--source-password-file f redis://:secret@a",
-            "redis://a/1",
-            "redis://",
-            "redis://me@a",
-            "redis://:%@a",
-        ] {
-            assert!(parsed(Tool::Import, line, &[]).is_err(), "{line}");
-        }
-    }
-
-    #[test]
-    fn backup_takes_the_address_of_a_node() {
-        for (line, address) in [
-            ("f", "127.0.0.1:9000"),
-            ("-h db f", "db:9000"),
-            ("db:7 f", "db:7"),
-            ("[::1]:7 f", "[::1]:7"),
-        ] {
-            let options = options(Tool::Backup, line, &[("MARLINE_PORT", "9000")]);
-            assert_eq!(options.to_string(), address, "{line}");
-        }
-    }
-
-    #[test]
-    fn cluster_prints_one_report_unless_there_is_an_interval() {
-        let once = options(Tool::Cli, "--cluster -p 7 --json", &[]);
-        let (json, interval) = (true, None);
-        assert!(matches!(once.mode, Mode::Cluster(shown) if shown == Cluster { json, interval }));
-        assert!(!once.json, "the connections use RESP");
-        let repeated = options(Tool::Cli, "--cluster -i 2", &[]);
-        let (json, interval) = (false, Some(Duration::from_secs(2)));
-        assert!(
-            matches!(repeated.mode, Mode::Cluster(shown) if shown == Cluster { json, interval })
-        );
-    }
-
-    #[test]
-    fn leave_waits_until_the_end_unless_there_is_a_limit() {
-        for (line, node, wait) in [
-            ("", "127.0.0.1:9000", None),
-            ("db:7 --wait 1.5", "db:7", Some(1500)),
-            ("-h db --wait 60", "db:9000", Some(60_000)),
-        ] {
-            let options = options(Tool::Leave, line, &[("MARLINE_PORT", "9000")]);
-            assert_eq!(options.to_string(), node, "{line}");
-            let limit = wait.map(Duration::from_millis);
-            assert!(matches!(options.mode, Mode::Leave(wait) if wait == limit));
-        }
-    }
-
-    #[test]
-    fn invalid_command_lines_are_rejected() {
-        let cli = [
-            "-p 0",
-            "-p 65536",
-            "-p x",
-            "-x",
-            "-r 0 ping",
-            "-r 3",
-            "-i x ping",
-            "--timeout -1 ping",
-            "--pipe ping",
-            "--pipe --json",
-            "--cluster ping",
-            "--cluster --pipe",
-            "--cluster -r 3",
-            "--cluster --json --no-raw",
-            "--raw --no-raw ping",
-            "--json --no-raw ping",
-            "--user me ping",
-            "--pass secret",
-            "-a secret ping",
-            "auth secret",
-            "acl setuser app on >secret",
-            "hello 3 auth app secret",
-            "--wait soon ping",
-            "-h a:1,b:x ping",
-            "-h a, ping",
-            "-h",
-        ];
-        let import = [
-            "",
-            "a b",
-            "a b c",
-            "-p 1 a:1 b",
-            "-p 0 a",
-            "--json a",
-            "--user me a",
-        ];
-        let backup = [
-            "",
-            "a b c",
-            "db f",
-            ":1 f",
-            "db:0 f",
-            "::1:7 f",
-            "-p 1 db:1 f",
-            "--pipe f",
-        ];
-        let doctor = ["a:1 b:2", "a", "-p 1 a:1", "--json"];
-        let leave = ["-h a,b", "a:1 b:2", "a", "-p 1 a:1", "--wait 0", "--json"];
-        for (tool, lines) in [
-            (Tool::Cli, &cli[..]),
-            (Tool::Import, &import),
-            (Tool::Backup, &backup),
-            (Tool::Leave, &leave),
-            (Tool::Doctor, &doctor),
-        ] {
-            for line in lines {
-                assert!(parsed(tool, line, &[]).is_err(), "{tool} {line}");
-            }
-        }
-        assert!(parsed(Tool::Cli, "ping", &[("MARLINE_PORT", "x")]).is_err());
-        let help = parsed(Tool::Cli, "--help", &[]);
-        assert!(matches!(help, Ok(Parsed::Help(text)) if text.contains("Exit")));
     }
 }

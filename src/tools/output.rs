@@ -5,6 +5,7 @@
 //! for each element, with nested arrays flattened.
 
 use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
@@ -16,6 +17,8 @@ use crate::wire::quote::double_quoted;
 
 /// Error replies that are printed when there are many; all are counted.
 const ERRORS_SHOWN_MAX: u64 = 5;
+/// How often the progress is printed if there is no terminal.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Writes bytes to stdout and flushes them.
 pub(super) fn print(bytes: &[u8]) -> Result<(), Failure> {
@@ -72,6 +75,33 @@ pub fn progress_bar(length: Option<u64>, template: &str) -> ProgressBar {
     match ProgressStyle::with_template(template) {
         Ok(style) => bar.with_style(style),
         Err(_) => bar,
+    }
+}
+
+/// The progress of a long task: a line on the terminal, or else a message every minute.
+pub(super) struct Progress {
+    tool: Tool,
+    bar: ProgressBar,
+    printed: Instant,
+}
+
+impl Progress {
+    pub(super) fn new(tool: Tool, bar: &ProgressBar) -> Progress {
+        let (bar, printed) = (bar.clone(), Instant::now());
+        Progress { tool, bar, printed }
+    }
+
+    /// Prints a message above the progress.
+    pub(super) fn print(&self, message: &str) {
+        self.bar.suspend(|| print_error(self.tool, message));
+    }
+
+    pub(super) fn show(&mut self, message: String) {
+        if self.bar.is_hidden() && self.printed.elapsed() >= REPORT_INTERVAL {
+            self.printed = Instant::now();
+            self.print(&message);
+        }
+        self.bar.set_message(message);
     }
 }
 

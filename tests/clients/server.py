@@ -21,6 +21,10 @@ from resp import Incomplete, encode, parse
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 REDIS = str(ROOT / "tests/clients/redis-wrapper")
+# The servers of conda-forge that scripts/install installs, as values of `environment` for a Server(REDIS).
+PEERS = pathlib.Path(os.environ.get("MARLINE_PEERS") or pathlib.Path.home() / ".cache/marline/peers")
+REDIS_8 = {"REDIS_SERVER": str(PEERS / "redis-server-8.8/bin/redis-server")}
+VALKEY = {"REDIS_SERVER": str(PEERS / "valkey-server-9.1/bin/valkey-server")}
 STOP_SECONDS = 60
 LOG_CHARS = 4000
 

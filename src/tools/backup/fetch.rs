@@ -44,6 +44,15 @@ const LEADER_PAUSE: Duration = Duration::from_millis(500);
 /// Creates a backup and fetches it to `path`.
 pub(in crate::tools) fn run(options: &Options, path: &Path) -> Result<i32, Failure> {
     let begun = Instant::now();
+    let backup = fetch(options, path)?;
+    let seconds = begun.elapsed().as_secs_f64();
+    let (path, bytes, content) = (path.display(), backup.bytes, content(&backup));
+    print(format!("{path}: {bytes} bytes, {content}, {seconds:.1} s\n").as_bytes())?;
+    Ok(EXIT_OK)
+}
+
+/// As [`run`], without a summary.
+pub(in crate::tools) fn fetch(options: &Options, path: &Path) -> Result<Backup, Failure> {
     let (disk, file) = opening::open_parent(path).map_err(Failure::error)?;
     require_absent(path)?;
     let mut fetch = Fetch {
@@ -56,14 +65,11 @@ pub(in crate::tools) fn run(options: &Options, path: &Path) -> Result<i32, Failu
     let result = fetch.run(&Target::new(options)?, path, &file);
     fetch.bar.finish_and_clear();
     fetch.clean_up(result.is_err());
-    let backup = result?;
-    let seconds = begun.elapsed().as_secs_f64();
-    let (path, bytes, content) = (path.display(), backup.bytes, content(&backup));
-    print(format!("{path}: {bytes} bytes, {content}, {seconds:.1} s\n").as_bytes())?;
-    Ok(EXIT_OK)
+    result
 }
 
-fn require_absent(path: &Path) -> Result<(), Failure> {
+/// Fails if the file exists.
+pub(in crate::tools) fn require_absent(path: &Path) -> Result<(), Failure> {
     match path.symlink_metadata() {
         Err(_) => Ok(()),
         Ok(_) => Err(Failure::error(format!(

@@ -6,13 +6,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use getopts::Options;
-
 use crate::data::backup::{self, Backup};
 use crate::data::opening;
 use crate::disk::encryption::date;
 use crate::disk::{Damage, Disk};
 use crate::tools::offline::{CommandLine, Output, Verdict, key_text, print, run_tool};
+use crate::tools::options::table;
 
 const USAGE: &str = "\
 Usage: marline backup --verify FILE [--encryption-keys FILE]
@@ -24,9 +23,13 @@ Exit codes: 0 intact and complete · 1 damaged, incomplete, or cannot be read ·
 
 /// Runs the tool with the arguments after `marline backup`, which include `--verify`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    let mut grammar = Options::new();
-    grammar.optflag("", "verify", "verify a backup instead of creating one");
-    run_tool("backup", USAGE, grammar, args, verify_file)
+    run_tool(
+        "backup",
+        USAGE,
+        &table::of_offline("verify"),
+        args,
+        verify_file,
+    )
 }
 
 fn verify_file(line: &CommandLine) -> Result<i32, i32> {

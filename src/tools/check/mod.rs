@@ -17,12 +17,11 @@ use std::fmt::{Display, Write};
 use std::io;
 use std::sync::Arc;
 
-use getopts::Options;
-
 use super::backup::verify;
 use super::offline::{
     CommandLine, KeyStatus, Output, Verdict, kernel_seed, key_text, print, run_tool, secret,
 };
+use super::options::table;
 use crate::command::encode;
 use crate::command::encode::describe;
 use crate::data::files::{self, BACKUPS, IDENTITY, Kind};
@@ -59,9 +58,13 @@ const RANGES_MAX: usize = 16;
 
 /// Runs the tool with the arguments after `marline check`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    let mut grammar = Options::new();
-    grammar.optflag("", "verbose", "print every change in the log");
-    run_tool("check", USAGE, grammar, args, check_directory)
+    run_tool(
+        "check",
+        USAGE,
+        &table::of_offline("check"),
+        args,
+        check_directory,
+    )
 }
 
 fn check_directory(line: &CommandLine) -> Result<i32, i32> {

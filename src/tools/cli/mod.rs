@@ -3,6 +3,7 @@
 //! - `once`: one command from the arguments, with an exit code for scripts.
 //! - `script`: the lines of stdin, pipelined and in order.
 //! - `pipe`: stdin sent unchanged at full speed; replies are counted.
+//! - `scan`: lists the keys.
 //! - `shell`, `hints`, `history`: the interactive shell.
 //! - `cluster`: the state of a cluster as a table.
 
@@ -11,5 +12,6 @@ mod hints;
 mod history;
 pub(super) mod once;
 pub(super) mod pipe;
+pub(super) mod scan;
 pub(super) mod script;
 pub(super) mod shell;

@@ -19,10 +19,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use getopts::Options;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
+use super::options::table;
 use crate::client::Client;
 use crate::data::opening::kernel_entropy;
 
@@ -50,7 +50,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the tool with the arguments after `marline demo`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    let matches = match parse_arguments(TOOL, USAGE, Options::new(), args) {
+    let matches = match parse_arguments(TOOL, USAGE, &table::of_offline("demo"), args) {
         Ok(matches) => matches,
         Err(code) => return code,
     };

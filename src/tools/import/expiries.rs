@@ -1,170 +1,127 @@
-//! The expiry of keys while an import follows its source.
+//! The expiry of keys and hash fields while an import follows its source.
 //!
 //! Commands arrive late, by hours if the snapshot is large. A session that the application has extended meanwhile would
 //! have expired in the target before the command that extends it arrives, and would be lost. So the source alone
-//! decides: it sends `DEL` for each expired key. Until the end of the import, keys that expire within a day get their
-//! expiry a day later, and the exact times are kept here. Then the tool sets them.
+//! decides: it sends `DEL` for each expired key, and `HDEL` for each expired field.
 //!
-//! Memory: the name and about 50 bytes for each of these keys that exists.
+//! Until the end of the import, every time before the year 3084 is postponed by 2^45 ms, about 1,115 years. This keeps
+//! their order, on which `GT` and `LT` depend, and needs no memory: a postponed time is recognized by its size. At the
+//! end, a scan of the target sets the exact times.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use super::importer::REPLY_TIMEOUT;
-use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
-use crate::tools::unix_time;
-use crate::wire::decode::Value;
-use crate::wire::encode::encode_request;
-use crate::wire::number::{parse_i64, parse_u64};
-use crate::wire::request::{Args, OwnedArgs};
+use crate::tools::Failure;
+use crate::tools::transfer::link::{Batch, Link};
+use crate::tools::transfer::reader::{self, Name, Scan, Stored};
+use crate::tools::transfer::slots::Slots;
+use crate::wire::decode::Value as Reply;
+use crate::wire::rdb::value::Value;
 
-const DELAY_MS: i64 = 24 * 3600 * 1000;
-const BATCH_KEYS: usize = 1000;
+/// Twice this time is beyond the latest expiry that a hash field can have.
+const DELAY_MS: i64 = 1 << 45;
 
-/// The exact expiry of keys, in Unix milliseconds.
+/// What the end of the import has to restore.
 #[derive(Debug, Default)]
 pub(super) struct Expiries {
-    databases: BTreeMap<u8, BTreeMap<Vec<u8>, i64>>,
+    has_keys: bool,
+    has_fields: bool,
+    /// Times of the source that look as if they were postponed.
+    exact: BTreeSet<i64>,
 }
 
 impl Expiries {
-    /// Records the expiry of a key. Returns the one to send instead.
-    pub(super) fn postpone(&mut self, db: u8, key: &[u8], at_ms: i64) -> i64 {
-        let now_ms = i64::try_from(unix_time().as_millis()).unwrap_or(i64::MAX);
-        let is_postponed = at_ms.saturating_sub(now_ms) <= DELAY_MS;
-        self.set(db, key, is_postponed.then_some(at_ms));
-        match is_postponed {
-            true => at_ms.saturating_add(DELAY_MS),
+    /// The expiry to send for a key.
+    pub(super) fn of_key(&mut self, at_ms: i64) -> i64 {
+        self.has_keys = true;
+        self.postpone(at_ms)
+    }
+
+    /// The expiry to send for a field.
+    pub(super) fn of_field(&mut self, at_ms: i64) -> i64 {
+        self.has_fields = true;
+        self.postpone(at_ms)
+    }
+
+    /// Postpones the expiry of a key and of its fields.
+    pub(super) fn postpone_all(&mut self, value: &mut Value, expires_ms: &mut Option<i64>) {
+        *expires_ms = expires_ms.map(|at_ms| self.of_key(at_ms));
+        if let Value::ExpiringHash(_, times) = value {
+            for time in times.iter_mut().flatten() {
+                *time = self.of_field(time.cast_signed()).cast_unsigned();
+            }
+        }
+    }
+
+    fn postpone(&mut self, at_ms: i64) -> i64 {
+        if (DELAY_MS..2 * DELAY_MS).contains(&at_ms) {
+            self.exact.insert(at_ms);
+        }
+        match (0..DELAY_MS).contains(&at_ms) {
+            true => at_ms + DELAY_MS,
             false => at_ms,
         }
     }
 
-    /// Records what a command of the source changes. Returns the command to send instead if that has another expiry.
-    pub(super) fn replace(&mut self, db: u8, args: Args<'_>) -> Option<OwnedArgs> {
-        let is = |at: usize, word: &str| {
-            let found = args.get(at);
-            found.is_some_and(|found| found.eq_ignore_ascii_case(word.as_bytes()))
-        };
-        let time_at = match args.at(0).to_ascii_lowercase().as_slice() {
-            b"pexpireat" => 2,
-            b"set" => (3..args.len()).find(|&at| is(at, "PXAT"))? + 1,
-            b"restore" if (4..args.len()).any(|at| is(at, "ABSTTL")) && !is(2, "0") => 2,
-            name => {
-                self.move_keys(name, db, args);
-                return None;
-            }
-        };
-        let at_ms = self.postpone(db, args.get(1)?, parse_i64(args.get(time_at)?)?);
-        let mut replaced = OwnedArgs::default();
-        for (at, word) in args.iter().enumerate() {
-            match at == time_at {
-                true => replaced.push(at_ms.to_string().as_bytes()),
-                false => replaced.push(word),
-            }
-        }
-        Some(replaced)
+    /// The exact time as text, if `at_ms` is a postponed one.
+    fn restored(&self, at_ms: i64) -> Option<String> {
+        let is_postponed =
+            (DELAY_MS..2 * DELAY_MS).contains(&at_ms) && !self.exact.contains(&at_ms);
+        is_postponed.then(|| (at_ms - DELAY_MS).to_string())
     }
 
-    /// Records that keys are deleted, or that their expiry now belongs to another key.
-    fn move_keys(&mut self, name: &[u8], db: u8, args: Args<'_>) {
-        let number = |at| args.get(at).and_then(parse_u64);
-        let database = |at| number(at).and_then(|db| u8::try_from(db).ok());
-        match (name, args.len()) {
-            (b"del" | b"unlink", _) => {
-                for key in args.skip(1).iter() {
-                    self.set(db, key, None);
+    /// Sets the exact expiry of all keys and fields in `slots` that have a postponed one.
+    pub(super) fn restore(&self, target: &mut Link<'_>, slots: &Slots) -> Result<(), Failure> {
+        let mut scan = Scan::of_type("hash");
+        while self.has_fields
+            && let Some(keys) = slots.next_keys(&mut scan, target)?
+        {
+            let mut batch = Batch::default();
+            reader::read(target, &keys, &mut |keys, values| {
+                for (name, stored) in keys.iter().zip(&values) {
+                    self.restore_fields(name, stored.as_ref(), &mut batch);
+                }
+                Ok(())
+            })?;
+            execute(target, "HPEXPIREAT", &batch)?;
+        }
+        let mut scan = Scan::default();
+        while self.has_keys
+            && let Some(keys) = slots.next_keys(&mut scan, target)?
+        {
+            let mut batch = Batch::default();
+            for ((db, key), time) in
+                keys.iter()
+                    .zip(reader::for_each_key(target, "PEXPIRETIME", &keys)?)
+            {
+                if let Reply::Int(at_ms) = time
+                    && let Some(time) = self.restored(at_ms)
+                {
+                    batch.push(*db, &[b"PEXPIREAT", key, time.as_bytes()]);
                 }
             }
-            (b"rename" | b"renamenx", 3) => {
-                let at_ms = self.set(db, args.at(1), None);
-                self.set(db, args.at(2), at_ms);
-            }
-            (b"copy", 3..) => {
-                let has_db = args
-                    .get(3)
-                    .is_some_and(|word| word.eq_ignore_ascii_case(b"DB"));
-                let other = database(if has_db { 4 } else { 5 }).unwrap_or(db);
-                let keys = self.databases.get(&db);
-                let at_ms = keys.and_then(|keys| keys.get(args.at(1)).copied());
-                self.set(other, args.at(2), at_ms);
-            }
-            (b"move", 3) => {
-                let at_ms = self.set(db, args.at(1), None);
-                self.set(database(2).unwrap_or(db), args.at(1), at_ms);
-            }
-            (b"swapdb", 3) => {
-                if let (Some(one), Some(other)) = (database(1), database(2)) {
-                    let keys =
-                        [one, other].map(|db| self.databases.remove(&db).unwrap_or_default());
-                    self.databases.extend([other, one].into_iter().zip(keys));
-                }
-            }
-            (b"flushdb", _) => drop(self.databases.remove(&db)),
-            (b"flushall", _) => self.databases.clear(),
-            _ => {}
-        }
-    }
-
-    /// Records the exact expiry of a key if it has a postponed one. Returns the one before.
-    fn set(&mut self, db: u8, key: &[u8], at_ms: Option<i64>) -> Option<i64> {
-        let keys = self.databases.entry(db).or_default();
-        match (at_ms, keys.get_mut(key)) {
-            (None, _) => keys.remove(key),
-            (Some(at_ms), Some(known)) => Some(std::mem::replace(known, at_ms)),
-            (Some(at_ms), None) => keys.insert(key.to_vec(), at_ms),
-        }
-    }
-
-    /// Sets the exact expiry of all keys that still have the postponed one.
-    pub(super) fn restore(&self, target: &Target<'_>) -> Result<(), ConnectionError> {
-        let databases = self.databases.iter().filter(|(_, keys)| !keys.is_empty());
-        let mut databases = databases.peekable();
-        if databases.peek().is_none() {
-            return Ok(());
-        }
-        let target = &mut Connection::open(&target.with_default_timeout(REPLY_TIMEOUT), None)?;
-        for (db, keys) in databases {
-            let select = [b"SELECT".to_vec(), db.to_string().into_bytes()];
-            target.call(&select)?.checked("SELECT")?;
-            let keys: Vec<(&Vec<u8>, i64)> =
-                keys.iter().map(|(key, &at_ms)| (key, at_ms)).collect();
-            for keys in keys.chunks(BATCH_KEYS) {
-                restore_keys(target, keys)?;
-            }
+            execute(target, "PEXPIREAT", &batch)?;
         }
         Ok(())
     }
-}
 
-fn restore_keys(target: &mut Connection, keys: &[(&Vec<u8>, i64)]) -> Result<(), ConnectionError> {
-    let mut requests = Vec::new();
-    for (key, _) in keys {
-        encode_request(&[b"PEXPIRETIME", key.as_slice()], &mut requests);
-    }
-    let found = call_all(target, &requests, keys.len())?;
-    requests.clear();
-    let mut count = 0;
-    for (&(key, at_ms), reply) in keys.iter().zip(&found) {
-        if *reply == Reply::Value(Value::Int(at_ms.saturating_add(DELAY_MS))) {
-            let at_ms = at_ms.to_string();
-            let words = [b"PEXPIREAT", key.as_slice(), at_ms.as_bytes()];
-            encode_request(&words, &mut requests);
-            count += 1;
+    fn restore_fields(&self, (db, key): &Name, stored: Option<&Stored>, batch: &mut Batch) {
+        let Some(Value::ExpiringHash(words, times)) = stored.map(|stored| &stored.value) else {
+            return;
+        };
+        for (field, time) in words.args().iter().step_by(2).zip(times) {
+            if let Some(time) = time.and_then(|time| self.restored(time.cast_signed())) {
+                batch.push(
+                    *db,
+                    &[b"HPEXPIREAT", key, time.as_bytes(), b"FIELDS", b"1", field],
+                );
+            }
         }
     }
-    for reply in call_all(target, &requests, count)? {
-        reply.checked("PEXPIREAT")?;
-    }
-    Ok(())
 }
 
-/// Sends encoded commands, and returns their replies.
-fn call_all(
-    target: &mut Connection,
-    requests: &[u8],
-    count: usize,
-) -> Result<Vec<Reply>, ConnectionError> {
-    target.send_encoded(requests)?;
-    (0..count).map(|_| target.receive()).collect()
+fn execute(target: &mut Link<'_>, command: &'static str, batch: &Batch) -> Result<(), Failure> {
+    let mut replies = target.exchange(batch)?.into_iter();
+    replies.try_for_each(|reply| target.checked(command, reply).map(drop))
 }
 
 #[cfg(test)]
@@ -172,53 +129,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expiry_is_postponed_and_follows_its_key() {
-        let now_ms = i64::try_from(unix_time().as_millis()).expect("a date");
-        let (soon, late) = (now_ms + 5000, now_ms + 2 * DELAY_MS);
+    fn every_time_is_restored_exactly() {
         let mut expiries = Expiries::default();
-        let mut run = |line: String| {
-            let mut command = OwnedArgs::default();
-            line.split(' ')
-                .for_each(|word| command.push(word.as_bytes()));
-            let replaced = expiries.replace(0, command.args());
-            let words = replaced.as_ref().map(|replaced| replaced.args().iter());
-            words.map(|words| {
-                String::from_utf8_lossy(&words.collect::<Vec<_>>().join(&b' ')).into_owned()
-            })
-        };
-        let postponed = soon + DELAY_MS;
-        assert_eq!(
-            run(format!("SET a 1 PXAT {soon}")),
-            Some(format!("SET a 1 PXAT {postponed}"))
-        );
-        assert_eq!(
-            run(format!("PEXPIREAT b {soon}")),
-            Some(format!("PEXPIREAT b {postponed}"))
-        );
-        assert_eq!(
-            run(format!("PEXPIREAT b {late}")),
-            Some(format!("PEXPIREAT b {late}"))
-        );
-        for line in [
-            "SET c 1",
-            "COPY a d DB 3 REPLACE",
-            "COPY a e REPLACE",
-            "RENAME a f",
-            "MOVE e 2",
-            "DEL x",
+        for at_ms in [
+            1,
+            1_800_000_000_000,
+            DELAY_MS - 1,
+            DELAY_MS + 5,
+            2 * DELAY_MS,
+            i64::MAX,
         ] {
-            assert_eq!(run(line.to_owned()), None, "{line}");
+            let sent = expiries.of_key(at_ms);
+            assert!(sent >= DELAY_MS, "{at_ms}");
+            assert_eq!(
+                expiries.restored(sent).unwrap_or(sent.to_string()),
+                at_ms.to_string()
+            );
         }
-        let found = expiries
-            .databases
-            .iter()
-            .flat_map(|(db, keys)| keys.iter().map(move |key| (*db, key)));
-        let found: Vec<_> = found
-            .map(|(db, (key, at_ms))| (db, key.as_slice(), *at_ms))
-            .collect();
         assert_eq!(
-            found,
-            [(0, &b"f"[..], soon), (2, b"e", soon), (3, b"d", soon)]
+            expiries.restored(1_800_000_000_000),
+            None,
+            "restoring can be repeated"
         );
     }
 }

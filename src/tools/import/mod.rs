@@ -1,12 +1,21 @@
 //! `marline import`: writes keys into a node or cluster.
 //!
-//! - `importer`: writes the keys of a `source`: a Redis dump, a backup, or a data directory.
-//! - `migrate`: imports from a running server of Redis or Valkey through `replication`. `follow` applies its writes,
-//!   and `expiries` delays the expiry of keys meanwhile.
+//! - `importer`: imports a `source`: a Redis dump, a backup, or a data directory.
+//! - `migrate`: imports from a running server of Redis or Valkey through `replication`, or from the `masters` of a
+//!   Redis Cluster.
+//! - `follow`: receives the writes of such a server; `apply` executes them, after `rewrite` has adapted them.
+//! - `repair`: copies keys again if the outcome of a write is unknown.
+//! - `expiries`: postpones the expiry of keys meanwhile.
+//! - `marker`: detects the remains of an interrupted import.
 
+mod apply;
 mod expiries;
 mod follow;
 pub(super) mod importer;
+mod marker;
+mod masters;
 pub(super) mod migrate;
+mod repair;
 mod replication;
-mod source;
+mod rewrite;
+pub(super) mod source;

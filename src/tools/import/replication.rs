@@ -12,11 +12,11 @@
 //!
 //! A thread acknowledges the offset every second, also while the import waits for its target: the source disconnects a
 //! replica that is silent for `repl-timeout`. The acknowledged offset is that of the commands which the target has
-//! executed, so `WAIT` and `INFO replication` on the source are right about the import.
+//! executed, so `WAIT` on the source is right about the import.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,6 +25,7 @@ use crate::client::error::Cause;
 use crate::client::stream::Stream;
 use crate::tools::Failure;
 use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::tools::transfer::link::info_field;
 use crate::wire::encode::encode_request;
 use crate::wire::number::parse_u64;
 use crate::wire::request::{Limits, OwnedArgs, Parser, Progress};
@@ -76,7 +77,7 @@ impl<'o> Replication<'o> {
         let failed = |error: ConnectionError| failure(source, &error);
         let mut replication = Replication::connect(source).map_err(failed)?;
         replication.send(&["PSYNC", "?", "-1"]).map_err(failed)?;
-        let reply = replication.line().map_err(failed)?;
+        let reply = replication.line(None).map_err(failed)?;
         replication.position = full_resync(&reply);
         if replication.position.is_none() {
             let is_old = reply.starts_with(b"-ERR") && !reply.starts_with(b"-ERR Can't");
@@ -95,10 +96,11 @@ impl<'o> Replication<'o> {
         // Port 0: no server can be reached at this address.
         let port = ["REPLCONF", "listening-port", "0"].as_slice();
         let abilities = ["REPLCONF", "capa", "eof", "capa", "psync2"].as_slice();
-        for words in [["PING"].as_slice(), port, abilities] {
-            let words: Vec<_> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-            let reply = connection.call(&words)?;
-            // Old servers do not know all of REPLCONF, which they do not need.
+        // Valkey sends hash fields that expire only to a replica of version 9.
+        let version = ["REPLCONF", "version", "9.1.0"].as_slice();
+        for words in [["PING"].as_slice(), port, abilities, version] {
+            let reply = connection.call_words(words)?;
+            // Servers do not know all of REPLCONF, which they do not need.
             let is_unknown = reply.error().is_some_and(|text| text.starts_with(b"ERR"));
             if words.len() == 1 || !is_unknown {
                 reply.checked(if words.len() == 1 { "PING" } else { "REPLCONF" })?;
@@ -142,17 +144,21 @@ impl<'o> Replication<'o> {
     }
 
     /// Waits for more input.
-    fn wait(&mut self) -> Result<(), Cause> {
-        while !self.receive()? {}
-        Ok(())
+    fn wait(&mut self, interrupt: Option<&AtomicBool>) -> Result<(), ConnectionError> {
+        while !interrupt.is_some_and(|flag| flag.load(Ordering::Relaxed)) {
+            if self.receive()? {
+                return Ok(());
+            }
+        }
+        Err(ConnectionError::Interrupted)
     }
 
     /// Returns the next line that is not empty.
-    fn line(&mut self) -> Result<Vec<u8>, ConnectionError> {
+    fn line(&mut self, interrupt: Option<&AtomicBool>) -> Result<Vec<u8>, ConnectionError> {
         loop {
             let rest = &self.input[self.at..];
             let Some(end) = memchr::memchr(b'\n', rest) else {
-                self.wait()?;
+                self.wait(interrupt)?;
                 continue;
             };
             let line = rest[..end].trim_ascii_end().to_vec();
@@ -163,9 +169,12 @@ impl<'o> Replication<'o> {
         }
     }
 
-    /// Waits until the source sends the snapshot, and returns a reader that ends with it.
-    pub(super) fn snapshot(&mut self) -> Result<Snapshot<'_, 'o>, Failure> {
-        let header = self.line();
+    /// Waits until the source sends the snapshot, and returns a reader that ends with it, or fails after `interrupt`.
+    pub(super) fn snapshot<'r>(
+        &'r mut self,
+        interrupt: &'r AtomicBool,
+    ) -> Result<Snapshot<'r, 'o>, Failure> {
+        let header = self.line(Some(interrupt));
         let header = header.map_err(|error| failure(&self.source, &error))?;
         let end = match header.strip_prefix(b"$EOF:") {
             Some(mark) => mark.try_into().ok().map(End::Mark),
@@ -182,6 +191,7 @@ impl<'o> Replication<'o> {
         Ok(Snapshot {
             replication: self,
             end,
+            interrupt,
         })
     }
 
@@ -215,6 +225,11 @@ impl<'o> Replication<'o> {
         }
     }
 
+    /// Identifies the stream of commands; `None` if the source has only SYNC.
+    pub(super) fn id(&self) -> Option<&str> {
+        self.position.as_ref().map(|position| position.id.as_str())
+    }
+
     /// The offset after the last command; 0 if the source has only SYNC.
     pub(super) fn offset(&self) -> u64 {
         self.position.as_ref().map_or(0, |position| position.offset)
@@ -245,7 +260,7 @@ impl<'o> Replication<'o> {
         let mut next = Replication::connect(&self.source)?;
         let received = offset + (self.input.len() - self.at) as u64;
         next.send(&["PSYNC", id, &(received + 1).to_string()])?;
-        let reply = next.line()?;
+        let reply = next.line(None)?;
         if full_resync(&reply).is_some() {
             return Ok(Resumed::Impossible);
         }
@@ -319,7 +334,7 @@ fn hint(text: &str) -> &'static str {
         _ if text.starts_with("ERR Can't SYNC") => NO_MASTER,
         _ if text.starts_with("ERR unknown command") => {
             "It does not support replication, or does not allow it, as many hosted services: import its dump.rdb \
-             instead. For a Marline node, use marline backup."
+             instead."
         }
         _ => "",
     }
@@ -338,11 +353,16 @@ enum End {
 pub(super) struct Snapshot<'r, 'o> {
     replication: &'r mut Replication<'o>,
     end: End,
+    interrupt: &'r AtomicBool,
 }
 
 impl Read for Snapshot<'_, '_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let Snapshot { replication, end } = self;
+        let Snapshot {
+            replication,
+            end,
+            interrupt,
+        } = self;
         loop {
             let rest = &replication.input[replication.at..];
             let ready = match end {
@@ -368,10 +388,12 @@ impl Read for Snapshot<'_, '_> {
                 }
                 return Ok(count);
             }
-            replication.wait().map_err(|cause| match cause {
-                Cause::Lost(error) => error,
-                cause => io::Error::other(cause.to_string()),
-            })?;
+            replication
+                .wait(Some(interrupt))
+                .map_err(|error| match error {
+                    ConnectionError::Cause(Cause::Lost(error)) => error,
+                    error => io::Error::other(error.message(&"the source")),
+                })?;
         }
     }
 }
@@ -423,20 +445,47 @@ impl<'o> Status<'o> {
         }
     }
 
-    /// The offset of the last write of the source; `None`: a server before 2.8.
-    pub(super) fn offset(&mut self) -> Result<Option<u64>, ConnectionError> {
-        let mut connection = match self.connection.take() {
+    /// Asks the source.
+    pub(super) fn report(&mut self) -> Result<Report, ConnectionError> {
+        let mut connection = match self.connection.take_if(|it| !it.is_closed()) {
             Some(connection) => connection,
             None => Connection::open(&self.source, None)?,
         };
-        let reply = connection.call(&[b"INFO".to_vec(), b"replication".to_vec()])?;
+        // The default sections, because servers before 7.0 accept only one name.
+        let reply = connection.call_words(&["INFO"])?.checked("INFO")?;
         self.connection = Some(connection);
-        let reply = reply.checked("INFO")?;
-        let Reply::Value(value) = &reply else {
-            return Ok(None);
-        };
-        let mut lines = value.text().unwrap_or_default().lines();
-        let offset = lines.find_map(|line| line.strip_prefix("master_repl_offset:"));
-        Ok(offset.and_then(|digits| parse_u64(digits.as_bytes())))
+        Ok(match &reply {
+            Reply::Value(value) => Report::parse(value.text().unwrap_or_default()),
+            Reply::Line(_) | Reply::Json(_) => Report::parse(""),
+        })
+    }
+}
+
+/// The position of a source in its stream of commands, from `INFO`.
+pub(super) struct Report {
+    /// `None` before Redis 4.0.
+    id: Option<String>,
+    /// The offset of its last write; `None` if it is a replica that has lost its master.
+    offset: Option<u64>,
+    /// It is a master that accepts no more writes, and exits when its replicas have all of them.
+    pub(super) is_stopping: bool,
+}
+
+impl Report {
+    pub(super) fn parse(info: &str) -> Report {
+        let field = |name| info_field(info, name);
+        let offset = field("master_repl_offset").and_then(|digits| parse_u64(digits.as_bytes()));
+        Report {
+            id: field("master_replid").map(str::to_owned),
+            offset: offset.filter(|_| field("master_link_status") != Some("down")),
+            is_stopping: field("shutdown_in_milliseconds").is_some()
+                && field("role") == Some("master"),
+        }
+    }
+
+    /// The offset of its last write, if it is one of the stream with this id.
+    pub(super) fn offset_of(&self, id: &str) -> Option<u64> {
+        self.offset
+            .filter(|_| self.id.as_ref().is_none_or(|own| own == id))
     }
 }

@@ -1,4 +1,4 @@
-//! What `marline import` reads keys from: a Redis dump, a backup, or the data directory of a node.
+//! What `marline import` and `marline export` read keys from: a Redis dump, a backup, or the data directory of a node.
 //!
 //! A source is verified completely before its first key is returned. Files are then read a second time; a directory is
 //! loaded once, like at the start of a node, and needs as much memory.
@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use crate::command::op::Encoding;
 use crate::data::{backup, loading, opening};
 use crate::disk::encryption::Keyring;
 use crate::disk::real::Lock;
@@ -19,23 +18,22 @@ use crate::disk::{Damage, Disk};
 use crate::script::library::Libraries;
 use crate::shard::recovery::Recovery;
 use crate::shard::state::NO_REPLICA;
-use crate::store::Entry;
-use crate::store::serialized::value_of;
+use crate::store::gatherer::{Gatherer, key_of};
 use crate::tools::options::Import;
 use crate::tools::output::print_error;
 use crate::tools::{Failure, Tool, unix_time};
 use crate::wire::rdb::error::RdbError;
-use crate::wire::rdb::{Event, Key, Rdb};
+use crate::wire::rdb::{Event, Rdb};
 
 const DRAW_INTERVAL: Duration = Duration::from_millis(100);
 /// The first bytes of every file that Marline writes.
 const MAGIC: &[u8] = b"MARLINE";
 
 /// Receives the keys of a source, and what cannot be imported.
-pub(super) type Handler<'h> = &'h mut dyn FnMut(Event) -> Result<(), Failure>;
+pub(in crate::tools) type Handler<'h> = &'h mut dyn FnMut(Event) -> Result<(), Failure>;
 
 /// A verified source.
-pub(super) struct Source {
+pub(in crate::tools) struct Source {
     path: PathBuf,
     kind: Kind,
     /// How far the last write is ahead of the clock, in milliseconds. A node on these data would go on from that time,
@@ -56,7 +54,7 @@ enum Kind {
 
 impl Source {
     /// Opens and verifies a source.
-    pub(super) fn open(import: &Import, bar: &ProgressBar) -> Result<Source, Failure> {
+    pub(in crate::tools) fn open(import: &Import, bar: &ProgressBar) -> Result<Source, Failure> {
         let open = |path: &PathBuf| Ok(opening::open_keyring(path, false, 0)?.keyring);
         let keyrings: Result<Vec<_>, String> = import.keyrings.iter().map(open).collect();
         let keyrings = keyrings.map_err(Failure::error)?;
@@ -88,14 +86,18 @@ impl Source {
     }
 
     /// Passes all keys to `handle`.
-    pub(super) fn read(&self, bar: &ProgressBar, handle: Handler<'_>) -> Result<(), Failure> {
+    pub(in crate::tools) fn read(
+        &self,
+        bar: &ProgressBar,
+        handle: Handler<'_>,
+    ) -> Result<(), Failure> {
         let mut handle = |mut event| {
-            if let Event::Key(Key { expires_ms, .. }) = &mut event {
-                *expires_ms = expires_ms.map(|at| at.saturating_sub_unsigned(self.ahead_ms));
+            if let Event::Key(key) = &mut event {
+                key.expire_earlier(self.ahead_ms);
             }
             handle(event)
         };
-        self.pass("importing", bar, &mut handle).map(drop)
+        self.pass("copying", bar, &mut handle).map(drop)
     }
 
     /// Reads the source once. Returns the time of the last write, 0 if it is unknown.
@@ -149,65 +151,6 @@ fn read_dump(path: &Path, bar: &ProgressBar, handle: Handler<'_>) -> Result<(), 
     Ok(())
 }
 
-/// A key of a node.
-fn event(db: u8, key: &[u8], entry: Entry<'_>) -> Event {
-    let expires_ms = entry.expire_at_ms;
-    Event::Key(Key {
-        db: db.into(),
-        name: key.to_vec(),
-        expires_ms: expires_ms.map(|at| i64::try_from(at).unwrap_or(i64::MAX)),
-        value: value_of(entry, 0, 0),
-    })
-}
-
-/// Puts the parts together that a backup has of a large collection.
-struct Gatherer<'h> {
-    handle: Handler<'h>,
-    /// The last key.
-    last: Option<Gathered>,
-}
-
-/// A key, and what is known of its value.
-struct Gathered {
-    db: u8,
-    key: Vec<u8>,
-    expire_at_ms: Option<u64>,
-    encoding: Encoding,
-    value: Vec<u8>,
-}
-
-impl Gatherer<'_> {
-    fn add(&mut self, db: u8, key: &[u8], entry: Entry<'_>) -> Result<(), Failure> {
-        if let Some(last) = self.last.as_mut().filter(|_| entry.continues) {
-            last.value.extend_from_slice(entry.value);
-            return Ok(());
-        }
-        self.finish()?;
-        self.last = Some(Gathered {
-            db,
-            key: key.to_vec(),
-            expire_at_ms: entry.expire_at_ms,
-            encoding: entry.encoding,
-            value: entry.value.to_vec(),
-        });
-        Ok(())
-    }
-
-    fn finish(&mut self) -> Result<(), Failure> {
-        let Some(last) = self.last.take() else {
-            return Ok(());
-        };
-        let entry = Entry {
-            value: &last.value,
-            expire_at_ms: last.expire_at_ms,
-            encoding: last.encoding,
-            large: None,
-            continues: false,
-        };
-        (self.handle)(event(last.db, &last.key, entry))
-    }
-}
-
 fn read_backup(
     path: &Path,
     keyrings: &[Arc<Keyring>],
@@ -217,21 +160,26 @@ fn read_backup(
     let (disk, name) = opening::open_parent(path).map_err(Failure::error)?;
     bar.set_length(path.metadata().map_or(0, |metadata| metadata.len()));
     let disk: Arc<dyn Disk> = Arc::new(disk);
-    let (mut result, mut gatherer) = (Ok(()), Gatherer { handle, last: None });
+    let (mut result, mut gatherer) = (Ok(()), Gatherer::default());
     let read = backup::read(
         &disk,
         &name,
         keyrings,
         &mut |at| bar.set_position(at),
         &mut |db, key, entry| {
-            result = gatherer.add(db, key, entry);
+            if let Some(key) = gatherer.add(db, key, entry) {
+                result = handle(Event::Key(key));
+            }
             result.is_ok()
         },
     );
-    result.and_then(|()| gatherer.finish())?;
+    result?;
+    gatherer
+        .finish()
+        .map_or(Ok(()), |key| handle(Event::Key(key)))?;
     let backup = read.map_err(|damage| damaged(path, damage))?;
     let mut libraries = backup.libraries.iter().cloned();
-    libraries.try_for_each(|code| (gatherer.handle)(Event::Library(code)))?;
+    libraries.try_for_each(|code| handle(Event::Library(code)))?;
     match backup.encrypted() {
         None => Ok(backup
             .parts()
@@ -304,7 +252,7 @@ fn read_shards(shards: &[Recovery], bar: &ProgressBar, handle: Handler<'_>) -> R
     for shard in shards {
         shard.store().for_each(0, &mut |db, key, entry| {
             if result.is_ok() {
-                result = handle(event(db, key, entry));
+                result = handle(Event::Key(key_of(db, key, entry)));
                 bar.inc(1);
             }
         });

@@ -7,6 +7,7 @@ pub(in crate::tools) fn help(tool: Tool) -> (&'static str, &'static str) {
     match tool {
         Tool::Cli => (CLI_USAGE, CLI_NOTES),
         Tool::Import => (IMPORT_USAGE, IMPORT_NOTES),
+        Tool::Export => (EXPORT_USAGE, EXPORT_NOTES),
         Tool::Backup => (BACKUP_USAGE, BACKUP_NOTES),
         Tool::Leave => (LEAVE_USAGE, LEAVE_NOTES),
         Tool::Doctor => (DOCTOR_USAGE, DOCTOR_NOTES),
@@ -28,6 +29,9 @@ prints each reply as a line of JSON, including errors and nil. Error replies are
 to stderr.
 
 Last argument from stdin: -x, or - as the last argument:  marline cli set photo - < photo.jpg
+
+-u takes the address as a URL; without a port, that is 6379. Every user of this machine can read a
+password in it. -n replaces its database.
 
 --wait SECONDS repeats the connection until the node has loaded its data and, in a cluster, has a
 leader. -h HOST:PORT,HOST:PORT uses the first node that accepts the connection.
@@ -54,6 +58,7 @@ Examples:
   printf 'set a 1\\nincr a\\n' | marline cli
   marline cli --pipe < commands.txt
   marline cli -r 10 -i 1 info stats
+  marline cli -n 2 --scan --pattern 'user:*'
   marline cli --cluster -i 1
   marline cli --wait 10 -h db1:8001,db2:8001 ping
 ";
@@ -75,18 +80,25 @@ code is then 1.
 
 From a running server, the tool imports a snapshot of all databases, as a replica does. With --follow it
 then applies every write of the server, and reports how far it is behind, until Ctrl-C or until the server
-stops. Ctrl-C first waits for the writes before it. So an application moves without losing a write:
+shuts down. Ctrl-C first waits for the writes before it. So an application moves without losing a write:
 stop it, press Ctrl-C, wait for the end of the import, and start it with the new address.
+
+--source-cluster imports every master of a Redis Cluster; without it, only the slots of the named node.
+--replace deletes the keys of the target first. With it, --follow also starts again by itself if the
+server no longer has the writes after a lost connection. --verify compares all keys at the end; the
+source must have no writes meanwhile.
 
 The password of the server: --source-password-file FILE, with the user in the address if there is one:
 redis://USER@HOST:PORT. The address may contain it, too (redis://USER:PASSWORD@HOST:PORT), but every user
-of this machine can then read it. The user needs the rights +ping +replconf +psync +info.
+of this machine can then read it. The user needs the rights +ping +replconf +psync +info; for
+--verify, and to continue after the target has failed, also ~* +@read +@transaction +select +function|dump.
 
 --encryption-keys can be repeated: the nodes of a cluster may have different keyrings. --incomplete
 accepts the data directory of a member of a cluster, which may lack shards and the latest writes.
 
 Exit codes: 0 every key was imported · 1 the source cannot be read or is damaged, keys were skipped,
-or the node returned an error for a key or a command · 2 usage · 4 cannot connect, or connection lost.
+the node returned an error for a key or a command, or --verify found a difference · 2 usage ·
+4 cannot connect, or connection lost.
 
 Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
@@ -96,6 +108,41 @@ Examples:
   marline import 127.0.0.1:8001 marline-data
   marline import 127.0.0.1:8001 /var/lib/redis/dump.rdb
   marline import --follow 127.0.0.1:8001 redis://127.0.0.1:6379
+";
+
+const EXPORT_USAGE: &str = "\
+Usage: marline export [options] [SOURCE] DESTINATION
+
+Copies keys and function libraries out of Marline. SOURCE is HOST:PORT of a running node or of any member
+of a cluster, a backup, or the data directory of a node that is not running. DESTINATION is an RDB file
+for Redis and Valkey, or a running server of these or of Marline: redis://HOST:PORT, or with TLS
+rediss://HOST:PORT.";
+
+const EXPORT_NOTES: &str = "
+A file must not exist. It is not encrypted. A running source is fetched as a backup beside it first, which
+needs a data directory on the nodes, and --encryption-keys if they encrypt it. Redis 7.0 and later and
+Valkey load the file. If hash fields expire, it needs Redis 7.4, or --format valkey and Valkey 9.
+
+A server must have no keys, unless --replace is given. Its function libraries are replaced. With --follow
+the tool then copies every key that changes, until Ctrl-C, which first waits for the writes before it. So
+an application moves without losing a write: stop it, press Ctrl-C, wait for the end of the export, and
+start it with the new address. The tool continues after lost connections and changes of leaders; if it was
+interrupted, run it again with --replace. For a Marline cluster, name several nodes:
+redis://HOST:PORT,HOST:PORT. --verify compares all keys at the end; the source must have no writes meanwhile.
+
+The password of the target: --target-password-file FILE, with the user in the address if there is one:
+redis://USER@HOST:PORT.
+
+Exit codes: 0 every key was exported · 1 the source cannot be read, the target has keys or returned an
+error, or --verify found a difference · 2 usage · 4 cannot connect, or connection lost.
+
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
+
+Examples:
+  marline export 127.0.0.1:8001 dump.rdb
+  marline export monday.backup dump.rdb
+  marline export --follow --verify 127.0.0.1:8001 redis://127.0.0.1:6379
 ";
 
 const BACKUP_USAGE: &str = "\

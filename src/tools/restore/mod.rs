@@ -5,10 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use getopts::Options;
-
 use super::backup::verify;
 use super::offline::{CommandLine, EXIT_OK, kernel_seed, print, run_tool, usage_error};
+use super::options::table;
 use crate::data::files::{self, BACKUPS, Kind};
 use crate::data::identity::Identity;
 use crate::data::restore::{self, Source};
@@ -32,11 +31,13 @@ Exit codes: 0 restored · 1 failed · 2 usage";
 
 /// Runs the tool with the arguments after `marline restore`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    let mut grammar = Options::new();
-    grammar
-        .optopt("", "data", "the data directory to create", "DIR")
-        .optflag("", "force", "replace the data in the directory");
-    run_tool("restore", USAGE, grammar, args, restore_file)
+    run_tool(
+        "restore",
+        USAGE,
+        &table::of_offline("restore"),
+        args,
+        restore_file,
+    )
 }
 
 fn restore_file(line: &CommandLine) -> Result<i32, i32> {

@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use getopts::Options;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
+use super::options::table;
 use crate::tls::create::{self, CA, Date, NodeFiles, Role};
 
 const TOOL: &str = "tls";
@@ -25,17 +25,7 @@ const DAYS_MAX: u64 = 36_500;
 
 /// Runs the tool with the arguments after `marline tls`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    let mut grammar = Options::new();
-    grammar
-        .optopt("", "nodes", "hosts of the nodes", "HOSTS")
-        .optopt("", "clients", "names of clients", "NAMES")
-        .optopt(
-            "",
-            "days",
-            "validity of new certificates (default 825)",
-            "DAYS",
-        );
-    let matches = match parse_arguments(TOOL, USAGE, grammar, args) {
+    let matches = match parse_arguments(TOOL, USAGE, &table::of_offline("tls"), args) {
         Ok(matches) => matches,
         Err(code) => return code,
     };

@@ -3,10 +3,10 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use getopts::Options;
 use jiff::Timestamp;
 
 use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
+use super::options::table;
 use crate::access::revoked::LIFETIME_MAX;
 use crate::access::token::{Grant, TokenKeys};
 use crate::data::opening::kernel_entropy;
@@ -25,20 +25,7 @@ Exit codes: 0 done · 1 failed · 2 usage";
 
 /// Runs the tool with the arguments after `marline token`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    let mut grammar = Options::new();
-    grammar
-        .optopt("", "user", "user of the token", "NAME")
-        .optopt("", "scope", "rights of the token", "SCOPE")
-        .optopt("", "key-file", "file with the key", "FILE")
-        .optopt("", "key", "id of the key (default: the first one)", "ID")
-        .optopt("", "ttl", "validity, at most 24h (default 1h)", "TIME")
-        .optopt(
-            "",
-            "audience",
-            "--token-audience of the nodes (default marline)",
-            "NAME",
-        );
-    let matches = match parse_arguments(TOOL, USAGE, grammar, args) {
+    let matches = match parse_arguments(TOOL, USAGE, &table::of_offline("token"), args) {
         Ok(matches) => matches,
         Err(code) => return code,
     };

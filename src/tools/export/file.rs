@@ -1,0 +1,126 @@
+//! Writes an RDB file.
+//!
+//! A running node or cluster is first fetched as a backup, so that each shard is saved as of one moment. The file is
+//! written under a temporary name, and renamed when it is durable. An existing file is never replaced.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+
+use crate::tools::backup::fetch;
+use crate::tools::connection::ConnectionError;
+use crate::tools::import::source::Source;
+use crate::tools::options::{Export, Import, Options};
+use crate::tools::output::{print_error, progress_bar};
+use crate::tools::transfer::writer::Tally;
+use crate::tools::{Failure, Tool, interrupt_flag, unix_ms};
+use crate::wire::rdb::Event;
+use crate::wire::rdb::file::Encoder;
+use crate::wire::rdb::value::Value;
+use crate::wire::rdb::write::Dialect;
+
+const WRITE_BYTES: usize = 256 * 1024;
+const FIELD_EXPIRY: &str = "hash fields with an expiry have no common format: Redis 7.4 and later load this file; \
+    --format valkey writes one for Valkey 9";
+
+/// A file that is removed when this is dropped.
+struct Temporary(PathBuf);
+
+impl Temporary {
+    fn beside(path: &Path, suffix: &str) -> Temporary {
+        let mut name = path.as_os_str().to_owned();
+        name.push(format!(".{:08x}.{suffix}", fastrand::u32(..)));
+        Temporary(name.into())
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        // It does not exist after an early failure, or after it was renamed.
+        let _ = fs::remove_file(&self.0);
+    }
+}
+
+/// Writes the file. Returns whether nothing was left out.
+pub(super) fn run(
+    options: &Options,
+    export: &Export,
+    path: &Path,
+    dialect: Option<Dialect>,
+) -> Result<bool, Failure> {
+    fetch::require_absent(path)?;
+    let failed =
+        |error: io::Error| Failure::error(format!("cannot write {}: {error}", path.display()));
+    let (temporary, backup) = (
+        Temporary::beside(path, "tmp"),
+        Temporary::beside(path, "backup"),
+    );
+    let created = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&temporary.0);
+    let mut file = created.map_err(failed)?;
+    let (interrupt, bar) = (
+        interrupt_flag(),
+        progress_bar(None, "{msg} {wide_bar} {percent}%, {eta}"),
+    );
+    let source = match &export.stored {
+        Some(stored) => Source::open(stored, &bar)?,
+        None => {
+            fetch::fetch(options, &backup.0)?;
+            Source::open(
+                &Import::of_backup(backup.0.clone(), export.keyrings.clone()),
+                &bar,
+            )?
+        }
+    };
+    let (mut encoder, mut tally) = (
+        Encoder::new(dialect.unwrap_or(Dialect::Redis)),
+        Tally::default(),
+    );
+    let (now_ms, mut has_field_expiry) = (unix_ms(), false);
+    source.read(&bar, &mut |event| {
+        match event {
+            Event::Key(key) if key.expires_ms.is_some_and(|at| at <= now_ms) => tally.expired += 1,
+            Event::Key(key) if key.value.is_empty_collection() => {}
+            Event::Key(key) => match &key.value {
+                Value::Other(what) => tally.skip(what.to_string()),
+                value => {
+                    has_field_expiry |= matches!(value, Value::ExpiringHash(..));
+                    encoder.key(&key);
+                    tally.written += 1;
+                }
+            },
+            Event::Library(code) => encoder.library(&code),
+            Event::Skipped(what) => tally.skip(what.into_owned()),
+        }
+        if encoder.pending_bytes() >= WRITE_BYTES {
+            file.write_all(&encoder.take()).map_err(failed)?;
+        }
+        match interrupt.load(Ordering::Relaxed) {
+            true => Err(ConnectionError::Interrupted.into()),
+            false => Ok(()),
+        }
+    })?;
+    file.write_all(&encoder.finish())
+        .and_then(|()| file.sync_all())
+        .map_err(failed)?;
+    // Another process may have created the file in the meantime.
+    fetch::require_absent(path)?;
+    publish(&temporary.0, path).map_err(failed)?;
+    if has_field_expiry && dialect.is_none() {
+        print_error(Tool::Export, FIELD_EXPIRY);
+    }
+    tally.print("exported")?;
+    Ok(tally.is_complete())
+}
+
+/// Renames a file durably.
+fn publish(temporary: &Path, path: &Path) -> io::Result<()> {
+    fs::rename(temporary, path)?;
+    let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
+    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+}

@@ -1,0 +1,222 @@
+//! Makes a server equal to a running node or cluster, and with `--follow` keeps it so.
+//!
+//! ```text
+//!   log of each shard ─▶ names of changed keys ─┬─▶ DUMP on the source ─▶ RESTORE or UNLINK on the target
+//!   a pass: SCAN of the target and the source ──┘
+//! ```
+//!
+//! The export copies the current value of a key, not the commands that have changed it. So every step can be repeated
+//! after a lost connection, and the target needs none of the source's commands. The price: a changed collection is
+//! copied completely, and the keys of the target are consistent with each other only at the end.
+//!
+//! Invariant: a key differs only if it has changed since it was read, or if the current pass has yet to reach it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::changes::Changes;
+use crate::tools::connection::Target;
+use crate::tools::options::Copying;
+use crate::tools::output::{Progress, counted, progress_bar};
+use crate::tools::transfer::link::{Link, info_field};
+use crate::tools::transfer::reader::{self, Name, Scan};
+use crate::tools::transfer::slots::Slots;
+use crate::tools::transfer::verify::Verifier;
+use crate::tools::transfer::writer::Writer;
+use crate::tools::{Failure, Tool, interrupt_flag};
+use crate::topology::map::Map;
+use crate::wire::rdb::write::libraries_payload;
+
+/// Pause between two rounds, in which further changes of a key need no further copy.
+const ROUND_PAUSE: Duration = Duration::from_millis(50);
+/// How often the lag is measured.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+const CAUGHT_UP: &str = "the target has all data. To move the application: stop it, press Ctrl-C here, wait for the end of \
+    the export, and start the application with the address of the target";
+const START_AGAIN: &str = "The export is incomplete. Start it again with --replace.";
+
+/// Exports to the server of `target`. Returns whether nothing was left out.
+pub(super) fn run(
+    source: &Target<'_>,
+    mut target: Link<'_>,
+    copying: Copying,
+) -> Result<bool, Failure> {
+    let changes = Changes::new(source)?;
+    let mut link = Link::open(source)?;
+    link.add_nodes(changes.nodes.iter().cloned());
+    let target_id = identity(&mut target)?;
+    // Old values would overwrite new ones.
+    if target_id.is_some() && target_id == identity(&mut link)? {
+        return Err(Failure::error(
+            "the target is the source itself, or a member of its cluster",
+        ));
+    }
+    let bar = progress_bar(None, "{spinner} {msg}");
+    let mut mirror = Mirror {
+        source: link,
+        writer: Writer::new(target, false, &bar),
+        progress: Progress::new(Tool::Export, &bar),
+        target_id,
+        pass: None,
+        libraries: None,
+    };
+    let interrupt = interrupt_flag();
+    let result = thread::scope(|scope| {
+        let changes = &changes;
+        for shard in 0..changes.shards {
+            scope.spawn(move || changes.collect(shard));
+        }
+        let result = mirror.follow(changes, &interrupt, copying.follow);
+        changes.stop();
+        result
+    });
+    bar.suspend(|| mirror.writer.tally.print("exported"))?;
+    result.map_err(|failure| failure.followed_by(START_AGAIN))?;
+    let mut is_complete = mirror.writer.tally.is_complete();
+    if copying.verify {
+        let mut verifier = Verifier::new(&mut mirror.writer.link, &bar);
+        verifier.compare_server(&mut mirror.source, &Slots::All)?;
+        is_complete &= verifier.finish()?;
+    }
+    bar.finish_and_clear();
+    Ok(is_complete)
+}
+
+/// The id of the cluster of a server, or else that of its process.
+fn identity(link: &mut Link<'_>) -> Result<Option<String>, Failure> {
+    let map = link.call(0, &[b"CLUSTER", b"MAP"])?;
+    if let Some(map) = map
+        .text()
+        .and_then(|text| Map::decode(text.as_bytes()).ok())
+    {
+        return Ok(Some(map.cluster.to_string()));
+    }
+    let info = link.call(0, &[b"INFO", b"server"])?;
+    Ok(info_field(info.text().unwrap_or_default(), "run_id").map(str::to_owned))
+}
+
+/// A pass over all keys: first those that only the target has, then those of the source.
+#[derive(Default)]
+struct Pass {
+    target: Scan,
+    source: Scan,
+}
+
+struct Mirror<'s, 't> {
+    source: Link<'s>,
+    writer: Writer<'t>,
+    progress: Progress,
+    /// The [`identity`] of the target.
+    target_id: Option<String>,
+    pass: Option<Pass>,
+    /// The function libraries that were copied last.
+    libraries: Option<Vec<Vec<u8>>>,
+}
+
+impl Mirror<'_, '_> {
+    /// Copies until the target has all writes before Ctrl-C; without `follows`, those before the end of the first pass.
+    fn follow(
+        &mut self,
+        changes: &Changes<'_>,
+        interrupt: &AtomicBool,
+        follows: bool,
+    ) -> Result<(), Failure> {
+        let (mut has_started, mut has_caught_up, mut is_ending) = (false, false, false);
+        // When the unconfirmed request was made, and the last one that the target has reached.
+        let (mut requested, mut reached) = (Some(Instant::now()), Instant::now());
+        changes.request();
+        loop {
+            let (changed, is_confirmed) = changes.take()?;
+            if changed.is_all {
+                self.pass = Some(Pass::default());
+            }
+            // A pass is complete only if every shard is followed before it begins.
+            has_started |= is_confirmed;
+            let count = changed.keys.len() as u64;
+            self.copy(&changed.keys.into_iter().collect::<Vec<_>>())?;
+            let mut is_due = false;
+            if has_started && self.pass.is_some() {
+                self.advance()?;
+                is_due = self.pass.is_none();
+            } else if is_confirmed && requested.is_some() && self.has_target_restarted()? {
+                (self.pass, self.libraries) = (Some(Pass::default()), None);
+            } else if let Some(since) = requested.take_if(|_| is_confirmed) {
+                self.copy_libraries()?;
+                if is_ending || !follows {
+                    return Ok(());
+                }
+                reached = since;
+                if self.writer.tally.is_complete() && !std::mem::replace(&mut has_caught_up, true) {
+                    self.progress.print(CAUGHT_UP);
+                }
+            } else {
+                thread::sleep(ROUND_PAUSE);
+            }
+            if interrupt.swap(false, Ordering::Relaxed) {
+                if is_ending || !has_caught_up {
+                    return Err(Failure::error("interrupted before the last writes"));
+                }
+                (is_ending, is_due) = (true, true);
+            }
+            if is_due || requested.is_none() && reached.elapsed() >= REQUEST_INTERVAL {
+                requested = Some(Instant::now());
+                changes.request();
+            }
+            let (copied, seconds) = (
+                counted(self.writer.tally.written, "key"),
+                reached.elapsed().as_secs(),
+            );
+            self.progress.show(match self.pass {
+                Some(_) => format!("copying all keys: {copied} written"),
+                None => format!(
+                    "{copied} written, {count} in the last round, at most {} s behind",
+                    seconds + 1
+                ),
+            });
+        }
+    }
+
+    /// Whether the target may have lost data since the last call.
+    fn has_target_restarted(&mut self) -> Result<bool, Failure> {
+        let id = identity(&mut self.writer.link)?;
+        Ok(std::mem::replace(&mut self.target_id, id) != self.target_id)
+    }
+
+    /// Copies the next keys of the pass.
+    fn advance(&mut self) -> Result<(), Failure> {
+        let Some(pass) = &mut self.pass else {
+            return Ok(());
+        };
+        let keys = match pass.target.next(&mut self.writer.link)? {
+            Some(keys) => Some(reader::absent(&mut self.source, keys)?),
+            None => pass.source.next(&mut self.source)?,
+        };
+        if keys.is_none() {
+            self.pass = None;
+        }
+        self.copy(&keys.unwrap_or_default())
+    }
+
+    fn copy(&mut self, keys: &[Name]) -> Result<(), Failure> {
+        reader::read(&mut self.source, keys, &mut |keys, values| {
+            let mut pairs = keys.iter().zip(&values);
+            pairs.try_for_each(|(name, stored)| self.writer.mirror(name, stored.as_ref()))
+        })?;
+        self.writer.flush()
+    }
+
+    fn copy_libraries(&mut self) -> Result<(), Failure> {
+        let libraries = reader::libraries(&mut self.source)?;
+        if self.libraries.as_ref() != Some(&libraries)
+            && reader::libraries(&mut self.writer.link)? != libraries
+        {
+            let payload = libraries_payload(libraries.iter().map(Vec::as_slice));
+            self.writer
+                .link
+                .execute(0, "FUNCTION RESTORE", &[&payload, b"FLUSH"])?;
+        }
+        self.libraries = Some(libraries);
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! `marline export`: writes the keys of a node, a cluster, a backup or a data directory into an RDB file or a server.
+//!
+//! - `file`: writes an RDB file.
+//! - `mirror`: keeps a server equal to a running node or cluster, whose changed keys `changes` collects.
+
+mod changes;
+mod file;
+mod mirror;
+
+use super::connection::Target;
+use super::import::importer;
+use super::import::source::Source;
+use super::options::{Copying, Destination, Export, Options};
+use super::output::progress_bar;
+use super::transfer::link::Link;
+use super::transfer::reader::Scan;
+use super::{Failure, exit_code};
+
+/// Exports. The exit code is 1 if anything was left out.
+pub(super) fn run(options: &Options, export: &Export, copying: Copying) -> Result<i32, Failure> {
+    let server = match &export.destination {
+        Destination::File(path, dialect) => {
+            return file::run(options, export, path, *dialect).map(exit_code);
+        }
+        Destination::Server(server) => Target::new(server)?,
+    };
+    let link = Link::open(&server);
+    let mut link =
+        link.map_err(|error| Failure::Exit(error.exit_code(), error.message(&server)))?;
+    link.fence()?;
+    if !copying.replace {
+        require_empty(&server, &mut link)?;
+    }
+    let Some(stored) = &export.stored else {
+        return mirror::run(&Target::new(options)?, link, copying).map(exit_code);
+    };
+    let bar = progress_bar(None, "{msg} {wide_bar} {percent}%, {eta}");
+    importer::copy(
+        &Source::open(stored, &bar)?,
+        link,
+        copying,
+        "exported",
+        &bar,
+    )
+    .map(exit_code)
+}
+
+fn require_empty(server: &Target<'_>, link: &mut Link<'_>) -> Result<(), Failure> {
+    let mut scan = Scan::default();
+    while let Some(keys) = scan.next(link)? {
+        if !keys.is_empty() {
+            let hint = "--replace overwrites them, and deletes those that the source does not have";
+            return Err(Failure::error(format!("{server} has keys; {hint}")));
+        }
+    }
+    Ok(())
+}

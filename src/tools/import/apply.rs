@@ -1,0 +1,275 @@
+//! Executes the commands of a source on the target, in order and each exactly once.
+//!
+//! The commands are pipelined, but not in transactions: a cluster rejects those over several shards, and one unknown
+//! command would void a whole one. If the target was not ready for the last commands of a batch, they are sent again.
+//! If an outcome is unknown, or a later command has overtaken one, their keys are [repaired](super::repair).
+
+use std::collections::BTreeMap;
+
+use super::expiries::Expiries;
+use super::marker::Marker;
+use super::masters::SLOTS_MOVE;
+use super::repair::{Repair, keys_of};
+use super::rewrite::rewrite;
+use crate::client::error::{ErrorClass, classify};
+use crate::command::resolve;
+use crate::command::spec::CommandSpec;
+use crate::config::DATABASES;
+use crate::tools::Failure;
+use crate::tools::output::{print, print_error_line};
+use crate::tools::transfer::link::{Batch, Outcome};
+use crate::tools::transfer::slots::Slots;
+use crate::tools::transfer::writer::Writer;
+use crate::wire::decode::Value;
+use crate::wire::number::parse_u64;
+use crate::wire::quote::double_quoted;
+use crate::wire::request::{Args, OwnedArgs};
+
+/// Why an import has ended early.
+pub(super) enum Stop {
+    Failed(Failure),
+    /// Only another snapshot can make the target complete: the reason.
+    Diverged(String),
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Self {
+        Stop::Failed(failure)
+    }
+}
+
+/// What became of the commands.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub(super) executed: u64,
+    /// Number of error replies by the name of the command.
+    failed: BTreeMap<String, u64>,
+    /// Commands for databases that the target does not have.
+    skipped: u64,
+    /// Keys that were copied again.
+    repaired: u64,
+}
+
+impl Tally {
+    pub(super) fn print(&self) -> Result<(), Failure> {
+        let mut text = String::new();
+        if self.repaired > 0 {
+            text.push_str(&format!(
+                "keys copied again after missing replies: {}\n",
+                self.repaired
+            ));
+        }
+        for (name, count) in &self.failed {
+            text.push_str(&format!("failed {count}: {name}\n"));
+        }
+        let failed: u64 = self.failed.values().sum();
+        text.push_str(&format!(
+            "commands executed: {}, failed: {failed}, skipped: {}\n",
+            self.executed, self.skipped
+        ));
+        print(text.as_bytes())
+    }
+}
+
+/// The target of one source.
+pub(super) struct Applier<'o> {
+    pub(super) writer: Writer<'o>,
+    pub(super) expiries: Expiries,
+    pub(super) slots: Slots,
+    pub(super) marker: Marker,
+    pub(super) repair: Repair,
+    pub(super) tally: Tally,
+    /// Commands that are not sent yet, and their encoding.
+    commands: Vec<(u8, OwnedArgs)>,
+    batch: Batch,
+}
+
+impl<'o> Applier<'o> {
+    pub(super) fn new(writer: Writer<'o>, slots: Slots, marker: Marker) -> Self {
+        Applier {
+            writer,
+            expiries: Expiries::default(),
+            slots,
+            marker,
+            repair: Repair::default(),
+            tally: Tally::default(),
+            commands: Vec::new(),
+            batch: Batch::default(),
+        }
+    }
+
+    /// Whether no key and no command was left out.
+    pub(super) fn is_complete(&self) -> bool {
+        self.writer.tally.is_complete() && self.tally.failed.is_empty() && self.tally.skipped == 0
+    }
+
+    /// Deletes the keys of the source in the target, and forgets the commands since the last snapshot.
+    pub(super) fn clear(&mut self) -> Result<(), Failure> {
+        self.writer.flush()?;
+        (self.commands, self.batch) = Default::default();
+        (self.repair, self.tally, self.writer.tally) = Default::default();
+        self.slots.flush(&mut self.writer.link, None)
+    }
+
+    /// Adds a command, which is executed by [`Applier::execute`] at the latest.
+    pub(super) fn add(&mut self, db: u64, command: OwnedArgs) -> Result<(), Stop> {
+        let name = command.args().at(0).to_ascii_lowercase();
+        let has_db = !matches!(name.as_slice(), b"flushall" | b"swapdb" | b"function");
+        let Some(db) = u8::try_from(if has_db { db } else { 0 })
+            .ok()
+            .filter(|&db| db < DATABASES)
+        else {
+            self.tally.skipped += 1;
+            return Ok(());
+        };
+        let Some(command) = rewrite(command, &mut self.expiries) else {
+            return Ok(());
+        };
+        let args = command.args();
+        let is_foreign = || {
+            keys_of(db, args)
+                .iter()
+                .any(|(_, key)| !self.slots.contains(key))
+        };
+        if self.slots != Slots::All && (name == b"restore-asking" || is_foreign()) {
+            return Err(Failure::error(SLOTS_MOVE).into());
+        }
+        if !has_db || name == b"flushdb" {
+            self.execute()?;
+            return self.execute_alone(&name, db, args);
+        }
+        if self.repair.concerns(db, args) {
+            return self.drop_command(db, args);
+        }
+        self.batch.push(db, &args.iter().collect::<Vec<_>>());
+        self.commands.push((db, command));
+        match self.batch.is_full() {
+            true => self.execute(),
+            false => Ok(()),
+        }
+    }
+
+    /// Executes a command that concerns no single keys.
+    fn execute_alone(&mut self, name: &[u8], db: u8, args: Args<'_>) -> Result<(), Stop> {
+        let link = &mut self.writer.link;
+        self.marker.check(link)?;
+        let reply = match name {
+            b"function" => match link.call(db, &args.iter().collect::<Vec<_>>())? {
+                // Another master of the cluster, or an earlier attempt, has deleted it.
+                Value::Error(text) if text == b"ERR Library not found" => Value::Nil,
+                reply => reply,
+            },
+            b"swapdb" => self.swap(args)?,
+            _ => {
+                self.slots.flush(link, (name == b"flushdb").then_some(db))?;
+                Value::Nil
+            }
+        };
+        self.marker.set(&mut self.writer.link)?;
+        self.count(args, &reply)
+    }
+
+    fn swap(&mut self, args: Args<'_>) -> Result<Value, Stop> {
+        let (link, mut batch) = (&mut self.writer.link, Batch::default());
+        self.marker.remove(link)?;
+        batch.push(0, &args.iter().collect::<Vec<_>>());
+        let database = |at| u8::try_from(parse_u64(args.get(at)?)?).ok();
+        if let (Some(one), Some(other)) = (database(1), database(2)) {
+            self.repair.swap(one, other);
+        }
+        loop {
+            match link.attempt(&batch, &[0])?.swap_remove(0) {
+                Outcome::Reply(reply) => return Ok(reply),
+                Outcome::NotExecuted => link.wait_to_retry()?,
+                Outcome::Unknown => {
+                    self.marker.set(link)?;
+                    return Err(Stop::Diverged(
+                        "the target may or may not have executed SWAPDB".to_owned(),
+                    ));
+                }
+            }
+        }
+    }
+
+    /// Leaves the effect of a command to the repair of its keys.
+    fn drop_command(&mut self, db: u8, args: Args<'_>) -> Result<(), Stop> {
+        if resolve::command(args).is_none_or(CommandSpec::is_script) {
+            let name = String::from_utf8_lossy(args.at(0));
+            return Err(Stop::Diverged(format!(
+                "the keys that {name} has changed are unknown"
+            )));
+        }
+        self.repair.add(db, args);
+        Ok(())
+    }
+
+    /// Executes the commands that were added.
+    pub(super) fn execute(&mut self) -> Result<(), Stop> {
+        let (commands, batch) = (
+            std::mem::take(&mut self.commands),
+            std::mem::take(&mut self.batch),
+        );
+        let mut missing = batch.positions();
+        while !missing.is_empty() {
+            let outcomes = self.writer.link.attempt(&batch, &missing)?;
+            let last = outcomes
+                .iter()
+                .rposition(|outcome| *outcome != Outcome::NotExecuted);
+            let rest = missing.split_off(last.map_or(0, |at| at + 1));
+            for (at, outcome) in missing.into_iter().zip(outcomes) {
+                let (db, args) = (commands[at].0, commands[at].1.args());
+                match outcome {
+                    Outcome::Reply(reply) if !self.repair.concerns(db, args) => {
+                        self.count(args, &reply)?;
+                    }
+                    _ => self.drop_command(db, args)?,
+                }
+            }
+            missing = rest;
+            self.writer.link.wait_to_retry()?;
+        }
+        Ok(())
+    }
+
+    /// Writes the values of stale keys that the source had at `offset`, which is the end of the added commands.
+    pub(super) fn repair_at(&mut self, offset: u64) -> Result<(), Stop> {
+        if !self.repair.is_due(offset) {
+            return Ok(());
+        }
+        self.execute()?;
+        for (name, mut stored) in self.repair.take(offset) {
+            if let Some(stored) = &mut stored {
+                self.expiries
+                    .postpone_all(&mut stored.value, &mut stored.expires_ms);
+            }
+            self.writer.mirror(&name, stored.as_ref())?;
+            self.tally.repaired += 1;
+        }
+        Ok(self.writer.flush()?)
+    }
+
+    /// Counts a reply, and prints the first error of each command.
+    fn count(&mut self, args: Args<'_>, reply: &Value) -> Result<(), Stop> {
+        let Value::Error(text) = reply else {
+            self.tally.executed += 1;
+            return Ok(());
+        };
+        let name = String::from_utf8_lossy(args.at(0)).to_ascii_uppercase();
+        let mut line = name.clone().into_bytes();
+        if let Some(key) = args.get(1) {
+            line.push(b' ');
+            double_quoted(key, &mut line);
+        }
+        line.extend_from_slice(b": ");
+        line.extend_from_slice(text);
+        if classify(text) != ErrorClass::Rejected {
+            return Err(Failure::error(String::from_utf8_lossy(&line)).into());
+        }
+        let count = self.tally.failed.entry(name).or_default();
+        *count += 1;
+        if *count == 1 {
+            self.writer.bar.suspend(|| print_error_line(&line));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,69 @@
+//! A key that marks the target while an import follows its source.
+//!
+//! After an interrupted import, the target may have keys that the source has deleted since. Another snapshot would not
+//! remove them, so the next import from the same address requires `--replace` if it finds the marker. A marker that
+//! disappears shows that the target has lost data.
+//!
+//! The key is in the last database, which applications rarely use. A user without the permission for it gets no marker.
+
+use crate::config::DATABASES;
+use crate::tools::Failure;
+use crate::tools::connection::Target;
+use crate::tools::transfer::link::Link;
+use crate::tools::transfer::slots::MARKER_PREFIX;
+use crate::wire::decode::Value;
+
+const DB: u8 = DATABASES - 1;
+
+/// The marker of one source.
+pub(super) struct Marker {
+    /// `None`: the user may not select its database.
+    key: Option<Vec<u8>>,
+    is_set: bool,
+}
+
+impl Marker {
+    pub(super) fn new(source: &Target<'_>, target: &mut Link<'_>) -> Marker {
+        let key = format!("{MARKER_PREFIX}{source}").into_bytes();
+        Marker {
+            key: matches!(target.has_database(DB), Ok(true)).then_some(key),
+            is_set: false,
+        }
+    }
+
+    pub(super) fn exists(&self, target: &mut Link<'_>) -> Result<bool, Failure> {
+        Ok(self.call(target, b"EXISTS", None)? == Value::Int(1))
+    }
+
+    pub(super) fn set(&mut self, target: &mut Link<'_>) -> Result<(), Failure> {
+        self.is_set = matches!(self.call(target, b"SET", Some(b"1"))?, Value::Simple(_));
+        Ok(())
+    }
+
+    /// Fails if the marker was set and has disappeared.
+    pub(super) fn check(&self, target: &mut Link<'_>) -> Result<(), Failure> {
+        match self.is_set && self.call(target, b"EXISTS", None)? == Value::Int(0) {
+            true => Err(Failure::error(
+                "the target has lost keys during the import: by a restart, a flush or eviction",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn remove(&self, target: &mut Link<'_>) -> Result<(), Failure> {
+        self.call(target, b"DEL", None).map(drop)
+    }
+
+    fn call(
+        &self,
+        target: &mut Link<'_>,
+        command: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<Value, Failure> {
+        let Some(key) = &self.key else {
+            return Ok(Value::Nil);
+        };
+        let words: Vec<&[u8]> = [command, key].into_iter().chain(value).collect();
+        target.call(DB, &words)
+    }
+}

@@ -1,0 +1,171 @@
+//! Adapts a command of the replication stream to a target that executes it as a command of a client.
+
+use super::expiries::Expiries;
+use crate::wire::number::parse_i64;
+use crate::wire::rdb::write::{has_field_expiry, payload, read_payload};
+use crate::wire::request::{Args, OwnedArgs};
+
+/// The command to execute instead; `None` if it changes nothing that Marline stores.
+pub(super) fn rewrite(command: OwnedArgs, expiries: &mut Expiries) -> Option<OwnedArgs> {
+    let args = command.args();
+    let changed = match args.at(0).to_ascii_lowercase().as_slice() {
+        // The ids with which the source has detected repeated entries.
+        b"xcfgset" | b"xidmprecord" => return None,
+        // The source sends it only if its condition was met.
+        b"pexpireat" => with_time(args.take(3), Some(2), |at| expiries.of_key(at)),
+        b"set" => with_time(args, after(args, 3, "PXAT"), |at| expiries.of_key(at)),
+        b"msetex" => {
+            let count = args.get(1).and_then(parse_i64).unwrap_or(0).unsigned_abs() as usize;
+            let time = after(args, count.saturating_add(1).saturating_mul(2), "PXAT");
+            with_time(args, time, |at| expiries.of_key(at))
+        }
+        b"hpexpireat" => with_time(args, Some(2), |at| expiries.of_field(at)),
+        b"hsetex" | b"hgetex" => with_time(args, field_time(args), |at| expiries.of_field(at)),
+        b"restore" => restore(args, expiries),
+        b"xadd" | b"xtrim" => Some(without_stream_options(args)),
+        // Each master of a cluster sends the same library, and the command may be repeated.
+        b"function" if is(args, 1, "LOAD") && args.len() == 3 => {
+            Some(joined([args.at(0), args.at(1), b"REPLACE", args.at(2)]))
+        }
+        b"function" if is(args, 1, "RESTORE") && !is(args, 3, "FLUSH") => {
+            Some(joined(args.take(3).iter().chain([b"REPLACE".as_slice()])))
+        }
+        _ => None,
+    };
+    Some(changed.unwrap_or(command))
+}
+
+fn is(args: Args<'_>, at: usize, word: &str) -> bool {
+    let found = args.get(at);
+    found.is_some_and(|found| found.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+/// The position after the first `word` from position `from` on.
+fn after(args: Args<'_>, from: usize, word: &str) -> Option<usize> {
+    (from..args.len())
+        .find(|&at| is(args, at, word))
+        .map(|at| at + 1)
+}
+
+fn joined<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> OwnedArgs {
+    let mut all = OwnedArgs::default();
+    words.into_iter().for_each(|word| all.push(word));
+    all
+}
+
+fn with_word(args: Args<'_>, position: usize, word: &[u8]) -> OwnedArgs {
+    let words = args.iter().enumerate();
+    joined(words.map(|(at, own)| if at == position { word } else { own }))
+}
+
+fn with_time(
+    args: Args<'_>,
+    position: Option<usize>,
+    postpone: impl FnOnce(i64) -> i64,
+) -> Option<OwnedArgs> {
+    let at_ms = postpone(parse_i64(args.get(position?)?)?);
+    Some(with_word(args, position?, at_ms.to_string().as_bytes()))
+}
+
+/// The position of the time of `HSETEX` or `HGETEX`, which may precede or follow the fields.
+fn field_time(args: Args<'_>) -> Option<usize> {
+    let fields = after(args, 2, "FIELDS")?;
+    let width = if is(args, 0, "HSETEX") { 2 } else { 1 };
+    let count = parse_i64(args.get(fields)?)?.unsigned_abs() as usize;
+    let end = count.saturating_mul(width).saturating_add(fields + 1);
+    after(args.take(fields), 2, "PXAT").or_else(|| after(args, end, "PXAT"))
+}
+
+fn restore(args: Args<'_>, expiries: &mut Expiries) -> Option<OwnedArgs> {
+    let time = after(args, 4, "ABSTTL")
+        .filter(|_| !is(args, 2, "0"))
+        .map(|_| 2);
+    let postponed = with_time(args, time, |at| expiries.of_key(at));
+    let hash = args.get(3).filter(|bytes| has_field_expiry(bytes));
+    let Some(mut value) = hash.and_then(|bytes| read_payload(bytes).ok()) else {
+        return postponed;
+    };
+    expiries.postpone_all(&mut value, &mut None);
+    Some(with_word(
+        postponed.as_ref().map_or(args, OwnedArgs::args),
+        3,
+        &payload(&value),
+    ))
+}
+
+/// The source has replaced `~` by an exact threshold but kept `LIMIT`, which only a replica accepts. And it sends an
+/// entry with `IDMP` only if that is no repetition.
+fn without_stream_options(args: Args<'_>) -> OwnedArgs {
+    let (mut kept, mut at) = (OwnedArgs::copy(args.take(2)), 2);
+    while let Some(word) = args.get(at) {
+        let (count, is_kept) = match word.to_ascii_lowercase().as_slice() {
+            b"limit" | b"idmpauto" => (2, false),
+            b"idmp" => (3, false),
+            b"maxlen" | b"minid" if is(args, at + 1, "=") || is(args, at + 1, "~") => (3, true),
+            b"maxlen" | b"minid" => (2, true),
+            b"nomkstream" | b"keepref" | b"delref" | b"acked" => (1, true),
+            _ => (args.len() - at, true),
+        };
+        if is_kept {
+            args.skip(at)
+                .take(count)
+                .iter()
+                .for_each(|word| kept.push(word));
+        }
+        at += count;
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_postponed_and_options_of_replicas_removed() {
+        let later = (5 + (1i64 << 45)).to_string();
+        for (line, expected) in [
+            ("SET PXAT PXAT", "SET PXAT PXAT"),
+            ("SET k PXAT PXAT 5", "SET k PXAT PXAT T"),
+            ("PEXPIREAT k 5 GT", "PEXPIREAT k T"),
+            ("MSETEX 1 PXAT 5 NX PXAT 5", "MSETEX 1 PXAT 5 NX PXAT T"),
+            (
+                "HPEXPIREAT h 5 GT FIELDS 1 a",
+                "HPEXPIREAT h T GT FIELDS 1 a",
+            ),
+            (
+                "HSETEX h FNX PXAT 5 FIELDS 1 PXAT 5",
+                "HSETEX h FNX PXAT T FIELDS 1 PXAT 5",
+            ),
+            (
+                "HSETEX h FIELDS 1 PXAT 5 PXAT 5",
+                "HSETEX h FIELDS 1 PXAT 5 PXAT T",
+            ),
+            (
+                "HSETEX h KEEPTTL FIELDS 1 PXAT 5",
+                "HSETEX h KEEPTTL FIELDS 1 PXAT 5",
+            ),
+            ("RESTORE k 5 x ABSTTL", "RESTORE k T x ABSTTL"),
+            ("RESTORE k 0 x ABSTTL", "RESTORE k 0 x ABSTTL"),
+            (
+                "XADD s MAXLEN = 2 LIMIT 1 1-0 LIMIT 1",
+                "XADD s MAXLEN = 2 1-0 LIMIT 1",
+            ),
+            (
+                "XADD s IDMP p 1 ACKED MINID 1 1-0 a b",
+                "XADD s ACKED MINID 1 1-0 a b",
+            ),
+            ("XTRIM s MAXLEN = 0 LIMIT 500", "XTRIM s MAXLEN = 0"),
+            ("FUNCTION LOAD code", "FUNCTION LOAD REPLACE code"),
+        ] {
+            let words = |line: &str| {
+                joined(
+                    line.split(' ')
+                        .map(|it| if it == "T" { &later } else { it }.as_bytes()),
+                )
+            };
+            let found = rewrite(words(line), &mut Expiries::default());
+            assert_eq!(found, Some(words(expected)), "{line}");
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! The options of all tools. Their parsers, help texts and completions come from this table.
+
+use getopts::{HasArg, Occur, ParsingStyle};
+
+/// Stands for every tool that connects to a node.
+const CLIENTS: &str = "*";
+
+/// The tools that have an option, its short and its long name, its argument if it has one, and its help.
+type Row = (
+    &'static str,
+    &'static str,
+    &'static str,
+    &'static str,
+    &'static str,
+);
+
+#[rustfmt::skip]
+const OPTIONS: &[Row] = &[
+    (CLIENTS,         "h", "host",          "HOST",    "host of the node (default 127.0.0.1), or HOST:PORT,HOST:PORT to try several"),
+    (CLIENTS,         "p", "port",          "PORT",    "port of the node (default 8001)"),
+    (CLIENTS,         "",  "user",          "NAME",    "user name for authentication"),
+    (CLIENTS,         "",  "password-file", "FILE",    "file that contains the password"),
+    (CLIENTS,         "",  "askpass",       "",        "ask for the password on the terminal"),
+    (CLIENTS,         "",  "tls",           "",        "encrypt the connection"),
+    (CLIENTS,         "",  "tls-ca",        "FILE",    "certificate authorities to trust (default: those of the system); implies --tls"),
+    (CLIENTS,         "",  "tls-cert",      "FILE",    "client certificate; implies --tls"),
+    (CLIENTS,         "",  "tls-key",       "FILE",    "key of the client certificate"),
+    (CLIENTS,         "",  "timeout",       "SECONDS", "timeout for connecting and for each reply"),
+
+    ("cli",           "s", "socket",        "PATH",    "Unix socket of the node"),
+    ("cli",           "u", "uri",           "URL",     "the node as redis://[USER@]HOST:PORT[/DB], or rediss:// with TLS"),
+    ("cli",           "n", "",              "DB",      "number of the database (default 0)"),
+    ("cli",           "",  "pipe",          "",        "send stdin unchanged, and count the replies"),
+    ("cli",           "",  "cluster",       "",        "print the state of the cluster"),
+    ("cli",           "",  "scan",          "",        "list the keys, one on each line"),
+    ("cli",           "",  "pattern",       "GLOB",    "with --scan: only the keys that match"),
+    ("cli",           "",  "count",         "N",       "with --scan: keys to examine in each step (default 1000)"),
+    ("cli",           "",  "json",          "",        "print each reply as a line of JSON"),
+    ("cli",           "",  "raw",           "",        "plain output, also on a terminal"),
+    ("cli",           "",  "no-raw",        "",        "formatted output, also if stdout is not a terminal"),
+    ("cli",           "",  "wait",          "SECONDS", "wait until the node is ready"),
+    ("cli",           "x", "",              "",        "read the last argument from stdin"),
+    ("cli",           "r", "",              "N",       "run the command N times (-1: until interrupted)"),
+    ("cli",           "i", "",              "SECONDS", "interval of -r, --cluster and the steps of --scan"),
+
+    ("import export", "",  "follow",        "",        "also copy the writes of a running source, until Ctrl-C"),
+    ("import export", "",  "verify",        "",        "compare the target with the source at the end"),
+    ("import export", "",  "replace",       "",        "delete the keys of the target that the source does not have"),
+    ("import",        "",  "no-overwrite",  "",        "keep the values of existing keys"),
+    ("import export", "",  "incomplete",    "",        "copy what one member of a lost cluster has"),
+    ("import",        "",  "source-cluster",       "",     "import all masters of the source's Redis Cluster"),
+    ("import",        "",  "source-password-file", "FILE", "file that contains the password of a running source"),
+    ("import",        "",  "source-tls-ca",        "FILE", "certificate authorities to trust for rediss://"),
+    ("import",        "",  "source-tls-cert",      "FILE", "client certificate for rediss://"),
+    ("import",        "",  "source-tls-key",       "FILE", "its key"),
+    ("export",        "",  "format",               "NAME", "of the file: redis (default), or valkey if hash fields expire"),
+    ("export",        "",  "target-password-file", "FILE", "file that contains the password of the target"),
+    ("export",        "",  "target-tls-ca",        "FILE", "certificate authorities to trust for rediss://"),
+    ("export",        "",  "target-tls-cert",      "FILE", "client certificate for rediss://"),
+    ("export",        "",  "target-tls-key",       "FILE", "its key"),
+
+    ("leave",         "",  "wait",          "SECONDS", "maximum time to wait (default: until the node has left)"),
+    ("verify",        "",  "verify",        "",        "verify a backup instead of creating one"),
+    ("check",         "",  "verbose",       "",        "print every change in the log"),
+    ("restore",       "",  "data",          "DIR",     "the data directory to create"),
+    ("restore",       "",  "force",         "",        "replace the data in the directory"),
+    ("import export verify check restore", "", "encryption-keys", "FILE", "keyring of encrypted files"),
+
+    ("tls",           "",  "nodes",         "HOSTS",   "hosts of the nodes"),
+    ("tls",           "",  "clients",       "NAMES",   "names of clients"),
+    ("tls",           "",  "days",          "DAYS",    "validity of new certificates (default 825)"),
+
+    ("token",         "",  "user",          "NAME",    "user of the token"),
+    ("token",         "",  "scope",         "SCOPE",   "rights of the token"),
+    ("token",         "",  "key-file",      "FILE",    "file with the key"),
+    ("token",         "",  "key",           "ID",      "id of the key (default: the first one)"),
+    ("token",         "",  "ttl",           "TIME",    "validity, at most 24h (default 1h)"),
+    ("token",         "",  "audience",      "NAME",    "--token-audience of the nodes (default marline)"),
+];
+
+/// Options that can be given several times.
+const REPEATABLE: [&str; 1] = ["encryption-keys"];
+
+/// The options of a tool that connects to a node. `marline backup --verify` is the tool `verify`.
+pub(in crate::tools) fn of_client(tool: &str) -> getopts::Options {
+    grammar(&[CLIENTS, tool])
+}
+
+/// The options of a tool that needs no running node.
+pub(in crate::tools) fn of_offline(tool: &str) -> getopts::Options {
+    grammar(&[tool])
+}
+
+fn grammar(names: &[&str]) -> getopts::Options {
+    let mut grammar = getopts::Options::new();
+    for &(tools, short, long, argument, help) in OPTIONS {
+        if tools.split(' ').any(|tool| names.contains(&tool)) {
+            let has_argument = if argument.is_empty() {
+                HasArg::No
+            } else {
+                HasArg::Yes
+            };
+            let occurs = if REPEATABLE.contains(&long) {
+                Occur::Multi
+            } else {
+                Occur::Optional
+            };
+            grammar.opt(short, long, help, argument, has_argument, occurs);
+        }
+    }
+    if names.contains(&"cli") {
+        grammar.parsing_style(ParsingStyle::StopAtFirstFree);
+    }
+    grammar.optflag("", "help", "print this help");
+    grammar
+}

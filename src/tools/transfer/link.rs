@@ -1,0 +1,367 @@
+//! A pipelined connection that is opened again when it is lost, and reports the outcome of each command.
+//!
+//! Commands are sent in windows, of which at most two are unanswered. Their replies, or the requests if the replies
+//! are long, fit into the socket buffers, so that neither side waits for the other to read.
+
+use std::ops::Range;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::client::error::{ErrorClass, classify};
+use crate::tools::Failure;
+use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::wire::decode::Value;
+use crate::wire::encode::encode_request;
+
+/// Default timeout of each reply.
+pub(in crate::tools) const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Default time for which commands are sent again while none succeeds.
+pub(in crate::tools) const RETRY_TIME: Duration = Duration::from_secs(60);
+pub(in crate::tools) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const WINDOW_BYTES: usize = 256 * 1024;
+const WINDOW_COMMANDS: usize = 1000;
+const BATCH_WINDOWS: usize = 8;
+
+/// Encoded commands, each with its database.
+#[derive(Debug, Default)]
+pub(in crate::tools) struct Batch {
+    bytes: Vec<u8>,
+    commands: Vec<(u8, Range<usize>)>,
+}
+
+impl Batch {
+    pub(in crate::tools) fn push(&mut self, db: u8, words: &[&[u8]]) {
+        let begin = self.bytes.len();
+        encode_request(words, &mut self.bytes);
+        self.commands.push((db, begin..self.bytes.len()));
+    }
+
+    /// Whether the batch is long enough to be sent.
+    pub(in crate::tools) fn is_full(&self) -> bool {
+        self.bytes.len() >= BATCH_WINDOWS * WINDOW_BYTES
+            || self.commands.len() >= BATCH_WINDOWS * WINDOW_COMMANDS
+    }
+
+    /// The positions of all commands.
+    pub(in crate::tools) fn positions(&self) -> Vec<usize> {
+        (0..self.commands.len()).collect()
+    }
+}
+
+/// What became of a command that was sent once.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::tools) enum Outcome {
+    /// Its reply, which may be an error that a retry would repeat.
+    Reply(Value),
+    /// The server was not ready, or the command was not sent.
+    NotExecuted,
+    /// It was executed or not.
+    Unknown,
+}
+
+/// A connection to one of several nodes that have the same keys.
+pub(in crate::tools) struct Link<'o> {
+    /// The first one is connected, or is tried next.
+    targets: Vec<Target<'o>>,
+    connection: Option<Connection>,
+    /// The database that the connection has selected.
+    db: u8,
+    /// One bit for each database that the server is known to have.
+    databases: u32,
+    /// Number of connections that were lost.
+    losses: u64,
+    /// The name of the connections, if lost ones are closed on the server before the next command.
+    name: Option<String>,
+    /// The latest error, and when the first one occurred after the last success.
+    failing: Option<(ConnectionError, Instant)>,
+}
+
+impl<'o> Link<'o> {
+    /// Connects.
+    pub(in crate::tools) fn open(target: &Target<'o>) -> Result<Link<'o>, ConnectionError> {
+        let target = target.with_default_timeout(REPLY_TIMEOUT);
+        let mut link = Link {
+            targets: vec![target],
+            connection: None,
+            db: 0,
+            databases: 1,
+            losses: 0,
+            name: None,
+            failing: None,
+        };
+        link.connection = Some(link.connect()?);
+        Ok(link)
+    }
+
+    /// Adds nodes to continue with if a connection is lost.
+    pub(in crate::tools) fn add_nodes(&mut self, nodes: impl Iterator<Item = Target<'o>>) {
+        let nodes = nodes.map(|node| node.with_default_timeout(REPLY_TIMEOUT));
+        self.targets.extend(nodes);
+    }
+
+    /// Prevents commands of a lost connection from being executed after those of the next one: the server may not have
+    /// read them yet. Without the permission for `CLIENT`, only the pause before the next connection does that.
+    pub(in crate::tools) fn fence(&mut self) -> Result<(), Failure> {
+        let name = format!("marline-copy-{:016x}", fastrand::u64(..));
+        self.name = Some(name.clone());
+        self.call(0, &[b"CLIENT", b"SETNAME", name.as_bytes()])?;
+        Ok(())
+    }
+
+    /// Number of connections that were lost.
+    pub(in crate::tools) fn losses(&self) -> u64 {
+        self.losses
+    }
+
+    /// A failure that names the server.
+    pub(in crate::tools) fn failure(&self, error: &ConnectionError) -> Failure {
+        Failure::Exit(error.exit_code(), error.message(&self.targets[0]))
+    }
+
+    /// Converts an error reply to `command` into a failure.
+    pub(in crate::tools) fn checked(
+        &self,
+        command: &'static str,
+        reply: Value,
+    ) -> Result<Value, Failure> {
+        match reply {
+            Value::Error(text) => Err(self.failure(&ConnectionError::Rejected(command, text))),
+            reply => Ok(reply),
+        }
+    }
+
+    /// The failure for a reply that has another format than that of `command`.
+    pub(in crate::tools) fn unexpected(&self, command: &'static str) -> Failure {
+        let reason = "it has another format".to_owned();
+        self.failure(&ConnectionError::Unexpected(command, reason))
+    }
+
+    /// Whether the server has this database.
+    pub(in crate::tools) fn has_database(&mut self, db: u8) -> Result<bool, Failure> {
+        loop {
+            let result = self.take_connection().and_then(|mut connection| {
+                let selected = self.select(&mut connection, db);
+                self.connection = Some(connection);
+                selected
+            });
+            match result {
+                Ok(()) => return Ok(true),
+                Err(ConnectionError::Rejected("SELECT", text)) if text.starts_with(b"ERR") => {
+                    return Ok(false);
+                }
+                Err(error) => self.on_error(error)?,
+            }
+            self.wait_to_retry()?;
+        }
+    }
+
+    /// Executes a command that can be repeated, and returns its reply, which may be an error.
+    pub(in crate::tools) fn call(&mut self, db: u8, words: &[&[u8]]) -> Result<Value, Failure> {
+        let mut batch = Batch::default();
+        batch.push(db, words);
+        Ok(self.exchange(&batch)?.swap_remove(0))
+    }
+
+    /// As [`Link::call`]; an error reply is a failure. `command` may have several words.
+    pub(in crate::tools) fn execute(
+        &mut self,
+        db: u8,
+        command: &'static str,
+        args: &[&[u8]],
+    ) -> Result<Value, Failure> {
+        let name = command.split(' ').map(str::as_bytes);
+        let words: Vec<&[u8]> = name.chain(args.iter().copied()).collect();
+        let reply = self.call(db, &words)?;
+        self.checked(command, reply)
+    }
+
+    /// Executes commands that can be repeated in any order, and returns their replies.
+    pub(in crate::tools) fn exchange(&mut self, batch: &Batch) -> Result<Vec<Value>, Failure> {
+        let mut missing = batch.positions();
+        let mut replies = vec![Value::Nil; missing.len()];
+        while !missing.is_empty() {
+            let outcomes = self.attempt(batch, &missing)?;
+            for (at, outcome) in std::mem::take(&mut missing).into_iter().zip(outcomes) {
+                match outcome {
+                    Outcome::Reply(reply) => replies[at] = reply,
+                    Outcome::NotExecuted | Outcome::Unknown => missing.push(at),
+                }
+            }
+            self.wait_to_retry()?;
+        }
+        Ok(replies)
+    }
+
+    /// Sends the commands once, in order. Returns their replies, or `None` after a pause unless each has one.
+    pub(in crate::tools) fn try_all(
+        &mut self,
+        batch: &Batch,
+    ) -> Result<Option<Vec<Value>>, Failure> {
+        let outcomes = self.attempt(batch, &batch.positions())?;
+        self.wait_to_retry()?;
+        let replies = outcomes.into_iter().map(|outcome| match outcome {
+            Outcome::Reply(reply) => Some(reply),
+            Outcome::NotExecuted | Outcome::Unknown => None,
+        });
+        Ok(replies.collect())
+    }
+
+    /// Sends the commands at `positions` once, in order, and returns their outcomes.
+    pub(in crate::tools) fn attempt(
+        &mut self,
+        batch: &Batch,
+        positions: &[usize],
+    ) -> Result<Vec<Outcome>, Failure> {
+        let before = self.failing.take();
+        let (mut outcomes, mut sent) = (Vec::new(), 0);
+        if !positions.is_empty()
+            && let Err(error) = self.pipeline(batch, positions, &mut sent, &mut outcomes)
+        {
+            self.on_error(error)?;
+        }
+        outcomes.resize(sent, Outcome::Unknown);
+        outcomes.resize(positions.len(), Outcome::NotExecuted);
+        if let (Some((_, since)), Some((_, earlier))) = (&mut self.failing, before)
+            && !outcomes.iter().any(|it| matches!(it, Outcome::Reply(_)))
+        {
+            *since = earlier;
+        }
+        Ok(outcomes)
+    }
+
+    /// Pauses if the last attempt was incomplete. Fails if no command has succeeded for too long.
+    pub(in crate::tools) fn wait_to_retry(&mut self) -> Result<(), Failure> {
+        let Some((error, since)) = &self.failing else {
+            return Ok(());
+        };
+        if since.elapsed() >= self.targets[0].given_timeout().unwrap_or(RETRY_TIME) {
+            return Err(self.failure(error));
+        }
+        thread::sleep(RETRY_PAUSE);
+        Ok(())
+    }
+
+    /// Closes the connection after an error. Fails if a retry would not help.
+    fn on_error(&mut self, error: ConnectionError) -> Result<(), Failure> {
+        self.connection = None;
+        if !error.is_temporary() {
+            return Err(self.failure(&error));
+        }
+        self.losses += 1;
+        self.targets.rotate_left(1);
+        self.note(error);
+        Ok(())
+    }
+
+    fn note(&mut self, error: ConnectionError) {
+        let since = self.failing.take().map(|(_, since)| since);
+        self.failing = Some((error, since.unwrap_or_else(Instant::now)));
+    }
+
+    fn take_connection(&mut self) -> Result<Connection, ConnectionError> {
+        if self.connection.take_if(Connection::is_closed).is_some() {
+            self.losses += 1;
+        }
+        self.connection.take().map_or_else(|| self.connect(), Ok)
+    }
+
+    fn connect(&mut self) -> Result<Connection, ConnectionError> {
+        let mut connection = Connection::open(&self.targets[0], None)?;
+        connection.prepare_for_copying()?;
+        self.db = 0;
+        if let Some(name) = &self.name {
+            close_clients(&mut connection, name)?;
+            connection.call_words(&["CLIENT", "SETNAME", name])?;
+        }
+        Ok(connection)
+    }
+
+    fn select(&mut self, connection: &mut Connection, db: u8) -> Result<(), ConnectionError> {
+        if self.databases & 1 << db == 0 {
+            let reply = connection.call_words(&["SELECT", &db.to_string()])?;
+            reply.checked("SELECT")?;
+            self.db = db;
+            self.databases |= 1 << db;
+        }
+        Ok(())
+    }
+
+    /// Sends the commands, of which `sent` may have reached the server, and appends the outcomes that it reports.
+    fn pipeline(
+        &mut self,
+        batch: &Batch,
+        positions: &[usize],
+        sent: &mut usize,
+        outcomes: &mut Vec<Outcome>,
+    ) -> Result<(), ConnectionError> {
+        let mut connection = self.take_connection()?;
+        let commands = positions.iter().map(|&at| &batch.commands[at]);
+        // For each request of the previous window: whether it is a SELECT that the link has added.
+        let (mut commands, mut unanswered) = (commands.peekable(), Vec::new());
+        while commands.peek().is_some() || !unanswered.is_empty() {
+            // Commands after a rejected SELECT would change another database, so the first one is sent alone.
+            if let Some((db, _)) = commands.peek().filter(|_| unanswered.is_empty()) {
+                self.select(&mut connection, *db)?;
+            }
+            let (mut bytes, mut window, known) = (Vec::new(), Vec::new(), self.databases);
+            while let Some((db, range)) = commands.next_if(|(db, _)| {
+                known & 1 << db != 0 && bytes.len() < WINDOW_BYTES && window.len() < WINDOW_COMMANDS
+            }) {
+                if std::mem::replace(&mut self.db, *db) != *db {
+                    encode_request(&["SELECT", &db.to_string()], &mut bytes);
+                    window.push(true);
+                }
+                bytes.extend_from_slice(&batch.bytes[range.clone()]);
+                window.push(false);
+                *sent += 1;
+            }
+            connection.send_encoded(&bytes)?;
+            for is_select in std::mem::replace(&mut unanswered, window) {
+                match (connection.receive()?, is_select) {
+                    (reply, true) => drop(reply.checked("SELECT")?),
+                    (Reply::Value(value), false) => outcomes.push(self.outcome(value)),
+                    (Reply::Line(_) | Reply::Json(_), false) => outcomes.push(Outcome::Unknown),
+                }
+            }
+        }
+        self.connection = Some(connection);
+        Ok(())
+    }
+
+    fn outcome(&mut self, reply: Value) -> Outcome {
+        let Value::Error(text) = reply else {
+            return Outcome::Reply(reply);
+        };
+        let outcome = match classify(&text) {
+            ErrorClass::NotReady => Outcome::NotExecuted,
+            _ if text.starts_with(b"BUSY ") => Outcome::NotExecuted,
+            ErrorClass::UnknownOutcome => Outcome::Unknown,
+            ErrorClass::NotApplied | ErrorClass::Rejected => {
+                return Outcome::Reply(Value::Error(text));
+            }
+        };
+        self.note(ConnectionError::Rejected("a command", text));
+        outcome
+    }
+}
+
+/// Closes the connections with this name on the server.
+fn close_clients(connection: &mut Connection, name: &str) -> Result<(), ConnectionError> {
+    let Reply::Value(list) = connection.call_words(&["CLIENT", "LIST"])? else {
+        return Ok(());
+    };
+    let name = format!(" name={name} ");
+    let lines = list.text().unwrap_or_default().lines();
+    for line in lines.filter(|line| line.contains(&name)) {
+        if let Some(id) = line.split(' ').find_map(|word| word.strip_prefix("id=")) {
+            connection.call_words(&["CLIENT", "KILL", "ID", id])?;
+        }
+    }
+    Ok(())
+}
+
+/// The value of a field in the text of `INFO`.
+pub(in crate::tools) fn info_field<'t>(info: &'t str, name: &str) -> Option<&'t str> {
+    let mut lines = info.lines();
+    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}

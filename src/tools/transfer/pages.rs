@@ -1,0 +1,295 @@
+//! Reads a value that is too large for one reply, with the commands of its type.
+//!
+//! If the key changes meanwhile, the result is a valid value that mixes its states, or none.
+
+use std::collections::BTreeMap;
+
+use super::link::Link;
+use crate::tools::{Failure, unix_ms};
+use crate::wire::decode::Value as Reply;
+use crate::wire::rdb::value::{Group, Id, Pending, Stream, Value};
+use crate::wire::request::OwnedArgs;
+
+const PAGE_ELEMENTS: usize = 500;
+/// Errors after a key was deleted or replaced.
+const CHANGED: [&[u8]; 3] = [b"WRONGTYPE", b"NOGROUP", b"ERR no such key"];
+
+/// Reads a key.
+pub(super) fn read(link: &mut Link<'_>, db: u8, key: &[u8]) -> Result<Option<Value>, Failure> {
+    match (Pages { link, db, key }).value() {
+        Ok(value) => Ok(Some(value)),
+        Err(Stop::Changed) => Ok(None),
+        Err(Stop::Failed(failure)) => Err(failure),
+    }
+}
+
+/// The cursor and the strings in a reply to `SCAN` or one of its relatives.
+pub(super) fn cursor_and_strings(reply: Reply) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
+    let [cursor, found] = array(reply)?.try_into().ok()?;
+    Some((string(cursor)?, strings(found)?))
+}
+
+fn array(reply: Reply) -> Option<Vec<Reply>> {
+    match reply {
+        Reply::Array(elements) => Some(elements),
+        _ => None,
+    }
+}
+
+fn string(reply: Reply) -> Option<Vec<u8>> {
+    match reply {
+        Reply::Bulk(text) => Some(text),
+        _ => None,
+    }
+}
+
+fn strings(reply: Reply) -> Option<Vec<Vec<u8>>> {
+    array(reply)?.into_iter().map(string).collect()
+}
+
+fn number(reply: &Reply) -> Option<u64> {
+    match reply {
+        Reply::Int(number) => u64::try_from(*number).ok(),
+        _ => None,
+    }
+}
+
+fn id(reply: &Reply) -> Option<Id> {
+    let (ms, number) = reply.text()?.split_once('-')?;
+    Some((ms.parse().ok()?, number.parse().ok()?))
+}
+
+/// A field in a reply to `XINFO`.
+fn field<'r>(reply: &'r Reply, name: &str) -> Option<&'r Reply> {
+    let Reply::Array(words) = reply else {
+        return None;
+    };
+    let mut pairs = words.chunks_exact(2);
+    pairs
+        .find(|pair| pair[0].text() == Some(name))
+        .map(|pair| &pair[1])
+}
+
+fn joined<'w>(words: impl IntoIterator<Item = &'w Vec<u8>>) -> OwnedArgs {
+    let mut all = OwnedArgs::default();
+    words.into_iter().for_each(|word| all.push(word));
+    all
+}
+
+/// The start of a range of a stream after this id.
+fn after(id: Option<Id>) -> String {
+    id.map_or("-".to_owned(), |(ms, number)| format!("({ms}-{number}"))
+}
+
+enum Stop {
+    Changed,
+    Failed(Failure),
+}
+
+struct Pages<'p, 'o> {
+    link: &'p mut Link<'o>,
+    db: u8,
+    key: &'p [u8],
+}
+
+impl Pages<'_, '_> {
+    /// Executes a command on the key, and parses its reply.
+    fn call<T>(
+        &mut self,
+        command: &'static str,
+        args: &[&[u8]],
+        parse: impl FnOnce(Reply) -> Option<T>,
+    ) -> Result<T, Stop> {
+        let mut words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+        words.push(self.key);
+        words.extend(args);
+        let reply = match self.link.call(self.db, &words).map_err(Stop::Failed)? {
+            Reply::Nil => return Err(Stop::Changed),
+            Reply::Error(text) if CHANGED.iter().any(|it| text.starts_with(it)) => {
+                return Err(Stop::Changed);
+            }
+            reply => self.link.checked(command, reply).map_err(Stop::Failed)?,
+        };
+        parse(reply).ok_or_else(|| Stop::Failed(self.link.unexpected(command)))
+    }
+
+    fn value(&mut self) -> Result<Value, Stop> {
+        let kind = self.call("TYPE", &[], |reply| reply.text().map(str::to_owned))?;
+        Ok(match kind.as_str() {
+            "none" => return Err(Stop::Changed),
+            "string" => Value::String(self.call("GET", &[], string)?),
+            "list" => self.list()?,
+            "set" => Value::Set(joined(self.scan("SSCAN", false)?.keys())),
+            "hash" => self.hash()?,
+            "zset" => {
+                let pairs = self.scan("ZSCAN", true)?;
+                let scores = pairs
+                    .values()
+                    .map(|text| str::from_utf8(text).ok()?.parse().ok());
+                let scores: Option<Vec<f64>> = scores.collect();
+                let scores = scores.ok_or_else(|| Stop::Failed(self.link.unexpected("ZSCAN")))?;
+                Value::SortedSet(joined(pairs.keys()), scores)
+            }
+            "stream" => Value::Stream(Box::new(self.stream()?)),
+            _ => Value::Other(kind.into()),
+        })
+    }
+
+    fn list(&mut self) -> Result<Value, Stop> {
+        let mut all = OwnedArgs::default();
+        loop {
+            let begin = all.args().len();
+            let [first, last] = [begin, begin + PAGE_ELEMENTS - 1].map(|at| at.to_string());
+            let page = self.call("LRANGE", &[first.as_bytes(), last.as_bytes()], strings)?;
+            page.iter().for_each(|element| all.push(element));
+            if page.len() < PAGE_ELEMENTS {
+                return Ok(Value::List(all));
+            }
+        }
+    }
+
+    /// The elements, each once, with their values if they have any.
+    fn scan(
+        &mut self,
+        command: &'static str,
+        has_values: bool,
+    ) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Stop> {
+        let (mut all, mut cursor, count) =
+            (BTreeMap::new(), b"0".to_vec(), PAGE_ELEMENTS.to_string());
+        loop {
+            let (next, page) = self.call(
+                command,
+                &[&cursor, b"COUNT", count.as_bytes()],
+                cursor_and_strings,
+            )?;
+            let mut words = page.into_iter();
+            while let Some(name) = words.next() {
+                let value = if has_values { words.next() } else { None };
+                all.insert(name, value.unwrap_or_default());
+            }
+            if next == b"0" {
+                return Ok(all);
+            }
+            cursor = next;
+        }
+    }
+
+    fn hash(&mut self) -> Result<Value, Stop> {
+        let pairs = self.scan("HSCAN", true)?;
+        let probe = self
+            .link
+            .call(self.db, &[b"HPEXPIRETIME", self.key, b"FIELDS", b"1", b""]);
+        let probe = probe.map_err(Stop::Failed)?;
+        if matches!(probe, Reply::Error(text) if text.starts_with(b"ERR unknown command")) {
+            return Ok(Value::Hash(joined(
+                pairs.iter().flat_map(|(name, value)| [name, value]),
+            )));
+        }
+        let (mut all, mut times) = (OwnedArgs::default(), Vec::new());
+        for page in pairs.iter().collect::<Vec<_>>().chunks(PAGE_ELEMENTS) {
+            let count = page.len().to_string();
+            let mut args = vec![b"FIELDS".as_slice(), count.as_bytes()];
+            args.extend(page.iter().map(|(name, _)| name.as_slice()));
+            let found = self.call("HPEXPIRETIME", &args, array)?;
+            for ((name, value), time) in page.iter().zip(&found) {
+                // -2: the field has expired meanwhile.
+                if *time != Reply::Int(-2) {
+                    all.push(name);
+                    all.push(value);
+                    times.push(number(time));
+                }
+            }
+        }
+        Ok(Value::hash(all, times))
+    }
+
+    fn stream(&mut self) -> Result<Stream, Stop> {
+        let (mut entries, count) = (Vec::<(Id, OwnedArgs)>::new(), PAGE_ELEMENTS.to_string());
+        let entry = |reply| {
+            let [first, fields] = array(reply)?.try_into().ok()?;
+            Some((id(&first)?, joined(&strings(fields)?)))
+        };
+        loop {
+            let start = after(entries.last().map(|(id, _)| *id));
+            let args = [start.as_bytes(), b"+", b"COUNT", count.as_bytes()];
+            let page: Vec<_> = self.call("XRANGE", &args, |page| {
+                array(page)?.into_iter().map(entry).collect()
+            })?;
+            let is_last = page.len() < PAGE_ELEMENTS;
+            entries.extend(page);
+            if is_last {
+                break;
+            }
+        }
+        let mut groups: Vec<Group> = self.call("XINFO GROUPS", &[], |reply| {
+            let group = |info: &Reply| {
+                Some(Group {
+                    name: string(field(info, "name")?.clone())?,
+                    last: id(field(info, "last-delivered-id")?)?,
+                    read: field(info, "entries-read").and_then(number),
+                    ..Group::default()
+                })
+            };
+            array(reply)?.iter().map(group).collect()
+        })?;
+        groups.iter_mut().try_for_each(|group| self.fill(group))?;
+        let stream = self.call("XINFO STREAM", &[], |info| {
+            Some(Stream {
+                last: id(field(&info, "last-generated-id")?)?,
+                max_deleted: id(field(&info, "max-deleted-entry-id")?)?,
+                added: number(field(&info, "entries-added")?)?,
+                entries,
+                groups,
+            })
+        })?;
+        let is_valid = stream
+            .entries
+            .last()
+            .is_none_or(|(id, _)| *id <= stream.last);
+        match is_valid && stream.added >= stream.entries.len() as u64 {
+            true => Ok(stream),
+            false => Err(Stop::Changed),
+        }
+    }
+
+    /// Reads the consumers and the pending entries of a group.
+    fn fill(&mut self, group: &mut Group) -> Result<(), Stop> {
+        let time = |idle: &Reply| Some(unix_ms().unsigned_abs().saturating_sub(number(idle)?));
+        let consumer = |info: &Reply| {
+            Some((
+                string(field(info, "name")?.clone())?,
+                time(field(info, "idle")?)?,
+            ))
+        };
+        group.consumers = self.call("XINFO CONSUMERS", &[&group.name], |reply| {
+            array(reply)?.iter().map(consumer).collect()
+        })?;
+        let count = PAGE_ELEMENTS.to_string();
+        loop {
+            let start = after(group.pending.last().map(|entry| entry.id));
+            let consumers = &mut group.consumers;
+            let entry = |reply| {
+                let [first, owner, idle, deliveries] = array(reply)?.try_into().ok()?;
+                let owner = string(owner)?;
+                let known = consumers.iter().position(|(name, _)| *name == owner);
+                let consumer = known.unwrap_or(consumers.len());
+                consumers.extend(known.is_none().then_some((owner, 0)));
+                Some(Pending {
+                    id: id(&first)?,
+                    delivered_ms: time(&idle).unwrap_or(0),
+                    deliveries: number(&deliveries)?,
+                    consumer,
+                })
+            };
+            let args = [&group.name, start.as_bytes(), b"+", count.as_bytes()];
+            let page: Vec<_> = self.call("XPENDING", &args, |page| {
+                array(page)?.into_iter().map(entry).collect()
+            })?;
+            let is_last = page.len() < PAGE_ELEMENTS;
+            group.pending.extend(page);
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+}

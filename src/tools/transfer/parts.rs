@@ -1,0 +1,226 @@
+//! Writes a collection that is too large for one command.
+//!
+//! The elements are added to a temporary key in the same hash slot, which is then renamed: other clients see the old
+//! value or the complete new one. `RPUSH` and `XADD` cannot be repeated, so the key begins again if a reply is missing.
+
+use std::time::Instant;
+
+use super::link::{Batch, Link, RETRY_TIME};
+use crate::slot;
+use crate::tools::Failure;
+use crate::wire::decode::Value as Reply;
+use crate::wire::rdb::value::{ELEMENT_BYTES, Id, Stream, Value};
+use crate::wire::rdb::write::payload;
+use crate::wire::request::{Args, OwnedArgs};
+
+/// Bytes of elements in one command, or one element more.
+const PART_BYTES: usize = 128 * 1024;
+
+/// Writes a collection. Returns the reply that `SET` would have: nil if the key exists and is kept.
+pub(super) fn write(
+    link: &mut Link<'_>,
+    (db, key): (u8, &[u8]),
+    value: &Value,
+    expires_ms: Option<&[u8]>,
+    keep_existing: bool,
+) -> Result<Reply, Failure> {
+    let temporary = temporary_name(key);
+    let mut first_loss = None;
+    let reply = loop {
+        link.call(db, &[b"UNLINK", &temporary])?;
+        let mut parts = Parts {
+            link,
+            db,
+            key: &temporary,
+            batch: Batch::default(),
+        };
+        match parts.write(value, expires_ms, key, keep_existing) {
+            Ok(reply) => break reply,
+            Err(Stop::Rejected(text)) => break Reply::Error(text),
+            Err(Stop::Failed(failure)) => return Err(failure),
+            Err(Stop::Lost)
+                if first_loss.get_or_insert_with(Instant::now).elapsed() < 10 * RETRY_TIME => {}
+            Err(Stop::Lost) => {
+                break Reply::Error(b"its parts were interrupted repeatedly".to_vec());
+            }
+        }
+    };
+    link.call(db, &[b"UNLINK", &temporary])?;
+    Ok(reply)
+}
+
+/// A name in the slot of `key`. It is the same for each attempt, so that the next one removes what an earlier one left.
+fn temporary_name(key: &[u8]) -> Vec<u8> {
+    let wanted = slot::of_key(key);
+    let mut tags = (0u32..).map(|number| number.to_string());
+    let tag = tags.find(|tag| slot::of_key(tag.as_bytes()) == wanted);
+    let hash = siphasher::sip::SipHasher13::new().hash(key);
+    format!("marline:part:{{{}}}{hash:016x}", tag.unwrap_or_default()).into_bytes()
+}
+
+/// Why an attempt has ended early.
+enum Stop {
+    /// A reply is missing.
+    Lost,
+    Rejected(Vec<u8>),
+    Failed(Failure),
+}
+
+/// One attempt.
+struct Parts<'p, 'o> {
+    link: &'p mut Link<'o>,
+    db: u8,
+    /// The temporary key.
+    key: &'p [u8],
+    batch: Batch,
+}
+
+impl Parts<'_, '_> {
+    fn write(
+        &mut self,
+        value: &Value,
+        expires_ms: Option<&[u8]>,
+        name: &[u8],
+        keep_existing: bool,
+    ) -> Result<Reply, Stop> {
+        match value {
+            Value::List(all) => self.add_all(b"RPUSH", 1, all.args().iter())?,
+            Value::Set(all) => self.add_all(b"SADD", 1, all.args().iter())?,
+            Value::Hash(all) => self.add_all(b"HSET", 2, all.args().iter())?,
+            Value::ExpiringHash(all, times) => self.add_expiring(all.args(), times)?,
+            Value::SortedSet(members, scores) => {
+                let pairs = scores.iter().zip(members.args().iter());
+                let words = pairs.flat_map(|(score, member)| {
+                    [format!("{score:e}").into_bytes(), member.to_vec()]
+                });
+                self.add_all(b"ZADD", 2, words)?;
+            }
+            Value::Stream(stream) => self.add_stream(stream)?,
+            Value::String(_) | Value::Other(_) => {}
+        }
+        if let Some(time) = expires_ms {
+            self.add(b"PEXPIREAT", [time])?;
+        }
+        self.send()?;
+        let rename: &[u8] = if keep_existing {
+            b"RENAMENX"
+        } else {
+            b"RENAME"
+        };
+        self.batch.push(self.db, &[rename, self.key, name]);
+        let mut result = self.send();
+        let may_expire = expires_ms.is_some() || matches!(value, Value::ExpiringHash(..));
+        if may_expire && matches!(&result, Err(Stop::Rejected(text)) if text == b"ERR no such key")
+        {
+            if !keep_existing {
+                self.batch.push(self.db, &[b"UNLINK", name]);
+            }
+            result = self.send().map(|_| Reply::Int(1));
+        }
+        result.map(|reply| {
+            if reply == Reply::Int(0) {
+                Reply::Nil
+            } else {
+                reply
+            }
+        })
+    }
+
+    /// Adds elements that consist of `width` words each.
+    fn add_all<W: AsRef<[u8]>>(
+        &mut self,
+        command: &[u8],
+        width: usize,
+        words: impl Iterator<Item = W>,
+    ) -> Result<(), Stop> {
+        let (mut part, mut bytes, mut words) = (OwnedArgs::default(), 0, words.peekable());
+        while let Some(word) = words.next() {
+            part.push(word.as_ref());
+            bytes += word.as_ref().len() + ELEMENT_BYTES;
+            let is_full = bytes >= PART_BYTES && part.args().len().is_multiple_of(width);
+            if is_full || words.peek().is_none() {
+                self.add(command, part.args().iter())?;
+                part.clear();
+                bytes = 0;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_expiring(&mut self, words: Args<'_>, times: &[Option<u64>]) -> Result<(), Stop> {
+        self.add_all(b"HSET", 2, words.iter())?;
+        for (field, time) in words.iter().step_by(2).zip(times) {
+            if let Some(time) = time.map(|time| time.to_string()) {
+                self.add(b"HPEXPIREAT", [time.as_bytes(), b"FIELDS", b"1", field])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Only `RESTORE` creates pending entries that were deleted from their stream, so the groups come first.
+    fn add_stream(&mut self, stream: &Stream) -> Result<(), Stop> {
+        let text = |(ms, number): Id| format!("{ms}-{number}");
+        let groups = payload(&Value::Stream(Box::new(Stream {
+            groups: stream.groups.clone(),
+            added: stream.added,
+            ..Stream::default()
+        })));
+        self.add(b"RESTORE", [b"0".as_slice(), &groups])?;
+        for (id, fields) in &stream.entries {
+            let id = text(*id);
+            self.add(
+                b"XADD",
+                [id.as_bytes()].into_iter().chain(fields.args().iter()),
+            )?;
+        }
+        let (last, added, deleted) = (
+            text(stream.last),
+            stream.added.to_string(),
+            text(stream.max_deleted),
+        );
+        let words = [&last, "ENTRIESADDED", &added, "MAXDELETEDID", &deleted];
+        self.add(b"XSETID", words.map(str::as_bytes))
+    }
+
+    fn add<'w>(
+        &mut self,
+        command: &[u8],
+        args: impl IntoIterator<Item = &'w [u8]>,
+    ) -> Result<(), Stop> {
+        let mut words = vec![command, self.key];
+        for arg in args {
+            words.push(arg);
+        }
+        self.batch.push(self.db, &words);
+        if self.batch.is_full() {
+            self.send()?;
+        }
+        Ok(())
+    }
+
+    /// Sends the batch. Returns its last reply.
+    fn send(&mut self) -> Result<Reply, Stop> {
+        let replies = self.link.try_all(&std::mem::take(&mut self.batch));
+        let mut last = Reply::Nil;
+        for reply in replies.map_err(Stop::Failed)?.ok_or(Stop::Lost)? {
+            match reply {
+                Reply::Error(text) => return Err(Stop::Rejected(text)),
+                reply => last = reply,
+            }
+        }
+        Ok(last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_temporary_key_is_in_the_slot_of_its_key() {
+        for key in ["", "list", "a{tag}b", "{}x", "}{", "{open"] {
+            let name = temporary_name(key.as_bytes());
+            assert_eq!(slot::of_key(&name), slot::of_key(key.as_bytes()), "{key}");
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! `--verify`: compares the keys of a source with those of a target: types, values, and the expiry of keys and fields.
+//!
+//! Not compared, because replicas of Redis differ from their master in them as well: the delivery times and counts of
+//! pending stream entries, consumers without pending entries, the `entries-read` of consumer groups, and the cached
+//! estimate of a HyperLogLog. A key or field that expires within a second counts as absent.
+
+use indicatif::ProgressBar;
+
+use super::link::Link;
+use super::reader::{self, Name, Scan, Stored};
+use super::slots::Slots;
+use crate::store::types::hyperloglog_ops;
+use crate::tools::output::{ErrorReplies, counted, print};
+use crate::tools::{Failure, unix_ms};
+use crate::wire::quote::double_quoted;
+use crate::wire::rdb::value::{Id, Stream, Value};
+use crate::wire::request::OwnedArgs;
+
+/// Allows for the time between two reads, and for the clocks of the servers.
+const EXPIRY_MARGIN_MS: i64 = 1000;
+
+/// Compares keys with a target.
+pub(in crate::tools) struct Verifier<'v, 'o> {
+    target: &'v mut Link<'o>,
+    bar: ProgressBar,
+    keys: u64,
+    differences: ErrorReplies,
+}
+
+impl<'v, 'o> Verifier<'v, 'o> {
+    pub(in crate::tools) fn new(target: &'v mut Link<'o>, bar: &ProgressBar) -> Self {
+        Verifier {
+            target,
+            bar: bar.clone(),
+            keys: 0,
+            differences: ErrorReplies::default(),
+        }
+    }
+
+    /// Compares the function libraries of a server, and all keys in `slots` that it or the target has.
+    pub(in crate::tools) fn compare_server(
+        &mut self,
+        source: &mut Link<'_>,
+        slots: &Slots,
+    ) -> Result<(), Failure> {
+        let mut scan = Scan::default();
+        while let Some(keys) = slots.next_keys(&mut scan, source)? {
+            reader::read(source, &keys, &mut |keys, values| {
+                self.compare(keys, &values)
+            })?;
+            self.bar
+                .set_message(format!("verifying: {}", counted(self.keys, "key")));
+        }
+        let mut scan = Scan::default();
+        while let Some(keys) = slots.next_keys(&mut scan, self.target)? {
+            let keys = reader::absent(source, keys)?;
+            self.compare(&keys, &vec![None; keys.len()])?;
+        }
+        self.compare_libraries(&reader::libraries(source)?)
+    }
+
+    /// Checks that the target has these function libraries.
+    pub(in crate::tools) fn compare_libraries(
+        &mut self,
+        expected: &[Vec<u8>],
+    ) -> Result<(), Failure> {
+        let found = reader::libraries(self.target)?;
+        for code in expected.iter().filter(|code| !found.contains(code)) {
+            let first_line = code.split(|&byte| byte == b'\n').next().unwrap_or_default();
+            self.differences.add(
+                &self.bar,
+                first_line,
+                b"the target lacks this function library",
+            );
+        }
+        Ok(())
+    }
+
+    /// Compares keys of the target with their `expected` values.
+    pub(in crate::tools) fn compare(
+        &mut self,
+        keys: &[Name],
+        expected: &[Option<Stored>],
+    ) -> Result<(), Failure> {
+        let (bar, differences, mut expected) = (&self.bar, &mut self.differences, expected.iter());
+        self.keys += keys.len() as u64;
+        reader::read(self.target, keys, &mut |keys, found| {
+            let now_ms = unix_ms() + EXPIRY_MARGIN_MS;
+            for (((db, key), found), expected) in keys.iter().zip(&found).zip(expected.by_ref()) {
+                if let Some(text) = difference(expected.as_ref(), found.as_ref(), now_ms) {
+                    let mut label = format!("database {db}, key ").into_bytes();
+                    double_quoted(key, &mut label);
+                    differences.add(bar, &label, text.as_bytes());
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Prints the summary. Returns whether everything is equal.
+    pub(in crate::tools) fn finish(self) -> Result<bool, Failure> {
+        self.bar.finish_and_clear();
+        self.differences.finish();
+        let (keys, different) = (self.keys, self.differences.count);
+        print(format!("verified: {keys}, different: {different}\n").as_bytes())?;
+        Ok(different == 0)
+    }
+}
+
+/// How two states of a key differ at this time.
+fn difference(
+    source: Option<&Stored>,
+    target: Option<&Stored>,
+    now_ms: i64,
+) -> Option<&'static str> {
+    let [source, target] = [source, target].map(|stored| {
+        let stored = stored.filter(|stored| stored.expires_ms.is_none_or(|at| at > now_ms))?;
+        Some((
+            content(&stored.value, now_ms.unsigned_abs())?,
+            stored.expires_ms,
+        ))
+    });
+    match (source, target) {
+        (None, None) => None,
+        (Some(_), None) => Some("the target lacks it"),
+        (None, Some(_)) => Some("only the target has it"),
+        (Some((Content::Unreadable, _)), _) => Some("its type cannot be compared"),
+        (Some((one, _)), Some((other, _))) if one != other => Some("the values differ"),
+        (Some((_, one)), Some((_, other))) => (one != other).then_some("the expiry differs"),
+    }
+}
+
+/// The name and the last id of a consumer group, and the id and the consumer of each pending entry.
+type GroupContent<'v> = (&'v [u8], Id, Vec<(Id, &'v [u8])>);
+
+/// A value without its encoding.
+#[derive(Debug, PartialEq)]
+enum Content<'v> {
+    String(&'v [u8]),
+    HyperLogLog(Vec<u8>),
+    List(&'v OwnedArgs),
+    Set(Vec<&'v [u8]>),
+    SortedSet(Vec<(&'v [u8], f64)>),
+    Hash(Vec<(&'v [u8], &'v [u8], Option<u64>)>),
+    Stream(&'v [(Id, OwnedArgs)], [Id; 2], u64, Vec<GroupContent<'v>>),
+    Unreadable,
+}
+
+/// The content of a value; `None` if it has no elements at this time.
+fn content(value: &Value, now_ms: u64) -> Option<Content<'_>> {
+    Some(match value {
+        _ if value.is_empty_collection() => return None,
+        Value::String(text) => {
+            hyperloglog_ops::registers_of(text).map_or(Content::String(text), Content::HyperLogLog)
+        }
+        Value::List(all) => Content::List(all),
+        Value::Set(all) => Content::Set(sorted(all.args().iter())),
+        Value::SortedSet(members, scores) => {
+            let mut pairs: Vec<_> = members.args().iter().zip(scores.iter().copied()).collect();
+            pairs.sort_by_key(|(member, _)| *member);
+            Content::SortedSet(pairs)
+        }
+        Value::Hash(all) => hash_content(all, &[], now_ms)?,
+        Value::ExpiringHash(all, times) => hash_content(all, times, now_ms)?,
+        Value::Stream(stream) => stream_content(stream),
+        Value::Other(_) => Content::Unreadable,
+    })
+}
+
+fn sorted<T: Ord>(all: impl Iterator<Item = T>) -> Vec<T> {
+    let mut all: Vec<T> = all.collect();
+    all.sort();
+    all
+}
+
+fn hash_content<'v>(all: &'v OwnedArgs, times: &[Option<u64>], now_ms: u64) -> Option<Content<'v>> {
+    let words = all.args();
+    let fields = (0..words.len() / 2).map(|at| {
+        (
+            words.at(2 * at),
+            words.at(2 * at + 1),
+            times.get(at).copied().flatten(),
+        )
+    });
+    let fields = sorted(fields.filter(|(_, _, time)| time.is_none_or(|at| at > now_ms)));
+    (!fields.is_empty()).then_some(Content::Hash(fields))
+}
+
+fn stream_content(stream: &Stream) -> Content<'_> {
+    let groups = stream.groups.iter().map(|group| {
+        let pending = group.pending.iter();
+        let pending = pending.map(|entry| (entry.id, group.consumers[entry.consumer].0.as_slice()));
+        (group.name.as_slice(), group.last, sorted(pending))
+    });
+    Content::Stream(
+        &stream.entries,
+        [stream.last, stream.max_deleted],
+        stream.added,
+        sorted(groups),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn words(text: &str) -> OwnedArgs {
+        let mut all = OwnedArgs::default();
+        text.split(' ').for_each(|word| all.push(word.as_bytes()));
+        all
+    }
+
+    #[test]
+    fn order_matters_only_in_lists_and_expired_parts_are_absent() {
+        let key = |value, expires_ms| Some(Stored { value, expires_ms });
+        let (set, list) = (
+            |text| Value::Set(words(text)),
+            |text| Value::List(words(text)),
+        );
+        let hash = |text, times: &[Option<u64>]| Value::hash(words(text), times.to_vec());
+        let scored = |score| Value::SortedSet(words("a"), vec![score]);
+        let values = Some("the values differ");
+        for (source, target, expected) in [
+            (key(set("a b"), None), key(set("b a"), None), None),
+            (key(list("a b"), None), key(list("b a"), None), values),
+            (key(list("a"), None), key(set("a"), None), values),
+            (key(scored(1.0), None), key(scored(1.5), None), values),
+            (
+                key(set("a"), Some(200)),
+                key(set("a"), Some(201)),
+                Some("the expiry differs"),
+            ),
+            (key(set("a"), Some(100)), None, None),
+            (key(set("a"), Some(101)), None, Some("the target lacks it")),
+            (
+                key(set("a"), Some(100)),
+                key(set("a"), None),
+                Some("only the target has it"),
+            ),
+            (
+                key(hash("a 1 b 2", &[Some(100), None]), None),
+                key(hash("b 2", &[None]), None),
+                None,
+            ),
+            (
+                key(hash("a 1", &[Some(200)]), None),
+                key(hash("a 1", &[None]), None),
+                values,
+            ),
+        ] {
+            assert_eq!(
+                difference(source.as_ref(), target.as_ref(), 100),
+                expected,
+                "{source:?}"
+            );
+        }
+    }
+}

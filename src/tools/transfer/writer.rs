@@ -1,0 +1,243 @@
+//! Writes keys into a server.
+//!
+//! ```text
+//!   SET key value [PXAT ms] [NX]     strings
+//!   RESTORE … ABSTTL [REPLACE]       other types; large ones in parts
+//!   FUNCTION LOAD [REPLACE]          function libraries
+//! ```
+//!
+//! These commands can be repeated. So they are sent again if a leader has changed or the connection was lost, and a
+//! copy that was interrupted can be started again. A batch must not have the same key with two values.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use indicatif::ProgressBar;
+
+use super::link::{Batch, Link, info_field};
+use super::parts;
+use super::reader::{Name, Stored};
+use crate::config::DATABASES;
+use crate::tools::output::{ErrorReplies, print};
+use crate::tools::{Failure, unix_ms};
+use crate::wire::decode::Value as Reply;
+use crate::wire::quote::double_quoted;
+use crate::wire::rdb::value::Value;
+use crate::wire::rdb::write::{Dialect, payload_in};
+use crate::wire::rdb::{Event, Key};
+
+/// Every server accepts a collection of this size in one argument.
+const SMALL_BYTES: usize = 256 * 1024;
+/// A larger collection is sent in parts, because other clients wait during a command.
+const WHOLE_BYTES_MAX: usize = 32 << 20;
+/// Age at which a batch is sent although it is not full, because the source is slow.
+const BATCH_AGE_MAX: Duration = Duration::from_millis(200);
+
+/// Writes keys into the target.
+pub(in crate::tools) struct Writer<'o> {
+    pub(in crate::tools) link: Link<'o>,
+    pub(in crate::tools) tally: Tally,
+    pub(in crate::tools) bar: ProgressBar,
+    keep_existing: bool,
+    /// Commands that are not sent yet, and what their errors name.
+    batch: Batch,
+    labels: Vec<Vec<u8>>,
+    /// When the first of them was added.
+    begun: Option<Instant>,
+    /// Properties of the target, once they were needed.
+    dialect: Option<Dialect>,
+    whole_bytes_max: Option<usize>,
+}
+
+impl<'o> Writer<'o> {
+    pub(in crate::tools) fn new(link: Link<'o>, keep_existing: bool, bar: &ProgressBar) -> Self {
+        Writer {
+            link,
+            tally: Tally::default(),
+            bar: bar.clone(),
+            keep_existing,
+            batch: Batch::default(),
+            labels: Vec::new(),
+            begun: None,
+            dialect: None,
+            whole_bytes_max: None,
+        }
+    }
+
+    /// Writes a key, or counts what cannot be written.
+    pub(in crate::tools) fn handle(&mut self, event: Event) -> Result<(), Failure> {
+        match event {
+            Event::Skipped(what) => self.tally.skip(what.into_owned()),
+            Event::Library(code) => {
+                let mut words = vec![b"FUNCTION".as_slice(), b"LOAD"];
+                words.extend((!self.keep_existing).then_some(b"REPLACE".as_slice()));
+                words.push(&code);
+                return self.add(0, &words, b"library of functions");
+            }
+            Event::Key(Key { db, .. }) if db >= DATABASES.into() => {
+                self.tally.skip(format!("key of database {db}"));
+            }
+            // Old versions of Redis have left such keys, and later ones do not load them.
+            Event::Key(key) if key.value.is_empty_collection() => {}
+            Event::Key(key) if key.expires_ms.is_some_and(|at| at <= unix_ms()) => {
+                self.tally.expired += 1;
+            }
+            Event::Key(key) => {
+                return self.write(key.db as u8, &key.name, &key.value, key.expires_ms);
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives a key this value, or deletes it.
+    pub(in crate::tools) fn mirror(
+        &mut self,
+        (db, key): &Name,
+        stored: Option<&Stored>,
+    ) -> Result<(), Failure> {
+        match stored.filter(|stored| !stored.value.is_empty_collection()) {
+            Some(stored) => self.write(*db, key, &stored.value, stored.expires_ms),
+            None => self.add(*db, &[b"UNLINK", key], key),
+        }
+    }
+
+    fn write(
+        &mut self,
+        db: u8,
+        key: &[u8],
+        value: &Value,
+        expires_ms: Option<i64>,
+    ) -> Result<(), Failure> {
+        let time = expires_ms.map(|at| at.to_string());
+        let time = time.as_ref().map(String::as_bytes);
+        let dialect = match value {
+            Value::Other(name) => {
+                self.tally.skip(name.to_string());
+                return Ok(());
+            }
+            Value::String(value) => {
+                let mut words = vec![b"SET".as_slice(), key, value];
+                words.extend(time.into_iter().flat_map(|at| [b"PXAT", at]));
+                words.extend(self.keep_existing.then_some(b"NX".as_slice()));
+                return self.add(db, &words, key);
+            }
+            Value::ExpiringHash(..) => self.dialect()?,
+            _ => Dialect::Redis,
+        };
+        let bytes = value.bytes();
+        if bytes > SMALL_BYTES && bytes > self.whole_bytes_max()? {
+            let reply = parts::write(&mut self.link, (db, key), value, time, self.keep_existing)?;
+            self.count(key, &reply);
+            return Ok(());
+        }
+        let payload = payload_in(value, dialect);
+        let mut words = vec![b"RESTORE", key, time.unwrap_or(b"0"), &payload, b"ABSTTL"];
+        words.extend((!self.keep_existing).then_some(b"REPLACE".as_slice()));
+        self.add(db, &words, key)
+    }
+
+    fn dialect(&mut self) -> Result<Dialect, Failure> {
+        if let Some(dialect) = self.dialect {
+            return Ok(dialect);
+        }
+        let info = self.link.call(0, &[b"INFO", b"server"])?;
+        let version = info_field(info.text().unwrap_or_default(), "valkey_version");
+        let dialect = version.map_or(Dialect::Redis, |_| Dialect::Valkey);
+        Ok(*self.dialect.insert(dialect))
+    }
+
+    /// The size of the largest collection that is sent in one command.
+    fn whole_bytes_max(&mut self) -> Result<usize, Failure> {
+        if let Some(bytes) = self.whole_bytes_max {
+            return Ok(bytes);
+        }
+        let mut bytes = WHOLE_BYTES_MAX;
+        for name in ["proto-max-bulk-len", "client-query-buffer-limit"] {
+            let reply = self.link.call(0, &[b"CONFIG", b"GET", name.as_bytes()])?;
+            if let Reply::Array(pair) = reply
+                && let Some(Ok(limit)) = pair.get(1).and_then(Reply::text).map(str::parse::<usize>)
+            {
+                bytes = bytes.min(limit / 2);
+            }
+        }
+        Ok(*self.whole_bytes_max.insert(bytes))
+    }
+
+    /// Adds a command to the batch. `label`: what errors name.
+    fn add(&mut self, db: u8, words: &[&[u8]], label: &[u8]) -> Result<(), Failure> {
+        self.batch.push(db, words);
+        self.labels.push(label.to_vec());
+        let age = self.begun.get_or_insert_with(Instant::now).elapsed();
+        match self.batch.is_full() || age >= BATCH_AGE_MAX {
+            true => self.flush(),
+            false => Ok(()),
+        }
+    }
+
+    /// Sends the batch, and receives its replies.
+    pub(in crate::tools) fn flush(&mut self) -> Result<(), Failure> {
+        self.begun = None;
+        let labels = std::mem::take(&mut self.labels);
+        let replies = self.link.exchange(&std::mem::take(&mut self.batch))?;
+        for (label, reply) in labels.iter().zip(&replies) {
+            self.count(label, reply);
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, key: &[u8], reply: &Reply) {
+        let exists = |text: &[u8]| {
+            let is_library =
+                text.starts_with(b"ERR Library ") && text.ends_with(b" already exists");
+            is_library || text.starts_with(b"BUSYKEY ")
+        };
+        match reply {
+            Reply::Nil => self.tally.existing += 1,
+            Reply::Error(text) if exists(text) => self.tally.existing += 1,
+            Reply::Error(text) => {
+                let mut label = Vec::new();
+                double_quoted(key, &mut label);
+                self.tally.errors.add(&self.bar, &label, text);
+            }
+            _ => self.tally.written += 1,
+        }
+    }
+}
+
+/// The number of keys by result.
+#[derive(Debug, Default)]
+pub(in crate::tools) struct Tally {
+    pub(in crate::tools) written: u64,
+    pub(in crate::tools) expired: u64,
+    /// Keys that existed and were not overwritten.
+    existing: u64,
+    errors: ErrorReplies,
+    /// By type, or by the reason.
+    skipped: BTreeMap<String, u64>,
+}
+
+impl Tally {
+    pub(in crate::tools) fn skip(&mut self, what: String) {
+        *self.skipped.entry(what).or_default() += 1;
+    }
+
+    /// Whether nothing was left out.
+    pub(in crate::tools) fn is_complete(&self) -> bool {
+        self.errors.count == 0 && self.skipped.is_empty()
+    }
+
+    /// Prints the summary. `verb`: `imported` or `exported`.
+    pub(in crate::tools) fn print(&self, verb: &str) -> Result<(), Failure> {
+        self.errors.finish();
+        let mut text = String::new();
+        for (what, count) in &self.skipped {
+            text.push_str(&format!("skipped {count}: {what}\n"));
+        }
+        let skipped: u64 = self.skipped.values().sum();
+        text.push_str(&format!(
+            "{verb}: {}, expired: {}, existing: {}, failed: {}, skipped: {skipped}\n",
+            self.written, self.expired, self.existing, self.errors.count
+        ));
+        print(text.as_bytes())
+    }
+}
