@@ -49,21 +49,33 @@ pub struct Scan {
 }
 
 struct Converter {
-    reader: ColumnReader,
-    selection: Selection,
+    parts: Vec<(ColumnReader, Selection)>,
+    /// Whether each batch begins with the index of its part: a little-endian `u32`.
+    is_numbered: bool,
 }
 
 impl Converter {
-    /// Adds the rows of a block. Returns a batch if it is full or the last one.
-    fn convert(&mut self, block: &[u8], is_last: bool) -> Option<Vec<u8>> {
-        let read = self.reader.read(block, &|key| self.selection.contains(key));
-        read.expect("a snapshot gathers valid blocks");
-        (is_last || self.reader.bytes() >= BATCH_BYTES).then(|| self.reader.take())
+    /// Adds the rows of a block. Returns the batches that are full or the last ones.
+    fn convert(&mut self, block: &[u8], is_last: bool) -> Vec<Vec<u8>> {
+        let mut batches = Vec::new();
+        for (index, (reader, selection)) in (0u32..).zip(&mut self.parts) {
+            let read = reader.read(block, &|key| selection.contains(key));
+            read.expect("a snapshot gathers valid blocks");
+            if is_last || reader.bytes() >= BATCH_BYTES {
+                batches.push(match self.is_numbered {
+                    true => [&index.to_le_bytes()[..], &reader.take()].concat(),
+                    false => reader.take(),
+                });
+            }
+        }
+        batches
     }
 }
 
 /// The keys that are converted.
 pub struct Selection {
+    /// Only those that begin with these bytes.
+    pub prefix: Vec<u8>,
     /// Only this one; `None`: all.
     pub key: Option<String>,
     /// Only those that all of these users may read.
@@ -73,17 +85,19 @@ pub struct Selection {
 impl Selection {
     fn contains(&self, key: &[u8]) -> bool {
         let only = self.key.as_ref();
-        only.is_none_or(|only| only.as_bytes() == key)
+        key.starts_with(&self.prefix)
+            && only.is_none_or(|only| only.as_bytes() == key)
             && self.users.iter().all(|user| user.may_read(key))
     }
 }
 
 impl Scan {
-    /// A scan that has begun.
-    pub fn new(shard: u16, reader: ColumnReader, selection: Selection) -> Scan {
+    /// A scan that has begun. It has a part for each table that a query reads. `is_numbered`: each batch begins with
+    /// the index of its part.
+    pub fn new(shard: u16, parts: Vec<(ColumnReader, Selection)>, is_numbered: bool) -> Scan {
         Scan {
             shard,
-            converter: Some(Converter { reader, selection }),
+            converter: Some(Converter { parts, is_numbered }),
             batches: VecDeque::new(),
             is_complete: false,
             is_scheduled: false,
@@ -137,10 +151,10 @@ fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
     scan.is_complete = is_last;
     let is_long = block.len() > INLINE_BYTES_MAX;
     let convert = move || (converter.convert(&block, is_last), converter);
-    let enqueue = move |cx: &mut Cx<'_, Node>, (batch, converter): (Option<Vec<u8>>, Converter)| {
+    let enqueue = move |cx: &mut Cx<'_, Node>, (batches, converter): (Vec<Vec<u8>>, Converter)| {
         if let Some(scan) = cx.app.waiting.queries.scan(conn) {
             scan.converter = Some(converter);
-            scan.batches.extend(batch);
+            scan.batches.extend(batches);
         }
         advance(cx.app, &mut cx.net, conn);
     };

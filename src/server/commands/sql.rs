@@ -82,37 +82,52 @@ fn cluster(node: &Node) -> Json {
     json!({"own": own, "nodes": nodes, "leaders": leaders})
 }
 
-/// Begins to read a shard. Returns the index of its last applied entry.
+/// The columns and keys of a table that a scan returns. `None`: the request is invalid.
+fn scan_part(part: &Json, users: &[User], at_ms: u64) -> Option<(ColumnReader, Selection)> {
+    let columns = part["columns"].as_array().into_iter().flatten();
+    let columns = columns.map(|column| Some(column.as_u64()? as usize));
+    let table = Table::named(part["table"].as_str()?)?;
+    let selection = Selection {
+        prefix: part["prefix"].as_str()?.as_bytes().to_vec(),
+        key: part["key"].as_str().map(str::to_owned),
+        users: users.to_vec(),
+    };
+    Some((
+        ColumnReader::new(table, columns.collect::<Option<_>>()?, at_ms)?,
+        selection,
+    ))
+}
+
+/// Begins to read a shard: one table, or the `parts` of the request. Returns the index of its last applied entry.
 fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<u64, String> {
     let invalid = || "ERR invalid scan".to_owned();
     let request: Json = serde_json::from_slice(request).map_err(|_| invalid())?;
     let number = |name: &str| request[name].as_u64();
-    let text = |name: &str| request[name].as_str();
-    let list = |name: &str| request[name].as_array().into_iter().flatten();
     let shard = number("shard").and_then(|shard| u16::try_from(shard).ok());
     let shard = shard.filter(|&shard| shard < ctx.node.engine.keyspace.count());
     let db = number("db").and_then(|db| u8::try_from(db).ok());
-    let table = text("table").and_then(Table::named);
-    let (Some(shard), Some(db), Some(table), Some(prefix)) = (shard, db, table, text("prefix"))
-    else {
-        return Err(invalid());
-    };
-    let columns = list("columns").map(|column| Some(column.as_u64()? as usize));
-    let columns: Vec<usize> = columns.collect::<Option<_>>().ok_or_else(invalid)?;
-    let users = list("readers").map(|rules| User::parse("reader", rules.as_str()?).ok());
+    let (shard, db) = shard.zip(db).ok_or_else(invalid)?;
+    let readers = request["readers"].as_array().into_iter().flatten();
+    let users = readers.map(|rules| User::parse("reader", rules.as_str()?).ok());
     let users: Vec<User> = users.collect::<Option<_>>().ok_or_else(invalid)?;
     let engine = &mut ctx.node.engine;
     let clocks = engine.clocks(ctx.net.clock());
+    let listed = request["parts"].as_array();
+    let parts = listed.map_or(std::slice::from_ref(&request), Vec::as_slice);
+    let parts = parts.iter().map(|it| scan_part(it, &users, engine.at_ms()));
+    let parts: Vec<_> = parts.collect::<Option<_>>().ok_or_else(invalid)?;
+    let prefixes = parts.iter().map(|(_, selection)| &selection.prefix[..]);
+    let prefix = prefixes
+        .reduce(|one, other| &one[..one.iter().zip(other).take_while(|(a, b)| a == b).count()]);
+    let prefix = prefix.ok_or_else(invalid)?;
     if !engine.keyspace.can_read(shard, clocks) {
         return Err(MOVED.to_owned());
     }
     if engine.keyspace.is_snapshotting(shard) {
         return Err(SAVING.to_owned());
     }
-    let reader = ColumnReader::new(table, columns, engine.at_ms()).ok_or_else(invalid)?;
-    let index = engine.keyspace.begin_scan(shard, db, prefix.as_bytes());
-    let key = text("key").map(str::to_owned);
-    let scan = Box::new(Scan::new(shard, reader, Selection { key, users }));
+    let index = engine.keyspace.begin_scan(shard, db, prefix);
+    let scan = Box::new(Scan::new(shard, parts, listed.is_some()));
     if let Some(task) = ctx.node.waiting.queries.task(ctx.conn) {
         *task = Task::Scan(scan);
     }
