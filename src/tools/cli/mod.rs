@@ -5,6 +5,7 @@
 //! - `pipe`: stdin sent unchanged at full speed; replies are counted.
 //! - `scan`: lists the keys.
 //! - `shell`, `hints`, `history`: the interactive shell.
+//! - `sql`: queries of several lines, and their results as tables.
 //! - `cluster`: the state of a cluster as a table.
 
 pub(super) mod cluster;
@@ -15,3 +16,4 @@ pub(super) mod pipe;
 pub(super) mod scan;
 pub(super) mod script;
 pub(super) mod shell;
+mod sql;

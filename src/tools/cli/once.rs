@@ -6,6 +6,7 @@
 use std::io::{self, IsTerminal, Read};
 use std::thread;
 
+use super::sql;
 use crate::tools::connection::{Connection, ConnectionError, Expected, Reply, Target};
 use crate::tools::options::{Once, Options};
 use crate::tools::output::{Style, print, print_error_line, write_reply};
@@ -19,11 +20,11 @@ const ARGUMENT_BYTES_MAX: u64 = 512 << 20;
 pub(in crate::tools) fn run(options: &Options, command: &Once) -> Result<i32, Failure> {
     let args = arguments(command)?;
     let mut connection = Connection::open(&Target::new(options)?, None)?;
-    let printer = Printer::new(options, command);
+    let printer = Printer::new(options, command, sql::is_query(&args));
     let (mut code, mut runs) = (EXIT_OK, 0);
     loop {
         let expected = connection.send(&args)?;
-        let this = print_reply(&mut connection, &expected, &printer)?;
+        let this = print_reply(&mut connection, options, &expected, &printer)?;
         code = if code == EXIT_OK { this } else { code };
         if code == EXIT_OK && expected.is_stream {
             return print_stream(&mut connection, &printer);
@@ -58,11 +59,15 @@ fn arguments(command: &Once) -> Result<Vec<Vec<u8>>, Failure> {
 /// Prints the reply, and push messages before it. Returns the exit code.
 fn print_reply(
     connection: &mut Connection,
+    options: &Options,
     expected: &Expected,
     printer: &Printer,
 ) -> Result<i32, Failure> {
     loop {
-        let reply = connection.receive()?;
+        let reply = match printer.is_query {
+            true => sql::receive(connection, options.timeout)?,
+            false => connection.receive()?,
+        };
         let code = printer.print(&reply)?;
         if expected.is_reply(&reply) {
             return Ok(code);
@@ -87,16 +92,19 @@ struct Printer {
     is_terminal: bool,
     /// Strings are written without a newline.
     is_exact: bool,
+    /// The command is `SQL` or `TABLE`.
+    is_query: bool,
 }
 
 impl Printer {
-    fn new(options: &Options, command: &Once) -> Printer {
+    fn new(options: &Options, command: &Once, is_query: bool) -> Printer {
         let (style, is_terminal) = (Style::of(options), io::stdout().is_terminal());
         let name = command.args.first();
         let is_get = name.is_some_and(|name| name.eq_ignore_ascii_case("get"));
         Printer {
             style,
             is_terminal,
+            is_query,
             is_exact: is_get && style == Style::Plain && !is_terminal && command.times == Some(1),
         }
     }
@@ -115,7 +123,12 @@ impl Printer {
             Reply::Value(Value::Nil) if self.style == Style::Plain || !self.is_terminal => {}
             _ => {
                 let mut out = Vec::new();
-                write_reply(reply, self.style, &mut out);
+                let write = if self.is_query {
+                    sql::write_result
+                } else {
+                    write_reply
+                };
+                write(reply, self.style, &mut out);
                 print(&out)?;
             }
         }

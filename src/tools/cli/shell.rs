@@ -15,6 +15,7 @@ use rustyline::{Config, Editor};
 
 use super::hints::Hints;
 use super::history::{History, is_secret};
+use super::sql::{self, Typed};
 use crate::tools::connection::{Connection, ConnectionError, Expected, Target};
 use crate::tools::options::Options;
 use crate::tools::output::{Style, print, print_error, write_reply};
@@ -30,6 +31,7 @@ A line is a command and its arguments: set greeting \"hello world\". In double q
   quit, Ctrl-D   exits           Up, Ctrl-R earlier lines
   clear          the screen      Ctrl-C     stops waiting, or a stream
 `subscribe channel` and `monitor` print messages until Ctrl-C.
+A query of several lines begins with `sql` alone, `select` or `with`, and ends with a semicolon.
 ";
 
 type LineEditor = Editor<Hints, MemHistory>;
@@ -47,7 +49,7 @@ pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
     let (mut editor, mut history) = editor().map_err(terminal_error)?;
     shell.connect();
     loop {
-        let line = match editor.readline(shell.prompt().as_str()) {
+        let line = match read_command(&mut editor, &shell.prompt()) {
             Ok(line) => line,
             Err(ReadlineError::Interrupted) => continue,
             Err(ReadlineError::Eof) => return Ok(EXIT_OK),
@@ -57,10 +59,21 @@ pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
             continue;
         }
         if !is_secret(&line) && editor.add_history_entry(line.as_str()).unwrap_or(false) {
-            history.add(&line);
+            history.add(&line.replace('\n', " "));
         }
         if !shell.run_line(&line, &mut editor)? {
             return Ok(EXIT_OK);
+        }
+    }
+}
+
+/// Reads a line, or the lines of a query.
+fn read_command(editor: &mut LineEditor, prompt: &str) -> rustyline::Result<String> {
+    let mut lines = vec![editor.readline(prompt)?];
+    loop {
+        match sql::complete(&lines) {
+            Typed::Complete(command) => return Ok(command),
+            Typed::Incomplete => lines.push(editor.readline("...> ")?),
         }
     }
 }
@@ -134,7 +147,7 @@ impl Shell<'_> {
         let expected = connection.send(args);
         let is_stream = expected.as_ref().is_ok_and(|expected| expected.is_stream);
         let result = match expected {
-            Ok(expected) => self.print_replies(&mut connection, &expected),
+            Ok(expected) => self.print_replies(&mut connection, &expected, sql::is_query(args)),
             Err(error) => Err(error.into()),
         };
         match result {
@@ -163,12 +176,21 @@ impl Shell<'_> {
         &self,
         connection: &mut Connection,
         expected: &Expected,
+        is_query: bool,
     ) -> Result<(), Failure> {
         let mut timeout = self.options.timeout;
         loop {
-            let reply = connection.receive_within(timeout)?;
+            let reply = match is_query {
+                true => sql::receive(connection, timeout)?,
+                false => connection.receive_within(timeout)?,
+            };
+            let write = if is_query {
+                sql::write_result
+            } else {
+                write_reply
+            };
             let mut out = Vec::new();
-            write_reply(&reply, Style::of(self.options), &mut out);
+            write(&reply, Style::of(self.options), &mut out);
             print(&out)?;
             let is_stream = expected.is_stream && reply.error().is_none();
             if expected.is_reply(&reply) && !is_stream {
