@@ -10,6 +10,7 @@ use std::time::SystemTime;
 use datafusion::common::{
     DataFusionError, Result, exec_datafusion_err, plan_datafusion_err, plan_err,
 };
+use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
 
@@ -17,7 +18,7 @@ use crate::config::Config;
 const FINGERPRINT_BYTES: u64 = 4096;
 
 /// A file as it was when the query began. It may grow afterwards, as logs do.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct InputFile {
     /// Its path, without links.
     pub path: PathBuf,
@@ -26,6 +27,7 @@ pub struct InputFile {
     /// A hash of its first and last bytes.
     pub fingerprint: u64,
     /// The time of its last change. `None` on other nodes, whose copies have other times.
+    #[serde(skip)]
     pub modified: Option<SystemTime>,
 }
 
@@ -75,6 +77,24 @@ impl InputFile {
     }
 }
 
+/// A file that matches a pattern.
+pub struct Found {
+    /// The file.
+    pub file: InputFile,
+    /// Its path below the allowed directory.
+    pub name: String,
+    /// Whether the pattern names only a directory above it.
+    pub is_implied: bool,
+}
+
+/// The last extension of a path in lower case.
+pub fn extension(path: &Path) -> String {
+    path.extension()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .to_ascii_lowercase()
+}
+
 /// The cause of an error if a file is not the one for which the query was planned.
 pub const CHANGED: &str = "the file has changed during the query, or differs between nodes";
 
@@ -93,11 +113,12 @@ fn fingerprint(file: &File, bytes: u64) -> io::Result<u64> {
     Ok(hasher.finish())
 }
 
-/// The files that match a pattern, in the order of their names.
+/// The files that match a pattern, in the order of their names. If only directories match, all files below them,
+/// except those whose names begin with `.` or `_`.
 ///
 /// # Errors
 /// There is none, or one is outside of the allowed directories. No error reveals which files exist there.
-pub fn find(config: &Config, pattern: &str) -> Result<Vec<InputFile>> {
+pub fn find(config: &Config, pattern: &str) -> Result<Vec<Found>> {
     if config.input.is_empty() {
         return plan_err!(
             "SQL may read no files: --sql-directories names the directories that it may read"
@@ -117,7 +138,8 @@ pub fn find(config: &Config, pattern: &str) -> Result<Vec<InputFile>> {
             } else {
                 path
             };
-            Some(Path::new(&glob::Pattern::escape(directory.to_str()?)).join(relative))
+            let escaped = Path::new(&glob::Pattern::escape(directory.to_str()?)).join(relative);
+            Some((escaped, directory.join(relative), directory))
         })
         .collect();
     if candidates.is_empty() || path.components().any(|part| part == Component::ParentDir) {
@@ -130,21 +152,54 @@ pub fn find(config: &Config, pattern: &str) -> Result<Vec<InputFile>> {
     if pattern.split('/').any(may_ascend) {
         return Err(outside());
     }
-    for candidate in candidates {
-        let found = glob::glob(&candidate.to_string_lossy());
-        let mut files = Vec::new();
-        for path in found.map_err(|cause| error(path, cause.msg))? {
-            let path = path.map_err(|cause| error(Path::new(pattern), cause.error()))?;
-            let real = resolve(config, &path).map_err(|cause| match cause.kind() {
-                ErrorKind::PermissionDenied => outside(),
-                _ => error(Path::new(pattern), cause),
-            })?;
-            if real.is_file() {
-                files.push(InputFile::new(real).map_err(|cause| error(&path, cause))?);
+    for (candidate, literal, directory) in candidates {
+        let base = directory
+            .components()
+            .filter(|it| *it != Component::CurDir)
+            .collect::<PathBuf>();
+        let find = |candidate: &Path, is_implied: bool| -> Result<Vec<Found>> {
+            let (found, mut files) = (glob::glob(&candidate.to_string_lossy()), Vec::new());
+            for path in found.map_err(|cause| error(path, cause.msg))? {
+                let path = path.map_err(|cause| error(Path::new(pattern), cause.error()))?;
+                let relative = path
+                    .strip_prefix(&directory)
+                    .or(path.strip_prefix(&base))
+                    .unwrap_or(&path);
+                let name = relative.to_string_lossy().into_owned();
+                let is_hidden = |part: &str| {
+                    part.starts_with(['.', '_']) && !pattern.split('/').any(|it| it == part)
+                };
+                if is_implied && name.split('/').any(is_hidden) {
+                    continue;
+                }
+                let real = resolve(config, &path).map_err(|cause| match cause.kind() {
+                    ErrorKind::PermissionDenied => outside(),
+                    _ => error(Path::new(pattern), cause),
+                })?;
+                if real.is_file() {
+                    let file = InputFile::new(real).map_err(|cause| error(&path, cause))?;
+                    files.push(Found {
+                        file,
+                        name,
+                        is_implied,
+                    });
+                }
             }
-        }
-        if !files.is_empty() {
-            return Ok(files);
+            Ok(files)
+        };
+        // A name such as `sales [2].csv` is not meant as a pattern.
+        let is_literal = pattern.contains('[') && resolve(config, &literal).is_ok();
+        let candidate = if is_literal {
+            glob::Pattern::escape(&literal.to_string_lossy()).into()
+        } else {
+            candidate
+        };
+        for (candidate, is_implied) in [(candidate.clone(), false), (candidate.join("**/*"), true)]
+        {
+            let files = find(&candidate, is_implied)?;
+            if !files.is_empty() {
+                return Ok(files);
+            }
         }
     }
     let directories: Vec<_> = config

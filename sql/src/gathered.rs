@@ -56,6 +56,8 @@ impl TableProvider for Gathered {
                     .map(|&column| ident(self.0.schema().field(column).name())),
             )?;
         }
+        // All scans of keys must be known before the first one runs.
+        rows.clone().create_physical_plan().await?;
         let schema = Arc::clone(rows.schema().inner());
         let plan = StreamingTableExec::try_new(
             schema,

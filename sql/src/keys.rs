@@ -1,19 +1,6 @@
 //! The keys of the cluster as tables. Each shard is read by the engine beside the node that leads it.
-//!
-//! ```text
-//!   node ─▶ snapshot of a shard ─▶ columns ─▶ queue, in memory or on disk ─▶ record batches ─▶ query
-//! ```
-//!
-//! The node takes no other snapshot of the shard meanwhile. So a scan never waits for the query: the queue has no limit.
 
-use std::fs::File;
-use std::io::{self, Seek, Write};
-use std::ops::ControlFlow;
-use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use async_trait::async_trait;
 use datafusion::arrow::array::{
@@ -24,7 +11,7 @@ use datafusion::arrow::buffer::{Buffer, NullBuffer, OffsetBuffer, ScalarBuffer};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use datafusion::catalog::Session;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::common::{Result, ScalarValue, exec_datafusion_err, exec_err, internal_err};
+use datafusion::common::{Result, ScalarValue, exec_datafusion_err, internal_err};
 use datafusion::datasource::{TableProvider, TableType};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator, TableProviderFilterPushDown};
@@ -38,21 +25,13 @@ use datafusion_distributed::{
     ScaleUpLeafNodeEventResponse,
 };
 use serde_json::{Value as Json, json};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use url::Url;
 
-use crate::node::Connection;
+use crate::shards::{Chunk, Local, Scans};
 
-/// Columns in memory that wait for the query, in bytes; more are written to disk.
-const QUEUE_BYTES: usize = 32 << 20;
-/// Time between two attempts to read a shard that has no leader or is being saved.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// Attempts until the query is planned again, for another leader: a second.
-const LEADER_ATTEMPTS: usize = 20;
-
-/// The socket of the node beside this process, and a directory for files.
-#[derive(Debug, Clone)]
-pub struct Local(pub PathBuf, pub PathBuf);
+/// The names of the tables.
+pub const TABLES: [&str; 6] = ["keys", "hashes", "lists", "sets", "sorted_sets", "streams"];
 
 /// The columns of a table; `None`: there is no such table. `ttl` is in seconds.
 fn schema_of(table: &str) -> Option<SchemaRef> {
@@ -92,11 +71,19 @@ pub struct Keys {
     readers: Vec<String>,
     /// The engines, and the shards that their nodes lead.
     homes: Vec<(Url, Vec<u64>)>,
+    /// All scans of the query.
+    scans: Arc<Scans>,
 }
 
 impl Keys {
     /// The table with this name: that of a type, or `stream:KEY`. `None`: there is none.
-    pub fn new(name: &str, db: u64, readers: &[String], homes: &[(Url, Vec<u64>)]) -> Option<Keys> {
+    pub fn new(
+        name: &str,
+        db: u64,
+        readers: &[String],
+        homes: &[(Url, Vec<u64>)],
+        scans: &Arc<Scans>,
+    ) -> Option<Keys> {
         let key = name.strip_prefix("stream:");
         let table = if key.is_some() { "streams" } else { name };
         Some(Keys {
@@ -106,6 +93,7 @@ impl Keys {
             db,
             readers: readers.to_vec(),
             homes: homes.to_vec(),
+            scans: Arc::clone(scans),
         })
     }
 }
@@ -119,7 +107,7 @@ fn prefix_of(filter: &Expr) -> Option<String> {
         }
         _ => None,
     };
-    match filter {
+    let prefix = match filter {
         Expr::BinaryExpr(BinaryExpr {
             left,
             op: Operator::Eq,
@@ -136,7 +124,9 @@ fn prefix_of(filter: &Expr) -> Option<String> {
             text(call.args.get(1)?)
         }
         _ => None,
-    }
+    }?;
+    // The node compares bytes: see `to_text`.
+    prefix.split('\u{fffd}').next().map(str::to_owned)
 }
 
 /// Whether a scan of keys makes use of a filter.
@@ -173,7 +163,7 @@ impl TableProvider for Keys {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let prefixes = filters.iter().filter_map(prefix_of).chain(self.key.clone());
         let all = || (0..self.schema.fields().len()).collect();
-        Ok(Arc::new(KeysExec::new(Scan {
+        let scan = Scan {
             table: self.table.clone(),
             columns: projection.cloned().unwrap_or_else(all),
             // Each of them holds for all rows: the longest selects the fewest.
@@ -183,7 +173,10 @@ impl TableProvider for Keys {
             readers: self.readers.clone(),
             homes: self.homes.clone(),
             partitions: session.config().target_partitions(),
-        })?))
+            scans: Arc::clone(&self.scans),
+        };
+        self.scans.add(scan.part());
+        Ok(Arc::new(KeysExec::new(scan)?))
     }
 }
 
@@ -199,9 +192,15 @@ struct Scan {
     homes: Vec<(Url, Vec<u64>)>,
     /// Parts that are read at the same time.
     partitions: usize,
+    scans: Arc<Scans>,
 }
 
 impl Scan {
+    /// What distinguishes it from the other scans of its query.
+    fn part(&self) -> Json {
+        json!({"table": self.table, "columns": self.columns, "prefix": self.prefix, "key": self.key})
+    }
+
     fn to_json(&self) -> Json {
         let homes = self
             .homes
@@ -210,6 +209,7 @@ impl Scan {
         json!({
             "table": self.table, "columns": self.columns, "prefix": self.prefix, "key": self.key, "db": self.db,
             "readers": self.readers, "homes": homes.collect::<Vec<_>>(), "partitions": self.partitions,
+            "scans": self.scans.to_json(),
         })
     }
 
@@ -243,6 +243,7 @@ impl Scan {
                 .map(home)
                 .collect::<Option<_>>()?,
             partitions: json["partitions"].as_u64()? as usize,
+            scans: Scans::of_json(&json["scans"]),
         })
     }
 }
@@ -348,11 +349,11 @@ impl ExecutionPlan for KeysExec {
         let (scan, schema) = (self.scan.clone(), self.schema());
         let mut out = RecordBatchReceiverStreamBuilder::new(self.schema(), 2);
         let rows = out.tx();
-        let (queue, mut columns) = queue(local.1.clone());
-        out.spawn(async move { read(&scan, partition, &local.0, queue).await });
+        let (queue, mut chunks) = unbounded_channel();
+        out.spawn(async move { read(&scan, partition, &local, &queue).await });
         out.spawn(async move {
-            while let Some(bytes) = columns.next().await? {
-                let batch = decode(&bytes, &schema)?;
+            while let Some(chunk) = chunks.recv().await {
+                let batch = chunk.read(|bytes| decode(bytes, &schema))?;
                 if batch.num_rows() > 0 && rows.send(Ok(batch)).await.is_err() {
                     break;
                 }
@@ -367,122 +368,18 @@ impl ExecutionPlan for KeysExec {
 async fn read(
     scan: &Scan,
     partition: usize,
-    socket: &std::path::Path,
-    mut queue: QueueWriter,
+    local: &Local,
+    out: &UnboundedSender<Arc<Chunk>>,
 ) -> Result<()> {
-    let mut node = Connection::open(socket).await?;
     let shards = scan.homes.iter().flat_map(|(_, shards)| shards);
-    for &shard in shards.skip(partition).step_by(scan.partitions) {
-        let mut request = scan.to_json();
-        request["shard"] = shard.into();
-        let request = request.to_string();
-        let mut attempts = 0;
-        loop {
-            let reply = node
-                .call(&[b"REPL", b"SQL", b"SCAN", request.as_bytes()])
-                .await?;
-            match reply {
-                Ok(_) => break,
-                // The shard is being saved: that takes as long as it takes.
-                Err(text) if text.starts_with("TRYAGAIN a snapshot") => {}
-                Err(text) if text.starts_with("TRYAGAIN") && attempts < LEADER_ATTEMPTS => {
-                    attempts += 1
-                }
-                Err(text) => return exec_err!("shard {shard}: {text}"),
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-        loop {
-            let columns = node.call(&[b"REPL", b"SQL", b"FETCH"]).await?;
-            let columns = columns.map_err(|text| exec_datafusion_err!("shard {shard}: {text}"))?;
-            if columns.is_empty() {
-                break;
-            }
-            if queue.push(columns)?.is_break() {
-                return Ok(());
-            }
+    for shard in shards.skip(partition).step_by(scan.partitions) {
+        let request = json!({"shard": shard, "db": scan.db, "readers": scan.readers});
+        scan.scans.read(local, request, &scan.part(), out).await?;
+        if out.is_closed() {
+            break;
         }
     }
     Ok(())
-}
-
-/// A part of the queue.
-enum Part {
-    Memory(Vec<u8>),
-    Disk(Arc<File>, u64, usize),
-}
-
-struct QueueWriter {
-    parts: UnboundedSender<Part>,
-    in_memory: Arc<AtomicUsize>,
-    file: Option<Arc<File>>,
-    directory: PathBuf,
-}
-
-struct QueueReader {
-    parts: UnboundedReceiver<Part>,
-    in_memory: Arc<AtomicUsize>,
-}
-
-/// A queue whose writer never waits.
-fn queue(directory: PathBuf) -> (QueueWriter, QueueReader) {
-    let (sender, receiver) = unbounded_channel();
-    let in_memory = Arc::new(AtomicUsize::new(0));
-    let writer = QueueWriter {
-        parts: sender,
-        in_memory: Arc::clone(&in_memory),
-        file: None,
-        directory,
-    };
-    (
-        writer,
-        QueueReader {
-            parts: receiver,
-            in_memory,
-        },
-    )
-}
-
-impl QueueWriter {
-    /// Appends a part. Breaks if the reader is gone.
-    fn push(&mut self, bytes: Vec<u8>) -> io::Result<ControlFlow<()>> {
-        let part = if self.in_memory.load(Ordering::Relaxed) < QUEUE_BYTES {
-            self.in_memory.fetch_add(bytes.len(), Ordering::Relaxed);
-            Part::Memory(bytes)
-        } else {
-            let file = match &self.file {
-                Some(file) => file,
-                None => self
-                    .file
-                    .insert(Arc::new(tempfile::tempfile_in(&self.directory)?)),
-            };
-            let mut writer = &**file;
-            let at = writer.stream_position()?;
-            writer.write_all(&bytes)?;
-            Part::Disk(Arc::clone(file), at, bytes.len())
-        };
-        Ok(match self.parts.send(part) {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(_) => ControlFlow::Break(()),
-        })
-    }
-}
-
-impl QueueReader {
-    async fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
-        Ok(match self.parts.recv().await {
-            None => None,
-            Some(Part::Memory(bytes)) => {
-                self.in_memory.fetch_sub(bytes.len(), Ordering::Relaxed);
-                Some(bytes)
-            }
-            Some(Part::Disk(file, at, len)) => {
-                let mut bytes = vec![0; len];
-                file.read_exact_at(&mut bytes, at)?;
-                Some(bytes)
-            }
-        })
-    }
 }
 
 /// Takes the next `len` bytes.
@@ -529,7 +426,23 @@ fn decode(mut bytes: &[u8], schema: &SchemaRef) -> Result<RecordBatch> {
     )?)
 }
 
-/// A column of texts. Bytes that are not UTF-8 become `U+FFFD`.
+/// A value as text. Each byte that is not UTF-8 becomes `U+FFFD` and its two hexadecimal digits, so that different
+/// values stay different.
+fn to_text(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(
+            chunk
+                .invalid()
+                .iter()
+                .map(|byte| format!("\u{fffd}{byte:02x}")),
+        );
+    }
+    text
+}
+
+/// A column of texts.
 fn text_column(bytes: &mut &[u8], rows: usize, nulls: Option<NullBuffer>) -> Result<ArrayRef> {
     let (ends, _) = take(bytes, rows * 4)?.as_chunks::<4>();
     let ends = ends.iter().map(|end| i32::from_le_bytes(*end));
@@ -537,12 +450,7 @@ fn text_column(bytes: &mut &[u8], rows: usize, nulls: Option<NullBuffer>) -> Res
     let text = take(bytes, offsets.last().copied().unwrap_or_default() as usize)?;
     let offsets = OffsetBuffer::new(ScalarBuffer::from(offsets));
     let column = BinaryArray::try_new(offsets, Buffer::from(text), nulls)?;
-    let lossy = |_| {
-        column
-            .iter()
-            .map(|value| value.map(String::from_utf8_lossy))
-            .collect()
-    };
+    let lossy = |_| column.iter().map(|value| value.map(to_text)).collect();
     Ok(Arc::new(
         StringArray::try_from_binary(column.clone()).unwrap_or_else(lossy),
     ))

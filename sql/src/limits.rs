@@ -7,6 +7,8 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 
+/// The nice value: a tenth of a CPU that another process wants as well.
+const NICE: i32 = 10;
 /// Time between two checks.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The exit code when the memory is exceeded.
@@ -16,7 +18,7 @@ const EXIT_STUCK: i32 = 4;
 /// Processor time of each thread after which that is the case. Time in which other processes run does not count.
 const STUCK_SECONDS: i64 = 5;
 
-/// Gives this thread and all later ones the lowest priority, and ends the process together with the node.
+/// Lowers the priority of this thread and all later ones, and ends the process together with the node.
 ///
 /// # Errors
 /// The system's.
@@ -27,16 +29,26 @@ pub fn apply() -> io::Result<()> {
         use thread_priority::{NormalThreadSchedulePolicy, ThreadPriority, ThreadSchedulePolicy};
 
         set_parent_process_death_signal(Some(Signal::KILL))?;
-        // With a nice value alone, a thread keeps its processor for milliseconds after the node has woken up (sched(7)).
+        // A thread with this policy never interrupts the node when it wakes up (sched(7)). With SCHED_IDLE it would
+        // get 0.3 % of a busy CPU.
         // Some sandboxes reject the policy; queries work without it.
-        let idle = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Idle);
-        let _ = thread_priority::set_thread_priority_and_policy(
-            thread_priority::thread_native_id(),
-            ThreadPriority::Min,
-            idle,
-        );
+        let batch = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Batch);
+        // The crate's scale goes from 0 for nice 19 to 99 for nice -20.
+        let priority = (((19 - NICE) * 99 / 39) as u8)
+            .try_into()
+            .map_err(io::Error::other)?;
+        let thread = thread_priority::thread_native_id();
+        if thread_priority::set_thread_priority_and_policy(
+            thread,
+            ThreadPriority::Crossplatform(priority),
+            batch,
+        )
+        .is_ok()
+        {
+            return Ok(());
+        }
     }
-    rustix::process::nice(19)?;
+    rustix::process::nice(NICE)?;
     Ok(())
 }
 

@@ -8,22 +8,33 @@
 //! spreads them over the engines of all nodes. Each reads the keys of the node beside it, and files that all nodes have.
 //!
 //! - [`node`]: the connection to the node. [`query`]: from the text of a query to its result.
-//! - [`tables`]: what the names in a query stand for. [`files`], [`text`], [`parquet`], [`keys`]: reading them.
-//! - [`session`]: how DataFusion is set up for an attempt.
+//! - [`tables`]: what the names in a query stand for. [`files`], [`text`], [`parquet`], [`keys`], [`shards`]: reading
+//!   them.
+//! - [`syntax`], [`plan`]: what happens to a query before and after DataFusion plans it. [`errors`]: its messages.
+//! - [`session`]: how DataFusion is set up for an attempt. [`functions`]: where the engine computes differently.
 //! - [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`limits`]: of this process.
 
 mod config;
+mod errors;
 mod files;
+mod functions;
 mod gathered;
 mod keys;
 mod limits;
+mod misfit;
 mod node;
 mod output;
 mod parquet;
+mod partitions;
+mod plan;
 mod query;
 mod schema;
 mod session;
+mod shards;
+mod source;
+mod spreadsheet;
 mod statement;
+mod syntax;
 mod tables;
 mod text;
 mod workers;

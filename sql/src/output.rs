@@ -27,6 +27,7 @@ use tempfile::SpooledTempFile;
 use tokio::sync::mpsc::Sender;
 
 use crate::config::Config;
+use crate::spreadsheet::{self, Workbook};
 
 /// Results up to this size are kept in memory, in bytes.
 const MEMORY_BYTES: usize = 8 << 20;
@@ -57,6 +58,8 @@ pub enum Rows {
     Table,
     /// Comma-separated values with a header.
     Csv,
+    /// The same for a spreadsheet, in which texts stay texts.
+    Spreadsheet,
     /// An object per line.
     Json,
     /// Arrays of RESP.
@@ -153,6 +156,7 @@ impl Writer {
                 let mut writer = CsvWriter::new().with_header(true).build(&mut *out);
                 writer.write(&RecordBatch::new_empty(self.schema.clone()))?;
             }
+            Rows::Spreadsheet => spreadsheet::write_csv_header(&self.schema, out),
             Rows::Json => {}
             Rows::Resp => {
                 out.extend(format!("*{}\r\n", self.schema.fields().len()).into_bytes());
@@ -302,6 +306,7 @@ fn write_rows(
             .with_header(false)
             .build(out)
             .write(batch)?,
+        Rows::Spreadsheet => spreadsheet::write_csv(batch, out)?,
         Rows::Json => {
             let mut writer = JsonWriter::new()
                 .with_explicit_nulls(true)
@@ -435,14 +440,20 @@ pub struct FileWriter {
 enum FileFormat {
     Text(Rows),
     Parquet(Box<ArrowWriter<std::fs::File>>),
+    Workbook(Box<Workbook<std::fs::File>>),
 }
 
 impl FileWriter {
-    /// Begins a file in `directory`.
+    /// Begins a file in `directory`. `rows`: the format that the client has requested.
     ///
     /// # Errors
     /// The name is a path, has no known format, or exists.
-    pub fn new(directory: &Path, name: &str, schema: &SchemaRef) -> Result<FileWriter> {
+    pub fn new(
+        directory: &Path,
+        name: &str,
+        rows: Option<Rows>,
+        schema: &SchemaRef,
+    ) -> Result<FileWriter> {
         if name.contains('/') {
             return exec_err!("INTO '{name}': a name without a directory is expected");
         }
@@ -451,7 +462,21 @@ impl FileWriter {
             return exec_err!("{} exists", target.display());
         }
         let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        let format = match name.rsplit_once('.') {
+        let format = match name.to_ascii_lowercase().rsplit_once('.') {
+            Some((_, "csv")) if rows == Some(Rows::Spreadsheet) => {
+                let mut header = Vec::new();
+                spreadsheet::write_csv_header(schema, &mut header);
+                file.write_all(&header)?;
+                FileFormat::Text(Rows::Spreadsheet)
+            }
+            Some((_, "xlsx")) => {
+                FileFormat::Workbook(Box::new(Workbook::new(file.reopen()?, schema)?))
+            }
+            _ if rows == Some(Rows::Spreadsheet) => {
+                return exec_err!(
+                    "AS SPREADSHEET INTO '{name}': a name with .csv or .xlsx is expected"
+                );
+            }
             Some((_, "csv")) => {
                 let mut writer = CsvWriter::new().with_header(true).build(&mut file);
                 writer.write(&RecordBatch::new_empty(schema.clone()))?;
@@ -467,7 +492,9 @@ impl FileWriter {
                 FileFormat::Parquet(Box::new(writer))
             }
             _ => {
-                return exec_err!("INTO '{name}': a name with .csv, .json or .parquet is expected");
+                return exec_err!(
+                    "INTO '{name}': a name with .csv, .json, .parquet or .xlsx is expected"
+                );
             }
         };
         Ok(FileWriter {
@@ -486,6 +513,7 @@ impl FileWriter {
         self.count += batch.num_rows();
         match &mut self.format {
             FileFormat::Parquet(writer) => Ok(writer.write(batch)?),
+            FileFormat::Workbook(workbook) => workbook.add(batch),
             FileFormat::Text(rows) => {
                 let mut bytes = Vec::new();
                 write_rows(*rows, Connection::Line, batch, &[], &mut bytes)?;
@@ -499,8 +527,10 @@ impl FileWriter {
     /// # Errors
     /// The disk's, or the file exists by now.
     pub fn finish(self) -> Result<usize> {
-        if let FileFormat::Parquet(writer) = self.format {
-            writer.close()?;
+        match self.format {
+            FileFormat::Parquet(writer) => drop(writer.close()?),
+            FileFormat::Workbook(workbook) => workbook.finish()?,
+            FileFormat::Text(_) => {}
         }
         self.file.as_file().sync_all()?;
         let target = self.target.display().to_string();

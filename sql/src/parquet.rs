@@ -1,53 +1,158 @@
 //! Parquet files as tables. DataFusion reads and divides them.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::catalog::TableProvider;
 use datafusion::catalog::memory::DataSourceExec;
-use datafusion::common::Result;
+use datafusion::common::{Result, ScalarValue, plan_err};
 use datafusion::datasource::file_format::parquet::ParquetFormat;
 use datafusion::datasource::listing::{
     ListingOptions, ListingTable, ListingTableConfig, ListingTableUrl,
 };
 use datafusion::datasource::physical_plan::{FileGroup, FileScanConfig};
-use datafusion::execution::SessionState;
 use datafusion::physical_plan::ExecutionPlan;
+use datafusion::prelude::{DataFrame, SessionContext, ident, lit};
 use url::Url;
 
 use crate::config::Config;
-use crate::files::{self, InputFile};
-use crate::schema;
+use crate::files::{self, Found};
+use crate::partitions::Constants;
+use crate::schema::{self, fold};
+use crate::source::Source;
+use crate::syntax::uses::Uses;
 
-/// A table of files. `schema`: its columns; `None`: those of the files.
+/// A table of files, whose columns are joined by name. `declared`: its columns; `None`: those of the files.
 ///
 /// # Errors
-/// A file cannot be read, or has other columns than the first one.
+/// A file cannot be read, or has none of the columns.
 pub async fn table(
-    state: &SessionState,
-    files: &[InputFile],
-    schema: Option<SchemaRef>,
+    context: &SessionContext,
+    files: &[Found],
+    source: &Source,
+    uses: &Uses,
+    declared: Option<SchemaRef>,
 ) -> Result<Arc<dyn TableProvider>> {
+    let state = context.state();
     let options = ListingOptions::new(Arc::new(ParquetFormat::default())).with_file_extension("");
     let (mut urls, mut schemas) = (Vec::new(), Vec::new());
-    for InputFile { path, .. } in files {
+    for path in files.iter().map(|it| &it.file.path) {
         let url = Url::from_file_path(path).map_err(|()| files::error(path, "invalid path"))?;
         let url = ListingTableUrl::try_new(url, None)?;
-        let inferred = options.infer_schema(state, &url).await;
+        let inferred = options.infer_schema(&state, &url).await;
         schemas.push(inferred.map_err(|cause| files::error(path, cause.find_root()))?);
         urls.push(url);
     }
-    let schema = match schema {
-        Some(schema) => schema,
-        None => {
-            schema::check_names(files, &schemas)?;
-            schema::merge(&schemas)
-        }
+    let is_declared = declared.is_some();
+    let fields = match declared {
+        Some(declared) => declared
+            .fields()
+            .iter()
+            .map(|it| Field::clone(it))
+            .collect(),
+        None => join(files, &schemas, source)?,
     };
-    let table = ListingTableConfig::new_with_multi_paths(urls).with_listing_options(options);
-    Ok(Arc::new(ListingTable::try_new(table.with_schema(schema))?))
+    let constants = Constants::new(files, source, uses, &fields, is_declared);
+    // DataFusion reads files together that spell their columns alike and have the same constants.
+    let mut groups: BTreeMap<_, Vec<ListingTableUrl>> = BTreeMap::new();
+    for ((url, schema), values) in urls.into_iter().zip(&schemas).zip(constants.values) {
+        let names: Vec<String> = fields
+            .iter()
+            .map(|it| spelling(schema, it.name()).unwrap_or(it.name()).clone())
+            .collect();
+        groups.entry((values, names)).or_default().push(url);
+    }
+    if let Some(field) = fields.iter().find(|it| {
+        schemas
+            .iter()
+            .all(|schema| spelling(schema, it.name()).is_none())
+    }) {
+        return plan_err!(
+            "{}: the declared column {} is not among its columns",
+            files[0].name,
+            field.name()
+        );
+    }
+    let mut parts = Vec::new();
+    for ((values, names), urls) in groups {
+        let own = fields
+            .iter()
+            .zip(&names)
+            .map(|(field, name)| field.clone().with_name(name));
+        let table =
+            ListingTableConfig::new_with_multi_paths(urls).with_listing_options(options.clone());
+        let table = ListingTable::try_new(
+            table.with_schema(Arc::new(Schema::new(own.collect::<Vec<_>>()))),
+        )?;
+        let mut columns: Vec<_> = fields
+            .iter()
+            .zip(names)
+            .map(|(field, name)| ident(name).alias(field.name()))
+            .collect();
+        for (field, value) in constants.fields.iter().zip(values) {
+            columns.push(
+                lit(ScalarValue::Utf8(value).cast_to(field.data_type())?).alias(field.name()),
+            );
+        }
+        parts.push(context.read_table(Arc::new(table))?.select(columns)?);
+    }
+    Ok(union(parts)?.into_view())
+}
+
+/// A union of at least one part, as a balanced tree: plans are walked recursively.
+fn union(mut parts: Vec<DataFrame>) -> Result<DataFrame> {
+    match parts.len() {
+        1 => Ok(parts.remove(0)),
+        len => {
+            let later = parts.split_off(len / 2);
+            union(parts)?.union(union(later)?)
+        }
+    }
+}
+
+/// The name of a column in a file.
+fn spelling<'a>(schema: &'a Schema, name: &str) -> Option<&'a String> {
+    let names = || schema.fields().iter().map(|it| it.name());
+    names()
+        .find(|it| *it == name)
+        .or_else(|| names().find(|it| fold(it) == fold(name)))
+}
+
+/// The columns of all files, each in its first spelling.
+fn join(files: &[Found], schemas: &[SchemaRef], source: &Source) -> Result<Vec<Field>> {
+    let (mut first, mut renamed) = (BTreeMap::new(), Vec::new());
+    for (found, schema) in files.iter().zip(schemas) {
+        let known = schema
+            .fields()
+            .iter()
+            .filter(|it| first.contains_key(&fold(it.name())))
+            .count();
+        let is_equal = known == first.len() && known == schema.fields().len();
+        if !first.is_empty() && (known == 0 || source.needs_equal_columns && !is_equal) {
+            return plan_err!(
+                "{}: it has other columns than the files before it",
+                found.name
+            );
+        }
+        let rename = |field: &Arc<Field>| {
+            let name = first
+                .entry(fold(field.name()))
+                .or_insert_with(|| field.name().clone());
+            let is_taken = schema.field_with_name(name).is_ok();
+            Field::clone(field).with_name(if is_taken { field.name() } else { &*name })
+        };
+        renamed.push(Arc::new(Schema::new(
+            schema.fields().iter().map(rename).collect::<Vec<_>>(),
+        )));
+    }
+    Ok(schema::merge(&renamed)
+        .fields()
+        .iter()
+        .map(|it| Field::clone(it))
+        .collect())
 }
 
 /// If `plan` reads Parquet files, checks that this node has them and may read them.

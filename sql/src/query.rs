@@ -14,13 +14,13 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use datafusion::arrow::array::RecordBatch;
-use datafusion::common::{DataFusionError, Result, exec_datafusion_err, exec_err, plan_err};
-use datafusion::execution::context::SQLOptions;
+use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::common::{Result, exec_datafusion_err, exec_err, plan_err};
 use datafusion::execution::memory_pool::FairSpillPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
-use datafusion::prelude::DataFrame;
 use datafusion_distributed::{Worker, display_plan_ascii};
+use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use serde_json::Value as Json;
 use tokio::sync::mpsc::{Sender, channel};
@@ -29,11 +29,12 @@ use tokio::task::JoinSet;
 use crate::config::Config;
 use crate::files::InputFile;
 use crate::node::{self, Reply};
-use crate::output::{self, Connection, FileWriter, Step, Writer};
+use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
+use crate::plan::Plan;
 use crate::session::{Cluster, Session, Strategy};
 use crate::statement::{Statement, Target, split_word};
-use crate::tables;
 use crate::workers::Channels;
+use crate::{errors, misfit};
 
 /// Time for which a query is repeated after its first failure. A node replaces an engine that hangs after ten seconds.
 const RETRY_TIME: Duration = Duration::from_secs(15);
@@ -50,6 +51,8 @@ const CONNECTION_ERRORS: [&str; 4] = [
     "h2 protocol error",
     "tcp connect error",
 ];
+/// Bytes of a result that are held back while the types of its files follow from a sample.
+const HELD_BYTES_MAX: usize = 4 << 20;
 /// Keys that are written at a time.
 const KEYS_AT_ONCE: usize = 500;
 
@@ -172,7 +175,7 @@ async fn run_next(engine: &Arc<Engine>, node: &mut node::Connection) -> io::Resu
     if error.is_none() {
         error = match job.join_next().await {
             Some(Ok(Ok(()))) | None => None,
-            Some(Ok(Err(error))) => Some(format!("ERR {}", message(&error))),
+            Some(Ok(Err(error))) => Some(format!("ERR {}", errors::message(&error))),
             Some(Err(panic)) => Some(format!("ERR the query has failed: {panic}")),
         };
     }
@@ -189,35 +192,6 @@ async fn run_next(engine: &Arc<Engine>, node: &mut node::Connection) -> io::Resu
         }
     };
     reply.map(drop).map_err(io::Error::other)
-}
-
-/// An error for people: the cause, without DataFusion's prefixes.
-fn message(error: &DataFusionError) -> String {
-    if let DataFusionError::ResourcesExhausted(cause) = error.find_root() {
-        return format!(
-            "the query needs more than sql-memory: {}",
-            cause.replace('\n', " ")
-        );
-    }
-    let text = error.find_root().to_string();
-    let names = [
-        "Error during planning: ",
-        "Execution error: ",
-        "SQL error: ",
-        "External error: ",
-    ];
-    let text = names
-        .iter()
-        .find_map(|name| text.strip_prefix(name))
-        .unwrap_or(&text);
-    let parser = text.strip_prefix("ParserError(\"");
-    let text = parser
-        .and_then(|text| text.strip_suffix("\")"))
-        .unwrap_or(text);
-    text.split("\n\nbacktrace")
-        .next()
-        .unwrap_or_default()
-        .replace('\n', " ")
 }
 
 async fn run(engine: Arc<Engine>, request: Request, steps: Sender<Step>) -> Result<()> {
@@ -314,9 +288,11 @@ async fn define(
                 // An invalid definition must not replace a valid one.
                 let session =
                     Session::new(engine, &Cluster::read(engine).await?, Strategy::default())?;
-                let files =
-                    tables::register(&engine.config, &session, &described, &statement.sql).await?;
-                if files.is_empty() {
+                if Plan::new(&engine.config, &session, &described, &statement.sql)
+                    .await?
+                    .files
+                    .is_empty()
+                {
                     return plan_err!("{name} is the name of a built-in table");
                 }
                 let code = format!("#!sql name={name}\n{}", definition.trim());
@@ -385,24 +361,18 @@ async fn execute(
     session: &Session,
     has_sent: &mut bool,
 ) -> Result<()> {
-    let files = tables::register(&engine.config, session, request, &statement.sql).await?;
-    let check_files = || files.iter().try_for_each(InputFile::check);
     let (first, explained) = split_word(&statement.sql);
     let is_explained = first.eq_ignore_ascii_case("EXPLAIN");
-    // Only queries: no statement may read, write or configure anything else.
-    let allowed = SQLOptions::new()
-        .with_allow_ddl(false)
-        .with_allow_dml(false)
-        .with_allow_statements(false);
     let sql = if is_explained {
         explained
     } else {
         &statement.sql
     };
-    let rows = session.context.sql_with_options(sql, allowed).await?;
+    let plan = Plan::new(&engine.config, session, request, sql).await?;
+    let check_files = || plan.files.iter().try_for_each(InputFile::check);
     let sent = |_| exec_datafusion_err!("the client has left");
     if is_explained {
-        let plan = rows.create_physical_plan().await?;
+        let plan = plan.rows.create_physical_plan().await?;
         let text = display_plan_ascii(plan.as_ref(), false);
         return steps
             .send(Step::Rows(output::text_reply(request.connection, &text)))
@@ -411,7 +381,13 @@ async fn execute(
     }
     let count = match &statement.target {
         Target::Client => {
-            let schema = Arc::new(rows.schema().as_arrow().clone());
+            let has_objects = statement
+                .rows
+                .map_or(request.connection == Connection::Json, |it| {
+                    it == Rows::Json
+                });
+            let schema = plan.schema(has_objects);
+            let mut batches = start(&plan, &schema, request.connection == Connection::Line).await?;
             let mut writer = Writer::new(
                 &engine.config,
                 request.connection,
@@ -419,7 +395,6 @@ async fn execute(
                 schema,
                 steps.clone(),
             );
-            let mut batches = rows.execute_stream().await?;
             while let Some(batch) = batches.next().await {
                 writer.add(&batch?).await?;
                 *has_sent = writer.has_sent();
@@ -435,9 +410,9 @@ async fn execute(
                     "SQL may create no files: --sql-output names the directory for them"
                 );
             };
-            let schema = Arc::new(rows.schema().as_arrow().clone());
-            let mut writer = FileWriter::new(directory, name, &schema)?;
-            let mut batches = rows.execute_stream().await?;
+            let schema = plan.schema(!name.to_ascii_lowercase().ends_with(".csv"));
+            let mut writer = FileWriter::new(directory, name, statement.rows, &schema)?;
+            let mut batches = start(&plan, &schema, false).await?;
             while let Some(batch) = batches.next().await {
                 writer.add(&batch?)?;
             }
@@ -445,7 +420,7 @@ async fn execute(
             writer.finish()?
         }
         Target::Keys(prefix) => {
-            let count = write_keys(rows, prefix, steps, has_sent).await?;
+            let count = write_keys(&plan, prefix, steps, has_sent).await?;
             check_files()?;
             count
         }
@@ -456,15 +431,64 @@ async fn execute(
         .map_err(sent)
 }
 
+/// Starts a query. Its batches have the names of `schema`.
+///
+/// `is_final`: rows cannot be taken back once they are read from the stream. If the types of its files follow from a
+/// sample, a short result is complete before its first batch, and a long one fails so that all rows decide the types.
+async fn start(
+    plan: &Plan,
+    schema: &SchemaRef,
+    is_final: bool,
+) -> Result<BoxStream<'static, Result<RecordBatch>>> {
+    let batches = plan.rows.clone().execute_stream().await?;
+    let own = batches.schema();
+    let fields = own.fields().iter().zip(schema.fields());
+    let fields: Vec<_> = fields
+        .map(|(own, named)| {
+            own.as_ref()
+                .clone()
+                .with_name(named.name())
+                .with_nullable(true)
+        })
+        .collect();
+    let schema = Arc::new(Schema::new(fields));
+    let mut batches = batches.map(move |batch| {
+        let (_, columns, rows) = batch?.into_parts();
+        let options = RecordBatchOptions::new()
+            .with_row_count(Some(rows))
+            .with_match_field_names(false);
+        Ok(RecordBatch::try_new_with_options(
+            Arc::clone(&schema),
+            columns,
+            &options,
+        )?)
+    });
+    if !is_final || plan.sampled == 0 {
+        return Ok(batches.boxed());
+    }
+    let (mut held, mut bytes) = (Vec::new(), 0);
+    while let Some(batch) = batches.next().await.transpose()? {
+        bytes += batch.get_array_memory_size();
+        if bytes > HELD_BYTES_MAX {
+            return exec_err!(
+                "{}",
+                misfit::text(plan.sampled, "a later row may have other types")
+            );
+        }
+        held.push(Ok(batch));
+    }
+    Ok(stream::iter(held).boxed())
+}
+
 /// Writes each row to a hash: the first column is the name after the prefix, the others are fields.
 async fn write_keys(
-    rows: DataFrame,
+    plan: &Plan,
     prefix: &str,
     steps: &Sender<Step>,
     has_sent: &mut bool,
 ) -> Result<usize> {
-    let names: Vec<String> = rows
-        .schema()
+    let schema = plan.schema(true);
+    let names: Vec<String> = schema
         .fields()
         .iter()
         .map(|field| field.name().clone())
@@ -472,7 +496,7 @@ async fn write_keys(
     if names.len() < 2 {
         return plan_err!("INTO key:{prefix} needs two columns: the name of the key, and a field");
     }
-    let (mut batches, mut count) = (rows.execute_stream().await?, 0);
+    let (mut batches, mut count) = (start(plan, &schema, true).await?, 0);
     while let Some(batch) = batches.next().await {
         let commands = commands(&batch?, &names, prefix)?;
         count += commands.len();

@@ -3,34 +3,10 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
-use datafusion::common::{Result, plan_err};
 
-use crate::files::InputFile;
-
-/// Checks that all files have the same columns in the same order. Empty files have none, and are ignored.
-///
-/// # Errors
-/// They differ.
-pub fn check_names(files: &[InputFile], schemas: &[SchemaRef]) -> Result<()> {
-    let names = |schema: &SchemaRef| {
-        schema
-            .fields()
-            .iter()
-            .map(|field| field.name().clone())
-            .collect::<Vec<_>>()
-    };
-    let paths = files.iter().map(|file| file.path.display());
-    let mut all = paths
-        .zip(schemas.iter().map(names))
-        .filter(|(_, names)| !names.is_empty());
-    if let Some((first, expected)) = all.next()
-        && let Some((path, names)) = all.find(|(_, names)| *names != expected)
-    {
-        return plan_err!(
-            "{path} has other columns than {first}: {names:?} instead of {expected:?}"
-        );
-    }
-    Ok(())
+/// A name without its letter case and surrounding blanks. Names with equal folds denote the same column.
+pub fn fold(name: &str) -> String {
+    name.trim().to_lowercase()
 }
 
 /// All columns of the schemas, each with a type that can hold its values in all files.
@@ -48,7 +24,6 @@ pub fn merge(schemas: &[SchemaRef]) -> SchemaRef {
             }
         }
     }
-    // A column that is empty in the first rows may have values later.
     for field in fields
         .iter_mut()
         .filter(|field| field.data_type().is_null())
@@ -62,6 +37,9 @@ fn widen(field: &mut Field, other: &Field) {
     if field.try_merge(other).is_err() {
         field.set_data_type(match (field.data_type(), other.data_type()) {
             (one, other) if one.is_integer() && other.is_integer() => DataType::Int64,
+            (DataType::Timestamp(one, zone), DataType::Timestamp(other, _)) => {
+                DataType::Timestamp(*one.max(other), zone.clone())
+            }
             (one, other) if one.is_numeric() && other.is_numeric() => DataType::Float64,
             _ => DataType::Utf8,
         });

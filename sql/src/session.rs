@@ -18,10 +18,13 @@ use datafusion_distributed::{DistributedExt, SessionStateBuilderExt};
 use serde_json::Value as Json;
 use url::Url;
 
+use crate::functions::{self, casts};
 use crate::gathered::Gathered;
 use crate::keys::{self, Keys};
+use crate::misfit::{self, Tables};
 use crate::node;
 use crate::query::Engine;
+use crate::shards::{Local, Scans};
 use crate::text::scan;
 use crate::workers::{self, Codec, Members};
 
@@ -99,15 +102,20 @@ pub struct Strategy {
     is_local: bool,
     /// Whether joins sort and merge their inputs, which can use the disk. Hash tables cannot.
     sorts_joins: bool,
+    /// The tables whose types follow from all rows instead of a sample.
+    exact: Tables,
 }
 
 impl Strategy {
     /// The strategy that may avoid an error of this one.
     pub fn after(self, error: &DataFusionError) -> Option<Strategy> {
+        let exact = self.exact | misfit::tables(error);
         let next = match error.find_root() {
+            _ if exact != self.exact => Strategy { exact, ..self },
             DataFusionError::ResourcesExhausted(_) => Strategy {
                 sorts_joins: true,
                 is_local: self.is_local || self.sorts_joins,
+                ..self
             },
             DataFusionError::Internal(_) | DataFusionError::NotImplemented(_) => Strategy {
                 is_local: true,
@@ -125,6 +133,10 @@ pub struct Session {
     pub context: SessionContext,
     /// The engines beside leaders, and their shards; empty if no keys can be read.
     pub homes: Vec<(Url, Vec<u64>)>,
+    /// The tables whose types follow from all rows instead of a sample.
+    pub exact: Tables,
+    /// The scans of keys.
+    pub scans: Arc<Scans>,
     /// Reads keys on all engines, if `context` runs on this one alone.
     gatherer: Option<SessionContext>,
 }
@@ -145,6 +157,8 @@ impl Session {
         Ok(Session {
             context,
             homes: cluster.homes.clone(),
+            exact: strategy.exact,
+            scans: Scans::new(),
             gatherer,
         })
     }
@@ -163,7 +177,7 @@ impl Session {
 
 fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let local = keys::Local(
+    let local = Local(
         engine.config.socket.clone(),
         engine.config.directory.clone(),
     );
@@ -190,6 +204,7 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
     SessionStateBuilder::new()
         .with_default_features()
         .with_config(config)
+        .with_optimizer_rules(casts::optimizer_rules())
         .with_runtime_env(Arc::clone(&engine.runtime))
         .with_physical_optimizer_rule(Arc::new(CancellableJoins))
 }
@@ -221,7 +236,7 @@ fn distribute(
 
 fn build(builder: SessionStateBuilder) -> Result<SessionContext> {
     let mut context = SessionContext::new_with_state(builder.build());
-    datafusion_functions_json::register_all(&mut context)?;
+    functions::register(&mut context)?;
     Ok(context)
 }
 

@@ -31,7 +31,7 @@ pub fn split_word(text: &str) -> (&str, &str) {
 }
 
 impl Statement {
-    /// Parses `[AS <TABLE|CSV|JSON>] query`, with `INTO <'file'|key:prefix>` before, in or after the query.
+    /// Parses `[AS <TABLE|CSV|JSON|SPREADSHEET>] query`, with `INTO <'file'|key:prefix>` before, in or after the query.
     ///
     /// # Errors
     /// An option is invalid, or the query is missing.
@@ -44,7 +44,10 @@ impl Statement {
                     "TABLE" => Rows::Table,
                     "CSV" => Rows::Csv,
                     "JSON" => Rows::Json,
-                    _ => return plan_err!("AS must be followed by TABLE, CSV or JSON"),
+                    "SPREADSHEET" => Rows::Spreadsheet,
+                    _ => {
+                        return plan_err!("AS must be followed by TABLE, CSV, JSON or SPREADSHEET");
+                    }
                 };
                 (Some(rows), sql.trim())
             }

@@ -1,119 +1,261 @@
 //! What the names in a query stand for: keys, files, and tables that `TABLE ADD` has defined.
 //!
-//! A definition is `'files' [(column type, ...)]`. The node keeps it as a library of functions with the engine `sql`, so
-//! that all nodes and backups have it.
+//! A definition is `'files' [(column type, ...)]`, or a call such as `read_csv(…)`. The node keeps it as a library of
+//! functions with the engine `sql`, so that all nodes and backups have it.
 
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use datafusion::common::{Result, TableReference, exec_err, plan_datafusion_err, plan_err};
-use datafusion::execution::SessionState;
 use datafusion::logical_expr::{DdlStatement, LogicalPlan};
+use datafusion::prelude::SessionContext;
 use tokio::task::block_in_place;
 
 use crate::config::Config;
-use crate::files::{self, InputFile};
+use crate::files::{self, Found, InputFile};
 use crate::keys::Keys;
+use crate::misfit::{self, Tables};
 use crate::query::Request;
 use crate::session::Session;
+use crate::source::Source;
+use crate::syntax::parse::{self, Query};
+use crate::text::options::Format;
+use crate::text::table::{Detection, Inputs};
 use crate::{parquet, text};
 
-/// Registers the tables that a query names. Returns the files that it reads.
+/// Files of up to this many bytes in all are examined completely before a query is planned.
+const EXAMINED_BYTES_MAX: u64 = 1 << 20;
+
+/// A table of a query.
+pub struct Table {
+    pub name: String,
+    pub provider: Arc<dyn TableProvider>,
+    /// Empty for keys.
+    pub files: Vec<InputFile>,
+    /// Whether `filename` is a column only if the query names it.
+    pub implies_filename: bool,
+    pub detection: Detection,
+}
+
+/// The tables that a query names; those of keys first.
 ///
 /// # Errors
-/// There is no such table or file.
-pub async fn register(
+/// There is no such table or file, or its columns cannot be determined.
+pub async fn find(
     config: &Config,
     session: &Session,
     request: &Request,
-    sql: &str,
-) -> Result<Vec<InputFile>> {
-    let Session { context, homes, .. } = session;
-    let state = context.state();
-    let dialect = state.config().options().sql_parser.dialect;
-    let statement = state.sql_to_statement(sql, &dialect)?;
+    query: &Query,
+) -> Result<Vec<Table>> {
+    let state = session.context.state();
     let mut all = Vec::new();
-    for reference in state.resolve_table_references(&statement)? {
+    for (index, reference) in state
+        .resolve_table_references(&query.statement)?
+        .iter()
+        .enumerate()
+    {
         let name = reference.table();
-        let is_function = state.table_functions().contains_key(name);
-        if is_function || reference.schema() == Some("information_schema") {
+        if state.table_functions().contains_key(name)
+            || reference.schema() == Some("information_schema")
+        {
             continue;
         }
-        let table: Arc<dyn TableProvider> = match Keys::new(
+        match Keys::new(
             name,
             request.db,
             &request.readers,
-            homes,
-        ) {
-            Some(_) if reference.schema().is_none() && homes.is_empty() => {
+            &session.homes,
+            &session.scans,
+        )
+        .filter(|_| reference.schema().is_none())
+        {
+            Some(_) if session.homes.is_empty() => {
                 return exec_err!(
                     "TRYAGAIN a shard has no leader, or the SQL engine beside it does not answer"
                 );
             }
-            Some(keys) if reference.schema().is_none() => session.keys(keys)?,
-            _ => {
-                let (pattern, schema) = find(&state, request, &reference).await?;
-                let files = block_in_place(|| files::find(config, &pattern))?;
-                let table = match text::format::extension(&files[0].path).as_str() {
-                    "parquet" => parquet::table(&state, &files, schema).await?,
-                    _ => Arc::new(block_in_place(|| text::table(&files, schema))?),
-                };
-                all.extend(files);
-                table
+            Some(keys) => {
+                let (provider, detection) = (session.keys(keys)?, Detection::default());
+                all.insert(
+                    0,
+                    Table {
+                        name: name.to_owned(),
+                        provider,
+                        files: Vec::new(),
+                        implies_filename: false,
+                        detection,
+                    },
+                );
             }
-        };
-        context.register_table(TableReference::bare(name), table)?;
+            None => {
+                let source = source(request, query, reference)?;
+                all.push(
+                    of_files(config, session, query, name, &source, misfit::table(index)).await?,
+                );
+            }
+        }
     }
     Ok(all)
 }
 
-/// The files that a name stands for, and their columns if they are known.
-async fn find(
-    state: &SessionState,
-    request: &Request,
-    reference: &TableReference,
-) -> Result<(String, Option<SchemaRef>)> {
+/// The files that a name stands for.
+fn source(request: &Request, query: &Query, reference: &TableReference) -> Result<Source> {
     let name = reference.table();
+    if let Some(source) = query.calls.get(name) {
+        return Ok(source.clone());
+    }
     if let Some(definition) = request.tables.get(name) {
-        return parse(state, definition).await;
+        return parse_definition(definition);
     }
     if reference.schema().is_some() {
         return plan_err!(
             "there is no table {reference}: names of files are in single quotes, as '{reference}'"
         );
     }
-    if !name.contains(['/', '.', '*']) {
+    if !name.contains(['/', '.', '*']) && !query.quoted.contains(name) {
         return plan_err!(
-            "there is no table {name}: TABLE LIST returns all, besides keys, hashes, lists, sets, sorted_sets and streams"
+            "there is no table {name}: SHOW TABLES lists all, and names of files are in single quotes"
         );
     }
-    Ok((name.to_owned(), None))
+    Ok(Source::of_pattern(name))
 }
 
-/// Splits a definition into the pattern of its files and the columns.
-///
-/// # Errors
-/// It is invalid.
-pub async fn parse(state: &SessionState, definition: &str) -> Result<(String, Option<SchemaRef>)> {
-    let usage = || plan_datafusion_err!("a table is defined by 'files' [(column type, ...)]");
-    let rest = definition.trim().strip_prefix('\'').ok_or_else(usage)?;
-    let (pattern, columns) = rest.split_once('\'').ok_or_else(usage)?;
-    let columns = columns.trim();
-    if columns.is_empty() {
-        return Ok((pattern.to_owned(), None));
+async fn of_files(
+    config: &Config,
+    session: &Session,
+    query: &Query,
+    name: &str,
+    source: &Source,
+    id: Tables,
+) -> Result<Table> {
+    let mut files = Vec::new();
+    for pattern in &source.patterns {
+        files.extend(block_in_place(|| files::find(config, pattern))?);
     }
-    if !(columns.starts_with('(') && columns.ends_with(')')) {
+    let format = choose_format(source, &mut files)?;
+    let (context, uses) = (&session.context, &query.uses);
+    let columns = parse_columns(context, source.columns.as_deref()).await?;
+    let (provider, detection) = match format {
+        None => {
+            let detection = Detection {
+                layout: "Parquet".to_owned(),
+                ..Detection::default()
+            };
+            (
+                parquet::table(context, &files, source, uses, columns).await?,
+                detection,
+            )
+        }
+        Some(format) => {
+            let types = parse_columns(context, source.types.as_deref()).await?;
+            let is_small = files.iter().map(|it| it.file.bytes).sum::<u64>() <= EXAMINED_BYTES_MAX;
+            let inputs = Inputs {
+                files: &files,
+                format,
+                source,
+                columns,
+                types,
+                uses,
+                id,
+            };
+            let (table, detection) =
+                text::table::table(&inputs, is_small || session.exact & id != 0).await?;
+            (Arc::new(table) as _, detection)
+        }
+    };
+    let files = files.into_iter().map(|it| it.file).collect();
+    Ok(Table {
+        name: name.to_owned(),
+        provider,
+        files,
+        implies_filename: source.has_filename.is_none(),
+        detection,
+    })
+}
+
+/// The format of the files; `None`: Parquet. Files that a directory has beside its tables are removed.
+fn choose_format(source: &Source, files: &mut Vec<Found>) -> Result<Option<Format>> {
+    let named = |found: &Found| match files::extension(&found.file.path).as_str() {
+        "parquet" => None,
+        _ => Some(text::input::format(&found.file.path)),
+    };
+    let given = if source.is_parquet {
+        Some(None)
+    } else {
+        source.options.format.map(Some)
+    };
+    let is_wanted =
+        |found: &Found| given.map_or(named(found) != Some(Format::Lines), |it| it == named(found));
+    if files.iter().any(is_wanted) {
+        files.retain(|it| !it.is_implied || is_wanted(it));
+    }
+    let first = named(&files[0]);
+    let differs =
+        |found: &&Found| is_wanted(found) && named(found) != first && first != Some(Format::Lines);
+    match (given, files.iter().find(differs)) {
+        (None, Some(other)) => plan_err!(
+            "{} has another format than {}: a pattern such as '*.csv' selects one",
+            other.name,
+            files[0].name
+        ),
+        _ => Ok(given.unwrap_or(first)),
+    }
+}
+
+/// The source that a definition denotes.
+fn parse_definition(definition: &str) -> Result<Source> {
+    let usage = || {
+        plan_datafusion_err!(
+            "a table is defined by 'files' [(column type, ...)], or by read_csv(…) or its kin"
+        )
+    };
+    let Some(rest) = definition.trim().strip_prefix('\'') else {
+        let call = definition
+            .trim()
+            .to_ascii_lowercase()
+            .starts_with("read_")
+            .then_some(definition)
+            .ok_or_else(usage)?;
+        let query = parse::parse(&format!("SELECT * FROM {call}"))?;
+        let is_alone = |(name, _): &(String, Source)| {
+            query.statement.to_string() == format!("SELECT * FROM \"{name}\"")
+        };
+        return query
+            .calls
+            .clone()
+            .pop_first()
+            .filter(is_alone)
+            .map(|it| it.1)
+            .ok_or_else(usage);
+    };
+    let (pattern, columns) = rest.split_once('\'').ok_or_else(usage)?;
+    let columns = Some(columns.trim()).filter(|it| !it.is_empty());
+    if columns.is_some_and(|it| !(it.starts_with('(') && it.ends_with(')'))) {
         return Err(usage());
     }
-    let plan = state
+    Ok(Source {
+        columns: columns.map(str::to_owned),
+        ..Source::of_pattern(pattern)
+    })
+}
+
+/// Parses `(column type, ...)`.
+async fn parse_columns(
+    context: &SessionContext,
+    columns: Option<&str>,
+) -> Result<Option<SchemaRef>> {
+    let Some(columns) = columns else {
+        return Ok(None);
+    };
+    match context
+        .state()
         .create_logical_plan(&format!("CREATE TABLE t {columns}"))
-        .await?;
-    match plan {
+        .await?
+    {
         LogicalPlan::Ddl(DdlStatement::CreateMemoryTable(table)) => {
-            let schema = Arc::clone(table.input.schema().inner());
-            Ok((pattern.to_owned(), Some(schema)))
+            Ok(Some(Arc::clone(table.input.schema().inner())))
         }
-        _ => Err(usage()),
+        _ => plan_err!("{columns} is not a list of columns with their types"),
     }
 }

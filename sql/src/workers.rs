@@ -33,9 +33,11 @@ use tower::ServiceBuilder;
 use url::Url;
 
 use crate::config::Config;
-use crate::keys::{self, KeysExec};
+use crate::functions;
+use crate::keys::KeysExec;
 use crate::parquet;
 use crate::query::Engine;
+use crate::shards::Local;
 use crate::text::scan::{self, TextExec};
 
 /// The header with the secret.
@@ -168,7 +170,7 @@ fn new_worker(engine: &Arc<Engine>) -> Worker {
         async move {
             let mut builder = context.builder;
             let config = builder.config().get_or_insert_default();
-            config.set_extension(Arc::new(keys::Local(
+            config.set_extension(Arc::new(Local(
                 engine.config.socket.clone(),
                 engine.config.directory.clone(),
             )));
@@ -179,7 +181,7 @@ fn new_worker(engine: &Arc<Engine>) -> Worker {
                 .with_distributed_channel_resolver(channels)
                 .with_distributed_worker_plan_rewrite_handler(check);
             let mut state = builder.build();
-            datafusion_functions_json::register_all(&mut state)?;
+            functions::register(&mut state)?;
             Ok::<SessionState, DataFusionError>(state)
         }
     };
@@ -211,7 +213,7 @@ fn check_files(
     Ok(WorkerPlanRewriteEventResponse::new(event.plan))
 }
 
-/// Sends Marline's own plan nodes to other engines, each after a byte for its kind.
+/// Sends Marline's own plan nodes to other engines, each after a byte for its kind. `T` was an earlier scan of files.
 #[derive(Debug)]
 pub struct Codec;
 
@@ -225,7 +227,7 @@ impl PhysicalExtensionCodec for Codec {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         match bytes {
             [b'K', rest @ ..] => KeysExec::decode(rest),
-            [b'T', rest @ ..] => TextExec::decode(rest),
+            [b'F', rest @ ..] => TextExec::decode(rest),
             _ => internal_err!("an unknown plan node"),
         }
     }
@@ -241,7 +243,7 @@ impl PhysicalExtensionCodec for Codec {
             keys.encode(bytes);
             Ok(())
         } else if let Some(text) = plan.downcast_ref::<TextExec>() {
-            bytes.push(b'T');
+            bytes.push(b'F');
             text.encode(bytes)
         } else {
             internal_err!("{} cannot be sent to other engines", plan.name())

@@ -393,7 +393,7 @@ macro_rules! server_commands {
             "request [argument]"
             "Between a node and its SQL engine: queries, their results, and the keys of the node.",
         Sql "sql" -2 [NOSCRIPT NO_MULTI DANGEROUS] NONE Server "7.0.15"
-            "[AS <TABLE|CSV|JSON>] [INTO <'file'|key:prefix>] query"
+            "[AS <TABLE|CSV|JSON|SPREADSHEET>] [INTO <'file'|key:prefix>] query"
             "Marline's own: runs a query over files and keys on all nodes.",
         Table "table" -2 [NOSCRIPT NO_MULTI DANGEROUS] NONE Server "7.0.15"
             "<ADD name 'files' [(column type, ...)]|LIST|SCHEMA name|DROP name>"

@@ -271,7 +271,15 @@ impl ColumnReader {
 
 /// The fields of an entry of a stream. Of several with the same name, the last one counts.
 fn fields_as_json(fields: &[u8]) -> String {
-    let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+    // As in the engine, a byte that is not UTF-8 keeps its digits, so that different values stay different.
+    let text = |word: &[u8]| {
+        let mut text = String::new();
+        for chunk in word.utf8_chunks() {
+            text.push_str(chunk.valid());
+            text.extend(chunk.invalid().iter().map(|it| format!("\u{fffd}{it:02x}")));
+        }
+        text
+    };
     let (mut all, mut words) = (Map::new(), Records(fields));
     while let (Some(name), Some(value)) = (words.next(), words.next()) {
         all.insert(text(name), Json::String(text(value)));

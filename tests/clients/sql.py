@@ -33,7 +33,7 @@ def engine():
 def sql_cluster(home, nodes=3, shards=3, options=()):
     """A cluster whose nodes have an engine, which may read `home`."""
     options = ["--sql-engine", engine(), "--sql-directories", home, "--sql-output", home, *options]
-    # An engine has the lowest priority. In a session of its own it still gets a share of a busy machine (autogroup in sched(7)).
+    # An engine has a low priority. In a session of its own it gets a full share of a busy machine (autogroup in sched(7)).
     prefix = () if is_timed() else ("setsid",)
     with Cluster(options, places=[("127.0.0.1", prefix)] * nodes, shards=shards) as cluster:
         for node in cluster.nodes:
@@ -186,6 +186,8 @@ def check_files(node, home):
     check(isinstance(node.call("SQL", "SELECT count(*) FROM 'cut.csv.gz'"), ErrorReply), "a file that is cut off")
     (home / "columns-1.csv").write_text("a,b\n1,2\n")
     (home / "columns-2.csv").write_text("b,a\n1,2\n")
+    equal(rows(ask(node, "SELECT * FROM 'columns-*.csv' ORDER BY a")), [[1, 2], [2, 1]], "columns by name")
+    (home / "columns-3.csv").write_text("c,d\n1,2\n")
     fails(node, "SELECT * FROM 'columns-*.csv'", "has other columns")
     fails(node, "SELECT * FROM 'nothing.csv'", "no file matches 'nothing.csv'")
     fails(node, "SELECT * FROM '/etc/passwd'", "/etc/passwd is in no directory of --sql-directories")
@@ -262,6 +264,37 @@ def a_query_sees_all_keys_of_a_shard_at_one_moment(tmp_path):
             thread.join()
 
 
+@scenario(only_marline=True, seconds=180)
+def all_tables_of_a_query_see_a_shard_at_the_same_moment(tmp_path):
+    """A string and a hash are incremented together all the time."""
+    queries = [
+        "SELECT value FROM keys WHERE key = 'n:string' UNION ALL SELECT value FROM hashes WHERE key LIKE 'n:%'",
+        "SELECT a.value, b.value FROM keys a, keys b WHERE a.key = 'n:string' AND b.key = 'n:string'",
+        "SELECT value FROM keys WHERE key = 'n:string' AND value NOT IN (SELECT value FROM hashes)"]
+    for nodes in (1, 3):
+        with sql_cluster(tmp_path, nodes=nodes, shards=1) as cluster:
+            done = threading.Event()
+
+            def increment(node=cluster.nodes[0], done=done):
+                commands = [("MULTI",), ("INCR", "n:string"), ("HINCRBY", "n:hash", "n", 1), ("EXEC",)]
+                with node.connect() as client:
+                    while not done.is_set():
+                        list(client.pipeline(commands))
+
+            thread = threading.Thread(target=increment)
+            thread.start()
+            try:
+                eventually(lambda node=cluster.nodes[0]: node.call("EXISTS", "n:string"), "no increment")
+                for node in cluster.nodes * (3 // nodes):
+                    for query in queries[:2]:
+                        one, other = (cell for row in rows(ask(node, query)) for cell in row)
+                        equal(one, other, query)
+                    equal(rows(ask(node, queries[2])), [], queries[2])
+            finally:
+                done.set()
+                thread.join()
+
+
 @scenario(only_marline=True, seconds=120)
 def a_query_ends_when_its_client_leaves(tmp_path):
     """A client that reads slowly delays no other one."""
@@ -301,7 +334,9 @@ def malformed_rows_are_counted_and_reported_with_file_and_line(tmp_path):
     with sql_cluster(tmp_path) as cluster:
         for name, (text, error) in cases.items():
             (tmp_path / name).write_bytes(gzip.compress(text.encode()) if name.endswith(".gz") else text.encode())
-            fails(cluster.nodes[0], f"SELECT sum(a) FROM '{name}'", f"{name}: {error}")
+            # Without a declared type, a text would make the column one of texts.
+            table = f"read_csv('{name}', types={{'a': 'INT'}})" if name.startswith(("long", "breaks")) else f"'{name}'"
+            fails(cluster.nodes[0], f"SELECT sum(a) FROM {table}", f"{name}: {error}")
         for name in ("broken.log.gz", "broken.parquet"):
             (tmp_path / name).write_text("neither compressed nor in columns")
             fails(cluster.nodes[0], f"SELECT count(*) FROM '{name}'", f"{name}: ")

@@ -3,14 +3,11 @@
 //! The bytes of all files, one after the other, are divided into equal parts: one for each partition of each task. A
 //! line belongs to the part with its first byte, a file that cannot be divided to the part with its middle.
 
-use std::io::BufReader;
 use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
-use datafusion::arrow::error::ArrowError;
 use datafusion::arrow::ipc::reader::StreamReader;
 use datafusion::arrow::ipc::writer::StreamWriter;
 use datafusion::catalog::Session;
@@ -30,35 +27,26 @@ use datafusion_distributed::{
     ScaleUpLeafNodeEvent, ScaleUpLeafNodeEventResponse,
 };
 use futures::StreamExt;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
-use super::format::{self, BATCH_BYTES, BUFFER_BYTES, Batches, Decoder, Format};
-use super::quotes::{Balanced, Quotes};
-use super::{DIVIDED_BYTES_MIN, malformed};
+use super::decoder::{Decoder, TextFile};
+use super::records::Structure;
+use super::survey::DIVIDED_BYTES_MIN;
 use crate::config::Config;
-use crate::files::{self, InputFile};
+use crate::files;
 
 /// Bytes of text for each thread that are worth another node.
 const TASK_BYTES: u64 = 16 << 20;
 /// Bytes of text in a compressed byte, estimated.
 const COMPRESSION_RATIO: u64 = 5;
 
-/// A file of a table.
-#[derive(Debug, Clone)]
-pub struct TextFile {
-    /// The file.
-    pub file: InputFile,
-    /// Whether it can be read from any line on.
-    pub is_divisible: bool,
-}
-
 /// A table of text files.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct TextTable {
     /// Its format and columns.
     pub decoder: Decoder,
     /// At least one file.
-    pub files: Arc<[TextFile]>,
+    pub files: Vec<TextFile>,
     /// The estimated length of a row; at least 1.
     pub row_bytes: usize,
 }
@@ -66,11 +54,13 @@ pub struct TextTable {
 impl TextTable {
     /// The estimated length of the uncompressed files.
     fn text_bytes(&self) -> u64 {
-        let bytes = |TextFile { file, .. }: &TextFile| match format::compression(&file.path)
-            .is_compressed()
-        {
-            true => file.bytes * COMPRESSION_RATIO,
-            false => file.bytes,
+        let bytes = |text: &TextFile| {
+            text.file.bytes
+                * if text.is_compressed {
+                    COMPRESSION_RATIO
+                } else {
+                    1
+                }
         };
         self.files.iter().map(bytes).sum()
     }
@@ -83,8 +73,18 @@ impl TextTable {
         let (mut pieces, mut start) = (Vec::new(), 0);
         for text in self.files.iter() {
             let end = start + text.file.bytes;
+            // The titles and the header belong to the first part. A byte order mark may precede them.
+            let head = match &text.layout.structure {
+                Structure::Csv(table) => table.skipped_bytes + 3,
+                _ => 0,
+            };
+            let offset = |at: u64| {
+                Some(at.clamp(start, end) - start)
+                    .filter(|it| *it > head)
+                    .unwrap_or(0)
+            };
             let range = match text.is_divisible {
-                true => own.start.clamp(start, end) - start..own.end.clamp(start, end) - start,
+                true => offset(own.start)..offset(own.end),
                 false if own.contains(&start.midpoint(end)) => 0..text.file.bytes,
                 false => 0..0,
             };
@@ -158,23 +158,10 @@ impl TextExec {
     /// # Errors
     /// Arrow cannot encode the schema.
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<()> {
-        let TextTable {
-            decoder,
-            files,
-            row_bytes,
-        } = &self.table;
-        let describe = |TextFile { file, is_divisible }: &TextFile| {
-            json!([
-                file.path.to_string_lossy(),
-                file.bytes,
-                file.fingerprint,
-                is_divisible
-            ])
-        };
-        let files: Vec<_> = files.iter().map(describe).collect();
-        let fields = json!([files, decoder.columns, row_bytes, self.own, self.parts]);
-        out.extend(format!("{fields}\n").into_bytes());
-        Ok(StreamWriter::try_new(out, &decoder.schema)?.finish()?)
+        let fields = serde_json::to_vec(&(&self.table, &self.own, self.parts));
+        out.extend(fields.map_err(|cause| internal_datafusion_err!("{cause}"))?);
+        out.push(b'\n');
+        Ok(StreamWriter::try_new(out, &self.table.decoder.schema)?.finish()?)
     }
 
     /// The plan node that [`encode`](Self::encode) has written.
@@ -185,32 +172,10 @@ impl TextExec {
         let malformed = || internal_datafusion_err!("a malformed scan of files");
         let (line, schema) =
             bytes.split_at(memchr::memchr(b'\n', bytes).ok_or_else(malformed)? + 1);
-        let (files, columns, row_bytes, own, parts): (Vec<_>, _, _, _, _) =
+        let (mut table, own, parts): (TextTable, _, _) =
             serde_json::from_slice(line).map_err(|_| malformed())?;
-        let file = |(path, bytes, fingerprint, is_divisible)| TextFile {
-            file: InputFile {
-                path,
-                bytes,
-                fingerprint,
-                modified: None,
-            },
-            is_divisible,
-        };
-        let files: Arc<[TextFile]> = files.into_iter().map(file).collect();
-        let decoder = Decoder {
-            format: Format::of(&files.first().ok_or_else(malformed)?.file.path),
-            schema: StreamReader::try_new(schema, None)?.schema(),
-            columns,
-        };
-        TextExec::plan(
-            TextTable {
-                decoder,
-                files,
-                row_bytes,
-            },
-            own,
-            parts,
-        )
+        table.decoder.schema = StreamReader::try_new(schema, None)?.schema();
+        TextExec::plan(table, own, parts)
     }
 }
 
@@ -281,13 +246,12 @@ impl ExecutionPlan for TextExec {
         partition: usize,
         context: Arc<TaskContext>,
     ) -> Result<SendableRecordBatchStream> {
-        let decoder = self.table.decoder.clone();
-        let rows =
-            (BATCH_BYTES / self.table.row_bytes).clamp(1, context.session_config().batch_size());
+        let decoder = Arc::new(self.table.decoder.clone());
+        let rows = context.session_config().batch_size();
         let pieces = self.table.part(self.own.start + partition, self.parts);
         let batches = pieces
             .into_iter()
-            .flat_map(move |(text, range)| read(decoder.clone(), text, range, rows));
+            .flat_map(move |(text, range)| Arc::clone(&decoder).read(text, range, rows));
         // Other queries, and the cancellation of this one, get their turn after each batch.
         let batches = futures::stream::iter(batches).then(|batch| async {
             tokio::task::yield_now().await;
@@ -298,37 +262,6 @@ impl ExecutionPlan for TextExec {
             batches,
         )))
     }
-}
-
-/// The rows that begin in a range of a file, in batches of up to `rows`. An error is the last item.
-fn read(
-    decoder: Decoder,
-    text: TextFile,
-    range: Range<u64>,
-    rows: usize,
-) -> impl Iterator<Item = Result<RecordBatch>> {
-    let open = || -> Result<Batches<'static>, ArrowError> {
-        let mut input = format::open(&text.file, range.clone())?;
-        if let (Format::Csv(delimiter), false) = (decoder.format, text.is_divisible) {
-            input = Box::new(BufReader::with_capacity(
-                BUFFER_BYTES,
-                Balanced(input, Quotes::new(delimiter)),
-            ));
-        }
-        decoder.batches(input, range.start == 0, rows)
-    };
-    let mut batches = Some(open().unwrap_or_else(|cause| Box::new(std::iter::once(Err(cause)))));
-    std::iter::from_fn(move || {
-        let error = match batches.as_mut()?.next() {
-            Some(Ok(batch)) => return Some(Ok(batch)),
-            Some(Err(cause)) => Some(tokio::task::block_in_place(|| {
-                malformed::report(&decoder, &text.file, &cause)
-            })),
-            None => text.file.check().err(),
-        };
-        batches = None;
-        error.map(Err)
-    })
 }
 
 /// The number of nodes that a scan is worth.

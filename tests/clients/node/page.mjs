@@ -2,6 +2,7 @@
 // assertion exits with 1. The part "cluster" prints "kill" when a node is to be killed. Screenshots are stored in FOLDER.
 /* global document, innerWidth */
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 import { chromium } from "playwright-core";
 
 const [port, part, folder] = process.argv.slice(2);
@@ -164,6 +165,9 @@ async function sql() {
   const reply = await type(page, `SQL SELECT key, 'it''s' AS "a b", NULL AS nothing FROM keys WHERE key = 'text'`);
   assert.deepEqual(await reply.locator("th, td").allTextContents(), ["key", "a b", "nothing", "text", "it's", "NULL"]);
   await shoot(page, "sql");
+  const texts = await type(page, "SQL SELECT '=1+1' AS a, '02134' AS b, 5 AS c");
+  const [download] = await Promise.all([page.waitForEvent("download"), click(texts, "Download for a spreadsheet")]);
+  assert.equal(await readFile(await download.path(), "utf8"), `\ufeff"a","b","c"\n"=""=1+1""","=""02134""",5\n`);
 }
 
 try {

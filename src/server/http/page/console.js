@@ -1,5 +1,5 @@
 // The console. The server splits each line, so quotes mean what they mean on any connection.
-import { $, element, label, number, send, table } from "./common.js";
+import { $, element, label, number, run, send, table } from "./common.js";
 import { database, selectDatabase } from "./keys.js";
 
 const ENTRIES = 50, ROWS = 1000;
@@ -20,11 +20,28 @@ function shown(value) {
   return entries.map(([name, item]) => indented(`${name}: `, item)).join("\n") || "(empty)";
 }
 
+// Runs a query again, and saves all of its rows as CSV in which texts stay texts for a spreadsheet.
+async function download(query, database) {
+  const [text] = await run([["SQL", `AS SPREADSHEET ${query}`]], database);
+  const link = element("a");
+  link.href = URL.createObjectURL(new Blob([text], { type: "text/csv" }));
+  link.download = "result.csv";
+  link.click();
+  URL.revokeObjectURL(link.href);
+}
+
+function downloadButton(query, database) {
+  const button = element("button", "Download for a spreadsheet"), problem = element("span", "", "error");
+  button.onclick = () => download(query, database).then(() => "", error => error.message).then(text => { problem.textContent = text; });
+  return element("div", [button, problem], "buttons");
+}
+
 // The first row has the names of the columns.
-function sqlTable([titles, ...rows]) {
+function sqlTable(line, [titles, ...rows]) {
   const cells = rows.slice(0, ROWS).map(row => row.map(cell => cell === null ? element("span", "NULL", "faint") : shown(cell)));
   const count = `${rows.length > ROWS ? `the first ${number(ROWS)} of ` : ""}${number(rows.length)} ${rows.length === 1 ? "row" : "rows"}`;
-  return element("div", [table(titles.map(label), cells), element("p", count, "faint")]);
+  const query = /^\s*SQL\s+(?!TABLE\s)(\S.*)/is.exec(line)?.[1];
+  return element("div", [table(titles.map(label), cells), element("p", count, "faint"), ...query ? [downloadButton(query, database)] : []]);
 }
 
 const words = line => line.replace(/["']/g, "").trim().toUpperCase().split(/\s+/);
@@ -54,7 +71,7 @@ async function answer(line) {
   if (name === "WATCH") throw new Error("WATCH needs a connection of its own: use marline cli.");
   const [reply] = await send([line], database);
   await follow(line, reply);
-  return ["SQL", "TABLE"].includes(name) && Array.isArray(reply?.[0]) ? sqlTable(reply) : shown(reply);
+  return ["SQL", "TABLE"].includes(name) && Array.isArray(reply?.[0]) ? sqlTable(line, reply) : shown(reply);
 }
 
 async function submit(event) {

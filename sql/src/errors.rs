@@ -1,0 +1,116 @@
+//! Errors for people: a line or two about the query, without the names of DataFusion's parts.
+
+use datafusion::common::{DataFusionError, SchemaError};
+
+use crate::misfit;
+
+/// Characters of a message at most.
+const CHARS_MAX: usize = 600;
+/// Columns that a message lists.
+const COLUMNS_MAX: usize = 20;
+const PREFIXES: [&str; 8] = [
+    "Error during planning: ",
+    "Execution error: ",
+    "SQL error: ",
+    "External error: ",
+    "Arrow error: ",
+    "Cast error: ",
+    "Schema error: ",
+    "Internal error: ",
+];
+/// Texts with which the part for developers begins.
+const APPENDICES: [&str; 5] = [
+    "\n\nbacktrace",
+    "\n\tCandidate functions",
+    "\nThis issue was likely caused",
+    "\nThis was likely caused",
+    " You might need to add explicit type casts",
+];
+
+/// The message for an error.
+pub fn message(error: &DataFusionError) -> String {
+    let mut text = match error.find_root() {
+        DataFusionError::ResourcesExhausted(cause) => {
+            format!("the query needs more than sql-memory: {cause}")
+        }
+        DataFusionError::SchemaError(cause, _) if lacks_column(error) => no_column(cause),
+        cause => cause.to_string(),
+    };
+    for appendix in APPENDICES {
+        text.truncate(text.find(appendix).unwrap_or(text.len()));
+    }
+    // The reasons for which each signature was rejected precede this summary.
+    let start = text.rfind("No function matches").unwrap_or(0);
+    let text = wrong_argument(&text).unwrap_or_else(|| text[start..].to_owned());
+    let mut text = misfit::strip(&text);
+    while let Some(rest) = PREFIXES.iter().find_map(|prefix| text.strip_prefix(prefix)) {
+        text = rest;
+    }
+    let parser = text
+        .strip_prefix("ParserError(\"")
+        .and_then(|text| text.strip_suffix("\")"));
+    let text = parser.map_or_else(|| text.to_owned(), |it| it.replace("\\\"", "\""));
+    let more = if text.chars().nth(CHARS_MAX).is_some() {
+        "…"
+    } else {
+        ""
+    };
+    let line: String = text
+        .chars()
+        .take(CHARS_MAX)
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .collect();
+    format!("{}{more}", line.trim_end_matches('.'))
+}
+
+/// Whether the cause of an error is an unknown column.
+pub fn lacks_column(error: &DataFusionError) -> bool {
+    match error.find_root() {
+        DataFusionError::SchemaError(cause, _) => {
+            matches!(**cause, SchemaError::FieldNotFound { .. })
+        }
+        _ => false,
+    }
+}
+
+/// The short form of an error that lists each signature of a function.
+fn wrong_argument(text: &str) -> Option<String> {
+    let between = |start: &str, end: &str| Some(text.split_once(start)?.1.split_once(end)?.0);
+    let function = between("Function '", "' failed to match any signature")?;
+    Some(match between("but received ", " (DataType") {
+        Some(received) => {
+            format!("the function {function} cannot take a value of the type {received} there")
+        }
+        None => format!("the function {function} cannot take these arguments"),
+    })
+}
+
+fn no_column(error: &SchemaError) -> String {
+    let SchemaError::FieldNotFound {
+        field,
+        valid_fields,
+    } = error
+    else {
+        return error.to_string();
+    };
+    let mut names: Vec<&str> = Vec::new();
+    for column in valid_fields {
+        if !names.contains(&column.name.as_str()) {
+            names.push(&column.name);
+        }
+    }
+    let others = if names.len() > COLUMNS_MAX {
+        " and others"
+    } else {
+        ""
+    };
+    names.truncate(COLUMNS_MAX);
+    match names.is_empty() {
+        true => format!("there is no column {}", field.flat_name()),
+        false => format!(
+            "there is no column {}, only {}{others}",
+            field.flat_name(),
+            names.join(", ")
+        ),
+    }
+}

@@ -1,0 +1,22 @@
+//! Where Marline computes differently from DataFusion, which would return a wrong result or a needless error.
+
+mod arithmetic;
+pub mod casts;
+mod objects;
+mod sum;
+
+use std::sync::Arc;
+
+use datafusion::common::Result;
+use datafusion::execution::FunctionRegistry;
+
+/// Adds the functions of JSON and Marline's own ones. Engines need the same ones to plan and to run a task.
+///
+/// # Errors
+/// DataFusion rejects one.
+pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
+    registry.register_expr_planner(Arc::new(objects::Arrows))?;
+    datafusion_functions_json::register_all(registry)?;
+    registry.register_udaf(Arc::new(sum::CheckedSum::default().into()))?;
+    arithmetic::register(registry)
+}

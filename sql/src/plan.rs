@@ -1,0 +1,281 @@
+//! From the text of a query to its logical plan, and the names in its result.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray};
+use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::common::{Column, DataFusionError, Result, TableReference, plan_datafusion_err};
+use datafusion::execution::context::SQLOptions;
+use datafusion::prelude::{DataFrame, Expr, SessionContext, ident};
+use datafusion::sql::parser::Statement;
+use datafusion_functions_json::JSON_UNION_DATA_TYPE;
+use datafusion_functions_json::functions::json_union_to_text;
+
+use crate::config::Config;
+use crate::errors;
+use crate::files::InputFile;
+use crate::keys::TABLES;
+use crate::misfit::{self, Tables};
+use crate::query::Request;
+use crate::session::Session;
+use crate::statement::split_word;
+use crate::syntax::names::Spellings;
+use crate::syntax::parse;
+use crate::tables::{self, Table};
+
+/// A query that can run.
+pub struct Plan {
+    pub rows: DataFrame,
+    /// The names of its columns.
+    names: Vec<String>,
+    /// The files that it reads.
+    pub files: Vec<InputFile>,
+    /// The tables whose types follow from a sample.
+    pub sampled: Tables,
+}
+
+impl Plan {
+    /// Plans a query, `DESCRIBE` or `SHOW TABLES`.
+    ///
+    /// # Errors
+    /// The query is invalid, or one of its tables.
+    pub async fn new(
+        config: &Config,
+        session: &Session,
+        request: &Request,
+        sql: &str,
+    ) -> Result<Plan> {
+        let (first, rest) = split_word(sql);
+        let is = |word: &str, expected: &str| word.eq_ignore_ascii_case(expected);
+        if is(first, "SHOW") && is(rest.trim(), "TABLES") {
+            let built_in = TABLES.iter().map(|name| (*name, "built-in"));
+            let defined = request
+                .tables
+                .iter()
+                .map(|(name, definition)| (name.as_str(), definition.as_str()));
+            let rows: Vec<_> = built_in
+                .chain(defined)
+                .map(|(name, definition)| [name, definition].map(str::to_owned))
+                .collect();
+            return Plan::of_texts(
+                &session.context,
+                ["table_name", "definition"],
+                &rows,
+                Vec::new(),
+            );
+        }
+        if !is(first, "DESCRIBE") && !is(first, "DESC") {
+            return Ok(Plan::of_query(config, session, request, sql).await?.0);
+        }
+        let sql = match split_word(rest) {
+            (word, _)
+                if ["SELECT", "WITH", "FROM", "VALUES"]
+                    .iter()
+                    .any(|it| is(word, it)) =>
+            {
+                rest.to_owned()
+            }
+            (word, name) if is(word, "TABLE") => format!("SELECT * FROM {name}"),
+            _ => format!("SELECT * FROM {rest}"),
+        };
+        let (plan, tables) = Plan::of_query(config, session, request, &sql).await?;
+        let layouts: Vec<_> = tables
+            .iter()
+            .map(|it| it.detection.layout.as_str())
+            .filter(|it| !it.is_empty())
+            .collect();
+        let mut layout = layouts.join("; ");
+        let describe = |(field, name): (&Arc<Field>, &String)| {
+            let note = tables
+                .iter()
+                .find_map(|it| it.detection.notes.get(name))
+                .cloned()
+                .unwrap_or_default();
+            let is_nullable = if field.is_nullable() { "YES" } else { "NO" };
+            [
+                name.clone(),
+                field.data_type().to_string(),
+                is_nullable.to_owned(),
+                note,
+                std::mem::take(&mut layout),
+            ]
+        };
+        let rows: Vec<_> = plan
+            .rows
+            .schema()
+            .fields()
+            .iter()
+            .zip(&plan.names)
+            .map(describe)
+            .collect();
+        Plan::of_texts(
+            &session.context,
+            [
+                "column_name",
+                "data_type",
+                "is_nullable",
+                "detected",
+                "file",
+            ],
+            &rows,
+            plan.files,
+        )
+    }
+
+    fn of_texts<const N: usize>(
+        context: &SessionContext,
+        names: [&str; N],
+        rows: &[[String; N]],
+        files: Vec<InputFile>,
+    ) -> Result<Plan> {
+        let column = |at: usize| {
+            Arc::new(StringArray::from_iter_values(
+                rows.iter().map(|row| &row[at]),
+            )) as ArrayRef
+        };
+        let batch = RecordBatch::try_from_iter(names.iter().zip((0..N).map(column)))?;
+        Ok(Plan {
+            rows: context.read_batch(batch)?,
+            names: names.map(str::to_owned).into(),
+            files,
+            sampled: 0,
+        })
+    }
+
+    async fn of_query(
+        config: &Config,
+        session: &Session,
+        request: &Request,
+        sql: &str,
+    ) -> Result<(Plan, Vec<Table>)> {
+        let (context, query) = (&session.context, parse::parse(sql)?);
+        let tables = tables::find(config, session, request, &query).await?;
+        let mut spellings = Spellings::default();
+        tables
+            .iter()
+            .for_each(|it| spellings.add(&it.provider.schema()));
+        spellings.has_implied_filename = tables.iter().any(|it| it.implies_filename);
+        let mut statement = query.statement.clone();
+        let aliases = match &mut statement {
+            Statement::Statement(tree) => spellings.apply(tree),
+            _ => Vec::new(),
+        };
+        for table in &tables {
+            register(context, table, &spellings)?;
+        }
+        let (rows, aliases) = match to_rows(context, statement).await {
+            Ok(rows) => (rows, aliases),
+            // An alias may differ from a column by its letter case alone.
+            Err(error) => match to_rows(context, query.statement).await {
+                Ok(rows) => (rows, Vec::new()),
+                Err(_) => return Err(explain_failure(&error, &tables)),
+            },
+        };
+        let name = |field: &Arc<Field>| match aliases.iter().find(|it| it.0 == *field.name()) {
+            Some((_, written)) => written.clone(),
+            None => without_paths(field.name(), &tables),
+        };
+        let plan = Plan {
+            names: rows.schema().fields().iter().map(name).collect(),
+            rows: with_json_as_text(rows)?,
+            files: tables.iter().flat_map(|it| it.files.clone()).collect(),
+            sampled: tables.iter().fold(0, |all, it| all | it.detection.sampled),
+        };
+        Ok((plan, tables))
+    }
+
+    /// The columns of the result. `is_unique`: a repeated name gets `_1` and so on, as objects and hashes need it.
+    pub fn schema(&self, is_unique: bool) -> SchemaRef {
+        let mut fields: Vec<Field> = Vec::new();
+        for (field, first) in self.rows.schema().fields().iter().zip(&self.names) {
+            let (mut name, mut number) = (first.clone(), 0);
+            while is_unique
+                && (fields.iter().any(|it| *it.name() == name)
+                    || number > 0 && self.names.contains(&name))
+            {
+                number += 1;
+                name = format!("{first}_{number}");
+            }
+            fields.push(Field::clone(field).with_name(name));
+        }
+        Arc::new(Schema::new(fields))
+    }
+}
+
+/// Registers a table with the spellings that the query uses.
+fn register(context: &SessionContext, table: &Table, spellings: &Spellings) -> Result<()> {
+    let (mut provider, schema) = (Arc::clone(&table.provider), table.provider.schema());
+    let names = || schema.fields().iter().map(|it| it.name());
+    if names().any(|name| spellings.of_column(name) != name) {
+        let columns: Vec<_> = names()
+            .map(|name| ident(name).alias(spellings.of_column(name)))
+            .collect();
+        provider = context.read_table(provider)?.select(columns)?.into_view();
+    }
+    context
+        .register_table(TableReference::bare(&*table.name), provider)
+        .map(drop)
+}
+
+async fn to_rows(context: &SessionContext, statement: Statement) -> Result<DataFrame> {
+    let state = context.state();
+    let plan = state.statement_to_plan(statement).await?;
+    // Only queries: no statement may read, write or configure anything else.
+    let allowed = SQLOptions::new()
+        .with_allow_ddl(false)
+        .with_allow_dml(false)
+        .with_allow_statements(false);
+    allowed.verify_plan(&plan)?;
+    Ok(DataFrame::new(state, plan))
+}
+
+/// The error for a query that cannot be planned, with what its files have to do with that.
+fn explain_failure(error: &DataFusionError, tables: &[Table]) -> DataFusionError {
+    let text = without_paths(&errors::message(error), tables);
+    let lacks_column = errors::lacks_column(error);
+    let incomplete = tables
+        .iter()
+        .map(|it| &it.detection)
+        .filter(|it| it.lacks_types || lacks_column && it.may_lack_columns);
+    match (
+        incomplete.fold(0, |all, it| all | it.sampled),
+        tables.iter().flat_map(|it| &it.detection.obstacles).next(),
+    ) {
+        (0, Some(obstacle)) if !lacks_column => plan_datafusion_err!("{text}; {obstacle}"),
+        (0, _) => plan_datafusion_err!("{text}"),
+        (tables, _) => plan_datafusion_err!("{}", misfit::text(tables, &text)),
+    }
+}
+
+/// A text of DataFusion without the files as qualifiers: `sum(x)` instead of `sum(data/a.csv.x)`.
+fn without_paths(text: &str, tables: &[Table]) -> String {
+    let paths = tables
+        .iter()
+        .map(|it| &it.name)
+        .filter(|it| !it.chars().all(|c| c.is_alphanumeric() || c == '_'));
+    let mut paths: Vec<_> = paths.collect();
+    paths.sort_by_key(|it| std::cmp::Reverse(it.len()));
+    paths.iter().fold(text.to_owned(), |text, path| {
+        text.replace(&format!("\"{path}\"."), "")
+            .replace(&format!("{path}."), "")
+    })
+}
+
+/// Converts the results of `->`, which are a union of Arrow, to JSON.
+fn with_json_as_text(rows: DataFrame) -> Result<DataFrame> {
+    let is_json = |field: &Arc<Field>| *field.data_type() == *JSON_UNION_DATA_TYPE;
+    if !rows.schema().fields().iter().any(is_json) {
+        return Ok(rows);
+    }
+    let column = |(at, (table, field)): (usize, (Option<&TableReference>, &Arc<Field>))| {
+        let column = Expr::Column(Column::new(table.cloned(), field.name()));
+        if is_json(field) {
+            json_union_to_text(column)
+        } else {
+            column
+        }
+        .alias(at.to_string())
+    };
+    let columns: Vec<_> = rows.schema().iter().enumerate().map(column).collect();
+    rows.select(columns)
+}

@@ -1,0 +1,265 @@
+//! Reading shards from the node beside this process, so that all tables of a query see a shard at one moment.
+//!
+//! ```text
+//!   node ─▶ snapshot of a shard ─▶ columns ─▶ chunks, in memory or on disk ─▶ the scans of the query
+//! ```
+//!
+//! The node takes no other snapshot of the shard meanwhile. So it never waits for the query: chunks have no limit. If a
+//! query has several scans, the first that runs requests the columns of all, which are kept until the query ends.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, Seek, Write};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use datafusion::common::{Result, exec_datafusion_err, exec_err, internal_datafusion_err};
+use serde_json::{Value as Json, json};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::watch;
+
+use crate::node::Connection;
+
+/// Bytes of chunks that all queries keep in memory; more are written to disk.
+const MEMORY_BYTES: usize = 32 << 20;
+/// Time between two attempts to read a shard that has no leader or is being saved.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Attempts until the query is planned again, for another leader: a second.
+const LEADER_ATTEMPTS: usize = 20;
+/// Time for which an engine expects further tasks of a query after the last one has ended.
+const TASKS_TIME: Duration = Duration::from_secs(10);
+
+static IN_MEMORY: AtomicUsize = AtomicUsize::new(0);
+
+/// The socket of the node beside this process, and a directory for files.
+#[derive(Debug, Clone)]
+pub struct Local(pub PathBuf, pub PathBuf);
+
+/// Columns as the node has sent them.
+#[derive(Debug)]
+pub enum Chunk {
+    Memory(Vec<u8>),
+    /// With offset and length.
+    Disk(Arc<File>, u64, usize),
+}
+
+impl Chunk {
+    /// Calls `decode` with the bytes.
+    ///
+    /// # Errors
+    /// The disk's, and those of `decode`.
+    pub fn read<T>(&self, decode: impl FnOnce(&[u8]) -> Result<T>) -> Result<T> {
+        match self {
+            Chunk::Memory(bytes) => decode(bytes),
+            Chunk::Disk(file, at, len) => {
+                let mut bytes = vec![0; *len];
+                file.read_exact_at(&mut bytes, *at)?;
+                decode(&bytes)
+            }
+        }
+    }
+
+    /// `file`: where the previous chunks are that have exceeded the memory.
+    fn new(bytes: Vec<u8>, file: &mut Option<Arc<File>>, local: &Local) -> io::Result<Chunk> {
+        if IN_MEMORY.load(Ordering::Relaxed) < MEMORY_BYTES {
+            IN_MEMORY.fetch_add(bytes.len(), Ordering::Relaxed);
+            return Ok(Chunk::Memory(bytes));
+        }
+        let file = match file {
+            Some(file) => file,
+            None => file.insert(Arc::new(tempfile::tempfile_in(&local.1)?)),
+        };
+        let mut writer = &**file;
+        let at = writer.stream_position()?;
+        writer.write_all(&bytes)?;
+        Ok(Chunk::Disk(Arc::clone(file), at, bytes.len()))
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        if let Chunk::Memory(bytes) = self {
+            IN_MEMORY.fetch_sub(bytes.len(), Ordering::Relaxed);
+        }
+    }
+}
+
+/// The chunks of a shard so far, each with the index of its part, and how the scan has ended.
+#[derive(Debug, Default)]
+struct Recording {
+    chunks: Vec<(usize, Arc<Chunk>)>,
+    end: Option<Result<(), String>>,
+}
+
+/// The scans of one attempt to run a query.
+#[derive(Debug)]
+pub struct Scans {
+    id: u64,
+    /// Table, columns and keys of each scan, in the form of the node.
+    parts: Mutex<Vec<Json>>,
+    shards: Mutex<HashMap<u64, watch::Receiver<Recording>>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no thread panics with this lock")
+}
+
+impl Scans {
+    /// No scans yet.
+    pub fn new() -> Arc<Scans> {
+        Scans::with(RandomState::new().hash_one(0), Vec::new())
+    }
+
+    fn with(id: u64, parts: Vec<Json>) -> Arc<Scans> {
+        Arc::new(Scans {
+            id,
+            parts: Mutex::new(parts),
+            shards: Mutex::default(),
+        })
+    }
+
+    /// Adds a scan while the query is planned.
+    pub fn add(&self, part: Json) {
+        lock(&self.parts).push(part);
+    }
+
+    /// The description for another engine.
+    pub fn to_json(&self) -> Json {
+        json!([self.id, *lock(&self.parts)])
+    }
+
+    /// The scans that all tasks of a query share on this engine. An earlier version sends no description.
+    pub fn of_json(json: &Json) -> Arc<Scans> {
+        static KNOWN: LazyLock<Mutex<HashMap<u64, Weak<Scans>>>> = LazyLock::new(Mutex::default);
+        let (Some(id), Some(parts @ [_, _, ..])) =
+            (json[0].as_u64(), json[1].as_array().map(Vec::as_slice))
+        else {
+            return Scans::new();
+        };
+        let mut known = lock(&KNOWN);
+        known.retain(|_, it| it.strong_count() > 0);
+        known.get(&id).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let scans = Scans::with(id, parts.to_vec());
+            known.insert(id, Arc::downgrade(&scans));
+            let kept = Arc::clone(&scans);
+            tokio::spawn(async move {
+                let mut is_used = true;
+                while is_used {
+                    is_used = Arc::strong_count(&kept) > 1;
+                    tokio::time::sleep(TASKS_TIME).await;
+                }
+            });
+            scans
+        })
+    }
+
+    /// Sends the chunks of one of the scans to `out`. `request`: the shard, its database and the readers.
+    ///
+    /// # Errors
+    /// The node does not lead the shard, or has ended.
+    pub async fn read(
+        &self,
+        local: &Local,
+        mut request: Json,
+        part: &Json,
+        out: &UnboundedSender<Arc<Chunk>>,
+    ) -> Result<()> {
+        let mut parts = lock(&self.parts).clone();
+        if parts.len() <= 1 {
+            request
+                .as_object_mut()
+                .into_iter()
+                .for_each(|it| it.extend(part.as_object().cloned().unwrap_or_default()));
+            return scan(local, &request, |_, chunk| out.send(chunk).is_ok()).await;
+        }
+        parts.sort_by_key(Json::to_string);
+        parts.dedup();
+        let own = parts
+            .iter()
+            .position(|it| it == part)
+            .ok_or_else(|| internal_datafusion_err!("an unknown scan of keys"))?;
+        request["parts"] = parts.into();
+        let shard = request["shard"].as_u64().unwrap_or_default();
+        let mut recording = lock(&self.shards)
+            .entry(shard)
+            .or_insert_with(|| record(local.clone(), request))
+            .clone();
+        for next in 0.. {
+            let state = recording
+                .wait_for(|it| it.chunks.len() > next || it.end.is_some())
+                .await;
+            let state =
+                state.map_err(|_| exec_datafusion_err!("the scan of shard {shard} has failed"))?;
+            match (state.chunks.get(next), &state.end) {
+                (_, Some(Err(cause))) => return exec_err!("{cause}"),
+                (Some((part, chunk)), _) if *part != own || out.send(Arc::clone(chunk)).is_ok() => {
+                }
+                _ => break,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Starts a scan that ends early only if all receivers are dropped.
+fn record(local: Local, request: Json) -> watch::Receiver<Recording> {
+    let (sender, receiver) = watch::channel(Recording::default());
+    tokio::spawn(async move {
+        let add = |part, chunk| {
+            sender.send_modify(|it| it.chunks.push((part, chunk)));
+            !sender.is_closed()
+        };
+        let end = scan(&local, &request, add)
+            .await
+            .map_err(|cause| cause.message().into_owned());
+        sender.send_modify(|it| it.end = Some(end));
+    });
+    receiver
+}
+
+/// Reads a shard. `add` gets the index of a part and a chunk of it, and returns whether to continue.
+async fn scan(
+    local: &Local,
+    request: &Json,
+    mut add: impl FnMut(usize, Arc<Chunk>) -> bool,
+) -> Result<()> {
+    let (mut node, text, shard) = (
+        Connection::open(&local.0).await?,
+        request.to_string(),
+        &request["shard"],
+    );
+    let mut attempts = 0;
+    while let Err(text) = node
+        .call(&[b"REPL", b"SQL", b"SCAN", text.as_bytes()])
+        .await?
+    {
+        // While the shard is being saved, there is no limit.
+        attempts += usize::from(!text.starts_with("TRYAGAIN a snapshot"));
+        if !text.starts_with("TRYAGAIN") || attempts > LEADER_ATTEMPTS {
+            return exec_err!("shard {shard}: {text}");
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    let mut file = None;
+    loop {
+        let columns = node.call(&[b"REPL", b"SQL", b"FETCH"]).await?;
+        let columns = columns.map_err(|text| exec_datafusion_err!("shard {shard}: {text}"))?;
+        let (part, columns) = match columns.split_first_chunk() {
+            None => return Ok(()),
+            Some((part, rest)) if request["parts"].is_array() => {
+                (u32::from_le_bytes(*part), rest.to_vec())
+            }
+            Some(_) => (0, columns),
+        };
+        if !add(
+            part as usize,
+            Arc::new(Chunk::new(columns, &mut file, local)?),
+        ) {
+            return Ok(());
+        }
+    }
+}

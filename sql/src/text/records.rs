@@ -1,0 +1,340 @@
+//! The rows of a text file, before their values have types.
+
+use std::borrow::Cow;
+use std::io::{self, Read};
+use std::ops::Range;
+
+use encoding_rs::{Encoding, UTF_8};
+use serde::{Deserialize, Serialize};
+
+use super::input::{self, BUFFER_BYTES, Input};
+use super::options::{Format, Options, Shape, Treatment};
+use super::sniff::{self, FENCE};
+use super::{csv, json};
+use crate::files::InputFile;
+
+/// The last line of files from DOS and mainframes.
+const END_OF_FILE: &[u8] = b"\x1a";
+
+/// How the rows of a file are delimited.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Structure {
+    Csv(sniff::Table),
+    Json(Shape),
+    Lines,
+}
+
+/// How a file is read.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Layout {
+    /// The name of its encoding.
+    pub encoding: String,
+    pub structure: Structure,
+}
+
+impl Layout {
+    /// Returns the layout of a file, and the cells of its header. `bytes`: how many decide the encoding.
+    ///
+    /// # Errors
+    /// The file cannot be read, is not text, or is ambiguous.
+    pub fn detect(
+        file: &InputFile,
+        format: Format,
+        options: &Options,
+        bytes: u64,
+    ) -> io::Result<(Layout, Vec<String>)> {
+        let given = options
+            .encoding
+            .as_ref()
+            .and_then(|label| Encoding::for_label(label.as_bytes()));
+        let encoding = match given {
+            Some(encoding) => input::detect_encoding(file, Format::Lines, 0).map(|_| encoding)?,
+            None => input::detect_encoding(file, format, bytes)?,
+        };
+        let (input, _) = input::open(file, encoding, 0..file.bytes)?;
+        let (structure, names) = match format {
+            Format::Csv => {
+                let usual = if input::extension(&file.path) == "tsv" {
+                    b'\t'
+                } else {
+                    b','
+                };
+                let (table, names) = sniff::detect(input, usual, options)?;
+                (Structure::Csv(table), names)
+            }
+            Format::Json => {
+                let mut head = Vec::new();
+                input.take(BUFFER_BYTES as u64).read_to_end(&mut head)?;
+                let detect = || json::detect_shape(&String::from_utf8_lossy(&head));
+                (
+                    Structure::Json(options.shape.unwrap_or_else(detect)),
+                    Vec::new(),
+                )
+            }
+            Format::Lines => (Structure::Lines, Vec::new()),
+        };
+        Ok((
+            Layout {
+                encoding: encoding.name().to_owned(),
+                structure,
+            },
+            names,
+        ))
+    }
+
+    /// The encoding.
+    pub fn encoding(&self) -> &'static Encoding {
+        Encoding::for_label(self.encoding.as_bytes()).unwrap_or(UTF_8)
+    }
+
+    /// A description for `DESCRIBE`.
+    pub fn describe(&self) -> String {
+        let structure = match &self.structure {
+            Structure::Csv(table) => {
+                let delimiter = char::from(table.dialect.delimiter);
+                let header = table.header.map_or("no header".to_owned(), |line| {
+                    format!("header in line {line}")
+                });
+                let first = table.skipped_lines + 1;
+                format!("CSV, delimiter {delimiter:?}, {header}, rows from line {first}")
+            }
+            Structure::Json(Shape::Lines) => "JSON, a row per line".to_owned(),
+            Structure::Json(Shape::Values) => "JSON, a row per value".to_owned(),
+            Structure::Json(Shape::Array) => "JSON, an array of rows".to_owned(),
+            Structure::Lines => "lines".to_owned(),
+        };
+        format!("{structure}, {}", self.encoding)
+    }
+}
+
+/// A row.
+pub enum Record<'a> {
+    /// A text and its cells, which may be fewer than the columns.
+    Cells(&'a str, &'a [Range<usize>]),
+    /// An object, which is not validated yet, or another valid value.
+    Json(&'a str),
+    Line(Cow<'a, str>),
+}
+
+/// Why a row cannot be read.
+pub enum Problem {
+    /// It is invalid.
+    Malformed(String),
+    /// It contradicts the detected types or encoding, which the whole file may correct.
+    Misfit(String),
+}
+
+impl From<String> for Problem {
+    fn from(reason: String) -> Problem {
+        Problem::Malformed(reason)
+    }
+}
+
+/// Reads the rows in a part of a file.
+pub enum Records {
+    /// With the structure of the file, and whether the part has the last line.
+    Csv(csv::Splitter<Input>, sniff::Table, bool),
+    Json(json::Splitter<Input>),
+    /// With the current line and its number.
+    Lines(Input, Vec<u8>, u64),
+}
+
+impl Records {
+    /// Reads the rows that begin in `range`.
+    ///
+    /// # Errors
+    /// The file has changed or cannot be read.
+    pub fn open(file: &InputFile, layout: &Layout, range: Range<u64>) -> io::Result<Records> {
+        let (input, has_end) = input::open(file, layout.encoding(), range.clone())?;
+        Ok(match &layout.structure {
+            Structure::Csv(table) => {
+                let mut splitter = csv::Splitter::new(input, table.dialect);
+                splitter.skip(if range.start == 0 {
+                    table.skipped_lines
+                } else {
+                    0
+                })?;
+                Records::Csv(splitter, table.clone(), has_end)
+            }
+            Structure::Json(shape) => Records::Json(json::Splitter::new(input, *shape)),
+            Structure::Lines => Records::Lines(input, Vec::new(), 0),
+        })
+    }
+
+    /// Moves to the next row. Returns its length in bytes; `None` at the end.
+    ///
+    /// # Errors
+    /// The file cannot be read, a row is too long, or the last row has totals.
+    pub fn advance(&mut self, options: &Options) -> io::Result<Option<usize>> {
+        match self {
+            Records::Csv(splitter, table, has_end) => {
+                while splitter.advance()? {
+                    let is_line = splitter.cells.len() == 1;
+                    let is_skipped = splitter.is_empty()
+                        && (is_line && table.width > 1 || !options.keeps_empty_rows)
+                        || is_line
+                            && [FENCE.as_bytes(), END_OF_FILE]
+                                .contains(&splitter.text.trim_ascii_end())
+                        || *has_end && skips_totals(splitter, table)?;
+                    if !is_skipped {
+                        return Ok(Some(splitter.text.len()));
+                    }
+                }
+                Ok(None)
+            }
+            Records::Json(splitter) => Ok(splitter.advance()?.then_some(splitter.text.len())),
+            Records::Lines(input, line, number) => {
+                line.clear();
+                *number += 1;
+                Ok(input::read_line(input, line)?.then_some(line.len()))
+            }
+        }
+    }
+
+    /// The first line of the current row, from 1 at the start of the part.
+    pub fn line(&self) -> u64 {
+        match self {
+            Records::Csv(splitter, ..) => splitter.line,
+            Records::Json(splitter) => splitter.line,
+            Records::Lines(.., number) => *number,
+        }
+    }
+
+    /// The current row.
+    ///
+    /// # Errors
+    /// It is malformed, or not in the encoding of the file.
+    pub fn current(&self, options: &Options) -> Result<Record<'_>, Problem> {
+        let text = |bytes| {
+            str::from_utf8(bytes).map_err(|_| {
+                Problem::Misfit(
+                    "the row is not UTF-8: the option encoding names another one".to_owned(),
+                )
+            })
+        };
+        match self {
+            Records::Csv(splitter, table, _) => {
+                let (count, width) = (splitter.cells.len(), table.width);
+                if splitter.is_unclosed {
+                    return Err("a quote is not closed".to_owned().into());
+                }
+                if count > width || count < width && !options.pads_rows {
+                    let cells = if count == 1 { "cell" } else { "cells" };
+                    let delimiter = char::from(table.dialect.delimiter);
+                    let reason = format!(
+                        "{count} {cells} instead of {width}, with the delimiter {delimiter:?}; read_csv has the \
+                         options delim, skip, null_padding and ignore_errors"
+                    );
+                    return Err(reason.into());
+                }
+                Ok(Record::Cells(text(&splitter.text)?, &splitter.cells))
+            }
+            Records::Json(splitter) => {
+                let json = text(splitter.text.trim_ascii())?;
+                if !json.starts_with('{') || options.ignores_errors {
+                    json::validate(json)?;
+                }
+                Ok(Record::Json(json))
+            }
+            Records::Lines(_, line, _) => {
+                let line = line.strip_suffix(b"\n").unwrap_or(line);
+                let line = line.strip_suffix(b"\r").unwrap_or(line);
+                Ok(Record::Line(
+                    str::from_utf8(line).map_or_else(|_| String::from_utf8_lossy(line), Cow::from),
+                ))
+            }
+        }
+    }
+}
+
+/// Whether the current row is the last one, has totals, and is skipped.
+fn skips_totals(splitter: &mut csv::Splitter<Input>, table: &sniff::Table) -> io::Result<bool> {
+    if table.totals == Treatment::Keep {
+        return Ok(false);
+    }
+    let is_filler = |byte: &u8| byte.is_ascii_whitespace() || *byte == table.dialect.delimiter;
+    if !splitter.input.fill_buf()?.iter().all(is_filler) {
+        return Ok(false);
+    }
+    let first = splitter.cells.iter().find(|cell| !cell.is_empty());
+    match first.is_some_and(|cell| sniff::is_totals_label(&splitter.text[cell.clone()])) {
+        true if table.totals == Treatment::Reject => Err(io::Error::other(
+            "the last row has totals, which would count twice: use the option totals='skip' or \
+             totals='keep' of read_csv",
+        )),
+        is_totals => Ok(is_totals),
+    }
+}
+
+/// The malformed rows of a file.
+#[derive(Default)]
+pub struct Malformed {
+    lines: Vec<u64>,
+    first_reason: String,
+}
+
+impl Malformed {
+    /// Rows after which the search ends.
+    const COUNTED_MAX: usize = 1000;
+    /// Lines that an error lists.
+    const LISTED_MAX: usize = 10;
+
+    /// Adds a row. Returns false if the search should end.
+    pub fn add(
+        &mut self,
+        line: u64,
+        (Problem::Malformed(reason) | Problem::Misfit(reason)): Problem,
+    ) -> bool {
+        if self.lines.is_empty() {
+            self.first_reason = reason;
+        }
+        self.lines.push(line);
+        self.lines.len() < Self::COUNTED_MAX
+    }
+
+    /// Checks that there are none.
+    ///
+    /// # Errors
+    /// Their number and lines, and the first reason.
+    pub fn check(&self) -> io::Result<()> {
+        let (count, reason) = (self.lines.len(), &self.first_reason);
+        let lines: Vec<_> = self
+            .lines
+            .iter()
+            .take(Self::LISTED_MAX)
+            .map(u64::to_string)
+            .collect();
+        let lines = lines.join(", ");
+        let at_least = if count < Self::COUNTED_MAX {
+            ""
+        } else {
+            "at least "
+        };
+        let others = if count > Self::LISTED_MAX {
+            " and others"
+        } else {
+            ""
+        };
+        Err(io::Error::other(match count {
+            0 => return Ok(()),
+            1 => format!("1 malformed row, in line {lines}: {reason}"),
+            _ => format!(
+                "{at_least}{count} malformed rows, in lines {lines}{others}; the first: {reason}"
+            ),
+        }))
+    }
+}
+
+/// The beginning of a value in quotes, for a message.
+pub fn excerpt(text: &str) -> String {
+    const CHARS_MAX: usize = 40;
+    let more = if text.chars().nth(CHARS_MAX).is_some() {
+        "…"
+    } else {
+        ""
+    };
+    format!(
+        "'{}{more}'",
+        text.chars().take(CHARS_MAX).collect::<String>()
+    )
+}

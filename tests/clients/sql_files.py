@@ -1,0 +1,521 @@
+"""SQL over files as people save them: the right result, or an error that names the cause."""
+
+import datetime
+import gzip
+import io
+import json
+import lzma
+import os
+import pty
+import random
+import re
+import select
+import subprocess
+import tarfile
+import zipfile
+
+from harness import check, contains, equal, scenario
+from resp import ErrorReply
+from server import eventually, marline_binary
+from sql import ask, fails, rows, sql_cluster, typed
+
+# Rows and bytes after which the engine takes the types from a sample.
+SAMPLE_ROWS, EXAMINED_BYTES = 1000, 1 << 20
+
+
+class Error(str):
+    """A part of the expected error."""
+
+
+def archive(kind):
+    data, text = io.BytesIO(), b"x\n" + b"1\n" * 30
+    if kind == "zip":
+        with zipfile.ZipFile(data, "w", zipfile.ZIP_DEFLATED) as file:
+            file.writestr("a.csv", text)
+    else:
+        with tarfile.open(fileobj=data, mode="w:gz") as file:
+            file.addfile(tarfile.TarInfo("a.csv"))
+    return data.getvalue()
+
+
+# The name of a file, its contents, and queries with their rows. F stands for the file.
+NUMBERS = [
+    (
+        "zeros.csv",
+        "zip,city\n02134,Boston\n10001,New York\n",
+        {
+            "SELECT zip FROM F ORDER BY city": [["02134"], ["10001"]],
+            "SELECT sum(zip) FROM F": [[12135]],
+            "SELECT city FROM F WHERE zip = '02134'": [["Boston"]],
+        },
+    ),
+    ("phones.csv", "n\n+4930123456\n+15551234567\n", {"SELECT min(n) FROM F": [["+15551234567"]]}),
+    ("addresses.csv", "ip\n192.168.100.101\n", {"SELECT max(ip) FROM F": [["192.168.100.101"]]}),
+    (
+        "long.csv",
+        "id\n123456789012345678901\n123456789012345678902\n",
+        {
+            "SELECT max(id) FROM F": [[123456789012345678902]],
+            "SELECT count(*) FROM F WHERE id = 123456789012345678901": [[1]],
+        },
+    ),
+    ("rounded.csv", "x\n9007199254740993\n9007199254740992\n0.5\n", {"SELECT count(DISTINCT x) FROM F": [[3]]}),
+    (
+        "large.csv",
+        "g,x\n" + "a,1790000000000000000\n" * 6 + "a,9000000000000000000\n",
+        {
+            "SELECT sum(x) > 0 FROM F": Error("overflow"),
+            "SELECT sum(x) FROM F GROUP BY g": Error("overflow"),
+            "SELECT sum(DISTINCT x), count(DISTINCT g) FROM F": Error("overflow"),
+            "SELECT sum(x) OVER (ROWS 5 PRECEDING) FROM F": Error("overflow"),
+            "SELECT x * 10 FROM F": Error("overflow"),
+            "SELECT x + x FROM F": Error("overflow"),
+            "SELECT sum(x::DECIMAL(38, 0)) FROM F": [[19740000000000000000]],
+        },
+    ),
+    (
+        "commas.csv",
+        "name;x\nAda;3,5\nBob;1.004,25\n",
+        {
+            "SELECT sum(x) FROM F": [[1007.75]],
+            "SELECT sum(replace(replace(x, '.', ''), ',', '.')::DOUBLE) FROM F": [[1007.75]],
+        },
+    ),
+    ("comma-column.csv", "x\n3,5\n4,25\n", {"SELECT sum(x) FROM F": [[7.75]]}),
+    ("thousands.csv", 'x\n"1,234.5"\n"7,000"\n(4.50)\n\u22121\n', {"SELECT sum(x) FROM F": [[8229]]}),
+    ("spaces.csv", "a;x\nb;1\u00a0234,5\nc;7 000\n", {"SELECT sum(x) FROM F": [[8234.5]]}),
+    (
+        "doubtful.csv",
+        "a;x\nb;1.234\nc;950\n",
+        {
+            "SELECT sum(x) FROM F": Error("decimal_separator"),
+            "SELECT sum(x) FROM read_csv(F, decimal_separator=',')": [[2184]],
+            "SELECT max(x) FROM read_csv(F, decimal_separator='.')": [[950]],
+        },
+    ),
+    ("revealed.csv", "y;x\n1,5;1.234\n2;950\n", {"SELECT sum(x) FROM F": [[2184]]}),
+    (
+        "marks.csv",
+        "n,x,land\na,9,NA\nb,NA,DE\nc,10,\nd,#N/A,\n",
+        {
+            "SELECT max(x), max(land) FROM F": [[10, "NA"]],
+            "SELECT max(x::INT) FROM F WHERE x NOT IN ('NA', '#N/A')": [[10]],
+            "SELECT count(land) FROM read_csv(F, nullstr='NA')": [[1]],
+        },
+    ),
+    (
+        "dirty.csv",
+        "n,x\na,9\nb,about 12\n",
+        {
+            "SELECT sum(x) FROM F": Error(
+                "ERR the function sum cannot take a value of the type String there; "
+                "the column x is text: it has 'about 12' in line 3"
+            )
+        },
+    ),
+]
+DATES = [
+    (
+        "us.csv",
+        "d\n12/31/2025\n01/15/2026\n",
+        {
+            "SELECT max(d) FROM F": [["2026-01-15"]],
+            "SELECT max(to_date(d, '%m/%d/%Y')) FROM F": [["2026-01-15"]],
+            "SELECT count(*) FROM F WHERE d LIKE '12/%'": [[1]],
+        },
+    ),
+    (
+        "dates.csv",
+        'a,b,c,d,e\n31/12/2025,31.12.2025,2025/12/31,31 Dec 2025,"Dec 31, 2025"\n'
+        "2/1/2026,2.1.2026,2026/01/02,2-Jan-26,January 2 2026\n",
+        {"SELECT max(a), max(b), max(c), max(d), max(e) FROM F": [["2026-01-02"] * 5]},
+    ),
+    (
+        "times.csv",
+        "a,b\n1/31/2026 3:05 PM,2026-01-01T01:00:00.5+02:00\n",
+        {"SELECT * FROM F": [["2026-01-31T15:05:00", "2025-12-31T23:00:00.500"]]},
+    ),
+    (
+        "day.csv",
+        "t\n2026-01-15 10:00:00\nNA\n",
+        {"SELECT max(t) FROM read_csv(F, types={'t': 'DATE'})": [["2026-01-15"]]},
+    ),
+    ("hours.csv", "t\n9:30\n10:15\n1:00 PM\n", {"SELECT min(t), max(t) FROM F": [["09:30:00", "13:00:00"]]}),
+    (
+        "either.csv",
+        "d\n01/02/2026\n03/01/2026\n",
+        {
+            "SELECT max(d) FROM F": Error("dateformat"),
+            "SELECT d AS day FROM F ORDER BY day": Error("dateformat"),
+            "SELECT * FROM F ORDER BY 1": Error("dateformat"),
+            "SELECT * FROM F": [["01/02/2026"], ["03/01/2026"]],
+            "SELECT max(d) FROM read_csv(F, dateformat='%d/%m/%Y')": [["2026-02-01"]],
+        },
+    ),
+]
+TABLE = {"SELECT name, x FROM F": [["Zoë", 3], ["Bob", 4]]}
+LAYOUTS = [
+    *((f"delimiter-{ord(it)}.csv", f"name{it}x\nZoë{it}3\nBob{it}4\n", TABLE) for it in ";\t|"),
+    *(
+        (f"{it}.tsv", "name\tx\r\nZoë\t3\r\nBob\t4\r\n".encode(it), TABLE)
+        for it in ("utf-16", "utf-16-be", "utf-8-sig", "cp1252")
+    ),
+    ("cr.csv", "name,x\rZoë,3\rBob,4", TABLE),
+    ("blanks.csv", 'name, x\n"Zoë", 3\nBob, "4"\n', TABLE),
+    ("title.csv", "Sales report\n\nname,x\nZoë,3\nBob,4\n", TABLE),
+    ("padded-title.csv", "Sales report;\n;\nname;x\nZoë;3\n  \nBob;4\n;\n;\n", TABLE),
+    ("details.csv", "# Exported: today, 5 pm\nUser:,ada\nname,x\nZoë,3\nBob,4\n", TABLE),
+    ("titles.csv", "Sales\nby person\nin 2026\nnot final\nname,x\nZoë,3\nBob,4\n", TABLE),
+    ("sep.csv", "sep=:\nname:x\nZoë:3\nBob:4\n", TABLE),
+    ("units.csv", "name,x\n,kg\nZoë,3\nBob,4\n", TABLE),
+    ("single-quotes.csv", "'name','x'\n'Zoë','3'\n'Bob','4'\n", TABLE),
+    ("unnamed.csv", gzip.compress("name,x\nZoë,3\nBob,4\n".encode()), TABLE),
+    ("packed.csv.xz", lzma.compress("name;x\nZoë;3\nBob;4\n".encode("utf-16")), TABLE),
+    ("sales [2].csv", "name,x,\nZoë,3,\nBob,4,\n", {"SELECT * FROM F": [["Zoë", 3], ["Bob", 4]]}),
+    ("escapes.csv", 'a,x\n"5\\" disk, old",3\n', {"SELECT * FROM F": [['5" disk, old', 3]]}),
+    ("kept.csv", 'a,b\n x ,"say ""ü""\r\nnow"\ny,z\n', {"SELECT * FROM F": [[" x ", 'say "ü"\r\nnow'], ["y", "z"]]}),
+    ("tags.csv", "tags\na;b\nc;d\n", {"SELECT tags FROM F": [["a;b"], ["c;d"]]}),
+    (
+        "russian.csv",
+        ("город,x\n" + "Москва это столица,1\n" * 5).encode("cp1251"),
+        {"SELECT max(город) FROM F": [["Москва это столица"]]},
+    ),
+    (
+        "short.csv",
+        "a,x\n東京,1\n".encode("shift_jis"),
+        {"SELECT a FROM F": Error("encoding="), "SELECT a FROM read_csv(F, encoding='shift_jis')": [["東京"]]},
+    ),
+    (
+        "bare.csv",
+        "1,2.5\n2,3.5\n3,4.5\n",
+        {
+            "SELECT count(*), sum(column1) FROM F": [[3, 10.5]],
+            "SELECT sum(b) FROM read_csv(F, names=['a', 'b'])": [[10.5]],
+            "SELECT count(*) FROM read_csv(F, header=true)": [[2]],
+        },
+    ),
+    ("years.csv", "land,2024,2025\nNorway,5,6\n", {'SELECT "2025" FROM F': [[6]]}),
+    ("days.csv", "land,1/22/20,1/23/20\nNorway,5,6\n", {'SELECT "1/23/20" FROM F': [[6]]}),
+    ("column.csv", "Report\n\nx\n1\n2\n", {"SELECT sum(x) FROM F": [[3]]}),
+    ("twice.csv", "id,name,name\n1,a,b\n", {"SELECT id, name, name_1 FROM F": [[1, "a", "b"]]}),
+    (
+        "totals.csv",
+        "name,x\nZoë,3\nBob,4\nTotal,7\n",
+        {
+            "SELECT sum(x) FROM F": Error("totals='skip'"),
+            "SELECT sum(x) FROM F WHERE name <> 'Total'": [[7]],
+            "SELECT sum(x) FROM read_csv(F, totals='skip')": [[7]],
+        },
+    ),
+    (
+        "second.csv",
+        "a,x,y\ntext,kg,m\nb,1,2\n",
+        {"SELECT count(*) FROM F": Error("units='skip'"), "SELECT * FROM read_csv(F, units='skip')": [["b", 1, 2]]},
+    ),
+    (
+        "ragged.csv",
+        "a,b\n1,2\n3\n4,5,6\n7,8\n",
+        {
+            "SELECT count(*) FROM F": Error("2 malformed rows, in lines 3, 4"),
+            "SELECT sum(a) FROM read_csv(F, ignore_errors=true)": [[8]],
+            "SELECT sum(a) FROM read_csv(F, ignore_errors=true, null_padding=true)": [[11]],
+            "SELECT * FROM read_csv(F, delimeter=';')": Error("has no option delimeter"),
+            "SELECT * FROM read_csv(F, skip='x')": Error("must be a number of lines"),
+        },
+    ),
+    ("export.txt", "junk\na b\n1 2\n", {"SELECT b FROM read_csv(F, delim=' ', skip=1)": [[2]]}),
+    ("a.csv.zip", archive("zip"), {"SELECT count(*) FROM F": Error("zip")}),
+    ("a.tar.gz", archive("tar"), {"SELECT count(*) FROM F": Error("tar")}),
+    ("a.bin", random.Random(1).randbytes(5000), {"SELECT count(*) FROM F": Error("binary")}),
+]
+SUM = {"SELECT sum(x) FROM F": [[3]]}
+JSON = [
+    ("array.json", '[{"x":1},{"x":2}]', SUM),
+    ("pretty.json", json.dumps([{"x": 1, "s": '"]},'}, {"x": 2}], indent=2), SUM),
+    ("indented.json", '{\n  "x": 1\n}\n{\n  "x": 2\n}\n', SUM),
+    ("quoted.jsonl", '// export\n{"x":1}\n\n{"x":"2"}\n{"x":"n/a"}\n', SUM),
+    ("edited.json", '[{"x":1,"s":",}",},{"x":2},]', {"SELECT sum(x), max(s) FROM F": [[3, ",}"]]}),
+    ("scalars.json", "[1, 2]", {"SELECT sum(json) FROM F": [[3]]}),
+    ("cut.json", '[{"x":1},\n{"x":2},', {"SELECT count(*) FROM F": Error("incomplete")}),
+    (
+        "wrapped.json",
+        '{"data": [{"userId": 1}, {"userId": 2}]}',
+        {"SELECT sum(r.userid) FROM (SELECT unnest(data) AS r FROM F)": [[3]]},
+    ),
+    (
+        "ids.jsonl",
+        '{"id":18446744073709551614}\n{"id":18446744073709551615}\n',
+        {"SELECT count(DISTINCT id) FROM F": [[2]]},
+    ),
+    (
+        "mixed.jsonl",
+        '{"x":1,"error":"none"}\n{"x":2,"error":{"code":5}}\n',
+        {**SUM, "SELECT error, error->>'code' FROM F": [["none", None], ['{"code":5}', "5"]]},
+    ),
+    (
+        "nested.jsonl",
+        '{"userId":1,"Home":{"zipCode":"02134"},"l":[1,2.5]}\n{"userId":2,"l":[]}\n',
+        {
+            "SELECT max(userId), max(home.zipcode), max(l[2]) FROM F": [[2, "02134", 2.5]],
+            "SELECT userid FROM F WHERE Home->>'zipCode' = '02134'": [[1]],
+            "SELECT max(userid) FROM read_json(F, columns={'userid': 'INT'})": [[2]],
+        },
+    ),
+]
+NAMES = [
+    ("other.csv", "ID,Total Cost\n2,5\n", {'SELECT "total cost" FROM F': [[5]]}),
+    (
+        "capitals.csv",
+        "Id,Name,Amount\n1,Ada,3\n2,Bob,4\n",
+        {
+            "SELECT sum(Amount), max(NAME) FROM F": [[7, "Bob"]],
+            "SELECT name, sum(amount) AS amount FROM F GROUP BY name ORDER BY amount DESC LIMIT 1": [["Bob", 4]],
+            'SELECT "Amount", "Amount" * 2 AS amount FROM F LIMIT 1': [[3, 6]],
+            "SELECT name FROM F JOIN 'other.csv' USING (id)": [["Bob"]],
+            "SELECT name FROM F WHERE id IN (SELECT id FROM 'other.csv')": [["Bob"]],
+            "SELECT a.name, b.name FROM F a JOIN F b ON a.id + 1 = b.id": [["Ada", "Bob"]],
+            "SELECT * EXCEPT (NAME) FROM F LIMIT 1": [[1, 3]],
+            "FROM F LIMIT 1": [[1, "Ada", 3]],
+            "SELECT id + 1, sum(amount) FROM F GROUP BY ROLLUP (id + 1) ORDER BY 1": [[2, 3], [3, 4], [None, 7]],
+            "SELECT amout FROM F": Error("ERR there is no column amout, only Id, Name, Amount"),
+        },
+    ),
+]
+
+
+def result(node, query):
+    """The rows of a query as values of JSON, or its error."""
+    reply = node.call("SQL", f"AS JSON {query}")
+    if isinstance(reply, ErrorReply):
+        return Error(reply)
+    return [list(json.loads(line).values()) for line in reply.splitlines()]
+
+
+def check_cases(node, home, cases):
+    wrong = []
+    for name, contents, queries in cases:
+        (home / name).parent.mkdir(parents=True, exist_ok=True)
+        (home / name).write_bytes(contents.encode() if isinstance(contents, str) else contents)
+        for query, expected in queries.items():
+            query = re.sub(r"\bF\b", f"'{name}'", query)
+            found = result(node, query)
+            is_right = (
+                isinstance(found, Error) and expected in found if isinstance(expected, Error) else found == expected
+            )
+            if not is_right:
+                wrong.append(f"{query}: {str(found)[:300]}, expected {expected}")
+    check(not wrong, "\n".join(wrong))
+
+
+@scenario(only_marline=True, seconds=240)
+def files_are_read_as_they_were_meant_or_the_cause_is_named(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        node = cluster.nodes[0]
+        check_cases(node, tmp_path, NUMBERS + DATES + LAYOUTS + JSON + NAMES)
+        equal(ask(node, "SELECT sum(amount), max(name) AS name FROM 'capitals.csv'")[0], [b"sum(Amount)", b"name"])
+        equal(
+            rows(ask(node, "DESCRIBE 'commas.csv'")),
+            [
+                ["name", "Utf8", "YES", "", "CSV, delimiter ';', header in line 1, rows from line 2, UTF-8"],
+                ["x", "Float64", "YES", "decimal comma", ""],
+            ],
+        )
+
+
+def late(name, first, row, last, queries):
+    """A file whose last row follows a sample of equal rows. Its column or field p only makes it long."""
+    padding = "p" * (EXAMINED_BYTES // SAMPLE_ROWS)
+    return name, first + (row * (SAMPLE_ROWS + 10) + last).replace("P", padding), queries
+
+
+@scenario(only_marline=True, seconds=240)
+def a_late_row_widens_the_type_of_its_column(tmp_path):
+    row = '{"x":1,"o":{"a":1},"p":"P"}\n'
+    cases = [
+        late("decimal.csv", "x,p\n", "1,P\n", "2.5,\n", {"SELECT sum(x) FROM F": [[1012.5]]}),
+        late("text.csv", "x,p\n", "1,P\n", "A7,\n", {"SELECT count(DISTINCT x) FROM F": [[2]]}),
+        late("zeros.csv", "x,p\n", "1,P\n", "01,\n", {"SELECT count(DISTINCT x) FROM F": [[2]]}),
+        late("numbers.csv", "x,p\n", ",P\n", "9,\n10,\n", {"SELECT max(x) FROM F": [[10]]}),
+        late(
+            "time.csv",
+            "t,p\n",
+            "2026-01-01,P\n",
+            "2026-01-02 15:30:00,\n",
+            {"SELECT max(date_part('hour', CAST(t AS TIMESTAMP))) FROM F": [[15]]},
+        ),
+        late("order.csv", "d,p\n", "01/02/2026,P\n", "13/01/2026,\n", {"SELECT max(d) FROM F": [["2026-02-01"]]}),
+        ("latin.csv", late("", "x,p\n", "a,P\n", "é,\n", {})[1].encode("cp1252"), {"SELECT max(x) FROM F": [["é"]]}),
+        late("decimal.jsonl", "", row, '{"x":2.5}', {"SELECT sum(x) FROM F": [[1012.5]]}),
+        late("all.jsonl", "", row, '{"x":2,"y":"z"}', {"SELECT * FROM F WHERE x = 2": [[2, None, None, "z"]]}),
+        late("named.json", "[", row + ",", '{"y":"z"}]', {"SELECT max(y) FROM F": [["z"]]}),
+        late("inner.jsonl", "", row, '{"o":{"b":2}}', {"SELECT max(o.b) FROM F": [[2]]}),
+    ]
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        node = cluster.nodes[0]
+        check_cases(node, tmp_path, cases)
+        (tmp_path / "streamed.csv").write_text("x,p\n" + f"1,{'p' * 500}\n" * 12_000 + "2.5,\n")
+        lines = typed(node, "SQL AS CSV SELECT * FROM 'streamed.csv'").split()
+        equal(
+            (len(lines), lines[1][:4], lines[-1]), (12_002, "1.0,", "2.5,"), "rows that are sent while the query runs"
+        )
+
+
+@scenario(only_marline=True, seconds=240)
+def a_late_row_on_another_node_widens_the_type(tmp_path):
+    """The file is long enough for several nodes, and has a title and decimal commas."""
+    count = 1100
+    padding = "p" * ((16 << 20) * max(2, len(os.sched_getaffinity(0))) // SAMPLE_ROWS)
+    (tmp_path / "long.csv").write_text("Report\n\nX;p\n" + f'1;"{padding}"\n' * count + "2,5;\n")
+    with sql_cluster(tmp_path) as cluster:
+        contains(typed(cluster.nodes[0], "SQL EXPLAIN SELECT sum(x) FROM 'long.csv'"), "DistributedExec")
+        equal(result(cluster.nodes[0], "SELECT count(*), sum(x) FROM 'long.csv'"), [[count + 1, count + 2.5]])
+
+
+@scenario(only_marline=True, seconds=240)
+def files_are_joined_and_declared_by_the_names_of_their_columns(tmp_path):
+    (tmp_path / "columns").mkdir()
+    cases = [
+        ("sales/year=2025/a.csv", "a,b\n1,10\n", {}),
+        ("sales/README.md", "text", {}),
+        ("sales/_SUCCESS", "", {}),
+        (
+            "sales/year=2026/a.csv",
+            "B;A;c\n20;2,5;x\n",
+            {
+                "SELECT * FROM 'sales' ORDER BY a": [[1, 10, None, 2025], [2.5, 20, "x", 2026]],
+                "SELECT filename, * FROM 'sales/*/*.csv' WHERE year = 2025": [
+                    ["sales/year=2025/a.csv", 1, 10, None, 2025]
+                ],
+                "SELECT count(*) FROM read_csv('sales/', union_by_name=false)": Error("other columns"),
+            },
+        ),
+        ("price.csv", "price,quantity\n100,2\n", {}),
+        ("user.jsonl", '{"userId":7}\n', {}),
+    ]
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        node = cluster.nodes[0]
+        check_cases(node, tmp_path, cases)
+        for definition, query, expected in [
+            ("'price.csv' (quantity INT, price INT)", "price", 100),
+            ("'price.csv' (cost INT, amount INT)", "cost", 100),
+            ("'price.csv' (Quantity DECIMAL(5, 2))", "quantity", 2),
+            ("read_csv('price.csv', all_varchar=true)", "price", "100"),
+            ("'user.jsonl' (userId INT)", "userId", 7),
+        ]:
+            ask(node, f"TABLE ADD t {definition}")
+            equal(result(node, f"SELECT {query} FROM t"), [[expected]], definition)
+        fails(node, "TABLE ADD t 'price.csv' (quantity INT, cost INT)", "the declared column cost is not among")
+        equal(rows(ask(node, "SHOW TABLES"))[-2:], [["streams", "built-in"], ["t", "'user.jsonl' (userId INT)"]])
+        for year, columns in ((2025, '1 AS "A", 2 AS b'), (2026, "4 AS b, 3 AS a")):
+            equal(ask(node, f"SELECT {columns} INTO 'part.parquet'"), 1)
+            (tmp_path / f"columns/year={year}").mkdir()
+            (tmp_path / "part.parquet").rename(tmp_path / f"columns/year={year}/part.parquet")
+        equal(result(node, "SELECT * FROM 'columns/' ORDER BY a"), [[1, 2, 2025], [3, 4, 2026]])
+
+
+@scenario(only_marline=True, seconds=240)
+def values_of_keys_are_queried_as_json_numbers_and_bytes(tmp_path):
+    users, orders = "FROM keys WHERE key LIKE 'user:%'", "FROM hashes WHERE"
+    queries = {
+        f"SELECT count(*) {users} AND value->>'city' = 'Oslo'": [[1]],
+        f"SELECT count(*) {users} AND 'Oslo' <> value->>'city' AND value->>'city' IS NOT NULL": [[1]],
+        f"SELECT max(value->>'age'::INT + 1), max('in ' || value->>'city') {users}": [[10, "in Rome"]],
+        "SELECT value->>'$.a.b', value->'a', value->>'$.l[#-1]', json_extract_string(value, '$.l[0]'), "
+        "value->'l'->0 FROM keys WHERE key = 'doc'": [["x", '{"b":"x"}', "2", "1", "1"]],
+        f"SELECT value->>'$.l[*]' {users}": Error("the JSON path '$.l[*]' is not supported"),
+        f"SELECT count(*) {orders} key LIKE 'order:%' AND field = 'total' AND value::DOUBLE > 100": [[1]],
+        f"SELECT count(*) {orders} value::DOUBLE BETWEEN 100 AND 200 AND field = 'total'": [[1]],
+        f"SELECT count(*) {orders} field = 'total' AND value::DOUBLE > 100 OR field = 'status'": [[2]],
+        f"SELECT * FROM (SELECT value::DOUBLE AS v {orders} field = 'total') WHERE v > 100": [[150.5]],
+        "SELECT sum(value::DOUBLE) FILTER (WHERE field = 'total') FROM hashes GROUP BY key": [[150.5]],
+        f"SELECT count(*) {orders} value::DOUBLE > 100": Error("'open'"),
+        "SELECT count(DISTINCT value) FROM keys WHERE key LIKE 'bin:%'": [[2]],
+        "SELECT count(DISTINCT value) FROM streams": [[2]],
+    }
+    with sql_cluster(tmp_path) as cluster:
+        node = cluster.nodes[0]
+        node.call("SET", "user:1", '{"city":"Oslo","age":9}')
+        node.call("SET", "user:2", '{"city":"Rome"}')
+        node.call("SET", "doc", '{"a":{"b":"x"},"l":[1,2]}')
+        node.call("HSET", "order:1", "total", "150.5", "status", "open")
+        for number, value in enumerate((b"\xff", b"\xfe")):
+            node.call("SET", f"bin:{number}", value)
+            node.call("XADD", "x", "*", "f", value)
+        for query, expected in queries.items():
+            (contains if isinstance(expected, Error) else equal)(result(node, query), expected)
+
+
+@scenario(only_marline=True, seconds=120)
+def texts_stay_texts_in_results_for_spreadsheets(tmp_path):
+    import openpyxl  # scripts/test collects this module without having it
+
+    query = (
+        "SELECT '=1+1' AS a, '02134' AS b, 'Zoë <&>' AS c, 2.5 AS d, 9007199254740993 AS e, NULL AS f, true AS g, "
+        "DATE '2026-01-15' AS h, TIMESTAMP '2026-01-15 15:30:00' AS i"
+    )
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        node = cluster.nodes[0]
+        equal(ask(node, f"{query} INTO 'a.xlsx'"), 1)
+        names, cells = openpyxl.load_workbook(tmp_path / "a.xlsx").active.rows
+        equal([it.value for it in names], list("abcdefghi"))
+        equal(
+            [it.value for it in cells],
+            [
+                "=1+1",
+                "02134",
+                "Zoë <&>",
+                2.5,
+                "9007199254740993",
+                None,
+                True,
+                datetime.datetime.fromisoformat("2026-01-15"),
+                datetime.datetime.fromisoformat("2026-01-15 15:30"),
+            ],
+        )
+        equal(cells[0].data_type, "s", "the type of a cell that looks like a formula")
+        text = ask(node, f"AS SPREADSHEET {query}").decode()
+        equal(
+            text.splitlines()[1],
+            '"=""=1+1""","=""02134""","Zoë <&>",2.5,"=""9007199254740993""",,true,2026-01-15,2026-01-15 15:30:00',
+        )
+        equal(ask(node, f"AS SPREADSHEET {query} INTO 'a.csv'"), 1)
+        equal((tmp_path / "a.csv").read_text(), text)
+        contains(ask(node, f"AS CSV {query}").decode(), "\n=1+1,02134,")
+        fails(node, "SELECT repeat('x', 40000) AS a INTO 'b.xlsx'", "32767 characters")
+        check(not (tmp_path / "b.xlsx").exists(), "an incomplete workbook exists")
+
+
+@scenario(only_marline=True, seconds=120)
+def the_shell_takes_several_lines_and_prints_tables_and_progress(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        terminal, other = pty.openpty()
+        shell = subprocess.Popen(
+            [marline_binary(), "cli", "-p", str(cluster.nodes[0].port)],
+            stdin=other,
+            stdout=other,
+            stderr=other,
+            env={**os.environ, "TERM": "xterm", "XDG_STATE_HOME": str(tmp_path)},
+        )
+        seen = bytearray()
+
+        def type_after(prompt, line):
+            def has_prompt():
+                if select.select([terminal], [], [], 0.1)[0]:
+                    seen.extend(os.read(terminal, 10_000))
+                return prompt in seen
+
+            eventually(has_prompt, f"no {prompt} in the terminal", 60)
+            del seen[: seen.index(prompt) + len(prompt)]
+            os.write(terminal, line)
+
+        try:
+            type_after(b"> ", b"select 'Ada' AS name,\r")
+            type_after(b"...> ", b"12 AS n;\r")
+            type_after(b"name | n\r\n-----+---\r\nAda  | 12\r\n(1 row)", b"")
+            type_after(b"> ", b"sql SELECT sum(a.value % 7 * b.value) FROM range(3000000) a, range(3000000) b\r")
+            type_after(b"Ctrl-C cancels the query", b"")
+        finally:
+            shell.kill()
+            shell.wait()
+            os.close(terminal)
+            os.close(other)
