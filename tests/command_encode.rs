@@ -12,6 +12,7 @@ use marline::command::op::{
 use marline::command::operands::Side;
 use marline::command::operands::{AddOptions, FieldCondition, ScoreBound, ScoredMembers};
 use marline::command::operands::{PopCount, Random};
+use marline::command::session::{Replies, RequestId};
 use marline::command::stream_id::{
     Count, DeliveredAt, EntriesAdded, EntriesRead, Force, JustId, LastId, MaxDeletedId, MkStream,
     NewId, NoAck, NoMkStream, Now, OptionalId, RetryCount, StreamId, Trim,
@@ -361,6 +362,16 @@ fn changes_are_decoded_as_encoded_and_truncated_ones_are_rejected() {
             Change::FlushDatabase(0),
             Change::SwapDatabases(15, 0),
             Change::Reply(7, value),
+            Change::Replies(Replies {
+                first: RequestId {
+                    session: 7,
+                    number: 300,
+                    owner: 9,
+                },
+                count: 3,
+                texts: b"\x02:1\x03+OK",
+            }),
+            Change::Finished(7, b"\x01\x02\x01\x01"),
             Change::Transaction(Transaction {
                 id: 7,
                 is_resp3: true,

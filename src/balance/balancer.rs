@@ -8,12 +8,15 @@ use slab::Slab;
 
 use crate::reactor::app::App;
 use crate::reactor::id::{ConnId, ConnectorId};
+use crate::reactor::protocol::ClientFactory;
 use crate::reactor::timer::Nanos;
 
-use super::conversation::{Conversation, Settings};
+use super::conversation::{Conversation, Loss};
 use super::metrics::Metrics;
 use super::nodes::{Need, Nodes};
+use super::numbering::Numbering;
 use super::replies::{Malformed, Replies, Responses};
+use super::state::Settings;
 
 /// What distinguishes the connections to a node from each other. Requests may use any one that fits. Each belongs
 /// to the address of a client on another machine, or to the balancer's own machine (`None`).
@@ -51,8 +54,10 @@ pub struct Client {
     pub http: Option<HttpRequest>,
     /// The connection to a node that it uses.
     pub upstream: Option<usize>,
-    /// Since when no node can be reached.
-    pub waiting_since: Option<Nanos>,
+    /// Since when no node has answered its first request.
+    pub failing_since: Option<Nanos>,
+    /// Whether it waits for its next attempt to find a node.
+    pub is_pausing: bool,
     /// Whether it has closed its side of the connection.
     pub has_ended: bool,
 }
@@ -65,6 +70,12 @@ impl Client {
             Some(request) => Access::Http(ip, Rc::clone(&request.authorization)),
             None => Access::Commands(ip, Rc::clone(self.conversation.settings())),
         }
+    }
+
+    /// Whether it has closed its side, and its node must learn that: a blocked command would take an element that is
+    /// never read.
+    pub fn has_left(&self) -> bool {
+        self.has_ended && (self.http.is_some() || self.conversation.passes_on_end())
     }
 
     /// What the next request needs.
@@ -131,13 +142,27 @@ pub struct Upstream {
     pub conn: Option<ConnId>,
     /// Clients whose requests were sent through a shared connection, in order, and how many replies each gets.
     pub waiting: VecDeque<(ConnId, usize)>,
-    /// Replies to settings that are missing. No client gets them.
-    pub skipped: usize,
     /// Finds the ends of replies.
     pub scanner: Scanner,
-    /// Length of the present reply so far.
-    pub reply_bytes: usize,
+    /// The present reply so far. The client gets it when it is complete, so that another node can send it instead.
+    pub partial: Vec<u8>,
+    /// Whether the client has got the beginning of the present reply, which is long.
+    pub is_streaming: bool,
+    /// Why it is being closed.
+    pub loss: Loss,
 }
+
+impl Upstream {
+    /// The clients that use it, the one that gets the next reply first.
+    pub fn clients(&self) -> impl Iterator<Item = ConnId> {
+        self.owner
+            .into_iter()
+            .chain(self.waiting.iter().map(|(id, _)| *id))
+    }
+}
+
+/// Creates the factory of the connection to a node with this key, for the client with this address.
+pub type UpstreamFactory = fn(usize, Option<SocketAddr>) -> Box<dyn ClientFactory<Balancer>>;
 
 /// The state of the balancer.
 #[derive(Debug)]
@@ -154,6 +179,14 @@ pub struct Balancer {
     pub idle: Vec<usize>,
     /// Clients that have ever connected.
     accepted: usize,
+    /// Opens them.
+    pub upstream_factory: UpstreamFactory,
+    /// For requests and replies on their way; empty between two calls.
+    pub buffer: Vec<u8>,
+    /// The numbers of requests.
+    pub numbering: Numbering,
+    /// The connections on which nodes are asked, by node.
+    pub watches: BTreeMap<usize, ConnId>,
     /// Counters.
     pub metrics: Metrics,
     /// The request with which the balancer itself authenticates; empty: it does not.
@@ -165,12 +198,14 @@ pub struct Balancer {
 }
 
 /// A message to a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
     /// To that of a node: the client has closed its side.
     End,
     /// To that of a node: it is time for the next questions.
     Ask,
+    /// To the same: an acknowledgement to send.
+    Acknowledge(Rc<[u8]>),
     /// To that of an HTTP client: its request was answered.
     Answered,
 }
@@ -180,8 +215,8 @@ impl App for Balancer {
 }
 
 impl Balancer {
-    /// A balancer for these nodes.
-    pub fn new(nodes: Nodes) -> Balancer {
+    /// A balancer for these nodes. `session` is a random number that no client can guess.
+    pub fn new(nodes: Nodes, session: u64, upstream_factory: UpstreamFactory) -> Balancer {
         Balancer {
             nodes,
             clients: BTreeMap::new(),
@@ -189,6 +224,10 @@ impl Balancer {
             shared: BTreeMap::new(),
             idle: Vec::new(),
             accepted: 0,
+            upstream_factory,
+            buffer: Vec::new(),
+            numbering: Numbering::new(session),
+            watches: BTreeMap::new(),
             metrics: Metrics::default(),
             login: Vec::new(),
             certificate_expires_ms: None,

@@ -12,6 +12,9 @@ use super::conversation::Conversation;
 use super::http::HttpProtocol;
 use super::relay::{self, ARGUMENT_BYTES_MAX, OUTPUT, forward};
 
+/// Bytes of the requests of a client that are kept until their replies arrive.
+const UNANSWERED_BYTES_MAX: usize = 1 << 30;
+
 /// The connection of a client.
 #[derive(Debug, Default)]
 struct ClientProtocol {
@@ -26,12 +29,7 @@ struct ClientProtocol {
 
 impl ClientProtocol {
     /// Adds the requests at the beginning of `input` to the conversation. Returns how many there are, and their length.
-    fn parse(
-        &mut self,
-        conversation: &mut Conversation,
-        input: &[u8],
-        mut random: impl FnMut() -> u64,
-    ) -> (u64, usize) {
+    fn parse(&mut self, conversation: &mut Conversation, input: &[u8]) -> (u64, usize) {
         let (limits, mut at, mut count) = (Limits::trusted(ARGUMENT_BYTES_MAX), 0, 0);
         while at < input.len() {
             let rest = &input[at..];
@@ -44,7 +42,7 @@ impl ClientProtocol {
                 Ok(Progress::Skipped { consumed }) => at += consumed,
                 Ok(Progress::Request { consumed }) => {
                     let args = self.parser.args(rest);
-                    conversation.on_request(args, &rest[..consumed], random());
+                    conversation.on_request(args, &rest[..consumed]);
                     (at, count) = (at + consumed, count + 1);
                 }
                 // The node answers with the error.
@@ -82,8 +80,14 @@ impl Protocol<Balancer> for ClientProtocol {
             kept.extend_from_slice(data);
         }
         let input = if kept.is_empty() { data } else { &kept };
-        let net = &mut cx.net;
-        let (count, used) = self.parse(&mut client.conversation, input, || net.random());
+        let (count, used) = self.parse(&mut client.conversation, input);
+        if client.conversation.bytes() > UNANSWERED_BYTES_MAX {
+            log::warn!(
+                "closing client {}: 1 GiB of requests without a reply",
+                cx.net.peer()
+            );
+            return cx.net.abort_connection();
+        }
         cx.app.metrics.requests.inc_by(count);
         match kept.is_empty() {
             true => kept.extend_from_slice(&data[used..]),

@@ -11,7 +11,8 @@
 //! without the balancer. Every node accepts every command; the leader answers soonest.
 //!
 //! - [`conversation`]: the requests without a reply, and what is repeated if a node is lost.
-//! - [`replies`]: where replies end.
+//! - [`kind`]: what a request means. [`state`]: what a connection remembers. [`numbering`]: the client session.
+//! - [`upstream`]: a connection to a node. [`replies`]: where replies end.
 //! - [`balancer`]: the state.
 //! - [`metrics`]: for Prometheus.
 //! - [`process`]: the command line. [`files`]: certificates and the password.
@@ -21,11 +22,15 @@ pub mod client;
 pub mod conversation;
 pub mod files;
 pub mod http;
+pub mod kind;
 pub mod metrics;
 pub mod nodes;
+pub mod numbering;
 pub mod process;
 pub mod relay;
 pub mod replies;
+pub mod state;
+pub mod upstream;
 pub mod watch;
 
 /// Ports of nodes for HTTP, relative to those for commands, unless a node reports another one.

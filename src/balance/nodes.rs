@@ -1,6 +1,7 @@
 //! The nodes of the cluster as the balancer sees them: who answers, and who leads which slots.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 
@@ -10,6 +11,9 @@ use crate::wire::decode::Value;
 
 /// How long a node that could not be reached is avoided.
 const AVOIDED: Nanos = 1_000_000_000;
+
+/// A node that leaves a question unanswered for so long is replaced, if another one works.
+const SUSPECTED: Nanos = 750_000_000;
 
 /// Whether a node answers questions about its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +35,8 @@ pub struct Node {
     pub http_port: u16,
     /// Its address in the cluster map, which may be another one.
     announced: Option<String>,
+    /// The id of its process, according to its last report.
+    pub run: Option<String>,
     health: Health,
     /// Whether it belongs to the cluster.
     is_member: bool,
@@ -43,6 +49,8 @@ pub struct Node {
     /// Slots that it leads.
     slots: usize,
     avoided_until: Nanos,
+    /// Since when its answer to the last questions is missing.
+    asked_at: Option<Nanos>,
     /// Its load, by name.
     load: BTreeMap<String, String>,
 }
@@ -53,6 +61,7 @@ impl Node {
             http_port: address.port().saturating_add(super::HTTP_OFFSET),
             address,
             announced: None,
+            run: None,
             health: Health::Unknown,
             is_member: true,
             is_ready: true,
@@ -60,8 +69,21 @@ impl Node {
             knows_proxy_header: true,
             slots: 0,
             avoided_until: 0,
+            asked_at: None,
             load: BTreeMap::new(),
         }
+    }
+
+    /// Whether it should get requests.
+    fn works(&self, now: Nanos) -> bool {
+        self.is_member && self.is_ready && !self.is_late(SUSPECTED, now)
+    }
+
+    fn is_late(&self, nanos: Nanos, now: Nanos) -> bool {
+        !self.is_busy
+            && self
+                .asked_at
+                .is_some_and(|at| now.saturating_sub(at) > nanos)
     }
 
     fn is_usable(&self, now: Nanos) -> bool {
@@ -123,7 +145,8 @@ impl Nodes {
     /// The best node for this need: the leader of the slot, else the node that leads most slots. `None`: no node can be
     /// used now.
     pub fn choose(&self, need: Need, now: Nanos) -> Option<usize> {
-        let is_usable = |node: &usize| self.list[*node].is_ready && self.list[*node].is_usable(now);
+        let is_usable =
+            |node: &usize| self.list[*node].works(now) && self.list[*node].is_usable(now);
         let range = need.slot.and_then(|slot| {
             let at = self.ranges.partition_point(|it| it.last < slot.into());
             self.ranges.get(at)
@@ -149,7 +172,7 @@ impl Nodes {
         let usable = nodes.filter(|(_, node)| node.is_usable(now));
         usable
             .rev()
-            .max_by_key(|(_, node)| (node.is_ready, node.slots))
+            .max_by_key(|(_, node)| (node.works(now), node.slots))
             .map(|(at, _)| at)
     }
 
@@ -159,6 +182,25 @@ impl Nodes {
         let present = &self.list[node];
         let is_useful = present.is_ready && present.slots > 0;
         !is_useful && best.is_some_and(|best| best.is_ready && best.slots > 0)
+    }
+
+    /// Whether the clients of a node should move: it is silent, cut off, or about to stop, and another one works.
+    pub fn is_failing(&self, node: usize, now: Nanos) -> bool {
+        let is_better =
+            |it: &Node| it.health == Health::Answering && it.works(now) && it.is_usable(now);
+        !self.list[node].works(now) && self.list.iter().any(is_better)
+    }
+
+    /// Whether a node that is not busy has left its questions unanswered for so long.
+    pub fn is_silent_for(&self, node: usize, time: Duration, now: Nanos) -> bool {
+        self.list[node].is_late(time.as_nanos() as Nanos, now)
+    }
+
+    /// A node was sent questions at this time, or has answered them.
+    pub fn set_asked(&mut self, node: usize, at: Option<Nanos>) {
+        // A new connection to a node that stands still is no sign of life.
+        let asked_at = &mut self.list[node].asked_at;
+        *asked_at = at.map(|at| asked_at.unwrap_or(at));
     }
 
     /// A node could not be reached, or was lost.
@@ -198,6 +240,7 @@ impl Nodes {
         it.announced = own
             .and_then(|own| own.get("address"))
             .map(|&own| own.to_owned());
+        it.run = fields.get("run_id").map(|&run| run.to_owned());
         it.is_ready = fields.get("marline_ready") != Some(&"0");
         it.knows_proxy_header = fields.contains_key("marline_proxy_protocol")
             || !fields.contains_key("marline_version");

@@ -24,7 +24,7 @@ use super::files::{Contents, Files};
 use super::http::HttpFactory;
 use super::nodes::Nodes;
 use super::relay::drain;
-use super::watch::watch;
+use super::{upstream, watch};
 
 const USAGE: &str = "\
 Usage: marline balance --nodes HOST:PORT,HOST:PORT,… [options]
@@ -181,8 +181,15 @@ fn serve(config: Config) -> i32 {
         connect_ms: 1_000,
         ..Limits::default()
     };
-    let count = config.nodes.len();
-    let balancer = Balancer::new(Nodes::new(config.nodes));
+
+    let Ok(session) = ring::rand::generate::<[u8; 8]>(&ring::rand::SystemRandom::new()) else {
+        return fail("cannot start", &"the system has no random numbers");
+    };
+    let balancer = Balancer::new(
+        Nodes::new(config.nodes),
+        u64::from_le_bytes(session.expose()),
+        upstream::factory,
+    );
     let mut reactor = Reactor::new(backend, balancer, limits);
     reactor.with(|cx| config.contents.apply(cx));
     let accepts_http = config.has_http_on_main_port;
@@ -207,7 +214,7 @@ fn serve(config: Config) -> i32 {
         }
     }
     handle_signals(&reactor, ports, config.files);
-    reactor.with(|cx| (0..count).for_each(|node| watch(cx, node)));
+    reactor.with(watch::start);
     match reactor.run() {
         Ok(()) => 0,
         Err(error) => fail("the event loop failed", &error),

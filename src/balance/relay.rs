@@ -19,31 +19,22 @@ use std::time::Duration;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::limits::OutputLimits;
-use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
+
 use crate::reactor::timer::Nanos;
 use crate::wire::http::{date, problem};
-use crate::wire::opening::proxy_header;
 
-use super::balancer::{Access, Balancer, Client, Message, Scanner, Upstream};
-use super::conversation::SHARED_BYTES_MAX;
-use super::replies::{Malformed, Replies, Responses};
+use super::balancer::{Access, Balancer, Message, Scanner, Upstream};
+use super::conversation::Loss;
+use super::replies::{Replies, Responses};
 
 /// How long clients wait for a node before they get an error.
 const WAIT: Nanos = 10_000_000_000;
 /// Time between two attempts when no node can be reached.
-const PAUSE: Duration = Duration::from_millis(100);
-/// Unused connections are closed after this time. Nodes close theirs for HTTP after 60 s.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(50);
 /// The error when no node can be reached.
 const NO_NODE: &str = "CLUSTERDOWN no node can be reached: the command was not executed";
 /// The error of HTTP requests after a node was lost.
 const UNKNOWN: &str = "UNKNOWN the node that ran the command was lost: it may have been executed";
-/// The first bytes of the errors with which a node refuses the address of a client, or the header that names it.
-const REFUSALS: [&[u8]; 3] = [
-    b"-DENIED ",
-    b"-ERR max number of clients per address",
-    b"-ERR unknown command 'PROXY'",
-];
 /// Longest argument: that of the nodes is not longer.
 pub const ARGUMENT_BYTES_MAX: usize = 512 << 20;
 /// A value of any length must fit. Reading is paused long before.
@@ -60,7 +51,7 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let Some(client) = app.clients.get_mut(&id) else {
         return;
     };
-    if !client.conversation.has_unsent() || client.waiting_since.is_some() {
+    if !client.conversation.has_unsent() || client.is_pausing {
         return;
     }
     if let Some(key) = client.upstream {
@@ -68,17 +59,14 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         if upstream.owner.is_none() {
             // Others follow when the connection is established, or after all replies.
             if client.conversation.shareable().is_some() {
-                send_shared(cx, id, key);
+                send(cx, id, key);
             }
             return;
         }
         let is_better_elsewhere = client.conversation.shareable().is_some()
             || client.need().replica.is_none() && app.nodes.is_misplaced(upstream.node, now);
         if !client.conversation.is_movable() || !is_better_elsewhere {
-            if let Some(conn) = upstream.conn {
-                cx.net.write_to(conn, client.conversation.take_unsent());
-            }
-            return;
+            return send(cx, id, key);
         }
         client.upstream = None;
         release(cx, key);
@@ -106,8 +94,7 @@ fn own_connection(app: &Balancer, id: ConnId) -> Option<ConnId> {
     upstream.conn.filter(|_| upstream.owner == Some(id))
 }
 
-/// The client of this connection sends no more. Its node learns that if a command may block: otherwise that would take
-/// an element that is never read.
+/// The client of this connection sends no more.
 pub fn end(cx: &mut Cx<'_, Balancer>) {
     let id = cx.net.id();
     let conn = own_connection(cx.app, id);
@@ -115,8 +102,7 @@ pub fn end(cx: &mut Cx<'_, Balancer>) {
         return;
     };
     client.has_ended = true;
-    let is_passed_on = client.http.is_some() || client.conversation.passes_on_end();
-    if let Some(conn) = conn.filter(|_| is_passed_on) {
+    if let Some(conn) = conn.filter(|_| client.has_left()) {
         cx.net.post(conn, Message::End);
     }
 }
@@ -158,23 +144,16 @@ fn connect(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return;
     };
+    client.is_pausing = false;
+    let is_late = client
+        .failing_since
+        .is_some_and(|since| now.saturating_sub(since) >= WAIT);
+    if is_late {
+        return give_up(cx, id);
+    }
     let Some(node) = cx.app.nodes.choose(client.need(), now) else {
-        let since = *client.waiting_since.get_or_insert(now);
-        if now.saturating_sub(since) < WAIT {
-            cx.net.call_later(PAUSE, move |cx| connect(cx, id));
-            return;
-        }
-        client.waiting_since = None;
-        let count = client.conversation.fail();
-        cx.app.metrics.failed.inc_by(count as u64);
-        let is_raw = client.conversation.is_raw();
-        reply_errors(cx, id, count, NO_NODE);
-        if is_raw {
-            cx.net.lose(id);
-        }
-        return settle(cx, id);
+        return pause_client(cx, id);
     };
-    client.waiting_since = None;
     let (access, address) = (client.access(), client.address);
     let is_shared = client.conversation.shareable().is_some();
     let key = match is_shared {
@@ -189,29 +168,55 @@ fn connect(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         return;
     };
     client.upstream = Some(key);
-    if is_shared {
-        if upstream.conn.is_none() {
-            upstream.waiting.push_back((id, 0));
-        }
-        return send_shared(cx, id, key);
-    }
     upstream.owner = owner;
-    if let Some(conn) = upstream.conn {
-        cx.net.write_to(conn, client.conversation.take_unsent());
+    if is_shared && upstream.conn.is_none() {
+        upstream.waiting.push_back((id, 0));
+    }
+    send(cx, id, key);
+}
+
+/// Lets a client try again later.
+fn pause_client(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    if let Some(client) = cx.app.clients.get_mut(&id) {
+        client.failing_since.get_or_insert(cx.net.now());
+        client.is_pausing = true;
+        cx.net.call_later(PAUSE, move |cx| connect(cx, id));
     }
 }
 
-/// Sends requests of a client through a shared connection, if it is established.
-fn send_shared(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
+/// No node has accepted the requests of a client in time.
+fn give_up(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    let Some(client) = cx.app.clients.get_mut(&id) else {
+        return;
+    };
+    client.failing_since = None;
+    let is_unknown = client.conversation.may_have_written();
+    let (count, is_whole) = client.conversation.fail();
+    cx.app.metrics.failed.inc_by(count as u64);
+    if !is_unknown {
+        reply_errors(cx, id, count, NO_NODE);
+    }
+    match is_whole && !is_unknown {
+        true => settle(cx, id),
+        false => cx.net.lose(id),
+    }
+}
+
+/// Sends the requests of a client through a connection, if it is established.
+pub(super) fn send(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
     let app = &mut *cx.app;
     let (Some(client), Some(upstream)) = (app.clients.get_mut(&id), app.upstreams.get_mut(key))
     else {
         return;
     };
-    if let Some(conn) = upstream.conn {
-        let (bytes, count) = client.conversation.take_shared();
-        cx.net.write_to(conn, bytes);
+    let Some(conn) = upstream.conn else { return };
+    let (is_shared, out) = (upstream.owner.is_none(), &mut app.buffer);
+    let count = (client.conversation).take_unsent(&mut app.numbering, is_shared, cx.net.now(), out);
+    cx.net.write_buf_to(conn, out);
+    if is_shared && count > 0 {
         upstream.waiting.push_back((id, count));
+    } else if !is_shared && client.has_left() {
+        cx.net.post(conn, Message::End);
     }
 }
 
@@ -241,21 +246,18 @@ fn open(
         opening: None,
         conn: None,
         waiting: VecDeque::new(),
-        skipped: 0,
         scanner,
-        reply_bytes: 0,
+        partial: Vec::new(),
+        is_streaming: false,
+        loss: Loss::Closed,
     });
-    let factory = UpstreamFactory {
-        key,
-        client,
-        was_connected: false,
-    };
-    cx.app.upstreams[key].connector = Some(cx.net.connect(target, Box::new(factory)));
+    let factory = (cx.app.upstream_factory)(key, client);
+    cx.app.upstreams[key].connector = Some(cx.net.connect(target, factory));
     key
 }
 
 /// Continues after a client has got replies: with its next requests, or with the end of its connection.
-fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let app = &mut *cx.app;
     let Some(client) = app.clients.get_mut(&id) else {
         return;
@@ -304,7 +306,7 @@ fn reply_errors(cx: &mut Cx<'_, Balancer>, id: ConnId, count: usize, text: &str)
 }
 
 /// A connection to a node is closed, or will be: no further request may use it.
-fn retire(app: &mut Balancer, key: usize) {
+pub(super) fn retire(app: &mut Balancer, key: usize) {
     app.idle.retain(|idle| *idle != key);
     if let Some(upstream) = app.upstreams.get_mut(key) {
         (upstream.opening, upstream.conn) = (None, None);
@@ -315,60 +317,110 @@ fn retire(app: &mut Balancer, key: usize) {
     }
 }
 
+/// Closes a connection to a node, so that its clients continue elsewhere.
+pub(super) fn abandon(cx: &mut Cx<'_, Balancer>, key: usize, loss: Loss) {
+    if let Some(upstream) = cx.app.upstreams.get_mut(key) {
+        upstream.loss = loss;
+        match upstream.conn.or(upstream.opening) {
+            Some(conn) => cx.net.abort(conn),
+            None => upstream
+                .connector
+                .into_iter()
+                .for_each(|it| cx.net.disconnect(it)),
+        }
+        retire(cx.app, key);
+    }
+}
+
+/// Moves the clients of a node to others: all of them, or those that lose nothing by it.
+pub(super) fn evacuate(cx: &mut Cx<'_, Balancer>, node: usize, is_forced: bool) {
+    let app = &*cx.app;
+    let can_move = |id: ConnId| {
+        let client = app.clients.get(&id);
+        client.is_none_or(|it| it.conversation.can_continue() && !it.has_left())
+    };
+    let own = app
+        .upstreams
+        .iter()
+        .filter(|(_, upstream)| upstream.node == node);
+    let movable = own.filter(|(_, upstream)| {
+        is_forced || !upstream.is_streaming && upstream.clients().all(can_move)
+    });
+    for key in movable.map(|(key, _)| key).collect::<Vec<_>>() {
+        abandon(cx, key, Loss::Abandoned);
+    }
+}
+
 /// The connection to a node was closed, or could not be established.
-fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool) {
+pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool) {
     let now = cx.net.now();
     retire(cx.app, key);
     let Some(upstream) = cx.app.upstreams.try_remove(key) else {
         return;
     };
-    let waiting = upstream.waiting.into_iter().map(|(id, _)| id);
-    let clients: Vec<ConnId> = upstream.owner.into_iter().chain(waiting).collect();
-    let has_requests = |id: &ConnId| {
-        let client = cx.app.clients.get(id);
+    let has_requests = |id: ConnId| {
+        let client = cx.app.clients.get(&id);
         client.is_some_and(|client| client.conversation.is_waiting() && !client.has_ended)
     };
     // Connections are also closed for a good reason: after QUIT, or because no client needs them.
-    let is_released = upstream.connector.is_none();
-    if !is_released && (!was_connected || clients.iter().any(has_requests)) {
+    let has_failed = upstream.connector.is_some() && upstream.loss == Loss::Closed;
+    if has_failed && (!was_connected || upstream.clients().any(has_requests)) {
         cx.app.nodes.avoid(upstream.node, now);
     }
-    let mut is_cut = !upstream.scanner.is_between() && upstream.skipped == 0;
-    for id in clients {
-        // The first client was getting the reply.
-        let is_cut = std::mem::take(&mut is_cut);
+    // The first client was getting a reply.
+    let (mut is_cut, mut loss) = (upstream.is_streaming, upstream.loss);
+    for id in upstream.clients() {
         // A client can be listed twice.
         let client = cx.app.clients.get_mut(&id);
-        let Some(client) = client.filter(|client| client.upstream == Some(key)) else {
-            continue;
-        };
-        client.upstream = None;
-        cx.net.resume_reading_of(id);
-        if was_connected {
-            let was_waiting = client.conversation.is_waiting();
-            let has_left = client.has_ended && client.conversation.passes_on_end();
-            match !has_left && client.conversation.on_lost(is_cut) {
-                true => {
-                    cx.app.metrics.repeated.inc_by(u64::from(was_waiting));
-                }
-                false => {
-                    cx.app.metrics.lost.inc_by(u64::from(was_waiting));
-                    if client.http.is_none() || is_cut {
-                        cx.net.lose(id);
-                        continue;
-                    }
-                    let count = client.conversation.fail();
-                    reply_errors(cx, id, count, UNKNOWN);
+        if let Some(client) = client.filter(|client| client.upstream == Some(key)) {
+            client.upstream = None;
+            cx.net.resume_reading_of(id);
+            if !was_connected || resume_elsewhere(cx, id, loss, is_cut) {
+                match upstream.loss {
+                    Loss::Refused => pause_client(cx, id),
+                    Loss::Closed | Loss::Abandoned => settle(cx, id),
                 }
             }
         }
-        settle(cx, id);
+        is_cut = false;
+        if loss == Loss::Refused {
+            loss = Loss::Abandoned;
+        }
     }
+}
+
+/// Prepares the requests of a client for another node, or fails them. Returns false if it is disconnected.
+fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, loss: Loss, is_cut: bool) -> bool {
+    let (now, app) = (cx.net.now(), &mut *cx.app);
+    let Some(client) = app.clients.get_mut(&id) else {
+        return false;
+    };
+    let was_waiting = u64::from(client.conversation.is_waiting());
+    let has_left = client.has_left() && client.http.is_none() && loss != Loss::Refused;
+    if !is_cut
+        && !has_left
+        && let Some(message) = client
+            .conversation
+            .on_lost(loss, now, app.numbering.is_accepted)
+    {
+        app.metrics.repeated.inc_by(was_waiting);
+        client.failing_since.take_if(|_| loss != Loss::Refused);
+        cx.net.write_to(id, message);
+        return true;
+    }
+    app.metrics.lost.inc_by(was_waiting);
+    if client.http.is_none() || is_cut {
+        cx.net.lose(id);
+        return false;
+    }
+    let (count, _) = client.conversation.fail();
+    reply_errors(cx, id, count, UNKNOWN);
+    true
 }
 
 /// The node does not accept the clients of a connection: they get `reply`, and are disconnected. It has not failed, so
 /// other clients keep using it.
-fn reject(cx: &mut Cx<'_, Balancer>, key: usize, reply: &[u8]) {
+pub(super) fn reject(cx: &mut Cx<'_, Balancer>, key: usize, reply: &[u8]) {
     let Some(upstream) = cx.app.upstreams.get_mut(key) else {
         return;
     };
@@ -384,279 +436,4 @@ fn reject(cx: &mut Cx<'_, Balancer>, key: usize, reply: &[u8]) {
     }
     retire(cx.app, key);
     release(cx, key);
-}
-
-/// The protocol of a connection to a node.
-struct UpstreamProtocol {
-    key: usize,
-    /// The client that the node is to see.
-    client: Option<SocketAddr>,
-    /// Replies to settings that are missing.
-    settings: usize,
-    has_received: bool,
-}
-
-impl UpstreamProtocol {
-    /// Removes the replies to settings from `data`. Returns `None` if the node has rejected the clients or a setting:
-    /// their requests would run as another user, or in another database.
-    fn check_opening<'d>(
-        &mut self,
-        cx: &mut Cx<'_, Balancer>,
-        mut data: &'d [u8],
-    ) -> Option<&'d [u8]> {
-        let is_first = !std::mem::replace(&mut self.has_received, true);
-        if is_first && REFUSALS.iter().any(|error| data.starts_with(error)) {
-            reject(cx, self.key, data);
-            return None;
-        }
-        while self.settings > 0 && !data.is_empty() {
-            let upstream = cx.app.upstreams.get_mut(self.key)?;
-            match upstream.scanner.next(data, false) {
-                Ok((used, is_complete)) if !(is_complete && upstream.scanner.is_error()) => {
-                    self.settings -= usize::from(is_complete);
-                    upstream.skipped -= usize::from(is_complete);
-                    data = &data[used..];
-                    if self.settings == 0 {
-                        self.send_requests(cx);
-                    }
-                }
-                _ => {
-                    log::info!("closing clients: a node no longer accepts their login or settings");
-                    reject(cx, self.key, b"");
-                    return None;
-                }
-            }
-        }
-        Some(data).filter(|data| !data.is_empty())
-    }
-
-    /// Sends the requests that have waited for this connection, after the node has accepted all settings.
-    fn send_requests(&self, cx: &mut Cx<'_, Balancer>) {
-        let app = &mut *cx.app;
-        let Some(upstream) = app.upstreams.get_mut(self.key) else {
-            return;
-        };
-        upstream.conn = upstream.opening.take();
-        let clients = &mut app.clients;
-        upstream.waiting.retain_mut(|(id, count)| {
-            let Some(client) = clients.get_mut(id) else {
-                return false;
-            };
-            let requests = client.conversation.take_shared();
-            cx.net.write(requests.0);
-            *count = requests.1;
-            true
-        });
-        if let Some(client) = upstream.owner.and_then(|id| clients.get_mut(&id)) {
-            let (queued, count) = client.conversation.queued();
-            upstream.skipped += count;
-            cx.net.write(queued);
-            cx.net.write(client.conversation.take_unsent());
-            if client.has_ended && client.conversation.passes_on_end() {
-                cx.net.lose_write_connection();
-            }
-        }
-    }
-
-    /// Passes replies to the client that owns the connection.
-    fn relay_owned(&self, cx: &mut Cx<'_, Balancer>, id: ConnId, data: &[u8]) {
-        let app = &mut *cx.app;
-        let (Some(upstream), Some(client)) =
-            (app.upstreams.get_mut(self.key), app.clients.get_mut(&id))
-        else {
-            return cx.net.abort_connection();
-        };
-        let mut out = Vec::with_capacity(data.len());
-        let result = relay(upstream, client, data, &mut out);
-        cx.net.write_buf_to(id, &mut out);
-        match result {
-            Ok(()) => settle(cx, id),
-            Err(Malformed) => cx.net.lose(id),
-        }
-    }
-
-    /// Passes replies to the clients that share the connection.
-    fn relay_shared(&self, cx: &mut Cx<'_, Balancer>, mut data: &[u8]) {
-        while !data.is_empty() {
-            let app = &mut *cx.app;
-            let Some(upstream) = app.upstreams.get_mut(self.key) else {
-                return;
-            };
-            let Some((id, count)) = upstream.waiting.front_mut() else {
-                // The node closes the connection, and sends the reason.
-                return cx.net.abort_connection();
-            };
-            let (id, mut client) = (*id, app.clients.get_mut(id));
-            let mut used = 0;
-            while used < data.len() && *count > 0 {
-                let Ok((bytes, is_complete)) = upstream.scanner.next(&data[used..], false) else {
-                    return cx.net.abort_connection();
-                };
-                if upstream.skipped > 0 {
-                    upstream.skipped -= usize::from(is_complete);
-                    data = &data[bytes..];
-                    continue;
-                }
-                (used, upstream.reply_bytes) = (used + bytes, upstream.reply_bytes + bytes);
-                if !is_complete {
-                    break;
-                }
-                *count -= 1;
-                let bytes = std::mem::take(&mut upstream.reply_bytes);
-                if let Some(client) = &mut client {
-                    client
-                        .conversation
-                        .finish_first(upstream.scanner.is_error());
-                    if bytes > SHARED_BYTES_MAX {
-                        // The next long value would hold up the other clients.
-                        client.conversation.make_private();
-                    }
-                }
-            }
-            let is_done = *count == 0;
-            cx.net.write_to(id, &data[..used]);
-            data = &data[used..];
-            if is_done {
-                upstream.waiting.pop_front();
-                if let Some(client) = client.filter(|it| !it.conversation.is_waiting()) {
-                    client.upstream = None;
-                    settle(cx, id);
-                }
-            }
-        }
-    }
-}
-
-/// Appends what a client gets of `data` to `out`.
-fn relay(
-    upstream: &mut Upstream,
-    client: &mut Client,
-    mut data: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Malformed> {
-    let is_head = client.http.as_ref().is_some_and(|request| request.is_head);
-    let conversation = &mut client.conversation;
-    while !data.is_empty() {
-        if conversation.is_raw() && conversation.is_idle() && upstream.skipped == 0 {
-            out.extend_from_slice(data);
-            return Ok(());
-        }
-        let (used, is_complete) = upstream.scanner.next(data, is_head)?;
-        if upstream.skipped > 0 {
-            upstream.skipped -= usize::from(is_complete);
-        } else {
-            out.extend_from_slice(&data[..used]);
-            if is_complete {
-                conversation.finish_first(upstream.scanner.is_error());
-            }
-        }
-        data = &data[used..];
-    }
-    Ok(())
-}
-
-impl Protocol<Balancer> for UpstreamProtocol {
-    fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
-        let app = &mut *cx.app;
-        let Some(upstream) = app.upstreams.get_mut(self.key) else {
-            return cx.net.abort_connection();
-        };
-        upstream.opening = Some(cx.net.id());
-        if app.nodes.get(upstream.node).knows_proxy_header {
-            cx.net.write(proxy_header(self.client).as_bytes());
-        }
-        if let Access::Commands(_, settings) = &upstream.access {
-            let (requests, count) = settings.requests();
-            (upstream.skipped, self.settings) = (count, count);
-            // After an empty line, no request of a client can turn the connection into one for HTTP.
-            cx.net.write(b"\r\n");
-            cx.net.write(&requests);
-        }
-        if self.settings == 0 {
-            self.send_requests(cx);
-        }
-    }
-
-    fn data_received(&mut self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
-        let Some(data) = self.check_opening(cx, data) else {
-            return;
-        };
-        match cx
-            .app
-            .upstreams
-            .get(self.key)
-            .map(|upstream| upstream.owner)
-        {
-            Some(Some(id)) => self.relay_owned(cx, id, data),
-            Some(None) => self.relay_shared(cx, data),
-            None => cx.net.abort_connection(),
-        }
-    }
-
-    fn pause_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
-        if let Some(owner) = cx.app.upstreams.get(self.key).and_then(|it| it.owner) {
-            cx.net.pause_reading_of(owner);
-        }
-    }
-
-    fn resume_producing(&mut self, cx: &mut Cx<'_, Balancer>) {
-        if let Some(owner) = cx.app.upstreams.get(self.key).and_then(|it| it.owner) {
-            cx.net.resume_reading_of(owner);
-        }
-    }
-
-    fn timed_out(&mut self, cx: &mut Cx<'_, Balancer>) {
-        let upstream = cx.app.upstreams.get(self.key);
-        if upstream.is_none_or(|it| it.owner.is_none() && it.waiting.is_empty()) {
-            retire(cx.app, self.key);
-            cx.net.lose_connection();
-        }
-    }
-
-    fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {
-        retire(cx.app, self.key);
-        cx.net.lose_connection();
-    }
-
-    fn message(&mut self, cx: &mut Cx<'_, Balancer>, _: Message) {
-        cx.net.lose_write_connection();
-    }
-}
-
-struct UpstreamFactory {
-    key: usize,
-    client: Option<SocketAddr>,
-    was_connected: bool,
-}
-
-impl Factory<Balancer> for UpstreamFactory {
-    fn build_protocol(
-        &mut self,
-        cx: &mut Cx<'_, Balancer>,
-        _: SocketAddr,
-    ) -> Option<Box<dyn Protocol<Balancer>>> {
-        self.was_connected = true;
-        cx.net.set_output_limits(OUTPUT);
-        cx.net.set_timeout(Some(IDLE_TIMEOUT));
-        Some(Box::new(UpstreamProtocol {
-            key: self.key,
-            client: self.client,
-            settings: 0,
-            has_received: false,
-        }))
-    }
-
-    fn stop_factory(&mut self, cx: &mut Cx<'_, Balancer>) {
-        on_lost(cx, self.key, self.was_connected);
-    }
-}
-
-impl ClientFactory<Balancer> for UpstreamFactory {
-    fn connection_failed(&mut self, app: &mut Balancer, reason: &Reason, _: u32) -> Retry {
-        let upstream = app.upstreams.get(self.key);
-        if let (Some(upstream), Reason::Tls(error)) = (upstream, reason) {
-            log::warn!("{}: {error}", app.nodes.get(upstream.node).address);
-        }
-        Retry::Stop
-    }
 }

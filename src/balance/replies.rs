@@ -13,6 +13,56 @@ const HEADERS_MAX: usize = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Malformed;
 
+/// Why a node has not answered a request, which another node or a later attempt can do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refusal {
+    /// It has not executed the request.
+    NotExecuted,
+    /// It has lost the leadership, and the next leader knows whether the request was executed.
+    Undecided,
+}
+
+/// The refusal that a reply is.
+pub fn refusal(reply: &[u8]) -> Option<Refusal> {
+    const NOT_EXECUTED: [&[u8]; 7] = [
+        b"CLUSTERDOWN the cluster is starting",
+        b"LOADING Marline is loading",
+        b"ERR the node is stopping",
+        b"TRYAGAIN this node accepts no numbered requests yet",
+        b"TRYAGAIN the shard has a new leader: the command was not executed",
+        b"CLUSTERDOWN this node is ",
+        b"CLUSTERDOWN removed from the cluster",
+    ];
+    let text = reply.strip_prefix(b"-")?;
+    if text.starts_with(b"TRYAGAIN the shard has a new leader: repeat the request") {
+        return Some(Refusal::Undecided);
+    }
+    let is_refusal = NOT_EXECUTED.iter().any(|known| text.starts_with(known));
+    is_refusal.then_some(Refusal::NotExecuted)
+}
+
+/// Whether a reply is an error.
+pub fn is_error(reply: &[u8]) -> bool {
+    matches!(reply.first(), Some(b'-' | b'!'))
+}
+
+/// The first element of an array or a push, if it is a string.
+fn first_element(reply: &[u8]) -> Option<&[u8]> {
+    let mut lines = reply.split(|&byte| byte == b'\n');
+    let is_aggregate = matches!(lines.next()?.first(), Some(b'*' | b'>'));
+    (is_aggregate && lines.next()?.starts_with(b"$")).then(|| lines.next())?
+}
+
+/// Whether a reply confirms that a subscription has begun or ended.
+pub fn is_confirmation(reply: &[u8]) -> bool {
+    first_element(reply).is_some_and(|name| name.ends_with(b"subscribe\r"))
+}
+
+/// Whether a reply to a subscribed client is a published message.
+pub fn is_message(reply: &[u8]) -> bool {
+    first_element(reply).is_some_and(|name| name.ends_with(b"message\r"))
+}
+
 /// Finds the ends of replies in a stream that arrives in pieces.
 #[derive(Debug, Default)]
 pub struct Replies {

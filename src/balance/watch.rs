@@ -1,6 +1,9 @@
-//! The state of the nodes: each is asked twice a second for its view of the cluster.
+//! The state of the nodes: each is asked four times a second for its view of the cluster, and is sent the
+//! acknowledgements of the balancer's session.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use crate::reactor::app::Cx;
@@ -8,77 +11,159 @@ use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
 use crate::wire::decode::{Decoder, Limits, Value};
 
 use super::balancer::{Balancer, Message};
+use super::relay;
 
 /// Time between two questions.
-const INTERVAL: Duration = Duration::from_millis(500);
-/// A node that is silent for so long is not used any more, unless the others report that it is busy.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// Time between two checks for nodes that fail, and between two acknowledgements.
+const TICK: Duration = Duration::from_millis(100);
+/// A node that is silent for so long is not used any more, unless it is busy or the only one.
 const SILENCE: Duration = Duration::from_secs(3);
 /// The state of the node and its cluster, and the leaders of all slots.
 const QUESTIONS: &[u8] = b"INFO SERVER NODES\r\nCLUSTER SLOTS\r\n";
+
+/// A request on the connection on which a node is asked.
+#[derive(Debug, Clone, Copy)]
+enum Question {
+    Login,
+    Acknowledgement,
+    Info,
+    Slots,
+}
 
 /// The connection on which a node is asked.
 struct Watch {
     node: usize,
     decoder: Decoder,
-    replies: Vec<Value>,
-    /// Whether the reply to AUTH is missing.
-    is_authenticating: bool,
+    /// The requests without a reply.
+    questions: VecDeque<Question>,
+    /// The reply to INFO.
+    info: Option<Value>,
+}
+
+impl Watch {
+    fn ask(&mut self, cx: &mut Cx<'_, Balancer>) {
+        if !cx.app.numbering.is_accepted {
+            cx.net.write(&cx.app.numbering.probe());
+            self.questions.push_back(Question::Acknowledgement);
+        }
+        cx.net.write(QUESTIONS);
+        self.questions.extend([Question::Info, Question::Slots]);
+        cx.app.nodes.set_asked(self.node, Some(cx.net.now()));
+    }
+
+    fn on_reply(&mut self, cx: &mut Cx<'_, Balancer>, reply: Value) {
+        match (self.questions.pop_front(), reply) {
+            (Some(Question::Login), Value::Error(text)) => {
+                let address = &cx.app.nodes.get(self.node).address;
+                let text = String::from_utf8_lossy(&text);
+                log::warn!("{address} rejects the user of the balancer: {text}");
+            }
+            (Some(Question::Acknowledgement), Value::Int(1)) => cx.app.numbering.is_accepted = true,
+            (Some(Question::Info), info) => self.info = Some(info),
+            (Some(Question::Slots), slots) => {
+                // A node that runs a long script is alive, and its last report stays valid.
+                let is_busy = |reply: &Value| matches!(reply, Value::Error(text) if text.starts_with(b"BUSY "));
+                cx.app.nodes.set_asked(self.node, None);
+                if let Some(info) = self
+                    .info
+                    .take()
+                    .filter(|info| !is_busy(info) && !is_busy(&slots))
+                {
+                    let run = cx.app.nodes.get(self.node).run.clone();
+                    let found =
+                        cx.app
+                            .nodes
+                            .on_report(self.node, info.text().unwrap_or_default(), &slots);
+                    // A machine that has restarted does not close its connections.
+                    if run.is_some() && run != cx.app.nodes.get(self.node).run {
+                        relay::evacuate(cx, self.node, false);
+                    }
+                    found.into_iter().for_each(|node| watch(cx, node));
+                }
+                let id = cx.net.id();
+                cx.net
+                    .call_later(INTERVAL, move |cx| cx.net.post(id, Message::Ask));
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Protocol<Balancer> for Watch {
     fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
-        self.is_authenticating = !cx.app.login.is_empty();
-        cx.net.write(&cx.app.login);
-        cx.net.write(QUESTIONS);
+        cx.app.watches.insert(self.node, cx.net.id());
+        if !cx.app.login.is_empty() {
+            cx.net.write(&cx.app.login);
+            self.questions.push_back(Question::Login);
+        }
+        self.ask(cx);
     }
 
     fn data_received(&mut self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
         self.decoder.feed(data);
         loop {
             match self.decoder.next_value() {
-                Ok(Some(reply)) if self.is_authenticating => {
-                    self.is_authenticating = false;
-                    if let Value::Error(text) = reply {
-                        let address = &cx.app.nodes.get(self.node).address;
-                        let text = String::from_utf8_lossy(&text);
-                        log::warn!("{address} rejects the user of the balancer: {text}");
-                    }
-                }
-                Ok(Some(reply)) => self.replies.push(reply),
-                Ok(None) => break,
+                Ok(Some(reply)) => self.on_reply(cx, reply),
+                Ok(None) => return,
                 Err(_) => return cx.net.abort_connection(),
             }
         }
-        if let [info, slots] = &self.replies[..] {
-            // A node that runs a long script is alive, and its last report stays valid.
-            let is_busy =
-                |reply: &Value| matches!(reply, Value::Error(text) if text.starts_with(b"BUSY "));
-            if !is_busy(info) && !is_busy(slots) {
-                let info = info.text().unwrap_or_default();
-                let found = cx.app.nodes.on_report(self.node, info, slots);
-                found.into_iter().for_each(|node| watch(cx, node));
+    }
+
+    fn message(&mut self, cx: &mut Cx<'_, Balancer>, message: Message) {
+        match message {
+            // A later one contains it, and must not wait behind many.
+            Message::Acknowledge(_) if cx.net.is_congested() => {}
+            Message::Acknowledge(request) => {
+                cx.net.write(&request);
+                self.questions.push_back(Question::Acknowledgement);
             }
-            self.replies.clear();
-            let id = cx.net.id();
-            cx.net
-                .call_later(INTERVAL, move |cx| cx.net.post(id, Message::Ask));
+            _ => self.ask(cx),
         }
     }
 
-    fn message(&mut self, cx: &mut Cx<'_, Balancer>, _: Message) {
-        cx.net.write(QUESTIONS);
-    }
-
-    /// The process of the node, or its machine, does not work, but its connections exist.
     fn timed_out(&mut self, cx: &mut Cx<'_, Balancer>) {
-        if cx.app.nodes.get(self.node).is_busy {
-            return;
+        if !cx.app.nodes.get(self.node).is_busy {
+            cx.net.abort_connection();
         }
-        let upstreams = cx.app.upstreams.iter();
-        let own = upstreams.filter(|(_, upstream)| upstream.node == self.node);
-        own.filter_map(|(_, upstream)| upstream.conn.or(upstream.opening))
-            .for_each(|conn| cx.net.abort(conn));
-        cx.net.abort_connection();
+    }
+}
+
+/// Asks all nodes from now on.
+pub fn start(cx: &mut Cx<'_, Balancer>) {
+    (0..cx.app.nodes.len()).for_each(|node| watch(cx, node));
+    tick(cx);
+}
+
+/// Moves clients away from nodes that fail, and acknowledges replies.
+fn tick(cx: &mut Cx<'_, Balancer>) {
+    cx.net.call_later(TICK, tick);
+    let now = cx.net.now();
+    for node in 0..cx.app.nodes.len() {
+        if cx.app.nodes.is_failing(node, now) {
+            // The process of a silent node, or its machine, does not work, but its connections exist.
+            let is_silent = cx.app.nodes.is_silent_for(node, SILENCE, now);
+            relay::evacuate(cx, node, is_silent);
+        }
+    }
+    acknowledge(cx, true);
+}
+
+/// Sends every node the numbers that have their replies, if that is due.
+pub(super) fn acknowledge(cx: &mut Cx<'_, Balancer>, is_tick: bool) {
+    let app = &mut *cx.app;
+    if app.numbering.is_due(is_tick) {
+        let pending = app
+            .clients
+            .values()
+            .flat_map(|client| client.conversation.numbers());
+        for request in app.numbering.acknowledgements(pending.collect()) {
+            let request: Rc<[u8]> = request.into();
+            for &conn in app.watches.values() {
+                cx.net.post(conn, Message::Acknowledge(Rc::clone(&request)));
+            }
+        }
     }
 }
 
@@ -93,11 +178,12 @@ impl Factory<Balancer> for WatchFactory {
         _: SocketAddr,
     ) -> Option<Box<dyn Protocol<Balancer>>> {
         cx.net.set_timeout(Some(SILENCE));
+
         Some(Box::new(Watch {
             node: self.node,
             decoder: Decoder::new(Limits::default()),
-            replies: Vec::new(),
-            is_authenticating: false,
+            questions: VecDeque::new(),
+            info: None,
         }))
     }
 }
@@ -115,7 +201,7 @@ impl ClientFactory<Balancer> for WatchFactory {
 }
 
 /// Begins to ask a node.
-pub fn watch(cx: &mut Cx<'_, Balancer>, node: usize) {
+fn watch(cx: &mut Cx<'_, Balancer>, node: usize) {
     let address = cx.app.nodes.get(node).address.to_string();
     cx.net.connect(address, Box::new(WatchFactory { node }));
 }

@@ -2,12 +2,14 @@
 
 use crate::command::id::CommandId;
 use crate::command::resolve;
+use crate::command::session::RequestId;
 use crate::exec::blocking::inverse;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::blocked::{BlockedCommand, Location};
 use crate::node::clients::transaction::Watcher;
-use crate::node::peers::frames::{self, REPEATABLE, WAITS};
+use crate::node::peers::SESSIONS_VERSION;
+use crate::node::peers::frames::{REPEATABLE, WAITS};
 use crate::node::peers::request::{ForwardedRequest, PendingReply, ReplyTo};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
@@ -95,7 +97,7 @@ pub fn on_served(cx: &mut Cx<'_, Node>, client: u64, id: u64, reply: &[u8]) {
     let is_served = |conn: &ConnId| {
         let command = cx.app.waiting.blocked.commands.get(conn);
         command.is_some_and(|it| {
-            it.id == Some(id)
+            it.id.map(RequestId::token) == Some(id)
                 && match it.location {
                     Location::On(_) | Location::Nowhere => true,
                     Location::Running => it.is_withdrawing,
@@ -129,12 +131,14 @@ pub fn on_late(node: &mut Node, request: &ForwardedRequest) -> bool {
     true
 }
 
-/// Sends a client the reply to its blocked command. If it has left, its element is put back where it was.
+/// Sends a client the reply to its blocked command. If it has left and will not repeat the command, its element is put
+/// back where it was.
 pub fn on_reply(cx: &mut Cx<'_, Node>, conn: ConnId, reply: &[u8]) {
     let Some(&BlockedCommand {
         reply: pending,
         db,
         shard,
+        id,
         ..
     }) = cx.app.waiting.blocked.commands.get(&conn)
     else {
@@ -144,14 +148,9 @@ pub fn on_reply(cx: &mut Cx<'_, Node>, conn: ConnId, reply: &[u8]) {
     if !cx.net.is_disconnecting_of(conn) {
         return forward::deliver(cx, &pending, &reply);
     }
-    if let Some(args) = inverse(pending.command, pending.format, &reply) {
-        let request = ForwardedRequest {
-            reply_to: ReplyTo::None,
-            db,
-            format: ReplyFormat::Resp2,
-            flags: 0,
-            args: frames::encode_args(args.args()),
-        };
+    let is_own = !id.is_some_and(RequestId::is_of_client);
+    if let Some(args) = inverse(pending.command, pending.format, &reply).filter(|_| is_own) {
+        let request = ForwardedRequest::new(ReplyTo::None, db, ReplyFormat::Resp2, 0, args.args());
         forward::send(cx.app, cx.net.now(), shard, true, request);
     }
 }
@@ -165,7 +164,9 @@ pub fn retry(cx: &mut Cx<'_, Node>, conn: ConnId) -> bool {
     if cx.app.peers.is_none() || route::runs_here(cx.app, command.shard) {
         return false;
     }
-    if command.is_ending && !command.may_be_served {
+    // The attempt of a client that has gone must not decide for its next one.
+    let is_gone = command.ticket().is_of_client() && cx.net.is_disconnecting_of(conn);
+    if command.is_ending && (!command.may_be_served || is_gone) {
         abandon(cx, conn);
     } else {
         let (now, random) = (cx.net.now(), cx.net.random());
@@ -199,6 +200,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 fn move_away(cx: &mut Cx<'_, Node>, has_moved: impl Fn(&Node, &BlockedCommand) -> bool) {
     let commands = cx.app.waiting.blocked.commands.iter();
     let moved = commands.filter(|(_, command)| has_moved(cx.app, command));
+    let has_sessions = cx.app.common_version() >= SESSIONS_VERSION;
     for conn in moved.map(|(&conn, _)| conn).collect::<Vec<_>>() {
         let blocked = &mut cx.app.waiting.blocked;
         blocked
@@ -209,7 +211,9 @@ fn move_away(cx: &mut Cx<'_, Node>, has_moved: impl Fn(&Node, &BlockedCommand) -
         };
         let has_waited =
             std::mem::replace(&mut command.location, Location::Nowhere) != Location::Nowhere;
-        match has_waited && resolve::reads_from_last(command.args.args()) {
+        // With an id, the next leader knows which entries `$` stands for.
+        let has_note = has_sessions && command.id.is_some();
+        match has_waited && !has_note && resolve::reads_from_last(command.args.args()) {
             true => cx.net.lose(conn),
             false => blocked.due.push(conn),
         }

@@ -157,6 +157,7 @@ pub fn on_response(cx: &mut Cx<'_, Node>, id: u64, response: Response<'_>) {
             .and_then(number::parse_i64),
         Response::NotLeader(_)
         | Response::Retry
+        | Response::Undecided
         | Response::Waiting
         | Response::Ready
         | Response::Served(..) => None,

@@ -1,4 +1,4 @@
-//! Commands for shards that other nodes lead: forwarded to the leader, executed at most once.
+//! Commands for shards that other nodes lead: forwarded to the leader, executed once.
 //!
 //! ```text
 //!   command ─▶ route of its shard ─┬─▶ link to the leader ─▶ response ─▶ client (in the order of its commands)
@@ -8,14 +8,13 @@
 //!
 //! - The commands for one shard reach its leaders in the order in which they arrived here; see
 //!   [`routes`](crate::node::peers::routes).
-//! - A rejected command is sent again. If a link breaks, reads are sent again; the outcome of a write is unknown, and
-//!   the client receives that error. A write is never sent twice if it may have been executed.
+//! - A rejected command is sent again. So is one whose link breaks: a write has a [number](super::sessions), by which
+//!   the next leader knows whether it was executed. While a member has no sessions, its outcome is unknown instead.
 //! - A forwarded command is not forwarded again: a node that does not lead the shard rejects it.
 //! - A command that finds no leader for ten seconds fails; it was not executed.
 
-use slab::Slab;
-
 use crate::command::id::CommandId;
+use crate::command::session::RequestId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve, table};
 use crate::exec::{account, blocking, call};
@@ -24,21 +23,23 @@ use crate::node::clients::answer;
 use crate::node::clients::blocked::Location;
 use crate::node::clients::held::{BLOCKING, FORWARDED, Held, SILENT, WAITED};
 use crate::node::context::{Context, Flow};
-use crate::node::peers::KEPT_REPLIES_VERSION;
 use crate::node::peers::frames::{
     self, ACK_ON_LEADER, FRESH, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATABLE, REPEATED, WAITS,
 };
-use crate::node::peers::gathering::{self, Gathering};
+use crate::node::peers::gathering;
 use crate::node::peers::request::{ForwardedRequest, PendingReply, ReplyTo};
 use crate::node::peers::routes::Kind;
+use crate::node::peers::{KEPT_REPLIES_VERSION, SESSIONS_VERSION};
 use crate::node::pubsub::invalidation;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
-use crate::topology::map::{NodeId, ReplicaId};
+use crate::topology::map::{META, NodeId, ReplicaId};
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
+
+use super::sessions;
 
 /// Ticks after which another replica is tried if no leader is known.
 const GUESS_TICKS: u64 = 10;
@@ -75,11 +76,18 @@ pub fn deliver(cx: &mut Cx<'_, Node>, pending: &PendingReply, reply: &[u8]) {
 
 /// The flags of requests for the present client.
 pub fn flags(ctx: &mut Context<'_, '_, '_>) -> u8 {
-    let client = ctx.client();
+    let (is_repeated, client) = (ctx.request.is_repeated, ctx.client());
     let set = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
-    set(NO_TOUCH, client.modes.no_touch)
+    set(REPEATED, is_repeated)
+        | set(NO_TOUCH, client.modes.no_touch)
         | set(ACK_ON_LEADER, client.modes.ack_on_leader)
         | set(NO_WRITE_PENDING, !client.pending.has_writes)
+}
+
+/// The id that the present client has chosen for its command, if the leader can receive it in the head.
+pub fn chosen_id(ctx: &Context<'_, '_, '_>) -> Option<RequestId> {
+    let has_sessions = ctx.node.common_version() >= SESSIONS_VERSION;
+    ctx.request.id.filter(|_| has_sessions)
 }
 
 /// Forwards a command to the leader of its shard.
@@ -110,6 +118,11 @@ pub fn forward_script(
                 !call.is_readonly,
             )
         }
+        // The first attempt may have run through a node that has the script.
+        Err(text) if ctx.request.is_repeated => {
+            let failed = frames::command(&[b"EVAL", b"e", text.as_bytes()]);
+            forward_as(ctx, spec.id, failed.args(), shard, true)
+        }
         Err(text) => {
             account::reject(ctx, Some(spec), text.as_bytes());
             Flow::Continue
@@ -134,33 +147,33 @@ pub fn forward_blocking(
     Flow::Barrier
 }
 
-/// Sends the command of a client to the leader of its shard. `random`: its id, if it has none.
+/// Sends the command of a client to the leader of its shard. `random`: its id, if it can get no number.
 pub fn send_blocked(node: &mut Node, now: Nanos, conn: ConnId, random: u64) {
-    let keeps_replies = node.common_version() >= KEPT_REPLIES_VERSION;
+    let (version, commands) = (node.common_version(), &node.waiting.blocked.commands);
+    let Some((shard, id)) = commands.get(&conn).map(|it| (it.shard, it.id)) else {
+        return;
+    };
+    let id = id.or_else(|| sessions::next_id(node, shard));
     let Some(command) = node.waiting.blocked.commands.get_mut(&conn) else {
         return;
     };
     (command.location, command.is_withdrawing) = (Location::Running, command.is_ending);
+    let id = *command.id.insert(id.unwrap_or(RequestId::single(random)));
     let spec = table::spec(command.reply.command);
-    let is_repeatable = keeps_replies && (resolve::removes_elements(spec) || command.is_ending);
-    let (client, mut args) = (command.client, command.args.clone());
-    let id = *command.id.get_or_insert(random);
-    args.push(
-        &[
-            &client.to_le_bytes()[..],
-            &id.to_le_bytes(),
-            &[command.is_ending.into()],
-        ]
-        .concat(),
+    let is_repeatable = version >= SESSIONS_VERSION
+        || version >= KEPT_REPLIES_VERSION
+            && (resolve::removes_elements(spec) || command.is_ending);
+    let (ids, mut args) = (
+        [command.client, id.token()].map(u64::to_le_bytes),
+        command.args.clone(),
     );
-    let request = ForwardedRequest {
-        reply_to: ReplyTo::Client(command.reply),
-        db: command.db,
-        format: command.reply.format,
-        flags: WAITS | if is_repeatable { REPEATABLE } else { 0 },
-        args: frames::encode_args(args.args()),
-    };
-    let shard = command.shard;
+    args.push(&[ids.as_flattened(), &[command.is_ending.into()]].concat());
+    let set = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
+    let flags = WAITS | set(REPEATABLE, is_repeatable) | set(REPEATED, command.is_repeated);
+    let (reply, db) = (command.reply, command.db);
+    let mut request =
+        ForwardedRequest::new(ReplyTo::Client(reply), db, reply.format, flags, args.args());
+    request.id = (version >= SESSIONS_VERSION).then_some(id);
     send(node, now, shard, true, request);
 }
 
@@ -179,7 +192,7 @@ pub fn forward_as(
     Flow::Pending
 }
 
-/// As [`forward_as`] for a command that writes and has an id.
+/// As [`forward_as`] for a command that writes and has an id in its arguments.
 pub fn forward_repeatable(
     ctx: &mut Context<'_, '_, '_>,
     command: CommandId,
@@ -188,8 +201,7 @@ pub fn forward_repeatable(
 ) -> Flow {
     ctx.count(command);
     let reply = ctx.reserve_reply(command);
-    let is_repeated = if ctx.request.is_repeated { REPEATED } else { 0 };
-    let flags = flags(ctx) | REPEATABLE | is_repeated;
+    let flags = flags(ctx) | REPEATABLE;
     forward_with(ctx, reply, args, (shard, true), flags);
     Flow::Pending
 }
@@ -213,41 +225,64 @@ fn forward_with(
     (shard, is_write): (u16, bool),
     flags: u8,
 ) {
-    let request = ForwardedRequest {
-        format: reply.format,
-        reply_to: ReplyTo::Client(reply),
-        db: ctx.db,
-        flags,
-        args: frames::encode_args(args),
-    };
+    let mut request =
+        ForwardedRequest::new(ReplyTo::Client(reply), ctx.db, reply.format, flags, args);
+    request.id = chosen_id(ctx);
+    // WATCH and WAIT return nothing that a later write changes.
+    request.is_unnumbered_read =
+        !is_write && !matches!(reply.command, CommandId::Watch | CommandId::Wait);
     let now = ctx.net.now();
     ctx.node.metrics.stats.forwarded += 1;
     send(ctx.node, now, shard, is_write, request);
 }
 
-/// Sends a request to the leader of a shard.
-pub fn send(node: &mut Node, now: Nanos, shard: u16, is_write: bool, request: ForwardedRequest) {
-    if let Some(peers) = &mut node.peers {
-        let kind = match (is_write, request.flags & REPEATABLE) {
-            (false, _) => Kind::Read,
-            (true, 0) => Kind::Write,
-            (true, _) => Kind::Repeatable,
-        };
-        peers.requests.add(shard, kind, now, request);
-        pump(node, shard, false);
+/// Sends a request to the leader of a shard, at the end of the turn. A write gets an id unless it has one.
+pub fn send(
+    node: &mut Node,
+    now: Nanos,
+    shard: u16,
+    is_write: bool,
+    mut request: ForwardedRequest,
+) {
+    if is_write
+        && request.id.is_none()
+        && request.flags & (WAITS | REPEATABLE) == 0
+        && shard != META
+    {
+        request.id = sessions::next_id(node, shard);
+    }
+    let Some(peers) = &mut node.peers else { return };
+    let kind = match (
+        is_write,
+        request.id.is_some() || request.flags & REPEATABLE != 0,
+    ) {
+        (false, _) => Kind::Read,
+        (true, false) => Kind::Write,
+        (true, true) => Kind::Repeatable,
+    };
+    let is_counted = request.is_unnumbered_read && request.id.is_none();
+    let conn = is_counted.then(|| request.reply_to.client(&peers.gatherings));
+    let client = conn.flatten().and_then(|conn| node.clients.get_mut(conn));
+    (request.shard, request.is_write) = (shard, is_write);
+    request.is_unnumbered_read = client.is_some();
+    let is_repeated = kind == Kind::Repeatable && request.flags & REPEATED != 0;
+    let position = peers.requests.add(shard, kind, now, request);
+    if is_repeated {
+        peers.requests.mark_repeated(shard);
+    }
+    if let Some(reads) = client.map(|client| &mut client.pending.unnumbered) {
+        if reads.count == 0 {
+            reads.first = position;
+        }
+        reads.count += 1;
     }
 }
 
 /// Sends a request of the node itself to the leader of a shard. The response is ignored; the caller repeats the request
 /// if necessary.
 pub fn send_own(node: &mut Node, now: Nanos, shard: u16, is_write: bool, args: &[&[u8]]) {
-    let request = ForwardedRequest {
-        reply_to: ReplyTo::None,
-        db: 0,
-        format: ReplyFormat::Resp2,
-        flags: 0,
-        args: frames::encode_args(frames::command(args).args()),
-    };
+    let args = frames::command(args);
+    let request = ForwardedRequest::new(ReplyTo::None, 0, ReplyFormat::Resp2, 0, args.args());
     send(node, now, shard, is_write, request);
 }
 
@@ -264,21 +299,16 @@ pub fn retry_reads(node: &mut Node, now: Nanos, held: &mut Held) {
         ) else {
             return true;
         };
-        let request = ForwardedRequest {
-            reply_to: ReplyTo::Client(PendingReply {
-                conn: ticket.conn,
-                number: ticket.number,
-                is_silent: ticket.has(SILENT),
-                command: ticket.command,
-                format: ticket.format,
-            }),
-            db: ticket.db,
+        let reply_to = ReplyTo::Client(PendingReply {
+            conn: ticket.conn,
+            number: ticket.number,
+            is_silent: ticket.has(SILENT),
+            command: ticket.command,
             format: ticket.format,
-            flags: 0,
-            args: frames::encode_args(args.args()),
-        };
+        });
+        let mut request = ForwardedRequest::new(reply_to, ticket.db, ticket.format, 0, args.args());
+        request.id = ticket.id.filter(|id| id.number > 0);
         peers.requests.add_early(ticket.shard, now, request);
-        pump(node, ticket.shard, false);
         false
     });
 }
@@ -302,13 +332,13 @@ pub fn leader_of(node: &Node, shard: u16) -> Option<NodeId> {
     leader.or(hint).or_else(|| is_absent.then(guess)?)
 }
 
-/// The client that waits for the response to a request.
-fn client_of(reply_to: &ReplyTo, gatherings: &Slab<Gathering>) -> Option<ConnId> {
-    match reply_to {
-        ReplyTo::Client(reply) => Some(reply.conn),
-        ReplyTo::Part { gathering, .. } => Some(gatherings.get(*gathering)?.reply.conn),
-        ReplyTo::None => None,
-    }
+/// Sends the waiting requests of all shards; see [`pump`].
+pub fn pump_all(node: &mut Node, is_tick: bool) {
+    let shards = node.peers.as_ref().map(|peers| peers.requests.waiting());
+    shards
+        .into_iter()
+        .flatten()
+        .for_each(|shard| pump(node, shard, is_tick));
 }
 
 /// Sends the waiting requests of a shard, if its leader is known and reachable. `is_tick`: time has passed since the
@@ -332,7 +362,7 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
     let put = |id, [is_fresh, is_repeated]: [bool; 2], request: &ForwardedRequest| {
         let set = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
         failpoint::reach(Point::CommandForwarded);
-        if has_caches && let Some(conn) = client_of(&request.reply_to, gatherings) {
+        if has_caches && let Some(conn) = request.reply_to.client(gatherings) {
             let tracking = clients.get(conn).and_then(|it| it.tracking.as_ref());
             if tracking.is_some_and(|it| it.skips_own) {
                 broadcast.add_own_write(id, conn);
@@ -344,6 +374,7 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
             db: request.db,
             format: request.format,
             flags: request.flags | set(FRESH, is_fresh) | set(REPEATED, is_repeated),
+            request: request.id,
         };
         frames::put_head(out, head);
         out.extend_from_slice(&request.args);

@@ -42,6 +42,7 @@ pub mod handshake;
 pub mod hash_seed;
 pub mod health;
 pub mod inbound;
+pub mod isolation;
 pub mod leader_transfer;
 pub mod links;
 pub mod log_format;
@@ -51,6 +52,7 @@ pub mod route;
 pub mod scatter_gather;
 pub mod sentinel;
 pub mod serve;
+pub mod sessions;
 pub mod snapshot_receive;
 pub mod snapshot_send;
 pub mod time;
@@ -62,6 +64,7 @@ use crate::engine::keyspace::Keyspace;
 use crate::node::Node;
 use crate::node::peers::link::{LinkEvent, Listening};
 use crate::node::peers::links::LinkId;
+use crate::node::peers::session::OwnSession;
 use crate::node::peers::{Peers, SelfIdentity};
 use crate::node::pubsub::event_classes::EventClasses;
 use crate::node::pubsub::invalidation;
@@ -90,7 +93,9 @@ pub fn start(cx: &mut Cx<'_, Node>, stored: Option<Map>) {
     own.may_be_copy = map
         .as_ref()
         .is_some_and(|map| map.node_by_name(&own.name).is_some());
-    cx.app.peers = Some(Box::new(Peers::new(own)));
+    let mut peers = Box::new(Peers::new(own));
+    peers.session = OwnSession::new(cx.net.random());
+    cx.app.peers = Some(peers);
     cx.app.engine.batches.split();
     match map {
         Some(map) if bootstrap::is_incomplete(cx.app, &map) => bootstrap::create_replicas(cx, map),
@@ -134,6 +139,8 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     bootstrap::tick(cx);
     links::tick(cx);
     health::tick(cx);
+    isolation::tick(cx);
+    sessions::acknowledge(cx.app, cx.net.now(), true);
     responses::tick(cx);
     broadcast::tick(cx);
     snapshot_send::tick(cx);
@@ -238,6 +245,8 @@ fn next_event(node: &mut Node, id: LinkId) -> Option<LinkEvent> {
 /// Sends everything that this turn has for other nodes.
 pub fn flush(cx: &mut Cx<'_, Node>) {
     log_format::announce(cx);
+    sessions::acknowledge(cx.app, cx.net.now(), false);
+    forward::pump_all(cx.app, false);
     let (engine, Some(peers)) = (&mut cx.app.engine, &mut cx.app.peers) else {
         return;
     };

@@ -14,12 +14,17 @@ use crate::topology::map::{NodeId, ReplicaId};
 use crate::wire::reply::Reply;
 
 use super::{
-    blocking, broadcast, changed_map, forward, scatter_gather, snapshot_send, transaction, wait,
+    blocking, broadcast, changed_map, forward, scatter_gather, sessions, snapshot_send,
+    transaction, wait,
 };
 
 /// The reply if no leader was found in time.
 const NO_LEADER: &str =
     "CLUSTERDOWN the shard has no reachable leader: the command was not executed";
+
+/// The reply to a read that may crash the nodes which run it.
+const LOST_TWICE: &str =
+    "CLUSTERDOWN two nodes were lost while they had the command: it is not sent to another one";
 
 /// Processes a frame of responses. A malformed frame closes the link.
 pub fn on_frame(cx: &mut Cx<'_, Node>, id: LinkId, frame: &[u8]) {
@@ -71,6 +76,10 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
             // Without a reachable leader the request is sent again at the next tick.
             shard.filter(|_| leader.is_some_and(|node| peers.is_reachable(node)))
         }
+        Response::Undecided => {
+            peers.requests.on_undecided(id);
+            None
+        }
         Response::Retry => {
             peers.requests.on_rejected(id, None);
             None
@@ -89,6 +98,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
 }
 
 fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
+    sessions::on_finished(cx.app, request, reply.len());
     match request.reply_to {
         ReplyTo::Client(pending) => {
             match pending.command {
@@ -126,22 +136,21 @@ fn fail(cx: &mut Cx<'_, Node>, requests: Vec<ForwardedRequest>, text: &str) {
     }
 }
 
-/// The link to a node is closed: the outcome of the writes that were sent to it is unknown.
+/// The link to a node is closed: the outcome of the requests that cannot be sent again is unknown.
 pub fn on_link_lost(cx: &mut Cx<'_, Node>, node: NodeId) {
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
     let lost = peers.requests.on_link_lost(node);
-    fail(cx, lost, answer::UNKNOWN);
+    let (writes, reads) = lost.into_iter().partition(|request| request.is_write);
+    fail(cx, writes, answer::UNKNOWN);
+    fail(cx, reads, LOST_TWICE);
 }
 
 /// At every tick: sends requests that have found a leader, and fails those that have waited too long.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let now = cx.net.now();
-    let Some(peers) = &cx.app.peers else { return };
-    for shard in peers.requests.waiting() {
-        forward::pump(cx.app, shard, true);
-    }
+    forward::pump_all(cx.app, true);
     let peers = cx.app.peers.as_ref();
     let busy = peers.map_or_else(Vec::new, |peers| peers.requests.busy());
     let has_new_leader = busy.into_iter().map(|(shard, node)| {

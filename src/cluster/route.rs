@@ -1,5 +1,7 @@
 //! Where a client's command runs: here, on the leader of its shard, on several nodes, or nowhere.
 
+use std::time::Duration;
+
 use crate::command::data::{Command, Many, Time};
 use crate::command::id::CommandId;
 use crate::command::parse;
@@ -8,12 +10,16 @@ use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::engine::keyspace::cursor_shard;
 use crate::exec::unit::Place;
 use crate::exec::{account, call};
+use crate::node::clients::message::Message;
 use crate::node::context::{Context, Flow};
 use crate::node::{Node, peers};
 use crate::slot;
 use crate::wire::request::Args;
 
-use super::{bootstrap, forward, scatter_gather};
+use super::{bootstrap, forward, isolation, scatter_gather, sessions};
+
+/// Time between two checks of a read that waits for a leader, or for the certainty that there is none.
+const LEADER_PAUSE: Duration = Duration::from_millis(50);
 
 /// The error of a command that must be atomic and whose keys are in several shards.
 pub const CROSSSLOT: &str =
@@ -102,23 +108,43 @@ pub fn route(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Ar
     };
     if is_write {
         ctx.client().last_write = Some(shard);
-    } else if allows_stale_reads(ctx) && !ctx.node.engine.keyspace.is_absent(shard) {
-        // READONLY: the local replica answers, after everything that the client has requested before.
-        return match ctx.client().pending.count {
-            0 => Route::Here(Place::Node),
-            _ => Route::Done(Flow::Drain),
-        };
+    } else if allows_stale_reads(ctx)
+        && let Some(route) = route_stale_read(ctx, shard)
+    {
+        return route;
     }
     if runs_here(ctx.node, shard) {
         return Route::Here(Place::Leader(shard));
     }
-    Route::Done(match has_pending(ctx, shard) {
-        true => Flow::Drain,
-        false if spec.is_script() => forward::forward_script(ctx, spec, args, shard),
-        false if spec.is(flag::BLOCKING) && is_write => {
-            forward::forward_blocking(ctx, spec, args, shard)
-        }
-        false => forward::forward(ctx, spec, args, shard),
+    Route::Done(
+        match has_pending(ctx, shard) || is_write && !sessions::number_reads(ctx.node, ctx.conn) {
+            true => Flow::Drain,
+            false if spec.is_script() => forward::forward_script(ctx, spec, args, shard),
+            false if spec.is(flag::BLOCKING) && is_write => {
+                forward::forward_blocking(ctx, spec, args, shard)
+            }
+            false => forward::forward(ctx, spec, args, shard),
+        },
+    )
+}
+
+/// After READONLY the local replica answers, after everything that the client has requested before. Until it has caught
+/// up, that is left to the leader (`None`), unless there can be none.
+fn route_stale_read(ctx: &mut Context<'_, '_, '_>, shard: u16) -> Option<Route> {
+    let keyspace = &ctx.node.engine.keyspace;
+    let replica = (!keyspace.is_absent(shard)).then(|| keyspace.shard(shard));
+    let replica = replica.filter(|replica| replica.was_complete())?;
+    if !replica.has_caught_up() && !isolation::lacks_quorum(ctx.node.peers.as_ref()?, shard) {
+        let conn = ctx.conn;
+        return replica.leader().is_none().then(|| {
+            ctx.net
+                .call_later(LEADER_PAUSE, move |cx| cx.net.post(conn, Message::Resume));
+            Route::Done(Flow::Locked)
+        });
+    }
+    Some(match ctx.client().pending.count {
+        0 => Route::Here(Place::Node),
+        _ => Route::Done(Flow::Drain),
     })
 }
 
@@ -194,7 +220,7 @@ fn has_any_pending(ctx: &mut Context<'_, '_, '_>, is_write: bool) -> bool {
     let mut shards = 0..ctx.node.engine.keyspace.count();
     shards.any(|shard| {
         (is_write || !ctx.node.engine.keyspace.is_leader(shard)) && has_pending(ctx, shard)
-    })
+    }) || is_write && !sessions::number_reads(ctx.node, ctx.conn)
 }
 
 /// The shard that holds all keys of a command, if there is one.

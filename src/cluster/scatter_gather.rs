@@ -97,6 +97,7 @@ fn scatter(
     ctx.count(spec.id);
     let gathering = Gathering {
         flags: forward::flags(ctx),
+        id: forward::chosen_id(ctx),
         reply: ctx.reserve_reply(spec.id),
         db: ctx.db,
         is_write,
@@ -120,18 +121,18 @@ fn send_parts(node: &mut Node, now: Nanos, key: usize, parts: Vec<(u16, OwnedArg
     let gathering = &mut peers.gatherings[key];
     gathering.parts_left = parts.len();
     let (db, flags, is_write) = (gathering.db, gathering.flags, gathering.is_write);
+    // RANDOMKEY sends two requests to one shard, and any key is a correct reply.
+    let is_numbered = gathering.reply.command != CommandId::Randomkey;
+    let id = gathering.id.filter(|_| is_numbered);
     failpoint::reach(Point::PartsSent);
     for (part, (shard, args)) in parts.into_iter().enumerate() {
-        let request = ForwardedRequest {
-            reply_to: ReplyTo::Part {
-                gathering: key,
-                part,
-            },
-            db,
-            format: ReplyFormat::Resp2,
-            flags,
-            args: frames::encode_args(args.args()),
+        let reply_to = ReplyTo::Part {
+            gathering: key,
+            part,
         };
+        let mut request =
+            ForwardedRequest::new(reply_to, db, ReplyFormat::Resp2, flags, args.args());
+        (request.id, request.is_unnumbered_read) = (id, !is_write && is_numbered);
         forward::send(node, now, shard, is_write, request);
     }
 }

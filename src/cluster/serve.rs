@@ -13,6 +13,7 @@
 
 use crate::command::id::CommandId;
 use crate::command::resolve;
+use crate::command::session::RequestId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::call;
 use crate::exec::command::Handle;
@@ -30,7 +31,7 @@ use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
-use super::{broadcast, inbound, membership, transaction, wait};
+use super::{broadcast, inbound, membership, sessions, transaction, wait};
 
 /// The response to a command that must not be forwarded.
 const NOT_FORWARDABLE: &str = "ERR this command cannot be forwarded";
@@ -80,8 +81,7 @@ fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) {
         request.head.flags & NO_WRITE_PENDING != 0
             && resolve::command(request.args).is_some_and(is_kind)
     };
-    let is_unit =
-        || is_alone(|spec| spec.parser.is_some() || spec.is_script() || spec.id == CommandId::Exec);
+    let is_unit = || is_alone(resolve::is_unit);
     let turn = peers.forwarded.on_request(lane, request.head, is_unit);
     if turn == Turn::Waits || !attempt(ctx.node, ctx.net, (lane, turn), request, handle) {
         failpoint::reach(Point::CommandParked);
@@ -136,6 +136,7 @@ fn attempt(
         db,
         format,
         flags,
+        request: request_id,
     } = request.head;
     let link = lane.0;
     let peers = node.peers.as_ref();
@@ -161,7 +162,7 @@ fn attempt(
     let mut ctx = Context::new(node, net, reply, link);
     ctx.db = db;
     ctx.request.bytes = request.args.iter().map(<[u8]>::len).sum();
-    ctx.request.is_repeated = flags & REPEATED != 0;
+    (ctx.request.id, ctx.request.is_repeated) = (request_id, flags & REPEATED != 0);
     ctx.forwarded = Some(ForwardedCommand {
         id,
         shard,
@@ -193,6 +194,7 @@ fn run(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) -> 
         ctx.reply.error_bytes(&resolve::unknown(args));
         return Flow::Continue;
     };
+    ctx.request.id.take_if(|_| !resolve::is_unit(spec));
     if flags & WAITS != 0 {
         read_ids(ctx, args.at(args.len() - 1));
         args = args.take(args.len() - 1);
@@ -205,6 +207,7 @@ fn run(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) -> 
     }
     let flow = match spec.id {
         id if membership::returns_map(id) => membership::decide_on_contents(ctx, id, args),
+        CommandId::ReplAck => sessions::receive(ctx, args),
         CommandId::Wait => wait::serve(ctx, args, shard),
         CommandId::Exec => transaction::serve_exec(ctx, args, handle),
         CommandId::Watch => transaction::serve_watch(ctx, args),
@@ -228,7 +231,7 @@ fn read_ids(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) {
     if let Some(forwarded) = &mut ctx.forwarded {
         forwarded.client = id(0).unwrap_or(0);
     }
-    ctx.request.id = id(1);
+    ctx.request.id = ctx.request.id.or(id(1).map(RequestId::single));
     ctx.request.attempt = match rest {
         [0] => Attempt::Wait,
         [_] => Attempt::Withdraw,

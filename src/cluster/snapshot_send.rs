@@ -75,6 +75,8 @@ fn begin(cx: &mut Cx<'_, Node>, shard: u16, to: u64) {
     let keyspace = &mut node.engine.keyspace;
     keyspace.shard_mut(shard).begin_snapshot_send(to);
     let mut part = keyspace.begin_snapshot(shard);
+    node.engine.snapshot_sessions(shard);
+    let keyspace = &node.engine.keyspace;
     part.replica = to;
     part.state = HardState {
         term: part.applied.term,

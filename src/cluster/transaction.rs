@@ -13,10 +13,11 @@
 //! - A watch is valid as long as its link is open and the leader leads in the same term. Otherwise EXEC returns nil.
 //! - The leader knows a client by its id on its node, 8 bytes, little-endian; empty if it watches nothing. EXEC also
 //!   has the number of watched keys, 4 bytes: a new leader does not know those that were watched before its election.
-//! - Without watched keys, EXEC has an id of 8 bytes after that number. If the leader is lost, it is repeated, and
-//!   returns the reply that the replicas have kept.
+//! - If the leader is lost, EXEC is repeated with its id. Among nodes without sessions, only a transaction of single
+//!   writes has one: 8 bytes after that number.
 
 use crate::command::id::CommandId;
+use crate::command::session::RequestId;
 use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::command::{parse, resolve, table};
 use crate::engine::keyspace::{DbKey, View};
@@ -26,10 +27,10 @@ use crate::exec::unit::{self, Place};
 use crate::exec::{call, hold};
 use crate::node::Node;
 use crate::node::clients::held::READ;
-use crate::node::context::{Context, Flow};
-use crate::node::peers::KEPT_REPLIES_VERSION;
+use crate::node::context::{Attempt, Context, Flow};
 use crate::node::peers::frames;
 use crate::node::peers::request::{ForwardedRequest, PendingReply};
+use crate::node::peers::{KEPT_REPLIES_VERSION, SESSIONS_VERSION};
 use crate::node::pubsub::invalidation;
 use crate::node::pubsub::monitor;
 
@@ -42,7 +43,7 @@ use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::{self, Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::{bootstrap, forward, route};
+use super::{bootstrap, forward, route, sessions};
 
 /// The error of a key in another shard than those before.
 const CROSSSLOT: &str =
@@ -156,18 +157,23 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction) -> Option<
     ctx.node.peers.as_ref()?;
     let watched = watched_shard(ctx);
     let shard = transaction.shard.or(watched)?;
-    if route::has_pending(ctx, shard) && !ctx.node.engine.keyspace.is_leader(shard) {
+    if route::has_pending(ctx, shard) && !ctx.node.engine.keyspace.is_leader(shard)
+        || !sessions::number_reads(ctx.node, ctx.conn)
+    {
         return Some(Flow::Drain);
     }
     let mut queued = transaction.queued.iter().map(OwnedArgs::args);
     let is_repeatable = watched.is_none()
         && queued.all(resolve::is_single_write)
         && matches!(ctx.reply.format(), ReplyFormat::Resp2 | ReplyFormat::Resp3)
-        && ctx.node.common_version() >= KEPT_REPLIES_VERSION;
-    let request = (ctx.request.id).unwrap_or_else(|| ctx.net.random());
+        && (KEPT_REPLIES_VERSION..SESSIONS_VERSION).contains(&ctx.node.common_version());
+    let request = (ctx.request.id).map_or_else(|| ctx.net.random(), RequestId::token);
+    let has_lost_watches = ctx.request.attempt == Attempt::Withdraw;
     let client = ctx.client();
     let (id, keys) = (client.id.to_le_bytes(), client.watched.keys.len() as u32);
-    let id = if watched.is_some() { &id[..] } else { &[] };
+    // No leader knows so many watched keys.
+    let keys = if has_lost_watches { u32::MAX } else { keys };
+    let id = if keys > 0 { &id[..] } else { &[] };
     let mut numbers = keys.to_le_bytes().to_vec();
     if is_repeatable {
         numbers.extend(request.to_le_bytes());
@@ -386,7 +392,8 @@ pub fn serve_exec(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, handle: Handle)
     let commands: Result<Vec<OwnedArgs>, _> = commands.collect();
     let numbers = args.get(2).and_then(<[u8]>::split_first_chunk);
     let keys = numbers.map(|(keys, _)| *keys);
-    ctx.request.id = numbers.and_then(|(_, id)| Some(u64::from_le_bytes(id.try_into().ok()?)));
+    let single = numbers.and_then(|(_, id)| Some(u64::from_le_bytes(id.try_into().ok()?)));
+    ctx.request.id = ctx.request.id.or(single.map(RequestId::single));
     let (Ok(commands), Some(keys), Some(forwarded)) = (commands, keys, ctx.forwarded) else {
         return ctx.error("ERR malformed EXEC from another node");
     };
@@ -408,12 +415,15 @@ pub fn serve_exec(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, handle: Handle)
             .watches
             .is_unbroken(it, expected, has_expired)
     });
+    if !is_unbroken {
+        ctx.request.attempt = Attempt::Withdraw;
+    }
     failpoint::reach(Point::TransactionServed);
     let flow = account::call(
         ctx,
         table::spec(CommandId::Exec),
         Shown::Args(args.take(1)),
-        |ctx| match is_unbroken {
+        |ctx| match is_unbroken || ctx.request.id.is_some() {
             true => unit::transaction(ctx, &commands, Place::Leader(forwarded.shard), handle),
             false => {
                 ctx.reply.nil_array();

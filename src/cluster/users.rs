@@ -40,13 +40,8 @@ pub fn request(
 /// Sends a command of the present client that changes the map to the leader of the meta shard.
 pub fn request_map(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
     ctx.count(command);
-    let request = ForwardedRequest {
-        reply_to: ReplyTo::Client(ctx.reserve_reply(command)),
-        db: 0,
-        format: ReplyFormat::Resp2,
-        flags: 0,
-        args: frames::encode_args(args),
-    };
+    let reply_to = ReplyTo::Client(ctx.reserve_reply(command));
+    let request = ForwardedRequest::new(reply_to, 0, ReplyFormat::Resp2, 0, args);
     let now = ctx.net.now();
     forward::send(ctx.node, now, META, true, request);
     Flow::Pending

@@ -9,6 +9,8 @@
 //!        | 14, id (fixed), reply as a string   the reply to a command, kept in case the command is repeated
 //!        | 15, id (fixed), RESP3, number       so many operations follow whose replies are kept as that of EXEC
 //!        | 16, kind, database, key, database, key    RENAME (0), MOVE (1) or COPY (2) of the first key to the second
+//!        | 78, replies                         replies of a [client session](super::session)
+//!        | 79, session (fixed), numbers as a string    its finished numbers
 //! ```
 //!
 //! The fields stand in the order of the table, each as its type is written; see [`field`](super::field). These have
@@ -48,11 +50,12 @@
 use super::binary::{Coded, Malformed, Reader, put_fixed, put_number, put_string};
 use super::field::{Field, Line};
 use super::op::{
-    Action, BitFieldOp, BitFieldVerb, DATABASE, Encoding, Event, ExpireCondition, FLUSH,
-    FLUSH_DATABASE, GetExExpiry, Op, Overflow, REPLY, SWAP_DATABASES, Set, SetAnswer, SetCondition,
-    SetExpiry, TRANSACTION, TRANSFER, ValueType,
+    Action, BitFieldOp, BitFieldVerb, DATABASE, Encoding, Event, ExpireCondition, FINISHED, FLUSH,
+    FLUSH_DATABASE, GetExExpiry, Op, Overflow, REPLIES, REPLY, SWAP_DATABASES, Set, SetAnswer,
+    SetCondition, SetExpiry, TRANSACTION, TRANSFER, ValueType,
 };
 use super::operands::{FIELD_EXPIRY_MARK, SCORE_BYTES, score_of};
+use super::session::{Replies, decode_numbers};
 use super::stream_id::ID_BYTES;
 use crate::config::{DATABASES, KEY_BYTES_MAX};
 use crate::wire::number;
@@ -80,6 +83,10 @@ pub enum Change<'a> {
     Transaction(Transaction),
     /// A key gets the value and the expiry of another one of the same shard.
     Transfer(Transfer<'a>),
+    /// The replies to requests of a client session.
+    Replies(Replies<'a>),
+    /// The requests of a client session with these numbers are never executed again.
+    Finished(u64, &'a [u8]),
 }
 
 /// RENAME, MOVE or COPY, after its conditions were checked. The destination is replaced.
@@ -175,8 +182,18 @@ impl Change<'_> {
             Change::Flush
             | Change::SwapDatabases(..)
             | Change::Reply(..)
-            | Change::Transaction(_) => 0,
+            | Change::Transaction(_)
+            | Change::Replies(_)
+            | Change::Finished(..) => 0,
         }
+    }
+
+    /// Whether it concerns replies instead of keys.
+    pub fn is_of_session(&self) -> bool {
+        matches!(
+            self,
+            Change::Reply(..) | Change::Transaction(_) | Change::Replies(_) | Change::Finished(..)
+        )
     }
 }
 
@@ -200,6 +217,15 @@ pub fn encode(change: &Change<'_>, out: &mut Vec<u8>) {
             put_fixed(it.id, out);
             out.push(u8::from(it.is_resp3));
             put_number(it.count, out);
+        }
+        Change::Replies(replies) => {
+            out.push(REPLIES);
+            replies.encode(out);
+        }
+        Change::Finished(session, numbers) => {
+            out.push(FINISHED);
+            put_fixed(*session, out);
+            put_string(numbers, out);
         }
         Change::Transfer(it) => {
             out.extend([TRANSFER, it.kind as u8]);
@@ -252,6 +278,12 @@ pub fn decode(bytes: &[u8]) -> Result<(Change<'_>, usize), Malformed> {
             count: reader.number()?,
         }),
         TRANSFER => Change::Transfer(Transfer::decode(&mut reader)?),
+        REPLIES => Change::Replies(Replies::decode(&mut reader)?),
+        FINISHED => {
+            let (session, numbers) = (reader.fixed()?, reader.string()?);
+            decode_numbers(numbers)?;
+            Change::Finished(session, numbers)
+        }
         tag => decode_op(0, tag, &mut reader)?,
     };
     Ok((change, bytes.len() - reader.left()))
@@ -309,6 +341,8 @@ pub fn describe(change: &Change<'_>) -> String {
             line.argument(reply);
         }
         Change::Transaction(it) => line.word(&format!("ECHO {}", it.id)),
+        Change::Replies(replies) => line.word(&format!("ECHO {}", replies.first.number)),
+        Change::Finished(..) => line.word("PING"),
         Change::Transfer(transfer) => transfer.describe(&mut line),
     }
     line.into_text()

@@ -88,6 +88,7 @@ pub mod parse;
 pub mod redaction;
 pub mod resolve;
 pub mod rows;
+pub mod session;
 pub mod sort;
 pub mod spec;
 pub mod stream_id;

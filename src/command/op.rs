@@ -55,6 +55,10 @@ pub(super) const TRANSACTION: u8 = 0x15;
 
 /// Tag of RENAME, MOVE and COPY.
 pub(super) const TRANSFER: u8 = 0x16;
+/// Tag of the replies of a client session.
+pub(super) const REPLIES: u8 = 0x78;
+/// Tag of the finished numbers of a client session.
+pub(super) const FINISHED: u8 = 0x79;
 
 /// The type that the value must have for an operation.
 macro_rules! value_type {
@@ -120,6 +124,7 @@ macro_rules! define_actions {
             pub(super) fn has_tag(tag: u8) -> bool {
                 match tag {
                     FLUSH | DATABASE | FLUSH_DATABASE | SWAP_DATABASES | REPLY | TRANSACTION | TRANSFER => false,
+                    REPLIES | FINISHED => false,
                     SET $(| $tag)+ => true,
                     _ => false,
                 }

@@ -239,6 +239,11 @@ pub fn is_single_write(args: Args<'_>) -> bool {
     matches!(parsed, Some(Ok(Command::One(op))) if op.action.is_write())
 }
 
+/// Whether a command runs on the leader of a shard as a unit, so that it can have an id.
+pub fn is_unit(spec: &CommandSpec) -> bool {
+    spec.parser.is_some() || spec.is_script() || spec.id == CommandId::Exec
+}
+
 /// Whether a command waits for elements and removes them. Its reply is kept, so that it can be repeated.
 pub fn removes_elements(spec: &CommandSpec) -> bool {
     spec.is(flag::BLOCKING) && !matches!(spec.id, CommandId::Xread | CommandId::Xreadgroup)

@@ -359,6 +359,9 @@ macro_rules! server_commands {
         ReplMap "repl|map" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "seed-and-map"
             "Between nodes: the hash seed of the cluster and its map, for nodes that do not vote in the meta shard.",
+        ReplAck "repl|ack" 4 [ADMIN NOSCRIPT NO_AUTH NO_MULTI LOADING ALLOW_BUSY] NONE Server "7.0.15"
+            "session numbers"
+            "From the balancer: the requests of its session whose replies it has received.",
         ReplOnce "repl|once" -5 [NOSCRIPT] NONE Server "7.0.15"
             "attempt id command [arg ...]"
             "From the balancer: a command that is executed once, however often it is sent with the same id.",

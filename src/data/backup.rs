@@ -19,6 +19,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::disk::encryption::Keyring;
+use crate::disk::header::FIRST_VERSION;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{Damage, Disk};
@@ -42,8 +43,14 @@ pub fn create(
     let (disk, key) = (Arc::clone(&files.backups), files.active_key());
     let number = (meta.parts.len() as u64) << 32 | u64::from(meta.shards);
     let entropy = &mut (files.entropy)();
-    let mut writer =
-        SnapshotWriter::create_numbered(disk, name, key, entropy, &meta.encode(), number)?;
+    let mut writer = SnapshotWriter::create_with(
+        disk,
+        name,
+        key,
+        entropy,
+        &meta.encode(),
+        (FIRST_VERSION, number),
+    )?;
     if !libraries.is_empty() {
         writer.block(LIBRARIES, libraries)?;
     }

@@ -21,6 +21,8 @@ pub const HEADER_BYTES: usize = 64;
 /// of operations. Any addition that an earlier release cannot read raises it; `tests/releases/formats.rs` checks that.
 /// docs/file-formats.md lists what each version adds.
 pub const VERSION: u16 = 3;
+/// The first version whose logs and snapshots hold client sessions.
+pub const SESSIONS_FORMAT: u16 = 3;
 /// The version that every release reads.
 pub const FIRST_VERSION: u16 = 1;
 /// Bytes of a salt.

@@ -214,6 +214,9 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
     }
     let node = &mut *ctx.node;
     let stall = match needs.may_write {
+        false if ctx.request.id.is_some() && !node.engine.keyspace.can_execute(shard) => {
+            Stall::Log(shard)
+        }
         false if has_lease(node, ctx.net, shard) => return None,
         false => Stall::Lease(shard),
         true if node.engine.batches.is_split() && !node.engine.keyspace.can_execute(shard) => {

@@ -11,9 +11,9 @@
 //! Clients are served directly after the unit that has made their key ready, in the order in which they began to wait.
 //! The cost does not depend on the number of clients that go on waiting.
 //!
-//! A command that another node or the balancer (`REPL ONCE`) has sent has an id, and every replica keeps its reply. If
-//! the leader is lost, the command is repeated, and either gets that reply or runs for the first time. BLPOP, BRPOP,
-//! BZPOPMIN and BZPOPMAX put their element back if the client has left before the reply.
+//! A command that another node or the balancer has sent has an id, and runs [once](super::once). Several attempts of it
+//! may wait; all get the reply of the first one that is served. If a client has left before the reply, only its own
+//! node knows that no attempt follows, and puts the element of BLPOP, BRPOP, BZPOPMIN or BZPOPMAX back.
 //!
 //! A node of an earlier version, or one that has been silent, is not sent replies. It is notified ("ready"), and sends
 //! the command again. In MULTI and in scripts these commands do not wait.
@@ -21,7 +21,7 @@
 use std::time::Duration;
 
 use crate::command::data::{Command, Many, Pop};
-use crate::command::encode::Change;
+
 use crate::command::id::CommandId;
 use crate::command::op::ValueType;
 use crate::command::spec::CommandSpec;
@@ -44,7 +44,7 @@ use crate::wire::quote::split_line;
 use crate::wire::reply::{self, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::hold;
+use super::{hold, once};
 
 /// No element is removed for a node that has been silent for longer. Nodes send their clocks every second.
 const SILENCE_NANOS_MAX: Nanos = 1_200_000_000;
@@ -133,28 +133,12 @@ fn client(ctx: &Context<'_, '_, '_>) -> Watcher {
     }
 }
 
-/// Replies to a command with an id as before, if it was executed before.
-#[cold]
-pub fn repeat_reply(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
-    let (client, node) = (client(ctx), &mut *ctx.node);
-    let keyspace = &node.engine.keyspace;
-    let Some((id, reply)) = ctx
-        .request
-        .id
-        .and_then(|id| Some((id, keyspace.shard(shard).store().kept_reply(id)?)))
-    else {
-        return false;
-    };
-    ctx.reply.raw(reply);
-    keyspace.see_all();
-    node.waiting
-        .blocked
-        .queues
-        .remove_attempts(client, Some(id));
-    if keyspace.has_uncommitted() {
-        *node.waiting.blocked.repeated.entry(id).or_default() += 1;
-    }
-    true
+/// Ends the wait of the present client, and returns its earlier attempt of the present command.
+pub fn remove_attempts(ctx: &mut Context<'_, '_, '_>) -> Option<Waiter> {
+    let (client, id) = (client(ctx), ctx.request.id);
+    let may_wait = ctx.forwarded.is_none_or(|forwarded| forwarded.client != 0);
+    let queues = &mut ctx.node.waiting.blocked.queues;
+    may_wait.then(|| queues.remove_attempts(client, id))?
 }
 
 /// Lets a command wait if it may and its keys have no elements. `None`: it is executed.
@@ -164,26 +148,18 @@ pub fn wait(
     args: Args<'_>,
     many: &Many<'_>,
 ) -> Option<Flow> {
-    let Some((timeout_ms, keys, interest)) = awaited(many) else {
-        ctx.request.id = None;
-        return None;
-    };
-    let (client, db) = (client(ctx), ctx.db);
-    let earlier = ctx
-        .node
-        .waiting
-        .blocked
-        .queues
-        .remove_attempts(client, ctx.request.id);
+    let (timeout_ms, keys, interest) = awaited(many)?;
+    let (db, shard) = (ctx.db, ctx.scope.only.unwrap_or(0));
+    let earlier = remove_attempts(ctx);
     let has_result = has_result(ctx.node, db, many, &keys);
     if ctx.request.attempt == Attempt::Withdraw {
         ctx.reply.nil_array();
         return Some(Flow::Continue);
     }
     // An earlier attempt of XREAD has the ids that `$` stood for.
-    let earlier = earlier
-        .filter(|_| interest == Interest::Entries)
-        .map(|earlier| earlier.args);
+    let earlier = (interest == Interest::Entries)
+        .then(|| once::note(ctx, shard).or(earlier.map(|earlier| earlier.args)))
+        .flatten();
     if let Some(earlier) = earlier.as_ref().map(OwnedArgs::args)
         && let Some(Ok(command @ Command::Many(Many::ReadStreams { .. }))) =
             parse::data(spec, earlier, ctx.node.engine.time(), db)
@@ -196,7 +172,6 @@ pub fn wait(
     if has_result {
         return None;
     }
-    let shard = ctx.scope.only.unwrap_or(0);
     if ctx.is_in_session() {
         begin(ctx, spec, args, shard, timeout_ms);
     }
@@ -219,7 +194,13 @@ pub fn wait(
             (command.ticket(), Flow::Barrier)
         }
     };
-    let args = earlier.unwrap_or_else(|| resolved(ctx.node, db, many, args));
+    let args = earlier.unwrap_or_else(|| {
+        let resolved = resolved(ctx.node, db, many, args);
+        if resolve::reads_from_last(args) {
+            once::keep_note(ctx, shard, resolved.args());
+        }
+        resolved
+    });
     let keys = keys.into_iter().map(|key| (db, key.into())).collect();
     let term = (ctx.request.attempt == Attempt::Wait).then(|| ctx.node.engine.keyspace.term(shard));
     ctx.node.waiting.blocked.queues.add(Waiter {
@@ -261,6 +242,7 @@ pub fn begin(
         timer,
         id: ctx.request.id,
         may_be_served: ctx.request.is_repeated,
+        is_repeated: ctx.request.is_repeated,
         is_ending: false,
         is_withdrawing: false,
         error: None,
@@ -290,6 +272,8 @@ pub fn end(
     // Nil may depend on uncommitted writes, which have taken the last elements.
     let is_known =
         !command.may_be_served && !node.engine.keyspace.shard(ticket.shard).has_uncommitted();
+    // The attempt of a client that has gone must not decide for its next one.
+    let is_known = is_known || ticket.is_of_client() && net.is_disconnecting_of(conn);
     match location {
         Location::Running => {}
         Location::Here | Location::Nowhere if is_known => {
@@ -337,6 +321,14 @@ pub fn serve(node: &mut Node, net: &mut Net<'_, Node>) {
                     serve_waiter(node, net, number, &key);
                 }
             }
+        }
+    }
+    while let Some((number, waiter)) = node.waiting.blocked.queues.take_decided() {
+        let (Ticket { shard, id, .. }, key) = (waiter.ticket, waiter.keys[0].clone());
+        if node.engine.keyspace.can_execute(shard)
+            && id.is_some_and(|id| once::is_decided(node, shard, id))
+        {
+            serve_waiter(node, net, number, &key);
         }
     }
 }
@@ -434,7 +426,9 @@ fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, key: &DbK
         false,
     );
     running.flags = if command.is_write() { 0 } else { READ };
-    if matches!(waiter.interest, Interest::Group(_))
+    if once::repeat_reply(&mut ctx, ticket.shard) {
+        running.flags |= REPEATED;
+    } else if matches!(waiter.interest, Interest::Group(_))
         && lookup(ctx.node, key, ValueType::Stream).is_none()
     {
         ctx.reply.error(STREAM_IS_GONE);
@@ -461,9 +455,6 @@ pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
     blocked
         .queues
         .forget_notified(now.saturating_sub(NOTIFIED_NANOS_MAX));
-    if node.engine.batches.is_empty() {
-        blocked.repeated.clear();
-    }
     let is_stale = |waiter: &Waiter| {
         waiter.ticket.has(FORWARDED)
             && waiter
@@ -528,21 +519,11 @@ pub fn inverse(command: CommandId, format: ReplyFormat, reply: &[u8]) -> Option<
     }
 }
 
-/// A client has left, or the node that has forwarded its command, before this reply: the element is put back, unless
-/// another attempt has got it. If the command is repeated later, it runs again.
+/// A client of this node has left before this reply: the element is put back.
 pub fn put_back(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, reply: &[u8]) {
-    let repeats = ticket
-        .id
-        .and_then(|id| node.waiting.blocked.repeated.get_mut(&id));
-    let is_taken = repeats.is_some_and(|count| {
-        *count = count.saturating_sub(ticket.has(REPEATED).into());
-        *count > 0
-    });
     let can_write = node.engine.keyspace.can_execute(ticket.shard)
         && !node.engine.keyspace.is_transferring(ticket.shard);
-    let Some(args) =
-        inverse(ticket.command, ticket.format, reply).filter(|_| can_write && !is_taken)
-    else {
+    let Some(args) = inverse(ticket.command, ticket.format, reply).filter(|_| can_write) else {
         return;
     };
     let (args, time) = (args.args(), node.engine.time());
@@ -573,14 +554,5 @@ pub fn put_back(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, reply
     );
     let (mut interpreter, reply) = ctx.interpreter();
     interpreter.execute(&command, reply);
-    // An empty reply replaces the kept one.
-    if let Some(id) = ticket.id {
-        interpreter.keyspace.change(
-            ticket.shard,
-            &Change::Reply(id, b""),
-            time.at_ms,
-            interpreter.changes,
-        );
-    }
     hold::end(&mut ctx, &running);
 }

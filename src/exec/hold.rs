@@ -1,21 +1,20 @@
 //! The start and the end of a unit: whether its reply and its notices are sent now, or held with a batch.
 
-use crate::command::encode::Change;
 use crate::command::id::CommandId;
 use crate::engine::interpreter::Scope;
 use crate::engine::keyspace::View;
 use crate::node::clients::held::{
-    ACK_ON_LEADER, BLOCKING, CLOSES, Details, FORWARDED, HeldReply, Notice, READ, Ticket, WAITED,
+    ACK_ON_LEADER, BLOCKING, CLOSES, Details, FORWARDED, HeldReply, Notice, READ, REPEATED, Ticket,
+    WAITED,
 };
 use crate::node::context::Context;
-use crate::node::peers::{KEPT_REPLIES_VERSION, TRANSFERS_VERSION};
+use crate::node::peers::TRANSFERS_VERSION;
 use crate::node::pubsub::notifications;
 use crate::node::pubsub::tracking::Writer;
-use crate::wire::reply::{REPLY_TOO_LONG, encoded};
+
 use crate::wire::request::{Args, OwnedArgs};
 
-/// An error is kept in place of a longer reply to a command with an id.
-const KEPT_BYTES_MAX: usize = 8 << 20;
+use super::once;
 
 /// A unit that is running.
 pub struct Running<'a> {
@@ -51,7 +50,8 @@ pub fn begin<'a>(
         only,
         view,
         logs_transfers,
-        is_single,
+        // A reply that is kept must be in the entry of its write.
+        is_single: is_single && ctx.request.id.is_none(),
     };
     (ctx.logged, ctx.is_held) = (engine.keyspace.logged(), false);
     Running {
@@ -87,8 +87,11 @@ pub fn abort(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, text: &str) {
 pub fn end(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
     ctx.reply.fail_if_over_limit(unit.before);
     let has_written = has_written(ctx);
-    if let (true, Some(id), Some(shard)) = (has_written, ctx.request.id, unit.shard) {
-        keep_reply(ctx, shard, id, unit.before);
+    if ctx.request.id.is_some() && unit.flags & REPEATED == 0 {
+        // An earlier attempt may still arrive, and must find that this one has had no effect.
+        let is_contested =
+            ctx.request.is_contested() && ctx.scope.view == View::Latest && unit.flags & READ == 0;
+        keep_reply(ctx, unit, has_written || is_contested);
     }
     let changes = &ctx.node.engine.changes;
     if !changes.keys.is_empty() || changes.has_flushed {
@@ -118,21 +121,19 @@ pub fn end(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
     }
 }
 
-/// Lets all replicas keep the reply to a command with an id, in case it is repeated.
-#[cold]
-fn keep_reply(ctx: &mut Context<'_, '_, '_>, shard: u16, id: u64, before: usize) {
-    if ctx.node.common_version() < KEPT_REPLIES_VERSION {
+/// Keeps the reply of a unit if its request has an id. Other attempts that wait get it too.
+#[inline]
+pub fn keep_reply(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, must_commit: bool) {
+    let (Some(id), Some(shard)) = (ctx.request.id, unit.shard) else {
         return;
+    };
+    // An XREAD that may wait can read again: no write follows it before its reply.
+    let may_wait =
+        ctx.ticket.is_some() || id.is_of_client() || ctx.forwarded.is_some_and(|it| it.client != 0);
+    if unit.command != CommandId::Xread || !may_wait {
+        once::keep_reply(ctx, (shard, id), unit.before, must_commit);
+        ctx.node.waiting.blocked.queues.on_decided(id);
     }
-    ctx.reply.copy_shared(before);
-    let reply = ctx.reply.written_from(before);
-    let error = (reply.len() > KEPT_BYTES_MAX)
-        .then(|| encoded(ctx.reply.format(), |it| it.error(REPLY_TOO_LONG)));
-    let (at_ms, engine) = (ctx.node.engine.at_ms(), &mut ctx.node.engine);
-    let change = Change::Reply(id, error.as_deref().unwrap_or(reply));
-    engine
-        .keyspace
-        .change(shard, &change, at_ms, &mut engine.changes);
 }
 
 fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {

@@ -25,6 +25,7 @@ pub mod call;
 pub mod command;
 pub mod hold;
 pub mod later;
+pub mod once;
 pub mod release;
 pub mod script;
 pub mod unit;

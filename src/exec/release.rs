@@ -30,6 +30,9 @@ use super::unit::{self, Place};
 /// The reply if nothing was done because another node leads the shard.
 const NOT_LEADER: &str = "TRYAGAIN the shard has a new leader: the command was not executed";
 
+/// The last reply on the connection of a balancer after that.
+const REPEAT: &str = "TRYAGAIN the shard has a new leader: repeat the request with its id";
+
 /// Sends or replaces what a batch holds.
 pub fn release(cx: &mut Cx<'_, Node>, mut held: Held, outcome: Outcome, handle: Handle) {
     failpoint::reach(Point::BatchEnded);
@@ -100,7 +103,10 @@ fn report_lost(node: &mut Node, replies: &[HeldReply]) {
 }
 
 fn send(cx: &mut Cx<'_, Node>, ticket: &Ticket, count: u32, reply: &[u8], shared: Vec<Insertion>) {
-    let is_gone = ticket.has(BLOCKING | WAITED) && cx.net.is_disconnecting_of(ticket.conn);
+    // Another node, or a client that has chosen the id, asks for the reply again.
+    let is_own = !ticket.has(FORWARDED) && !ticket.is_of_client();
+    let is_gone =
+        is_own && ticket.has(BLOCKING | WAITED) && cx.net.is_disconnecting_of(ticket.conn);
     answer::answer(cx.app, &mut cx.net, ticket, count, reply, shared);
     if is_gone {
         blocking::put_back(cx.app, &mut cx.net, ticket, reply);
@@ -136,6 +142,19 @@ fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: Hand
         _ if ticket.has(ANSWERED) => "",
         Outcome::NotLeader if ticket.has(FORWARDED) => {
             return answer::reject_forwarded(node, ticket.conn, ticket.shard, ticket.number);
+        }
+        Outcome::Unknown
+            if ticket.has(FORWARDED) && (ticket.id.is_some_and(|id| id.number > 0)) =>
+        {
+            return answer::reject_undecided(node, ticket.conn, ticket.shard, ticket.number);
+        }
+        // The balancer sends the command to another node, and with it those that follow.
+        Outcome::NotLeader | Outcome::Unknown
+            if !ticket.has(FORWARDED) && ticket.is_of_balancer() =>
+        {
+            let error = encoded(ticket.format, |reply| reply.error(REPEAT));
+            answer::answer(node, &mut cx.net, ticket, reply.count, &error, Vec::new());
+            return answer::disconnect(node, &mut cx.net, ticket.conn);
         }
         // Some job queues stop at an error of a blocking command.
         Outcome::NotLeader if ticket.has(BLOCKING) => {
@@ -180,6 +199,8 @@ fn run_again(
     let mut out = Vec::new();
     let mut ctx = Context::resumed(cx.app, &mut cx.net, &mut out, *ticket);
     ctx.request.attempt = attempt;
+    let blocked = ctx.node.waiting.blocked.commands.get(&ticket.conn);
+    ctx.request.is_repeated = blocked.is_some_and(|command| command.is_repeated);
     ctx.forwarded = ticket.has(FORWARDED).then_some(ForwardedCommand {
         id: ticket.number,
         shard: ticket.shard,

@@ -13,7 +13,7 @@ use crate::wire::request::{Args, OwnedArgs};
 
 use super::admit::{self, Needs, OUT_OF_MEMORY, Space};
 use super::command::{self, Handle, Step};
-use super::{account, blocking, hold};
+use super::{account, blocking, hold, once};
 
 /// A read of all keys sees the committed state unless there are more undo records: each takes a fraction of a
 /// microsecond.
@@ -75,7 +75,8 @@ pub fn command(
     )
 }
 
-/// Runs the commands of a transaction. Afterwards [`Context::db`] is the database that it has selected.
+/// Runs the commands of a transaction, unless it is [withdrawn](Attempt::Withdraw). Afterwards [`Context::db`] is the
+/// database that it has selected.
 pub fn transaction(
     ctx: &mut Context<'_, '_, '_>,
     queued: &[OwnedArgs],
@@ -100,6 +101,10 @@ pub fn transaction(
         args: None,
     };
     run(ctx, &unit, |ctx| {
+        if ctx.request.attempt == Attempt::Withdraw {
+            ctx.reply.nil_array();
+            return Flow::Continue;
+        }
         let (db, mut flow) = (ctx.db, Flow::Continue);
         ctx.reply.array(commands.len());
         ctx.in_transaction = true;
@@ -132,10 +137,14 @@ fn run(
     let view = view(ctx, unit);
     let mut running = hold::begin(ctx, unit.spec.id, shard, view, unit.is_single);
     let mut flow = Flow::Continue;
-    if ctx.request.id.is_some() && shard.is_some_and(|shard| blocking::repeat_reply(ctx, shard)) {
+    if shard.is_some_and(|shard| once::repeat_reply(ctx, shard)) {
         running.flags |= REPEATED;
+        blocking::remove_attempts(ctx);
     } else if let Some(text) = admit::refusal(ctx.node, needs).filter(|_| !is_withdrawn) {
         refuse(ctx, unit.spec, text);
+        if ctx.node.lifecycle.stopping.accepts_writes() {
+            hold::keep_reply(ctx, &running, false);
+        }
         return flow;
     } else {
         flow = execute(ctx);
@@ -192,6 +201,7 @@ fn view(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> View {
     };
     let keyspace = &ctx.node.engine.keyspace;
     let is_latest = unit.needs.sees_latest
+        || ctx.request.is_repeated && unit.place != Place::Node
         || keyspace.has_uncommitted()
             && unit.place != Place::Node
             && (unit.needs.reads_other_keys && keyspace.undo_records() > REWOUND_MAX

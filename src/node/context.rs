@@ -4,6 +4,7 @@ use std::io;
 
 use crate::command::data::Command;
 use crate::command::id::CommandId;
+use crate::command::session::RequestId;
 use crate::command::spec::flag;
 use crate::command::table;
 use crate::engine::interpreter::{Interpreter, Scope};
@@ -124,7 +125,7 @@ pub enum Attempt {
     Wait,
     /// It waits, and notifies the node of the client, which is of an earlier version.
     Notify,
-    /// It replies with nil, and executes nothing: the command has waited long enough.
+    /// It replies with nil, and executes nothing: the command has waited long enough, or EXEC has lost its watches.
     Withdraw,
 }
 
@@ -134,11 +135,18 @@ pub struct Request {
     /// Its length in bytes; 0 after it was added to the pending ones.
     pub bytes: usize,
     /// Its id, with which it may be repeated at another leader.
-    pub id: Option<u64>,
+    pub id: Option<RequestId>,
     /// Whether it may have been executed before.
     pub is_repeated: bool,
     /// The kind of attempt, if it blocks.
     pub attempt: Attempt,
+}
+
+impl Request {
+    /// Whether an earlier attempt may still be on its way through another node.
+    pub fn is_contested(&self) -> bool {
+        self.is_repeated && self.id.is_some_and(RequestId::is_of_client)
+    }
 }
 
 /// What a command that only reports can see.

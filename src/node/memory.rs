@@ -36,11 +36,15 @@ impl Node {
     }
 
     /// Bytes that eviction cannot free: the log that is kept for other nodes or waits for the disk, uncommitted work,
-    /// and Lua's memory.
+    /// the replies of client sessions, and Lua's memory.
     pub fn uncounted_bytes(&self) -> usize {
         let lua = self.scripts.usage().1 + self.scripts.functions.usage().1;
         let log = self.engine.keyspace.reserved().log + self.engine.log.queued_bytes();
-        log + self.engine.uncommitted_bytes() + lua
+        let replicas = self.engine.keyspace.replicas();
+        let sessions: usize = replicas
+            .map(|it| it.store().sessions().memory_bytes())
+            .sum();
+        log + self.engine.uncommitted_bytes() + lua + sessions
     }
 
     /// Measures the memory that keys and values do not take. Once a turn, because it takes longer than a command.

@@ -31,6 +31,8 @@ pub fn is_audited(spec: &CommandSpec) -> bool {
     // RESTORE is in @dangerous as in Redis, but writes one key like SET.
     spec.is(flag::ADMIN | flag::ADMIN_ONLY_IN_ACL | flag::DANGEROUS)
         && spec.id != CommandId::Restore
+// A balancer sends it ten times a second, and its argument is a secret.
+&& spec.id != CommandId::ReplAck
 }
 
 /// Logs an [audited](is_audited) command of a client, which runs or is queued by MULTI.

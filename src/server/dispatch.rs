@@ -5,8 +5,10 @@
 //! transaction is being typed makes it fail.
 
 use crate::cluster::route::{self, Route};
+use crate::cluster::sessions;
 use crate::cluster::transaction as cluster_transaction;
 use crate::command::id::CommandId;
+use crate::command::session::{OF_BALANCER, RequestId};
 use crate::command::spec::{CommandSpec, Group, flag};
 use crate::command::{parse, resolve, table};
 use crate::exec::account;
@@ -14,7 +16,7 @@ use crate::exec::admit::OUT_OF_MEMORY;
 use crate::exec::command::Step;
 use crate::exec::unit::{self, Place};
 use crate::node::clients::client::{Client, ReplyMode};
-use crate::node::context::{Context, DelayedReply, Flow, Wait};
+use crate::node::context::{Attempt, Context, DelayedReply, Flow, Request, Wait};
 use crate::node::peers::OWN_IDS_VERSION;
 use crate::node::pubsub::{invalidation, monitor};
 use crate::wire::number;
@@ -27,6 +29,10 @@ use super::{access, audit};
 
 /// The error of commands before all data are in memory.
 const LOADING: &str = "LOADING Marline is loading the dataset in memory";
+/// The error of a numbered request before the node knows that all members have sessions.
+const NO_SESSIONS: &str =
+    "TRYAGAIN this node accepts no numbered requests yet: the command was not executed";
+
 /// Runs one request of `request_bytes` bytes.
 pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usize) -> Flow {
     let found = find(ctx, args);
@@ -35,8 +41,11 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
         return Flow::Drain;
     }
     let spec = match found {
-        Ok(spec) if let Some(numbers) = numbered(spec, args) => {
-            return once(ctx, numbers, args.skip(4), request_bytes);
+        Ok(spec)
+            if spec.id == CommandId::ReplOnce
+                && let Some(once) = parse_once(ctx, args) =>
+        {
+            return run_once(ctx, once, args.skip(4), request_bytes);
         }
         Ok(spec) => spec,
         Err(_) if is_http(args) => return reject_http(ctx),
@@ -120,36 +129,57 @@ fn find(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<&'static Comman
     }
 }
 
-/// The attempt and the id of a valid REPL ONCE.
-fn numbered(spec: &CommandSpec, args: Args<'_>) -> Option<(u64, u64)> {
-    if spec.id != CommandId::ReplOnce {
+/// The request that a valid REPL ONCE describes. Its id is `session:number`, or a number that the client uses once.
+fn parse_once(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Request> {
+    let (attempt, text) = (number::parse_u64(args.at(2))?, args.at(3));
+    let command = resolve::command(args.skip(4))?;
+    if !resolve::is_unit(command) || ctx.request.id.is_some() {
         return None;
     }
-    let command = resolve::command(args.skip(4))?;
-    let is_known = command.id == CommandId::Exec || resolve::removes_elements(command);
-    let numbers = (
-        number::parse_u64(args.at(2))?,
-        number::parse_u64(args.at(3))?,
-    );
-    is_known.then_some(numbers)
+    let (version, login) = (ctx.node.common_version(), &ctx.client().connection.login);
+    let (session, number) = match memchr::memchr(b':', text) {
+        Some(at) => (
+            number::parse_u64(&text[..at])? | OF_BALANCER,
+            number::parse_u64(&text[at + 1..]).filter(|number| (1..u64::MAX).contains(number))?,
+        ),
+        None if version >= OWN_IDS_VERSION => (login.request_id(number::parse_u64(text)?), 0),
+        // During an upgrade, another attempt may run on a node that takes the id as it is.
+        None => (number::parse_u64(text)?, 0),
+    };
+    let is_withdrawn = attempt == 0 && number > 0 && command.id == CommandId::Exec;
+    Some(Request {
+        bytes: 0,
+        id: Some(RequestId {
+            session,
+            number,
+            owner: login.owner(),
+        }),
+        is_repeated: attempt > 1 || is_withdrawn,
+        attempt: if is_withdrawn {
+            Attempt::Withdraw
+        } else {
+            Attempt::Wait
+        },
+    })
 }
 
-/// REPL ONCE: runs a command with an id. The rights of the client are checked for that command.
-fn once(
+/// REPL ONCE: runs a command with an id. The permissions of the client are checked for that command.
+fn run_once(
     ctx: &mut Context<'_, '_, '_>,
-    (attempt, id): (u64, u64),
+    once: Request,
     command: Args<'_>,
     request_bytes: usize,
 ) -> Flow {
-    // During an upgrade, another attempt may run on a node that takes the id as it is.
-    let id = match ctx.node.common_version() >= OWN_IDS_VERSION {
-        true => ctx.client().connection.login.request_id(id),
-        false => id,
-    };
-    let before = ctx.request;
-    (ctx.request.id, ctx.request.is_repeated) = (Some(id), attempt > 1);
+    if once.id.is_some_and(|id| id.number > 0) && !sessions::has_sessions(ctx.node) {
+        // The commands that follow must not overtake this one, which the balancer sends to another node.
+        return match ctx.client().pending.count {
+            0 => ctx.error(NO_SESSIONS).or(Flow::Close),
+            _ => Flow::Drain,
+        };
+    }
+    let before = std::mem::replace(&mut ctx.request, once);
     let flow = request(ctx, command, request_bytes);
-    (ctx.request.id, ctx.request.is_repeated) = (before.id, before.is_repeated);
+    ctx.request = before;
     flow
 }
 

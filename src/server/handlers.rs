@@ -1,6 +1,8 @@
 //! The handler of each command. Its type limits what the command can do.
 
-use crate::cluster::{busy, failover, handshake, inbound, log_format, serve, snapshot_receive};
+use crate::cluster::{
+    busy, failover, handshake, inbound, log_format, serve, sessions, snapshot_receive,
+};
 use crate::command::id::CommandId;
 use crate::command::id::ServerCommandId;
 use crate::command::spec::{CommandSpec, flag};
@@ -19,7 +21,8 @@ use super::commands::{
 };
 
 /// The error of REPL ONCE with other arguments.
-const NOT_ONCE: &str = "ERR REPL ONCE needs the number of the attempt, an id, and EXEC or a command that waits for elements and removes them";
+const NOT_ONCE: &str =
+    "ERR REPL ONCE needs the number of the attempt, an id, and EXEC, a script or a command on keys";
 
 /// The error of commands between nodes.
 const ONLY_NODES: &str = "NOPERM only nodes may send this command, after REPL HELLO";
@@ -233,6 +236,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::Eval | Id::EvalRo | Id::Evalsha | Id::EvalshaRo | Id::Fcall | Id::FcallRo => Admin(|ctx, _| ctx.error(NOT_ALLOWED)),
         // The dispatcher runs the command that it contains.
         Id::ReplOnce => Admin(|ctx, _| ctx.error(NOT_ONCE)),
+        Id::ReplAck => Admin(sessions::receive),
         // Between nodes.
         Id::ReplHello => Admin(handshake::hello),
         Id::ReplProve => Admin(handshake::prove),

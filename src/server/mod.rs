@@ -159,6 +159,7 @@ fn tick(cx: &mut Cx<'_, Node>) {
     if ticks.is_multiple_of(TICKS_PER_SECOND) {
         log_loading(node);
         node.engine.record_time();
+        node.engine.keyspace.expire_sessions(node.engine.at_ms());
         node.take_sample();
         node.set_tracking();
     }

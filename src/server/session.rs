@@ -493,7 +493,8 @@ impl Protocol<Node> for Session {
         let blocked = cx.app.waiting.blocked.commands.get(&id);
         // The client may still read. What cannot be put back is answered.
         if blocked.is_some_and(|it| {
-            it.location == Location::Running && !blocking::has_inverse(it.reply.command)
+            it.location == Location::Running
+                && (!blocking::has_inverse(it.reply.command) || it.ticket().is_of_client())
         }) {
             self.input = None;
             blocking::end(cx.app, &mut cx.net, id, None);

@@ -27,6 +27,7 @@
 //! Sources: Ongaro & Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014); Ongaro's thesis,
 //! 10.2.1 (writing to the leader's disk in parallel).
 
+mod catch_up;
 pub mod fragment;
 mod group;
 mod lease;
@@ -50,6 +51,7 @@ use crate::store::database::DeferredFree;
 use crate::store::databases::Databases;
 use crate::store::memory::prefetch::Step;
 use crate::store::memory::usage::Tracking;
+use crate::store::sessions::Sessions;
 use crate::store::undo::undo_log::Mark;
 use crate::store::{Entry, HashSeed, KeyHash, Source, Stamp};
 use crate::testing::failpoint::{self, Point};
@@ -88,6 +90,7 @@ pub struct Shard {
     confirming: Option<(Members, u64, u64)>,
     /// A complete snapshot of the leader, which raft has not installed yet.
     staged: Option<Recovery>,
+    catch_up: catch_up::CatchUp,
     /// Contents of the store before a snapshot replaced them.
     replaced: Option<DeferredFree>,
 }
@@ -104,6 +107,7 @@ impl Recovery {
             confirming: None,
             applied,
             staged: None,
+            catch_up: Default::default(),
             replaced: None,
         };
         shard.advance_expiry();
@@ -159,6 +163,7 @@ impl Shard {
             .run(self.store.hash(op.key), &op, source, at, reply);
         if has_changed {
             self.note_term();
+            self.log_sessions(None);
             self.uncommitted.add_entry(at, buffer.clone());
         }
         effect
@@ -184,7 +189,23 @@ impl Shard {
             "followers apply the entry at its own time"
         );
         self.note_term();
+        self.log_sessions(Some(at.at_ms));
         self.uncommitted.entry(at)
+    }
+
+    /// The client sessions, which the leader changes. The changes are logged at the end of the next entry.
+    #[inline]
+    pub fn sessions_mut(&mut self) -> &mut Sessions {
+        self.note_term();
+        self.store.sessions_mut()
+    }
+
+    /// Appends the changes of sessions to the open entry, unless a write at the time `at_ms` continues it.
+    #[inline]
+    fn log_sessions(&mut self, at_ms: Option<u64>) {
+        if let Some((mark, entry)) = self.uncommitted.ending_entry(at_ms) {
+            self.store.sessions_mut().log(mark, entry);
+        }
     }
 
     #[inline]
@@ -218,7 +239,7 @@ impl Shard {
 
     /// Upper bound of the bytes that these entries take in a record of the log.
     pub fn record_bytes_max(&self) -> usize {
-        let bytes = self.open_bytes();
+        let bytes = self.open_bytes() + self.store.sessions().unlogged_bytes();
         bytes
             + self.uncommitted.open_entries() * section::ENTRY_BYTES_MAX
             + fragment::extra_bytes(bytes)
@@ -227,7 +248,11 @@ impl Shard {
     /// Bytes of the uncommitted entries and their undo records.
     #[inline]
     pub fn uncommitted_bytes(&self) -> usize {
-        self.uncommitted.bytes() + self.store.undo_bytes()
+        let sessions = match self.uncommitted.has_open() {
+            true => self.store.sessions().unlogged_bytes(),
+            false => 0,
+        };
+        self.uncommitted.bytes() + self.store.undo_bytes() + sessions
     }
 
     /// Undoes the writes with this mark, which is the latest one.
@@ -240,6 +265,7 @@ impl Shard {
     /// Undoes the writes since the last batch.
     pub fn undo_open(&mut self) {
         if let Some(mark) = self.uncommitted.discard_open() {
+            self.store.sessions_mut().discard_unlogged();
             self.store.undo(mark);
         }
     }
@@ -247,13 +273,14 @@ impl Shard {
     /// Undoes all uncommitted writes. If their entries are committed later, they are applied like those of another
     /// leader.
     pub fn undo_all(&mut self) {
+        self.store.sessions_mut().discard_unlogged();
         if let Some(mark) = self.uncommitted.discard_all() {
             self.store.undo(mark);
         }
     }
 
     fn undo_if_deposed(&mut self) {
-        if self.has_uncommitted()
+        if (self.has_uncommitted() || self.store.sessions().has_unlogged())
             && (!self.is_leader() || self.hard_state().term != self.uncommitted.term)
         {
             failpoint::reach(Point::WritesUndone);
@@ -264,6 +291,7 @@ impl Shard {
     /// Proposes the entries since the last batch. Later writes need a higher mark. `None` if there are no entries, or
     /// if Raft refuses them because the leadership is being transferred: then their writes are undone.
     pub fn propose(&mut self) -> Option<ProposedEntries> {
+        self.log_sessions(None);
         let Some(batch) = self
             .uncommitted
             .propose(|entries| self.group.propose(entries))

@@ -99,6 +99,16 @@ impl Shard {
         followers
     }
 
+    /// Whether its store has reached that of a leader since the replica was opened.
+    pub fn has_caught_up(&self) -> bool {
+        self.catch_up.is_done() || self.is_alone()
+    }
+
+    /// Whether it votes, and has applied entries: its store was complete at some time.
+    pub fn was_complete(&self) -> bool {
+        self.applied.index > 0 && !self.members().learners.contains(&self.replica())
+    }
+
     /// Bytes of memory of the applied entries, which are kept for followers, and of received ones that are not applied.
     pub fn kept_log_bytes(&self) -> usize {
         let log = self.group.log();
@@ -114,6 +124,9 @@ impl Shard {
             let store_bytes = self.store.memory_bytes();
             self.group.log_mut().set_store_bytes(store_bytes);
             self.group.tick();
+            if self.is_leader() && self.has_earlier_terms() {
+                self.catch_up.on_leading();
+            }
             self.undo_if_deposed();
         }
     }
@@ -142,6 +155,12 @@ impl Shard {
         }
         if message.get_msg_type() == MessageType::MsgSnapshot && !self.is_staged(&message) {
             return Err(Rejection::Snapshot);
+        }
+        if matches!(
+            message.get_msg_type(),
+            MessageType::MsgAppend | MessageType::MsgHeartbeat
+        ) {
+            self.catch_up.on_message(message.commit, self.applied.index);
         }
         self.group.step(message);
         self.undo_if_deposed();

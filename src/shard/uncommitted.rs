@@ -101,6 +101,13 @@ impl Uncommitted {
         &mut self.entry
     }
 
+    /// The open entry and the first mark of its batch, unless a write at the time `at_ms` continues it.
+    #[inline]
+    pub(super) fn ending_entry(&mut self, at_ms: Option<u64>) -> Option<(Mark, &mut Vec<u8>)> {
+        let is_ending = !self.entry.is_empty() && at_ms != Some(self.at_ms);
+        is_ending.then_some((self.marks[0], &mut self.entry))
+    }
+
     /// Adds a complete entry.
     pub(super) fn add_entry(&mut self, at: Stamp, entry: Bytes) {
         self.begin(at);

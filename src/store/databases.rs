@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! 80 05 | entries          database 5
+//! 81 | sessions            client sessions
 //! ```
 //!
 //! SWAPDB exchanges the stores, and with them what a snapshot in progress still has to gather: `labels` are the numbers
@@ -21,7 +22,8 @@ use crate::wire::reply::{Reply, ReplyFormat};
 use super::database::{DeferredFree, Store, read_entries};
 use super::memory::prefetch::Step;
 use super::memory::usage::Tracking;
-use super::recent_replies::RecentReplies;
+use super::sessions::transaction::OpenTransaction;
+use super::sessions::{self, Sessions};
 use super::undo::undo_log::{COMMITTED, Mark};
 use super::{Entry, HashSeed, KeyHash, Source, Stamp};
 
@@ -38,11 +40,12 @@ pub struct Databases {
     touching: bool,
     tracking: Tracking,
     settled_ms: u64,
-    replies: RecentReplies,
+    sessions: Sessions,
+    transaction: OpenTransaction,
+    /// The sessions of the snapshot in progress, until they are taken.
+    session_blocks: Vec<Vec<u8>>,
     /// Uncommitted exchanges of databases, the oldest first.
     swaps: VecDeque<(Mark, u8, u8)>,
-    /// The ids of uncommitted kept replies, each with the reply that it has replaced.
-    replaced_replies: VecDeque<(Mark, u64, Box<[u8]>)>,
     /// Whether keys are rewound.
     is_rewound: bool,
 }
@@ -68,6 +71,12 @@ pub fn read_block(
     block: &[u8],
     f: &mut dyn FnMut(u8, &[u8], Entry<'_>) -> bool,
 ) -> Result<usize, String> {
+    if let [sessions::BLOCK_MARK, rest @ ..] = block {
+        return Sessions::default()
+            .load(rest)
+            .map(|()| 0)
+            .map_err(|error| error.to_string());
+    }
     let (db, entries) = split_block(block)?;
     read_entries(entries, &mut |key, entry| f(db, key, entry))
 }
@@ -82,9 +91,11 @@ impl Databases {
             touching: true,
             tracking: Tracking::default(),
             settled_ms: u64::MAX,
-            replies: RecentReplies::default(),
+            sessions: Sessions::default(),
+            transaction: OpenTransaction::default(),
+            session_blocks: Vec::new(),
             swaps: VecDeque::new(),
-            replaced_replies: VecDeque::new(),
+
             is_rewound: false,
         }
     }
@@ -206,14 +217,10 @@ impl Databases {
                 self.swaps
                     .extend((!is_committed).then_some((at.mark, one, other)));
             }
-            Change::Reply(id, reply) => {
-                if !is_committed {
-                    let old = self.replies.get(id).unwrap_or_default();
-                    self.replaced_replies.push_back((at.mark, id, old.into()));
-                }
-                self.replies.add(id, reply, at.at_ms);
-            }
-            Change::Transaction(transaction) => self.replies.begin(transaction),
+            Change::Reply(id, reply) => self.sessions.add_single(id, reply, at.mark, at.at_ms),
+            Change::Transaction(transaction) => self.transaction.begin(transaction),
+            Change::Replies(ref replies) => self.sessions.add(replies, at.mark, at.at_ms),
+            Change::Finished(id, numbers) => self.sessions.finish(id, numbers, at.at_ms),
         }
     }
 
@@ -264,11 +271,7 @@ impl Databases {
     pub fn commit(&mut self, mark: Mark) {
         assert!(!self.is_rewound, "keys are rewound only during a read");
         while self.swaps.pop_front_if(|(of, ..)| *of <= mark).is_some() {}
-        while self
-            .replaced_replies
-            .pop_front_if(|(of, ..)| *of <= mark)
-            .is_some()
-        {}
+        self.sessions.commit(mark);
         self.stores.iter_mut().for_each(|store| store.commit(mark));
     }
 
@@ -279,9 +282,7 @@ impl Databases {
         while let Some((_, one, other)) = self.swaps.pop_back_if(|(of, ..)| *of >= mark) {
             self.swap(one, other);
         }
-        while let Some((_, id, old)) = self.replaced_replies.pop_back_if(|(of, ..)| *of >= mark) {
-            self.replies.restore(id, old);
-        }
+        self.sessions.undo(mark);
         self.stores.iter_mut().for_each(|store| store.undo(mark));
     }
 
@@ -330,23 +331,32 @@ impl Databases {
     /// Whether the reply to the next operation is kept.
     #[inline]
     pub fn keeps_next_reply(&self) -> bool {
-        self.replies.open().is_some()
+        self.transaction.get().is_some()
     }
 
     /// Applies an operation of a transaction whose reply is kept.
     fn apply_kept(&mut self, op: &Op<'_>, at_ms: u64, reply: &mut Reply<'_>) -> Effect {
-        let is_resp3 = self.replies.open().is_some_and(|it| it.is_resp3);
+        let is_resp3 = self.transaction.get().is_some_and(|it| it.is_resp3);
         let format = [ReplyFormat::Resp2, ReplyFormat::Resp3][usize::from(is_resp3)];
-        let (effect, text) = reply.tee(format, RecentReplies::REPLY_BYTES_MAX, |reply| {
+        let (effect, text) = reply.tee(format, OpenTransaction::REPLY_BYTES_MAX, |reply| {
             self.apply(op, at_ms, reply)
         });
-        self.replies.add_part(text.as_deref(), at_ms);
+        if let Some((id, text)) = self.transaction.add_part(text.as_deref()) {
+            self.sessions.add_single(id, &text, COMMITTED, at_ms);
+        }
         effect
     }
 
-    /// The reply to a command that was executed before, if it was kept.
-    pub fn kept_reply(&self, id: u64) -> Option<&[u8]> {
-        self.replies.get(id)
+    /// The client sessions.
+    #[inline]
+    pub fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    /// The client sessions, to change them.
+    #[inline]
+    pub fn sessions_mut(&mut self) -> &mut Sessions {
+        &mut self.sessions
     }
 
     /// The hash of a key in any database.
@@ -469,6 +479,17 @@ impl Databases {
         });
     }
 
+    /// Adds the client sessions to the snapshot that has just begun. Returns false if there are none.
+    pub fn snapshot_sessions(&mut self) -> bool {
+        self.session_blocks = self.sessions.blocks();
+        !self.session_blocks.is_empty()
+    }
+
+    /// Takes the blocks with the sessions of the snapshot.
+    pub fn take_session_blocks(&mut self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.session_blocks)
+    }
+
     /// Starts a snapshot of the committed keys of one database that begin with `prefix`.
     ///
     /// # Panics
@@ -520,6 +541,7 @@ impl Databases {
 
     /// See [`Store::abandon_snapshot`].
     pub fn abandon_snapshot(&mut self) {
+        self.session_blocks = Vec::new();
         self.stores.iter_mut().for_each(Store::abandon_snapshot);
     }
 
@@ -535,6 +557,13 @@ impl Databases {
     /// # Errors
     /// The block is malformed, or has a key that exists already.
     pub fn load(&mut self, block: &[u8], at_ms: u64) -> Result<usize, String> {
+        if let [sessions::BLOCK_MARK, rest @ ..] = block {
+            return self
+                .sessions
+                .load(rest)
+                .map(|()| 0)
+                .map_err(|error| error.to_string());
+        }
         let (db, entries) = split_block(block)?;
         self.get_mut(db).load(entries, at_ms)
     }

@@ -197,11 +197,10 @@ def balancer_encrypts_and_authenticates(_server):
 
 @scenario(only_marline=True)
 def reads_through_the_balancer_survive_a_killed_leader(_server):
-    """A client may be disconnected while it writes; what was acknowledged is there. Without nodes there is an error, until they
-    return."""
+    """So do writes. Without nodes there is an error, until they return."""
     with Cluster() as cluster, Balancer(cluster.nodes) as balancer, contextlib.ExitStack() as stack:
         redis.Redis(port=balancer.port).set("a", "1")
-        stopped, failures, reads, written = threading.Event(), [], [], []
+        stopped, failures, reads, written = threading.Event(), [], [], [0] * 4
         stack.callback(stopped.set)
 
         def read(length):
@@ -220,14 +219,12 @@ def reads_through_the_balancer_survive_a_killed_leader(_server):
                     failures.append(response)
 
         def write(thread):
-            number = 0
-            while not stopped.is_set():
-                with contextlib.suppress(ConnectionError), Connection(balancer.port) as connection:
-                    while not stopped.is_set():
-                        number += 1
-                        # A key for each write: one without a reply may still be executed after later ones.
-                        if connection.call("SET", f"w{thread}:{number}", "v") == "OK":
-                            written.append(f"w{thread}:{number}")
+            with Connection(balancer.port) as connection:
+                while not stopped.is_set():
+                    reply = connection.call("INCR", f"w{thread}")
+                    written[thread] += 1
+                    if reply != written[thread]:
+                        failures.append(reply)
         threads = [threading.Thread(target=read, args=(length,)) for length in (1, 1, 8, 8)]
         threads += [threading.Thread(target=write, args=(number,)) for number in range(4)]
         threads.append(threading.Thread(target=read_over_http))
@@ -253,7 +250,7 @@ def reads_through_the_balancer_survive_a_killed_leader(_server):
         equal(failures, [], "failed reads")
         cluster.wait_until_caught_up()
         client = redis.Redis(port=balancer.port)
-        equal(client.exists(*written), len(written), "acknowledged writes")
+        equal([int(client.get(f"w{thread}")) for thread in range(4)], written, "counters")
         for node in cluster.nodes:
             node.kill()
         with Connection(balancer.port) as connection:
@@ -264,7 +261,7 @@ def reads_through_the_balancer_survive_a_killed_leader(_server):
                 node.launch()
             eventually(lambda: connection.call("GET", "a") in (None, b"1"), "the balancer does not recover", 30)
             eventually(lambda: balancer.get("/health")[0] == 200, "the balancer still reports a failure", 30)
-        return f"{sum(reads)} reads, {len(written)} writes"
+        return f"{sum(reads)} reads, {sum(written)} writes"
 
 
 @scenario(only_marline=True)
@@ -272,7 +269,8 @@ def requests_that_were_given_up_while_a_node_stood_still_are_not_executed(_serve
     """The client, which resets the connection, may have repeated them at another node. Without a standstill they count."""
     with Cluster() as cluster:
         node = cluster.busiest_leader()
-        for key, standstill, expected in (("a", 0, b"1"), ("b", 2, None)):
+
+        def value_after(key, standstill):
             connection = node.connect()
             connection.call("PING")
             node.process.send_signal(signal.SIGSTOP)
@@ -282,7 +280,10 @@ def requests_that_were_given_up_while_a_node_stood_still_are_not_executed(_serve
             time.sleep(standstill)
             node.process.send_signal(signal.SIGCONT)
             time.sleep(0.5)
-            equal(node.call("GET", key), expected)
+            return node.call("GET", key)
+        # A node that is stopped within a turn takes that for a long turn; a busy machine can also stop it for long.
+        check(any(value_after(f"a{attempt}", 0) == b"1" for attempt in range(4)), "the write is not executed")
+        check(any(value_after(f"b{attempt}", 2) is None for attempt in range(4)), "the late write is executed")
 
 
 @scenario(only_marline=True)

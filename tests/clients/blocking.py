@@ -208,7 +208,7 @@ def what_has_an_id_is_executed_once(_server):
         other = next(node for node in cluster.nodes if node is not leader)
         equal(run(other, 2), expected, "replies to the second attempt")
         equal([other.call("GET", "n"), other.call("LLEN", "list"), other.call("ZCARD", "zset")], [b"1", 1, 1])
-        contains(str(other.call("REPL", "ONCE", 1, 4, "LPOP", "list")), "needs the number of the attempt")
+        contains(str(other.call("REPL", "ONCE", 1, 4, "PING")), "needs the number of the attempt")
 
 
 @scenario(only_marline=True)

@@ -76,7 +76,7 @@ def demo_loses_nothing_and_leaves_nothing(tmp_path):
             line = demo.stdout.readline()
             check(line, f"the demo has ended: {text}")
             text += line
-        contains(text, ": 0 lost")
+        contains(text, "on the same connection: no error, no gap, no repeat")
         check(list(tmp_path.glob("marline-demo-*")), "there is no data")
         ports = re.findall(r"nc 127.0.0.1 (\d+)", text)
         equal(len(ports), 3, "nodes")

@@ -131,7 +131,7 @@ def cases(node):
         for words, is_hidden in sorted(set(requests(name, fields[b"group"].decode(), syntax))):
             found.append((name, list(words), is_denied or is_hidden))
     # Nodes have a handshake of their own: see trust.py.
-    return [it for it in found if it[0] not in OPEN and not re.fullmatch(r"repl\|(hello|prove|once|sql)", it[0])]
+    return [it for it in found if it[0] not in OPEN and not re.fullmatch(r"repl\|(hello|prove|once|ack|sql)", it[0])]
 
 
 class Resp:

@@ -24,7 +24,9 @@ fn the_log_has_a_later_format_only_when_all_members_read_it() {
         world.run_for(Duration::from_secs(5));
         assert_eq!(world.request(1, "SET k v"), "OK");
         for node in 1..=3 {
+            assert_eq!(world.request(node, "SAVE"), "OK");
             assert_eq!(versions(&world, node, "wal-"), [1].into());
+            assert_eq!(versions(&world, node, "snapshot"), [1].into());
         }
         world.kill(upgraded);
         world.set_version(upgraded, 12);
@@ -36,6 +38,7 @@ fn the_log_has_a_later_format_only_when_all_members_read_it() {
     for node in 1..=3 {
         assert_eq!(world.request(node, "SAVE"), "OK");
         assert_eq!(versions(&world, node, "wal-").last(), Some(&3));
-        assert_eq!(versions(&world, node, "snapshot"), [1].into());
+        // One with client sessions has the later format.
+        assert!(versions(&world, node, "snapshot").is_subset(&[1, 3].into()));
     }
 }

@@ -260,7 +260,7 @@ fn a_reelected_leader_does_not_confuse_its_old_and_new_commands() {
 
 /// The connection to the old leader stays open, and nothing arrives.
 #[test]
-fn commands_forwarded_to_an_unreachable_leader_fail_soon() {
+fn commands_forwarded_to_an_unreachable_leader_run_on_the_next_one() {
     play_bootstrapped(
         seed(),
         "node 1: SET a 1 -> OK
@@ -272,8 +272,8 @@ fn commands_forwarded_to_an_unreachable_leader_fail_soon() {
          a has a leader within 2 s
          node other: SET a 3 -> OK
          node other: GET a -> 3
-         node other replies -UNKNOWN*
-         node other replies 1 or 3
+         node other replies OK
+         node other replies 1 or 2
          sleep 3 s
          node other: GET a -> 3
          heal

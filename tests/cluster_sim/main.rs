@@ -13,6 +13,7 @@ mod batches;
 mod bootstrap;
 mod clocks;
 mod disks;
+mod exactly_once;
 mod failover;
 mod formats;
 mod leaders;

@@ -36,6 +36,7 @@ mod invariants;
 mod models;
 mod nemesis;
 mod nonces;
+pub mod once;
 mod rights;
 pub mod run;
 mod scan;

@@ -26,6 +26,7 @@ use super::models::{ModelWorkload, queue};
 use super::nemesis::Nemesis;
 use super::nemesis::kinds::FaultKind;
 use super::nonces;
+use super::once::{Entrance, Once};
 use super::rights::Rights;
 use super::scan;
 use super::swarm::{SECONDS, Swarm};
@@ -190,6 +191,17 @@ fn set_sizes(swarm: &Swarm) {
     }
 }
 
+/// The clients that check for exactly once. The balancer runs unless its connections would need a certificate or a
+/// name.
+fn start_once(world: &mut World) -> Once {
+    let has_balancer = !world.plan().has_tls && !world.plan().has_containers;
+    if has_balancer {
+        world.start_balancer();
+    }
+    let entrance = [Entrance::AnyNode, Entrance::Balancer][usize::from(has_balancer)];
+    Once::new(&[Entrance::AnyNode, entrance, entrance])
+}
+
 fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
     let swarm = Swarm::draw(options.seed);
     set_sizes(&swarm);
@@ -202,14 +214,11 @@ fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
     let mut workload = Workload::new(&swarm, clients);
     let mut rights = Rights::default();
     let mut caches = Caches::default();
+    let mut once = start_once(&mut world);
     let mut model = ModelWorkload::draw(&swarm);
     let mut invariants = Invariants::default();
     let mut end = began + options.seconds * 1_000_000_000;
-    let times = if options.seconds < SECONDS {
-        1
-    } else {
-        DURATION_FACTOR_MAX
-    };
+    let times = [DURATION_FACTOR_MAX, 1][usize::from(options.seconds < SECONDS)];
     let latest = began + times * options.seconds * 1_000_000_000;
     while world.net.now() < end {
         nemesis.run(&mut world);
@@ -217,6 +226,7 @@ fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
         workload.run(&mut world);
         rights.run(&mut world);
         caches.run(&mut world);
+        once.run(&mut world);
         model.run(&mut world);
         invariants.check(&mut world);
         if workload.counts.ok < COMMANDS {
@@ -238,6 +248,7 @@ fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
     world.run_within(LAST_REPLIES, |world| workload.receive_all(world));
     check_stalls(&mut world);
     caches.check(&mut world);
+    once.disconnect_all(&mut world);
     workload.disconnect_all(&mut world);
     model.disconnect_all(&mut world);
     invariants.check(&mut world);
@@ -354,6 +365,7 @@ fn check_stalls(world: &mut World) {
 /// Checks that nothing is leaked: no sockets, no pending commands of disconnected clients, and no plaintext in
 /// encrypted files.
 fn check_leaks(world: &mut World, deaths: usize) {
+    world.stop_balancer();
     world.close_request_clients();
     world.run_for(Duration::from_secs(2));
     world.run_within(OUTCOMES, |world| pending_work(world).is_none());

@@ -7,6 +7,7 @@
 //!
 //! When a test fails, the seed and the latest events are printed.
 
+mod balancer;
 mod clients;
 mod failpoints;
 mod faults;
@@ -27,7 +28,7 @@ use marline::node::Node;
 use marline::node::peers::VERSION;
 use marline::node::peers::secrets::ClusterSecrets;
 use marline::reactor::Reactor;
-use marline::reactor::backend::{Backend, Raw, Ready};
+use marline::reactor::backend::{Raw, Ready};
 use marline::reactor::timer::Nanos;
 use marline::reactor::transport::{TlsConfig, Transport};
 use marline::server;
@@ -220,6 +221,7 @@ pub struct World {
     pub net: SimNet,
     plan: Plan,
     machines: Vec<Machine>,
+    balancer: Option<balancer::BalancerMachine>,
     client_net: SimBackend,
     tls: Option<TlsConfig>,
     /// Clients by the token of their connection.
@@ -286,6 +288,7 @@ impl World {
             net,
             plan,
             machines,
+            balancer: None,
             client_net,
             tls: plan.has_tls.then(|| tls::config(plan.seed)),
             tokens: BTreeMap::new(),
@@ -582,7 +585,7 @@ impl World {
     /// Runs one turn of each node that has events, and advances the time to the next event, or to `end`.
     fn step(&mut self, end: Nanos) {
         let now = self.net.now();
-        let mut wake = end;
+        let mut wake = end.min(self.step_balancer(now).unwrap_or(end));
         let first = self.net.random() as usize % self.machines.len();
         let mut has_run = false;
         self.check_time_advances(now);
@@ -649,41 +652,6 @@ impl World {
             *steps < STEPS_MAX,
             "the simulated time does not advance: a node never becomes idle"
         );
-    }
-
-    /// Reads what the clients have received.
-    fn receive(&mut self) {
-        if !self.net.has_events(self.client_net.node()) {
-            return;
-        }
-        let mut piece = [0; 512];
-        self.ready.clear();
-        self.client_net.poll(None, &mut self.ready).unwrap();
-        for ready in std::mem::take(&mut self.ready) {
-            let Some(&client) = self.tokens.get(&ready.token) else {
-                continue;
-            };
-            self.flush(client);
-            let Some(connection) = self.connections.get_mut(&client) else {
-                continue;
-            };
-            self.has_received = true;
-            while !connection.is_closed {
-                match self.client_net.read(client.0, &mut piece) {
-                    Ok(0) => connection.is_closed = true,
-                    Ok(read) => connection.receive(&piece[..read]),
-                    Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
-                    Err(_) => connection.is_closed = true,
-                }
-            }
-            // The next message of a TLS handshake.
-            self.flush(client);
-        }
-    }
-
-    /// Whether a client has received data since the last call.
-    pub fn take_has_received(&mut self) -> bool {
-        std::mem::take(&mut self.has_received)
     }
 
     /// Runs until `condition` returns true. Returns false if it does not within this time.

@@ -48,20 +48,20 @@ impl SnapshotWriter {
         entropy: &mut Entropy,
         meta: &[u8],
     ) -> io::Result<SnapshotWriter> {
-        SnapshotWriter::create_numbered(disk, name, key, entropy, meta, 0)
+        SnapshotWriter::create_with(disk, name, key, entropy, meta, (header::FIRST_VERSION, 0))
     }
 
-    /// As [`create`](Self::create), with a number in the header, which is never encrypted.
+    /// As [`create`](Self::create), with a format version and a number in the header, which is never encrypted.
     ///
     /// # Errors
     /// The disk's.
-    pub fn create_numbered(
+    pub fn create_with(
         disk: Arc<dyn Disk>,
         name: &str,
         key: Option<(u32, [u8; KEY_BYTES])>,
         entropy: &mut Entropy,
         meta: &[u8],
-        number: u64,
+        (version, number): (u16, u64),
     ) -> io::Result<SnapshotWriter> {
         clear(&*disk, name)?;
         failpoint::reach(Point::FileBegun);
@@ -71,7 +71,7 @@ impl SnapshotWriter {
         }
         let header = Header {
             kind: header::Kind::Snapshot,
-            version: header::FIRST_VERSION,
+            version,
             key_id: key.map_or(0, |(id, _)| id),
             salt,
             number,

@@ -2,6 +2,7 @@
 
 use raft::eraftpb::Message;
 
+use crate::command::session::RequestId;
 use crate::shard::Shard;
 use crate::shard::members::Change;
 use crate::shard::meta::Part;
@@ -188,6 +189,31 @@ impl Keyspace {
         shard.part()
     }
 
+    /// On the leader of a shard: keeps the reply to a numbered request. If it `is_due`, an entry is opened for it.
+    #[inline]
+    pub fn keep_reply(
+        &mut self,
+        number: u16,
+        id: RequestId,
+        reply: &[u8],
+        at_ms: u64,
+        is_due: bool,
+    ) {
+        self.write(self.index_of(number), at_ms, |shard, at| {
+            if is_due {
+                shard.open_entry(at);
+            }
+            shard.sessions_mut().keep(id, reply, at_ms);
+        });
+    }
+
+    /// Lets old replies of client sessions expire in all shards.
+    pub fn expire_sessions(&mut self, at_ms: u64) {
+        for shard in &mut self.shards {
+            shard.store_mut().sessions_mut().expire(at_ms);
+        }
+    }
+
     /// Starts a snapshot of the keys of one database in a shard that begin with `prefix`. Returns the index of the last
     /// applied entry. Its blocks follow from [`next_scan_block`](Self::next_scan_block).
     pub fn begin_scan(&mut self, number: u16, db: u8, prefix: &[u8]) -> u64 {
@@ -222,8 +248,8 @@ impl Keyspace {
     pub fn next_snapshot_blocks(&mut self, number: u16) -> (Vec<Vec<u8>>, bool) {
         let store = self.shard_mut(number).store_mut();
         let is_done = store.advance_snapshot(buggify::size(Size::SnapshotSlice, SLICE_ENTRIES));
-        let (mut blocks, block_bytes) =
-            (Vec::new(), buggify::size(Size::SnapshotBlock, BLOCK_BYTES));
+        let mut blocks = store.take_session_blocks();
+        let block_bytes = buggify::size(Size::SnapshotBlock, BLOCK_BYTES);
         while store.snapshot_bytes() >= block_bytes || is_done && store.snapshot_bytes() > 0 {
             blocks.push(store.take_snapshot_block(block_bytes));
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::data::backup;
 use crate::data::files::{self, Files};
+use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::wal::is_full;
 use crate::disk::{DIRECTORY, Disk};
@@ -24,13 +25,26 @@ fn create_file(
     files: Files,
     target: Target,
     meta: Meta,
+    has_sessions: bool,
 ) -> impl FnOnce() -> io::Result<SnapshotWriter> {
     move || match target {
         Target::Backup(name, libraries) => backup::create(&files, &name, &meta, &libraries),
         Target::Snapshot(shard, index) => {
             let name = files::snapshot_name(shard, index);
             let (key, mut entropy) = (files.active_key(), (files.entropy)());
-            SnapshotWriter::create(files.disk, &name, key, &mut entropy, &meta.encode())
+            let version = if has_sessions {
+                SESSIONS_FORMAT
+            } else {
+                FIRST_VERSION
+            };
+            SnapshotWriter::create_with(
+                files.disk,
+                &name,
+                key,
+                &mut entropy,
+                &meta.encode(),
+                (version, 0),
+            )
         }
     }
 }
@@ -123,13 +137,15 @@ impl<T: Default + 'static> Engine<T> {
             .iter()
             .map(|&shard| self.keyspace.begin_snapshot(shard));
         let parts: Vec<_> = parts.collect();
+        let has_sessions =
+            matches!(target, Target::Snapshot(shard, _) if self.snapshot_sessions(shard));
         let keys = parts.iter().map(|part| part.keys).sum();
         let shard_count = self.keyspace.count();
         let meta = Meta {
             shards: shard_count,
             parts,
         };
-        let create = create_file(files, target.clone(), meta);
+        let create = create_file(files, target.clone(), meta, has_sessions);
         self.snapshots.active = Some(Active {
             target,
             shards,
@@ -142,6 +158,13 @@ impl<T: Default + 'static> Engine<T> {
         });
         self.defer(Thread::Pool, create, Engine::on_blocks_written);
         self.events.push_back(Event::ContinueSnapshot);
+    }
+
+    /// Adds the client sessions to the snapshot of a shard that has just begun, if all members can read them. Returns
+    /// false if it adds none.
+    pub fn snapshot_sessions(&mut self, shard: u16) -> bool {
+        let store = self.keyspace.shard_mut(shard).store_mut();
+        self.log.version() >= SESSIONS_FORMAT && store.snapshot_sessions()
     }
 
     /// Whether this node can answer reads of these shards now. If not, the backup fails if this node does not lead one

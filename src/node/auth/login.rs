@@ -1,8 +1,10 @@
 //! The user of a connection.
 
+use std::hash::Hasher;
 use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
+use siphasher::sip::SipHasher13;
 
 use crate::access::selector::Denial;
 use crate::access::token::Token;
@@ -72,6 +74,17 @@ impl Login {
             format!("{id} {token} {}", self.user.name).as_bytes(),
         );
         u64::from_le_bytes(*hash.as_ref().first_chunk().expect("a hash has 32 bytes"))
+    }
+
+    /// Identifies the user and the token as the owner of kept replies; never 0.
+    pub fn owner(&self) -> u64 {
+        let mut hasher = SipHasher13::new();
+        hasher.write(self.user.name.as_bytes());
+        if let Some(token) = &self.token {
+            hasher.write(b" ");
+            hasher.write(token.id.as_bytes());
+        }
+        hasher.finish().max(1)
     }
 
     /// Whether its token is revoked.

@@ -46,7 +46,18 @@ pub fn respond(node: &mut Node, link: ConnId, id: u64, response: Response<'_>) {
 pub fn reject_forwarded(node: &mut Node, link: ConnId, shard: u16, id: u64) {
     let leader = node.engine.keyspace.leader(shard).unwrap_or(0);
     if let Some(peers) = &mut node.peers {
-        peers.forwarded.reject((link, shard), id, leader);
+        peers
+            .forwarded
+            .reject((link, shard), id, Response::NotLeader(leader));
+    }
+}
+
+/// Returns a numbered command to its node: the next leader knows whether it was executed.
+pub fn reject_undecided(node: &mut Node, link: ConnId, shard: u16, id: u64) {
+    if let Some(peers) = &mut node.peers {
+        peers
+            .forwarded
+            .reject((link, shard), id, Response::Undecided);
     }
 }
 
@@ -61,7 +72,7 @@ pub fn answer(
 ) {
     if ticket.flags & (FORWARDED | ANSWERED) == FORWARDED {
         let response = match ticket.id.filter(|_| ticket.has(WAITED)) {
-            Some(id) => Response::Served(id, reply),
+            Some(id) => Response::Served(id.token(), reply),
             None => Response::Reply(reply),
         };
         respond(node, ticket.conn, ticket.number, response);
@@ -90,6 +101,11 @@ pub fn end_blocked<'r>(
     let Some(command) = node.waiting.blocked.commands.remove(&conn) else {
         return reply.into();
     };
+    if let Some(peers) = &mut node.peers {
+        peers
+            .session
+            .on_finished(command.shard, command.id, reply.len());
+    }
     if let Some(timer) = command.timer {
         net.cancel(timer);
     }

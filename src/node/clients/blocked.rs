@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::command::session::RequestId;
 use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::{Nanos, TimerId};
@@ -46,7 +47,9 @@ pub struct BlockedCommand {
     /// The timer of its timeout.
     pub timer: Option<TimerId>,
     /// With this id it can be repeated.
-    pub id: Option<u64>,
+    pub id: Option<RequestId>,
+    /// Whether its client has sent it before.
+    pub is_repeated: bool,
     /// Whether another node may have removed an element for it.
     pub may_be_served: bool,
     /// Whether it shall wait no longer: after its timeout, CLIENT UNBLOCK, or the end of its connection.
@@ -84,8 +87,6 @@ pub struct Blocked {
     pub due: Vec<ConnId>,
     /// Clients of all nodes that wait for keys that this node leads.
     pub queues: Queues,
-    /// Ids of commands whose kept reply was returned again before it was committed, and how often.
-    pub repeated: BTreeMap<u64, usize>,
 }
 
 /// What a client waits for in a key. Clients with the same interest are served in order.
@@ -136,7 +137,10 @@ pub struct Queues {
     last: u64,
     waiters: BTreeMap<u64, Waiter>,
     by_client: BTreeMap<Watcher, u64>,
-    by_id: BTreeMap<u64, u64>,
+    /// The token of its id and the number of each client whose command has one.
+    by_id: BTreeSet<(u64, u64)>,
+    /// Clients whose command has got its reply in another attempt.
+    decided: Vec<u64>,
     by_key: BTreeMap<DbKey, BTreeMap<Interest, BTreeSet<u64>>>,
     /// Keys that may have elements, in the order of their changes.
     ready: VecDeque<DbKey>,
@@ -151,7 +155,7 @@ impl Queues {
         self.waiters.is_empty()
     }
 
-    /// Adds a client at the end of its queues, in place of earlier attempts of the client or the command.
+    /// Adds a client at the end of its queues, in place of its earlier attempt.
     pub fn add(&mut self, waiter: Waiter) {
         self.remove_attempts(waiter.client(), waiter.ticket.id);
         self.last += 1;
@@ -164,22 +168,18 @@ impl Queues {
         }
         self.by_client.insert(waiter.client(), self.last);
         self.by_id
-            .extend(waiter.ticket.id.map(|id| (id, self.last)));
+            .extend(waiter.ticket.id.map(|id| (id.token(), self.last)));
         self.waiters.insert(self.last, waiter);
     }
 
-    /// Removes a client, and the command with this id, which may have arrived on another connection. Returns the
-    /// earlier attempt of that command by this client.
-    pub fn remove_attempts(&mut self, client: Watcher, id: Option<u64>) -> Option<Waiter> {
+    /// Removes a client. Returns its earlier attempt of the command with this id.
+    pub fn remove_attempts(&mut self, client: Watcher, id: Option<RequestId>) -> Option<Waiter> {
         let notified = self.notified.remove(&client).map(|(_, waiter)| waiter);
         let own = self
             .by_client
             .get(&client)
             .copied()
             .and_then(|number| self.take(number));
-        if let Some(&number) = id.and_then(|id| self.by_id.get(&id)) {
-            self.take(number);
-        }
         own.or(notified).filter(|waiter| waiter.ticket.id == id)
     }
 
@@ -187,7 +187,9 @@ impl Queues {
     pub fn take(&mut self, number: u64) -> Option<Waiter> {
         let waiter = self.waiters.remove(&number)?;
         self.by_client.remove(&waiter.client());
-        waiter.ticket.id.and_then(|id| self.by_id.remove(&id));
+        if let Some(id) = waiter.ticket.id {
+            self.by_id.remove(&(id.token(), number));
+        }
         for key in &waiter.keys {
             let Some(queues) = self.by_key.get_mut(key) else {
                 continue;
@@ -241,15 +243,30 @@ impl Queues {
         }
     }
 
+    /// A request has its reply: the attempts of it that still wait get that one.
+    #[inline]
+    pub fn on_decided(&mut self, id: RequestId) {
+        if !self.by_id.is_empty() {
+            let attempts = self.by_id.range((id.token(), 0)..=(id.token(), u64::MAX));
+            self.decided.extend(attempts.map(|&(_, number)| number));
+        }
+    }
+
+    /// The next of these clients, with its number.
+    pub fn take_decided(&mut self) -> Option<(u64, &Waiter)> {
+        let mut numbers = std::iter::from_fn(|| self.decided.pop());
+        numbers.find_map(|number| Some((number, self.waiters.get(&number)?)))
+    }
+
     /// All keys may have changed.
     pub fn on_all_changed(&mut self) {
         self.ready = self.by_key.keys().cloned().collect();
     }
 
-    /// Whether a key may have elements.
+    /// Whether a key may have elements, or a client its reply.
     #[inline]
     pub fn has_ready(&self) -> bool {
-        !self.ready.is_empty()
+        !self.ready.is_empty() || !self.decided.is_empty()
     }
 
     /// The next key that may have elements, and the interests in it.
@@ -296,7 +313,7 @@ mod tests {
             db: 0,
             shard: 0,
             flags: FORWARDED,
-            id: Some(id),
+            id: Some(RequestId::single(id)),
         };
         let keys = keys.iter().map(|name| key(name)).collect();
         Waiter {
@@ -337,10 +354,14 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_is_repeated_by_another_client_waits_once() {
+    fn all_attempts_of_a_command_wait_until_one_is_decided() {
         let mut queues = Queues::default();
-        queues.add(waiter(1, 7, &["a"], Interest::List));
-        queues.add(waiter(2, 7, &["a"], Interest::List));
-        assert_eq!((first(&queues, "a"), queues.waiters.len()), (Some(2), 1));
+        for (client, id) in [(1, 7), (2, 8), (3, 7)] {
+            queues.add(waiter(client, id, &["a"], Interest::List));
+        }
+        queues.take(1);
+        queues.on_decided(RequestId::single(7));
+        assert_eq!(queues.take_decided().map(|(number, _)| number), Some(3));
+        assert!(!queues.has_ready());
     }
 }

@@ -151,6 +151,8 @@ pub struct PendingReplies {
     pub queue: ReplyQueue,
     /// The reply to a WAIT in a cluster, which CLIENT UNBLOCK can send earlier.
     pub wait: Option<PendingReply>,
+    /// Its forwarded reads that have no id.
+    pub unnumbered: UnnumberedReads,
     /// The database that a forwarded transaction selects if it runs.
     pub selected: Option<u8>,
     /// Whether the session waits for a [`Message::Drained`](super::message::Message::Drained).
@@ -593,4 +595,13 @@ impl Clients {
     pub fn len(&self) -> usize {
         self.ids.len()
     }
+}
+
+/// The unanswered reads of a client that were forwarded without an id.
+#[derive(Debug, Default)]
+pub struct UnnumberedReads {
+    /// How many requests they are.
+    pub count: u32,
+    /// No request before this position in the routes is one of them.
+    pub first: u64,
 }

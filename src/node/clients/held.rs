@@ -2,6 +2,7 @@
 
 use crate::command::id::CommandId;
 use crate::command::op::Effect;
+use crate::command::session::RequestId;
 use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
 use crate::shared::Insertion;
@@ -51,7 +52,7 @@ pub struct Ticket {
     /// [`SILENT`], [`FORWARDED`] and the other flags.
     pub flags: u16,
     /// The id with which the command may be repeated.
-    pub id: Option<u64>,
+    pub id: Option<RequestId>,
 }
 
 impl Ticket {
@@ -59,6 +60,16 @@ impl Ticket {
     #[inline]
     pub fn has(&self, flags: u16) -> bool {
         self.flags & flags != 0
+    }
+
+    /// Whether the client has chosen the id of the command.
+    pub fn is_of_client(&self) -> bool {
+        self.id.is_some_and(RequestId::is_of_client)
+    }
+
+    /// Whether that id has a number, so that the command is repeated if the connection is closed.
+    pub fn is_of_balancer(&self) -> bool {
+        self.id.is_some_and(|id| id.is_of_client() && id.number > 0)
     }
 }
 

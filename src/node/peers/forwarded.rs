@@ -139,12 +139,11 @@ impl Forwarded {
         }
     }
 
-    /// Rejects a command because another replica leads its shard (0: unknown), and from now on all commands of its
-    /// lane.
-    pub fn reject(&mut self, lane: Lane, id: u64, leader: u64) {
+    /// Rejects a command because another replica leads its shard, and from now on all commands of its lane.
+    pub fn reject(&mut self, lane: Lane, id: u64, response: Response<'_>) {
         failpoint::reach(Point::CommandReturned);
         self.rejecting.insert(lane);
-        self.respond(lane.0, id, Response::NotLeader(leader));
+        self.respond(lane.0, id, response);
     }
 
     /// Takes the responses of this turn, by link.

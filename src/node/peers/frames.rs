@@ -2,7 +2,9 @@
 //!
 //! ```text
 //!   requests  = request request ...
-//!   request   = id u64 | shard u16 | database * 16 + reply format u8 | flags u8 | arguments u32 | length u32 bytes ...
+//!   request   = id u64 | shard u16 | database * 16 + reply format u8 | flags u8 | [request id] | arguments
+//!   request id = session u64 | number u64 | owner u64     with the flag `NUMBERED`
+//!   arguments = count u32 | length u32 bytes ...
 //!   responses = response response ...
 //!   response  = id u64 | 0 | length u32 | reply          the reply, in the requested format
 //!             | id u64 | 1 | replica u64                 not done: this replica leads (0: unknown)
@@ -10,6 +12,7 @@
 //!             | id u64 | 3                               not done: the client waits for elements
 //!             | client u64 | 4                           there are elements for this client
 //!             | client u64 | 5 | command u64 | length u32 | reply     the reply to a command that has waited
+//!             | id u64 | 6                               the next leader knows whether it was done
 //! ```
 //!
 //! Integers are little-endian. The shard [`ANY`] addresses the node itself. The sender chooses the ids; a request with
@@ -20,6 +23,7 @@
 
 use std::ops::Range;
 
+use crate::command::session::RequestId;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -28,7 +32,9 @@ pub const ANY: u16 = u16::MAX;
 
 /// The access time of keys stays unchanged.
 pub const NO_TOUCH: u8 = 1;
-/// The command has an id, with which it can be repeated if the leader is lost.
+/// A [`RequestId`] follows the flags. Set and removed when the head is encoded and decoded.
+const NUMBERED: u8 = 1 << 7;
+/// The arguments contain an id, with which the command can be repeated if the leader is lost.
 pub const REPEATABLE: u8 = 1 << 1;
 /// Another leader may have executed the command, or this one.
 pub const REPEATED: u8 = 1 << 6;
@@ -71,6 +77,8 @@ pub struct Head {
     pub format: ReplyFormat,
     /// [`NO_TOUCH`], [`FRESH`], [`ACK_ON_LEADER`], [`NO_WRITE_PENDING`], [`WAITS`], [`REPEATABLE`], [`REPEATED`].
     pub flags: u8,
+    /// The id with which the command runs once.
+    pub request: Option<RequestId>,
 }
 
 /// The response to a request.
@@ -80,6 +88,8 @@ pub enum Response<'f> {
     Reply(&'f [u8]),
     /// Nothing was done: another replica leads; 0 if it is unknown.
     NotLeader(u64),
+    /// The node leads no more, and does not know whether the command was committed.
+    Undecided,
     /// Nothing was done: retry.
     Retry,
     /// Nothing was done: the client waits for elements.
@@ -99,6 +109,7 @@ impl Head {
             db: 0,
             format: ReplyFormat::Resp2,
             flags: 0,
+            request: None,
         }
     }
 }
@@ -113,7 +124,15 @@ pub fn put_request(out: &mut Vec<u8>, head: Head, args: Args<'_>) {
 pub fn put_head(out: &mut Vec<u8>, head: Head) {
     out.extend_from_slice(&head.id.to_le_bytes());
     out.extend_from_slice(&head.shard.to_le_bytes());
-    out.extend_from_slice(&[head.db << 4 | format_code(head.format), head.flags]);
+    let flags = head.flags | head.request.map_or(0, |_| NUMBERED);
+    out.extend_from_slice(&[head.db << 4 | format_code(head.format), flags]);
+    if let Some(id) = head.request {
+        out.extend_from_slice(
+            [id.session, id.number, id.owner]
+                .map(u64::to_le_bytes)
+                .as_flattened(),
+        );
+    }
 }
 
 /// Encodes arguments as in a request.
@@ -149,6 +168,7 @@ pub fn put_response(out: &mut Vec<u8>, id: u64, response: Response<'_>) {
         Response::Retry => out.push(2),
         Response::Waiting => out.push(3),
         Response::Ready => out.push(4),
+        Response::Undecided => out.push(6),
         Response::Served(command, reply) => {
             out.push(5);
             out.extend_from_slice(&command.to_le_bytes());
@@ -178,12 +198,25 @@ fn take_head(frame: &mut &[u8]) -> Result<Head, &'static str> {
     let shard = u16::from_le_bytes(array(frame)?);
     let [db_and_format, flags] = array(frame)?;
     let format = format_of(db_and_format & 0xf)?;
+    let mut number = || array(frame).map(u64::from_le_bytes);
+    let request = match flags & NUMBERED {
+        0 => None,
+        _ => Some(RequestId {
+            session: number()?,
+            number: number()?,
+            owner: number()?,
+        }),
+    };
+    if request.is_some_and(|id| id.number == u64::MAX) {
+        return Err(MALFORMED);
+    }
     Ok(Head {
         id,
         shard,
         db: db_and_format >> 4,
         format,
-        flags,
+        flags: flags & !NUMBERED,
+        request,
     })
 }
 
@@ -240,6 +273,7 @@ pub fn take_response<'f>(frame: &mut &'f [u8]) -> Result<(u64, Response<'f>), &'
         [2] => Response::Retry,
         [3] => Response::Waiting,
         [4] => Response::Ready,
+        [6] => Response::Undecided,
         [5] => Response::Served(u64::from_le_bytes(array(frame)?), bytes(frame)?),
         _ => return Err(MALFORMED),
     };
@@ -292,6 +326,7 @@ mod tests {
             db: 15,
             format: ReplyFormat::Line,
             flags: NO_TOUCH,
+            request: Some(RequestId::single(9)),
         };
         put_head(&mut frame, head);
         frame.extend_from_slice(&encode_args(args.args()));

@@ -1,5 +1,6 @@
 //! Replies to the parts of a command that was split over several shards, and their combination.
 
+use crate::command::session::RequestId;
 use crate::testing::failpoint::{self, Point};
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::reply::Reply;
@@ -21,6 +22,8 @@ pub struct Gathering {
     pub db: u8,
     /// Flags of the requests.
     pub flags: u8,
+    /// The id that its client has chosen, which all parts share.
+    pub id: Option<RequestId>,
     /// Whether the command writes.
     pub is_write: bool,
     /// Number of unanswered parts.
@@ -50,6 +53,12 @@ pub enum Combined {
     Sizes(Vec<u64>),
     /// The sizes of shards that were not asked, and a random key of one that was.
     Key(Vec<u64>, Option<Vec<u8>>),
+}
+
+impl AsRef<PendingReply> for Gathering {
+    fn as_ref(&self) -> &PendingReply {
+        &self.reply
+    }
 }
 
 impl Gathering {

@@ -21,6 +21,7 @@ pub mod links;
 pub mod request;
 pub mod routes;
 pub mod secrets;
+pub mod session;
 pub mod snapshot_transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +46,7 @@ use link::Link;
 use links::Links;
 use request::ForwardedRequest;
 use routes::Routes;
+use session::OwnSession;
 use snapshot_transfer::SnapshotTransfers;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
@@ -69,6 +71,8 @@ const SORT_VERSION: u32 = 10;
 const FIELD_EXPIRY_VERSION: u32 = 10;
 /// The first version whose nodes know `REPL LEADERS`, and maps with chosen leaders.
 pub const FAILOVER_VERSION: u32 = 12;
+/// The first version whose nodes number the requests that they forward.
+pub const SESSIONS_VERSION: u32 = 12;
 /// The first version whose nodes know `REPL BUSY`.
 pub const BUSY_VERSION: u32 = 11;
 /// The first version whose nodes read logs of format 2.
@@ -217,6 +221,10 @@ pub struct Outage {
 pub struct Health {
     /// The members that cannot be reached.
     pub outages: BTreeMap<NodeId, Outage>,
+    /// By member: the tick at which it has last sent something.
+    pub received: BTreeMap<NodeId, u64>,
+    /// Whether no shard has a majority of replicas that answer.
+    pub is_isolated: bool,
     /// Number of shards that lack a majority of their replicas.
     pub shards_without_majority: usize,
     /// Why this node waits for a cluster.
@@ -348,6 +356,8 @@ pub struct Peers {
     pub links: Links,
     /// Requests for other nodes.
     pub requests: Routes<ForwardedRequest>,
+    /// Their numbers.
+    pub session: OwnSession,
     /// Commands that were split over several shards.
     pub gatherings: Slab<Gathering>,
     /// What concerns every node.
@@ -376,6 +386,7 @@ impl Peers {
             map: None,
             links: Links::default(),
             requests: Routes::default(),
+            session: OwnSession::default(),
             gatherings: Slab::new(),
             broadcast: Broadcast::default(),
             forwarded: Forwarded::default(),

@@ -1,8 +1,14 @@
 //! Requests that this node sends to others on behalf of its clients.
 
+use slab::Slab;
+
 use crate::command::id::CommandId;
+use crate::command::session::RequestId;
 use crate::reactor::id::ConnId;
 use crate::wire::reply::ReplyFormat;
+use crate::wire::request::Args;
+
+use super::frames;
 
 /// A client's command whose reply is pending.
 #[derive(Debug, Clone, Copy)]
@@ -34,6 +40,17 @@ pub enum ReplyTo {
     None,
 }
 
+impl ReplyTo {
+    /// The client that waits for the response. `gatherings` has the client of each gathering.
+    pub fn client<G: AsRef<PendingReply>>(&self, gatherings: &Slab<G>) -> Option<ConnId> {
+        match self {
+            ReplyTo::Client(reply) => Some(reply.conn),
+            ReplyTo::Part { gathering, .. } => Some(gatherings.get(*gathering)?.as_ref().conn),
+            ReplyTo::None => None,
+        }
+    }
+}
+
 /// A command for the leader of a shard.
 pub struct ForwardedRequest {
     /// Where the response goes.
@@ -46,4 +63,29 @@ pub struct ForwardedRequest {
     pub flags: u8,
     /// The command, [encoded](super::frames::encode_args).
     pub args: Box<[u8]>,
+    /// Its shard, from the time at which it is sent.
+    pub shard: u16,
+    /// Whether it may write, from the same time on.
+    pub is_write: bool,
+    /// The id with which it runs once.
+    pub id: Option<RequestId>,
+    /// Whether it is a read that needs an id if a write of its client follows.
+    pub is_unnumbered_read: bool,
+}
+
+impl ForwardedRequest {
+    /// A request without an id.
+    pub fn new(reply_to: ReplyTo, db: u8, format: ReplyFormat, flags: u8, args: Args<'_>) -> Self {
+        ForwardedRequest {
+            reply_to,
+            db,
+            format,
+            flags,
+            args: frames::encode_args(args),
+            shard: 0,
+            is_write: false,
+            id: None,
+            is_unnumbered_read: false,
+        }
+    }
 }

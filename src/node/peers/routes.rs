@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   add ─▶ waiting ── send ──▶ sent ── on_reply ───────▶ removed
-//!            ▲                  │ ├─ on_link_lost ─────▶ removed, if it writes: the outcome is unknown
-//!            └── on_rejected ───┘ └─ on_link_lost: a read waits again, and what the leaders know by an id
+//!            ▲                  │ ├─ on_link_lost ─────▶ removed, if it writes and has no id, or the second time
+//!            └── on_rejected ───┘ └─ on_link_lost: it waits again
 //! ```
 //!
 //! - The requests for one shard reach its leaders in the order in which they were added. While one node has requests
@@ -15,6 +15,7 @@
 //! - A rejected request is sent to another leader at once, but only once; then at the next tick. Two nodes that take
 //!   each other for the leader are therefore not kept busy.
 //! - A request that is not answered for a long time is given up, but still counts as sent: it may still be executed.
+//! - A request whose link is lost may have crashed that node: it is sent to one more node only.
 //! - Every added request is removed exactly once.
 //! - Requests that this node had accepted as the leader and can no longer execute precede all others for their shard.
 
@@ -58,6 +59,8 @@ struct Entry<T> {
     kind: Kind,
     /// Whether a lost node may have executed it.
     is_repeated: bool,
+    /// Whether a link was closed while it was sent on it.
+    was_lost: bool,
     added: Nanos,
     /// The node that it was sent to; 0: it waits.
     node: NodeId,
@@ -149,10 +152,42 @@ impl<T> Routes<T> {
         self.routes.get(&shard)?.hint
     }
 
-    /// Adds a request, which waits until [`send`](Self::send).
-    pub fn add(&mut self, shard: u16, kind: Kind, now: Nanos, request: T) {
+    /// Adds a request, which waits until [`send`](Self::send). Returns its position.
+    pub fn add(&mut self, shard: u16, kind: Kind, now: Nanos, request: T) -> u64 {
         self.last_position += 1;
         self.insert(self.last_position, shard, kind, now, request);
+        self.last_position
+    }
+
+    /// The request that was added last may have been executed before.
+    pub fn mark_repeated(&mut self, shard: u16) {
+        let last = self.routes.get(&shard).and_then(|it| it.waiting.back());
+        last.into_iter()
+            .for_each(|&(_, key)| self.all[key].is_repeated = true);
+    }
+
+    /// Calls `change` with the shard of each waiting request from a position on, and the request.
+    pub fn for_waiting_since(&mut self, first: u64, mut change: impl FnMut(u16, &mut T)) {
+        for (&shard, route) in &self.routes {
+            let at = route
+                .waiting
+                .partition_point(|&(position, _)| position < first);
+            for &(_, key) in route.waiting.range(at..) {
+                self.all[key]
+                    .request
+                    .iter_mut()
+                    .for_each(|it| change(shard, it));
+            }
+        }
+    }
+
+    /// The requests for a shard that are waiting or sent.
+    pub fn of_shard(&self, shard: u16) -> impl Iterator<Item = &T> {
+        let entries = self
+            .all
+            .iter()
+            .filter(move |(_, entry)| entry.shard == shard);
+        entries.filter_map(|(_, entry)| entry.request.as_ref())
     }
 
     /// Adds a read that this node had accepted as the leader, before all others for the shard.
@@ -168,6 +203,7 @@ impl<T> Routes<T> {
             shard,
             kind,
             is_repeated: false,
+            was_lost: false,
             added: now,
             node: 0,
             request: Some(request),
@@ -247,9 +283,17 @@ impl<T> Routes<T> {
         Some(shard)
     }
 
-    /// The link to a node is closed. Returns the writes that were sent to it, in order; all others wait again.
+    /// As [`on_rejected`](Self::on_rejected), for a request that may have been executed.
+    pub fn on_undecided(&mut self, id: u64) {
+        if let Some((key, _)) = self.sent(id) {
+            self.all[key].is_repeated = true;
+            self.on_rejected(id, None);
+        }
+    }
+
+    /// The link to a node is closed. Returns the requests that are not sent again, in order.
     pub fn on_link_lost(&mut self, node: NodeId) -> Vec<T> {
-        self.give_up(|entry| entry.node == node)
+        self.give_up(true, |entry| entry.node == node)
     }
 
     /// Shards with sent requests, and the node that has them.
@@ -269,14 +313,16 @@ impl<T> Routes<T> {
             route.stale_ticks = if is_stale { route.stale_ticks + 1 } else { 0 };
             if route.stale_ticks > SILENT_TICKS_MAX {
                 route.stale_ticks = 0;
-                given_up.extend(self.give_up(|entry| entry.node != 0 && entry.shard == shard));
+                given_up
+                    .extend(self.give_up(false, |entry| entry.node != 0 && entry.shard == shard));
             }
         }
         given_up
     }
 
-    /// Requests that will not be answered: writes are removed and returned, all others wait again.
-    fn give_up(&mut self, is_lost: impl Fn(&Entry<T>) -> bool) -> Vec<T> {
+    /// Requests that will not be answered: they wait again, or are removed and returned. `is_closed`: their node may
+    /// have crashed.
+    fn give_up(&mut self, is_closed: bool, is_lost: impl Fn(&Entry<T>) -> bool) -> Vec<T> {
         let lost = self.all.iter().filter(|(_, entry)| is_lost(entry));
         let mut lost: Vec<(u64, usize)> = lost.map(|(key, entry)| (entry.position, key)).collect();
         lost.sort_unstable();
@@ -286,7 +332,8 @@ impl<T> Routes<T> {
             let route = self.routes.entry(entry.shard).or_default();
             route.sent -= 1;
             entry.node = 0;
-            if entry.kind == Kind::Write || entry.request.is_none() {
+            let is_second = is_closed && std::mem::replace(&mut entry.was_lost, true);
+            if entry.kind == Kind::Write || entry.request.is_none() || is_second {
                 unknown.extend(self.all.remove(key).request);
             } else {
                 entry.is_repeated = entry.kind == Kind::Repeatable;

@@ -9,7 +9,7 @@
 //! memory; on a standalone node none is. Changes of members, time stamps and kept replies have no line.
 
 use crate::command::encode;
-use crate::command::encode::{Change, describe};
+use crate::command::encode::describe;
 use crate::engine::AppliedEntry;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -94,7 +94,7 @@ fn append_lines(lines: &mut Vec<String>, head: &str, mut changes: &[u8]) {
             0 => String::new(),
             db => format!(" db={db}"),
         };
-        if !matches!(change, Change::Reply(..) | Change::Transaction(_)) {
+        if !change.is_of_session() {
             lines.push(format!("{head}{db} {}", describe(&change)));
         }
         changes = &changes[used..];

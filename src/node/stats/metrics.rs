@@ -52,6 +52,8 @@ pub struct Stats {
     pub evicted_clients: u64,
     /// Writes that were acknowledged by the leader only and may be lost.
     pub leader_acked_lost: u64,
+    /// Requests that were not executed because an earlier attempt was.
+    pub repeated_replies: u64,
     /// Error replies by code.
     pub errors: BTreeMap<String, u64>,
     /// Largest memory of keys and values, in bytes.

@@ -145,7 +145,9 @@ impl Node {
                     .unwrap_or_default();
                 Some(format!("the node is waiting for its cluster: {reason}"))
             }
-            () if health.is_some_and(|health| health.shards_without_majority > 0) => {
+            () if health
+                .is_some_and(|health| health.shards_without_majority > 0 || health.is_isolated) =>
+            {
                 Some("a shard lacks a majority of its replicas".to_owned())
             }
             () => None,

@@ -301,6 +301,25 @@ fn replication(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         false => "no-failover",
     };
     out.add("master_failover_state", state);
+    let sessions = || {
+        it.node
+            .engine
+            .keyspace
+            .replicas()
+            .map(|it| it.store().sessions())
+    };
+    out.add(
+        "marline_sessions",
+        sessions().map(|it| it.count()).sum::<usize>(),
+    );
+    out.add(
+        "marline_session_bytes",
+        sessions().map(|it| it.memory_bytes()).sum::<usize>(),
+    );
+    out.add(
+        "marline_repeated_replies",
+        it.node.metrics.stats.repeated_replies,
+    );
     out.add("master_replid", &it.node.lifecycle.run_id);
     out.add("master_replid2", "0".repeat(40));
     out.add("master_repl_offset", it.node.engine.keyspace.log_index());

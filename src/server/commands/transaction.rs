@@ -9,7 +9,7 @@ use crate::exec::unit::{self, Place};
 use crate::node::clients::client::Client;
 use crate::node::clients::held::READ;
 use crate::node::clients::transaction::Transaction;
-use crate::node::context::{Context, Flow};
+use crate::node::context::{Attempt, Context, Flow};
 use crate::server::access;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -118,6 +118,10 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, handle: Handle) -> Flow {
     }
     let flow = match cluster_transaction::exec(ctx, &transaction) {
         Some(flow) => flow,
+        None if is_watch_broken(ctx) && ctx.request.id.is_some() && ctx.node.peers.is_none() => {
+            ctx.request.attempt = Attempt::Withdraw;
+            run(ctx, &transaction, Place::Leader(0), handle)
+        }
         None if is_watch_broken(ctx) => {
             ctx.reply.nil_array();
             Flow::Continue

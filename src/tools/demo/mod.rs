@@ -1,4 +1,4 @@
-//! `marline demo`: three nodes on this machine, of which the leader is killed while keys are written.
+//! `marline demo`: three nodes on this machine, of which the leader is killed while one connection counts.
 //!
 //! The nodes are processes of this program, with their data in a temporary directory. When the demo ends, they are
 //! stopped and the directory is removed.
@@ -9,8 +9,8 @@
 )]
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -30,7 +30,7 @@ const TOOL: &str = "demo";
 const USAGE: &str = "\
 Usage: marline demo
 
-Starts three nodes on this machine, writes keys, kills the node that leads, and counts what is lost. Afterwards the
+Starts three nodes on this machine, counts with INCR on one connection, and kills the leader meanwhile. Afterwards the
 nodes go on working, to be tried out. Ctrl-C stops them and removes their data.
 
 Exit codes: 0 done · 1 failed · 2 usage";
@@ -41,7 +41,7 @@ const SECRET: &str = "cluster-secret";
 /// The first ports to try; HTTP has the same plus 100.
 const PORTS: std::ops::Range<u16> = 8001..8091;
 const HTTP_OFFSET: u16 = 100;
-/// How long keys are written before and after the leader is killed.
+/// How long the connection counts before and after the leader is killed.
 const PHASE: Duration = Duration::from_secs(3);
 /// Time between two writes.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -92,8 +92,10 @@ struct Demo {
     ports: Vec<u16>,
     nodes: Vec<Option<Child>>,
     interrupt: Arc<AtomicBool>,
-    /// Number of keys that were written and acknowledged: `key:1` to `key:N`.
-    written: u64,
+    /// The last reply to INCR.
+    count: u64,
+    /// The node that is killed after the next INCR is sent.
+    killed: Option<usize>,
 }
 
 impl Demo {
@@ -105,7 +107,8 @@ impl Demo {
             ports: free_ports()?,
             nodes: Vec::new(),
             interrupt,
-            written: 0,
+            count: 0,
+            killed: None,
         };
         demo.create_secret()?;
         for node in 0..NODES {
@@ -167,29 +170,34 @@ impl Demo {
             ));
         }
         let other = (leader + 1) % NODES;
-        print(&format!("\nWriting keys through node {} …\n", other + 1));
-        let mut client = Client::connect(&[&self.address(other)])?;
-        let longest = self.write_for(&mut client, PHASE)?;
         print(&format!(
-            "  {} keys, each on two disks before it is acknowledged; the slowest took {} ms\n",
-            self.written,
+            "\nOne connection to node {} counts with INCR …\n",
+            other + 1
+        ));
+        let stream = TcpStream::connect(self.address(other))?;
+        stream.set_read_timeout(Some(START_TIMEOUT))?;
+        let mut connection = BufReader::new(stream);
+        let (_, longest) = self.count_for(&mut connection, PHASE)?;
+        print(&format!(
+            "  1 to {}, each on two disks before its reply; the slowest took {} ms\n",
+            self.count,
             longest.as_millis()
         ));
-        self.kill(leader);
         print(&format!(
-            "\nNode {} leads. It is killed (kill -9). Writing goes on …\n",
+            "\nNode {} leads. It is killed (kill -9) while an INCR is on its way …\n",
             leader + 1
         ));
-        let longest = self.write_for(&mut client, PHASE)?;
+        self.killed = Some(leader);
+        let (slowest, longest) = self.count_for(&mut connection, PHASE)?;
         print(&format!(
-            "  the slowest write waited {:.1} s, for the next leader\n",
-            longest.as_secs_f64()
+            "  … {}, {slowest} after {:.1} s for the next leader, {} …\n",
+            slowest - 1,
+            longest.as_secs_f64(),
+            slowest + 1
         ));
-        let found = self.count(&mut client)?;
         print(&format!(
-            "\n{} keys were acknowledged, {found} are there: {} lost\n",
-            self.written,
-            self.written - found
+            "\n1 to {} on the same connection: no error, no gap, no repeat\n",
+            self.count
         ));
         self.nodes[leader] = Some(self.launch(leader)?);
         let stopped = leader;
@@ -199,8 +207,12 @@ impl Demo {
             stopped + 1,
             leader + 1
         ));
+        // The user may stop nodes or change the counter now.
+        let mut client = Client::connect(&[&self.address(other)])?;
         loop {
-            self.write_for(&mut client, PHASE)?;
+            self.check()?;
+            let _ = client.incr("counter");
+            thread::sleep(PAUSE);
         }
     }
 
@@ -231,34 +243,38 @@ impl Demo {
         (0..NODES).find(|&node| leaders.get(&self.address(node)) == Some(&1))
     }
 
-    /// Writes keys for some time. Returns how long the slowest write took.
-    fn write_for(&mut self, client: &mut Client, time: Duration) -> Result<Duration, Failure> {
-        let (start, mut longest) = (Instant::now(), Duration::ZERO);
-        while start.elapsed() < time {
-            self.check()?;
-            let (sent, key) = (Instant::now(), format!("key:{}", self.written + 1));
-            // Repeating a SET is harmless: an error may mean that the leader was lost before it answered.
-            while client.set(&key, "value").is_err() {
-                self.check()?;
-                if sent.elapsed() > START_TIMEOUT {
-                    return Err(Failure::Error("the nodes accept no writes".to_owned()));
-                }
+    /// Counts for some time, and at least twice. Any reply but the next number is an error. Returns the number that
+    /// took longest, and how long.
+    fn count_for(
+        &mut self,
+        connection: &mut BufReader<TcpStream>,
+        time: Duration,
+    ) -> Result<(u64, Duration), Failure> {
+        let (start, mut slowest) = (Instant::now(), (0, Duration::ZERO));
+        while start.elapsed() < time || slowest.0 == self.count {
+            let (sent, mut reply) = (Instant::now(), String::new());
+            connection.get_mut().write_all(b"INCR counter\r\n")?;
+            if let Some(node) = self.killed.take() {
+                self.kill(node);
             }
-            self.written += 1;
-            longest = longest.max(sent.elapsed());
+            let read = connection.read_line(&mut reply);
+            // Ctrl-C also reaches the nodes.
+            self.check()?;
+            read?;
+            self.count += 1;
+            if reply != format!(":{}\r\n", self.count) {
+                let text = format!(
+                    "INCR counter has returned {reply:?} instead of {}",
+                    self.count
+                );
+                return Err(Failure::Error(text));
+            }
+            if sent.elapsed() > slowest.1 {
+                slowest = (self.count, sent.elapsed());
+            }
             thread::sleep(PAUSE);
         }
-        Ok(longest)
-    }
-
-    /// How many of the keys are there.
-    fn count(&self, client: &mut Client) -> Result<u64, Failure> {
-        let keys: Vec<String> = (1..=self.written).map(|key| format!("key:{key}")).collect();
-        let mut found = 0;
-        for some in keys.chunks(1000) {
-            found += client.exists(some)?.unsigned_abs();
-        }
-        Ok(found)
+        Ok(slowest)
     }
 
     fn kill(&mut self, node: usize) {

@@ -1,5 +1,6 @@
 //! Clients: commands and their replies.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use marline::reactor::backend::Backend;
@@ -50,7 +51,10 @@ impl World {
 
     /// Connects a client that sends nothing yet.
     pub fn connect_silently(&mut self, node: usize) -> Client {
-        let address = self.address(node);
+        self.connect_to(self.address(node))
+    }
+
+    pub(super) fn connect_to(&mut self, address: SocketAddr) -> Client {
         let token = self.tokens.last_key_value().map_or(1, |(last, _)| last + 1);
         let client = Client(self.client_net.connect(address, token).unwrap());
         self.tokens.insert(token, client);
@@ -61,6 +65,41 @@ impl World {
         };
         self.connections.insert(client, connection);
         client
+    }
+
+    /// Reads what the clients have received.
+    pub(super) fn receive(&mut self) {
+        if !self.net.has_events(self.client_net.node()) {
+            return;
+        }
+        let mut piece = [0; 512];
+        self.ready.clear();
+        self.client_net.poll(None, &mut self.ready).unwrap();
+        for ready in std::mem::take(&mut self.ready) {
+            let Some(&client) = self.tokens.get(&ready.token) else {
+                continue;
+            };
+            self.flush(client);
+            let Some(connection) = self.connections.get_mut(&client) else {
+                continue;
+            };
+            self.has_received = true;
+            while !connection.is_closed {
+                match self.client_net.read(client.0, &mut piece) {
+                    Ok(0) => connection.is_closed = true,
+                    Ok(read) => connection.receive(&piece[..read]),
+                    Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
+                    Err(_) => connection.is_closed = true,
+                }
+            }
+            // The next message of a TLS handshake.
+            self.flush(client);
+        }
+    }
+
+    /// Whether a client has received data since the last call.
+    pub fn take_has_received(&mut self) -> bool {
+        std::mem::take(&mut self.has_received)
     }
 
     /// Sends a line. It is lost if the connection is closed.

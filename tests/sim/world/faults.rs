@@ -17,6 +17,14 @@ impl World {
             .cut(self.machines[from - 1].at, self.machines[to - 1].at);
     }
 
+    /// Sends a node SIGTERM.
+    pub fn stop(&mut self, node: usize) {
+        self.log_node(node, "stop");
+        self.let_stop(node);
+        let process = self.machine(node).process.as_mut().unwrap();
+        process.with(|cx| marline::server::stop(cx.app, &mut cx.net));
+    }
+
     /// Restores all links.
     pub fn heal(&mut self) {
         self.log("heal");

@@ -144,7 +144,7 @@ impl World {
         (0..arriving).for_each(|_| self.execute_next(node));
         *self.peer(node) = Peer::default();
         for request in self.routes.on_link_lost(node) {
-            assert!(request.is_write);
+            // A read is given up at the second loss.
             self.unknown.insert(request);
             self.remove(request);
         }
@@ -246,7 +246,7 @@ fn a_request_that_two_nodes_reject_is_retried_at_the_next_tick() {
 }
 
 #[test]
-fn a_write_with_an_id_is_sent_to_the_next_leader() {
+fn a_write_with_an_id_is_sent_to_one_more_leader() {
     let mut routes = Routes::default();
     routes.add(0, Kind::Repeatable, 0, "write");
     routes.send(0, 1, false, |_, marks, _| assert_eq!(marks, [true, false]));
@@ -257,7 +257,10 @@ fn a_write_with_an_id_is_sent_to_the_next_leader() {
         sent += 1;
     });
     assert_eq!(sent, 1);
-    assert!(routes.on_link_lost(2).is_empty());
+    assert_eq!(routes.on_link_lost(2), ["write"], "it may crash its nodes");
+    routes.add(0, Kind::Repeatable, 0, "write");
+    routes.send(0, 1, false, |_, _, _| {});
+    assert!(routes.on_link_lost(1).is_empty());
     let expired = routes.expire(u64::MAX);
     assert_eq!((expired.unknown, expired.undone), (vec!["write"], vec![]));
 }

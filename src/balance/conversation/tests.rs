@@ -1,0 +1,193 @@
+//! What a node is sent, and what the client gets, before and after a loss.
+
+use super::*;
+use crate::wire::request::OwnedArgs;
+
+const OK: &str = "+OK\r\n";
+
+/// A client and its present node. Requests are inline.
+struct Talk(Conversation, Numbering);
+
+impl Talk {
+    fn new() -> Talk {
+        let mut numbering = Numbering::new(9);
+        numbering.is_accepted = true;
+        Talk(Conversation::default(), numbering)
+    }
+
+    fn add(&mut self, lines: &[&str]) {
+        for line in lines {
+            let mut args = OwnedArgs::default();
+            line.split(' ').for_each(|word| args.push(word.as_bytes()));
+            self.0
+                .on_request(args.args(), format!("{line}\r\n").as_bytes());
+        }
+    }
+
+    /// What the node gets after these requests, with `;` between the lines.
+    fn send(&mut self, lines: &[&str]) -> String {
+        self.add(lines);
+        let mut out = Vec::new();
+        self.0.take_unsent(&mut self.1, false, 0, &mut out);
+        String::from_utf8(out)
+            .unwrap()
+            .trim_end()
+            .replace("\r\n", ";")
+    }
+
+    fn reply(&mut self, reply: &str) -> Verdict {
+        self.0.on_reply(reply.as_bytes(), &mut self.1).0
+    }
+
+    fn answer(&mut self, lines: &[&str]) {
+        self.send(lines);
+        lines
+            .iter()
+            .for_each(|_| assert_eq!(self.reply(OK), Verdict::Pass));
+    }
+
+    fn lose(&mut self, loss: Loss) -> bool {
+        self.0.on_lost(loss, 0, self.1.is_accepted).is_some()
+    }
+}
+
+#[test]
+fn a_write_and_the_reads_before_it_are_repeated_with_their_numbers() {
+    let mut it = Talk::new();
+    let sent = it.send(&["GET a", "INCR a", "GET b"]);
+    assert_eq!(sent, "REPL ONCE 1 9:1 GET a;REPL ONCE 1 9:2 INCR a;GET b");
+    assert_eq!(it.send(&["DEL b"]), "", "GET b would see it when repeated");
+    assert!(it.lose(Loss::Closed));
+    let sent =
+        "REPL ONCE 2 9:1 GET a;REPL ONCE 2 9:2 INCR a;REPL ONCE 2 9:3 GET b;REPL ONCE 1 9:4 DEL b";
+    assert_eq!(it.send(&[]), sent);
+    assert_eq!(it.0.numbers().collect::<Vec<_>>(), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_request_in_resp_keeps_its_arguments_within_repl_once() {
+    let mut out = Vec::new();
+    let text = b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n";
+    Numbering::new(9).wrap((10, Attempt::First), 2, text, &mut out);
+    let words = with_args(&out, |args| args.iter().collect::<Vec<_>>().join(&b' '));
+    assert_eq!(words.unwrap(), b"REPL ONCE 1 9:10 INCR a");
+}
+
+#[test]
+fn a_request_is_not_sent_to_a_third_node_after_two_have_crashed() {
+    let mut it = Talk::new();
+    for loss in [Loss::Closed, Loss::Abandoned, Loss::Refused] {
+        it.send(&["INCR a"]);
+        assert!(it.lose(loss));
+    }
+    it.send(&[]);
+    assert!(!it.lose(Loss::Closed));
+}
+
+#[test]
+fn a_write_without_a_number_is_not_repeated() {
+    let mut it = Talk(Conversation::default(), Numbering::new(9));
+    assert_eq!(it.send(&["GET a", "INCR a"]), "GET a;INCR a");
+    assert!(!it.lose(Loss::Closed));
+    let mut it = Talk::new();
+    it.send(&["ACL SETUSER a"]);
+    assert!(!it.lose(Loss::Closed));
+}
+
+#[test]
+fn a_refused_request_goes_to_the_next_node_as_a_first_attempt() {
+    let mut it = Talk::new();
+    it.send(&["INCR a", "INCR b"]);
+    let verdict = it.reply("-ERR the node is stopping\r\n");
+    assert!(verdict == Verdict::Repeat(Loss::Refused) && it.lose(Loss::Refused));
+    assert_eq!(
+        it.send(&[]),
+        "REPL ONCE 1 9:1 INCR a;REPL ONCE 2 9:2 INCR b"
+    );
+}
+
+#[test]
+fn a_transaction_is_restored_and_returns_nil_if_it_has_watched() {
+    let mut it = Talk::new();
+    it.answer(&["WATCH a", "MULTI", "SET a 1"]);
+    assert!(!it.0.is_movable() && it.lose(Loss::Closed));
+    let sent = it.send(&["EXEC", "MULTI", "EXEC"]);
+    let expected = "WATCH a;MULTI;SET a 1;REPL ONCE 0 9:1 EXEC;MULTI;REPL ONCE 1 9:2 EXEC";
+    assert_eq!(sent, expected);
+    assert_eq!([OK; 3].map(|reply| it.reply(reply)), [Verdict::Hide; 3]);
+    assert_eq!(it.reply("*-1\r\n"), Verdict::Pass);
+}
+
+#[test]
+fn a_setting_counts_only_if_it_has_succeeded() {
+    let mut it = Talk::new();
+    it.send(&["AUTH wrong"]);
+    it.reply("-WRONGPASS\r\n");
+    it.answer(&["MULTI", "SELECT 1", "DISCARD", "MULTI", "SELECT 2"]);
+    assert_eq!(it.0.settings().requests().1, 0);
+    it.send(&["EXEC"]);
+    it.reply("*1\r\n+OK\r\n");
+    assert!(
+        it.0.settings()
+            .requests()
+            .0
+            .ends_with(b"SELECT\r\n$1\r\n2\r\n")
+    );
+}
+
+#[test]
+fn subscriptions_are_restored_and_each_confirmation_is_passed_on_once() {
+    let confirmation = "*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n";
+    let message = "*3\r\n$7\r\nmessage\r\n$1\r\na\r\n$1\r\nx\r\n";
+    let mut it = Talk::new();
+    it.send(&["SUBSCRIBE a", "SUBSCRIBE b c"]);
+    let replies = [confirmation, message, confirmation];
+    assert_eq!(replies.map(|reply| it.reply(reply)), [Verdict::Pass; 3]);
+    assert!(it.lose(Loss::Closed));
+    assert_eq!(it.send(&[]), "*2;$9;SUBSCRIBE;$1;a;SUBSCRIBE b c");
+    let replies = [confirmation, message, confirmation, confirmation];
+    let expected = [Verdict::Hide, Verdict::Pass, Verdict::Hide, Verdict::Pass];
+    assert_eq!(replies.map(|reply| it.reply(reply)), expected);
+    assert!(it.0.is_idle() && !it.0.is_movable());
+}
+
+#[test]
+fn a_message_is_published_at_most_once() {
+    let mut it = Talk::new();
+    it.send(&["PUBLISH a b"]);
+    assert!(it.lose(Loss::Closed));
+    assert_eq!(it.send(&[]), "PING");
+    assert_eq!(it.reply("+PONG\r\n"), Verdict::Replace(NO_RECEIVERS));
+}
+
+#[test]
+fn a_cache_is_invalidated_with_its_node_and_names_no_other_client() {
+    let mut it = Talk::new();
+    it.answer(&["HELLO 3", "CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES"]);
+    assert_eq!(it.0.on_lost(Loss::Closed, 0, true), Some(INVALIDATE_ALL));
+    assert_eq!(it.send(&["GET a"]), "CLIENT CACHING YES;GET a");
+    let sent = it.send(&["CLIENT TRACKING ON REDIRECT 7"]);
+    assert_eq!(sent.as_bytes(), REDIRECT_TO_NONE.trim_ascii_end());
+}
+
+#[test]
+fn short_requests_can_share_a_connection() {
+    let mut it = Talk::new();
+    it.answer(&["READONLY"]);
+    assert!(it.0.settings().reads_replicas());
+    it.add(&["GET foo"]);
+    assert_eq!(it.0.shareable(), Some((Some(12182), true)));
+    it.add(&["INCR a"]);
+    assert_eq!(it.0.shareable(), Some((Some(12182), false)));
+    it.add(&["READWRITE"]);
+    assert_eq!(it.0.shareable(), None);
+    assert_eq!(it.0.take_unsent(&mut it.1, true, 0, &mut Vec::new()), 2);
+    assert_eq!(it.send(&[]), "READWRITE");
+    let mut it = Talk::new();
+    it.add(&["PING"; SHARED_REQUESTS_MAX + 1]);
+    assert_eq!(it.0.shareable(), None, "the pipeline is long");
+    let mut it = Talk::new();
+    it.answer(&["MULTI"]);
+    it.add(&["SET a 1"]);
+    assert_eq!(it.0.shareable(), None, "it is in a transaction");
+}

@@ -1,0 +1,104 @@
+//! The client session of the balancer: the numbers with which its requests are executed once.
+
+use std::io::Write;
+
+use crate::command::session::{encode_numbers, finished_numbers};
+use crate::wire::encode::encode_request;
+
+/// Ranges in one acknowledgement, so that it fits the limits of a client that has not authenticated.
+const RANGES_MAX: usize = 500;
+/// Bytes of replies after which they are acknowledged without waiting for the timer.
+const UNACKNOWLEDGED_BYTES_MAX: usize = 1 << 20;
+
+/// Which attempt of a request is sent, as `REPL ONCE` names it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Attempt {
+    /// EXEC whose watches were lost: it gets the reply of an earlier attempt, or nil.
+    Unwatched = 0,
+    /// No node can have executed it.
+    First = 1,
+    /// A node may have executed it.
+    Repeated = 2,
+}
+
+/// The session. Its id is a secret between the balancer and the nodes.
+#[derive(Debug)]
+pub struct Numbering {
+    session: String,
+    last: u64,
+    /// Whether a node has reported that all members accept numbers.
+    pub is_accepted: bool,
+    /// Bytes of the replies that have arrived since the last acknowledgement.
+    unacknowledged: usize,
+}
+
+impl Numbering {
+    /// A session with this id.
+    pub fn new(session: u64) -> Numbering {
+        Numbering {
+            session: session.to_string(),
+            last: 0,
+            is_accepted: false,
+            unacknowledged: 0,
+        }
+    }
+
+    /// The number of the next request; 0 if it can have none.
+    pub fn next_number(&mut self) -> u64 {
+        self.last += u64::from(self.is_accepted);
+        self.last * u64::from(self.is_accepted)
+    }
+
+    /// Appends a request, in RESP or inline, within `REPL ONCE`. `count` is the number of its arguments.
+    pub fn wrap(
+        &self,
+        (number, attempt): (u64, Attempt),
+        count: usize,
+        text: &[u8],
+        out: &mut Vec<u8>,
+    ) {
+        let (session, attempt) = (&self.session, attempt as u8);
+        let _ = match memchr::memchr(b'\n', text).filter(|_| text[0] == b'*') {
+            Some(end) => {
+                let (count, len) = (count + 4, session.len() + 2 + number.ilog10() as usize);
+                let head =
+                    format_args!("*{count}\r\n$4\r\nREPL\r\n$4\r\nONCE\r\n$1\r\n{attempt}\r\n");
+                write!(out, "{head}${len}\r\n{session}:{number}\r\n")
+                    .map(|()| out.extend(&text[end + 1..]))
+            }
+            None => {
+                write!(out, "REPL ONCE {attempt} {session}:{number} ").map(|()| out.extend(text))
+            }
+        };
+    }
+
+    /// A numbered request has ended, with a reply of this length.
+    pub fn on_finished(&mut self, bytes: usize) {
+        self.unacknowledged += bytes + 1;
+    }
+
+    /// Whether an acknowledgement is due.
+    pub fn is_due(&self, is_tick: bool) -> bool {
+        self.unacknowledged > if is_tick { 0 } else { UNACKNOWLEDGED_BYTES_MAX }
+    }
+
+    /// The requests that acknowledge all numbers except the `pending` ones.
+    pub fn acknowledgements(&mut self, pending: Vec<u64>) -> Vec<Vec<u8>> {
+        self.unacknowledged = 0;
+        let ranges = finished_numbers(self.last, pending);
+        let chunks = ranges.chunks(RANGES_MAX);
+        chunks.map(|it| self.request(&encode_numbers(it))).collect()
+    }
+
+    /// The request that acknowledges nothing. Its reply is 1 if the node accepts numbers.
+    pub fn probe(&self) -> Vec<u8> {
+        self.request(&[])
+    }
+
+    fn request(&self, numbers: &[u8]) -> Vec<u8> {
+        let mut text = Vec::new();
+        let words = [&b"REPL"[..], b"ACK", self.session.as_bytes(), numbers];
+        encode_request(&words, &mut text);
+        text
+    }
+}

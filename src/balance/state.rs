@@ -1,0 +1,258 @@
+//! The state of a client's connection, and the requests that give another connection the same state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::command::id::CommandId;
+use crate::command::{parse, resolve};
+use crate::wire::encode::encode_request;
+use crate::wire::request::{Args, Limits, Parser, Progress};
+
+/// Calls `read` with the arguments of a complete request.
+pub fn with_args<R>(text: &[u8], read: impl FnOnce(Args<'_>) -> R) -> Option<R> {
+    let mut parser = Parser::default();
+    let parsed = parser.next(text, &Limits::trusted(text.len()), false);
+    matches!(parsed, Ok(Progress::Request { .. })).then(|| read(parser.args(text)))
+}
+
+fn encoded<'w>(words: impl IntoIterator<Item = &'w [u8]>) -> Vec<u8> {
+    let mut text = Vec::new();
+    encode_request(&words.into_iter().collect::<Vec<_>>(), &mut text);
+    text
+}
+
+/// A part of the state, in the order in which they are restored.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Login,
+    /// HELLO may set it, with an earlier protocol.
+    Name,
+    Protocol,
+    Database,
+    Library(Vec<u8>),
+    Replicas,
+    NoEvict,
+    NoTouch,
+    Ack,
+    /// CLIENT TRACKING ON adds prefixes each time.
+    Tracking(Vec<u8>),
+}
+
+/// What a connection remembers. Connections with equal settings are interchangeable.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Settings {
+    /// The request that sets each part.
+    parts: BTreeMap<Part, Vec<u8>>,
+    /// The parts that were set before the first login, whose user may lack the permission.
+    early: BTreeSet<Part>,
+    is_resp3: bool,
+    reads_replicas: bool,
+}
+
+impl Settings {
+    /// Applies a request that has succeeded.
+    pub fn apply(&mut self, args: Args<'_>) {
+        let (Some(spec), text) = (resolve::command(args), encoded(args.iter())) else {
+            return;
+        };
+        let part = match spec.id {
+            CommandId::Hello => return self.apply_hello(args),
+            CommandId::Auth => Part::Login,
+            CommandId::Select => Part::Database,
+            CommandId::ClientSetname => Part::Name,
+            CommandId::ClientSetinfo => Part::Library(args.at(2).to_ascii_lowercase()),
+            CommandId::ClientNoEvict => Part::NoEvict,
+            CommandId::ClientNoTouch => Part::NoTouch,
+            CommandId::ClientAck => Part::Ack,
+            CommandId::ClientTracking if parse::is(args.at(2), "OFF") => {
+                return (self.parts).retain(|part, _| !matches!(part, Part::Tracking(_)));
+            }
+            CommandId::ClientTracking => Part::Tracking(text.clone()),
+            id => {
+                self.reads_replicas = id == CommandId::Readonly;
+                Part::Replicas
+            }
+        };
+        self.set(part, text);
+    }
+
+    fn set(&mut self, part: Part, text: Vec<u8>) {
+        match part == Part::Login || self.parts.contains_key(&Part::Login) {
+            true => self.early.remove(&part),
+            false => self.early.insert(part.clone()),
+        };
+        self.parts.insert(part, text);
+    }
+
+    fn apply_hello(&mut self, args: Args<'_>) {
+        let Some(version) = args.get(1) else { return };
+        self.is_resp3 = version == b"3";
+        let mut parts = BTreeMap::from([(Part::Protocol, encoded(args.take(2).iter()))]);
+        let mut options = args.skip(2);
+        while let Some(word) = options.get(0) {
+            // HELLO needs no permission, unlike CLIENT SETNAME.
+            let (part, name, count): (_, &[&[u8]], _) = match parse::is(word, "AUTH") {
+                true => (Part::Login, &[b"AUTH"], 3),
+                false => (Part::Name, &[b"HELLO", version, b"SETNAME"], 2),
+            };
+            let count = options.len().min(count);
+            let words = name
+                .iter()
+                .copied()
+                .chain(options.take(count).skip(1).iter());
+            parts.insert(part, encoded(words));
+            options = options.skip(count);
+        }
+        parts
+            .into_iter()
+            .for_each(|(part, text)| self.set(part, text));
+    }
+
+    /// The requests that restore the settings, and how many there are.
+    pub fn requests(&self) -> (Vec<u8>, usize) {
+        let mut parts: Vec<(&Part, &Vec<u8>)> = self.parts.iter().collect();
+        parts.sort_by_key(|(part, _)| !self.early.contains(part));
+        let texts = parts.iter().flat_map(|(_, text)| *text);
+        (texts.copied().collect(), parts.len())
+    }
+
+    /// Whether reads may go to any replica.
+    pub fn reads_replicas(&self) -> bool {
+        self.reads_replicas
+    }
+
+    /// Whether replies are in RESP3.
+    pub fn is_resp3(&self) -> bool {
+        self.is_resp3
+    }
+
+    /// Whether the client caches what it reads.
+    pub fn is_tracking(&self) -> bool {
+        matches!(self.parts.last_key_value(), Some((Part::Tracking(_), _)))
+    }
+}
+
+/// What a client can subscribe to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Topic {
+    /// Channels.
+    Channel,
+    /// Patterns of channels.
+    Pattern,
+    /// Shard channels.
+    ShardChannel,
+}
+
+impl Topic {
+    /// The topic of a command, and whether it adds subscriptions.
+    pub fn of(command: CommandId) -> Option<(Topic, bool)> {
+        let all = [
+            (Topic::Channel, CommandId::Subscribe, CommandId::Unsubscribe),
+            (
+                Topic::Pattern,
+                CommandId::Psubscribe,
+                CommandId::Punsubscribe,
+            ),
+            (
+                Topic::ShardChannel,
+                CommandId::Ssubscribe,
+                CommandId::Sunsubscribe,
+            ),
+        ];
+        let found = all
+            .into_iter()
+            .find(|it| command == it.1 || command == it.2);
+        found.map(|(topic, adds, _)| (topic, command == adds))
+    }
+}
+
+/// The subscriptions of a client.
+#[derive(Debug, Default)]
+pub struct Subscriptions([BTreeSet<Vec<u8>>; 3]);
+
+impl Subscriptions {
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(BTreeSet::is_empty)
+    }
+
+    /// How many confirmations a node sends for a request.
+    pub fn confirmations(&self, topic: Topic, args: Args<'_>) -> usize {
+        match args.len() {
+            1 => self.0[topic as usize].len().max(1),
+            len => len - 1,
+        }
+    }
+
+    /// Applies a request that has succeeded.
+    pub fn apply(&mut self, topic: Topic, adds: bool, args: Args<'_>) {
+        let names = &mut self.0[topic as usize];
+        match (adds, args.len()) {
+            (true, _) => names.extend(args.skip(1).iter().map(<[u8]>::to_vec)),
+            (false, 1) => names.clear(),
+            (false, _) => args.skip(1).iter().for_each(|name| {
+                names.remove(name);
+            }),
+        }
+    }
+
+    /// The requests that restore them.
+    pub fn requests(&self) -> impl Iterator<Item = (Topic, Vec<u8>)> {
+        let all = [
+            (Topic::Channel, "SUBSCRIBE"),
+            (Topic::Pattern, "PSUBSCRIBE"),
+            (Topic::ShardChannel, "SSUBSCRIBE"),
+        ];
+        all.into_iter().flat_map(|(topic, command)| {
+            let names = self.0[topic as usize].iter();
+            names.map(move |name| (topic, encoded([command.as_bytes(), name])))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn restored(lines: &[&str]) -> Vec<String> {
+        let mut settings = Settings::default();
+        for line in lines {
+            with_args(format!("{line}\r\n").as_bytes(), |args| {
+                settings.apply(args)
+            })
+            .unwrap();
+        }
+        let text = String::from_utf8(settings.requests().0).unwrap();
+        let words = |request: &str| {
+            let words = request.split("\r\n").skip(2).step_by(2);
+            words.collect::<Vec<_>>().join(" ")
+        };
+        text.split('*').skip(1).map(words).collect()
+    }
+
+    #[test]
+    fn the_latest_login_comes_first_and_keeps_the_other_settings() {
+        let lines = ["AUTH u p", "SELECT 1", "AUTH v q"];
+        assert_eq!(restored(&lines), ["AUTH v q", "SELECT 1"]);
+        assert_eq!(restored(&lines[1..]), ["SELECT 1", "AUTH v q"]);
+        let lines = ["HELLO 2 AUTH u p SETNAME n", "HELLO 3", "HELLO"];
+        assert_eq!(
+            restored(&lines),
+            ["AUTH u p", "HELLO 2 SETNAME n", "HELLO 3"]
+        );
+    }
+
+    #[test]
+    fn each_library_field_and_each_prefix_is_kept() {
+        let lines = [
+            "CLIENT SETINFO LIB-NAME a",
+            "CLIENT SETINFO LIB-VER 1",
+            "CLIENT TRACKING ON BCAST PREFIX a",
+            "CLIENT TRACKING ON BCAST PREFIX b",
+        ];
+        assert_eq!(restored(&lines), lines);
+        assert_eq!(
+            restored(&[lines[0], lines[2], "CLIENT TRACKING OFF"]),
+            lines[..1]
+        );
+    }
+}

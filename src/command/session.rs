@@ -1,0 +1,160 @@
+//! The records of client sessions, as the log, snapshots and senders encode them.
+//!
+//! A node that forwards requests, and a balancer, has a session and numbers its requests. The log keeps their replies
+//! until the sender acknowledges them (Raft thesis, 6.3).
+//!
+//! ```text
+//! replies = session (fixed), owner (fixed), first number, count, texts as a string
+//! texts   = string string ...       the last one also stands for all further numbers
+//! numbers = gap length gap length ...       ranges in ascending order; each gap counts from the previous range
+//! ```
+
+use std::ops::Range;
+
+use super::binary::{Malformed, Reader, put_fixed, put_number, put_string};
+
+/// The highest bit of the session of a balancer. That of a node does not have it.
+pub const OF_BALANCER: u64 = 1 << 63;
+
+/// Identifies a request that is executed once, however often it is sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RequestId {
+    /// The session of its sender.
+    pub session: u64,
+    /// Its number there; 0 if the session consists of this request only.
+    pub number: u64,
+    /// A hash of the login that may read its reply; 0 if a node has numbered it.
+    pub owner: u64,
+}
+
+impl RequestId {
+    /// The id of a request without a session, as nodes before version 12 send it.
+    pub fn single(id: u64) -> RequestId {
+        RequestId {
+            session: id,
+            number: 0,
+            owner: 0,
+        }
+    }
+
+    /// Whether a client has chosen it. That client may send other attempts through other nodes at any time.
+    pub fn is_of_client(self) -> bool {
+        self.owner != 0
+    }
+
+    /// The id in one number, with which a blocked command is recognized.
+    pub fn token(self) -> u64 {
+        self.session.wrapping_add(self.number)
+    }
+}
+
+/// The replies to consecutive requests of a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Replies<'a> {
+    /// The first request.
+    pub first: RequestId,
+    /// Number of requests, at least 1.
+    pub count: u64,
+    /// The replies as strings, at least one.
+    pub texts: &'a [u8],
+}
+
+impl<'a> Replies<'a> {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        put_fixed(self.first.session, out);
+        put_fixed(self.first.owner, out);
+        put_number(self.first.number, out);
+        put_number(self.count, out);
+        put_string(self.texts, out);
+    }
+
+    pub(super) fn decode(reader: &mut Reader<'a>) -> Result<Self, Malformed> {
+        let (session, owner, number) = (reader.fixed()?, reader.fixed()?, reader.number()?);
+        let (count, texts) = (reader.number()?, reader.string()?);
+        if count == 0 || number.checked_add(count).is_none() {
+            return Err(Malformed::Number);
+        }
+        let mut rest = Reader::new(texts);
+        rest.string()?;
+        while rest.left() > 0 {
+            rest.string()?;
+        }
+        let first = RequestId {
+            session,
+            number,
+            owner,
+        };
+        Ok(Replies {
+            first,
+            count,
+            texts,
+        })
+    }
+
+    /// The reply to the request with this number, which is one of them.
+    pub fn get(&self, number: u64) -> &'a [u8] {
+        let mut reader = Reader::new(self.texts);
+        let texts = std::iter::from_fn(|| reader.string().ok());
+        let wanted = texts.take((number - self.first.number) as usize + 1);
+        wanted.last().unwrap_or_default()
+    }
+}
+
+/// Encodes ranges, which are not empty and ascend with gaps between them.
+pub fn encode_numbers(ranges: &[Range<u64>]) -> Vec<u8> {
+    let (mut out, mut end) = (Vec::new(), 0);
+    for range in ranges {
+        put_number(range.start - end, &mut out);
+        put_number(range.end - range.start, &mut out);
+        end = range.end;
+    }
+    out
+}
+
+/// The inverse of [`encode_numbers`].
+///
+/// # Errors
+/// A range is empty, touches the previous one, or exceeds 64 bits.
+pub fn decode_numbers(bytes: &[u8]) -> Result<Vec<Range<u64>>, Malformed> {
+    let (mut reader, mut ranges, mut end) = (Reader::new(bytes), Vec::new(), 0_u64);
+    while reader.left() > 0 {
+        let (gap, len) = (reader.number()?, reader.number()?);
+        let start = end.checked_add(gap).filter(|_| gap > 0 || end == 0);
+        let range = start.and_then(|start| Some(start..start.checked_add(len)?));
+        let range = range.filter(|_| len > 0).ok_or(Malformed::Number)?;
+        end = range.end;
+        ranges.push(range);
+    }
+    Ok(ranges)
+}
+
+/// The numbers up to `last` that are not `pending`: what a sender acknowledges.
+pub fn finished_numbers(last: u64, mut pending: Vec<u64>) -> Vec<Range<u64>> {
+    pending.sort_unstable();
+    let (mut ranges, mut start) = (Vec::new(), 1);
+    for end in pending.into_iter().chain([last + 1]) {
+        ranges.extend((start < end).then_some(start..end));
+        start = end + 1;
+    }
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pending_numbers_are_left_out_of_an_acknowledgement() {
+        let ranges = finished_numbers(300, vec![7, 1, 300, 8]);
+        assert_eq!(ranges, [2..7, 9..300]);
+        assert_eq!(decode_numbers(&encode_numbers(&ranges)), Ok(ranges));
+        assert_eq!(finished_numbers(0, Vec::new()), []);
+    }
+
+    #[test]
+    fn empty_and_touching_ranges_are_malformed() {
+        for bytes in [&[1, 0][..], &[1, 1, 0, 1], &[1]] {
+            assert!(decode_numbers(bytes).is_err(), "{bytes:?}");
+        }
+    }
+}

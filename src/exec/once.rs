@@ -1,0 +1,147 @@
+//! Numbered requests run once: a repeated one gets the reply of the attempt that was executed.
+//!
+//! [`Sessions`](crate::store::sessions::Sessions) keeps the replies. With a standalone node, shard 0 keeps all.
+
+use std::ops::Range;
+
+use crate::command::encode::Change;
+use crate::command::session::RequestId;
+use crate::node::Node;
+use crate::node::clients::held::Notice;
+use crate::node::context::Context;
+use crate::node::peers::{KEPT_REPLIES_VERSION, SESSIONS_VERSION, frames};
+use crate::store::sessions::session::{Found, NOTE};
+use crate::wire::reply::encoded;
+use crate::wire::request::{Args, OwnedArgs};
+
+/// The reply to a request that may have been executed, if its first reply is not available.
+const FORGOTTEN: &str =
+    "UNKNOWN the command may have been executed, and its reply is no longer kept";
+/// An error is kept in place of a longer reply.
+const KEPT_BYTES_MAX: usize = 64 << 20;
+/// The same for nodes before version 12.
+const SINGLE_BYTES_MAX: usize = 8 << 20;
+/// Replies to requests without an effect wait for the next write, up to this many bytes.
+const UNLOGGED_BYTES_MAX: usize = 16 << 20;
+/// Acknowledgements wait for the next write, unless they free more than this on the followers.
+const FREED_BYTES_MAX: usize = 256 << 10;
+
+fn find<'n>(node: &'n Node, shard: u16, id: RequestId, is_repeated: bool) -> Found<'n> {
+    let sessions = node.engine.keyspace.shard(shard).store().sessions();
+    sessions.find(id, is_repeated, node.engine.at_ms())
+}
+
+/// Whether a request must not be executed any more.
+pub fn is_decided(node: &Node, shard: u16, id: RequestId) -> bool {
+    matches!(
+        find(node, shard, id, false),
+        Found::Reply(_) | Found::Unknown
+    )
+}
+
+/// Replies to the present request as before, if it must not be executed. Returns true if it did.
+#[inline]
+pub fn repeat_reply(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
+    let Some(id) = ctx.request.id else {
+        return false;
+    };
+    match find(ctx.node, shard, id, ctx.request.is_repeated) {
+        Found::New | Found::Note(_) => return false,
+        Found::Reply(reply) => ctx.reply.raw(reply),
+        Found::Unknown => ctx.reply.error(FORGOTTEN),
+    }
+    ctx.node.metrics.stats.repeated_replies += 1;
+    ctx.node.engine.keyspace.see_all();
+    true
+}
+
+/// Whether the log can hold sessions for this request. A node that sends a number has seen that all members can.
+#[inline]
+fn has_sessions(node: &Node, id: RequestId) -> bool {
+    id.number > 0 || node.common_version() >= SESSIONS_VERSION
+}
+
+/// Keeps the reply after the first `before` bytes as that of a request. `must_commit`: it may be sent only when it is
+/// committed, because the request has an effect or another attempt could have one.
+#[inline]
+pub fn keep_reply(
+    ctx: &mut Context<'_, '_, '_>,
+    (shard, id): (u16, RequestId),
+    before: usize,
+    must_commit: bool,
+) {
+    let has_sessions = has_sessions(ctx.node, id);
+    let has_published = || {
+        let mut notices = ctx.node.listeners.notices.iter();
+        notices.any(|notice| matches!(notice, Notice::Published(..)))
+    };
+    let must_commit = must_commit || has_published();
+    if !has_sessions && (!must_commit || ctx.node.common_version() < KEPT_REPLIES_VERSION) {
+        return;
+    }
+    let accepts_writes = ctx.node.lifecycle.stopping.accepts_writes();
+    ctx.reply.copy_shared(before);
+    let reply = ctx.reply.written_from(before);
+    let bytes_max = [SINGLE_BYTES_MAX, KEPT_BYTES_MAX][usize::from(has_sessions)];
+    let error =
+        (reply.len() > bytes_max).then(|| encoded(ctx.reply.format(), |it| it.error(FORGOTTEN)));
+    let (reply, engine) = (error.as_deref().unwrap_or(reply), &mut ctx.node.engine);
+    let at_ms = engine.at_ms();
+    if !has_sessions {
+        let change = Change::Reply(id.session, reply);
+        return engine
+            .keyspace
+            .change(shard, &change, at_ms, &mut engine.changes);
+    }
+    let unlogged = engine
+        .keyspace
+        .shard(shard)
+        .store()
+        .sessions()
+        .unlogged_bytes();
+    let is_due = must_commit || unlogged > UNLOGGED_BYTES_MAX && accepts_writes;
+    engine.keyspace.keep_reply(shard, id, reply, at_ms, is_due);
+    if must_commit {
+        engine.keyspace.see_all();
+    }
+}
+
+/// Keeps the arguments with which the present request waits, for its attempts at later leaders.
+pub fn keep_note(ctx: &mut Context<'_, '_, '_>, shard: u16, args: Args<'_>) {
+    if let Some(id) = ctx.request.id.filter(|&id| has_sessions(ctx.node, id)) {
+        let mut note = vec![NOTE];
+        frames::put_args(&mut note, args);
+        let engine = &mut ctx.node.engine;
+        engine
+            .keyspace
+            .keep_reply(shard, id, &note, engine.at_ms(), true);
+    }
+}
+
+/// The arguments that an earlier attempt of the present request has kept with [`keep_note`].
+pub fn note(ctx: &Context<'_, '_, '_>, shard: u16) -> Option<OwnedArgs> {
+    let Found::Note(mut note) = find(ctx.node, shard, ctx.request.id?, false) else {
+        return None;
+    };
+    let mut ranges = Vec::new();
+    frames::take_args(&mut note, &mut ranges)
+        .ok()
+        .map(OwnedArgs::copy)
+}
+
+/// The sender of a session needs the replies with these numbers no more. Has no effect unless this node leads the
+/// shard.
+pub fn acknowledge(node: &mut Node, shard: u16, session: u64, numbers: &[Range<u64>]) {
+    let can_write = !node.is_transferring(shard)
+        && !node.engine.log.is_full()
+        && node.lifecycle.stopping.accepts_writes()
+        && node.waiting.script.is_none();
+    let (at_ms, keyspace) = (node.engine.at_ms(), &mut node.engine.keyspace);
+    if keyspace.can_execute(shard) {
+        let replica = keyspace.shard_mut(shard);
+        replica.sessions_mut().acknowledge(session, numbers, at_ms);
+        if can_write && replica.store().sessions().freed_bytes() > FREED_BYTES_MAX {
+            keyspace.open_entry(shard, at_ms);
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! One client session: its finished numbers and its replies.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use crate::command::binary::put_string;
+use crate::command::session::{Replies, RequestId};
+
+/// The first byte of a note, which is kept in place of a reply. No reply begins with it.
+pub const NOTE: u8 = 0;
+/// Estimated bytes of a session or a run besides its contents. No record of the log has more.
+const OVERHEAD: usize = 100;
+/// Bytes of a range of numbers, in memory or in the log, at most.
+const RANGE_BYTES: usize = 20;
+/// Bytes of a run beyond which no reply is added: they are freed together.
+const RUN_BYTES_MAX: usize = 16 << 10;
+
+/// What is known about a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Found<'s> {
+    /// It has had no effect.
+    New,
+    /// It was executed, with this reply.
+    Reply(&'s [u8]),
+    /// It has begun to wait, with these arguments.
+    Note(&'s [u8]),
+    /// It may have been executed, and its reply is not available.
+    Unknown,
+}
+
+/// The replies to consecutive requests; see [`Replies`].
+struct Run {
+    owner: u64,
+    count: u64,
+    texts: Vec<u8>,
+    /// Length of the last reply.
+    last_len: usize,
+    /// Whether the last reply stands for several requests.
+    is_repeating: bool,
+    is_logged: bool,
+}
+
+impl Run {
+    fn replies(&self, session: u64, number: u64) -> Replies<'_> {
+        Replies {
+            first: RequestId {
+                session,
+                number,
+                owner: self.owner,
+            },
+            count: self.count,
+            texts: &self.texts,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        OVERHEAD + self.texts.len()
+    }
+
+    fn is_note(&self, number: u64) -> bool {
+        self.replies(0, number).get(number).first() == Some(&NOTE)
+    }
+
+    /// Adds the reply to the next request, if the run can hold it.
+    #[inline]
+    fn extend(&mut self, reply: &[u8]) -> bool {
+        let last = &self.texts[self.texts.len() - self.last_len..];
+        if last == reply {
+            self.is_repeating = true;
+        } else if self.is_repeating
+            || self.texts.len() + reply.len() > RUN_BYTES_MAX
+            || [last, reply].iter().any(|it| it.first() == Some(&NOTE))
+        {
+            return false;
+        } else {
+            put_string(reply, &mut self.texts);
+            self.last_len = reply.len();
+        }
+        self.count += 1;
+        true
+    }
+}
+
+/// The requests of one sender in one shard.
+#[derive(Default)]
+pub(super) struct Session {
+    pub(super) used_ms: u64,
+    /// Whether its replies have expired since its last use.
+    pub(super) is_expired: bool,
+    /// Ascending, with gaps between them.
+    finished: Vec<Range<u64>>,
+    /// By the first number.
+    runs: BTreeMap<u64, Run>,
+    run_bytes: usize,
+}
+
+/// Upper bound of the length of an acknowledgement with this number of ranges.
+pub(super) fn record_bytes_max(ranges: usize) -> usize {
+    OVERHEAD + ranges * RANGE_BYTES
+}
+
+/// Whether one of `ranges` contains all of `numbers`.
+#[inline]
+fn covers(ranges: &[Range<u64>], numbers: Range<u64>) -> bool {
+    let at = ranges.partition_point(|range| range.end < numbers.end);
+    ranges.get(at).is_some_and(|it| it.start <= numbers.start)
+}
+
+impl Session {
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        record_bytes_max(self.finished.len()) + self.run_bytes
+    }
+
+    pub(super) fn finished(&self) -> &[Range<u64>] {
+        &self.finished
+    }
+
+    #[inline]
+    pub(super) fn find(&self, id: RequestId) -> Found<'_> {
+        let run = self.runs.range(..=id.number).next_back();
+        match run.filter(|(first, run)| id.number - **first < run.count) {
+            // The id of a request without a session depends on its owner.
+            Some((_, run)) if run.owner != id.owner && id.number > 0 => Found::Unknown,
+            Some((&first, run)) => match run.replies(id.session, first).get(id.number) {
+                [NOTE, note @ ..] => Found::Note(note),
+                reply => Found::Reply(reply),
+            },
+            None if covers(&self.finished, id.number..id.number + 1) => Found::Unknown,
+            None => Found::New,
+        }
+    }
+
+    /// Adds a reply that is not logged. Returns true if it begins a run.
+    #[inline]
+    pub(super) fn keep(&mut self, id: RequestId, reply: &[u8]) -> bool {
+        if let Some((first, run)) = self.runs.range_mut(..id.number).next_back()
+            && !run.is_logged
+            && (first + run.count, run.owner) == (id.number, id.owner)
+        {
+            let before = run.bytes();
+            if run.extend(reply) {
+                self.run_bytes += run.bytes() - before;
+                return false;
+            }
+        }
+        let mut texts = Vec::with_capacity(reply.len() + 8);
+        put_string(reply, &mut texts);
+        let run = Run {
+            owner: id.owner,
+            count: 1,
+            texts,
+            last_len: reply.len(),
+            is_repeating: false,
+            is_logged: false,
+        };
+        self.insert(id.number, run);
+        true
+    }
+
+    /// Adds logged replies.
+    pub(super) fn add(&mut self, replies: &Replies<'_>) {
+        let run = Run {
+            owner: replies.first.owner,
+            count: replies.count,
+            texts: replies.texts.to_vec(),
+            last_len: 0,
+            is_repeating: false,
+            is_logged: true,
+        };
+        self.insert(replies.first.number, run);
+    }
+
+    fn insert(&mut self, first: u64, run: Run) {
+        self.remove(first);
+        self.run_bytes += run.bytes();
+        self.runs.insert(first, run);
+    }
+
+    pub(super) fn remove(&mut self, first: u64) {
+        self.run_bytes -= self.runs.remove(&first).map_or(0, |run| run.bytes());
+    }
+
+    /// Marks a run as logged and returns it, unless it is gone.
+    pub(super) fn log(&mut self, session: u64, first: u64) -> Option<Replies<'_>> {
+        let run = self.runs.get_mut(&first)?;
+        run.is_logged = true;
+        Some(run.replies(session, first))
+    }
+
+    pub(super) fn logged(&self, session: u64) -> impl Iterator<Item = Replies<'_>> {
+        let logged = self.runs.iter().filter(|(_, run)| run.is_logged);
+        logged.map(move |(&first, run)| run.replies(session, first))
+    }
+
+    pub(super) fn has_unlogged(&self) -> bool {
+        self.runs.values().any(|run| !run.is_logged)
+    }
+
+    /// Adds finished numbers, and removes the runs that consist of them.
+    pub(super) fn finish(&mut self, numbers: &[Range<u64>]) {
+        let finished = &mut self.finished;
+        finished.extend_from_slice(numbers);
+        finished.sort_by_key(|range| range.start);
+        finished.dedup_by(|next, last| {
+            let touches = next.start <= last.end;
+            if touches {
+                last.end = last.end.max(next.end);
+            }
+            touches
+        });
+        self.runs.retain(|&first, run| {
+            let is_finished = covers(finished, first..first + run.count);
+            self.run_bytes -= if is_finished { run.bytes() } else { 0 };
+            !is_finished
+        });
+    }
+
+    /// Finishes the numbers that have a logged reply. Notes stay: their commands may wait for ever.
+    pub(super) fn expire(&mut self) {
+        let runs = self.runs.iter();
+        let old = runs.filter(|(first, run)| run.is_logged && !run.is_note(**first));
+        let numbers: Vec<Range<u64>> = old.map(|(&first, run)| first..first + run.count).collect();
+        self.finish(&numbers);
+        self.is_expired = true;
+    }
+}
