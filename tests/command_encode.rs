@@ -13,10 +13,12 @@ use marline::command::operands::Side;
 use marline::command::operands::{AddOptions, FieldCondition, ScoreBound, ScoredMembers};
 use marline::command::operands::{PopCount, Random};
 use marline::command::session::{Replies, RequestId};
+use marline::command::stream_id::{ClaimIdle, IdmpDuration, IdmpMaxSize, Limit};
 use marline::command::stream_id::{
     Count, DeliveredAt, EntriesAdded, EntriesRead, Force, JustId, LastId, MaxDeletedId, MkStream,
     NewId, NoAck, NoMkStream, Now, OptionalId, RetryCount, StreamId, Trim,
 };
+use marline::command::stream_options::{CountedIds, References, Release, StreamOptions};
 use marline::command::strings::{FieldPairs, Fields, Strings};
 use marline::command::{parse, table};
 use marline::config::KEY_BYTES_MAX;
@@ -287,12 +289,106 @@ fn of_streams<'a>(value: &'a [u8], all: &mut Vec<Action<'a>>) {
     }
 }
 
+/// The operations on streams that came with Redis 8.
+fn of_later_streams(all: &mut Vec<Action<'_>>) {
+    let (group, id, plain) = (
+        &b"g"[..],
+        StreamId { ms: 5, number: 300 },
+        StreamOptions::default(),
+    );
+    let (ids, now) = (|| CountedIds(vec![id, id]), Now(0));
+    let trim = Trim::MaxLen {
+        len: 7,
+        is_approximate: true,
+    };
+    for (references, message, mode) in [
+        (References::Keep, &b"m"[..], Release::Silent),
+        (References::Delete, b"", Release::Fail),
+        (References::Acknowledged, b"m", Release::Fatal),
+    ] {
+        let options = StreamOptions {
+            references,
+            limit: Limit(Some(9)),
+            ..plain
+        };
+        all.push(Action::XTrim { trim }.revised(options));
+        let (only_present, fields) = (NoMkStream(false), strings(&[b"f", b"v"]));
+        let add = Action::XAdd {
+            only_present,
+            trim,
+            id: NewId::Next,
+            fields,
+            now,
+        };
+        all.push(add.revised(StreamOptions {
+            producer: Some((b"p", message)),
+            ..options
+        }));
+        all.push(Action::XDelEx {
+            references,
+            ids: ids(),
+        });
+        all.push(Action::XAckDel {
+            group,
+            references,
+            ids: ids(),
+        });
+        let (retries, force) = (
+            RetryCount(message.is_empty().then_some(4)),
+            Force(message.is_empty()),
+        );
+        all.push(Action::XNack {
+            group,
+            mode,
+            ids: ids(),
+            retries,
+            force,
+            now,
+        });
+    }
+    let (consumer, after, count, no_ack) = (&b"c"[..], OptionalId(None), Count(None), NoAck(false));
+    let read = Action::XReadGroup {
+        group,
+        consumer,
+        after,
+        count,
+        no_ack,
+        now,
+    };
+    all.push(read.revised(StreamOptions {
+        claim: ClaimIdle(Some(60)),
+        ..plain
+    }));
+    all.push(
+        Action::XGroupCreateConsumer {
+            group,
+            consumer,
+            now,
+        }
+        .revised(plain),
+    );
+    all.push(Action::XCfgSet {
+        duration: IdmpDuration(Some(60)),
+        messages: IdmpMaxSize(None),
+    });
+    all.push(Action::XCfgSet {
+        duration: IdmpDuration(None),
+        messages: IdmpMaxSize(Some(5)),
+    });
+    all.push(Action::XIdmpRecord {
+        producer: b"p",
+        message: b"m",
+        id,
+    });
+}
+
 /// Every writing operation with every option; all values are `value`.
 fn actions(value: &[u8]) -> Vec<Action<'_>> {
     let mut all = vec![Action::GetDel, Action::Del, Action::Persist];
     of_collections(value, &mut all);
     of_field_expiry(value, &mut all);
     of_streams(value, &mut all);
+    of_later_streams(&mut all);
     sets(value, &mut all);
     puts(value, &mut all);
     for expiry in [
@@ -591,7 +687,11 @@ fn the_text_of_a_change_parses_to_the_same_change() {
             // The parser rejects a time of 0, which the log may hold. XREADGROUP is an operation on each of its
             // streams.
             if !line.ends_with("PXAT 0") && !line.starts_with("XREADGROUP") {
-                typed(&line, |action| assert_eq!(action, want, "{line}"));
+                // The parser revises the operations whose effects were corrected.
+                let revised = want.clone().revised(StreamOptions::default());
+                typed(&line, |action| {
+                    assert!(action == want || action == revised, "{line}: {action:?}");
+                });
             }
         }
     }

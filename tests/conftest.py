@@ -82,9 +82,6 @@ def pytest_pycollect_makeitem(collector, name, obj):
 
 def pytest_collection_modifyitems(config, items):
     """Long tests begin first, so that the workers end together: by time limit, then clusters before single nodes."""
-    if not os.environ.get("REDIS_SERVER"):
-        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("newer_redis")])
-        items[:] = [item for item in items if not item.get_closest_marker("newer_redis")]
     for item in items:
         if not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(max(600, 20 * config.option.cycles)))

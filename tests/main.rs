@@ -43,4 +43,5 @@ mod store_fields;
 mod store_model;
 mod store_redis;
 mod store_snapshot;
+mod store_streams;
 mod undo;

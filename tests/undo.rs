@@ -29,7 +29,11 @@ const WRITES: &[&str] = &[
     "ZADD Z * n m", "ZINCRBY Z n m", "ZREM Z * m", "ZPOPMIN Z n", "ZREMRANGEBYSCORE Z n n", "ZUNIONSTORE Z 2 Z Z",
     "XADD X i m v", "XADD X MAXLEN n i m m", "XADD X i * m m", "XTRIM X MAXLEN n", "XGROUP CREATE X g 0 MKSTREAM",
     "XREADGROUP GROUP g m COUNT n STREAMS X >", "XAUTOCLAIM X g m 0 0 COUNT n", "XGROUP DESTROY X g",
-    "XGROUP SETID X g 0", "XGROUP DELCONSUMER X g m",
+    "XGROUP SETID X g 0", "XGROUP DELCONSUMER X g m", "XADD X i m m", "XADD X n m m", "XREADGROUP GROUP g c STREAMS X >",
+    "XREADGROUP GROUP g c STREAMS X 0", "XREADGROUP GROUP g m COUNT n CLAIM n STREAMS X >", "XCLAIM X g c 0 n n FORCE",
+    "XNACK X g SILENT IDS 2 n n FORCE", "XACKDEL X g ACKED IDS 2 n n", "XDELEX X DELREF IDS 2 n n", "XIDMPRECORD X p m n",
+    "XADD X IDMP p n i m m", "XADD X ACKED MAXLEN 2 i m m", "XTRIM X MAXLEN ~ 1 DELREF", "XCFGSET X IDMP-MAXSIZE 2",
+    "SET T v IFNE v", "DELEX T IFNE v", "MSETEX 2 T v T v PX n", "INCREX T UBOUND n SATURATE PX n",
 ];
 const RARE_WRITES: &[&str] = &["FLUSHDB", "FLUSHALL", "SWAPDB 0 1"];
 #[rustfmt::skip]
@@ -37,7 +41,7 @@ const READS: &[&str] = &[
     "GET T", "MGET T T", "PTTL K", "TYPE K", "EXISTS K K", "OBJECT ENCODING K", "DUMP K", "LRANGE L 0 -1", "LINDEX L n",
     "HGETALL H", "HPTTL H FIELDS 1 m", "SMEMBERS S", "SINTER S S", "ZRANGE Z 0 -1 WITHSCORES", "ZRANK Z m",
     "XINFO STREAM X FULL", "PFCOUNT P P", "PFCOUNT P", "STRLEN T", "GETBIT T n", "GETRANGE T n n", "GETRANGE T n -2",
-    "BITFIELD_RO T GET u8 n GET i33 n", "BITCOUNT T",
+    "BITFIELD_RO T GET u8 n GET i33 n", "BITCOUNT T", "XPENDING X g", "XPENDING X g - + n c", "DIGEST T",
 ];
 
 fn fill(template: &str, rng: &mut fastrand::Rng) -> String {

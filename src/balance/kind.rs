@@ -115,8 +115,7 @@ fn kind_of_unit(spec: &CommandSpec) -> Kind {
 
 /// Whether a command without keys only reports, or has the same effect twice as once.
 fn is_repeatable(spec: &CommandSpec) -> bool {
-    const CONTAINERS: &str =
-        "command dbsize echo help info lastsave lolwut memory ping pubsub role script time wait";
+    const CONTAINERS: &str = "command dbsize echo help info lastsave lolwut memory ping pubsub role script time wait waitaof";
     const SUBCOMMANDS: &str = "acl|cat acl|whoami client|getname client|getredir client|id client|info client|list \
         client|trackinginfo cluster|info cluster|keyslot cluster|myid cluster|nodes cluster|shards cluster|slots \
         config|get function|dump function|list function|stats slowlog|get slowlog|len";

@@ -10,7 +10,7 @@ use crate::wire::request::{Args, Limits, Parser, Progress};
 /// Calls `read` with the arguments of a complete request.
 pub fn with_args<R>(text: &[u8], read: impl FnOnce(Args<'_>) -> R) -> Option<R> {
     let mut parser = Parser::default();
-    let parsed = parser.next(text, &Limits::trusted(text.len()), false);
+    let parsed = parser.next(text, &Limits::trusted(usize::MAX), false);
     matches!(parsed, Ok(Progress::Request { .. })).then(|| read(parser.args(text)))
 }
 

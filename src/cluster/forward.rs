@@ -229,8 +229,11 @@ fn forward_with(
         ForwardedRequest::new(ReplyTo::Client(reply), ctx.db, reply.format, flags, args);
     request.id = chosen_id(ctx);
     // WATCH and WAIT return nothing that a later write changes.
-    request.is_unnumbered_read =
-        !is_write && !matches!(reply.command, CommandId::Watch | CommandId::Wait);
+    request.is_unnumbered_read = !is_write
+        && !matches!(
+            reply.command,
+            CommandId::Watch | CommandId::Wait | CommandId::Waitaof
+        );
     let now = ctx.net.now();
     ctx.node.metrics.stats.forwarded += 1;
     send(ctx.node, now, shard, is_write, request);

@@ -107,7 +107,7 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
                 _ => {}
             }
             match pending.command {
-                CommandId::Wait => wait::deliver(cx, &pending, reply),
+                CommandId::Wait | CommandId::Waitaof => wait::deliver(cx, &pending, reply),
                 command
                     if is_change(command)
                         || matches!(command, CommandId::AclSetuser | CommandId::AclDeluser) =>

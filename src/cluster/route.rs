@@ -123,6 +123,13 @@ pub fn route(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Ar
             false if spec.is(flag::BLOCKING) && is_write => {
                 forward::forward_blocking(ctx, spec, args, shard)
             }
+            // It deletes its keys later: no command of its client may run before.
+            false if spec.id == CommandId::Migrate => {
+                match forward::forward(ctx, spec, args, shard) {
+                    Flow::Pending => Flow::Barrier,
+                    flow => flow,
+                }
+            }
             false => forward::forward(ctx, spec, args, shard),
         },
     )

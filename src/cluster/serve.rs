@@ -208,7 +208,7 @@ fn run(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) -> 
     let flow = match spec.id {
         id if membership::returns_map(id) => membership::decide_on_contents(ctx, id, args),
         CommandId::ReplAck => sessions::receive(ctx, args),
-        CommandId::Wait => wait::serve(ctx, args, shard),
+        CommandId::Wait | CommandId::Waitaof => wait::serve(ctx, spec.id, args, shard),
         CommandId::Exec => transaction::serve_exec(ctx, args, handle),
         CommandId::Watch => transaction::serve_watch(ctx, args),
         CommandId::Unwatch => transaction::serve_unwatch(ctx, args),

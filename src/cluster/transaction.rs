@@ -142,6 +142,7 @@ fn runs_anywhere(spec: &CommandSpec) -> bool {
                 | "lastsave"
                 | "role"
                 | "wait"
+                | "waitaof"
         )
 }
 

@@ -1,4 +1,4 @@
-//! WAIT: how many other replicas have what a connection has written.
+//! WAIT and WAITAOF: how many other replicas have what a connection has written.
 //!
 //! An acknowledged write is on a majority of its shard's replicas, so that WAIT waits only if it asks for more. The
 //! leader of the shard that the connection wrote to last knows which log entries each follower has; the write is no
@@ -7,11 +7,14 @@
 //! The leader checks again and again until enough replicas have the entry or the time is over, at most [`WAIT_MAX`]: a
 //! node that forwarded the command does not wait forever. It answers only while its lease is valid; a former leader
 //! rejects the command.
+//!
+//! WAITAOF counts synced copies, and also runs here on a standalone node. It makes the leader sync its log. Followers
+//! count only with `--sync always`: otherwise they do not report their syncs.
 
 use std::time::Duration;
 
 use crate::command::id::CommandId;
-use crate::command::parse::integer;
+use crate::config::Sync;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
@@ -21,6 +24,7 @@ use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::shard::replication::Follower;
+use crate::wire::number::parse_i64;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
@@ -35,6 +39,78 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// The error of a command that CLIENT UNBLOCK has ended.
 pub const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
+/// The arguments of WAIT or WAITAOF.
+#[derive(Clone, Copy)]
+pub struct Wanted {
+    /// Of WAITAOF: whether the leader must have synced.
+    pub local: Option<bool>,
+    /// The number of other replicas.
+    pub replicas: usize,
+    /// The timeout in milliseconds; 0: none.
+    pub ms: u64,
+}
+
+impl Wanted {
+    /// Parses WAITAOF if it `needs_syncs`, otherwise WAIT.
+    ///
+    /// # Errors
+    /// An argument is invalid.
+    pub fn parse(args: Args<'_>, needs_syncs: bool) -> Result<Wanted, &'static str> {
+        const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
+        let local = match needs_syncs.then(|| parse_i64(args.at(1))) {
+            None => None,
+            Some(Some(count @ 0..=1)) => Some(count == 1),
+            Some(Some(_)) => return Err("ERR value is out of range, value must between 0 and 1"),
+            Some(None) => return Err(NOT_INTEGER),
+        };
+        let rest = args.skip(1 + usize::from(needs_syncs));
+        let replicas = match parse_i64(rest.at(0)) {
+            None | Some(..0) if needs_syncs => {
+                return Err("ERR value is out of range, must be positive");
+            }
+            count => usize::try_from(count.ok_or(NOT_INTEGER)?).unwrap_or(0),
+        };
+        let ms = parse_i64(rest.at(1)).ok_or("ERR timeout is not an integer or out of range")?;
+        let ms = u64::try_from(ms).map_err(|_| "ERR timeout is negative")?;
+        Ok(Wanted {
+            local,
+            replicas,
+            ms,
+        })
+    }
+
+    fn command(self) -> CommandId {
+        self.local.map_or(CommandId::Wait, |_| CommandId::Waitaof)
+    }
+}
+
+/// The copies that have the writes of a client.
+#[derive(Clone, Copy)]
+struct Copies {
+    /// Of WAITAOF: whether the leader has synced them.
+    local: Option<bool>,
+    /// The number of other replicas.
+    replicas: usize,
+}
+
+impl Copies {
+    /// What a command reports without a sync of its own, if so many other replicas have the writes.
+    fn known(node: &Node, command: CommandId, replicas: usize) -> Copies {
+        let syncs = node.config.options.sync == Sync::Always && !node.engine.log.is_none();
+        let local = (command == CommandId::Waitaof).then_some(syncs);
+        let replicas = if local == Some(false) { 0 } else { replicas };
+        Copies { local, replicas }
+    }
+
+    fn reply(self, reply: &mut Reply<'_>) {
+        if let Some(local) = self.local {
+            reply.array(2);
+            reply.int(local.into());
+        }
+        reply.count(self.replicas);
+    }
+}
 
 #[derive(Clone, Copy)]
 enum ReplyTo {
@@ -52,32 +128,40 @@ struct PendingWait {
     shard: u16,
     /// The entry that the followers shall have.
     index: u64,
-    replicas: usize,
+    wanted: Wanted,
+    since: Nanos,
     until: Nanos,
 }
 
-/// WAIT of a client for `replicas` replicas and at most `ms` milliseconds; 0: no limit.
-pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, replicas: i64, ms: u64) -> Flow {
+/// WAIT or WAITAOF of a client.
+pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, wanted: Wanted) -> Flow {
     let peers = ctx.node.peers.as_ref();
     let map = peers.and_then(|peers| peers.map.as_ref());
     let others = map.map_or(0, |map| {
         let replicas = usize::from(map.replicas).min(map.nodes.len());
         replicas.saturating_sub(1)
     });
+    let (command, is_alone) = (wanted.command(), peers.is_none());
     if ctx.in_transaction {
-        ctx.reply.count(0);
+        // The writes of the transaction are not even logged.
+        let local = wanted.local.map(|_| false);
+        Copies { local, replicas: 0 }.reply(&mut ctx.reply);
         return Flow::Continue;
     }
-    let Some(shard) = ctx.client().last_write else {
-        ctx.reply.count(others);
+    let Some(shard) = ctx.client().last_write.or(is_alone.then_some(0)) else {
+        let local = wanted.local.map(|_| !ctx.node.engine.log.is_none());
+        Copies {
+            local,
+            replicas: others,
+        }
+        .reply(&mut ctx.reply);
         return Flow::Continue;
     };
-
-    ctx.count(CommandId::Wait);
-    let reply = ctx.reserve_reply(CommandId::Wait);
+    ctx.count(command);
+    let reply = ctx.reserve_reply(command);
     ctx.client().pending.wait = Some(reply);
     match ctx.node.engine.keyspace.is_leader(shard) {
-        true => begin(ctx, ReplyTo::Client(reply), shard, replicas, ms),
+        true => begin(ctx, ReplyTo::Client(reply), shard, wanted),
         false => forward::forward_for(ctx, reply, args, shard, false),
     }
     Flow::Barrier
@@ -103,7 +187,7 @@ pub fn unblock(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) ->
     let mut reply = Reply::new(&mut out, wait.format);
     match with_error {
         true => reply.error(UNBLOCKED),
-        false => reply.count(count_min(ctx.node, conn)),
+        false => Copies::known(ctx.node, wait.command, count_min(ctx.node, conn)).reply(&mut reply),
     }
     let send = move |cx: &mut Cx<'_, Node>| forward::deliver(cx, &wait, &out);
     ctx.net.call_later(Duration::ZERO, send);
@@ -119,25 +203,24 @@ fn count_min(node: &Node, conn: ConnId) -> usize {
     shard.map_or(0, |shard| node.engine.keyspace.members(shard).len() / 2)
 }
 
-/// WAIT that another node forwarded to the leader of a shard.
-pub fn serve(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, shard: u16) -> Flow {
+/// A command that another node forwarded to the leader of a shard.
+pub fn serve(
+    ctx: &mut Context<'_, '_, '_>,
+    command: CommandId,
+    args: Args<'_>,
+    shard: u16,
+) -> Flow {
     let id = ctx.forwarded.map(|forwarded| forwarded.id);
-    let (Ok(replicas), Ok(ms), Some(id)) = (integer(args.at(1)), integer(args.at(2)), id) else {
+    let (Ok(wanted), Some(id)) = (Wanted::parse(args, command == CommandId::Waitaof), id) else {
         ctx.reply.int(0);
         return Flow::Continue;
     };
-    begin(
-        ctx,
-        ReplyTo::Node { id },
-        shard,
-        replicas,
-        ms.unsigned_abs(),
-    );
+    begin(ctx, ReplyTo::Node { id }, shard, wanted);
     Flow::Pending
 }
 
-fn begin(ctx: &mut Context<'_, '_, '_>, reply_to: ReplyTo, shard: u16, replicas: i64, ms: u64) {
-    let limit = match ms {
+fn begin(ctx: &mut Context<'_, '_, '_>, reply_to: ReplyTo, shard: u16, wanted: Wanted) {
+    let limit = match wanted.ms {
         0 => WAIT_MAX,
         ms => WAIT_MAX.min(Duration::from_millis(ms)),
     };
@@ -147,7 +230,8 @@ fn begin(ctx: &mut Context<'_, '_, '_>, reply_to: ReplyTo, shard: u16, replicas:
         format: ctx.reply.format(),
         shard,
         index: ctx.node.engine.keyspace.shard(shard).last_index(),
-        replicas: usize::try_from(replicas).unwrap_or(0),
+        wanted,
+        since: ctx.net.now(),
         until: ctx.net.now() + limit.as_nanos() as Nanos,
     };
     // Not now: the session must first enter its waiting state.
@@ -172,16 +256,24 @@ fn check(cx: &mut Cx<'_, Node>, wait: PendingWait, pause: Duration) {
     let has_entry = |follower: &&Follower| follower.matched >= wait.index;
     let count = followers.iter().filter(has_entry).count();
     let is_leader = keyspace.can_read(wait.shard, clocks);
-    if count >= wait.replicas && is_leader || cx.net.now() >= wait.until {
-        return finish(cx, wait, count);
+    let (wanted, mut copies) = (
+        wait.wanted,
+        Copies::known(cx.app, wait.wanted.command(), count),
+    );
+    if wanted.local == Some(true) {
+        copies.local = Some(!cx.app.engine.log.is_none() && cx.app.engine.is_durable(wait.since));
+    }
+    let has_enough = copies.replicas >= wanted.replicas && copies.local >= wanted.local;
+    if has_enough && is_leader || cx.net.now() >= wait.until {
+        return finish(cx, wait, copies);
     }
     let next = PAUSE_MAX.min(pause * 2);
     cx.net.call_later(pause, move |cx| check(cx, wait, next));
 }
 
-fn finish(cx: &mut Cx<'_, Node>, wait: PendingWait, count: usize) {
+fn finish(cx: &mut Cx<'_, Node>, wait: PendingWait, copies: Copies) {
     let mut out = Vec::new();
-    Reply::new(&mut out, wait.format).count(count);
+    copies.reply(&mut Reply::new(&mut out, wait.format));
     match wait.reply_to {
         ReplyTo::Node { id } => answer::respond(cx.app, wait.conn, id, Response::Reply(&out)),
         ReplyTo::Client(pending) => deliver(cx, &pending, &out),
@@ -198,7 +290,11 @@ fn reject(cx: &mut Cx<'_, Node>, wait: PendingWait) {
         }
         ReplyTo::Client(_) => {
             let count = count_min(cx.app, wait.conn);
-            finish(cx, wait, count);
+            finish(
+                cx,
+                wait,
+                Copies::known(cx.app, wait.wanted.command(), count),
+            );
         }
     }
 }

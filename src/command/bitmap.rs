@@ -1,6 +1,6 @@
 //! Bitmaps: commands, operations and parsers.
 
-use super::data::{ArgumentError, BitOperator, Call, Command, Many, Parsed, WithoutKey};
+use super::data::{ArgumentError, BitOperator, Call, Command, Many, Parsed};
 use super::op::{Action, BitFieldOp, BitFieldVerb, BitPosRange, Overflow, Range, Unit};
 use super::parse::{SYNTAX, integer, is};
 use crate::config::VALUE_BYTES_MAX;
@@ -16,13 +16,13 @@ macro_rules! bitmap_commands {
             "key offset"
             "Returns one bit.",
         Bitcount(bitmap::bit_count) "bitcount" -2 [READONLY] ONE Bitmap "2.6.0"
-            "key [start end [BYTE|BIT]]"
+            "key [start [end [BYTE|BIT]]]"
             "Returns the number of set bits in a value or a range of it.",
         Bitpos(bitmap::bit_pos) "bitpos" -3 [READONLY] ONE Bitmap "2.8.7"
             "key bit [start [end [BYTE|BIT]]]"
             "Returns the position of the first bit that is 0 or 1.",
         Bitop(bitmap::bit_op) "bitop" -4 [WRITE DENYOOM] FROM_SECOND Bitmap "2.6.0"
-            "<AND|OR|XOR|NOT> destkey key [key ...]"
+            "<AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE> destkey key [key ...]"
             "Combines values bit by bit and stores the result; returns its length.",
         Bitfield(bitmap::bit_field) "bitfield" -2 [WRITE DENYOOM] ONE Bitmap "3.2.0"
             "key [GET encoding offset|[OVERFLOW <WRAP|SAT|FAIL>] <SET encoding offset value|INCRBY encoding offset increment> ...]"
@@ -95,23 +95,16 @@ fn unit(word: Option<&[u8]>) -> Result<Unit, ArgumentError> {
 }
 
 pub(super) fn bit_count(call: Call<'_>) -> Parsed<'_> {
-    let range = count_range(call.args);
-    let range = range.map_err(|error| error.or_without_key(WithoutKey::Int(0)))?;
+    let range = count_range(call.args)?;
     call.one(Action::BitCount { range })
 }
 
 fn count_range(args: Args<'_>) -> Result<Option<Range>, ArgumentError> {
     match args.len() {
         2 => Ok(None),
-        4 | 5 => {
-            let (start, end) = (integer(args.at(2))?, integer(args.at(3))?);
-            // Redis returns 0 for such a range before it checks the unit.
-            let is_empty = start < 0 && end < 0 && start > end;
-            let unit = if is_empty {
-                Unit::Byte
-            } else {
-                unit(args.get(4))?
-            };
+        3..=5 => {
+            let (start, end) = (integer(args.at(2))?, args.get(3).map_or(Ok(-1), integer)?);
+            let unit = unit(args.get(4))?;
             Ok(Some(Range { start, end, unit }))
         }
         _ => Err(SYNTAX),
@@ -124,8 +117,7 @@ pub(super) fn bit_pos(call: Call<'_>) -> Parsed<'_> {
         1 => true,
         _ => return Err(ArgumentError::new("ERR The bit argument must be 1 or 0.")),
     };
-    let without_key = WithoutKey::Int(if bit { -1 } else { 0 });
-    let range = pos_range(call.args).map_err(|error| error.or_without_key(without_key))?;
+    let range = pos_range(call.args)?;
     call.one(Action::BitPos { bit, range })
 }
 
@@ -146,15 +138,25 @@ fn pos_range(args: Args<'_>) -> Result<BitPosRange, ArgumentError> {
 }
 
 pub(super) fn bit_op(call: Call<'_>) -> Parsed<'_> {
-    let word = call.args.at(1);
-    let operator = match () {
-        () if is(word, "AND") => BitOperator::And,
-        () if is(word, "OR") => BitOperator::Or,
-        () if is(word, "XOR") => BitOperator::Xor,
-        () if is(word, "NOT") => BitOperator::Not,
-        () => return Err(SYNTAX),
-    };
-    let sources = call.args.skip(3);
+    /// The operators with their least numbers of sources.
+    const OPERATORS: [(&str, BitOperator, usize); 8] = [
+        ("AND", BitOperator::And, 1),
+        ("OR", BitOperator::Or, 1),
+        ("XOR", BitOperator::Xor, 1),
+        ("NOT", BitOperator::Not, 1),
+        ("DIFF", BitOperator::Diff, 2),
+        ("DIFF1", BitOperator::Diff1, 2),
+        ("ANDOR", BitOperator::AndOr, 2),
+        ("ONE", BitOperator::One, 1),
+    ];
+    let found = OPERATORS
+        .into_iter()
+        .find(|(name, ..)| is(call.args.at(1), name));
+    let ((name, operator, least), sources) = (found.ok_or(SYNTAX)?, call.args.skip(3));
+    if sources.len() < least {
+        let text = format!("ERR BITOP {name} must be called with at least two source keys.");
+        return Err(text.into_bytes().into());
+    }
     if operator == BitOperator::Not && sources.len() != 1 {
         return Err(ArgumentError::new(
             "ERR BITOP NOT must be called with a single source key.",

@@ -33,14 +33,40 @@ pub(super) fn count(call: Call<'_>, of: ValueType) -> Parsed<'_> {
 pub(super) fn scan(call: Call<'_>, of: ValueType) -> Parsed<'_> {
     let args = call.args;
     let cursor = parse::cursor(args.at(2))?;
-    let scan = scan_options(cursor, args.skip(3));
+    let scan = scan_options(of, cursor, args.skip(3));
     let scan = scan.map_err(|error| error.or_without_key(WithoutKey::NoElements))?;
     call.one(Action::ScanElements { of, scan })
 }
 
-fn scan_options(cursor: u64, options: Args<'_>) -> Result<ElementScan<'_>, ArgumentError> {
+/// The options of a scan that omit the values, each with its type and the error for another one.
+const WITHOUT_VALUES: [(&str, ValueType, &str); 2] = [
+    (
+        "NOVALUES",
+        ValueType::Hash,
+        "ERR NOVALUES option can only be used in HSCAN",
+    ),
+    (
+        "NOSCORES",
+        ValueType::SortedSet,
+        "ERR NOSCORES option can only be used in ZSCAN",
+    ),
+];
+
+fn scan_options(
+    of: ValueType,
+    cursor: u64,
+    options: Args<'_>,
+) -> Result<ElementScan<'_>, ArgumentError> {
     let (mut pattern, mut count, mut options) = (None, 10, options.iter());
+    let mut with_values = of != ValueType::Set;
     while let Some(word) = options.next() {
+        if let Some((_, kind, error)) = WITHOUT_VALUES.into_iter().find(|it| is(word, it.0)) {
+            (of == kind)
+                .then_some(())
+                .ok_or(ArgumentError::new(error))?;
+            with_values = false;
+            continue;
+        }
         let value = options.next().ok_or(SYNTAX)?;
         if is(word, "COUNT") {
             let number = usize::try_from(integer(value)?).ok();
@@ -55,6 +81,7 @@ fn scan_options(cursor: u64, options: Args<'_>) -> Result<ElementScan<'_>, Argum
         cursor,
         pattern,
         count,
+        with_values,
     })
 }
 

@@ -36,6 +36,8 @@ pub enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights, whatever the scores are.
+    Count,
 }
 
 impl Aggregate {
@@ -43,8 +45,8 @@ impl Aggregate {
     pub fn of(self, a: f64, b: f64) -> f64 {
         match self {
             // The sum of both infinities is 0, as in Redis.
-            Aggregate::Sum if (a + b).is_nan() => 0.0,
-            Aggregate::Sum => a + b,
+            Aggregate::Sum | Aggregate::Count if (a + b).is_nan() => 0.0,
+            Aggregate::Sum | Aggregate::Count => a + b,
             Aggregate::Min => a.min(b),
             Aggregate::Max => a.max(b),
         }

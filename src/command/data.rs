@@ -5,10 +5,13 @@
 use std::borrow::Cow;
 
 use super::combine::{Combine, CombineAnswer};
-use super::op::{Action, Op};
+use super::conditional::Conditional;
+use super::increment::Increment;
+use super::migrate::Migrate;
+use super::op::{Action, Op, SetCondition, SetExpiry};
 use super::operands::{End, GeoSearch, Page, SortedRange};
 use super::sort::Sort;
-use super::stream_id::{GroupRead, StreamId};
+use super::stream_id::{GroupRead, ReadFrom};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -32,6 +35,16 @@ pub enum Many<'a> {
         pairs: Args<'a>,
         only_if_none_exists: bool,
     },
+    /// MSETEX: `condition` must be met by all keys.
+    SetEx {
+        pairs: Args<'a>,
+        condition: Option<SetCondition>,
+        expiry: SetExpiry,
+    },
+    /// SET IFEQ, DELEX and the like.
+    If(Box<Conditional<'a>>),
+    /// INCREX.
+    Increment(Box<Increment<'a>>),
     /// DEL, UNLINK, EXISTS and TOUCH: the sum over `keys`.
     Count { what: Counted, keys: Args<'a> },
     /// RENAME, RENAMENX.
@@ -57,6 +70,8 @@ pub enum Many<'a> {
         ahead_ms: u64,
         replace: bool,
     },
+    /// MIGRATE.
+    Migrate(Box<Migrate<'a>>),
     /// BITOP.
     BitOp {
         operator: BitOperator,
@@ -91,10 +106,10 @@ pub enum Many<'a> {
         count: Option<usize>,
         timeout_ms: Option<u64>,
     },
-    /// XREAD: the entries of each stream after an id, or after the last one for `None`.
+    /// XREAD.
     ReadStreams {
         keys: Args<'a>,
-        after: Vec<Option<StreamId>>,
+        after: Vec<ReadFrom>,
         count: usize,
         timeout_ms: Option<u64>,
     },
@@ -175,6 +190,10 @@ pub enum BitOperator {
     Or,
     Xor,
     Not,
+    Diff,
+    Diff1,
+    AndOr,
+    One,
 }
 
 /// The form of the reply of LCS.
@@ -220,6 +239,9 @@ impl Many<'_> {
     pub fn is_write(&self) -> bool {
         match self {
             Many::Set { .. }
+            | Many::SetEx { .. }
+            | Many::If(_)
+            | Many::Increment(_)
             | Many::Count {
                 what: Counted::Del, ..
             }
@@ -235,6 +257,7 @@ impl Many<'_> {
             | Many::MergeElements { .. }
             | Many::ReadGroup(_)
             | Many::Restore { .. }
+            | Many::Migrate(_)
             | Many::Flush
             | Many::FlushDatabase
             | Many::SwapDatabases { .. } => true,

@@ -74,14 +74,19 @@ pub fn complexity(spec: &CommandSpec) -> &'static str {
         Id::Mget
         | Id::Mset
         | Id::Msetnx
+        | Id::Msetex
         | Id::Del
         | Id::Unlink
         | Id::Exists
         | Id::Touch
         | Id::Watch => "O(N) where N is the number of keys",
-        Id::Append | Id::Setrange | Id::Setbit | Id::Rename | Id::Renamenx | Id::Copy => {
-            "O(N) where N is the length of the value"
-        }
+        Id::Append
+        | Id::Digest
+        | Id::Setrange
+        | Id::Setbit
+        | Id::Rename
+        | Id::Renamenx
+        | Id::Copy => "O(N) where N is the length of the value",
         Id::Getrange | Id::Substr => "O(N) where N is the length of the returned string",
         Id::Bitcount | Id::Bitpos | Id::Bitop => "O(N) where N is the length of the strings",
         Id::Lcs => "O(N*M) where N and M are the lengths of the strings",
@@ -118,7 +123,15 @@ pub fn complexity(spec: &CommandSpec) -> &'static str {
 pub fn key_flags_of(spec: &CommandSpec, nth: usize, args: Args<'_>) -> &'static [&'static str] {
     let has = |word: &str, from: usize| args.skip(from).iter().any(|it| parse::is(it, word));
     match spec.id {
-        Id::Set if !has("GET", 3) => &["OW", "update"],
+        // A comparison reveals the value.
+        Id::Set
+            if !["GET", "IFEQ", "IFNE", "IFDEQ", "IFDNE"]
+                .iter()
+                .any(|word| has(word, 3)) =>
+        {
+            &["OW", "update"]
+        }
+        Id::Delex if args.len() == 2 => &["RM", "delete"],
         Id::Bitfield if !has("SET", 2) && !has("INCRBY", 2) => &["RO", "access"],
         Id::Set | Id::Bitfield => &["RW", "access", "update"],
         _ => key_flags(spec, nth),
@@ -130,10 +143,11 @@ pub fn key_flags(spec: &CommandSpec, nth: usize) -> &'static [&'static str] {
     match (spec.id, nth) {
         (Id::Set | Id::Bitfield, _) => &["RW", "access", "update", "variable_flags"],
         (Id::Setnx | Id::Msetnx, _) | (Id::Renamenx, 1) => &["OW", "insert"],
-        (Id::Setex | Id::Psetex | Id::Mset | Id::Restore, _)
+        (Id::Setex | Id::Psetex | Id::Mset | Id::Msetex | Id::Restore | Id::RestoreAsking, _)
         | (Id::Bitop, 0)
         | (Id::Rename | Id::Copy, 1) => &["OW", "update"],
-        (Id::Getdel, _) | (Id::Rename | Id::Renamenx, 0) => &["RW", "access", "delete"],
+        (Id::Getdel | Id::Delex | Id::Delifeq | Id::Migrate, _)
+        | (Id::Rename | Id::Renamenx, 0) => &["RW", "access", "delete"],
         (Id::Append | Id::Pfadd, _) => &["RW", "insert"],
         (Id::Pfmerge, 0) => &["RW", "access", "insert"],
         (Id::Del | Id::Unlink, _) => &["RM", "delete"],
@@ -168,7 +182,7 @@ fn collection_key_flags(spec: &CommandSpec, nth: usize) -> &'static [&'static st
     match (spec.id, nth) {
         (Id::Hset | Id::Hmset | Id::Lset | Id::Zadd | Id::Geoadd, _)
         | (Id::Hexpire | Id::Hpexpire | Id::Hexpireat | Id::Hpexpireat | Id::Hpersist, _)
-        | (Id::Hsetex, _)
+        | (Id::Hsetex | Id::Xnack | Id::Xcfgset | Id::Xidmprecord, _)
         | (Id::Xadd | Id::Xack | Id::Xclaim | Id::Xsetid | Id::XgroupSetid, _)
         | (Id::Sinterstore, 0) => &["RW", "update"],
         (Id::Hsetnx | Id::Lpush | Id::Lpushx | Id::Rpush | Id::Rpushx | Id::Linsert, _)
@@ -177,8 +191,10 @@ fn collection_key_flags(spec: &CommandSpec, nth: usize) -> &'static [&'static st
             &["RW", "insert"]
         }
         (Id::Hdel | Id::Lrem | Id::Ltrim | Id::Srem | Id::Zrem | Id::Xdel | Id::Xtrim, _)
+        | (Id::Xdelex, _)
         | (Id::Zremrangebyrank | Id::Zremrangebyscore | Id::Zremrangebylex, _)
         | (Id::Xautoclaim | Id::XgroupDestroy | Id::XgroupDelconsumer, _) => &["RW", "delete"],
+        (Id::Xackdel, _) => &["RW", "update", "delete"],
         (Id::Hgetdel, _)
         | (Id::Lpop | Id::Rpop | Id::Lmpop | Id::Blpop | Id::Brpop | Id::Blmpop | Id::Spop, _)
         | (Id::Zpopmin | Id::Zpopmax | Id::Zmpop | Id::Bzpopmin | Id::Bzpopmax | Id::Bzmpop, _)

@@ -57,6 +57,8 @@ use super::op::{
 use super::operands::{FIELD_EXPIRY_MARK, SCORE_BYTES, score_of};
 use super::session::{Replies, decode_numbers};
 use super::stream_id::ID_BYTES;
+use super::stream_log;
+use super::stream_options::StreamOptions;
 use crate::config::{DATABASES, KEY_BYTES_MAX};
 use crate::wire::number;
 
@@ -329,10 +331,9 @@ pub fn describe(change: &Change<'_>) -> String {
         }) if encoding.value_type() != ValueType::String => {
             describe_collection(key, *encoding, value, &mut line);
         }
-        Change::One(op) if matches!(op.action, Action::XReadGroup { .. }) => {
-            describe_group_read(op.key, &op.action, &mut line);
+        Change::One(op) => {
+            stream_log::describe(op.key, &op.action, StreamOptions::default(), &mut line);
         }
-        Change::One(op) => op.action.describe(op.key, &mut line),
         Change::Flush => line.word("FLUSHALL"),
         Change::FlushDatabase(_) => line.word("FLUSHDB"),
         Change::SwapDatabases(one, other) => line.word(&format!("SWAPDB {one} {other}")),
@@ -427,32 +428,6 @@ fn describe_collection(key: &[u8], encoding: Encoding, value: &[u8], line: &mut 
             }
             _ => line.argument(element),
         }
-    }
-}
-
-/// XREADGROUP, whose key is not its first argument.
-fn describe_group_read(key: &[u8], action: &Action<'_>, line: &mut Line) {
-    let Action::XReadGroup {
-        group,
-        consumer,
-        after,
-        count,
-        no_ack,
-        ..
-    } = action
-    else {
-        return;
-    };
-    line.word("XREADGROUP GROUP");
-    line.argument(group);
-    line.argument(consumer);
-    count.describe(line);
-    no_ack.describe(line);
-    line.word("STREAMS");
-    line.argument(key);
-    match after.0 {
-        Some(id) => id.describe(line),
-        None => line.word(">"),
     }
 }
 

@@ -2,10 +2,12 @@
 //!
 //! Errors and their order are those of Redis 8.
 
+use super::conditional::Condition;
 use super::data::{ArgumentError, Call, Parsed};
 use super::op::{Action, ExpireCondition, GetExExpiry, SetExpiry, TtlForm};
 use super::operands::FieldCondition;
-use super::parse::{as_c_string, integer, invalid_expire, is, wrong_arity};
+use super::parse::{SYNTAX, as_c_string, integer, invalid_expire, is, wrong_arity};
+use super::string::only_if;
 use super::strings::{FieldPairs, Fields, Strings};
 use crate::wire::number::parse_i64;
 use crate::wire::request::Args;
@@ -173,6 +175,8 @@ struct Options<'a> {
     /// PERSIST of HGETEX, KEEPTTL of HSETEX.
     is_flagged: bool,
     condition: FieldCondition,
+    /// NX or XX: whether the key must exist.
+    must_exist: Option<bool>,
 }
 
 /// `flag`: the option that excludes a time; `width`: how many arguments each field has.
@@ -181,7 +185,7 @@ fn options<'a>(call: Call<'a>, flag: &str, width: usize) -> Result<Options<'a>, 
     const BOTH: &str = "ERR Only one of FXX or FNX arguments can be specified";
     let args = call.args;
     let (mut fields, mut time, mut is_flagged) = (None, None, false);
-    let mut condition = FieldCondition::Any;
+    let (mut condition, mut must_exist) = (FieldCondition::Any, None);
     let mut at = 2;
     while let Some(word) = args.get(at) {
         at += 1;
@@ -222,6 +226,10 @@ fn options<'a>(call: Call<'a>, flag: &str, width: usize) -> Result<Options<'a>, 
                 return Err(ArgumentError::new(BOTH));
             }
             condition = new_condition;
+        } else if width == 2 && (is(word, "NX") || is(word, "XX")) {
+            if must_exist.replace(is(word, "XX")).is_some() {
+                return Err(SYNTAX);
+            }
         } else {
             return Err(unknown_argument(word));
         }
@@ -231,6 +239,7 @@ fn options<'a>(call: Call<'a>, flag: &str, width: usize) -> Result<Options<'a>, 
         time,
         is_flagged,
         condition,
+        must_exist,
     })
 }
 
@@ -248,7 +257,7 @@ pub(super) fn get_ex(call: Call<'_>) -> Parsed<'_> {
 
 pub(super) fn set_ex(call: Call<'_>) -> Parsed<'_> {
     let options = options(call, "KEEPTTL", 2)?;
-    call.one(Action::HSetEx {
+    let action = Action::HSetEx {
         condition: options.condition,
         expiry: match options.time {
             Some(at_ms) => SetExpiry::At(at_ms),
@@ -256,5 +265,9 @@ pub(super) fn set_ex(call: Call<'_>) -> Parsed<'_> {
             None => SetExpiry::Clear,
         },
         pairs: FieldPairs(options.fields),
-    })
+    };
+    match options.must_exist {
+        Some(must) => only_if(call, Condition::Exists(must), None, action),
+        None => call.one(action),
+    }
 }

@@ -3,9 +3,12 @@
 use std::ops::RangeInclusive;
 
 use super::data::{ArgumentError, Call, Command, Counted, Many, Parsed};
+use super::migrate::{self, Migrate};
 use super::op::{Action, ExpireCondition, TtlForm};
 use super::operands::Page;
-use super::parse::{SYNTAX, as_c_string, cursor, database, integer, invalid_expire, is, pattern};
+use super::parse::{
+    NOT_INTEGER, SYNTAX, as_c_string, cursor, database, integer, invalid_expire, is, pattern,
+};
 use super::sort::{self, Pattern, Sort, SortOption};
 use crate::slot::SLOTS;
 use crate::wire::number;
@@ -43,6 +46,12 @@ macro_rules! generic_commands {
         Restore(generic::restore) "restore" -4 [WRITE DENYOOM DANGEROUS] ONE Keyspace "2.6.0"
             "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"
             "Creates a key from a value that DUMP has returned; ttl in milliseconds, 0: none.",
+        RestoreAsking(generic::restore) "restore-asking" -4 [WRITE DENYOOM DANGEROUS] ONE Keyspace "3.0.0"
+            "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]"
+            "The same as RESTORE; MIGRATE of a Redis Cluster sends it.",
+        Migrate(generic::migrate) "migrate" -6 [WRITE DANGEROUS NOSCRIPT NO_MULTI] MIGRATED Keyspace "2.6.0"
+            "host port key db milliseconds [COPY] [REPLACE] [AUTH password|AUTH2 username password] [KEYS key [key ...]]"
+            "Moves keys to another server; with KEYS, the third argument is empty.",
         Randomkey(generic::random_key) "randomkey" 1 [READONLY] NONE Keyspace "1.0.0"
             ""
             "Returns a random key, or nil if there is none.",
@@ -298,6 +307,47 @@ pub(super) fn swap_databases(call: Call<'_>) -> Parsed<'_> {
     let other = index(2, "ERR invalid second DB index")?;
     let (one, other) = (database(one)?, database(other)?);
     Ok(Command::Many(Many::SwapDatabases { one, other }))
+}
+
+pub(super) fn migrate(call: Call<'_>) -> Parsed<'_> {
+    const TWO_FORMS: ArgumentError = ArgumentError::new(
+        "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string",
+    );
+    /// Instead of a timeout that is not positive.
+    const TIMEOUT_MS: u64 = 1_000;
+    let (args, keys) = (call.args, migrate::key_positions(call.args));
+    let (mut is_copy, mut replace, mut login) = (false, false, args.take(0));
+    let mut rest = args.skip(migrate::OPTIONS_AT);
+    while let Some(word) = rest.get(0) {
+        let operands = migrate::operands(word);
+        match () {
+            () if is(word, "COPY") => is_copy = true,
+            () if is(word, "REPLACE") => replace = true,
+            () if is(word, "KEYS") && call.key.is_empty() => break,
+            () if is(word, "KEYS") => return Err(TWO_FORMS),
+            () if (1..rest.len()).contains(&operands) => login = rest.skip(1).take(operands),
+            () => return Err(SYNTAX),
+        }
+        rest = rest.skip(1 + operands);
+    }
+    let (timeout_ms, db) = (integer(args.at(5))?, integer(args.at(4))?);
+    let port = u16::try_from(integer(args.at(2))?).map_err(|_| NOT_INTEGER)?;
+    let host = String::from_utf8_lossy(args.at(1));
+    Ok(Command::Many(Many::Migrate(Box::new(Migrate {
+        target: match host.contains(':') {
+            true => format!("[{host}]:{port}"),
+            false => format!("{host}:{port}"),
+        },
+        keys: args.skip(keys.start).take(keys.len()),
+        db,
+        timeout_ms: u64::try_from(timeout_ms)
+            .ok()
+            .filter(|&ms| ms > 0)
+            .unwrap_or(TIMEOUT_MS),
+        is_copy,
+        replace,
+        login,
+    }))))
 }
 
 pub(super) fn random_key(_: Call<'_>) -> Parsed<'_> {

@@ -26,12 +26,13 @@ macro_rules! geo_commands {
             "key [member [member ...]]"
             "Returns the positions of members as standard geohashes, nil for absent ones.",
         Geosearch(geo::search) "geosearch" -7 [READONLY] ONE Geo "6.2.0"
-            "key <FROMMEMBER member|FROMLONLAT longitude latitude> \
-             <BYRADIUS radius unit|BYBOX width height unit> [ASC|DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]"
+            "key [FROMMEMBER member|FROMLONLAT longitude latitude] \
+             <BYRADIUS radius unit|BYBOX width height unit|BYPOLYGON count longitude latitude ...> \
+             [ASC|DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]"
             "Returns the members within a circle or a box.",
         Geosearchstore(geo::search_store) "geosearchstore" -8 [WRITE DENYOOM] TWO Geo "6.2.0"
-            "destination source <FROMMEMBER member|FROMLONLAT longitude latitude> \
-             <BYRADIUS radius unit|BYBOX width height unit> [ASC|DESC] [COUNT count [ANY]] [STOREDIST]"
+            "destination source [FROMMEMBER member|FROMLONLAT longitude latitude] \
+             <BYRADIUS radius unit|BYBOX width height unit|BYPOLYGON count longitude latitude ...> [ASC|DESC] [COUNT count [ANY]] [STOREDIST]"
             "Stores the members within a circle or a box, STOREDIST with their distances; returns their number.",
         Georadius(geo::radius) "georadius" -6 [WRITE DENYOOM] STORED Geo "3.2.0"
             "key longitude latitude radius unit [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC|DESC] [STORE key|STOREDIST key]"
@@ -166,6 +167,19 @@ pub(super) fn distance(call: Call<'_>) -> Parsed<'_> {
     })
 }
 
+/// The positions that follow their number.
+fn polygon(args: Args<'_>) -> Result<Box<[Position]>, ArgumentError> {
+    const TOO_FEW: ArgumentError =
+        ArgumentError::new("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
+    let count =
+        integer(args.at(0)).map_err(|_| ArgumentError::new("ERR invalid number of vertices"))?;
+    let count = usize::try_from(count)
+        .ok()
+        .filter(|&count| count >= 3 && count <= (args.len() - 1) / 2);
+    let vertex = |nth: usize| position(args.at(1 + 2 * nth), args.at(2 + 2 * nth));
+    (0..count.ok_or(TOO_FEW)?).map(vertex).collect()
+}
+
 /// The form of a search.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
@@ -232,6 +246,7 @@ impl<'a> Options<'a> {
         let has_member = matches!(self.centre, Some(GeoCentre::Member(_)));
         let has_box = matches!(self.area, Some((GeoArea::Box { .. }, _)));
         let has_circle = matches!(self.area, Some((GeoArea::Circle { .. }, _)));
+        let has_polygon = matches!(self.area, Some((GeoArea::Polygon { .. }, _)));
         match () {
             () if form == Form::Radius && (is("STORE", 1) || is("STOREDIST", 1)) => {
                 self.to = Some(rest.at(0));
@@ -241,6 +256,18 @@ impl<'a> Options<'a> {
             () if form == Form::SearchStore && is("STOREDIST", 0) => {
                 self.stores_distance = true;
                 Ok(0)
+            }
+            () if has_polygon => Err(SYNTAX),
+            () if is_search
+                && is("BYPOLYGON", 3)
+                && self.centre.is_none()
+                && self.area.is_none() =>
+            {
+                let vertices = polygon(rest)?;
+                let operands = 1 + 2 * vertices.len();
+                self.centre = Some(GeoCentre::Position(Position::centroid(&vertices)));
+                self.area = Some((GeoArea::Polygon { vertices }, 1.0));
+                Ok(operands)
             }
             () if is_search && is("FROMMEMBER", 1) && !has_position => {
                 self.centre = Some(GeoCentre::Member(rest.at(0)));

@@ -114,6 +114,24 @@ impl Position {
         text
     }
 
+    /// The position in the direction of the sum of the unit vectors of `positions`.
+    pub fn centroid(positions: &[Position]) -> Position {
+        let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
+        for position in positions {
+            let (east, north) = (
+                position.longitude.to_radians(),
+                position.latitude.to_radians(),
+            );
+            x += north.cos() * east.cos();
+            y += north.cos() * east.sin();
+            z += north.sin();
+        }
+        Position {
+            longitude: f64::atan2(y, x).to_degrees(),
+            latitude: f64::atan2(z, x.hypot(y)).to_degrees(),
+        }
+    }
+
     /// The distance along the surface in metres, by the haversine formula.
     pub fn distance_m(self, other: Position) -> f64 {
         let (from, to) = (self.latitude.to_radians(), other.latitude.to_radians());

@@ -54,7 +54,7 @@ macro_rules! hash_commands {
             "key [count [WITHVALUES]]"
             "Returns random fields.",
         Hscan(hash::scan) "hscan" -3 [READONLY] ONE Hash "2.8.0"
-            "key cursor [MATCH pattern] [COUNT count]"
+            "key cursor [MATCH pattern] [COUNT count] [NOVALUES]"
             "Iterates over the fields of a hash in steps.",
         Hexpire(field_expiry::expire) "hexpire" -6 [WRITE FAST] ONE Hash "7.4.0"
             "key seconds [NX|XX|GT|LT] FIELDS numfields field [field ...]"
@@ -88,7 +88,7 @@ macro_rules! hash_commands {
              FIELDS numfields field [field ...]"
             "Returns the values of fields and sets or removes their expiry.",
         Hsetex(field_expiry::set_ex) "hsetex" -6 [WRITE DENYOOM FAST] ONE Hash "8.0.0"
-            "key [FNX|FXX] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL] \
+            "key [NX|XX] [FNX|FXX] [EX seconds|PX milliseconds|EXAT unix-time-seconds|PXAT unix-time-milliseconds|KEEPTTL] \
              FIELDS numfields field value [field value ...]"
             "Sets fields and their expiry; returns 1, or 0 if the condition is not met.",
         Hgetdel(field_expiry::get_del) "hgetdel" -5 [WRITE FAST] ONE Hash "8.0.0"

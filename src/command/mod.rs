@@ -11,11 +11,12 @@
 //! - [`id`], [`spec`], [`rows`], [`table`]: the command table made of these rows, the single source of truth.
 //! - [`resolve`]: the name in a request -> its spec, or the error.
 //! - [`data`]: data commands, made of operations; [`parse`]: arguments -> data commands.
-//! - [`sort`]: the arguments of SORT.
+//! - [`sort`]: the arguments of SORT; [`migrate`]: those of MIGRATE.
 //! - [`redaction`]: arguments without passwords.
 //! - [`op`]: operations on one key, made of the tables of operations.
 //! - [`encode`]: operations as bytes for the log and as text, made of the fields in [`binary`] and [`field`].
-//! - `field_expiry`: parsers of the commands on the expiry of hash fields.
+//! - `field_expiry`, `stream_groups`: parsers of the commands on the expiry of hash fields, and on consumer groups.
+//! - [`conditional`], [`increment`]: writes that the leader reduces to plain ones, such as SET IFEQ and INCREX.
 //! - [`float`]: the floating point of INCRBYFLOAT; [`geohash`]: positions as scores.
 //! - [`glob`]: the patterns of KEYS, SCAN, PSUBSCRIBE and CONFIG GET.
 //!
@@ -73,6 +74,7 @@ mod server;
 
 pub mod binary;
 pub mod combine;
+pub mod conditional;
 pub mod data;
 pub mod docs;
 pub mod encode;
@@ -82,6 +84,8 @@ pub mod float;
 pub mod geohash;
 pub mod glob;
 pub mod id;
+pub mod increment;
+pub mod migrate;
 pub mod op;
 pub mod operands;
 pub mod parse;
@@ -91,6 +95,9 @@ pub mod rows;
 pub mod session;
 pub mod sort;
 pub mod spec;
+mod stream_groups;
 pub mod stream_id;
+mod stream_log;
+pub mod stream_options;
 pub mod strings;
 pub mod table;

@@ -22,9 +22,11 @@ use super::operands::{
     PopCount, Random, RandomChoice, ScoreBound, ScoredMembers, Side, SortedRange,
 };
 use super::stream_id::{
-    Count, DeliveredAt, EntriesAdded, EntriesRead, Force, JustId, LastId, MaxDeletedId, MkStream,
-    NewId, NoAck, NoMkStream, Now, OptionalId, PendingDetail, RetryCount, StreamId, Trim,
+    Count, DeliveredAt, EntriesAdded, EntriesRead, Force, IdmpDuration, IdmpMaxSize, JustId,
+    LastId, MaxDeletedId, MkStream, NewId, NoAck, NoMkStream, Now, OptionalId, PendingDetail,
+    RetryCount, StreamId, Trim,
 };
+use super::stream_options::{CountedIds, References, Release, StreamOptions};
 use super::strings::{FieldPairs, Fields, Strings};
 
 /// An operation on one key. Borrows its strings from the request.
@@ -399,13 +401,13 @@ coded! {
     /// Always `raw` (APPEND, SETRANGE, SETBIT, BITFIELD, BITOP).
     Raw = 2 "",
     /// A short list.
-    ListFlat = 0x08 "quicklist",
+    ListFlat = 0x08 "listpack",
     /// A long list.
     ListTree = 0x0a "quicklist",
     /// A set of integers.
     Integers = 0x10 "intset",
     /// A small set.
-    SetFlat = 0x11 "hashtable",
+    SetFlat = 0x11 "listpack",
     /// A large set.
     SetTree = 0x12 "hashtable",
     /// A small sorted set.

@@ -19,6 +19,8 @@ pub struct ElementScan<'a> {
     pub pattern: Option<&'a [u8]>,
     /// COUNT, at least 1.
     pub count: usize,
+    /// Whether the reply has the values or scores.
+    pub with_values: bool,
 }
 
 /// The arguments of HRANDFIELD, SRANDMEMBER and ZRANDMEMBER with a count.
@@ -395,7 +397,7 @@ pub struct Page {
 }
 
 /// A search for members by their positions.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct GeoSearch<'a> {
     /// The centre of the area.
     pub centre: GeoCentre<'a>,
@@ -422,12 +424,14 @@ pub enum GeoCentre<'a> {
 
 /// The area of a search.
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum GeoArea {
     /// All positions within a distance.
     Circle { radius_m: f64 },
     /// A rectangle on the map, from west to east and from south to north.
     Box { width_m: f64, height_m: f64 },
+    /// A polygon whose edges are straight in longitude and latitude.
+    Polygon { vertices: Box<[Position]> },
 }
 
 /// The order of the members that a search returns.

@@ -1,8 +1,8 @@
 //! Arguments without the passwords that they may contain, for everything that shows or records commands.
 
 use super::id::CommandId;
-use super::parse;
 use super::spec::CommandSpec;
+use super::{migrate, parse};
 use crate::config::table::{self, Mutability};
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -23,6 +23,12 @@ pub fn redact(spec: &CommandSpec, args: Args<'_>) -> Option<OwnedArgs> {
             let is_auth = |&at: &usize| parse::is(args.at(at), "AUTH");
             let at = (1..args.len()).find(is_auth)?;
             &move |argument| argument > at
+        }
+        CommandId::Migrate => {
+            let mut options = migrate::OPTIONS_AT..args.len();
+            let first = options.find(|&at| migrate::operands(args.at(at)) > 0)?;
+            let keys = migrate::key_positions(args);
+            &move |at| at > first && !keys.contains(&(at + 1)) && !keys.contains(&at)
         }
         _ => return None,
     };

@@ -204,17 +204,10 @@ pub fn is_only_in_redis(name: &str) -> bool {
 }
 
 /// Commands of Redis that Marline does not have, and what to know instead.
-const ABSENT: [(&str, &str); 3] = [
-    (
-        "migrate",
-        "`marline import` copies keys from Redis, BACKUP saves all keys",
-    ),
-    ("bgrewriteaof", "BGSAVE shortens the log"),
-    (
-        "replicaof slaveof psync",
-        "nodes replicate as a cluster, see `marline --help`",
-    ),
-];
+const ABSENT: [(&str, &str); 1] = [(
+    "replicaof slaveof psync",
+    "nodes replicate as a cluster, see `marline --help`",
+)];
 
 /// Words that people type, and the commands that do this.
 const SYNONYMS: [(&str, CommandId); 11] = [
@@ -253,5 +246,5 @@ pub fn removes_elements(spec: &CommandSpec) -> bool {
 /// could be missed.
 pub fn reads_from_last(args: Args<'_>) -> bool {
     let spec = command(args).filter(|spec| spec.id == CommandId::Xread);
-    spec.is_some() && args.iter().any(|word| word == b"$")
+    spec.is_some() && args.iter().any(|word| matches!(word, b"$" | b"+"))
 }

@@ -15,7 +15,8 @@
 use super::id::CommandId;
 use super::spec::{CommandSpec, Group, Keys, flag};
 use super::{
-    bitmap, field_expiry, generic, geo, hash, hyperloglog, list, set, sorted_set, stream, string,
+    bitmap, field_expiry, generic, geo, hash, hyperloglog, list, set, sorted_set, stream,
+    stream_groups, string,
 };
 
 macro_rules! parser {

@@ -206,6 +206,9 @@ macro_rules! server_commands {
         Wait "wait" 3 [NOSCRIPT] NONE Connection "3.0.0"
             "numreplicas timeout"
             "Waits until replicas have this connection's writes; returns how many do.",
+        Waitaof "waitaof" 4 [NOSCRIPT] NONE Connection "7.2.0"
+            "numlocal numreplicas timeout"
+            "Waits until this connection's writes are synced; returns on how many leaders and other replicas they are.",
         Readonly "readonly" 1 [LOADING FAST] NONE Connection "3.0.0"
             ""
             "Allows reads from this node's own replicas, which may return old data.",
@@ -224,10 +227,10 @@ macro_rules! server_commands {
         CommandDocs "command|docs" -2 [LOADING] NONE Connection "7.0.0"
             "[command-name [command-name ...]]"
             "Returns syntax and summary of commands.",
-        CommandGetkeys "command|getkeys" -4 [LOADING] NONE Connection "2.8.13"
+        CommandGetkeys "command|getkeys" -3 [LOADING] NONE Connection "2.8.13"
             "command [arg [arg ...]]"
             "Returns the keys among the arguments of a command.",
-        CommandGetkeysandflags "command|getkeysandflags" -4 [LOADING] NONE Connection "7.0.0"
+        CommandGetkeysandflags "command|getkeysandflags" -3 [LOADING] NONE Connection "7.0.0"
             "command [arg [arg ...]]"
             "Returns the keys among the arguments of a command, and how it uses them.",
         CommandHelp "command|help" 2 [LOADING] NONE Connection "5.0.0"
@@ -281,6 +284,9 @@ macro_rules! server_commands {
         Save "save" 1 [ADMIN NOSCRIPT NO_MULTI] NONE Server "1.0.0"
             ""
             "Writes a snapshot of every shard and replies when it is complete; other clients are not blocked.",
+        Bgrewriteaof "bgrewriteaof" 1 [ADMIN NOSCRIPT] NONE Server "1.0.0"
+            ""
+            "The same as BGSAVE: snapshots shorten the log.",
         Bgsave "bgsave" -1 [ADMIN NOSCRIPT] NONE Server "1.0.0"
             "[SCHEDULE]"
             "Starts a snapshot of every shard.",
@@ -491,6 +497,9 @@ macro_rules! server_commands {
         ScriptLoad "script|load" 3 [NOSCRIPT] NONE Scripting "2.6.0"
             "script"
             "Adds a script to every node; returns its hash.",
+        ScriptShow "script|show" 3 [NOSCRIPT] NONE Scripting "8.0.0"
+            "sha1"
+            "Returns the text of a script.",
         Eval "eval" -3 [NOSCRIPT] COUNTED_SECOND Scripting "2.6.0"
             "script numkeys [key [key ...]] [arg [arg ...]]"
             "Runs a Lua script atomically.",

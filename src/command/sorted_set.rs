@@ -7,7 +7,7 @@ use super::op::{Action, ValueType};
 use super::operands::{
     ADD_OPTIONS, AddOptions, Page, PopCount, ScoreBound, ScoredMembers, SortedRange,
 };
-use super::parse::{NOT_A_FLOAT, SYNTAX, as_c_string, double, integer, is};
+use super::parse::{NOT_A_FLOAT, SYNTAX, as_c_string, double, integer, is, wrong_arity};
 use super::set::keys_and_limit;
 use crate::wire::request::Args;
 
@@ -46,11 +46,11 @@ macro_rules! sorted_set_commands {
         Zlexcount(sorted_set::lex_count) "zlexcount" 4 [READONLY FAST] ONE SortedSet "2.8.9"
             "key min max"
             "Returns the number of members in a lexicographical range.",
-        Zrank(sorted_set::rank) "zrank" 3 [READONLY FAST] ONE SortedSet "2.0.0"
-            "key member"
+        Zrank(sorted_set::rank) "zrank" -3 [READONLY FAST] ONE SortedSet "2.0.0"
+            "key member [WITHSCORE]"
             "Returns the position of a member, from the lowest score; nil without the member.",
-        Zrevrank(sorted_set::reverse_rank) "zrevrank" 3 [READONLY FAST] ONE SortedSet "2.0.0"
-            "key member"
+        Zrevrank(sorted_set::reverse_rank) "zrevrank" -3 [READONLY FAST] ONE SortedSet "2.0.0"
+            "key member [WITHSCORE]"
             "Returns the position of a member, from the highest score; nil without the member.",
         Zrange(sorted_set::range) "zrange" -4 [READONLY] ONE SortedSet "1.2.0"
             "key start stop [BYSCORE|BYLEX] [REV] [LIMIT offset count] [WITHSCORES]"
@@ -95,19 +95,19 @@ macro_rules! sorted_set_commands {
             "key [count [WITHSCORES]]"
             "Returns random members.",
         Zscan(sorted_set::scan) "zscan" -3 [READONLY] ONE SortedSet "2.8.0"
-            "key cursor [MATCH pattern] [COUNT count]"
+            "key cursor [MATCH pattern] [COUNT count] [NOSCORES]"
             "Iterates over the members of a sorted set in steps.",
         Zunion(sorted_set::union) "zunion" -3 [READONLY] COUNTED SortedSet "6.2.0"
-            "numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]"
+            "numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES]"
             "Returns the members that any of the sorted sets has.",
         Zunionstore(sorted_set::union_store) "zunionstore" -4 [WRITE DENYOOM] COUNTED_AFTER_ONE SortedSet "2.0.0"
-            "destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX]"
+            "destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT]"
             "Stores the members that any of the sorted sets has; returns their number.",
         Zinter(sorted_set::inter) "zinter" -3 [READONLY] COUNTED SortedSet "6.2.0"
-            "numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX] [WITHSCORES]"
+            "numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT] [WITHSCORES]"
             "Returns the members that all sorted sets have.",
         Zinterstore(sorted_set::inter_store) "zinterstore" -4 [WRITE DENYOOM] COUNTED_AFTER_ONE SortedSet "2.0.0"
-            "destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX]"
+            "destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM|MIN|MAX|COUNT]"
             "Stores the members that all sorted sets have; returns their number.",
         Zintercard(sorted_set::inter_card) "zintercard" -3 [READONLY] COUNTED SortedSet "7.0.0"
             "numkeys key [key ...] [LIMIT limit]"
@@ -129,7 +129,7 @@ macro_rules! sorted_set_operations {
             /// The scores of members, nil for absent ones.
             SortedSet ZMScore { members: Strings<'a> },
             /// The position of a member, or nil.
-            SortedSet ZRank { member: &'a [u8], is_reversed: bool },
+            SortedSet ZRank { member: &'a [u8], is_reversed: bool, with_score: bool },
             /// Number of members in a range.
             SortedSet ZCount { range: SortedRange<'a> },
             /// Members in a range.
@@ -388,9 +388,14 @@ pub(super) fn lex_count(call: Call<'_>) -> Parsed<'_> {
 }
 
 fn rank_of(call: Call<'_>, is_reversed: bool) -> Parsed<'_> {
-    let member = call.args.at(2);
+    let with_score = match call.args.get(3) {
+        _ if call.args.len() > 4 => return Err(wrong_arity(call.name)),
+        Some(word) if !is(word, "WITHSCORE") => return Err(SYNTAX),
+        word => word.is_some(),
+    };
     call.one(Action::ZRank {
-        member,
+        member: call.args.at(2),
+        with_score,
         is_reversed,
     })
 }
@@ -495,6 +500,7 @@ fn combine<'a>(call: Call<'a>, operator: SetOperator, to: Option<&'a [u8]>) -> P
                 word if is(word, "SUM") => Aggregate::Sum,
                 word if is(word, "MIN") => Aggregate::Min,
                 word if is(word, "MAX") => Aggregate::Max,
+                word if is(word, "COUNT") => Aggregate::Count,
                 _ => return Err(SYNTAX),
             };
         } else if to.is_none() && is(word, "WITHSCORES") {

@@ -2,7 +2,7 @@
 
 use super::data::Parser;
 use super::id::CommandId;
-use super::sort;
+use super::{migrate, sort};
 use crate::slot;
 use crate::wire::number;
 use crate::wire::request::Args;
@@ -91,7 +91,7 @@ pub struct Keys {
     /// Distance between two keys.
     pub step: i8,
     /// Position of the number of keys that follow it; it has another meaning in [`STREAMS`](Keys::STREAMS) and
-    /// [`STORED`](Keys::STORED) and [`SORTED`](Keys::SORTED).
+    /// [`STORED`](Keys::STORED), [`SORTED`](Keys::SORTED) and [`MIGRATED`](Keys::MIGRATED).
     pub count: u8,
 }
 
@@ -126,6 +126,11 @@ impl Keys {
         count: u8::MAX - 1,
         ..Keys::ONE
     };
+    /// The third argument, or those after the option `KEYS` of MIGRATE.
+    pub const MIGRATED: Keys = Keys {
+        count: u8::MAX - 2,
+        ..Keys::new(3, 3, 1)
+    };
     /// All arguments but the last one.
     pub const ALL_BUT_LAST: Keys = Keys::new(1, -2, 1);
     /// The arguments after their number, which is the second one.
@@ -137,6 +142,11 @@ impl Keys {
     pub const COUNTED: Keys = Keys {
         count: 1,
         ..Keys::NONE
+    };
+    /// Every other argument after the number of keys, which is the first one.
+    pub const COUNTED_PAIRS: Keys = Keys {
+        step: 2,
+        ..Keys::COUNTED
     };
     /// The first argument, and those after their number, which is the second one.
     pub const COUNTED_AFTER_ONE: Keys = Keys {
@@ -177,6 +187,8 @@ impl Keys {
         });
         if self == Keys::STREAMS {
             count = streams_position(args);
+        } else if self == Keys::MIGRATED {
+            count = 0;
         }
         let number = args
             .get(count)
@@ -186,14 +198,18 @@ impl Keys {
             true => len.saturating_sub(count + 1) / 2,
             false => usize::try_from(number.unwrap_or(0)).unwrap_or(usize::MAX),
         };
-        let counted = count + 1..number.saturating_add(count + 1).min(len.max(count + 1));
+        let step = usize::from(self.step.max(1).unsigned_abs());
+        let counted = (count + 1..len).step_by(step).take(number);
         let last = match self.last {
             last if last < 0 => len.saturating_sub(usize::from(last.unsigned_abs())),
             last => last.unsigned_abs().into(),
         };
         let first = usize::from(self.first.unsigned_abs());
         let end = if first == 0 { 0 } else { (last + 1).min(len) };
-        let in_steps = (first..end).step_by(usize::from(self.step.max(1).unsigned_abs()));
+        let in_steps = match self == Keys::MIGRATED {
+            true => migrate::key_positions(args).step_by(step),
+            false => (first..end).step_by(step),
+        };
         in_steps.chain(counted).chain(stored).chain(sorted)
     }
 }

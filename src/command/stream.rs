@@ -1,14 +1,13 @@
-//! Streams: commands, operations and parsers.
+//! Streams: commands, operations and parsers. Those of XREAD and of consumer groups are in `stream_groups`.
 
 use super::collection;
-use super::data::{ArgumentError, Call, Command, Many, Parsed, WithoutKey};
+use super::data::{ArgumentError, Call, Parsed, WithoutKey};
 use super::op::{Action, ValueType};
 use super::parse::{SYNTAX, integer, is, wrong_arity};
 use super::stream_id::{
-    Count, DeliveredAt, EntriesAdded, EntriesRead, Force, GROUP_NEEDS_KEY, GroupRead, JustId,
-    LastId, MaxDeletedId, MkStream, NewId, NoMkStream, Now, OptionalId, PendingDetail, RetryCount,
-    StreamId, Trim,
+    EntriesAdded, IdmpDuration, IdmpMaxSize, MaxDeletedId, NewId, NoMkStream, Now, StreamId, Trim,
 };
+use super::stream_options::{CountedIds, References, StreamOptions};
 use super::strings::Strings;
 use crate::wire::number;
 use crate::wire::request::Args;
@@ -16,7 +15,8 @@ use crate::wire::request::Args;
 macro_rules! stream_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
         Xadd(stream::add) "xadd" -5 [WRITE DENYOOM FAST] ONE Stream "5.0.0"
-            "key [NOMKSTREAM] [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...]"
+            "key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [IDMPAUTO producer|IDMP producer message] \
+             [MAXLEN|MINID [=|~] threshold [LIMIT count]] *|id field value [field value ...]"
             "Adds an entry to a stream; returns its id.",
         Xlen(stream::len) "xlen" 2 [READONLY FAST] ONE Stream "5.0.0"
             "key"
@@ -30,43 +30,58 @@ macro_rules! stream_commands {
         Xdel(stream::del) "xdel" -3 [WRITE FAST] ONE Stream "5.0.0"
             "key id [id ...]"
             "Deletes entries; returns how many existed.",
+        Xdelex(stream::del_ex) "xdelex" -5 [WRITE FAST] ONE Stream "8.2.0"
+            "key [KEEPREF|DELREF|ACKED] IDS numids id [id ...]"
+            "Deletes entries; returns 1 for each deleted one, -1 for an absent one, 2 for one that a group needs.",
         Xtrim(stream::trim) "xtrim" -4 [WRITE] ONE Stream "5.0.0"
-            "key MAXLEN|MINID [=|~] threshold [LIMIT count]"
+            "key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]"
             "Deletes the oldest entries; returns their number.",
         Xsetid(stream::set_id) "xsetid" -3 [WRITE DENYOOM FAST] ONE Stream "5.0.0"
             "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]"
             "Sets the last id of a stream.",
-        Xread(stream::read) "xread" -4 [READONLY BLOCKING] STREAMS Stream "5.0.0"
+        Xcfgset(stream::configure) "xcfgset" -2 [WRITE FAST] ONE Stream "8.6.0"
+            "key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]"
+            "Sets for how long and how many messages of each idempotent producer are kept.",
+        Xidmprecord(stream::record_message) "xidmprecord" 5 [WRITE DENYOOM FAST] ONE Stream "8.6.2"
+            "key producer message id"
+            "Records that a message of an idempotent producer has added an existing entry.",
+        Xread(stream_groups::read) "xread" -4 [READONLY BLOCKING] STREAMS Stream "5.0.0"
             "[COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]"
             "Returns the entries after an id of each stream; may wait for some.",
-        Xreadgroup(stream::read_group) "xreadgroup" -7 [WRITE BLOCKING] STREAMS Stream "5.0.0"
-            "GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]"
+        Xreadgroup(stream_groups::read_group) "xreadgroup" -7 [WRITE BLOCKING] STREAMS Stream "5.0.0"
+            "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]"
             "Returns entries that no other consumer of the group has received; may wait for some.",
-        Xack(stream::ack) "xack" -4 [WRITE FAST] ONE Stream "5.0.0"
+        Xack(stream_groups::ack) "xack" -4 [WRITE FAST] ONE Stream "5.0.0"
             "key group id [id ...]"
             "Marks entries as processed by a group; returns how many were pending.",
-        Xpending(stream::pending) "xpending" -3 [READONLY] ONE Stream "5.0.0"
+        Xackdel(stream::ack_del) "xackdel" -6 [WRITE FAST] ONE Stream "8.2.0"
+            "key group [KEEPREF|DELREF|ACKED] IDS numids id [id ...]"
+            "Acknowledges pending entries and deletes them; returns the same as XDELEX.",
+        Xnack(stream_groups::release) "xnack" -7 [WRITE FAST] ONE Stream "8.8.0"
+            "key group SILENT|FAIL|FATAL IDS numids id [id ...] [RETRYCOUNT count] [FORCE]"
+            "Releases pending entries, so that other consumers can claim them at once; returns their number.",
+        Xpending(stream_groups::pending) "xpending" -3 [READONLY] ONE Stream "5.0.0"
             "key group [[IDLE min-idle-time] start end count [consumer]]"
             "Returns the entries that a group has received and not acknowledged.",
-        Xclaim(stream::claim) "xclaim" -6 [WRITE FAST] ONE Stream "5.0.0"
+        Xclaim(stream_groups::claim) "xclaim" -6 [WRITE FAST] ONE Stream "5.0.0"
             "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]"
             "Gives pending entries to another consumer, and returns them.",
-        Xautoclaim(stream::auto_claim) "xautoclaim" -6 [WRITE FAST] ONE Stream "6.2.0"
+        Xautoclaim(stream_groups::auto_claim) "xautoclaim" -6 [WRITE FAST] ONE Stream "6.2.0"
             "key group consumer min-idle-time start [COUNT count] [JUSTID]"
             "Gives entries that have been pending for long to another consumer, and returns them.",
-        XgroupCreate(stream::create_group) "xgroup|create" -5 [WRITE DENYOOM] SECOND Stream "5.0.0"
+        XgroupCreate(stream_groups::create_group) "xgroup|create" -5 [WRITE DENYOOM] SECOND Stream "5.0.0"
             "key group id|$ [MKSTREAM] [ENTRIESREAD entries-read]"
             "Creates a consumer group.",
-        XgroupSetid(stream::set_group_id) "xgroup|setid" -5 [WRITE] SECOND Stream "5.0.0"
+        XgroupSetid(stream_groups::set_group_id) "xgroup|setid" -5 [WRITE] SECOND Stream "5.0.0"
             "key group id|$ [ENTRIESREAD entries-read]"
             "Sets the last id that a group has received.",
-        XgroupDestroy(stream::destroy_group) "xgroup|destroy" 4 [WRITE] SECOND Stream "5.0.0"
+        XgroupDestroy(stream_groups::destroy_group) "xgroup|destroy" 4 [WRITE] SECOND Stream "5.0.0"
             "key group"
             "Deletes a group; returns 1 or 0.",
-        XgroupCreateconsumer(stream::create_consumer) "xgroup|createconsumer" 5 [WRITE DENYOOM] SECOND Stream "6.2.0"
+        XgroupCreateconsumer(stream_groups::create_consumer) "xgroup|createconsumer" 5 [WRITE DENYOOM] SECOND Stream "6.2.0"
             "key group consumer"
             "Creates a consumer; returns 1 or 0.",
-        XgroupDelconsumer(stream::delete_consumer) "xgroup|delconsumer" 5 [WRITE] SECOND Stream "5.0.0"
+        XgroupDelconsumer(stream_groups::delete_consumer) "xgroup|delconsumer" 5 [WRITE] SECOND Stream "5.0.0"
             "key group consumer"
             "Deletes a consumer; returns how many entries it had pending.",
         XinfoStream(stream::info) "xinfo|stream" -3 [READONLY] SECOND Stream "5.0.0"
@@ -130,9 +145,36 @@ macro_rules! stream_operations {
                 group: &'a [u8], consumer: &'a [u8], min_idle_ms: u64, start: StreamId, count: Count, only_ids: JustId,
                 now: Now
             },
+            /// That of `action`, one of the operations above, which has the effects of Redis 8 and further options.
+            0x5d "" Stream XRevised { options: StreamOptions<'a>, action: Box<Action<'a>> },
+            /// For each id: 1 if its entry is deleted, -1 if there is none, 2 if a group needs it.
+            0x5e "XDELEX" Stream XDelEx { references: References, ids: CountedIds },
+            /// The same; -1 for an id that is not pending.
+            0x5f "XACKDEL" Stream XAckDel { group: &'a [u8], references: References, ids: CountedIds },
+            /// Number of released entries.
+            0x60 "XNACK" Stream XNack {
+                group: &'a [u8], mode: Release, ids: CountedIds, retries: RetryCount, force: Force, now: Now
+            },
+            /// `OK`.
+            0x61 "XCFGSET" Stream XCfgSet { duration: IdmpDuration, messages: IdmpMaxSize },
+            /// `OK`.
+            0x62 "XIDMPRECORD" Stream XIdmpRecord { producer: &'a [u8], message: &'a [u8], id: StreamId },
         ]
         $($rest)*
     } };
+}
+
+const NO_KEY: WithoutKey = WithoutKey::Error("ERR no such key");
+
+/// Redis's error for options that a subcommand of XGROUP or XINFO does not have.
+pub(super) fn unknown_options(call: Call<'_>) -> ArgumentError {
+    let [container, name] = [0, 1].map(|at| String::from_utf8_lossy(call.args.at(at)));
+    let container = container.to_ascii_uppercase();
+    format!(
+        "ERR unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP."
+    )
+    .into_bytes()
+    .into()
 }
 
 fn id_error() -> ArgumentError {
@@ -140,7 +182,7 @@ fn id_error() -> ArgumentError {
 }
 
 /// `ms-number`, or `ms` with this number, as C reads them.
-fn stream_id(text: &[u8], missing: u64) -> Result<StreamId, ArgumentError> {
+pub(super) fn stream_id(text: &[u8], missing: u64) -> Result<StreamId, ArgumentError> {
     let number = |text: &[u8]| -> Option<u64> {
         let text = std::str::from_utf8(text.trim_ascii_start()).ok()?;
         text.parse().ok()
@@ -155,12 +197,12 @@ fn stream_id(text: &[u8], missing: u64) -> Result<StreamId, ArgumentError> {
     }
 }
 
-fn ids(args: Args<'_>) -> Result<Vec<StreamId>, ArgumentError> {
+pub(super) fn ids(args: Args<'_>) -> Result<Vec<StreamId>, ArgumentError> {
     args.iter().map(|text| stream_id(text, 0)).collect()
 }
 
 /// One end of a range: `-`, `+`, an id, or an id after `(` that is outside.
-fn bound(text: &[u8], is_last: bool) -> Result<StreamId, ArgumentError> {
+pub(super) fn bound(text: &[u8], is_last: bool) -> Result<StreamId, ArgumentError> {
     let missing = if is_last { u64::MAX } else { 0 };
     match text {
         b"-" => Ok(StreamId::default()),
@@ -177,57 +219,99 @@ fn bound(text: &[u8], is_last: bool) -> Result<StreamId, ArgumentError> {
     }
 }
 
-/// Parses the options of XADD and XTRIM from `args`. Returns the number of arguments that they take.
-fn trim_options(args: Args<'_>, is_add: bool) -> Result<(Trim, NoMkStream, usize), ArgumentError> {
-    const BOTH: ArgumentError = ArgumentError::new(
-        "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
-    );
-    let (mut trim, mut only_present, mut has_limit, mut at) =
-        (Trim::None, NoMkStream(false), false, 0);
-    while let Some(word) = args.get(at) {
-        if is_add && is(word, "NOMKSTREAM") {
-            only_present.0 = true;
-            at += 1;
-        } else if (is(word, "MAXLEN") || is(word, "MINID")) && at + 1 < args.len() {
+/// The options of XADD and XTRIM.
+struct TrimOptions<'a> {
+    trim: Trim,
+    only_present: NoMkStream,
+    more: StreamOptions<'a>,
+    /// The arguments after the options.
+    rest: Args<'a>,
+}
+
+fn syntax(reason: &str) -> ArgumentError {
+    format!("ERR syntax error, {reason}").into_bytes().into()
+}
+
+/// Parses the options from the third argument on, up to the id of XADD.
+fn trim_options(call: Call<'_>, is_add: bool) -> Result<TrimOptions<'_>, ArgumentError> {
+    let (mut trim, mut only_present, mut references) = (Trim::None, NoMkStream(false), None);
+    let (mut more, mut rest) = (StreamOptions::default(), call.args.skip(2));
+    while let Some(word) = rest.get(0) {
+        let has = |name, operands| is(word, name) && rest.len() > operands;
+        let operands = if has("MAXLEN", 1) || has("MINID", 1) {
             if trim != Trim::None {
-                return Err(BOTH);
+                return Err(syntax(
+                    "MAXLEN and MINID options at the same time are not compatible",
+                ));
             }
-            let sign = args.at(at + 1);
-            let is_approximate = sign == b"~";
-            at += if matches!(sign, b"~" | b"=") && at + 2 < args.len() {
-                2
-            } else {
-                1
-            };
-            trim = threshold(word, args.at(at), is_approximate)?;
-            at += 1;
-        } else if is(word, "LIMIT") && at + 1 < args.len() {
-            if integer(args.at(at + 1))? < 0 {
-                return Err(ArgumentError::new("ERR The LIMIT argument must be >= 0."));
-            }
-            (has_limit, at) = (true, at + 2);
-        } else if is_add {
-            break;
-        } else {
+            let has_sign = matches!(rest.at(1), b"~" | b"=") && rest.len() > 2;
+            let at = 1 + usize::from(has_sign);
+            trim = threshold(word, rest.at(at), has_sign && rest.at(1) == b"~")?;
+            at
+        } else if has("LIMIT", 1) {
+            let negative = ArgumentError::new("ERR The LIMIT argument must be >= 0.");
+            more.limit.0 = Some(u64::try_from(integer(rest.at(1))?).map_err(|_| negative)?);
+            1
+        } else if let (Some(named), None) = (References::named(word), references) {
+            references = Some(named);
+            0
+        } else if !is_add {
             return Err(SYNTAX);
-        }
+        } else if has("NOMKSTREAM", 0) {
+            only_present.0 = true;
+            0
+        } else if has("IDMP", 2) || has("IDMPAUTO", 1) {
+            if more.producer.is_some() {
+                return Err(syntax("IDMP/IDMPAUTO specified multiple times"));
+            }
+            more.producer = Some(producer(rest)?);
+            1 + usize::from(is(word, "IDMP"))
+        } else {
+            break;
+        };
+        rest = rest.skip(1 + operands);
     }
-    let is_approximate = matches!(
+    more.references = references.unwrap_or(References::Keep);
+    Ok(TrimOptions {
         trim,
-        Trim::MaxLen {
-            is_approximate: true,
-            ..
-        } | Trim::MinId {
-            is_approximate: true,
-            ..
-        }
-    );
-    match has_limit && !is_approximate {
-        true if trim == Trim::None => Err(SYNTAX),
-        true => Err(ArgumentError::new(
-            "ERR syntax error, LIMIT cannot be used without the special ~ option",
-        )),
-        false => Ok((trim, only_present, at)),
+        only_present,
+        more,
+        rest,
+    })
+}
+
+impl TrimOptions<'_> {
+    /// Checks LIMIT against the other options.
+    fn check_limit(&self, is_add: bool) -> Result<(), ArgumentError> {
+        Err(syntax(match (self.trim, self.more.limit.0) {
+            (Trim::None, Some(1..)) => {
+                "LIMIT cannot be used without specifying a trimming strategy"
+            }
+            (Trim::None, _) if !is_add => "XTRIM must be called with a trimming strategy",
+            (trim, Some(_)) if !trim.is_approximate() => {
+                "LIMIT cannot be used without the special ~ option"
+            }
+            _ => return Ok(()),
+        }))
+    }
+}
+
+/// `IDMP producer message` or `IDMPAUTO producer`.
+fn producer(args: Args<'_>) -> Result<(&[u8], &[u8]), ArgumentError> {
+    let message = is(args.at(0), "IDMP").then(|| args.at(2));
+    match (args.at(1), message) {
+        (b"", None) => Err(syntax("IDMPAUTO requires a non-empty producer ID")),
+        (b"", Some(_)) => Err(syntax("IDMP requires a non-empty producer ID")),
+        (_, Some(b"")) => Err(syntax("IDMP requires a non-empty idempotent ID")),
+        (producer, message) => Ok((producer, message.unwrap_or_default())),
+    }
+}
+
+/// An operation that trims. Exact trimming without further options needs no revision.
+fn trimming<'a>(call: Call<'a>, options: &TrimOptions<'a>, action: Action<'a>) -> Parsed<'a> {
+    match options.trim.is_approximate() || options.more.are_new() {
+        true => call.one(action.revised(options.more)),
+        false => call.one(action),
     }
 }
 
@@ -246,15 +330,19 @@ fn threshold(word: &[u8], text: &[u8], is_approximate: bool) -> Result<Trim, Arg
 }
 
 pub(super) fn add(call: Call<'_>) -> Parsed<'_> {
-    let options = call.args.skip(2);
-    let (trim, only_present, used) = trim_options(options, true)?;
-    let fields = options.skip(used + 1);
-    let id = match options.get(used) {
-        None => return Err(wrong_arity(call.name)),
-        Some(b"*") => NewId::Next,
+    let options = trim_options(call, true)?;
+    let fields = options.rest.skip(1);
+    let id = match options.rest.get(0) {
+        None | Some(b"*") => NewId::Next,
         Some([ms @ .., b'-', b'*']) => NewId::NextOf(number::parse_u64(ms).ok_or_else(id_error)?),
         Some(text) => NewId::Given(stream_id(text, 0)?),
     };
+    if options.more.producer.is_some() && id != NewId::Next {
+        return Err(syntax(
+            "IDMP/IDMPAUTO can be used only with auto-generated IDs",
+        ));
+    }
+    options.check_limit(true)?;
     if fields.is_empty() || !fields.len().is_multiple_of(2) {
         return Err(wrong_arity(call.name));
     }
@@ -263,22 +351,20 @@ pub(super) fn add(call: Call<'_>) -> Parsed<'_> {
             "ERR The ID specified in XADD must be greater than 0-0",
         ));
     }
-    let (fields, now) = (Strings::from(fields), Now(call.time.at_ms));
-    call.one(Action::XAdd {
-        only_present,
-        trim,
+    let action = Action::XAdd {
+        only_present: options.only_present,
+        trim: options.trim,
         id,
-        fields,
-        now,
-    })
+        fields: Strings::from(fields),
+        now: Now(call.time.at_ms),
+    };
+    trimming(call, &options, action)
 }
 
 pub(super) fn trim(call: Call<'_>) -> Parsed<'_> {
-    let (trim, ..) = trim_options(call.args.skip(2), false)?;
-    match trim {
-        Trim::None => Err(SYNTAX),
-        trim => call.one(Action::XTrim { trim }),
-    }
+    let options = trim_options(call, false)?;
+    options.check_limit(false)?;
+    trimming(call, &options, Action::XTrim { trim: options.trim })
 }
 
 pub(super) fn len(call: Call<'_>) -> Parsed<'_> {
@@ -316,6 +402,101 @@ pub(super) fn del(call: Call<'_>) -> Parsed<'_> {
     call.one(Action::XDel { ids })
 }
 
+/// The arguments of XDELEX and XACKDEL after the key and the group.
+fn deletion(mut rest: Args<'_>) -> Result<(References, CountedIds), ArgumentError> {
+    const NO_NUMBER: ArgumentError =
+        ArgumentError::new("ERR Number of IDs must be a positive integer");
+    const TOO_FEW: ArgumentError =
+        ArgumentError::new("ERR The `numids` parameter must match the number of arguments");
+    let (mut references, mut given) = (None, None);
+    while let Some(word) = rest.get(0) {
+        if let (Some(named), None) = (References::named(word), references) {
+            (references, rest) = (Some(named), rest.skip(1));
+        } else if is(word, "IDS") && rest.len() > 1 {
+            let ids = counted(rest.skip(1), [NO_NUMBER, TOO_FEW])?;
+            (given, rest) = (Some(ids), rest.skip(2 + ids.len()));
+        } else {
+            return Err(SYNTAX);
+        }
+    }
+    let given = given.ok_or(ArgumentError::new("ERR IDS option is required"))?;
+    Ok((
+        references.unwrap_or(References::Keep),
+        CountedIds(ids(given)?),
+    ))
+}
+
+/// The arguments that follow their number, which is the first one.
+pub(super) fn counted(
+    args: Args<'_>,
+    [no_number, too_few]: [ArgumentError; 2],
+) -> Result<Args<'_>, ArgumentError> {
+    let count = number::parse_i64(args.at(0)).and_then(|count| usize::try_from(count).ok());
+    match count {
+        None | Some(0) => Err(no_number),
+        Some(count) if count >= args.len() => Err(too_few),
+        Some(count) => Ok(args.skip(1).take(count)),
+    }
+}
+
+pub(super) fn del_ex(call: Call<'_>) -> Parsed<'_> {
+    let (references, ids) = deletion(call.args.skip(2))?;
+    call.one(Action::XDelEx { references, ids })
+}
+
+pub(super) fn ack_del(call: Call<'_>) -> Parsed<'_> {
+    let (group, (references, ids)) = (call.args.at(2), deletion(call.args.skip(3))?);
+    call.one(Action::XAckDel {
+        group,
+        references,
+        ids,
+    })
+}
+
+pub(super) fn configure(call: Call<'_>) -> Parsed<'_> {
+    const SETTINGS: [(&str, u64, &str); 2] = [
+        ("IDMP-DURATION", 86_400, "seconds"),
+        ("IDMP-MAXSIZE", 10_000, "entries"),
+    ];
+    let or_no_key = |error: ArgumentError| error.or_without_key(NO_KEY);
+    let (mut values, mut options) = ([None; 2], call.args.skip(2).iter());
+    while let Some(word) = options.next() {
+        let nth = SETTINGS.iter().position(|(name, ..)| is(word, name));
+        let (nth, text) = nth.zip(options.next()).ok_or(or_no_key(SYNTAX))?;
+        let (name, most, unit) = SETTINGS[nth];
+        let error = |reason: &str| or_no_key(format!("ERR {name} {reason}").into_bytes().into());
+        if values[nth].is_some() {
+            return Err(error("specified multiple times"));
+        }
+        let value = u64::try_from(integer(text).map_err(or_no_key)?).ok();
+        values[nth] = value.filter(|value| (1..=most).contains(value));
+        values[nth].ok_or_else(|| error(&format!("must be between 1 and {most} {unit}")))?;
+    }
+    if values == [None; 2] {
+        let error = ArgumentError::new("ERR At least one parameter must be specified");
+        return Err(or_no_key(error));
+    }
+    let (duration, messages) = (IdmpDuration(values[0]), IdmpMaxSize(values[1]));
+    call.one(Action::XCfgSet { duration, messages })
+}
+
+pub(super) fn record_message(call: Call<'_>) -> Parsed<'_> {
+    let (producer, message) = (call.args.at(2), call.args.at(3));
+    let error = match stream_id(call.args.at(4), 0) {
+        Err(error) => error,
+        _ if producer.is_empty() => ArgumentError::new("ERR producer ID must be non-empty"),
+        _ if message.is_empty() => ArgumentError::new("ERR idempotent ID must be non-empty"),
+        Ok(id) => {
+            return call.one(Action::XIdmpRecord {
+                producer,
+                message,
+                id,
+            });
+        }
+    };
+    Err(error.or_without_key(NO_KEY))
+}
+
 pub(super) fn set_id(call: Call<'_>) -> Parsed<'_> {
     let id = stream_id(call.args.at(2), 0)?;
     let (mut added, mut max_deleted) = (EntriesAdded(None), MaxDeletedId(None));
@@ -337,206 +518,21 @@ pub(super) fn set_id(call: Call<'_>) -> Parsed<'_> {
             return Err(SYNTAX);
         }
     }
-    call.one(Action::XSetId {
-        id,
-        added,
-        max_deleted,
-    })
+    // 0-0 is the same as no id.
+    max_deleted.0.take_if(|id| *id == StreamId::default());
+    revised(
+        call,
+        Action::XSetId {
+            id,
+            added,
+            max_deleted,
+        },
+    )
 }
 
-pub(super) fn ack(call: Call<'_>) -> Parsed<'_> {
-    let (group, ids) = (call.args.at(2), ids(call.args.skip(3)));
-    let ids = ids.map_err(|error| error.or_without_key(WithoutKey::Int(0)))?;
-    call.one(Action::XAck { group, ids })
-}
-
-pub(super) fn pending(call: Call<'_>) -> Parsed<'_> {
-    let (args, group) = (call.args, call.args.at(2));
-    if args.len() == 3 {
-        let detail = None;
-        return call.one(Action::XPending { group, detail });
-    }
-    let has_idle = is(args.at(3), "IDLE");
-    let (min_idle_ms, rest) = match (has_idle, args.get(4)) {
-        (true, Some(ms)) => (u64::try_from(integer(ms)?).unwrap_or(0), args.skip(5)),
-        (true, None) => return Err(SYNTAX),
-        (false, _) => (0, args.skip(3)),
-    };
-    if rest.len() < 3 || rest.len() > 4 {
-        return Err(SYNTAX);
-    }
-    let count = usize::try_from(integer(rest.at(2))?).unwrap_or(0);
-    let detail = Some(PendingDetail {
-        first: bound(rest.at(0), false)?,
-        last: bound(rest.at(1), true)?,
-        count,
-        consumer: rest.get(3),
-        min_idle_ms,
-    });
-    call.one(Action::XPending { group, detail })
-}
-
-pub(super) fn claim(call: Call<'_>) -> Parsed<'_> {
-    const NO_IDLE: ArgumentError =
-        ArgumentError::new("ERR Invalid min-idle-time argument for XCLAIM");
-    let (args, now) = (call.args, call.time.at_ms);
-    let min_idle_ms = number::parse_i64(args.at(4)).ok_or(NO_IDLE)?;
-    let given = args
-        .skip(5)
-        .iter()
-        .take_while(|text| stream_id(text, 0).is_ok())
-        .count();
-    let (mut delivered, mut retries, mut last) = (now, RetryCount(None), LastId(None));
-    let (mut force, mut only_ids) = (Force(false), JustId(false));
-    let mut options = args.skip(5 + given).iter();
-    while let Some(word) = options.next() {
-        // An option without its value counts as unknown, as in Redis.
-        let unknown = || [b"ERR Unrecognized XCLAIM option '", word, b"'"].concat();
-        let mut value = || options.next().ok_or_else(|| ArgumentError::from(unknown()));
-        match () {
-            () if is(word, "FORCE") => force.0 = true,
-            () if is(word, "JUSTID") => only_ids.0 = true,
-            () if is(word, "IDLE") => {
-                let error = ArgumentError::new("ERR Invalid IDLE option argument for XCLAIM");
-                let idle = number::parse_i64(value()?).ok_or(error)?;
-                delivered = now.saturating_sub(u64::try_from(idle).unwrap_or(0));
-            }
-            () if is(word, "TIME") => {
-                let error = ArgumentError::new("ERR Invalid TIME option argument for XCLAIM");
-                let time = number::parse_i64(value()?).ok_or(error)?;
-                delivered = u64::try_from(time).unwrap_or(0).min(now);
-            }
-            () if is(word, "RETRYCOUNT") => {
-                let error = ArgumentError::new("ERR Invalid RETRYCOUNT option argument for XCLAIM");
-                let count = number::parse_i64(value()?).and_then(|count| u64::try_from(count).ok());
-                retries.0 = Some(count.ok_or(error)?);
-            }
-            () if is(word, "LASTID") => last.0 = Some(stream_id(value()?, 0)?),
-            () => return Err(unknown().into()),
-        }
-    }
-    call.one(Action::XClaim {
-        group: args.at(2),
-        consumer: args.at(3),
-        min_idle_ms: u64::try_from(min_idle_ms).unwrap_or(0),
-        ids: ids(args.skip(5).take(given))?,
-        delivered: DeliveredAt(delivered),
-        retries,
-        force,
-        only_ids,
-        last,
-        now: Now(now),
-    })
-}
-
-pub(super) fn auto_claim(call: Call<'_>) -> Parsed<'_> {
-    const NO_IDLE: ArgumentError =
-        ArgumentError::new("ERR Invalid min-idle-time argument for XAUTOCLAIM");
-    let args = call.args;
-    let min_idle_ms = number::parse_i64(args.at(4)).ok_or(NO_IDLE)?;
-    let start = bound(args.at(5), false)?;
-    let (mut count, mut only_ids) = (Count(None), JustId(false));
-    let mut options = args.skip(6).iter();
-    while let Some(word) = options.next() {
-        if is(word, "JUSTID") {
-            only_ids.0 = true;
-        } else if is(word, "COUNT") {
-            let number = number::parse_u64(options.next().ok_or(SYNTAX)?);
-            let error = ArgumentError::new("ERR COUNT must be > 0");
-            count.0 = Some(number.filter(|&number| number > 0).ok_or(error)?);
-        } else {
-            return Err(SYNTAX);
-        }
-    }
-    call.one(Action::XAutoClaim {
-        group: args.at(2),
-        consumer: args.at(3),
-        min_idle_ms: u64::try_from(min_idle_ms).unwrap_or(0),
-        start,
-        count,
-        only_ids,
-        now: Now(call.time.at_ms),
-    })
-}
-
-/// The id at which a group begins: `$` is that of the last entry.
-fn group_id(text: &[u8], create: MkStream) -> Result<OptionalId, ArgumentError> {
-    if text == b"$" {
-        return Ok(OptionalId(None));
-    }
-    let id = stream_id(text, 0).map(|id| OptionalId(Some(id)));
-    id.map_err(|error| match create.0 {
-        true => error,
-        false => error.or_without_key(WithoutKey::Error(GROUP_NEEDS_KEY)),
-    })
-}
-
-/// Redis's error for options that a subcommand of XGROUP does not have.
-fn unknown_options(name: &str) -> ArgumentError {
-    format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try XGROUP HELP.")
-        .into_bytes()
-        .into()
-}
-
-fn group_options(name: &str, args: Args<'_>) -> Result<(MkStream, EntriesRead), ArgumentError> {
-    let (mut create, mut read) = (MkStream(false), EntriesRead(None));
-    let mut options = args.iter();
-    while let Some(word) = options.next() {
-        if is(word, "MKSTREAM") {
-            create.0 = true;
-        } else if is(word, "ENTRIESREAD") {
-            let number = integer(options.next().ok_or_else(|| unknown_options(name))?)?;
-            if number < -1 {
-                return Err(ArgumentError::new(
-                    "ERR value for ENTRIESREAD must be positive or -1",
-                ));
-            }
-            read.0 = u64::try_from(number).ok();
-        } else {
-            return Err(unknown_options(name));
-        }
-    }
-    Ok((create, read))
-}
-
-pub(super) fn create_group(call: Call<'_>) -> Parsed<'_> {
-    let (create, read) = group_options("CREATE", call.args.skip(5))?;
-    let (group, id) = (call.args.at(3), group_id(call.args.at(4), create)?);
-    call.one(Action::XGroupCreate {
-        group,
-        id,
-        create,
-        read,
-    })
-}
-
-pub(super) fn set_group_id(call: Call<'_>) -> Parsed<'_> {
-    let (create, read) = group_options("SETID", call.args.skip(5))?;
-    let (group, id) = (call.args.at(3), group_id(call.args.at(4), create)?);
-    match create.0 {
-        true => Err(unknown_options("SETID")),
-        false => call.one(Action::XGroupSetId { group, id, read }),
-    }
-}
-
-pub(super) fn destroy_group(call: Call<'_>) -> Parsed<'_> {
-    let group = call.args.at(3);
-    call.one(Action::XGroupDestroy { group })
-}
-
-pub(super) fn create_consumer(call: Call<'_>) -> Parsed<'_> {
-    let (group, consumer) = (call.args.at(3), call.args.at(4));
-    let now = Now(call.time.at_ms);
-    call.one(Action::XGroupCreateConsumer {
-        group,
-        consumer,
-        now,
-    })
-}
-
-pub(super) fn delete_consumer(call: Call<'_>) -> Parsed<'_> {
-    let (group, consumer) = (call.args.at(3), call.args.at(4));
-    call.one(Action::XGroupDelConsumer { group, consumer })
+/// The command that does `action` with the effects of Redis 8.
+pub(super) fn revised<'a>(call: Call<'a>, action: Action<'a>) -> Parsed<'a> {
+    call.one(action.revised(StreamOptions::default()))
 }
 
 pub(super) fn info(call: Call<'_>) -> Parsed<'_> {
@@ -544,10 +540,12 @@ pub(super) fn info(call: Call<'_>) -> Parsed<'_> {
     let full = match (args.get(3), args.get(4), args.get(5)) {
         (None, ..) => None,
         (Some(word), None, _) if is(word, "FULL") => Some(10),
-        (Some(word), Some(count), Some(number)) if is(word, "FULL") && is(count, "COUNT") => {
+        (Some(word), Some(count), Some(number))
+            if is(word, "FULL") && is(count, "COUNT") && args.len() == 6 =>
+        {
             Some(usize::try_from(integer(number)?).unwrap_or(10))
         }
-        _ => return Err(SYNTAX),
+        _ => return Err(unknown_options(call).or_without_key(NO_KEY)),
     };
     call.one(Action::XInfoStream { full })
 }
@@ -559,112 +557,4 @@ pub(super) fn info_groups(call: Call<'_>) -> Parsed<'_> {
 pub(super) fn info_consumers(call: Call<'_>) -> Parsed<'_> {
     let group = call.args.at(3);
     call.one(Action::XInfoConsumers { group })
-}
-
-/// What XREAD and XREADGROUP have in common.
-struct ReadOptions<'a> {
-    group: Option<[&'a [u8]; 2]>,
-    count: Option<usize>,
-    timeout_ms: Option<u64>,
-    no_ack: bool,
-    keys: Args<'a>,
-    ids: Args<'a>,
-}
-
-fn read_options(call: Call<'_>, is_group: bool) -> Result<ReadOptions<'_>, ArgumentError> {
-    const UNSUPPORTED: ArgumentError = ArgumentError::new(
-        "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.",
-    );
-    const UNBALANCED: ArgumentError = ArgumentError::new(
-        "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
-    );
-    let (args, mut at) = (call.args, 1);
-    let mut options = ReadOptions {
-        group: None,
-        count: None,
-        timeout_ms: None,
-        no_ack: false,
-        keys: args.take(0),
-        ids: args.take(0),
-    };
-    while let Some(word) = args.get(at) {
-        let left = args.len() - at - 1;
-        if is(word, "BLOCK") && left > 0 {
-            let error = ArgumentError::new("ERR timeout is not an integer or out of range");
-            let ms = number::parse_i64(args.at(at + 1)).ok_or(error)?;
-            let error = ArgumentError::new("ERR timeout is negative");
-            options.timeout_ms = Some(u64::try_from(ms).map_err(|_| error)?);
-            at += 2;
-        } else if is(word, "COUNT") && left > 0 {
-            let count = usize::try_from(integer(args.at(at + 1))?).unwrap_or(0);
-            options.count = Some(count).filter(|&count| count > 0);
-            at += 2;
-        } else if is(word, "STREAMS") && left > 0 {
-            let rest = args.skip(at + 1);
-            if !rest.len().is_multiple_of(2) {
-                return Err(UNBALANCED);
-            }
-            options.keys = rest.take(rest.len() / 2);
-            options.ids = rest.skip(rest.len() / 2);
-            break;
-        } else if is(word, "GROUP") && left > 1 {
-            if !is_group {
-                return Err(UNSUPPORTED);
-            }
-            options.group = Some([args.at(at + 1), args.at(at + 2)]);
-            at += 3;
-        } else if is(word, "NOACK") && is_group {
-            options.no_ack = true;
-            at += 1;
-        } else {
-            return Err(SYNTAX);
-        }
-    }
-    match options.keys.is_empty() {
-        true => Err(SYNTAX),
-        false => Ok(options),
-    }
-}
-
-pub(super) fn read(call: Call<'_>) -> Parsed<'_> {
-    const ONLY_GROUP: ArgumentError = ArgumentError::new(
-        "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
-    );
-    let options = read_options(call, false)?;
-    let after = options.ids.iter().map(|text| match text {
-        b"$" => Ok(None),
-        b">" => Err(ONLY_GROUP),
-        text => stream_id(text, 0).map(Some),
-    });
-    Ok(Command::Many(Many::ReadStreams {
-        keys: options.keys,
-        after: after.collect::<Result<_, _>>()?,
-        count: options.count.unwrap_or(usize::MAX),
-        timeout_ms: options.timeout_ms,
-    }))
-}
-
-pub(super) fn read_group(call: Call<'_>) -> Parsed<'_> {
-    const NO_GROUP: ArgumentError = ArgumentError::new("ERR Missing GROUP option for XREADGROUP");
-    const NO_LAST: ArgumentError = ArgumentError::new(
-        "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
-         specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
-    );
-    let options = read_options(call, true)?;
-    let [group, consumer] = options.group.ok_or(NO_GROUP)?;
-    let after = options.ids.iter().map(|text| match text {
-        b">" => Ok(None),
-        b"$" => Err(NO_LAST),
-        text => stream_id(text, 0).map(Some),
-    });
-    Ok(Command::Many(Many::ReadGroup(Box::new(GroupRead {
-        group,
-        consumer,
-        keys: options.keys,
-        after: after.collect::<Result<_, _>>()?,
-        count: options.count,
-        no_ack: options.no_ack,
-        timeout_ms: options.timeout_ms,
-        now_ms: call.time.at_ms,
-    }))))
 }

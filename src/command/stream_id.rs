@@ -222,6 +222,18 @@ pub enum Trim {
     },
 }
 
+impl Trim {
+    /// Whether the command has `~`.
+    pub fn is_approximate(self) -> bool {
+        match self {
+            Trim::None => false,
+            Trim::MaxLen { is_approximate, .. } | Trim::MinId { is_approximate, .. } => {
+                is_approximate
+            }
+        }
+    }
+}
+
 impl Field<'_> for Trim {
     fn encode(&self, out: &mut Vec<u8>) {
         match *self {
@@ -360,6 +372,14 @@ counts! {
     RetryCount "RETRYCOUNT",
     /// Largest number of entries.
     Count "COUNT",
+    /// The most entries that approximate trimming removes; 0: any number.
+    Limit "LIMIT",
+    /// The time in milliseconds after which XREADGROUP takes the pending entries of other consumers.
+    ClaimIdle "CLAIM",
+    /// How long the messages of idempotent producers are kept, in seconds.
+    IdmpDuration "IDMP-DURATION",
+    /// How many messages of each idempotent producer are kept.
+    IdmpMaxSize "IDMP-MAXSIZE",
 }
 
 /// The largest id of a deleted entry, if it is given.
@@ -427,6 +447,17 @@ pub struct PendingDetail<'a> {
     pub min_idle_ms: u64,
 }
 
+/// Where XREAD begins in a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadFrom {
+    /// After this id.
+    After(StreamId),
+    /// `+`: at the last entry.
+    Last,
+    /// `$`: after the last entry.
+    New,
+}
+
 /// The arguments of XREADGROUP.
 #[derive(Debug, Clone)]
 pub struct GroupRead<'a> {
@@ -442,6 +473,8 @@ pub struct GroupRead<'a> {
     pub count: Option<usize>,
     /// NOACK.
     pub no_ack: bool,
+    /// The argument of CLAIM.
+    pub claim_ms: Option<u64>,
     /// How long it may wait for an entry, in milliseconds; 0: without end.
     pub timeout_ms: Option<u64>,
     /// The present time in Unix milliseconds.

@@ -1,8 +1,12 @@
 //! Strings: commands, operations and parsers.
 
+use super::conditional::{Condition, Conditional};
 use super::data::{ArgumentError, Call, Command, LcsAnswer, Many, Parsed, WithoutKey};
+use super::increment::{Amount, Increment};
 use super::op::{Action, GetExExpiry, Set, SetAnswer, SetCondition, SetExpiry};
 use super::parse::{SYNTAX, integer, invalid_expire, is, wrong_arity};
+use crate::wire::number;
+use crate::wire::request::Args;
 
 macro_rules! string_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
@@ -10,8 +14,9 @@ macro_rules! string_commands {
             "key"
             "Returns the value of a key, or nil.",
         Set(string::set) "set" -3 [WRITE DENYOOM] ONE String "1.0.0"
-            "key value [NX|XX] [GET] [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|KEEPTTL]"
-            "Sets the value of a key; NX and XX make it conditional, GET returns the old value.",
+            "key value [NX|XX|IFEQ value|IFNE value|IFDEQ digest|IFDNE digest] [GET] \
+             [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|KEEPTTL]"
+            "Sets the value of a key; NX, XX and IFEQ make it conditional, GET returns the old value.",
         Setnx(string::set_nx) "setnx" 3 [WRITE DENYOOM FAST] ONE String "1.0.0"
             "key value"
             "Sets the value of a key unless it exists; returns 1 or 0.",
@@ -27,6 +32,15 @@ macro_rules! string_commands {
         Getdel(string::get_del) "getdel" 2 [WRITE FAST] ONE String "6.2.0"
             "key"
             "Returns the value of a key and deletes the key.",
+        Delex(string::del_ex) "delex" -2 [WRITE FAST] ONE String "8.4.0"
+            "key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest]"
+            "Deletes a key if its value or digest meets a condition; returns 1 or 0.",
+        Delifeq(string::del_if_equal) "delifeq" 3 [WRITE FAST] ONE String "8.4.0"
+            "key value"
+            "Deletes a key if it has this value; returns 1 or 0.",
+        Digest(string::digest) "digest" 2 [READONLY FAST] ONE String "8.4.0"
+            "key"
+            "Returns the XXH3 hash of a value, for IFDEQ and IFDNE.",
         Getex(string::get_ex) "getex" -2 [WRITE FAST] ONE String "6.2.0"
             "key [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST]"
             "Returns the value of a key and changes its expiry.",
@@ -39,6 +53,9 @@ macro_rules! string_commands {
         Msetnx(string::mset_nx) "msetnx" -3 [WRITE DENYOOM] PAIRS String "1.0.1"
             "key value [key value ...]"
             "As MSET, but only if none of the keys exists.",
+        Msetex(string::mset_ex) "msetex" -4 [WRITE DENYOOM] COUNTED_PAIRS String "8.4.0"
+            "numkeys key value [key value ...] [NX|XX] [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|KEEPTTL]"
+            "Sets the values and the expiry of several keys atomically; returns 1 or 0.",
         Append(string::append) "append" 3 [WRITE DENYOOM FAST] ONE String "2.0.0"
             "key value"
             "Appends bytes to the value of a key; returns the new length.",
@@ -69,6 +86,10 @@ macro_rules! string_commands {
         Incrbyfloat(string::incr_by_float) "incrbyfloat" 3 [WRITE DENYOOM FAST] ONE String "2.6.0"
             "key increment"
             "Adds to a floating-point number; returns the new value.",
+        Increx(string::incr_ex) "increx" -2 [WRITE DENYOOM FAST] ONE String "8.8.0"
+            "key [BYINT increment|BYFLOAT increment] [LBOUND number] [UBOUND number] [SATURATE] \
+             [EX seconds|PX milliseconds|EXAT unix-seconds|PXAT unix-milliseconds|PERSIST] [ENX]"
+            "Adds to a number within bounds and sets its expiry; returns the new value and what was added.",
         Lcs(string::lcs) "lcs" -3 [READONLY] TWO String "7.0.0"
             "key1 key2 [LEN] [IDX] [MINMATCHLEN len] [WITHMATCHLEN]"
             "Returns the longest common subsequence of two values.",
@@ -87,6 +108,8 @@ macro_rules! string_operations {
             Any GetIfString,
             /// Length of the value in bytes, 0 without the key.
             String Strlen,
+            /// The hash of the value, or nil.
+            String Digest,
             /// The bytes `start..=end`; negative positions count from the end. An empty string if there are none.
             String GetRange { start: i64, end: i64 },
         ]
@@ -115,36 +138,60 @@ pub(super) fn get(call: Call<'_>) -> Parsed<'_> {
 }
 
 pub(super) fn set(call: Call<'_>) -> Parsed<'_> {
-    let args = call.args;
+    if call.args.len() == 3 {
+        return set_plain(call, None, SetAnswer::Ok);
+    }
+    match set_options(call, call.args.skip(3), true)? {
+        (set, None) => call.one(Action::Set(set)),
+        (set, Some(condition)) => only_if(call, condition, None, Action::Set(set)),
+    }
+}
+
+/// The options of SET, or of MSETEX unless it `is_single`.
+#[inline]
+fn set_options<'a>(
+    call: Call<'a>,
+    options: Args<'a>,
+    is_single: bool,
+) -> Result<(Set<'a>, Option<Condition<'a>>), ArgumentError> {
     let mut set = Set {
-        value: args.at(2),
+        value: call.args.at(2),
         expiry: SetExpiry::Clear,
         condition: None,
         answer: SetAnswer::Ok,
     };
-    if args.len() == 3 {
-        return call.one(Action::Set(set));
-    }
-    let mut time: Option<(TimeOption, &[u8])> = None;
-    let mut options = args.skip(3).iter();
+    let (mut time, mut on_value, mut options) = (None, None, options.iter());
+    // A condition may be repeated, but not be combined with another one.
+    let mut first: Option<&[u8]> = None;
+    let mut is_only = |word: &'a [u8]| first.get_or_insert(word).eq_ignore_ascii_case(word);
     while let Some(word) = options.next() {
-        if is(word, "NX") && set.condition != Some(SetCondition::Present) {
+        if is(word, "NX") && is_only(word) {
             set.condition = Some(SetCondition::Absent);
-        } else if is(word, "XX") && set.condition != Some(SetCondition::Absent) {
+        } else if is(word, "XX") && is_only(word) {
             set.condition = Some(SetCondition::Present);
-        } else if is(word, "GET") {
+        } else if is(word, "GET") && is_single {
             set.answer = SetAnswer::OldValue;
         } else if is(word, "KEEPTTL") && time.is_none() {
             set.expiry = SetExpiry::Keep;
         } else {
-            let may_have_time = set.expiry == SetExpiry::Clear;
-            time = Some(time_option(word, options.next(), time, may_have_time)?);
+            let next = options.next();
+            match next.and_then(|text| Condition::named(word, text)) {
+                Some(condition) if is_single && is_only(word) => on_value = Some(condition),
+                _ => {
+                    time = Some(time_option(
+                        word,
+                        next,
+                        time,
+                        set.expiry == SetExpiry::Clear,
+                    )?);
+                }
+            }
         }
     }
     if let Some((option, count)) = time {
         set.expiry = SetExpiry::At(option.time(count, call)?);
     }
-    call.one(Action::Set(set))
+    Ok((set, on_value))
 }
 
 fn set_plain<'a>(call: Call<'a>, condition: Option<SetCondition>, answer: SetAnswer) -> Parsed<'a> {
@@ -280,6 +327,109 @@ pub(super) fn mset(call: Call<'_>) -> Parsed<'_> {
 
 pub(super) fn mset_nx(call: Call<'_>) -> Parsed<'_> {
     set_many(call, true)
+}
+
+pub(super) fn mset_ex(call: Call<'_>) -> Parsed<'_> {
+    let count = number::parse_i64(call.args.at(1)).and_then(|count| i32::try_from(count).ok());
+    let count = count
+        .filter(|&count| count > 0)
+        .ok_or(ArgumentError::new("ERR invalid numkeys value"))?;
+    let (rest, len) = (call.args.skip(2), 2 * count as usize);
+    if len > rest.len() {
+        return Err(ArgumentError::new("ERR wrong number of key-value pairs"));
+    }
+    let (set, _) = set_options(call, rest.skip(len), false)?;
+    Ok(Command::Many(Many::SetEx {
+        pairs: rest.take(len),
+        condition: set.condition,
+        expiry: set.expiry,
+    }))
+}
+
+/// The command that does `action` if its key meets a condition. `wrong_type`: an error instead of WRONGTYPE.
+pub(super) fn only_if<'a>(
+    call: Call<'a>,
+    condition: Condition<'a>,
+    wrong_type: Option<&'static str>,
+    action: Action<'a>,
+) -> Parsed<'a> {
+    let key = call.key;
+    Ok(Command::Many(Many::If(Box::new(Conditional {
+        key,
+        condition,
+        wrong_type,
+        action,
+    }))))
+}
+
+pub(super) fn del_ex(call: Call<'_>) -> Parsed<'_> {
+    const INVALID: ArgumentError =
+        ArgumentError::new("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE");
+    const NO_STRING: &str = "ERR Key should be of string type if conditions are specified";
+    let condition = match call.args.len() {
+        2 => return call.one(Action::Del),
+        4 => Condition::named(call.args.at(2), call.args.at(3)),
+        _ => return Err(wrong_arity(call.name)),
+    };
+    let condition = condition.ok_or(INVALID.or_without_key(WithoutKey::Int(0)))?;
+    only_if(call, condition, Some(NO_STRING), Action::Del)
+}
+
+pub(super) fn del_if_equal(call: Call<'_>) -> Parsed<'_> {
+    let condition = Condition::Matches {
+        text: call.args.at(2),
+        is_digest: false,
+        is_wanted: true,
+    };
+    only_if(call, condition, None, Action::Del)
+}
+
+pub(super) fn digest(call: Call<'_>) -> Parsed<'_> {
+    call.one(Action::Digest)
+}
+
+pub(super) fn incr_ex(call: Call<'_>) -> Parsed<'_> {
+    let (mut numbers, mut is_float, mut time) = ([None; 3], false, None);
+    let (mut saturates, mut persists, mut keeps_expiry) = (false, false, false);
+    let mut options = call.args.skip(2).iter();
+    while let Some(word) = options.next() {
+        let named = [("BYINT", 0), ("BYFLOAT", 0), ("LBOUND", 1), ("UBOUND", 2)];
+        let is_repeated = match named.into_iter().find(|(name, _)| is(word, name)) {
+            Some((name, nth)) => {
+                is_float |= name == "BYFLOAT";
+                numbers[nth]
+                    .replace(options.next().ok_or(SYNTAX)?)
+                    .is_some()
+            }
+            None if is(word, "SATURATE") => std::mem::replace(&mut saturates, true),
+            None if is(word, "PERSIST") => std::mem::replace(&mut persists, true),
+            None if is(word, "ENX") => std::mem::replace(&mut keeps_expiry, true),
+            None => time
+                .replace(time_option(word, options.next(), None, true)?)
+                .is_some(),
+        };
+        if is_repeated || persists && (keeps_expiry || time.is_some()) {
+            return Err(SYNTAX);
+        }
+    }
+    let amount = Amount::parse(numbers, is_float).map_err(String::into_bytes)?;
+    let expiry = match time {
+        Some((option, count)) => GetExExpiry::At(option.time(count, call)?),
+        None if keeps_expiry => {
+            return Err(ArgumentError::new("ERR ENX flag requires an expiration"));
+        }
+        None if persists => GetExExpiry::Clear,
+        None => GetExExpiry::Keep,
+    };
+    let key = call.key;
+    let increment = Increment {
+        key,
+        amount,
+        saturates,
+        expiry,
+        keeps_expiry,
+    };
+    Ok(Command::Many(Many::Increment(Box::new(increment))))
 }
 
 pub(super) fn append(call: Call<'_>) -> Parsed<'_> {

@@ -38,7 +38,7 @@ use tls::TlsPolicy;
 use values::Values;
 
 /// The Redis version whose commands and replies are implemented; client libraries read it.
-pub const REDIS_VERSION: &str = "7.0.15";
+pub const REDIS_VERSION: &str = "8.8.0";
 /// Number of databases: SELECT accepts 0 to 15.
 pub const DATABASES: u8 = 16;
 /// Maximum length of a key.

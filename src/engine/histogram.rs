@@ -14,6 +14,19 @@ pub fn bucket(nanos: Nanos) -> usize {
     (bits as usize).min(BUCKETS - 1)
 }
 
+/// The duration in microseconds that `percent` of those in the buckets do not exceed, interpolated within its bucket.
+pub fn percentile_us(buckets: &[u64; BUCKETS], percent: f64) -> f64 {
+    let mut rank = buckets.iter().sum::<u64>() as f64 * percent / 100.0;
+    for (bucket, &count) in buckets.iter().enumerate().filter(|(_, count)| **count > 0) {
+        let (count, end) = (count as f64, 1_u64 << bucket);
+        if rank <= count {
+            return (end / 2) as f64 + (end - end / 2) as f64 * rank / count;
+        }
+        rank -= count;
+    }
+    0.0
+}
+
 /// Durations, counted by powers of two.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Histogram {
@@ -59,6 +72,8 @@ mod tests {
             histogram.to_string(),
             "count=3,usec=383,below_128=2,below_256=1"
         );
+        let percentiles = [50.0, 100.0].map(|percent| percentile_us(&histogram.buckets, percent));
+        assert_eq!(percentiles, [112.0, 256.0]);
         assert_eq!((bucket(999), bucket(Nanos::MAX)), (0, BUCKETS - 1));
     }
 }

@@ -3,18 +3,24 @@
 //! Every data command of a leader runs here, whatever its origin. The log has the operations that have changed a key,
 //! not the command: followers need no other vocabulary, and no key of another shard.
 //!
-//! - `generic`: strings and keys of any type. `collections`: several lists, sets, sorted sets or streams.
+//! - `generic`: strings and keys of any type. `collections`, `streams`: several keys of the other types.
+//! - `conditional`: writes whose conditions are decided here, so that the log has plain operations.
 //! - `all_keys`: commands on a whole database.
 
 mod all_keys;
 mod collections;
+mod conditional;
 mod generic;
+mod streams;
 
 use crate::command::data::{Command, Many, Time};
 use crate::command::encode::{Change, TransferKind};
 use crate::command::op::{Action, Effect, Op};
+use crate::command::stream_options::StreamOptions;
 use crate::pulse;
 use crate::store::Entry;
+use crate::store::serialized::value_of;
+use crate::wire::rdb::write::payload;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -29,6 +35,8 @@ pub struct Scope {
     pub view: View,
     /// Whether all replicas know [`Change::Transfer`].
     pub logs_transfers: bool,
+    /// Whether a replica does not know [`Action::XRevised`].
+    pub has_earlier_replicas: bool,
     /// Whether the unit is a single operation.
     pub is_single: bool,
 }
@@ -47,8 +55,21 @@ pub struct Interpreter<'k> {
     pub scope: Scope,
 }
 
+/// A key as MIGRATE sends it.
+#[derive(PartialEq, Eq)]
+pub struct Serialized {
+    /// The reply of DUMP.
+    pub payload: Vec<u8>,
+    /// The expiry.
+    pub expire_at_ms: Option<u64>,
+}
+
 /// The error reply of a command that has changed nothing and has not replied.
 type Failure = &'static str;
+
+/// The error of an option that a replica could not replay.
+const NEW_OPTION: Failure =
+    "ERR a node of the cluster has a version without this option: upgrade all nodes first";
 
 impl Interpreter<'_> {
     /// Executes a command, and writes exactly one reply.
@@ -71,10 +92,26 @@ impl Interpreter<'_> {
         exists
     }
 
+    /// The value of a key without the fields that had expired at `at_ms`, and its expiry.
+    pub fn serialize(&mut self, key: &[u8], at_ms: u64) -> Option<Serialized> {
+        self.prepare([key]);
+        let serialized = self.lookup(key).map(|entry| Serialized {
+            payload: payload(&value_of(entry, at_ms, self.time.ahead_ms)),
+            expire_at_ms: entry.expire_at_ms,
+        });
+        self.keyspace.forward();
+        serialized
+    }
+
     /// Executes an operation on one key.
     #[inline]
     fn operate(&mut self, op: &Op<'_>, reply: &mut Reply<'_>) -> Effect {
         pulse::tick(1);
+        if self.scope.has_earlier_replicas
+            && let Action::XRevised { options, action } = &op.action
+        {
+            return self.operate_unrevised(op, *options, action, reply);
+        }
         let (at_ms, is_single) = (self.time.at_ms, self.scope.is_single);
         let effect = if op.action.is_write() {
             let (index, logged) = (self.keyspace.index_of_key(op.key), self.keyspace.logged());
@@ -94,6 +131,23 @@ impl Interpreter<'_> {
         };
         self.changes.add(op.db, op.key, effect);
         effect
+    }
+
+    /// Executes the operation within a revised one, with its original effects.
+    #[cold]
+    fn operate_unrevised(
+        &mut self,
+        op: &Op<'_>,
+        options: StreamOptions<'_>,
+        action: &Action<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Effect {
+        if options.are_new() {
+            reply.error(NEW_OPTION);
+            return Effect::default();
+        }
+        let (db, key, action) = (op.db, op.key, action.clone());
+        self.operate(&Op { db, key, action }, reply)
     }
 
     /// Executes an operation on a key of the database `db`, without a reply.
@@ -142,6 +196,9 @@ impl Interpreter<'_> {
     match *many {
         Many::Get { keys } => self.get(keys, reply),
         Many::Set { pairs, only_if_none_exists } => self.set(pairs, only_if_none_exists, reply),
+        Many::SetEx { pairs, condition, expiry } => reply.int(self.set_all(pairs, condition, expiry).into()),
+        Many::If(ref conditional) => self.run_if(conditional, reply)?,
+        Many::Increment(ref increment) => self.increment(increment, reply)?,
         Many::Count { what, keys } => reply.count(self.count(what, keys)),
         Many::Rename { from, to, only_if_absent } => self.rename(from, to, only_if_absent, reply)?,
         Many::Copy { from, to, to_db, replace } => {
@@ -152,6 +209,7 @@ impl Interpreter<'_> {
             self.restore(key, (payload, ahead_ms), expire_at_ms, replace)?;
             reply.ok();
         }
+        Many::Migrate(_) => return Err("ERR Command not allowed inside a transaction"),
         Many::BitOp { operator, destination, sources } => reply.count(self.bit_op(operator, destination, sources)?),
         Many::Lcs { keys, answer } => self.lcs(keys, answer, reply),
         Many::CountElements { keys } => self.count_elements(keys, reply),

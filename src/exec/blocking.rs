@@ -25,7 +25,9 @@ use crate::command::data::{Command, Many, Pop};
 use crate::command::id::CommandId;
 use crate::command::op::ValueType;
 use crate::command::spec::CommandSpec;
+use crate::command::stream_id::ReadFrom;
 use crate::command::{parse, resolve, table};
+use crate::engine::interpreter::Interpreter;
 use crate::engine::keyspace::{DbKey, View};
 use crate::node::Node;
 use crate::node::clients::answer;
@@ -38,10 +40,10 @@ use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::store::Entry;
-use crate::store::types::stream;
+use crate::store::types::{stream, stream_groups};
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::quote::split_line;
-use crate::wire::reply::{self, ReplyFormat};
+use crate::wire::reply::{self, Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::{hold, once};
@@ -50,8 +52,6 @@ use super::{hold, once};
 const SILENCE_NANOS_MAX: Nanos = 1_200_000_000;
 /// How long the command of a notified node is kept.
 const NOTIFIED_NANOS_MAX: Nanos = 60_000_000_000;
-/// The reply of XREADGROUP if its stream is deleted or replaced while it waits.
-const STREAM_IS_GONE: &str = "UNBLOCKED the stream key no longer exists";
 
 /// The time in milliseconds that a command may wait (0: without end), its keys, and what it waits for.
 fn awaited<'a>(many: &Many<'a>) -> Option<(u64, Vec<&'a [u8]>, Interest)> {
@@ -74,7 +74,7 @@ fn awaited<'a>(many: &Many<'a>) -> Option<(u64, Vec<&'a [u8]>, Interest)> {
         Many::ReadGroup(ref read) => (
             read.timeout_ms?,
             read.keys.iter().collect(),
-            Interest::Group(read.group.into()),
+            Interest::Group(read.group.into(), read.claim_ms),
         ),
         _ => return None,
     })
@@ -92,36 +92,45 @@ pub fn timeout_ms(command: &Command<'_>) -> Option<u64> {
 fn has_result(node: &Node, db: u8, many: &Many<'_>, keys: &[&[u8]]) -> bool {
     let entry = |key: &[u8]| node.engine.keyspace.lookup(db, key, node.engine.at_ms());
     match many {
-        Many::ReadStreams { after, .. } => keys.iter().zip(after).any(|(key, after)| {
-            entry(key).is_some_and(|entry| match *after {
-                Some(after) => stream::has_news(entry, after),
-                None => stream::last_id(entry).is_err(),
-            })
-        }),
+        Many::ReadStreams { after, .. } => keys
+            .iter()
+            .zip(after)
+            .any(|(key, after)| entry(key).is_some_and(|entry| stream::has_news(entry, *after))),
         Many::ReadGroup(read) => keys.iter().zip(&read.after).any(|(key, after)| {
-            after.is_some()
-                || entry(key).is_none_or(|entry| stream::count_undelivered(entry, read.group) > 0)
+            let has_result =
+                |it| stream_groups::has_result(it, read.group, read.claim_ms, read.now_ms);
+            after.is_some() || entry(key).is_none_or(has_result)
         }),
         _ => keys.iter().any(|key| entry(key).is_some()),
     }
 }
 
-/// The arguments of a command that waits. In XREAD, the present last ids replace `$`.
+/// Notes an XREADGROUP that waits if it must create its consumer, or update its time.
+fn note_consumer(node: &mut Node, ticket: Ticket, many: &Many<'_>, args: Args<'_>) {
+    let Many::ReadGroup(read) = many else {
+        return;
+    };
+    let entry = |key| node.engine.keyspace.lookup(ticket.db, key, read.now_ms);
+    let mut streams = read.keys.iter().filter_map(entry);
+    if streams.any(|it| stream_groups::is_unseen(it, read.group, read.consumer, read.now_ms)) {
+        let unseen = &mut node.waiting.blocked.unseen;
+        unseen.push((ticket, OwnedArgs::copy(args)));
+    }
+}
+
+/// The arguments of a command that waits. In XREAD, the present last ids replace `$` and `+`.
 fn resolved(node: &Node, db: u8, many: &Many<'_>, args: Args<'_>) -> OwnedArgs {
     let Many::ReadStreams { keys, after, .. } = many else {
         return OwnedArgs::copy(args);
     };
     let mut resolved = OwnedArgs::copy(args.take(args.len() - after.len()));
     for (key, after) in keys.iter().zip(after) {
-        let last =
-            || stream::last_id(node.engine.keyspace.lookup(db, key, node.engine.at_ms())?).ok();
-        resolved.push(
-            after
-                .or_else(last)
-                .unwrap_or_default()
-                .to_string()
-                .as_bytes(),
-        );
+        let entry = node.engine.keyspace.lookup(db, key, node.engine.at_ms());
+        let id = match *after {
+            ReadFrom::After(id) => Some(id),
+            from => entry.and_then(|entry| stream::start(entry, from)),
+        };
+        resolved.push(id.unwrap_or_default().to_string().as_bytes());
     }
     resolved
 }
@@ -201,6 +210,7 @@ pub fn wait(
         }
         resolved
     });
+    note_consumer(ctx.node, ticket, many, args.args());
     let keys = keys.into_iter().map(|key| (db, key.into())).collect();
     let term = (ctx.request.attempt == Attempt::Wait).then(|| ctx.node.engine.keyspace.term(shard));
     ctx.node.waiting.blocked.queues.add(Waiter {
@@ -303,11 +313,13 @@ pub fn wait_again(node: &mut Node, conn: ConnId, is_unknown: bool) {
 
 /// Serves the clients of all keys that may have elements now.
 pub fn serve(node: &mut Node, net: &mut Net<'_, Node>) {
+    for (ticket, args) in std::mem::take(&mut node.waiting.blocked.unseen) {
+        touch_consumer(node, net, &ticket, args.args());
+    }
     while let Some((key, interests)) = node.waiting.blocked.queues.take_ready() {
         let shard = node.engine.keyspace.shard_of(&key.1);
         // The keys are checked again at the next tick.
-        let can_write = node.lifecycle.stopping.accepts_writes() && !node.is_transferring(shard);
-        if !can_write || !node.engine.keyspace.can_execute(shard) {
+        if !can_write(node, shard) {
             continue;
         }
         for interest in interests {
@@ -333,6 +345,30 @@ pub fn serve(node: &mut Node, net: &mut Net<'_, Node>) {
     }
 }
 
+/// Whether a unit that no client has just sent may write to a shard.
+pub(super) fn can_write(node: &Node, shard: u16) -> bool {
+    node.lifecycle.stopping.accepts_writes()
+        && !node.is_transferring(shard)
+        && node.engine.keyspace.can_execute(shard)
+}
+
+/// Records the consumer of an XREADGROUP that waits.
+fn touch_consumer(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, args: Args<'_>) {
+    let parsed = parse::data(
+        table::spec(ticket.command),
+        args,
+        node.engine.time(),
+        ticket.db,
+    );
+    if let Some(Ok(Command::Many(Many::ReadGroup(read)))) = parsed
+        && can_write(node, ticket.shard)
+    {
+        write_unanswered(node, net, ticket, |interpreter, _| {
+            interpreter.touch_consumer(&read);
+        });
+    }
+}
+
 fn lookup<'n>(node: &'n Node, (db, key): &DbKey, kind: ValueType) -> Option<Entry<'n>> {
     let entry = node.engine.keyspace.lookup(*db, key, node.engine.at_ms());
     entry.filter(|entry| entry.encoding.value_type() == kind)
@@ -344,8 +380,8 @@ fn is_ready(node: &Node, key: &DbKey, interest: &Interest) -> bool {
         Interest::List => lookup(node, key, ValueType::List).is_some(),
         Interest::SortedSet => lookup(node, key, ValueType::SortedSet).is_some(),
         Interest::Entries => lookup(node, key, ValueType::Stream).is_some(),
-        Interest::Group(group) => lookup(node, key, ValueType::Stream)
-            .is_none_or(|it| stream::count_undelivered(it, group) > 0),
+        Interest::Group(group, claim_ms) => lookup(node, key, ValueType::Stream)
+            .is_none_or(|it| stream_groups::has_result(it, group, *claim_ms, node.engine.at_ms())),
     }
 }
 
@@ -368,9 +404,7 @@ fn has_entries(node: &Node, waiter: &Waiter, key: &DbKey) -> bool {
         return false;
     };
     let mut streams = keys.iter().zip(after);
-    streams.any(|(name, after)| {
-        *name == *key.1 && after.is_some_and(|after| stream::has_news(entry, after))
-    })
+    streams.any(|(name, after)| *name == *key.1 && stream::has_news(entry, after))
 }
 
 /// Whether a reply would reach the node of a client, which still waits here.
@@ -428,10 +462,6 @@ fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, key: &DbK
     running.flags = if command.is_write() { 0 } else { READ };
     if once::repeat_reply(&mut ctx, ticket.shard) {
         running.flags |= REPEATED;
-    } else if matches!(waiter.interest, Interest::Group(_))
-        && lookup(ctx.node, key, ValueType::Stream).is_none()
-    {
-        ctx.reply.error(STREAM_IS_GONE);
     } else {
         let (mut interpreter, reply) = ctx.interpreter();
         interpreter.execute(&command, reply);
@@ -532,8 +562,19 @@ pub fn put_back(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, reply
     else {
         return;
     };
-    let mut unread = Vec::new();
+    write_unanswered(node, net, ticket, |interpreter, reply| {
+        interpreter.execute(&command, reply);
+    });
+}
 
+/// Runs a unit for the command of a ticket, whose reply no client receives.
+fn write_unanswered(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    ticket: &Ticket,
+    write: impl FnOnce(&mut Interpreter<'_>, &mut Reply<'_>),
+) {
+    let mut unread = Vec::new();
     let mut ctx = Context::resumed(
         node,
         net,
@@ -553,6 +594,6 @@ pub fn put_back(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, reply
         false,
     );
     let (mut interpreter, reply) = ctx.interpreter();
-    interpreter.execute(&command, reply);
+    write(&mut interpreter, reply);
     hold::end(&mut ctx, &running);
 }

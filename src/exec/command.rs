@@ -1,6 +1,6 @@
 //! The one function that executes a command: of a client, of another node, of a transaction or of a script.
 
-use crate::command::data::{ArgumentError, Command, Parsed};
+use crate::command::data::{ArgumentError, Command, Many, Parsed};
 use crate::command::id::CommandId;
 use crate::command::parse;
 use crate::command::spec::{CommandSpec, Group, flag};
@@ -11,7 +11,7 @@ use crate::wire::request::Args;
 use super::account::{self, Shown};
 use super::admit::{self, Needs, Space};
 use super::call::{self, Call};
-use super::{blocking, later, script};
+use super::{blocking, later, migrate, script};
 
 /// Runs a command that is neither on keys nor a script: the server layer passes its handlers.
 pub type Handle = fn(&mut Context<'_, '_, '_>, &'static CommandSpec, Args<'_>) -> Flow;
@@ -143,6 +143,11 @@ fn execute_data(
             blocking::wait(ctx, spec, args, many).or_else(|| later::start(ctx, spec, many))
     {
         return flow;
+    }
+    if let Command::Many(Many::Migrate(keys)) = command
+        && !ctx.in_transaction
+    {
+        return migrate::start(ctx, spec, keys);
     }
     if let Some(text) = admit::growth_error(ctx, command) {
         ctx.abort = Some(text).filter(|_| ctx.in_transaction);

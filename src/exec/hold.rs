@@ -8,7 +8,7 @@ use crate::node::clients::held::{
     WAITED,
 };
 use crate::node::context::Context;
-use crate::node::peers::TRANSFERS_VERSION;
+use crate::node::peers::{REDIS_8_VERSION, TRANSFERS_VERSION};
 use crate::node::pubsub::notifications;
 use crate::node::pubsub::tracking::Writer;
 
@@ -40,6 +40,7 @@ pub fn begin<'a>(
     is_single: bool,
 ) -> Running<'a> {
     let logs_transfers = ctx.node.common_version() >= TRANSFERS_VERSION;
+    let has_earlier_replicas = ctx.node.common_version() < REDIS_8_VERSION;
     let engine = &mut ctx.node.engine;
     let only = shard.filter(|_| engine.batches.is_split());
     if !is_single {
@@ -50,6 +51,7 @@ pub fn begin<'a>(
         only,
         view,
         logs_transfers,
+        has_earlier_replicas,
         // A reply that is kept must be in the entry of its write.
         is_single: is_single && ctx.request.id.is_none(),
     };

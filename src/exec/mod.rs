@@ -16,6 +16,7 @@
 //! - [`unit`](mod@unit): the one way in. [`admit`]: leadership, memory and log space, before the first write.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
 //! - [`call`], [`script`]: Lua. [`blocking`]: blocked clients. [`later`]: reads that take long.
+//!   [`migrate`]: transfers to other servers.
 //! - [`hold`]: the end of a unit. [`release`]: the end of its batch.
 
 pub mod account;
@@ -25,6 +26,7 @@ pub mod call;
 pub mod command;
 pub mod hold;
 pub mod later;
+pub mod migrate;
 pub mod once;
 pub mod release;
 pub mod script;

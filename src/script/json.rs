@@ -1,185 +1,181 @@
-//! The library `cjson`.
+//! The library `cjson`, and its function `encode`.
 //!
-//! A table whose keys are positive integers is an array, every other one an object, as in lua-cjson. Text must be UTF-8
-//! to be decoded.
+//! A table whose keys are positive integers is an array, every other one an object, as in lua-cjson.
 
 use std::rc::Rc;
 
-use mlua::{Lua, LuaString, Table, Value};
-use serde_json::Value as Json;
+use mlua::{Lua, MultiValue, Table, Value};
 
 use super::budget::Budget;
 use super::failed;
+use super::json_decode::{ARRAY_MARK, decode};
+use super::json_settings::{Setting, Settings, bad_argument};
 use super::number::general;
-use super::value::{array, count_pairs};
+use super::value::count_pairs;
 
-/// Digits of a number.
-const DIGITS: usize = 14;
-/// Depth of tables.
-const DEPTH_MAX: usize = 1_000;
-/// An array may have this many times more places than values; a shorter one than [`SPARSE_LEN_MAX`] any number.
-const SPARSE_RATIO: usize = 2;
-const SPARSE_LEN_MAX: usize = 10;
-
+/// An instance of the library with the default settings.
 pub(super) fn library(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
     let library = lua.create_table()?;
-    let encode = |lua: &Lua, budget: &Budget, value: Value| {
-        let mut out = Vec::new();
-        encode(lua, budget, &value, 0, &mut out)?;
-        lua.create_string(&out)
+    let settings = Settings::add_to(lua, &library)?;
+    let shared = Rc::clone(&settings);
+    let encode = move |lua: &Lua, budget: &Budget, values: MultiValue| {
+        let mut encoder = Encoder {
+            lua,
+            budget,
+            settings: &shared,
+            out: Vec::new(),
+        };
+        encoder.value(&only_argument(lua, "encode", values)?, 1)?;
+        lua.create_string(&encoder.out)
     };
-    let decode = |lua: &Lua, budget: &Budget, text: LuaString| {
-        budget.count(text.as_bytes().len())?;
-        match serde_json::from_slice(&text.as_bytes()) {
-            Ok(json) => to_lua(lua, budget, &json),
-            Err(error) => failed(lua, &format!("invalid JSON: {error}")),
+    let decode = move |lua: &Lua, budget: &Budget, values: MultiValue| {
+        let value = only_argument(lua, "decode", values)?;
+        let kind = value.type_name();
+        match lua.coerce_string(value)? {
+            Some(text) => decode(lua, budget, &settings, &text.as_bytes()),
+            None => bad_argument(lua, "decode", 0, &format!("string expected, got {kind}")),
         }
     };
+    let shared = Rc::clone(budget);
+    let new = lua.create_function(move |lua, ()| self::library(lua, &shared))?;
+    library.set("new", new)?;
     library.set("encode", budget.function(lua, encode)?)?;
     library.set("decode", budget.function(lua, decode)?)?;
     library.set("null", Value::NULL)?;
-    // Options of lua-cjson; the defaults are in effect.
-    for option in [
-        "encode_sparse_array",
-        "encode_max_depth",
-        "decode_max_depth",
-        "encode_number_precision",
-        "encode_keep_buffer",
-        "encode_invalid_numbers",
-        "decode_invalid_numbers",
-    ] {
-        library.set(option, lua.create_function(|_, ()| Ok(()))?)?;
-    }
+    library.set("_NAME", "cjson")?;
+    library.set("_VERSION", "2.1.0")?;
     Ok(library)
 }
 
-fn to_lua(lua: &Lua, budget: &Budget, json: &Json) -> mlua::Result<Value> {
-    budget.count(1)?;
-    Ok(match json {
-        Json::Null => Value::NULL,
-        Json::Bool(value) => Value::Boolean(*value),
-        Json::Number(number) => Value::Number(number.as_f64().unwrap_or(f64::INFINITY)),
-        Json::String(text) => Value::String(lua.create_string(text)?),
-        Json::Array(values) => array(lua, values.iter().map(|it| to_lua(lua, budget, it)))?,
-        Json::Object(fields) => {
-            let table = lua.create_table()?;
-            for (name, value) in fields {
-                table.raw_set(name.as_str(), to_lua(lua, budget, value)?)?;
-            }
-            Value::Table(table)
-        }
-    })
-}
-
-fn encode(
-    lua: &Lua,
-    budget: &Budget,
-    value: &Value,
-    depth: usize,
-    out: &mut Vec<u8>,
-) -> mlua::Result<()> {
-    budget.count_text(0)?;
-    match value {
-        Value::Nil => out.extend_from_slice(b"null"),
-        Value::LightUserData(it) if it.0.is_null() => out.extend_from_slice(b"null"),
-        Value::Boolean(value) => out.extend_from_slice(value.to_string().as_bytes()),
-        Value::Integer(number) => encode_number(lua, *number as f64, out)?,
-        Value::Number(number) => encode_number(lua, *number, out)?,
-        Value::String(text) => encode_text(budget, &text.as_bytes(), out)?,
-        Value::Table(_) if depth == DEPTH_MAX => {
-            return failed(lua, "Cannot serialise, excessive depth (1001)");
-        }
-        Value::Table(table) => encode_table(lua, budget, table, depth, out)?,
-        other => {
-            let name = other.type_name();
-            return failed(lua, &format!("Cannot serialise {name}: type not supported"));
-        }
-    }
-    Ok(())
-}
-
-fn encode_number(lua: &Lua, number: f64, out: &mut Vec<u8>) -> mlua::Result<()> {
-    if !number.is_finite() {
-        return failed(lua, "Cannot serialise number: must not be NaN or Inf");
-    }
-    out.extend_from_slice(general(number, DIGITS).as_bytes());
-    Ok(())
-}
-
-fn encode_text(budget: &Budget, text: &[u8], out: &mut Vec<u8>) -> mlua::Result<()> {
-    budget.count(text.len())?;
-    out.push(b'"');
-    for &byte in text {
-        match byte {
-            b'"' | b'\\' | b'/' => out.extend([b'\\', byte]),
-            b'\x08' => out.extend_from_slice(b"\\b"),
-            b'\t' => out.extend_from_slice(b"\\t"),
-            b'\n' => out.extend_from_slice(b"\\n"),
-            b'\x0c' => out.extend_from_slice(b"\\f"),
-            b'\r' => out.extend_from_slice(b"\\r"),
-            0..b' ' | 127 => {
-                budget.count_text(0)?;
-                out.extend_from_slice(format!("\\u{byte:04x}").as_bytes());
-            }
-            _ => out.push(byte),
-        }
-    }
-    out.push(b'"');
-    Ok(())
-}
-
-/// The length of an array with this table's values; `None`: it is an object.
-fn array_len(lua: &Lua, budget: &Budget, table: &Table) -> mlua::Result<Option<usize>> {
-    let mut len = Some(0);
-    let count = count_pairs(table, budget, |key| match *key {
-        Value::Integer(at @ 1..) => len = len.map(|len| (at as usize).max(len)),
-        _ => len = None,
-    })?;
-    let len = len.unwrap_or(0);
-    match len > SPARSE_LEN_MAX && len > SPARSE_RATIO * count {
-        true => failed(lua, "Cannot serialise table: excessively sparse array"),
-        false => Ok(Some(len).filter(|&len| len > 0)),
+fn only_argument(lua: &Lua, name: &str, mut values: MultiValue) -> mlua::Result<Value> {
+    match values.pop_front() {
+        Some(value) if values.is_empty() => Ok(value),
+        _ => bad_argument(lua, name, 0, "expected 1 argument"),
     }
 }
 
-fn encode_table(
-    lua: &Lua,
-    budget: &Budget,
-    table: &Table,
-    depth: usize,
-    out: &mut Vec<u8>,
-) -> mlua::Result<()> {
-    if let Some(len) = array_len(lua, budget, table)? {
-        for at in 1..=len {
-            out.push(if at == 1 { b'[' } else { b',' });
-            encode(lua, budget, &table.raw_get(at)?, depth + 1, out)?;
-        }
-        out.push(b']');
-        return Ok(());
+struct Encoder<'e> {
+    lua: &'e Lua,
+    budget: &'e Budget,
+    settings: &'e Settings,
+    out: Vec<u8>,
+}
+
+impl Encoder<'_> {
+    fn reject<T>(&self, kind: &str, reason: &str) -> mlua::Result<T> {
+        failed(self.lua, &format!("Cannot serialise {kind}: {reason}"))
     }
-    let mut separator = b'{';
-    for pair in table.pairs::<Value, Value>() {
-        let (name, value) = pair?;
-        out.push(std::mem::replace(&mut separator, b','));
-        match name {
-            Value::String(name) => encode_text(budget, &name.as_bytes(), out)?,
-            Value::Integer(number) => {
-                encode_text(budget, general(number as f64, DIGITS).as_bytes(), out)?;
-            }
-            Value::Number(number) => encode_text(budget, general(number, DIGITS).as_bytes(), out)?,
-            _ => {
+
+    /// Appends a value. A table has the level `depth`.
+    fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
+        self.budget.count_text(0)?;
+        match value {
+            Value::Nil => self.out.extend_from_slice(b"null"),
+            Value::LightUserData(it) if it.0.is_null() => self.out.extend_from_slice(b"null"),
+            Value::Boolean(value) => self.out.extend_from_slice(value.to_string().as_bytes()),
+            Value::Integer(number) => self.number(*number as f64)?,
+            Value::Number(number) => self.number(*number)?,
+            Value::String(text) => self.text(&text.as_bytes())?,
+            Value::Table(_) if depth > self.settings.depth_max(Setting::EncodeDepth) => {
                 return failed(
-                    lua,
-                    "Cannot serialise table: table key must be a number or string",
+                    self.lua,
+                    &format!("Cannot serialise, excessive nesting ({depth})"),
                 );
             }
+            Value::Table(table) => match self.array_len(table)? {
+                Some(len) => self.array(table, len, depth)?,
+                None => self.object(table, depth)?,
+            },
+            other => return self.reject(other.type_name(), "type not supported"),
         }
-        out.push(b':');
-        encode(lua, budget, &value, depth + 1, out)?;
+        Ok(())
     }
-    if separator == b'{' {
-        out.push(b'{');
+
+    fn number(&mut self, number: f64) -> mlua::Result<()> {
+        let text = match (
+            number.is_finite(),
+            self.settings.get(Setting::EncodeInvalid),
+        ) {
+            (true, _) | (false, 1) => &general(number, self.settings.get(Setting::Precision)),
+            (false, 0) => return self.reject("number", "must not be NaN or Inf"),
+            (false, _) => "null",
+        };
+        self.out.extend_from_slice(text.as_bytes());
+        Ok(())
     }
-    out.push(b'}');
-    Ok(())
+
+    fn text(&mut self, text: &[u8]) -> mlua::Result<()> {
+        self.budget.count(text.len())?;
+        let out = &mut self.out;
+        out.push(b'"');
+        for &byte in text {
+            match byte {
+                b'"' | b'\\' | b'/' => out.extend([b'\\', byte]),
+                b'\x08' => out.extend_from_slice(b"\\b"),
+                b'\t' => out.extend_from_slice(b"\\t"),
+                b'\n' => out.extend_from_slice(b"\\n"),
+                b'\x0c' => out.extend_from_slice(b"\\f"),
+                b'\r' => out.extend_from_slice(b"\\r"),
+                0..b' ' | 127 => {
+                    self.budget.count_text(0)?;
+                    out.extend_from_slice(format!("\\u{byte:04x}").as_bytes());
+                }
+                _ => out.push(byte),
+            }
+        }
+        out.push(b'"');
+        Ok(())
+    }
+
+    /// The length of an array with this table's values; `None`: it is an object.
+    fn array_len(&self, table: &Table) -> mlua::Result<Option<usize>> {
+        if let Some(metatable) = table.metatable()
+            && metatable.raw_get(ARRAY_MARK)?
+        {
+            return Ok(Some(table.raw_len()));
+        }
+        let mut len = Some(0);
+        let count = count_pairs(table, self.budget, |key| match *key {
+            Value::Integer(at @ 1..) => len = len.map(|len| (at as usize).max(len)),
+            _ => len = None,
+        })?;
+        let (len, ratio) = (len.unwrap_or(0), self.settings.get(Setting::SparseRatio));
+        let is_sparse =
+            ratio > 0 && len > ratio * count && len > self.settings.get(Setting::SparseSafeLen);
+        match is_sparse && self.settings.get(Setting::SparseConverts) == 0 {
+            true => self.reject("table", "excessively sparse array"),
+            false => Ok(Some(len).filter(|&len| len > 0 && !is_sparse)),
+        }
+    }
+
+    fn array(&mut self, table: &Table, len: usize, depth: usize) -> mlua::Result<()> {
+        self.out.push(b'[');
+        for at in 1..=len {
+            self.out.extend((at > 1).then_some(b','));
+            self.value(&table.raw_get(at)?, depth + 1)?;
+        }
+        self.out.push(b']');
+        Ok(())
+    }
+
+    fn object(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+        self.out.push(b'{');
+        for (nth, pair) in table.pairs::<Value, Value>().enumerate() {
+            let (name, value) = pair?;
+            self.out.extend((nth > 0).then_some(b','));
+            match name {
+                Value::String(name) => self.text(&name.as_bytes())?,
+                Value::Integer(_) | Value::Number(_) => {
+                    self.out.push(b'"');
+                    self.value(&name, depth)?;
+                    self.out.push(b'"');
+                }
+                _ => return self.reject(name.type_name(), "table key must be a number or string"),
+            }
+            self.out.push(b':');
+            self.value(&value, depth + 1)?;
+        }
+        self.out.push(b'}');
+        Ok(())
+    }
 }

@@ -15,6 +15,8 @@ mod bits;
 mod budget;
 pub mod functions;
 mod json;
+mod json_decode;
+mod json_settings;
 pub mod library;
 mod msgpack;
 mod number;
@@ -35,6 +37,7 @@ use mlua::{
 use scoped_tls_hkt::scoped_thread_local;
 
 use crate::config::REDIS_VERSION;
+use crate::wire::number::format_f64;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -169,8 +172,8 @@ pub fn shebang(text: &[u8]) -> Result<Option<u8>, String> {
     let Some(text) = text.strip_prefix(b"#!") else {
         return Ok(None);
     };
-    let line = text.split(|&byte| byte == b'\n').next().unwrap_or_default();
-    let line = String::from_utf8_lossy(line);
+    let end = memchr::memchr(b'\n', text).ok_or("ERR Invalid script shebang")?;
+    let line = String::from_utf8_lossy(&text[..end]);
     let mut words = line.split_whitespace();
     if words.next() != Some("lua") {
         return Err(format!("ERR Unexpected engine in script shebang: #!{line}"));
@@ -180,7 +183,7 @@ pub fn shebang(text: &[u8]) -> Result<Option<u8>, String> {
         let Some(flags) = word.strip_prefix("flags=") else {
             return Err(format!("ERR Unknown lua shebang option: {word}"));
         };
-        for flag in flags.split(',') {
+        for flag in flags.split(',').filter(|_| !flags.is_empty()) {
             let unexpected = || format!("ERR Unexpected flag in script shebang: {flag}");
             bits |= library::flag(flag).ok_or_else(unexpected)?;
         }
@@ -330,7 +333,7 @@ fn describe(error: &Value, name: &str) -> Vec<u8> {
 
 impl Machine {
     fn new(purpose: Purpose) -> mlua::Result<Machine> {
-        let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
+        let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::OS;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
         lua.set_memory_limit(MEMORY_BYTES_MAX)?;
         let present = Rc::new(Run::default());
@@ -421,7 +424,7 @@ fn read_request(values: MultiValue, budget: &Budget, request: &mut OwnedArgs) ->
                 request.push(&text);
             }
             Value::Integer(number) => request.push(itoa::Buffer::new().format(number).as_bytes()),
-            Value::Number(number) => request.push(number::general(number, 17).as_bytes()),
+            Value::Number(number) => request.push(format_f64(number).as_bytes()),
             _ => {
                 let text = "ERR Lua redis lib command arguments must be strings or integers";
                 return Err(ErrorReply::raise(text.as_bytes()));
@@ -570,6 +573,7 @@ fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     let version = numbers.fold(0, |version, part| version << 8 | part);
     redis.set("REDIS_VERSION", REDIS_VERSION)?;
     redis.set("REDIS_VERSION_NUM", version)?;
+    redis.set("SERVER_NAME", "marline")?;
     let sha1hex = |_: &Lua, texts: Variadic<mlua::LuaString>| match &texts[..] {
         [text] => Ok(hash(&text.as_bytes())),
         _ => Err(mlua::Error::runtime("wrong number of arguments")),
@@ -589,6 +593,11 @@ fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     };
     redis.set("acl_check_cmd", run.budget.function(lua, check)?)?;
     let log = |_: &Lua, budget: &Budget, (level, texts): (i64, Variadic<mlua::LuaString>)| {
+        if texts.is_empty() {
+            return Err(mlua::Error::runtime(
+                "redis.log() requires two arguments or more.",
+            ));
+        }
         let bytes: usize = texts.iter().map(|text| text.as_bytes().len()).sum();
         budget.count(COMMAND_INSTRUCTIONS + bytes)?;
         let texts: Vec<String> = texts.iter().map(mlua::LuaString::to_string_lossy).collect();
@@ -596,7 +605,7 @@ fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
             0 | 1 => log::Level::Debug,
             2 => log::Level::Info,
             3 => log::Level::Warn,
-            _ => return Err(mlua::Error::runtime("Invalid debug level.")),
+            _ => return Err(mlua::Error::runtime("Invalid log level.")),
         };
         log::log!(level, "script: {}", texts.join(" ").escape_debug());
         Ok(())

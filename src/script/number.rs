@@ -26,3 +26,77 @@ pub(super) fn general(value: f64, digits: usize) -> String {
     let decimals = digits as i32 - 1 - exponent;
     without_zeros(&format!("{value:.*}", decimals.unsigned_abs() as usize))
 }
+
+/// The length and the value of the number at the beginning of `text`, as `strtod` reads it.
+pub(super) fn strtod(text: &[u8]) -> Option<(usize, f64)> {
+    let sign = usize::from(matches!(text, [b'+' | b'-', ..]));
+    let rest = &text[sign..];
+    let begins = |word: &&str| {
+        rest.get(..word.len())
+            .is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    if let [b'0', b'x' | b'X', digits @ ..] = rest
+        && let Some((len, magnitude)) = hexadecimal(digits)
+    {
+        return Some((
+            sign + 2 + len,
+            if text[0] == b'-' {
+                -magnitude
+            } else {
+                magnitude
+            },
+        ));
+    }
+    let len = match ["infinity", "inf", "nan"].into_iter().find(begins) {
+        Some(word) => word.len(),
+        None => lengths(rest, 10, b'e')?.1,
+    };
+    Some((
+        sign + len,
+        str::from_utf8(&text[..sign + len]).ok()?.parse().ok()?,
+    ))
+}
+
+/// The lengths of `digits[.digits]` at the beginning of `text`, without and with the exponent after `mark`.
+fn lengths(text: &[u8], radix: u32, mark: u8) -> Option<(usize, usize)> {
+    let digits = |from: usize, radix| {
+        let rest = text.iter().skip(from);
+        rest.take_while(|&&byte| char::from(byte).is_digit(radix))
+            .count()
+    };
+    let whole = digits(0, radix);
+    let has_point = text.get(whole) == Some(&b'.');
+    let fraction = if has_point {
+        digits(whole + 1, radix)
+    } else {
+        0
+    };
+    let mantissa = whole + usize::from(has_point) + fraction;
+    let begin = mantissa + 1 + usize::from(matches!(text.get(mantissa + 1), Some(b'+' | b'-')));
+    let has_mark = text
+        .get(mantissa)
+        .is_some_and(|byte| byte.eq_ignore_ascii_case(&mark));
+    let len = match digits(begin, 10) {
+        count @ 1.. if has_mark => begin + count,
+        _ => mantissa,
+    };
+    (whole + fraction > 0).then_some((mantissa, len))
+}
+
+/// The same as [`strtod`] for what follows `0x`.
+fn hexadecimal(text: &[u8]) -> Option<(usize, f64)> {
+    let (mantissa, len) = lengths(text, 16, b'p')?;
+    let digits = text[..mantissa]
+        .iter()
+        .filter_map(|&byte| char::from(byte).to_digit(16));
+    let value = digits.fold(0.0, |value, digit| value * 16.0 + f64::from(digit));
+    let point = text[..mantissa].iter().position(|&byte| byte == b'.');
+    let exponent = text
+        .get(mantissa + 1..len)
+        .and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+    let shift = point.map_or(0, |at| 4 * (mantissa - at - 1));
+    Some((
+        len,
+        value * f64::exp2(exponent.unwrap_or(0.0) - shift as f64),
+    ))
+}

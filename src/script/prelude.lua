@@ -73,7 +73,11 @@ function globals.pcall(...) return caught(pcall(...)) end
 
 -- The handler of the error that stops a script would run without a count of its instructions.
 function globals.xpcall(f, handler)
-  return unless_stopped(xpcall(f, function(reason) return native.is_stopped() or handler(relocated(reason)) end))
+  return unless_stopped(xpcall(f, function(reason)
+    if native.is_stopped() then return true end
+    local text, is_reply = native.text(reason)
+    return handler(is_reply and { err = text } or text or relocated(reason))
+  end))
 end
 
 local function check_index(index, reason)
@@ -160,7 +164,7 @@ end
 
 math.random, math.randomseed = native.random, native.seed
 coroutine.resume = function(...) return unless_stopped(resume(...)) end
-globals.coroutine = protect(coroutine)
+globals.coroutine, globals.os = protect(coroutine), protect({ clock = os.clock })
 globals.math, globals.string, globals.table = protect(math), protect(string), protect(table)
 
 local redis = native.redis
@@ -186,12 +190,19 @@ end
 
 -- One log has the effects of a script: there is nothing to choose.
 function redis.replicate_commands() return true end
-function redis.set_repl() end
+function redis.set_repl(...)
+  if select("#", ...) ~= 1 then error({ err = "ERR redis.set_repl() requires one argument." }) end
+  local flags = tonumber((...)) or 0
+  if flags <= -1 or flags >= 4 then
+    error({ err = "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE." })
+  end
+end
 function redis.breakpoint() return false end
 function redis.debug() end
 redis.REPL_ALL, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_NONE = 3, 1, 2, 2, 0
 redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
 globals.redis = protect(redis)
+globals.server = globals.redis
 
 local function handler(reason)
   local text, is_reply = native.text(reason)
@@ -297,10 +308,11 @@ end
 
 local while_loading = setmetatable({
   redis = protect(setmetatable({
-    register_function = register, log = redis.log, REDIS_VERSION = redis.REDIS_VERSION,
+    register_function = register, log = redis.log, REDIS_VERSION = redis.REDIS_VERSION, SERVER_NAME = redis.SERVER_NAME,
     REDIS_VERSION_NUM = redis.REDIS_VERSION_NUM, LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   }, absent)),
 }, absent)
+while_loading.server = while_loading.redis
 
 -- Runs the code of a library. Returns its functions, or nil and the reason why it is invalid.
 local function load_library(text)

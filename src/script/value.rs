@@ -7,6 +7,8 @@
 //! | array | table `{1, 2}` | array, up to the first nil |
 //! | status, error | `{ok = text}`, `{err = text}` | status, error |
 //! | map, set, double | `{map = {a = 1}}`, `{set = {a = true}}`, `{double = 1.5}` | map, set, double |
+//! | | `{big_number = digits}` | big number |
+//! | verbatim string | `{verbatim_string = {format = "txt", string = text}}` | verbatim string |
 //! | nil | `false`, or nil after `redis.setresp(3)` | nil |
 //! | | `true` | 1, or true after `redis.setresp(3)` |
 
@@ -149,6 +151,10 @@ fn convert(lua: &Lua, value: &decode::Value, is_resp3: bool) -> mlua::Result<Val
             let number = String::from_utf8_lossy(text).parse().unwrap_or(f64::NAN);
             with_field(lua, "double", Value::Number(number))
         }
+        Read::Verbatim { format, text } => {
+            let fields = [("format", string(format)?), ("string", string(text)?)];
+            with_field(lua, "verbatim_string", lua.create_table_from(fields)?)
+        }
         _ => string(value.text().unwrap_or_default().as_bytes()),
     }
 }
@@ -221,11 +227,13 @@ impl Writer<'_, '_> {
         } else if let Some(number) = as_number(field("double")?) {
             self.reply.double(number);
         } else if let Value::String(digits) = field("big_number")? {
-            self.reply.bulk(&digits.as_bytes());
+            self.reply.big_number(&digits.as_bytes());
         } else if let Value::Table(verbatim) = field("verbatim_string")?
-            && let text @ Value::String(_) = verbatim.raw_get("string")?
+            && let Value::String(format) = verbatim.raw_get("format")?
+            && let Value::String(text) = verbatim.raw_get("string")?
         {
-            self.write(&text, depth)?;
+            budget.count_text(text.as_bytes().len())?;
+            self.reply.formatted(&format.as_bytes(), &text.as_bytes());
         } else if let Value::Table(set) = field("set")? {
             let set = stable(&set, budget)?;
             self.reply.set(count_pairs(&set, budget, |_| ())?);

@@ -20,7 +20,7 @@ use crate::node::context::{Attempt, Context, DelayedReply, Flow, Request, Wait};
 use crate::node::peers::OWN_IDS_VERSION;
 use crate::node::pubsub::{invalidation, monitor};
 use crate::wire::number;
-use crate::wire::reply::ReplyFormat;
+use crate::wire::reply::{self, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::commands::{pubsub, transaction};
@@ -105,7 +105,8 @@ fn may_follow(client: &Client, spec: &CommandSpec) -> bool {
         CommandId::Quit | CommandId::Reset => false,
         _ => client.transaction.is_some(),
     };
-    (is_on_keys || is_part) && !client.pending.is_full()
+    // MIGRATE sends the committed state of its keys.
+    (is_on_keys || is_part) && spec.id != CommandId::Migrate && !client.pending.is_full()
 }
 
 /// The error of an invalid request, and its command if that is known.
@@ -239,7 +240,14 @@ fn reject(ctx: &mut Context<'_, '_, '_>, spec: Option<&CommandSpec>, text: &[u8]
 /// Removes the reply after the first `before` bytes if CLIENT REPLY asks for it.
 fn apply_reply_mode(ctx: &mut Context<'_, '_, '_>, before: usize) {
     let mode = ctx.client().modes.replies;
-    if mode != ReplyMode::On {
+    // Confirmations of subscriptions are push messages, not replies.
+    let is_push = ctx
+        .client()
+        .connection
+        .last_command
+        .is_some_and(pubsub::confirms)
+        && !reply::is_error(ctx.reply.written_from(before));
+    if mode != ReplyMode::On && !is_push {
         ctx.reply.truncate(before);
     }
     if mode == ReplyMode::SkipNext {

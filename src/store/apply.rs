@@ -8,6 +8,7 @@ use super::serialized::value_of;
 use super::types::{bitfield, bits, geo, hash, hyperloglog_ops, list, set, sorted_set, stream_ops};
 use super::visit::Visit;
 use super::{Entry, NOT_FINITE, TOO_LONG, WOULD_OVERFLOW, WRONG_TYPE};
+use crate::command::conditional::digest;
 use crate::command::float;
 use crate::command::op::{
     Action, Encoding, Event, ExpireCondition, GetExExpiry, Set, SetAnswer, SetCondition, SetExpiry,
@@ -161,7 +162,8 @@ fn apply_to_sorted_set(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &m
         Action::ZRank {
             member,
             is_reversed,
-        } => sorted_set::rank(visit, member, is_reversed, reply),
+            with_score,
+        } => sorted_set::rank(visit, member, is_reversed, with_score, reply),
         Action::ZCount { range } => sorted_set::count(visit, range, reply),
         Action::ZRange {
             range,
@@ -201,6 +203,9 @@ fn apply_to_any(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Repl
         }
         Action::Get => visit.reply(|len| 0..len, reply),
         Action::Strlen => reply.count(visit.read().unwrap_or_default().len()),
+        Action::Digest => {
+            reply.bulk_or_nil(visit.read().map(digest).as_ref().map(String::as_bytes));
+        }
         Action::GetRange { start, end } => get_range(visit, *start, *end, reply),
         Action::GetBit { offset } => {
             let bit = bits::bit(visit.read().unwrap_or_default(), *offset);

@@ -2,9 +2,9 @@
 
 use super::Entry;
 use super::structures::collection::{Collection, View};
-use super::structures::large::Large;
-use super::structures::tree::Tree;
-use super::types::stream::{Group, Header, Pending, Stream, StreamMut};
+use super::structures::large::{Large, stored_len};
+use super::types::stream::{Header, Stream, StreamMut};
+use super::types::stream_groups::{Group, Pending};
 use crate::command::op::{Encoding, ValueType};
 use crate::command::operands::score_of;
 use crate::command::stream_id::StreamId;
@@ -81,24 +81,32 @@ fn read_stream(stream: Stream<'_>) -> value::Stream {
         added: header.added,
         groups: stream
             .groups()
+            .into_iter()
             .map(|(name, group)| read_group(stream, name, group))
             .collect(),
     }
 }
 
+/// The format has no entries without a consumer. Released ones get a consumer without a name, and are idle since 1970.
 fn read_group(stream: Stream<'_>, name: &[u8], group: Group) -> value::Group {
-    let consumers: Vec<(Vec<u8>, u64)> = stream
-        .consumers(name)
-        .map(|(name, seen_ms)| (name.to_vec(), seen_ms))
+    let consumers = stream.consumers(name).into_iter();
+    let mut consumers: Vec<(Vec<u8>, u64)> = consumers
+        .map(|(name, times)| (name.to_vec(), times.seen_ms))
         .collect();
+    let mut pending = stream.pending(name, StreamId::default());
+    if consumers.first().is_none_or(|(name, _)| !name.is_empty())
+        && pending.any(|entry| entry.consumer.is_none())
+    {
+        consumers.insert(0, (Vec::new(), 0));
+    }
     let index = |name: &[u8]| consumers.binary_search_by_key(&name, |(name, _)| name);
     let pending = stream.pending(name, StreamId::default());
     let pending = pending.filter_map(|entry| {
         Some(value::Pending {
             id: pair(entry.id),
-            delivered_ms: entry.delivered_ms,
+            delivered_ms: entry.delivered_ms(),
             deliveries: entry.deliveries,
-            consumer: index(entry.consumer).ok()?,
+            consumer: index(entry.consumer.unwrap_or_default()).ok()?,
         })
     });
     let pending = pending.collect();
@@ -141,7 +149,7 @@ pub fn restored(
     }
     let mut flat = Vec::new();
     let state = view.names.filter(|_| view.encoding == Encoding::Stream);
-    view.flatten(0..view.len() + state.map_or(0, Tree::len), &mut flat);
+    view.flatten(0..view.len() + state.map_or(0, stored_len), &mut flat);
     Ok(Some((view.encoding, flat)))
 }
 
@@ -207,25 +215,22 @@ fn stream_of(stream: &value::Stream) -> Collection {
         added: stream.added,
     });
     for group in &stream.groups {
-        into.set_group(
-            &group.name,
-            Group {
-                last: id(group.last),
-                read: group.read,
-            },
-        );
+        let mut into = into.group(&group.name);
+        into.set_state(Group {
+            last: id(group.last),
+            read: group.read,
+        });
         for (consumer, seen_ms) in &group.consumers {
-            into.touch_consumer(&group.name, consumer, *seen_ms);
+            into.set_consumer(consumer, *seen_ms);
         }
         for entry in &group.pending {
             let consumer = group.consumers.get(entry.consumer);
-            let pending = Pending {
+            into.set_pending(Pending {
                 id: id(entry.id),
-                delivered_ms: entry.delivered_ms,
+                at_ms: entry.delivered_ms,
                 deliveries: entry.deliveries,
-                consumer: consumer.map_or(&[], |(name, _)| name),
-            };
-            into.deliver(&group.name, pending);
+                consumer: Some(consumer.map_or(&[], |(name, _)| name)),
+            });
         }
     }
     all

@@ -44,20 +44,24 @@ pub fn parse_u64(text: &[u8]) -> Option<u64> {
     })
 }
 
-/// A floating-point number with the fewest digits that identify it, laid out as by C's `%.17g`: `1.5`, `1e+20`, `inf`.
+/// A floating-point number with the fewest digits that identify it, laid out as in Redis 8: `1.5`, `1e+20`, `inf`.
 pub fn format_f64(value: f64) -> String {
-    if value.is_infinite() {
-        return if value > 0.0 { "inf" } else { "-inf" }.to_owned();
-    }
     let magnitude = value.abs();
-    if magnitude == 0.0 || (1e-4..1e17).contains(&magnitude) || value.is_nan() {
+    if value != 0.0 && magnitude <= (1_u64 << 62) as f64 && value.fract() == 0.0 {
+        return (value as i64).to_string();
+    }
+    if magnitude == 0.0 || (1e-3..1e4).contains(&magnitude) || !value.is_finite() {
         return value.to_string();
     }
     let text = format!("{value:e}");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
-    let sign = if exponent < 0 { '-' } else { '+' };
-    format!("{mantissa}e{sign}{:02}", exponent.abs())
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+    // The power of ten of the last digit.
+    match exponent + 1 - digits {
+        -6..=7 => value.to_string(),
+        _ => format!("{mantissa}e{exponent:+}"),
+    }
 }
 
 #[cfg(test)]

@@ -321,13 +321,38 @@ impl<'o> Reply<'o> {
     /// A text for people (INFO, reports): a separate type in RESP3, lines in the line format, otherwise a string.
     pub fn verbatim(&mut self, text: &str) {
         match self.format {
-            ReplyFormat::Line if self.open.is_empty() => return self.text(text.lines()),
-            ReplyFormat::Resp3 => {}
-            _ => return self.bulk(text.as_bytes()),
+            ReplyFormat::Line if self.open.is_empty() => self.text(text.lines()),
+            _ => self.formatted(b"txt", text.as_bytes()),
+        }
+    }
+
+    /// A verbatim string in RESP3, whose format is cut or padded to three bytes; otherwise a string.
+    pub fn formatted(&mut self, format: &[u8], text: &[u8]) {
+        if self.format != ReplyFormat::Resp3 {
+            return self.bulk(text);
         }
         self.length(b'=', text.len() + 4);
-        self.out.extend_from_slice(b"txt:");
-        self.out.extend_from_slice(text.as_bytes());
+        self.out
+            .extend(format.iter().chain(b"   ").take(3).chain(b":"));
+        self.out.extend_from_slice(text);
+        self.end_line();
+    }
+
+    /// An integer of any length in RESP3; otherwise a string. Blanks replace line breaks.
+    pub fn big_number(&mut self, digits: &[u8]) {
+        let on_one_line = |&byte: &u8| {
+            if matches!(byte, b'\r' | b'\n') {
+                b' '
+            } else {
+                byte
+            }
+        };
+        let digits: Vec<u8> = digits.iter().map(on_one_line).collect();
+        if self.format != ReplyFormat::Resp3 {
+            return self.bulk(&digits);
+        }
+        self.out.push(b'(');
+        self.out.extend(digits);
         self.end_line();
     }
 

@@ -33,12 +33,19 @@ pub struct Limits {
     pub unauthenticated: bool,
 }
 
+/// The number of arguments that every authenticated connection may send in one request.
+const ARGUMENTS_MIN: usize = 1 << 20;
+
 impl Limits {
     /// Limits of an authenticated connection; `argument_bytes_max` comes from the configuration.
     pub const fn trusted(argument_bytes_max: usize) -> Limits {
         Limits {
             line_bytes_max: 65_536,
-            arguments_max: 1 << 20,
+            // Their positions take as much memory as the longest argument.
+            arguments_max: match argument_bytes_max / size_of::<Range<usize>>() {
+                count @ ARGUMENTS_MIN.. => count,
+                _ => ARGUMENTS_MIN,
+            },
             argument_bytes_max,
             unauthenticated: false,
         }

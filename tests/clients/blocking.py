@@ -111,7 +111,7 @@ def a_wait_continues_while_the_key_has_another_type(server):
         equal(other.call("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM"), "OK")
         with waiting([server.connect], "XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">") as [client]:
             equal(other.call("DEL", "s"), 1)
-            contains(str(client.read_reply()), "UNBLOCKED the stream key no longer exists")
+            contains(str(client.read_reply()), "NOGROUP")
 
 
 @scenario(only_marline=True)

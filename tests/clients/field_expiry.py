@@ -6,12 +6,10 @@
 import shutil
 import time
 
-import pytest
-
 from cluster import Cluster
 from harness import Skip, equal, run, scenario
 from importing import GOLDEN, run_import
-from server import REDIS, Server, eventually, marline_binary
+from server import REDIS, REDIS_8, Server, eventually, marline_binary
 
 FAR_MS = 4_000_000_000_000
 MANY = 3000
@@ -137,11 +135,10 @@ def field_expiry_survives_backups_and_the_loss_of_a_replica(server):
         cluster.wait_until_equal()
 
 
-@pytest.mark.newer_redis
 @scenario(only_marline=True)
 def expiring_fields_move_between_marline_and_redis(server):
-    """By DUMP and RESTORE, if REDIS_SERVER is a version with these commands."""
-    with Server(REDIS) as other, connect(other) as redis, server.connect() as marline:
+    """By DUMP and RESTORE."""
+    with Server(REDIS, environment=REDIS_8) as other, connect(other) as redis, server.connect() as marline:
         expected = fill(marline)
         for key in expected:
             for source, target in ((marline, redis), (redis, marline)):

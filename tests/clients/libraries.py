@@ -225,7 +225,7 @@ def redis_py_server_commands(server):
     """INFO, CONFIG, TIME, COMMAND, OBJECT, MEMORY USAGE, SLOWLOG, ECHO and WAIT."""
     for r in clients(server):
         info = r.info()
-        check(info["redis_version"].startswith("7."), info["redis_version"])
+        check(info["redis_version"].startswith("8."), info["redis_version"])
         equal(info["loading"], 0)
         equal(info["role"], "master")
         equal(r.config_get("maxmemory"), {"maxmemory": "0"})

@@ -30,6 +30,7 @@ CONVERSATIONAL = re.compile(r"(.?(un)?subscribe|multi|exec|discard|watch|select|
 KEYS = {"key", "key1", "key2", "newkey", "destkey", "sourcekey", "source", "destination", "src", "dst"}
 NAMES = {"group", "consumer", "field", "member", "element", "value", "pivot", "message"}
 VALUES = {"timeout": "0.001", "unit": "m", "encoding": "u8", "script": "return 1", "*": "*", "$": "$"}
+VALUES["host"] = "127.0.0.1"
 FILL = {
     "string": ["SET", CANARY],
     "hash": ["HSET", "STREAMS", CANARY],

@@ -27,6 +27,9 @@ SIMILAR = {
     **{f"sentinel|{name}": ["MEMORY", "HELP"] for name in (
         "ckquorum", "get-master-addr-by-name", "help", "master", "masters", "myid", "replicas", "sentinels", "slaves")},
     "sentinel|failover": ["FAILOVER"],
+    **dict.fromkeys(("xackdel", "xcfgset", "xdelex", "xidmprecord", "xnack"), ["XDEL", "KEY", "1"]),
+    **dict.fromkeys(("delifeq", "increx"), ["GETDEL", "KEY"]), "digest": ["GET", "KEY"], "msetex": ["MSET", "w:1", "1"],
+    "delex": ["APPEND", "KEY", "1"], "script|show": ["SCRIPT", "EXISTS", "1"], "waitaof": ["WAIT", "0", "0"],
     "sql": ["INFO"], "table": ["INFO"],
     **dict.fromkeys(("hexpire", "hpexpire", "hexpireat", "hpexpireat", "hpersist", "hsetex"), ["HDEL", "KEY", "f"]),
     **dict.fromkeys(("httl", "hpttl", "hexpiretime", "hpexpiretime"), ["HGET", "KEY", "f"]),
@@ -36,6 +39,8 @@ SIMILAR = {
 HARMLESS = {
     "acl|deluser": ["unknown"], "acl|setuser": ["other"], "acl|load": [], "client|kill": ["1"], "client|pause": ["x"],
     "client|reply": ["ON"], "config|set": ["x", "x"], "debug|sleep": ["0"], "shutdown": ["x"], "wait": ["0", "0"],
+    "command|getkeys": ["GET", "k"], "command|getkeysandflags": ["GET", "k"],
+    "migrate": ["127.0.0.1", "no port", "w:1", "0", "1"], "msetex": ["1", "w:1", "1"], "waitaof": ["0", "0", "0"],
 }
 # These are answered without a login.
 OPEN = {"auth", "hello", "help", "quit", "reset"}

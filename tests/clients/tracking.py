@@ -260,23 +260,17 @@ def a_client_gets_no_names_of_keys_that_it_may_not_read(server):
 
 @scenario()
 def redis_py_uses_its_cache(server):
-    """Its own version check aside: it demands Redis 7.4."""
-    from redis.connection import CacheProxyConnection
-    minimum, CacheProxyConnection.MIN_ALLOWED_VERSION = CacheProxyConnection.MIN_ALLOWED_VERSION, "7.0.0"
-    try:
-        with redis.Redis(port=server.port, protocol=3, cache_config=CacheConfig()) as client, server.connect() as other:
-            client.set("k", "1")
+    with redis.Redis(port=server.port, protocol=3, cache_config=CacheConfig()) as client, server.connect() as other:
+        client.set("k", "1")
 
-            def gets():
-                return int(other.call("INFO", "COMMANDSTATS").decode().split("cmdstat_get:calls=")[1].split(",")[0])
+        def gets():
+            return int(other.call("INFO", "COMMANDSTATS").decode().split("cmdstat_get:calls=")[1].split(",")[0])
 
-            equal([client.get("k") for _ in range(5)], [b"1"] * 5)
-            equal(gets(), 1)
-            other.call("SET", "k", 2)
-            eventually(lambda: client.get("k") == b"2", "the cache keeps the former value")
-            equal([client.get("k") for _ in range(5)] + [gets()], [b"2"] * 5 + [2])
-    finally:
-        CacheProxyConnection.MIN_ALLOWED_VERSION = minimum
+        equal([client.get("k") for _ in range(5)], [b"1"] * 5)
+        equal(gets(), 1)
+        other.call("SET", "k", 2)
+        eventually(lambda: client.get("k") == b"2", "the cache keeps the former value")
+        equal([client.get("k") for _ in range(5)] + [gets()], [b"2"] * 5 + [2])
 
 
 class CachingClient:

@@ -5,6 +5,8 @@ A step is plain data, so that a failing case can be repeated without some of its
   Batch(connection, [Command(inline, args) ...])   sent at once; the replies are compared
   Sleep(seconds)                                   longer than the short expiries
   Scan(options)                                    a complete SCAN; the sets of keys are compared
+  Blocked(waiters, writes)                         commands that wait on connections of their own, and what ends them
+  Monitored(commands)                              a batch; the lines of MONITOR are compared as well
   RawBytes(data)                                   sent on a new connection; compared until the server closes it
 """
 
@@ -12,16 +14,17 @@ import random
 from typing import NamedTuple
 
 from commands import KEYS, Commands, key_with_past_expiry
-from elements import RANDOM, UNORDERED
+from differences import TOLERANCES
+from documented import Documented
+from lua import SCRIPTS
+from streams import FUTURE_ID
 
 BATCH = 50
 STEPS = 40
 SHORT_SLEEP = 0.08
 
-# The replies to these vary: in the reply to EXEC they could not be compared one by one. Marline rejects AUTH there.
-NOT_IN_MULTI = {b"AUTH", b"KEYS", b"RANDOMKEY", b"INFO", b"TIME", b"MEMORY", b"CLIENT", b"COMMAND", b"OBJECT", b"HELLO",
-                b"TTL", b"PTTL", b"EXPIRETIME", b"PEXPIRETIME", b"HTTL", b"HPTTL", b"HEXPIRETIME", b"HPEXPIRETIME", b"RESET", b"ACL",
-                b"FUNCTION"} | UNORDERED | RANDOM
+# Marline rejects these in a transaction, or some of their subcommands.
+NOT_IN_MULTI = {b"AUTH", b"HELLO", b"RESET", b"ACL", b"FUNCTION", b"CLIENT"}
 
 
 class Command(NamedTuple):
@@ -42,6 +45,15 @@ class Scan(NamedTuple):
     options: tuple
 
 
+class Blocked(NamedTuple):
+    waiters: list
+    writes: list
+
+
+class Monitored(NamedTuple):
+    commands: list
+
+
 class RawBytes(NamedTuple):
     data: bytes
 
@@ -49,14 +61,16 @@ class RawBytes(NamedTuple):
 class Case:
     """Test case `number` of a seed."""
 
-    def __init__(self, seed, number):
+    def __init__(self, seed, number, grammar):
         self.r = random.Random(f"{seed}:{number}")
-        self.source = Commands(self.r)
+        self.source = Commands(self.r, grammar)
 
     def kinds(self):
         """Functions that return steps, with their weights."""
         return [(60, self.plain), (12, self.transactions), (8, self.watched), (6, self.pubsub),
-                (5, self.notifications), (4, self.short_lived), (4, self.scan), (5, self.malformed), (3, self.tracking)]
+                (5, self.notifications), (4, self.short_lived), (4, self.scan), (5, self.malformed), (3, self.tracking),
+                (8, self.groups), (3, self.producers), (6, self.blocked), (2, self.lua), (2, self.invalidations),
+                (2, self.monitored), (1, self.silent), (1, self.paused), (1, self.login), (2, self.statistics)]
 
     def steps(self):
         kinds = self.kinds()
@@ -104,6 +118,72 @@ class Case:
         """On a connection with RESP2, which gets no messages between the replies."""
         return [Batch("tracking", [self.command(*self.source.tracking()) for _ in range(BATCH)])]
 
+    def commands(self, lines):
+        return [self.command(*(line.split() if isinstance(line, str) else line)) for line in lines]
+
+    def groups(self):
+        return [Batch("a", self.commands([("DEL", "x0"), *(self.source.group(b"x0") for _ in range(2 * BATCH))]))]
+
+    def producers(self):
+        start = [("DEL", "i"), ("XADD", "i", FUTURE_ID, "f", "v"), *[("XIDMPRECORD", "i", "p1", 0, FUTURE_ID)] * 2]
+        return [Batch("a", self.commands([*start, *(self.source.producer(b"i") for _ in range(BATCH)), ("DEL", "i")]))]
+
+    def lua(self):
+        scripts = [("EVAL", text, 0) for text in self.r.sample(SCRIPTS, 20)]
+        return [Batch("lua", self.commands([("HELLO", self.r.choice((2, 3))), *scripts]))]
+
+    def blocked(self):
+        """Clients that wait, random writes to their keys, and then writes that end every wait."""
+        r, keys = self.r, ("bl0", "bl1", "bz", "bx", "bto")
+        waiters = [r.choice((
+            "BLPOP bl0 bl1 0", "BRPOP bl1 0", "BLMOVE bl0 bto LEFT RIGHT 0", "BRPOPLPUSH bl0 bl1 0", "BLMPOP 0 1 bl1 RIGHT COUNT 2",
+            "BZPOPMIN bz 0", "BZMPOP 0 1 bz MAX COUNT 2", "XREAD BLOCK 0 STREAMS bx $", "XREAD BLOCK 0 STREAMS bx +",
+            "XREAD COUNT 1 BLOCK 0 STREAMS bx 2", f"XREADGROUP GROUP g c{nth} COUNT 1 BLOCK 0 STREAMS bx >"))
+            for nth in range(r.randrange(1, 5))]
+        writes = [line for _ in range(r.randrange(5)) for line in r.choice((
+            ["RPUSH bl0 a"], ["LPUSH bl1 a b c"], ["ZADD bz 1 a 2 b"], [f"XADD bx {r.randrange(1, 5)} f v"], ["SET bto v"],
+            ["SET bx v", "DEL bx"], ["DEL bx"], ["XGROUP DESTROY bx g"], ["XGROUP SETID bx g 0"], ["SET bl0 v", "DEL bl0"],
+            ["RPUSH bto a", "RENAME bto bl1"], ["MULTI", "RPUSH bl0 a", "DEL bl0", "EXEC"], ["XINFO CONSUMERS bx g"],
+            [("EVAL", "redis.call('ZADD', KEYS[1], 3, 'c') return redis.call('ZCARD', KEYS[1])", 1, "bz")]))]
+        end = ["DEL bl0 bl1 bto", "RPUSH bl0 1 2 3 4 5 6 7 8", "RPUSH bl1 1 2 3 4 5 6 7 8", "ZADD bz 1 c 2 d 3 e 4 f 5 g 6 h 7 i 8 j",
+               "XADD bx 9 f v", "LRANGE bl1 0 -1", "LRANGE bto 0 -1", "ZCARD bz", "XPENDING bx g", "DEL bx"]
+        start = ["SELECT 0", ("DEL", *keys), "XGROUP CREATE bx g $ MKSTREAM"]
+        return [Batch("a", self.commands(start)), Blocked(self.commands(waiters), self.commands(writes + end))]
+
+    def invalidations(self):
+        """The messages to a client that has read the first key of each command of another client."""
+        steps = [Batch("cache", self.commands(["HELLO 3", "CLIENT TRACKING ON"]))]
+        for write in self.some(8, lambda args: len(args) > 2 and not key_with_past_expiry(args)):
+            steps += [Batch("cache", self.commands([("TYPE", write.args[1])])), Batch("b", [write]), Batch("cache", [])]
+        return [*steps, Batch("cache", self.commands(["CLIENT TRACKING OFF"]))]
+
+    def monitored(self):
+        is_shown = lambda args: self.is_queueable(args) and args[0].upper() not in (b"EXEC", b"DISCARD")  # noqa: E731
+        commands = self.some(10, is_shown) + self.commands(["MULTI", "INCR n1", "GET n1", "EXEC"])
+        return [Monitored(commands)]
+
+    def silent(self):
+        """Push messages are sent in spite of CLIENT REPLY."""
+        lines = ["HELLO 3", "CLIENT REPLY OFF", "INCR n1", "SUBSCRIBE quiet", "UNSUBSCRIBE", "CLIENT REPLY ON",
+                 "CLIENT REPLY SKIP", "PSUBSCRIBE q*", "PUNSUBSCRIBE", "CLIENT REPLY SKIP", "NOSUCH", "GET n1"]
+        return [Batch("silent", self.commands(lines))]
+
+    def login(self):
+        return [Batch("a", self.commands([self.r.choice(("AUTH nosuch wrong", "HELLO 3 AUTH nosuch wrong"))]))]
+
+    def paused(self):
+        """Reads continue, and a write follows the end of the pause."""
+        reads = ["CLIENT PAUSE 600000 WRITE", "GET paused", "EVAL_RO return(1) 0"]
+        return [Batch("a", self.commands(["SELECT 0", "SET paused 1", *reads])),
+                Blocked(self.commands(["INCR paused"]), self.commands(["GET paused", "CLIENT UNPAUSE"])),
+                Batch("a", self.commands(["GETDEL paused"]))]
+
+    def statistics(self):
+        """The numbers of calls and of errors."""
+        makers = self.source.get_like, self.source.counter, self.source.list, self.source.group
+        commands = self.commands([self.r.choice(makers)() for _ in range(20)] + ["GET", "NOSUCH"])
+        return [Batch("a", self.commands(["CONFIG RESETSTAT"]) + commands + self.commands(["INFO commandstats errorstats"]))]
+
     def watched(self):
         r = self.r
         keys = [self.source.key() for _ in range(r.choice((1, 1, 2, 3)))]
@@ -142,11 +222,12 @@ class Case:
         return [Batch("s", [protocol]), Batch("s", start), Batch("b", sent), Batch("s", end)]
 
     def notifications(self):
-        """The keyspace notifications of a batch."""
-        on = [self.command(b"CONFIG", b"SET", b"notify-keyspace-events", b"KEA")]
+        """The keyspace notifications of a batch. Those of MSETEX and of XREADGROUP on several streams have another order."""
+        is_in_order = lambda args: b"MSETEX" not in map(bytes.upper, args) and b"STREAMS" not in args[:-3]  # noqa: E731
+        on = [self.command(b"CONFIG", b"SET", b"notify-keyspace-events", b"KEAn")]
         off = [self.command(b"CONFIG", b"SET", b"notify-keyspace-events", b"")]
         return [Batch("b", on), Batch("e", [self.command(b"PSUBSCRIBE", b"__key*__:*")]),
-                Batch("a", self.some(BATCH)), Batch("e", [self.command(b"PING")]),
+                Batch("a", self.some(BATCH, is_in_order)), Batch("e", [self.command(b"PING")]),
                 Batch("e", [self.command(b"PUNSUBSCRIBE")]), Batch("b", off)]
 
     def short_lived(self):
@@ -180,3 +261,33 @@ class Case:
                   b"*1\r\n$4\r\nPINGxxPING\r\n", b"QUIT\r\n",
                   b"*1\n$4\nPING\n", b"POST /\r\n", b"Host: x\r\n", b"ECHO ''\r\n", b"$4\r\n", b"+OK\r\n", b":1\r\n")
         return [RawBytes(b"".join(r.choice(pieces) for _ in range(r.randrange(1, 7))))]
+
+
+class DistantCase(Case):
+    """For a follower or the balancer: commands on keys, whose replies do not depend on the node."""
+
+    def kinds(self):
+        return [(50, self.plain), (12, self.transactions), (8, self.watched), (4, self.scan), (8, self.groups),
+                (3, self.producers), (8, self.blocked), (3, self.lua)]
+
+    def some(self, count, is_allowed=lambda args: True):
+        is_on_keys = lambda args: args[0].upper() not in (b"CLIENT", b"HELLO", b"ACL", b"AUTH", b"FUNCTION", b"RESET")  # noqa: E731
+        # Times are compared on a single node only: a cluster may take longer than their tolerance.
+        is_timeless = lambda args: args[0].upper() not in TOLERANCES  # noqa: E731
+        return super().some(count, lambda args: is_on_keys(args) and is_timeless(args) and is_allowed(args))
+
+
+class ValkeyCase(Case):
+    """The commands to which Valkey has added options. Where the peers differ otherwise, Marline follows Redis."""
+
+    def __init__(self, seed, number, grammar):
+        super().__init__(seed, number, grammar)
+        r, source = self.r, self.source
+        names = ["set", "delifeq", "msetex", "bitcount", "zscan", "geosearch", "geosearchstore", "hsetex"]
+        source.documented = Documented(source, grammar, names)
+        fill = lambda: r.choice(([b"ZADD", b"z1", source.score(), source.field()], [b"GEOADD", b"g1", *source.new_places()],  # noqa: E731
+                                 [b"HGETALL", source.named(b"h")], [b"GET", source.key()], [b"DEL", b"h1"]))
+        source.makers, source.weights, source.damage = [source.any_option, fill], [3, 1], lambda command: command
+
+    def kinds(self):
+        return [(1, self.plain)]

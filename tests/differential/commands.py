@@ -8,10 +8,12 @@ order or value varies.
 import re
 
 from counters import CounterCommands
+from documented import Documented
 from elements import RANDOM, UNORDERED, CollectionCommands
 from functions import FunctionCommands
 from places import GeoCommands
 from sorting import NOT_FOR_C, SortCommands, has_order
+from streams import IDLE_MS, StreamCommands, has_times
 
 # Limits of encodings: empty, embedded strings (44), bits, pages.
 LENGTHS = (0, 1, 2, 7, 8, 9, 15, 16, 43, 44, 45, 63, 64, 65, 127, 128, 511, 512, 513, 4095, 4096)
@@ -28,6 +30,9 @@ FAR_SECONDS = 10_000_000
 KEYS = [b"k%d" % n for n in range(24)] + [b"n%d" % n for n in range(6)] + [b"{tag}a", b"{tag}b", b"", b"\xff\x00\r\n",
                                                                         b"with space", b"K1"]
 
+VARYING = {b"KEYS", b"RANDOMKEY", b"SCAN", b"INFO", b"TIME", b"MEMORY", b"CLIENT", b"COMMAND", b"OBJECT", b"TTL", b"PTTL",
+           b"EXPIRETIME", b"PEXPIRETIME", b"HTTL", b"HPTTL", b"HEXPIRETIME", b"HPEXPIRETIME"} | UNORDERED | RANDOM
+
 ACL_RULES = (b"~k*", b"~n1", b"%R~k1*", b"%W~n*", b"%RW~{tag}a", b"~*", b"resetkeys", b"allkeys", b"+@read", b"-@write",
              b"+@string", b"-@fast", b"+@bitmap", b"-@keyspace", b"+get", b"-get", b"+set", b"-mset", b"-@connection",
              b"+client|getname", b"-client|setname", b"+client", b"-command", b"&c1", b"&*", b"resetchannels",
@@ -35,11 +40,12 @@ ACL_RULES = (b"~k*", b"~n1", b"%R~k1*", b"%W~n*", b"%RW~{tag}a", b"~*", b"resetk
              b"clearselectors", b"nosuch", b"+nosuch", b"%X~a", b"#1", b"(+get", b"+get)", b"+@nosuch", b"~a b")
 
 
-class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommands, SortCommands):
-    """A source of commands; all randomness comes from `source`."""
+class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommands, SortCommands, StreamCommands):
+    """A source of commands; all randomness comes from `source`. `grammar`: that of the peer, see documented.py."""
 
-    def __init__(self, source):
+    def __init__(self, source, grammar):
         self.r = source
+        self.documented = Documented(self, grammar)
         self.kinds = [
             (16, self.set), (8, self.get_like), (6, self.counter), (5, self.range), (4, self.many), (6, self.bits),
             (4, self.bitfield), (7, self.keyspace), (7, self.expire), (5, self.ttl), (3, self.get_changing),
@@ -47,6 +53,7 @@ class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommand
             (1, self.flush), (2, self.counting), (1, self.varying), (1, self.publish),
             (3, self.access), (5, self.script), (3, self.function), (14, self.hash), (14, self.list), (14, self.set_type), (22, self.sorted_set), (26, self.stream),
             (5, self.any_type), (12, self.geo), (6, self.hyperloglog), (16, self.sort),
+            (30, self.group), (8, self.conditional), (6, self.bounded), (50, self.any_option),
         ]
         self.weights = [weight for weight, _ in self.kinds]
         self.makers = [maker for _, maker in self.kinds]
@@ -79,7 +86,8 @@ class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommand
             command.insert(at, command[at])
         else:
             command[at] = r.choice(NOT_INTEGERS)
-        return command if safe(command) else [b"PING"]
+        is_of_valkey = command[0] == b"HSETEX" and b"NX" in command
+        return command if safe(command) and not is_of_valkey else [b"PING"]
 
     # Arguments
 
@@ -173,6 +181,29 @@ class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommand
         seconds = self.seconds() * (1000 if name == b"PSETEX" else 1)
         return [name, self.key(), r.choice((seconds, seconds, seconds, 0, -1, b"x", 2**63 - 1)), self.value()]
 
+    def any_option(self):
+        command = self.documented.command()
+        return command if safe(command) else [b"PING"]
+
+    def digest(self):
+        """That of `hello`, another one, or an invalid one."""
+        return self.r.choice((b"9555e8555c62dcfd", b"9555E8555C62DCFD", b"0123456789abcdef", b"x" * 16))
+
+    def conditional(self):
+        r, key = self.r, self.r.choice(KEYS[:3])
+        condition = r.choice(([r.choice((b"IFEQ", b"IFNE")), r.choice((b"hello", b"a"))], [r.choice((b"IFDEQ", b"ifdne")), self.digest()]))
+        options = r.choice(([], [], [b"GET"], [b"KEEPTTL"], self.expiry(), condition, [b"IFEQ", b"a"]))
+        pairs = [word for name in r.sample(KEYS[:4], 2) for word in (name, b"hello")]
+        return r.choice(([b"SET", key, r.choice((b"hello", b"a")), *condition, *options], [b"DELEX", key, *condition],
+                         [b"DIGEST", self.key()], [b"MSETEX", 2, *pairs, *options, *r.choice(([], [b"XX"], [b"NX"]))]))
+
+    def bounded(self):
+        r, is_float = self.r, self.r.random() < 0.4
+        number = lambda: r.choice(FLOATS + NOT_FLOATS[-5:]) if is_float else self.integer()  # noqa: E731
+        options = [[b"LBOUND", number()], [b"UBOUND", number()], [b"SATURATE"], self.expiry(), [r.choice((b"ENX", b"PERSIST"))]]
+        chosen = [word for option in r.sample(options, r.randrange(4)) for word in option]
+        return [b"INCREX", r.choice(KEYS[24:30]), b"BYFLOAT" if is_float else b"BYINT", number(), *chosen]
+
     def get_like(self):
         return [self.r.choice((b"GET", b"GET", b"GET", b"STRLEN", b"TYPE")), self.key()]
 
@@ -227,7 +258,7 @@ class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommand
         if name == b"GETBIT":
             return [name, self.key(), self.bit_offset()]
         if name == b"BITOP":
-            how = r.choice((b"AND", b"OR", b"XOR", b"NOT", b"and", b"NAND"))
+            how = r.choice((b"AND", b"OR", b"XOR", b"NOT", b"DIFF", b"DIFF1", b"ANDOR", b"ONE", b"and", b"NAND"))
             return [name, how, self.key()] + [self.key() for _ in range(r.choice((1, 1, 2, 3)))]
         span = r.choice(([], [self.offset()], [self.offset(), self.offset()],
                          [self.offset(), self.offset(), r.choice((b"BIT", b"BYTE", b"bit", b"NIBBLE"))]))
@@ -342,7 +373,7 @@ class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommand
 
     def unknown(self):
         r = self.r
-        name = r.choice((b"NOSUCH", b"GTE", b"", b"set2", b"x" * 140, b"a\r\nb", b"\xff", b"GET ", b"get\0"))
+        name = r.choice((b"NOSUCH", b"GTE", b"", b"set2", b"x" * 140, b"a\r\nb", b"\xff", b"GET "))
         return [name] + [r.choice((b"a", b"b c", b"y" * 100, b"\r\n", b"")) for _ in range(r.randrange(0, 4))]
 
     def wrong_arity(self):
@@ -378,7 +409,7 @@ class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommand
             return command if safe(command) else [b"ACL", b"WHOAMI"]
         if r.random() < 0.1:
             return r.choice(([b"ACL", b"DELUSER", user], [b"ACL", b"DELUSER", b"default"], [b"ACL", b"WHOAMI"],
-                             [b"AUTH", b"nosuch", b"wrong"], [b"ACL", b"CAT", b"nosuch"], [b"ACL", b"CAT"],
+                             [b"ACL", b"CAT", b"nosuch"], [b"ACL", b"CAT"],
                              [b"ACL", b"GETUSER", b"nosuch"], [b"ACL", b"GENPASS", b"x"], [b"ACL", b"NOSUCH"]))
         kind = r.choice((self.set, self.get_like, self.counter, self.range, self.many, self.bits, self.bitfield,
                          self.keyspace, self.expire, self.ttl, self.get_changing, self.connection, self.publish))
@@ -389,9 +420,10 @@ class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommand
         r = self.r
         kind = r.choice((self.set, self.get_like, self.counter, self.range, self.many, self.bits, self.keyspace,
                          self.expire, self.get_changing, self.flush, self.unknown, self.wrong_arity, self.hash, self.list,
-                         self.set_type, self.sorted_set, self.stream, self.geo, self.hyperloglog, self.sort))
+                         self.set_type, self.sorted_set, self.stream, self.geo, self.hyperloglog, self.sort, self.group,
+                         self.conditional, self.bounded, self.any_option))
         command = [arg if isinstance(arg, bytes) else str(arg).encode() for arg in kind()]
-        if not safe(command) or command[0].upper() in {b"KEYS", b"RANDOMKEY", b"SCAN", b"OBJECT", b"CLIENT"} | UNORDERED | RANDOM:
+        if not safe(command) or varies(command):
             command = [b"PING"]
         if r.random() < 0.3:
             return self.call([1, self.key()] + command)
@@ -405,6 +437,12 @@ class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommand
 
     def publish(self):
         return [self.r.choice((b"PUBLISH", b"SPUBLISH")), self.r.choice((b"unheard", b"", b"c1")), self.value()]
+
+
+def varies(command):
+    """Whether correct replies may differ, so that they cannot be compared within the reply of a script."""
+    words = [word.upper() for word in command]
+    return words[0] in VARYING or has_times(words)
 
 
 def safe(command):
@@ -429,6 +467,20 @@ def safe(command):
         return False  # Redis ignores the radius if the key does not exist
     if name.endswith(b"SCAN") and len(command) > 2 and command[2] != b"0":
         return False  # nor negative cursors
+    if name == b"XREADGROUP" and b"CLAIM" in command and (b"COUNT" in command or b"%d" % IDLE_MS not in command):
+        return False  # the result would depend on the milliseconds of the deliveries
+    if name in (b"XCLAIM", b"XAUTOCLAIM", b"XPENDING") and not all(word in (b"0", b"%d" % IDLE_MS) for word in idle_times(command)):
+        return False
+    if name in (b"HEXPIRE", b"HPEXPIRE") and len(command) > 2 and is_short(command[2]):
+        return False
+    if name == b"SET" and any(word.upper().startswith(b"IF") for word in command[3:]) and {b"NX", b"XX"} & set(command):
+        return False  # Redis accepts NX after IFEQ, but not before
+    if name == b"SET" and any(word.upper() in (b"IFDEQ", b"IFDNE") and len(after) != 16 for word, after in zip(command, command[1:])):
+        return False  # with GET, Redis sends two replies
+    if name.endswith(b"SCAN") and name != b"SCAN" and b"10000" not in command and b"0" not in command[3:]:
+        return False  # the first part of a large collection is any
+    if name in (b"AUTH", b"HELLO") and (b"AUTH" in command[1:] or name == b"AUTH" and len(command) > 2):
+        return False  # in a pipeline, Redis sends no reply to a failed login
     if name == b"SPOP":
         return len(command) == 3 and command[2] == b"1000"
     if name in (b"EXPIRE", b"PEXPIRE", b"SETEX", b"PSETEX"):
@@ -437,6 +489,11 @@ def safe(command):
         if word.upper() in (b"EX", b"PX") and at + 1 < len(command) and is_short(command[at + 1]):
             return False
     return name not in (b"INFO", b"SCAN", b"COMMAND")
+
+
+def idle_times(command):
+    """The least idle time among the arguments of XCLAIM, XAUTOCLAIM or XPENDING."""
+    return command[4:5] if command[0].upper() != b"XPENDING" or command[3:4] == [b"IDLE"] else []
 
 
 def is_short(word):

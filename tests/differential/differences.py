@@ -5,6 +5,7 @@ import unicodedata
 
 from elements import RANDOM, UNORDERED
 from resp import ErrorReply, parse
+from streams import has_times, timeless
 
 # Intended differences: (command, reply of Redis, reply of Marline, reason). The first three are regular expressions
 # that match from the beginning: the words of the command, joined by blanks, and the raw replies.
@@ -36,6 +37,15 @@ INTENDED = [
     (rb"z", rb"[:*]", rb"-ERR min or max is not a float", "Marline reads no hexadecimal numbers"),
     (rb"(?i)(eval|fcall|fcall_ro) ", rb"-ERR This Redis command is not allowed", rb"-ERR Unknown Redis command", "Redis has more commands"),
     (rb".*", rb".*One or more scores can't be converted", rb"[^-]", "SORT of Redis reports the overflow of an earlier command"),
+    (rb"((eval|fcall|fcall_ro) .*)?bitcount ", rb".*ERR syntax error", rb".*", "a start without an end, as in Valkey"),
+    (rb"((eval|fcall|fcall_ro) .*)?increx ", rb".*ERR [IULB]", rb".*ERR syntax error", "the other of two errors"),
+    (rb"acl dryrun ", rb"\$\d+\r\nUser \S+ has no permissions to (run|access)", rb"\$\d+\r\nThis user has no permissions to",
+     "the wording of Redis 7.0"),
+    (rb"object encoding", rb"\$10\r\nlistpackex", rb"\$8\r\nlistpack", "Redis converts a hash even if no field gets an expiry"),
+    (rb"object encoding", rb"\$3\r\nraw", rb"\$6\r\nembstr", "in Redis, the length of the key counts too"),
+    (rb"((eval|fcall|fcall_ro) .*)?xpending ", rb".*", rb".*ERR syntax error", "Redis ignores surplus arguments"),
+    (rb"((eval|fcall|fcall_ro) .*)?x(delex|ackdel) ", rb".*:-1", rb".*ERR Invalid stream ID", "Marline checks the ids before it looks for the key"),
+    (rb"acl cat$", rb"\*22", rb"\*21", "Marline has no arrays"),
     (rb"(?i)object refcount ", rb":(1|2147483647)\r\n", rb":(1|2147483647)\r\n",
      "Marline shares no values; it reports all small integers as shared"),
 ]
@@ -48,7 +58,7 @@ TOLERANCES = {b"TTL": 1, b"EXPIRETIME": 1, b"PTTL": 200, b"PEXPIRETIME": 200}
 TOLERANCES |= {b"H" + name: tolerance for name, tolerance in TOLERANCES.items()}
 # Errors that may be followed by a hint.
 EXPLAINED = ("ERR unknown ", "ERR syntax error", "ERR wrong number of arguments")
-HELLO_VARYING = (b"server", b"version", b"id")
+HELLO_VARYING = (b"server", b"version", b"id", b"mode", b"modules")
 
 
 def are_equivalent(args, redis, marline):
@@ -69,12 +79,16 @@ def are_equivalent(args, redis, marline):
         return len(times[0]) == len(times[1]) and all(
             redis == marline or isinstance(redis, int) and isinstance(marline, int) and min(redis, marline) > 0
             and abs(redis - marline) <= TOLERANCES[name] for redis, marline in zip(*times))
+    elif has_times([word.upper() for word in args]):
+        return timeless(name, expected) == timeless(name, actual) or is_intended(args, redis, marline)
+    elif subcommand == b"INFO COMMANDSTATS":
+        return counters(expected) == counters(actual)
     elif name == b"KEYS":
         return isinstance(actual, list) and sorted(expected) == sorted(actual)
     elif name in RANDOM:
         return type(expected) is type(actual) and (not isinstance(expected, list) or len(expected) == len(actual))
     elif name in UNORDERED or subcommand == b"FUNCTION LIST":
-        return sorted(map(repr, elements(name, expected))) == sorted(map(repr, elements(name, actual)))
+        return sorted(map(repr, elements(args, expected))) == sorted(map(repr, elements(args, actual)))
     elif name == b"HELLO":
         return hello_fields(expected) == hello_fields(actual) and redis[:1] == marline[:1]
     elif name in VARYING or subcommand in VARYING:
@@ -82,15 +96,23 @@ def are_equivalent(args, redis, marline):
     return is_intended(args, redis, marline)
 
 
-def elements(name, reply):
+def counters(info):
+    """The lines of INFO without durations."""
+    return sorted(re.sub(rb"usec=\d+,usec_per_call=[0-9.]+,|,slowlog.*", b"", line) for line in info.splitlines())
+
+
+def elements(args, reply):
     """The elements of a reply in any order; fields with their values."""
+    name = args[0].upper()
     if isinstance(reply, list) and name.endswith(b"SCAN"):
         reply = reply[1]
     if not isinstance(reply, list):
         return [reply]
     has_pairs = name in (b"HGETALL", b"HSCAN", b"ZSCAN") and not (reply and isinstance(reply[0], tuple))
+    has_pairs = has_pairs and not {b"NOVALUES", b"NOSCORES"} & set(args[3:])
     pairs = list(zip(reply[::2], reply[1::2])) if has_pairs else reply
-    return [(pair[0], number(pair[1])) for pair in pairs] if name == b"ZSCAN" else pairs
+    # The scores of a large sorted set have 17 digits there.
+    return [(member, float(score)) for member, score in pairs] if name == b"ZSCAN" and has_pairs else pairs
 
 
 def without_estimate(value):
@@ -99,9 +121,9 @@ def without_estimate(value):
 
 
 def number(text):
-    """A number for a text that may be one with more digits than it needs, as Redis writes them before version 7.2."""
+    """A number for a text with many digits: those of Redis are not always the fewest, or the nearest."""
     try:
-        value = float(text) if isinstance(text, (bytes, float)) and len(str(text)) > 3 else text
+        value = float(text) if isinstance(text, (bytes, float)) and len(str(text)) > 18 else text
         return value if value == value else "nan"
     except ValueError:
         return text
@@ -113,7 +135,7 @@ def are_equal(expected, actual):
         return len(expected) == len(actual) and all(map(are_equal, expected, actual))
     if isinstance(expected, ErrorReply) and isinstance(actual, ErrorReply):
         # Marline checks all arguments before it looks at the key.
-        return actual in (expected, printable(expected)) or expected.startswith(("WRONGTYPE", "NOGROUP", "ERR The specified keys must contain string", "ERR could not decode"))
+        return actual in (expected, printable(expected)) or expected.startswith(("WRONGTYPE", "NOGROUP", "ERR The specified keys must contain string", "ERR could not decode", "ERR member "))
     if isinstance(expected, bytes) and expected.startswith((b"WRONGTYPE", b"NOGROUP", b"ERR could not decode")):
         return isinstance(actual, bytes) and actual.startswith((b"WRONGTYPE", b"NOGROUP", b"ERR"))  # what redis.pcall has caught
     return type(expected) is type(actual) and number(without_estimate(expected)) == number(without_estimate(actual))

@@ -1,7 +1,4 @@
-"""Random commands on hashes whose fields expire, for Redis 7.4 and later.
-
-Other commands are left out: their replies have changed since Redis 7.0.
-"""
+"""Random commands on hashes whose fields expire."""
 
 from cases import BATCH, SHORT_SLEEP, Batch, Case, Sleep
 from commands import Commands
@@ -13,8 +10,8 @@ CONDITIONS = ([], [], [], [b"NX"], [b"XX"], [b"GT"], [b"LT"], [b"NX", b"XX"], [b
 class FieldCommands(Commands):
     """A source of these commands."""
 
-    def __init__(self, source):
-        super().__init__(source)
+    def __init__(self, source, grammar):
+        super().__init__(source, grammar)
         self.makers = [self.hash, self.expire_fields, self.read_times, self.with_options, self.generic]
         self.weights = [5, 5, 3, 6, 1]
 
@@ -75,9 +72,9 @@ class FieldCommands(Commands):
 class FieldCase(Case):
     """A test case of these commands."""
 
-    def __init__(self, seed, number):
-        super().__init__(seed, number)
-        self.source = FieldCommands(self.r)
+    def __init__(self, seed, number, grammar):
+        super().__init__(seed, number, grammar)
+        self.source = FieldCommands(self.r, grammar)
 
     def kinds(self):
         return [(60, self.plain), (10, self.transactions), (8, self.watched), (6, self.notifications), (10, self.short_lived)]

@@ -4,20 +4,25 @@ A difference is printed with the shortest script, found within 30 seconds, that 
 """
 
 import argparse
+import contextlib
 import itertools
 import pathlib
 import random
+import re
 import sys
 import time
 
-sys.path.insert(1, str(pathlib.Path(__file__).resolve().parent.parent / "clients"))
+sys.path[1:1] = [str(pathlib.Path(__file__).resolve().parent.parent / name) for name in ("clients", "crash")]
 
-from cases import Batch, Case, Command, RawBytes, Scan, Sleep  # noqa: E402
+from balancing import Balancer  # noqa: E402
+from cases import Batch, Blocked, Case, Command, DistantCase, Monitored, RawBytes, Scan, Sleep, ValkeyCase  # noqa: E402
+from deployment import Deployment, has_reply, info  # noqa: E402
 from differences import are_equivalent, is_intended  # noqa: E402
+from documented import grammar  # noqa: E402
 from fields import FieldCase  # noqa: E402
 from harness import clip  # noqa: E402
 from resp import Incomplete, encode, encode_inline, split  # noqa: E402
-from server import REDIS, Server  # noqa: E402
+from server import REDIS, REDIS_8, VALKEY, Connection, Server, eventually  # noqa: E402
 
 REPLY_SECONDS = 20
 MINIMIZE_SECONDS = 30
@@ -37,10 +42,11 @@ class Difference(Exception):
 
 class Pair:
     """Both servers, with a connection to each for every name that a case uses. `change` alters the commands for the
-    second server, for the self-test."""
+    second server, for the self-test. `nodes`: those behind the second one, if it is not a single node."""
 
-    def __init__(self, redis, marline, change=lambda args: args):
+    def __init__(self, redis, marline, change=lambda args: args, nodes=None):
         self.servers, self.change = (redis, marline), change
+        self.nodes, self.grammar = ([redis], nodes or [marline]), grammar(redis)
         self.connections, self.markers, self.sent = {}, 0, 0
 
     def reset(self):
@@ -50,6 +56,7 @@ class Pair:
                 connection.close()
         self.connections = {}
         for connection in self.connect("reset"):
+            connection.call("CLIENT", "UNPAUSE")
             connection.call("CONFIG", "SET", "notify-keyspace-events", "")
             connection.call("FLUSHALL")
             connection.call("FUNCTION", "FLUSH")
@@ -57,14 +64,47 @@ class Pair:
 
     def connect(self, name):
         if name not in self.connections:
-            self.connections[name] = tuple(server.connect(REPLY_SECONDS) for server in self.servers)
+            self.connections[name] = tuple(Connection(server.port, REPLY_SECONDS) for server in self.servers)
         return self.connections[name]
 
     def run(self, step):
-        {Batch: self.batch, Sleep: lambda step: time.sleep(step.seconds), Scan: self.scan, RawBytes: self.raw_bytes}[
-            type(step)](step)
+        {Batch: self.batch, Sleep: lambda step: time.sleep(step.seconds), Scan: self.scan, RawBytes: self.raw_bytes,
+         Blocked: self.blocked, Monitored: self.monitored}[type(step)](step)
 
     def batch(self, step):
+        self.send(step)()
+
+    def blocked(self, step):
+        """Each command is sent after the one before it has been answered, or waits on both servers."""
+        names = [f"waiter{nth}" for nth in range(len(step.waiters))]
+        checks = []
+        for name, command in zip(names, step.waiters):
+            checks.append(self.send(Batch(name, [command])))
+            for side, nodes in enumerate(self.nodes):
+                waiting = lambda: sum(not has_reply(self.connect(it)[side]) for it in names[:len(checks)])  # noqa: E731
+                eventually(lambda: sum(int(info(node, "clients")["blocked_clients"]) for node in nodes) == waiting(),
+                           f"{show(command.args)} is neither answered nor blocked", interval=0.001)
+            # This read reaches the leader after the command.
+            self.batch(Batch("a", [Command(False, (b"EXISTS", b"absent"))]))
+        self.batch(Batch("a", step.writes))
+        for check in checks:
+            check()
+
+    def monitored(self, step):
+        with self.servers[0].connect(REPLY_SECONDS) as redis, self.servers[1].connect(REPLY_SECONDS) as marline:
+            for monitor in (redis, marline):
+                monitor.call("MONITOR")
+            self.batch(Batch("b", [*step.commands]))
+            for connection in self.connect("b"):
+                connection.call("ECHO", "the end")
+            # Without times and ports.
+            texts = [re.sub(rb"(?m)^\+[0-9.]+ |:\d+(?=])", b"", read_until(it, b'"the end"\r\n')) for it in (redis, marline)]
+        # Marline does not escape UTF-8, and writes \a and \b in hexadecimal.
+        if texts[0].decode("unicode_escape") != texts[1].decode("unicode_escape"):
+            raise Difference(f"MONITOR of\n{lines(step.commands)}", *texts)
+
+    def send(self, step):
+        """Sends a batch. Returns the function that compares the replies."""
         commands = list(step.commands)
         if any(command.args[0].upper() == b"MULTI" for command in commands):
             commands.append(Command(False, (b"DISCARD",)))  # the PING below must not be queued
@@ -76,9 +116,7 @@ class Pair:
         for connection, change in zip(connections, (lambda args: args, self.change)):
             connection.send(b"".join((encode_inline if command.inline else encode)(change(command.args))
                                      for command in commands))
-        redis, marline = (read_until(connection, marker + b"\r\n") for connection in connections)
-        if redis != marline:
-            compare(commands, redis, marline)
+        return lambda: compare(commands, *(read_until(connection, marker + b"\r\n") for connection in connections))
 
     def scan(self, step):
         results = []
@@ -136,14 +174,26 @@ def split_closed(data):
 
 
 def compare(commands, redis, marline):
+    if redis == marline and not redis.endswith(b"<TimeoutError>"):
+        return
     try:
         expected, actual = split(redis), split(marline)
     except (Incomplete, ValueError):
         raise Difference(f"the replies to\n{lines(commands)}", redis, marline) from None
     if len(expected) == len(actual) == len(commands):
+        queued = []
         for command, *pair in zip(commands, expected, actual):
-            if not are_equivalent(command.args, *pair):
-                raise Difference(show(command.args), *pair)
+            parts = [(command, *pair)]
+            if pair[0] == b"+QUEUED\r\n":
+                queued.append(command)
+            elif command.args[0].upper() in (b"MULTI", b"EXEC") and pair[0][:1] != b"-":
+                header = b"*%d\r\n" % len(queued)
+                if all(reply.startswith(header) for reply in pair):
+                    parts = zip(queued, *(split(reply.removeprefix(header)) for reply in pair))
+                queued = []
+            for part, *replies in parts:
+                if not are_equivalent(part.args, *replies):
+                    raise Difference(show(part.args), *replies)
         return
     # With push messages between them, replies cannot be assigned to commands.
     for pair in zip(expected, actual):
@@ -218,7 +268,7 @@ def minimize(pair, steps):
 
 def run_case(pair, seed, number, kind=Case):
     """(report of a difference, shortest script), or (None, None)."""
-    steps = kind(seed, number).steps()
+    steps = kind(seed, number, pair.grammar).steps()
     pair.reset()
     for at, step in enumerate(steps):
         try:
@@ -230,8 +280,16 @@ def run_case(pair, seed, number, kind=Case):
                 report += f"shortest script:\n{script(remaining)}\n  {shortest}\n"
             else:
                 report += "it did not occur again: it depends on timing\n"
-            return report + f"repeat: tests/differential/run.py --seed {seed} --case {number}", remaining
+            return report + f"repeat with the same options and --seed {seed} --case {number}", remaining
     return None, None
+
+
+def kind_of(options, number):
+    if options.valkey:
+        return ValkeyCase
+    if options.through:
+        return DistantCase
+    return FieldCase if number % 5 == 4 else Case
 
 
 def run(pair, options):
@@ -239,7 +297,7 @@ def run(pair, options):
     print(f"seed {options.seed}", flush=True)
     start, report = time.monotonic(), None
     for number in [options.case] if options.case is not None else itertools.count():
-        report, _ = run_case(pair, options.seed, number, FieldCase if options.redis else Case)
+        report, _ = run_case(pair, options.seed, number, kind_of(options, number))
         if report or pair.sent >= options.commands:
             break
         if options.commands > 200_000 and number % 100 == 99:
@@ -268,7 +326,7 @@ BUGS = {
 def self_test(seed):
     """Compares redis-server with one that has a simulated bug, which must be found and shown by a short script."""
     for name, change in BUGS.items():
-        with Server(REDIS) as correct, Server(REDIS) as wrong:
+        with Server(REDIS, environment=REDIS_8) as correct, Server(REDIS, environment=REDIS_8) as wrong:
             pair = Pair(correct, wrong, change)
             for number in range(60):
                 report, steps = run_case(pair, seed, number)
@@ -291,15 +349,21 @@ def main():
     parser.add_argument("--seed", type=int, default=random.SystemRandom().getrandbits(32), help="printed first")
     parser.add_argument("--case", type=int, help="run only this test case of the seed")
     parser.add_argument("--durable", action="store_true", help="give Marline a data directory")
-    parser.add_argument("--redis", metavar="PATH",
-                        help="compare with this redis-server of version 7.4 or later, only commands on hashes")
+    parser.add_argument("--valkey", action="store_true", help="compare with Valkey instead of Redis, only its additions")
+    parser.add_argument("--through", choices=("follower", "balancer"), help="send the commands to three nodes")
     parser.add_argument("--self-test", action="store_true", help="test that simulated bugs are found")
     options = parser.parse_args()
     if options.self_test:
         return self_test(options.seed)
-    environment = {"REDIS_SERVER": options.redis} if options.redis else None
-    with Server(REDIS, environment=environment) as redis, Server(data="data" if options.durable else None) as marline:
-        return run(Pair(redis, marline), options)
+    with contextlib.ExitStack() as stack:
+        redis = stack.enter_context(Server(REDIS, environment=VALKEY if options.valkey else REDIS_8))
+        if not options.through:
+            return run(Pair(redis, stack.enter_context(Server(data="data" if options.durable else None))), options)
+        cluster = stack.enter_context(Deployment(True))
+        front = cluster.front if options.through == "follower" else stack.enter_context(Balancer(cluster.nodes))
+        code = run(Pair(redis, front, nodes=cluster.nodes), options)
+        cluster.check_health()
+        return code
 
 
 if __name__ == "__main__":

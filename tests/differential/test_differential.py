@@ -1,12 +1,13 @@
 """Comparisons with redis-server. run.py has a process of its own: its modules have the same names as others."""
 
-import os
+import re
+import runpy
 import sys
 
 import pytest
 
 from harness import run
-from server import REDIS, ROOT, Server
+from server import REDIS, REDIS_8, ROOT, VALKEY, Server
 
 
 def compare(*options):
@@ -25,9 +26,13 @@ def test_durable_node_replies_as_redis(seed):
     compare("--seed", seed + 1, "--commands", 20_000, "--durable")
 
 
-@pytest.mark.newer_redis
-def test_hash_fields_expire_as_in_redis(seed):
-    compare("--seed", seed, "--redis", os.environ["REDIS_SERVER"])
+@pytest.mark.parametrize("path", ["follower", "balancer"])
+def test_cluster_replies_as_redis(seed, path):
+    compare("--seed", seed + 2, "--commands", 6_000, "--through", path)
+
+
+def test_additions_of_valkey_reply_as_there(seed):
+    compare("--seed", seed, "--commands", 6_000, "--valkey")
 
 
 def test_store_has_the_replies_and_events_of_redis(seed):
@@ -36,3 +41,21 @@ def test_store_has_the_replies_and_events_of_redis(seed):
     with Server(REDIS) as redis:
         output = run("env", f"MARLINE_REDIS={redis.address}", f"MARLINE_SEED={seed}", *cargo.split(), timeout=600)
     assert "ok. 1 passed" in output
+
+
+# Commands of the peers that Marline does not have; see docs/redis-compatibility.md.
+ABSENT = re.compile(r"ar[a-z]+|v[a-z]+|pfdebug|pfselftest")
+
+
+@pytest.mark.parametrize("peer", [REDIS_8, VALKEY], ids=["redis", "valkey"])
+def test_every_command_and_option_on_keys_is_in_the_command_table(peer):
+    documented = runpy.run_path(str(ROOT / "tests/differential/documented.py"))
+    with Server(REDIS, environment=peer) as other, Server() as marline:
+        theirs, ours = documented["grammar"](other), documented["grammar"](marline)
+    missing = []
+    for name, (group, arguments) in theirs.items():
+        if group in documented["LETTERS"] and not ABSENT.fullmatch(name):
+            syntax = " ".join(it["name"] for it in ours[name][1]) if name in ours else None
+            words = {*re.findall(r"[^][<>|\s]+", (syntax or "").replace("unit", "M KM FT MI"))}
+            missing += [name] if syntax is None else [(name, it) for it in documented["tokens"](arguments) - words]
+    assert missing == []

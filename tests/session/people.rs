@@ -47,7 +47,7 @@ fn errors_explain_what_a_person_typed() {
     for (request, expected) in [
         (
             "SET greeting hello world",
-            "syntax error - syntax: SET key value [NX|XX]",
+            "syntax error - syntax: SET key value [NX|XX|IFEQ",
         ),
         (
             "SET greeting hello world",
@@ -63,8 +63,8 @@ fn errors_explain_what_a_person_typed() {
         ("DELETE greeting", "- did you mean DEL?"),
         ("put a b", "- did you mean SET?"),
         ("POST a b", "unknown command 'POST'"),
-        ("bgrewriteaof a", "- BGSAVE shortens the log"),
-        ("HELP bgrewriteaof", "- BGSAVE shortens the log"),
+        ("slaveof a", "- nodes replicate as a cluster"),
+        ("HELP slaveof", "- nodes replicate as a cluster"),
         ("\x1b[31m\u{9b}a", "unknown command '\\x1b[31m\\xc2\\x9ba'"),
     ] {
         let reply = world.request(&mut client, &format!("{request}\r\n"));

@@ -1,21 +1,17 @@
-//! Commands on several lists, sets, sorted sets or streams.
+//! Commands on several lists, sets or sorted sets.
 
 use crate::command::combine::{Combine, CombineAnswer, SetOperator};
 use crate::command::data::Pop;
-use crate::command::op::{Action, Encoding, Event, Op, ValueType};
+use crate::command::op::{Action, Encoding, Event, ValueType};
 use crate::command::operands::{End, GeoSearch, Page, PopCount, SortedRange};
 use crate::command::sort::{Pattern, Sort};
-use crate::command::stream_id::{Count, GroupRead, NoAck, Now, OptionalId, StreamId};
 use crate::store::types::multi_key::{self, Members};
-use crate::store::types::{geo, sort, stream};
+use crate::store::types::{geo, sort};
 use crate::store::{Entry, WRONG_TYPE};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
 use super::{Failure, Interpreter};
-
-/// The operation on each stream of an XREADGROUP.
-type GroupReads<'a> = Vec<(&'a [u8], Action<'a>)>;
 
 /// A collection: the number of its elements, its encoding and its bytes.
 type Value = (usize, (Encoding, Vec<u8>));
@@ -199,80 +195,6 @@ impl Interpreter<'_> {
             score.into_iter().for_each(|score| reply.double(score));
         }
         Ok(())
-    }
-
-    /// XREAD.
-    pub(super) fn read_streams(
-        &mut self,
-        keys: Args<'_>,
-        after: &[Option<StreamId>],
-        count: usize,
-        reply: &mut Reply<'_>,
-    ) {
-        let streams: Vec<_> = keys.iter().zip(self.entries(keys)).collect();
-        stream::read(&streams, after, count, reply);
-    }
-
-    /// XREADGROUP.
-    pub(super) fn read_group(&mut self, read: &GroupRead<'_>, reply: &mut Reply<'_>) {
-        let reads = match self.group_reads(read) {
-            Ok(reads) if reads.is_empty() => return reply.nil_array(),
-            Ok(reads) => reads,
-            Err(text) => return reply.error_bytes(&text),
-        };
-        stream::begin_streams(reads.len(), reply);
-        for (key, action) in reads {
-            self.operate(
-                &Op {
-                    db: self.db,
-                    key,
-                    action,
-                },
-                reply,
-            );
-        }
-    }
-
-    /// What XREADGROUP does with each stream that has something for it.
-    ///
-    /// # Errors
-    /// The text of the error reply: a group does not exist.
-    fn group_reads<'a>(&self, read: &GroupRead<'a>) -> Result<GroupReads<'a>, Vec<u8>> {
-        let mut reads = Vec::new();
-        for (key, &after) in read.keys.iter().zip(&read.after) {
-            let entry = self.lookup(key);
-            let has_group = entry.map_or(Ok(false), |entry| stream::has_group(entry, read.group));
-            if !has_group.map_err(|text| text.as_bytes().to_vec())? {
-                let text = [
-                    b"NOGROUP No such key '",
-                    key,
-                    b"' or consumer group '",
-                    read.group,
-                    b"' in XREADGROUP with GROUP option",
-                ];
-                return Err(text.concat());
-            }
-            let is_read = |(other, action): &(&[u8], Action<'_>)| {
-                *other == key
-                    && matches!(action, Action::XReadGroup { after, .. } if after.0.is_none())
-            };
-            // A stream that is named twice has those entries left that the reads before do not take.
-            let earlier = reads.iter().filter(|read| is_read(read)).count();
-            let taken = earlier.saturating_mul(read.count.unwrap_or(usize::MAX));
-            let has_news = |entry| stream::count_undelivered(entry, read.group) > taken;
-            if after.is_some() || entry.is_some_and(has_news) {
-                let action = Action::XReadGroup {
-                    group: read.group,
-                    consumer: read.consumer,
-                    after: OptionalId(after),
-                    count: Count(read.count.map(|count| count as u64)),
-                    no_ack: NoAck(read.no_ack),
-                    now: Now(read.now_ms),
-                };
-                reads.push((key, action));
-            }
-        }
-        Ok(reads)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::command::data::{BitOperator, Counted, LcsAnswer};
 use crate::command::encode::{Change, Transfer, TransferKind};
-use crate::command::op::{Action, Encoding, Event, Op, Set, SetAnswer, SetExpiry};
+use crate::command::op::{Action, Encoding, Event, Op, Set, SetAnswer, SetCondition, SetExpiry};
 use crate::store::types::{hyperloglog_ops, lcs};
 use crate::store::{WRONG_TYPE, serialized};
 use crate::wire::reply::Reply;
@@ -27,23 +27,36 @@ impl Interpreter<'_> {
         only_if_none_exists: bool,
         reply: &mut Reply<'_>,
     ) {
+        let condition = only_if_none_exists.then_some(SetCondition::Absent);
+        let is_set = self.set_all(pairs, condition, SetExpiry::Clear);
+        match only_if_none_exists {
+            true => reply.int(is_set.into()),
+            false => reply.ok(),
+        }
+    }
+
+    /// Sets all keys if all meet the condition. Returns whether they do.
+    pub(super) fn set_all(
+        &mut self,
+        pairs: Args<'_>,
+        condition: Option<SetCondition>,
+        expiry: SetExpiry,
+    ) -> bool {
         let keys = || pairs.iter().step_by(2);
-        if only_if_none_exists && keys().any(|key| self.lookup(key).is_some()) {
-            return reply.int(0);
+        let must_exist = condition.map(|condition| condition == SetCondition::Present);
+        if must_exist.is_some_and(|must| keys().any(|key| self.lookup(key).is_some() != must)) {
+            return false;
         }
         for (key, value) in keys().zip(pairs.iter().skip(1).step_by(2)) {
             let set = Set {
                 value,
-                expiry: SetExpiry::Clear,
+                expiry,
                 condition: None,
                 answer: SetAnswer::Silent,
             };
             self.change(key, Action::Set(set));
         }
-        match only_if_none_exists {
-            true => reply.int(1),
-            false => reply.ok(),
-        }
+        true
     }
 
     /// DEL, EXISTS, TOUCH: the number of keys that existed.
@@ -205,24 +218,40 @@ impl Interpreter<'_> {
 /// The bytes of `values` combined; shorter values are padded with zero bytes.
 fn combine(operator: BitOperator, values: &[&[u8]]) -> Vec<u8> {
     let len = values.iter().map(|value| value.len()).max().unwrap_or(0);
-    let mut combined = Vec::with_capacity(len);
-    combined.extend_from_slice(values.first().copied().unwrap_or_default());
-    combined.resize(len, 0);
-    if operator == BitOperator::Not {
-        combined.iter_mut().for_each(|byte| *byte = !*byte);
+    let (first, others) = (values[0], &values[1..]);
+    let or = |values| fold(values, len, |a, b| a | b);
+    let with_others = |operate: fn(u8, u8) -> u8| fold(&[first, &or(others)], len, operate);
+    match operator {
+        BitOperator::And => fold(values, len, |a, b| a & b),
+        BitOperator::Or => or(values),
+        BitOperator::Xor => fold(values, len, |a, b| a ^ b),
+        BitOperator::Not => first.iter().map(|byte| !byte).collect(),
+        BitOperator::Diff => with_others(|first, others| first & !others),
+        BitOperator::Diff1 => with_others(|first, others| !first & others),
+        BitOperator::AndOr => with_others(|first, others| first & others),
+        BitOperator::One => {
+            let (mut once, mut twice) = (vec![0; len], vec![0; len]);
+            for value in values {
+                for ((once, twice), byte) in once.iter_mut().zip(&mut twice).zip(*value) {
+                    *twice |= *once & byte;
+                    *once |= byte;
+                }
+            }
+            fold(&[&once, &twice], len, |once, twice| once & !twice)
+        }
     }
-    for value in values.iter().skip(1) {
+}
+
+/// Combines values byte by byte from the first to the last, each padded to `len` bytes.
+fn fold(values: &[&[u8]], len: usize, operate: impl Fn(u8, u8) -> u8) -> Vec<u8> {
+    let mut combined = Vec::with_capacity(len);
+    combined.extend_from_slice(values[0]);
+    combined.resize(len, 0);
+    for value in &values[1..] {
         let (overlap, rest) = combined.split_at_mut(value.len());
         let pairs = overlap.iter_mut().zip(*value);
-        match operator {
-            BitOperator::And => {
-                pairs.for_each(|(byte, other)| *byte &= other);
-                rest.fill(0);
-            }
-            BitOperator::Or => pairs.for_each(|(byte, other)| *byte |= other),
-            BitOperator::Xor => pairs.for_each(|(byte, other)| *byte ^= other),
-            BitOperator::Not => unreachable!("NOT takes one value"),
-        }
+        pairs.for_each(|(byte, other)| *byte = operate(*byte, *other));
+        rest.iter_mut().for_each(|byte| *byte = operate(*byte, 0));
     }
     combined
 }

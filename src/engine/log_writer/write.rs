@@ -305,7 +305,7 @@ impl<T: Default + 'static> Engine<T> {
     }
 
     /// Whether everything that was applied up to `moment` is durable. If not, a sync is started.
-    pub(in crate::engine) fn is_durable(&mut self, moment: Nanos) -> bool {
+    pub fn is_durable(&mut self, moment: Nanos) -> bool {
         let Some(log) = &mut self.log.log else {
             return true;
         };

@@ -85,6 +85,8 @@ pub struct Blocked {
     pub arrivals: u64,
     /// Those that run again at the end of the turn.
     pub due: Vec<ConnId>,
+    /// Commands XREADGROUP that have begun to wait in this turn, and whose consumers have to be created or updated.
+    pub unseen: Vec<(Ticket, OwnedArgs)>,
     /// Clients of all nodes that wait for keys that this node leads.
     pub queues: Queues,
 }
@@ -98,8 +100,8 @@ pub enum Interest {
     SortedSet,
     /// Entries of a stream: XREAD.
     Entries,
-    /// Entries that this consumer group has not received.
-    Group(Box<[u8]>),
+    /// Entries that this consumer group has not received, or that are idle for the time of CLAIM.
+    Group(Box<[u8]>, Option<u64>),
 }
 
 /// A client in the queues of its keys.

@@ -73,6 +73,8 @@ const FIELD_EXPIRY_VERSION: u32 = 10;
 pub const FAILOVER_VERSION: u32 = 12;
 /// The first version whose nodes number the requests that they forward.
 pub const SESSIONS_VERSION: u32 = 12;
+/// The first version whose nodes know the commands of Redis 8.8 and Valkey 9.1, and their effects on streams.
+pub const REDIS_8_VERSION: u32 = 12;
 /// The first version whose nodes know `REPL BUSY`.
 pub const BUSY_VERSION: u32 = 11;
 /// The first version whose nodes read logs of format 2.
@@ -94,6 +96,21 @@ fn sets_field_expiry(spec: &CommandSpec, args: Args<'_>) -> bool {
         CommandId::Restore => args.get(3).is_some_and(write::has_field_expiry),
         _ => false,
     }
+}
+
+/// Whether a command came with [`REDIS_8_VERSION`].
+fn is_of_redis_8(id: CommandId) -> bool {
+    use CommandId as Id;
+    let on_strings = [Id::Delex, Id::Delifeq, Id::Digest, Id::Increx, Id::Msetex];
+    let on_streams = [
+        Id::Xackdel,
+        Id::Xcfgset,
+        Id::Xdelex,
+        Id::Xidmprecord,
+        Id::Xnack,
+    ];
+    let others = [Id::Migrate, Id::RestoreAsking, Id::Waitaof];
+    on_strings.contains(&id) || on_streams.contains(&id) || others.contains(&id)
 }
 
 /// The error of commands on libraries of functions, while members of the cluster do not know any.
@@ -123,7 +140,7 @@ pub fn missing_feature(
         spec.id,
         CommandId::Sort | CommandId::SortRo | CommandId::Spublish | CommandId::ClientTracking
     );
-    if is_new && version < SORT_VERSION {
+    if is_new && version < SORT_VERSION || version < REDIS_8_VERSION && is_of_redis_8(spec.id) {
         return Some(
             "ERR a node of the cluster has a version without this command: upgrade all nodes first",
         );

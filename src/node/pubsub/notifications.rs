@@ -67,7 +67,8 @@ pub fn invalidate(node: &mut Node, notices: &[Notice]) {
 
 /// Sends the messages and keyspace notifications among committed notices, on all nodes.
 pub fn publish(ctx: &mut Context<'_, '_, '_>, notices: &[Notice]) {
-    for notice in notices {
+    let mut is_new_sent = false;
+    for (at, notice) in notices.iter().enumerate() {
         match notice {
             Notice::Published(command, args) => {
                 pubsub::publish_command(ctx, *command, args.args());
@@ -77,19 +78,32 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, notices: &[Notice]) {
                     .for_each(|peers| peers.send_to_all(args.args()));
             }
             Notice::Changed(key, effect, _) => {
-                if let Some(peers) = &mut ctx.node.peers {
-                    effect
-                        .events()
-                        .for_each(|event| peers.send_key_event(event, key));
+                let skips_new = std::mem::take(&mut is_new_sent);
+                // Redis creates the destination of RENAME and MOVE before it reports the source.
+                if (effect.has(Event::RenameFrom) || effect.has(Event::MoveFrom))
+                    && let Some(Notice::Changed(destination, next, _)) = notices.get(at + 1)
+                    && next.has(Event::New)
+                {
+                    send_event(ctx, Event::New, destination);
+                    is_new_sent = true;
                 }
-                if ctx.node.listeners.key_events.is_enabled() {
-                    effect
-                        .events()
-                        .for_each(|event| publish_event(ctx, event, key.0, &key.1));
-                }
+                let events = effect
+                    .events()
+                    .filter(|&event| !skips_new || event != Event::New);
+                events.for_each(|event| send_event(ctx, event, key));
             }
             Notice::AllChanged => {}
         }
+    }
+}
+
+/// Sends an event to the subscribers of this node, and to the nodes that have asked for it.
+fn send_event(ctx: &mut Context<'_, '_, '_>, event: Event, key: &DbKey) {
+    if let Some(peers) = &mut ctx.node.peers {
+        peers.send_key_event(event, key);
+    }
+    if ctx.node.listeners.key_events.is_enabled() {
+        publish_event(ctx, event, key.0, &key.1);
     }
 }
 

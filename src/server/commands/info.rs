@@ -13,6 +13,7 @@ use crate::config::renamed;
 use crate::disk::encryption::require_private;
 use crate::node::context::Observer;
 
+use crate::engine::histogram;
 use crate::node::clients::client_memory;
 use crate::node::process;
 use crate::tls::expiry;
@@ -38,7 +39,7 @@ enum Shown {
 use Shown::{Always, ByName, InAll};
 
 /// Sections by name.
-const SECTIONS: [(&str, Shown, Section); 17] = [
+const SECTIONS: [(&str, Shown, Section); 18] = [
     ("Server", Always, server),
     ("Clients", Always, clients),
     ("Memory", Always, memory),
@@ -48,6 +49,7 @@ const SECTIONS: [(&str, Shown, Section); 17] = [
     ("CPU", Always, cpu),
     ("Modules", Always, |_, _| {}),
     ("Commandstats", InAll, command_stats),
+    ("Latencystats", InAll, latency_stats),
     ("Latency", InAll, latency),
     ("Errorstats", Always, error_stats),
     ("Cluster", Always, cluster),
@@ -153,7 +155,9 @@ fn clients(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("maxclients", it.node.config.options.clients_max);
     let waiting = it.node.waiting.blocked.commands.keys();
     let waiting = waiting.filter(|&&conn| clients.get(conn).is_some()).count();
-    out.add("blocked_clients", blocked.count() + waiting);
+    let paused = it.node.waiting.paused.iter();
+    let paused = paused.filter(|&&conn| clients.get(conn).is_some()).count();
+    out.add("blocked_clients", blocked.count() + waiting + paused);
     out.add("tracking_clients", it.node.listeners.tracking.clients.len());
     out.add("clients_in_timeout_table", 0);
 }
@@ -345,6 +349,15 @@ fn command_stats(it: &Observer<'_, '_>, out: &mut InfoWriter) {
             "calls={calls},usec={usec},usec_per_call={per_call:.2},rejected_calls={rejected},failed_calls={failed}"
         );
         out.add(&format!("cmdstat_{name}"), text);
+    }
+}
+
+fn latency_stats(it: &Observer<'_, '_>, out: &mut InfoWriter) {
+    let used = it.node.metrics.stats.used();
+    for (name, stats) in used.filter(|(_, stats)| stats.calls > 0) {
+        let field = |p: f64| format!("p{p}={:.3}", histogram::percentile_us(&stats.histogram, p));
+        let name = format!("latency_percentiles_usec_{name}");
+        out.add(&name, [50.0, 99.0, 99.9].map(field).join(","));
     }
 }
 

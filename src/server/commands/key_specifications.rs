@@ -20,8 +20,8 @@ enum Find {
     /// Those up to `last`, which counts from the beginning, or from the end if it is negative. `limit`: 2 for their
     /// first half.
     Range { last: i8, step: i8, limit: i8 },
-    /// Those after their number.
-    Number,
+    /// Those after their number, at this distance.
+    Number(i8),
     /// It depends.
     Unknown,
 }
@@ -68,12 +68,17 @@ fn specifications(spec: &CommandSpec) -> Vec<(usize, Begin, Find)> {
         };
         return vec![(0, Begin::Word("STREAMS", from), half)];
     }
+    if keys == Keys::MIGRATED {
+        let (last, step, limit) = (-1, 1, 0);
+        let listed = (
+            0,
+            Begin::Word("KEYS", -2),
+            Find::Range { last, step, limit },
+        );
+        return vec![(0, Begin::Index(3), Find::ONE), listed];
+    }
     if keys == Keys::STORED {
-        let from = if spec.id == CommandId::Georadius {
-            6
-        } else {
-            5
-        };
+        let from = 5 + i8::from(spec.id == CommandId::Georadius);
         let stored = |word| (1, Begin::Word(word, from), Find::ONE);
         let first = (0, Begin::Index(1), Find::ONE);
         return vec![first, stored("STORE"), stored("STOREDIST")];
@@ -104,7 +109,7 @@ fn specifications(spec: &CommandSpec) -> Vec<(usize, Begin, Find)> {
     if let Ok(at) = i8::try_from(keys.count)
         && at > 0
     {
-        all.push((all.len(), Begin::Index(at), Find::Number));
+        all.push((all.len(), Begin::Index(at), Find::Number(keys.step.max(1))));
     }
     all
 }
@@ -131,8 +136,8 @@ fn write_one(flags: &[&str], begin: &Begin, find: &Find, reply: &mut Reply<'_>) 
             let fields = [("lastkey", last), ("keystep", step), ("limit", limit)];
             write_numbers("range", &fields, reply);
         }
-        Find::Number => {
-            let fields = [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)];
+        Find::Number(step) => {
+            let fields = [("keynumidx", 0), ("firstkey", 1), ("keystep", step)];
             write_numbers("keynum", &fields, reply);
         }
         Find::Unknown => begin_fields("unknown", 0, reply),

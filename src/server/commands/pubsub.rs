@@ -214,3 +214,12 @@ pub fn not_allowed_text(spec: &CommandSpec) -> String {
         spec.name
     )
 }
+
+/// Whether a command confirms subscriptions or their end instead of replying.
+pub fn confirms(id: CommandId) -> bool {
+    use CommandId::{Psubscribe, Punsubscribe, Ssubscribe, Subscribe, Sunsubscribe, Unsubscribe};
+    matches!(
+        id,
+        Subscribe | Psubscribe | Ssubscribe | Unsubscribe | Punsubscribe | Sunsubscribe
+    )
+}

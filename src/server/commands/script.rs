@@ -43,6 +43,15 @@ pub fn exists(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     }
 }
 
+/// SCRIPT SHOW sha1.
+pub fn show(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
+    let hash = String::from_utf8_lossy(args.at(2)).to_ascii_lowercase();
+    match it.node.scripts.text(&hash) {
+        Some(text) => reply.bulk(text),
+        None => reply.error("NOSCRIPT No matching script."),
+    }
+}
+
 /// SCRIPT KILL, FUNCTION KILL: stops the script that is running on this node, or else those of other nodes.
 pub fn kill(ctx: &mut Context<'_, '_, '_>, kind: ScriptKind) -> Flow {
     let running = match &mut ctx.node.waiting.script {

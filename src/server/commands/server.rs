@@ -1,11 +1,13 @@
 //! Commands about the node: TIME, SAVE, SHUTDOWN, WAIT, MEMORY, DEBUG.
 
-use crate::cluster::wait as cluster_wait;
-use crate::command::parse::{self, SYNTAX, integer};
+use crate::cluster::route;
+use crate::cluster::wait::{self as cluster_wait, Wanted};
+use crate::command::id::CommandId;
+use crate::command::parse::{self, SYNTAX};
+use crate::command::table;
 use crate::node::clients::client_memory;
 use crate::node::context::{Context, DelayedReply, Flow, Observer, Until, Wait};
 use crate::node::process;
-use crate::wire::number;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -115,23 +117,18 @@ pub fn role(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 
 /// WAIT numreplicas timeout. A standalone node has no replicas: only the time can pass.
 pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    let (replicas, ms) = match (integer(args.at(1)), number::parse_i64(args.at(2))) {
-        (_, Some(..0)) => return ctx.error("ERR timeout is negative"),
-        (Err(error), _) => {
-            ctx.reply.error_bytes(&error.text);
-            return Flow::Continue;
-        }
-        (_, None) => return ctx.error("ERR timeout is not an integer or out of range"),
-        (Ok(replicas), Some(ms)) => (replicas, ms.unsigned_abs()),
+    let wanted = match Wanted::parse(args, false) {
+        Ok(wanted) => wanted,
+        Err(text) => return ctx.error(text),
     };
     if ctx.node.peers.is_some() {
-        return cluster_wait::wait(ctx, args, replicas, ms);
+        return cluster_wait::wait(ctx, args, wanted);
     }
-    if replicas <= 0 || ctx.in_transaction {
+    if wanted.replicas == 0 || ctx.in_transaction {
         ctx.reply.int(0);
         return Flow::Continue;
     }
-    let until = match ms {
+    let until = match wanted.ms {
         0 => Until::Never,
         ms => Until::Time(ctx.net.now().saturating_add(ms.saturating_mul(1_000_000))),
     };
@@ -139,6 +136,23 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         until,
         answer: DelayedReply::Zero,
     })
+}
+
+/// WAITAOF numlocal numreplicas timeout.
+pub fn wait_for_sync(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    const NO_LOG: &str =
+        "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.";
+    let spec = table::spec(CommandId::Waitaof);
+    match (
+        Wanted::parse(args, true),
+        route::feature_error(ctx.node, 0, spec, args),
+    ) {
+        (Err(text), _) | (_, Some(text)) => ctx.error(text),
+        (Ok(wanted), _) if wanted.local == Some(true) && ctx.node.engine.log.is_none() => {
+            ctx.error(NO_LOG)
+        }
+        (Ok(wanted), _) => cluster_wait::wait(ctx, args, wanted),
+    }
 }
 
 /// DEBUG SLEEP seconds: only this client waits.
@@ -179,6 +193,17 @@ pub fn save(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     snapshots.notify_when_finished();
     ctx.node.waiting.snapshots.push(ctx.conn);
     Flow::Wait(Wait::FOR_TASK)
+}
+
+/// BGREWRITEAOF.
+pub fn shorten_log(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
+    if ctx.node.engine.snapshots.files().is_none() {
+        return ctx.error(MEMORY_ONLY);
+    }
+    ctx.node.engine.snapshots.queue_all(false);
+    ctx.reply
+        .simple("Background append only file rewriting started");
+    Flow::Continue
 }
 
 /// BGSAVE [SCHEDULE].

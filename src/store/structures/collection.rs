@@ -28,7 +28,7 @@ use std::ops::Range;
 
 use siphasher::sip::SipHasher13;
 
-use super::large::Large;
+use super::large::{Large, stored_len};
 use super::records::{self, Records, split_expiry};
 use super::sequence::{Items, Sequence};
 use super::tree::Tree;
@@ -46,6 +46,8 @@ const ELEMENTS_MAX: usize = 128;
 const ELEMENT_BYTES_MAX: usize = 64;
 /// Redis's `set-max-intset-entries`.
 const INTEGERS_MAX: usize = 512;
+/// Bits of a cursor of HSCAN and the like. Some clients keep it in a double.
+const CURSOR_BITS: u32 = 52;
 /// A flat list becomes a tree when it gets longer.
 const LIST_BYTES_MAX: usize = 2048;
 pub(in crate::store) const HASH_BYTES: usize = 8;
@@ -294,7 +296,8 @@ impl<'a> View<'a> {
     }
 
     /// Elements for HSCAN and the like, and the next cursor. Those of a small collection are returned at once. In a
-    /// large one, a cursor is a hash: an element that exists during the whole scan is returned exactly once.
+    /// large one, a cursor is the first [`CURSOR_BITS`] bits of a hash: an element that exists during the whole scan is
+    /// returned exactly once.
     pub(in crate::store) fn scan(self, cursor: u64, count: usize) -> (Vec<Element<'a>>, u64) {
         let Items::Tree(tree) = self.by_name() else {
             return match self.encoding.has_expiring_fields() {
@@ -303,21 +306,27 @@ impl<'a> View<'a> {
             };
         };
         let kind = self.encoding.value_type();
-        let (begin, _) = tree.seek(Some(cursor), &|record| record < &cursor.to_be_bytes()[..]);
+        // A longer cursor is a whole hash, which an earlier release has returned.
+        let first = match cursor >> CURSOR_BITS {
+            0 => cursor << (64 - CURSOR_BITS),
+            _ => cursor,
+        };
+        let (begin, _) = tree.seek(Some(first), &|record| record < &first.to_be_bytes()[..]);
         let (mut found, mut seen, mut last) = (Vec::new(), 0, None);
         for record in Items::Tree(tree).iter(begin..tree.len()) {
             let (hash, rest) = record.split_at(HASH_BYTES);
-            if seen >= count && last != Some(hash) {
-                let next = hash
-                    .first_chunk()
-                    .map_or(0, |bytes| u64::from_be_bytes(*bytes));
-                return (found, next);
+            let hash = hash
+                .first_chunk()
+                .map_or(0, |bytes| u64::from_be_bytes(*bytes));
+            let position = hash >> (64 - CURSOR_BITS);
+            if seen >= count && last != Some(position) {
+                return (found, position);
             }
             if !self.has_expired(record) {
                 found.push(split(kind, rest));
             }
             seen += 1;
-            last = Some(hash);
+            last = Some(position);
         }
         (found, 0)
     }
@@ -326,7 +335,7 @@ impl<'a> View<'a> {
     pub(in crate::store) fn flatten(self, range: Range<usize>, out: &mut Vec<u8>) {
         let kind = self.encoding.value_type();
         if let (ValueType::Stream, Some(state)) = (kind, self.names) {
-            let len = state.len();
+            let len = stored_len(state);
             let of_state = Items::Tree(state).iter(range.start.min(len)..range.end.min(len));
             of_state.for_each(|record| records::push(out, &[&[1], record]));
             let entries = range.start.saturating_sub(len)..range.end.saturating_sub(len);
@@ -429,18 +438,6 @@ impl Collection {
                 ValueType::Set => drop(self.set(name, value)),
                 _ => self.insert(usize::MAX, name),
             }
-        }
-    }
-
-    fn add_stream_record(&mut self, record: &[u8]) {
-        self.is_changed = true;
-        match record.split_first() {
-            Some((0, entry)) => self.items.insert(usize::MAX, &[entry]),
-            Some((_, state)) => {
-                let (at, _) = self.names.seek(None, &|other| other < state);
-                self.names.insert(at, &[state]);
-            }
-            None => {}
         }
     }
 

@@ -6,6 +6,14 @@ use crate::command::op::Encoding;
 
 use super::tree::Tree;
 
+/// Records in the second tree of a stream that begin with this byte or a larger one are indexes, which are not stored.
+pub(in crate::store) const STREAM_INDEXES: u8 = 0xf0;
+
+/// Number of records in the second tree of a stream, without the indexes.
+pub(in crate::store) fn stored_len(state: &Tree) -> usize {
+    state.seek(None, &|record| record < &[STREAM_INDEXES][..]).0
+}
+
 /// The elements of a large collection.
 #[derive(Clone, Default)]
 pub struct Large {
@@ -24,7 +32,7 @@ impl Large {
     /// Number of records that a flat collection with the same elements has.
     pub(in crate::store) fn flat_len(&self, encoding: Encoding) -> usize {
         let state = if encoding == Encoding::Stream {
-            self.names.len()
+            stored_len(&self.names)
         } else {
             0
         };

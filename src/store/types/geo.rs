@@ -20,6 +20,7 @@ use crate::command::operands::{
     GeoArea, GeoCentre, GeoDetails, GeoOrder, GeoSearch, ScoreBound, SortedRange, score_of,
 };
 use crate::command::strings::Strings;
+use crate::pulse;
 use crate::store::Entry;
 use crate::store::WRONG_TYPE;
 use crate::store::structures::collection::View;
@@ -57,10 +58,8 @@ fn position_of(all: View<'_>, member: &[u8]) -> Option<Position> {
 
 fn put_position(position: Position, reply: &mut Reply<'_>) {
     reply.array(2);
-    for degrees in [position.longitude, position.latitude] {
-        let text = format!("{degrees:.17}");
-        reply.decimal(text.trim_end_matches('0').trim_end_matches('.'));
-    }
+    reply.double(position.longitude);
+    reply.double(position.latitude);
 }
 
 /// Replies with a distance in ten-thousandths of its unit.
@@ -197,7 +196,7 @@ fn find<'e>(all: View<'e>, search: &GeoSearch<'_>) -> Result<Vec<Place<'e>>, &'s
     let in_area = |(member, score): (&'e [u8], &[u8])| {
         let score = score_of(score);
         let position = Position::of_score(score);
-        let distance = distance_within(search.area, centre, position)? / search.unit_m;
+        let distance = distance_within(&search.area, centre, position)? / search.unit_m;
         Some(Place {
             member,
             score,
@@ -205,7 +204,7 @@ fn find<'e>(all: View<'e>, search: &GeoSearch<'_>) -> Result<Vec<Place<'e>>, &'s
             distance,
         })
     };
-    let cells = cells(centre, search.area).into_iter();
+    let cells = cells(centre, &search.area).into_iter();
     let mut found: Vec<Place<'e>> = cells
         .flat_map(in_cell)
         .filter_map(in_area)
@@ -221,8 +220,8 @@ fn find<'e>(all: View<'e>, search: &GeoSearch<'_>) -> Result<Vec<Place<'e>>, &'s
 }
 
 /// The distance of a position from the centre of an area in metres, if the position is in the area.
-fn distance_within(area: GeoArea, centre: Position, position: Position) -> Option<f64> {
-    let is_within = match area {
+fn distance_within(area: &GeoArea, centre: Position, position: Position) -> Option<f64> {
+    let is_within = match *area {
         GeoArea::Circle { radius_m } => {
             let distance_m = centre.distance_m(position);
             return (distance_m <= radius_m).then_some(distance_m);
@@ -236,19 +235,32 @@ fn distance_within(area: GeoArea, centre: Position, position: Position) -> Optio
             EARTH_RADIUS_M * to_north <= height_m / 2.0
                 && below.distance_m(position) <= width_m / 2.0
         }
+        GeoArea::Polygon { ref vertices } => {
+            // A ray to the east from a position inside crosses an odd number of edges.
+            let crosses = |(a, b): &(&Position, &Position)| {
+                let (east, north) = (b.longitude - a.longitude, b.latitude - a.latitude);
+                (a.latitude > position.latitude) != (b.latitude > position.latitude)
+                    && position.longitude
+                        < east * (position.latitude - a.latitude) / north + a.longitude
+            };
+            pulse::tick(vertices.len() / 16);
+            let edges = vertices.iter().cycle().skip(1).zip(vertices);
+            edges.filter(crosses).count() % 2 == 1
+        }
     };
     is_within.then(|| centre.distance_m(position))
 }
 
-/// The cells in which the members of an area are, the one of its centre first.
-fn cells(centre: Position, area: GeoArea) -> Vec<Cell> {
-    let (radius_m, half_width_m, half_height_m) = match area {
+/// The radius of a circle that covers an area, in metres, and the limits of the area: west, south, east, north.
+fn extent(centre: Position, area: &GeoArea) -> (f64, [f64; 4]) {
+    let (radius_m, half_width_m, half_height_m) = match *area {
         GeoArea::Circle { radius_m } => (radius_m, radius_m, radius_m),
         GeoArea::Box { width_m, height_m } => {
             let (width_m, height_m) = (width_m / 2.0, height_m / 2.0);
             let diagonal_m = (width_m * width_m + height_m * height_m).sqrt();
             (diagonal_m, width_m, height_m)
         }
+        GeoArea::Polygon { ref vertices } => return extent_of_polygon(centre, vertices),
     };
     let to_north = (half_height_m / EARTH_RADIUS_M).to_degrees();
     let (south, north) = (centre.latitude - to_north, centre.latitude + to_north);
@@ -256,7 +268,33 @@ fn cells(centre: Position, area: GeoArea) -> Vec<Cell> {
     let farthest = if centre.latitude < 0.0 { south } else { north };
     let to_east = (half_width_m / EARTH_RADIUS_M / farthest.to_radians().cos()).to_degrees();
     let (west, east) = (centre.longitude - to_east, centre.longitude + to_east);
+    (radius_m, [west, south, east, north])
+}
 
+fn extent_of_polygon(centre: Position, vertices: &[Position]) -> (f64, [f64; 4]) {
+    let limits = |degrees: fn(&Position) -> f64| {
+        let all = vertices.iter().map(degrees);
+        all.fold([f64::MAX, f64::MIN], |[min, max], it| {
+            [min.min(it), max.max(it)]
+        })
+    };
+    let ([west, east], [south, north]) = (limits(|it| it.longitude), limits(|it| it.latitude));
+    let corners = [(west, south), (west, north), (east, south), (east, north)];
+    let distances = corners.map(|(longitude, latitude)| {
+        centre.distance_m(Position {
+            longitude,
+            latitude,
+        })
+    });
+    (
+        distances.into_iter().fold(0.0, f64::max),
+        [west, south, east, north],
+    )
+}
+
+/// The cells in which the members of an area are, the one of its centre first.
+fn cells(centre: Position, area: &GeoArea) -> Vec<Cell> {
+    let (radius_m, [west, south, east, north]) = extent(centre, area);
     let mut steps = steps_for(radius_m, centre.latitude);
     let reaches_area = |steps| {
         let cell = Cell::of(centre, steps);

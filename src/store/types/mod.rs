@@ -14,4 +14,8 @@ pub(super) mod set;
 pub mod sort;
 pub(super) mod sorted_set;
 pub mod stream;
+mod stream_group_ops;
+pub mod stream_groups;
+mod stream_info;
 pub(super) mod stream_ops;
+mod stream_producers;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::list;
 use super::sorted_set::{self, members};
-use crate::command::combine::{Combine, CombineAnswer, SetOperator};
+use crate::command::combine::{Aggregate, Combine, CombineAnswer, SetOperator};
 use crate::command::data::Pop;
 use crate::command::op::{Encoding, ValueType};
 use crate::command::operands::End;
@@ -32,13 +32,6 @@ fn weigh(score: &[u8], weight: f64) -> f64 {
     if product.is_nan() { 0.0 } else { product }
 }
 
-/// The members of an entry, multiplied by a weight.
-fn weighted<'e>(entry: &Entry<'e>, weight: f64) -> impl Iterator<Item = (&'e [u8], f64)> {
-    let view = View::of(*entry);
-    view.all()
-        .map(move |(member, score)| (member, weigh(score, weight)))
-}
-
 /// Combines the sets or sorted sets in `entries`, which are the sources of `combine` in order.
 ///
 /// # Errors
@@ -55,16 +48,20 @@ pub fn combine<'e>(
     if !entries.iter().flatten().all(is_valid) {
         return Err(WRONG_TYPE);
     }
-    let weight = |at: usize| combine.weights.get(at).copied().unwrap_or(1.0);
+    let has_scores = combine.aggregate != Aggregate::Count;
+    let weighted = |at: usize, score: &[u8]| {
+        let score = if has_scores { score } else { &[] };
+        weigh(score, combine.weights.get(at).copied().unwrap_or(1.0))
+    };
     let all = |at: usize| {
-        let entry = entries[at]
-            .as_ref()
-            .map(|entry| weighted(entry, weight(at)));
-        entry.into_iter().flatten()
+        let members = entries[at]
+            .into_iter()
+            .flat_map(|entry| View::of(entry).all());
+        members.map(move |(member, score)| (member, weighted(at, score)))
     };
     let has = |at: usize, member: &[u8]| {
         let score = entries[at].and_then(|entry| View::of(entry).get(member))?;
-        Some(weigh(score, weight(at)))
+        Some(weighted(at, score))
     };
     // Sums of scores depend on the order: Redis begins with the smallest source.
     let len = |at: &usize| entries[*at].map_or(0, |entry| View::of(entry).len());

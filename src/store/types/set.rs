@@ -61,12 +61,11 @@ pub(in crate::store) fn scan(
     }
     reply.array(2);
     reply.bulk(itoa::Buffer::new().format(next).as_bytes());
-    let is_set = kind == ValueType::Set;
-    reply.array(if is_set { found.len() } else { 2 * found.len() });
+    reply.array(found.len() << usize::from(scan.with_values));
     for (name, value) in found {
         reply.bulk(name);
         match kind {
-            ValueType::Set => {}
+            _ if !scan.with_values => {}
             // A score is a string here, also in RESP3.
             ValueType::SortedSet => {
                 reply.bulk(crate::wire::number::format_f64(score_of(value)).as_bytes());

@@ -166,19 +166,30 @@ pub(in crate::store) fn rank(
     visit: &mut Visit<'_, '_>,
     member: &[u8],
     is_reversed: bool,
+    with_score: bool,
     reply: &mut Reply<'_>,
 ) {
-    let rank = visit.collection().and_then(|all| {
-        let rank = all.rank(all.get(member)?, member);
-        Some(if is_reversed {
-            all.len() - 1 - rank
-        } else {
-            rank
-        })
+    let found = visit.collection().and_then(|all| {
+        let score = all.get(member)?;
+        let rank = all.rank(score, member);
+        Some((
+            if is_reversed {
+                all.len() - 1 - rank
+            } else {
+                rank
+            },
+            score,
+        ))
     });
-    match rank {
-        Some(rank) => reply.count(rank),
-        None => reply.nil(),
+    match (found, with_score) {
+        (Some((rank, score)), true) => {
+            reply.array(2);
+            reply.count(rank);
+            reply.double(score_of(score));
+        }
+        (Some((rank, _)), false) => reply.count(rank),
+        (None, true) => reply.nil_array(),
+        (None, false) => reply.nil(),
     }
 }
 

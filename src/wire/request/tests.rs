@@ -56,7 +56,7 @@ fn malformed_requests_return_the_matching_error() {
         (b"SET k \"v\n", ProtocolError::UnbalancedQuotes),
         (b"*x\r\n", ProtocolError::InvalidCount),
         (b"*2147483648\r\n", ProtocolError::InvalidCount),
-        (b"*1048577\r\n", ProtocolError::InvalidCount),
+        (b"*33554433\r\n", ProtocolError::InvalidCount),
         (b"*1\r\n$-1\r\n", ProtocolError::InvalidLength),
         (b"*1\r\n$99999999999\r\n", ProtocolError::InvalidLength),
         (b"*1\r\n$\r\n", ProtocolError::InvalidLength),

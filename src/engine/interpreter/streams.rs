@@ -1,0 +1,118 @@
+//! Commands on several streams.
+
+use crate::command::op::{Action, Op};
+use crate::command::stream_id::{
+    ClaimIdle, Count, GroupRead, NoAck, Now, OptionalId, ReadFrom, StreamId,
+};
+use crate::command::stream_options::StreamOptions;
+use crate::store::types::{stream, stream_groups};
+use crate::wire::reply::Reply;
+use crate::wire::request::Args;
+
+use super::{Interpreter, NEW_OPTION};
+
+/// The streams for which an XREADGROUP has a result, each with the id in the command.
+type GroupReads<'a> = Vec<(&'a [u8], Option<StreamId>)>;
+
+/// What XREADGROUP does with one stream.
+fn action_of<'a>(read: &GroupRead<'a>, after: Option<StreamId>) -> Action<'a> {
+    let action = Action::XReadGroup {
+        group: read.group,
+        consumer: read.consumer,
+        after: OptionalId(after),
+        count: Count(read.count.map(|count| count as u64)),
+        no_ack: NoAck(read.no_ack),
+        now: Now(read.now_ms),
+    };
+    action.revised(StreamOptions {
+        claim: ClaimIdle(read.claim_ms),
+        ..StreamOptions::default()
+    })
+}
+
+impl Interpreter<'_> {
+    /// XREAD.
+    pub(super) fn read_streams(
+        &mut self,
+        keys: Args<'_>,
+        after: &[ReadFrom],
+        count: usize,
+        reply: &mut Reply<'_>,
+    ) {
+        let streams: Vec<_> = keys.iter().zip(self.entries(keys)).collect();
+        stream::read(&streams, after, count, reply);
+    }
+
+    /// XREADGROUP.
+    pub(super) fn read_group(&mut self, read: &GroupRead<'_>, reply: &mut Reply<'_>) {
+        if read.claim_ms.is_some() && self.scope.has_earlier_replicas {
+            return reply.error(NEW_OPTION);
+        }
+        let reads = match self.group_reads(read) {
+            Ok(reads) => reads,
+            Err(text) => return reply.error_bytes(&text),
+        };
+        match reads.len() {
+            0 => reply.nil_array(),
+            count => stream::begin_streams(count, reply),
+        }
+        let has_all = reads.len() == read.keys.len();
+        for (key, after) in reads {
+            let (db, action) = (self.db, action_of(read, after));
+            self.operate(&Op { db, key, action }, reply);
+        }
+        if !has_all {
+            self.touch_consumer(read);
+        }
+    }
+
+    /// Creates the consumer of an XREADGROUP, or updates its time, in the streams that have no result for it.
+    pub fn touch_consumer(&mut self, read: &GroupRead<'_>) {
+        for key in read.keys.iter() {
+            let is_due = |entry| {
+                stream_groups::is_unseen(entry, read.group, read.consumer, read.now_ms)
+                    && !stream_groups::has_result(entry, read.group, read.claim_ms, read.now_ms)
+            };
+            if self.lookup(key).is_some_and(is_due) {
+                self.change(key, action_of(read, None));
+            }
+        }
+    }
+
+    /// # Errors
+    /// The text of the error reply: a group does not exist.
+    fn group_reads<'a>(&self, read: &GroupRead<'a>) -> Result<GroupReads<'a>, Vec<u8>> {
+        let mut reads = Vec::new();
+        for (key, &after) in read.keys.iter().zip(&read.after) {
+            let entry = match self
+                .lookup(key)
+                .map(|it| (it, stream_groups::has_group(it, read.group)))
+            {
+                Some((entry, Ok(true))) => entry,
+                Some((_, Err(text))) => return Err(text.into()),
+                None | Some((_, Ok(false))) => {
+                    let text = [
+                        b"NOGROUP No such key '",
+                        key,
+                        b"' or consumer group '",
+                        read.group,
+                        b"' in XREADGROUP with GROUP option",
+                    ];
+                    return Err(text.concat());
+                }
+            };
+            // A stream that is named twice has those entries left that the reads before do not take.
+            let has_result = || match reads.iter().filter(|&&it| it == (key, None)).count() {
+                0 => stream_groups::has_result(entry, read.group, read.claim_ms, read.now_ms),
+                earlier => {
+                    let taken = earlier.saturating_mul(read.count.unwrap_or(usize::MAX));
+                    stream_groups::count_undelivered(entry, read.group) > taken
+                }
+            };
+            if after.is_some() || has_result() {
+                reads.push((key, after));
+            }
+        }
+        Ok(reads)
+    }
+}

@@ -1,0 +1,151 @@
+"""The commands of Redis 8 and Valkey that tests/differential cannot compare: they wait, or involve other servers."""
+
+import socket
+
+import redis
+
+from deployment import Error, expect, has_reply, info, pipeline, script, transaction
+from harness import check, equal, scenario
+from resp import encode
+from server import REDIS, REDIS_8, VALKEY, Server, eventually, free_port
+
+LOOPBACK = "127.0.0.1"
+
+
+@scenario()
+def cursors_of_large_collections_fit_a_double(server):
+    names = [b"%d" % number for number in range(1000, 3000)]
+    pairs = [word for name in names for word in (name, name)]
+    with server.connect() as client:
+        pipeline(client, ["SADD", "S", *names], ["HSET", "H", *pairs], ["ZADD", "Z", *pairs])
+        for key, options in (("S", []), ("H", ["NOVALUES"]), ("Z", ["NOSCORES"])):
+            cursor, found = None, []
+            while cursor != 0:
+                cursor, part = client.call(f"{key}SCAN", key, cursor or 0, *options)
+                cursor, found = int(float(cursor)), found + part
+            equal(sorted(found), names, f"{key}SCAN")
+
+
+@scenario(seconds=120)
+def a_command_may_have_more_than_a_million_arguments(deployment):
+    client = deployment.connect()
+    expect(client, (["RPUSH", "k", "a"], 1), (["LREM", "k", 0, "b"], 0))
+    client.send(b"*1100002\r\n$5\r\nSDIFF\r\n$1\r\nk\r\n" + b"$0\r\n\r\n" * 1_100_000)
+    equal(client.read_reply(), Error("WRONGTYPE"))
+
+
+@scenario()
+def a_blocked_consumer_is_created_and_claims_idle_entries(deployment):
+    client = deployment.connect()
+    pipeline(client, "XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g lost STREAMS s >")
+    waiter = deployment.block("XREADGROUP GROUP g new BLOCK 0 CLAIM 600000 STREAMS s >")
+    eventually(lambda: len(client.call("XINFO", "CONSUMERS", "s", "g")) == 2, "the consumer is not created")
+    check(not has_reply(waiter), "an entry was claimed before its time")
+    expect(client, ("XCLAIM s g lost 0 1 IDLE 599800 JUSTID", [b"1-0"]))
+    [[_, [[entry, _, idle_ms, deliveries]]]] = waiter.read_reply()
+    equal((entry, idle_ms >= 600_000, deliveries), (b"1-0", True, 1))
+    waiter = deployment.block("XREADGROUP GROUP g third BLOCK 0 CLAIM 600000 STREAMS s >")
+    expect(client, ("XNACK s g FAIL IDS 1 1", 1))
+    equal(waiter.read_reply()[0][1][0][3], 2, "deliveries")
+    expect(client, ("XPENDING s g", [1, b"1-0", b"1-0", [[b"third", b"1"]]]))
+
+
+@scenario(only_marline=True)
+def new_writes_survive_a_restart_from_the_log_and_from_a_snapshot(deployment):
+    writes = "XADD s 1 f v,XADD s 2 f v,XADD s 3 f v,XADD s 99999999999999-0 f v,XGROUP CREATE s g 0"
+    writes += ",XCFGSET s IDMP-MAXSIZE 5,XREADGROUP GROUP g c STREAMS s >,XREADGROUP GROUP g c STREAMS s 0"
+    writes += ",XNACK s g FATAL IDS 1 1,XACKDEL s g IDS 1 2,XDELEX s DELREF IDS 1 3,XADD s IDMP p m * f v"
+    writes += ",INCREX n BYINT 9 UBOUND 5 SATURATE EXAT 4000000000,MSETEX 2 a 1 b 2 NX,SET a 3 IFEQ 1,DELIFEQ b 2"
+    reads = ("XINFO STREAM s FULL", "XPENDING s g", "MGET n a b", "EXPIRETIME n")
+    pipeline(deployment.connect(), *writes.split(","))
+    before = pipeline(deployment.connect(), *reads)
+    equal(before[1:], [[2, b"1-0", b"99999999999999-0", [[b"c", b"1"]]], [b"5", b"3", None], 4_000_000_000])
+    for _ in ("log", "snapshot"):
+        deployment.restart()
+        equal(pipeline(deployment.connect(), *reads), before)
+        equal([node.call("SAVE") for node in deployment.nodes], ["OK"] * len(deployment.nodes))
+    expect(deployment.connect(), ("XADD s IDMP p m * f v", b"99999999999999-1"))
+
+
+@scenario(only_marline=True)
+def waitaof_counts_the_synced_copies(deployment):
+    client, others = deployment.connect(), len(deployment.nodes) - 1
+    expect(client, ("SET k v", "OK"), (f"WAITAOF 1 {others} 0", [1, others]), ("WAITAOF 1 5 20", [1, others]))
+    expect(client, ("WAITAOF 2 0 0", Error("between 0 and 1")), ("WAITAOF 0 0 -1", Error("negative")))
+    equal(transaction(client, "SET k v", "WAITAOF 1 0 0"), ["OK", [0, 0]])
+
+
+@scenario(only_marline=True)
+def waitaof_syncs_a_log_that_is_never_synced_otherwise(server):
+    equal(server.call("WAITAOF", 0, 0, 0), [0, 0])
+    equal(server.call("WAITAOF", 1, 0, 0), Error("appendonly is disabled"))
+    with Server(data="data", options=["--sync", "never"]) as node, node.connect() as client:
+
+        def syncs():
+            return [value for name, value in info(client, "latency").items() if "sync" in name]
+
+        expect(client, ("SET k v", "OK"))
+        before = syncs()
+        expect(client, ("WAITAOF 1 0 0", [1, 0]))
+        check(syncs() != before, "the log was not synced")
+
+
+@scenario(only_marline=True)
+def migrate_moves_keys_to_redis_and_back(deployment):
+    client = deployment.connect()
+    with Server(REDIS, environment=REDIS_8) as other, other.connect() as peer:
+        expect(peer, ("CONFIG SET requirepass secret", "OK"), ("SELECT 3", "OK"), ("SET taken theirs", "OK"))
+        migrate = ["MIGRATE", LOOPBACK, other.port, "", 3, 60_000, "AUTH", "secret"]
+        writes = ["SET k v EX 5000", "RPUSH l a b", "SET taken ours", ["SET", "long", "x" * 5_000_000]]
+        replies = pipeline(client, *writes, [*migrate, "KEYS", "k", "l", "absent", "long"], "EXISTS k l long")
+        equal(replies[-2:], ["OK", 0])
+        expect(peer, ("LRANGE l 0 -1", [b"a", b"b"]), ("STRLEN long", 5_000_000))
+        check(4000 < peer.call("TTL", "k") <= 5000, "the expiry is lost")
+        expect(
+            client,
+            ([*migrate, "KEYS", "absent"], "NOKEY"),
+            ([*migrate[:-1], "wrong", "KEYS", "taken"], Error("replied with error: WRONGPASS")),
+            ([*migrate, "KEYS", "taken"], Error("replied with error: BUSYKEY")),
+            ([*migrate, "COPY", "REPLACE", "KEYS", "taken"], "OK"),
+            (["MIGRATE", LOOPBACK, free_port(), "taken", 0, 60_000], Error("IOERR", "connecting")),
+            (script("return redis.pcall(unpack(ARGV))", *migrate, "KEYS", "taken"), Error("not allowed")),
+            ("GET taken", b"ours"),
+        )
+        expect(peer, ("GET taken", b"ours"), (["MIGRATE", LOOPBACK, deployment.front.port, "l", 0, 60_000], "OK"))
+        expect(client, ("LRANGE l 0 -1", [b"a", b"b"]))
+
+
+@scenario(only_marline=True)
+def migrate_keeps_a_key_that_changes_or_is_not_accepted(deployment):
+    client, other = deployment.connect(), deployment.connect()
+    expect(client, ("MSET k 1 same 1", "OK"))
+    deployment.configure("slowlog-log-slower-than", 0)
+    with socket.create_server((LOOPBACK, 0)) as listener:
+        migrate = ["MIGRATE", *listener.getsockname(), "", 0]
+        client.send(encode([*migrate, 60_000, "AUTH2", "user", "secret", "KEYS", "k", "same"]))
+        with listener.accept()[0] as target:
+            expect(other, ("INCR k", 2))
+            target.sendall(b"+OK\r\n" * 4)
+            equal(client.read_reply(), Error("has changed during MIGRATE"))
+        expect(client, ([*migrate, 50, "KEYS", "k"], Error("IOERR")), ("MGET k same", [b"2", None]))
+    check(all("secret" not in str(node.call("SLOWLOG", "GET", -1)) for node in deployment.nodes), "a password is shown")
+
+
+@scenario(only_marline=True)
+def scripts_use_the_server_object_as_in_valkey(server):
+    text = "server.call('SET', KEYS[1], 1) return {server == redis, server.pcall('INCR', KEYS[1])}"
+    library = "#!lua name=l\nserver.register_function('f', function(keys) return server.call('GET', keys[1]) end)"
+    with Server(REDIS, environment=VALKEY) as valkey:
+        for node in (valkey, server):
+            with node.connect() as client:
+                expect(client, (["EVAL", text, 1, "k"], [1, 2]), (["FUNCTION", "LOAD", library], b"l"))
+                expect(client, ("FCALL f 1 k", b"2"), ("SCRIPT SHOW x", Error("NOSCRIPT")))
+                equal(client.call("SCRIPT", "SHOW", client.call("SCRIPT", "LOAD", text)), text.encode())
+
+
+@scenario()
+def redis_py_reads_latency_percentiles(server):
+    with redis.Redis(port=server.port) as client:
+        client.set("k", 1)
+        percentiles = client.info("latencystats")["latency_percentiles_usec_set"]
+        check(0 < percentiles["p50"] <= percentiles["p99"] <= percentiles["p99.9"], percentiles)
