@@ -19,7 +19,7 @@
 //!  L5   shard/                       one Raft group
 //!  L4   topology/                    the cluster map and its changes
 //!  L3   store/  client/  access/     deterministic apply(operation, time) -> reply; the Rust client library; users and
-//!                                    their rights
+//!       catalog/                     their rights; users, functions, tables and settings as stored text
 //!  L2   command/  script/  tls/      the command table; arguments <-> commands <-> log records; Lua; certificates
 //!  L1   reactor/  wire/  disk/  slot the event loop; the text protocol; files; key -> slot -> shard
 //!  L0   named  shared  config       enums with names; long values without copies; options, defaults and limits;
@@ -56,6 +56,8 @@ pub mod tls;
 // L3
 #[doc(hidden)]
 pub mod access;
+#[doc(hidden)]
+pub mod catalog;
 pub mod client;
 #[doc(hidden)]
 pub mod store;

@@ -499,7 +499,7 @@ fn invalid_maps_are_rejected_with_line_and_reason() {
         ("epoch 12\n", "epoch 4294967295\n", "epoch must be between 1 and 4294967294"),
         ("epoch 12\n", "", "line 2: expected 'epoch …'"),
         ("shards 2", "shards 3", "line 13: expected 'shard 2 …'"),
-        ("shards 2", "shards 1", "line 12: expected 'user …' or 'library …' after the last shard"),
+        ("shards 2", "shards 1", "line 12: expected 'user …', 'library …', 'table …' or 'setting …'"),
         ("shards 2", "shards 16385", "line 13: expected 'shard 2 …'"),
         ("replicas 3", "replicas 8", "replicas must be between 1 and 7"),
         ("next-node 5", "next-node 4", "node 4: its number was never assigned"),
@@ -526,7 +526,7 @@ fn invalid_maps_are_rejected_with_line_and_reason() {
         ("> 2.1 4.12 1.1", "> 2.1 3.12 1.1", "shard 1: a change adds a replica to a node that has one"),
         ("> 2.1 4.12 1.1", ">", "line 12: '>' is not a replica id: expected node.generation"),
         ("4.12 1.1\n", "4.12 1.1", "the last line is not terminated"),
-        ("4.12 1.1\n", "4.12 1.1\n\n", "line 13: expected 'user …' or 'library …' after the last shard"),
+        ("4.12 1.1\n", "4.12 1.1\n\n", "line 13: expected 'user …', 'library …', 'table …' or 'setting …'"),
     ] {
         assert!(EXAMPLE.contains(was), "{was}");
         let text = EXAMPLE.replace(was, is);
@@ -544,15 +544,21 @@ fn a_map_with_users_and_libraries_is_read_back() {
     let map = Map::decode(text.as_bytes()).unwrap();
     assert_eq!(map.encode(), text);
     assert_eq!(
-        *map.libraries["l"],
+        *map.catalog.libraries["l"],
         *b"#!lua name=l\nreturn \"\xff \xc3\xbc\""
     );
     let older = text.replace("version 10", "version 9");
     let reason = "libraries need version 10";
     assert_eq!(Map::decode(older.as_bytes()).unwrap_err(), reason);
-    let mut libraries = map.libraries.clone();
-    libraries.insert("m".to_owned(), vec![0; LIBRARIES_BYTES_MAX].into());
-    assert!(plan::with_libraries(&map, libraries).is_err());
+    let mut catalog = map.catalog.clone();
+    let code = vec![0; LIBRARIES_BYTES_MAX];
+    catalog.libraries.insert("m".to_owned(), code.into());
+    assert!(plan::with_catalog(&map, catalog).is_err());
+    let later = format!("{text}table t \"'t.csv'\"\nsetting timeout \"1\"\n");
+    let reason = "tables and settings need version 12";
+    assert_eq!(Map::decode(later.as_bytes()).unwrap_err(), reason);
+    let later = later.replace("version 10", "version 12");
+    assert_eq!(Map::decode(later.as_bytes()).unwrap().encode(), later);
 }
 
 #[test]

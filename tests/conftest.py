@@ -16,6 +16,7 @@ CORE = {
     "backups": ("lost_cluster_is_restored_into_a_new_one", "documented_commands_restore_lost_data"),
     "bad_input": ("ten_thousand_idle_connections_are_served",),
     "blocking": (),
+    "catalog": (),
     "data_types": ("values_of_all_types_move_between_marline_and_redis",),
     "databases": (),
     "eviction": (),

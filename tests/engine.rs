@@ -71,7 +71,7 @@ fn a_backup_that_loses_a_shard_releases_the_others() {
     engine.snapshots.queue_backup(QueuedBackup {
         name: "monday".to_owned(),
         shards: (0..SHARDS).collect(),
-        libraries: Vec::new(),
+        catalog: None,
     });
     engine.tick(1, &POLICY, false);
     assert!(engine.keyspace.is_snapshotting(SHARDS - 1));

@@ -9,6 +9,7 @@
 
 mod api_1480b58;
 mod api_4606e55;
+mod catalog;
 mod data;
 mod formats;
 mod hash_seed;

@@ -61,11 +61,6 @@ impl Users {
         self.effective.extend(self.configured.clone());
     }
 
-    /// The stored users.
-    pub fn stored(&self) -> &UserRules {
-        &self.stored
-    }
-
     /// Whether a file defines this user.
     pub fn is_configured(&self, name: &str) -> bool {
         self.configured.contains_key(name)
@@ -119,14 +114,6 @@ pub fn with_rules(
 pub fn error_text((rule, error): &InvalidRule) -> String {
     let (rule, reason) = (String::from_utf8_lossy(rule), error.text());
     format!("ERR Error in ACL SETUSER modifier '{rule}': {reason}")
-}
-
-/// Writes users as lines `user NAME RULES`.
-pub fn encode(users: &UserRules) -> String {
-    let lines = users
-        .iter()
-        .map(|(name, rules)| format!("user {name} {rules}\n"));
-    lines.collect()
 }
 
 /// Reads lines `user NAME RULES`. Empty lines and those that begin with `#` are skipped. `new_settings`: for the hashes

@@ -151,17 +151,9 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
             "this is node {own} of the cluster {cluster:016x}: {nodes} nodes, {shards} shards"
         );
     }
-    let text = map.encode();
     let (replicas, epoch) = (map.replicas_on(own), map.epoch);
-    let (users, libraries) = (map.users.clone(), map.libraries.clone());
-    let old = peers.map.replace(map);
-    if *cx.app.access.users.stored() != users {
-        cx.app.store_users(users, &mut cx.net);
-    }
-    let functions = &mut cx.app.scripts.functions;
-    if *functions.libraries() != libraries {
-        functions.replace(libraries);
-    }
+    let old = peers.map.replace(map.clone());
+    cx.app.apply_catalog(map.catalog.clone(), &mut cx.net);
     log_format::on_map(cx.app);
     time::on_map(cx);
     match old {
@@ -169,18 +161,18 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
         None => cx.app.end_open_logins(),
     }
     links::reconcile(cx);
-    persist(cx, text);
+    persist(cx, map);
     failpoint::reach(Point::MapApplied);
     reconcile_replicas(cx.app, epoch, &replicas);
 }
 
 /// Writes the map to the data directory, for the next start.
-fn persist(cx: &mut Cx<'_, Node>, text: String) {
+fn persist(cx: &mut Cx<'_, Node>, map: Map) {
     let Some(files) = cx.app.engine.snapshots.files().cloned() else {
         return;
     };
     // The disk thread runs its jobs in order: an older map never replaces a newer one.
-    let write = move || map_file::write(files.disk.clone(), &mut (files.entropy)(), &text);
+    let write = move || map_file::write(files.disk.clone(), &mut (files.entropy)(), &map);
     cx.net.defer_to_disk(write, |_, written| {
         if let Err(error) = written {
             log::warn!("cannot write the cluster map to the data directory: {error}");

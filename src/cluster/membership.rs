@@ -28,11 +28,9 @@
 //!   REPL COMPLETE shard epoch       the change of a shard that the map of this epoch requests is complete
 //!   REPL CANCEL shard epoch       it cannot be made, and its new replica has no vote
 //!   REPL LEADERS epoch shard node …   these nodes shall lead, see the module `failover`
-//!   REPL SETUSER, REPL DELUSER    users are changed, see the module `users`
-//!   FUNCTION LOAD, …              libraries of functions are changed, see the module `functions`
+//!   REPL SETUSER, CONFIG SET, …   the catalog is changed, see the module `catalog`
 //! ```
 
-use std::collections::BTreeSet;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -43,8 +41,8 @@ use crate::config::address::Address;
 use crate::engine::keyspace::{KeyChanges, View};
 use crate::exec::hold;
 use crate::node::Node;
+use crate::node::catalog;
 use crate::node::context::{Context, Flow};
-use crate::node::functions::is_change;
 
 use crate::node::peers::{Peers, frames};
 use crate::reactor::app::Cx;
@@ -58,7 +56,7 @@ use crate::topology::plan;
 use crate::wire::request::Args;
 
 use super::apply_map::put_text;
-use super::{forward, functions, leader_transfer, links, users};
+use super::{forward, leader_transfer, links};
 
 /// Log entries that a learner may lack when it gets its vote.
 const LAG_MAX: u64 = 100;
@@ -178,7 +176,7 @@ fn moved_members(peers: &Peers, map: &Map) -> Vec<(NodeId, Address)> {
 
 /// Whether the response to a request for a new cluster map is that map.
 pub fn returns_map(command: CommandId) -> bool {
-    matches!(command, CommandId::ReplSetuser | CommandId::ReplDeluser) || is_change(command)
+    catalog::is_change(command)
 }
 
 /// Proposes `next` for another node, whose response follows when it is committed.
@@ -220,16 +218,7 @@ fn difference(map: &Map, next: &Map) -> String {
         let changed = next.nodes.iter();
         let changed = changed.filter(|(node, member)| map.nodes.get(node) != Some(member));
         let nodes = changed.map(|(node, member)| format!("node {node} at {}", member.address));
-        let names: BTreeSet<&String> = map.users.keys().chain(next.users.keys()).collect();
-        let users = names.into_iter();
-        let users = users.filter(|name| map.users.get(*name) != next.users.get(*name));
-        let users = users.map(|name| format!("user {name}"));
-        let names: BTreeSet<&String> = map.libraries.keys().chain(next.libraries.keys()).collect();
-        let libraries = names.into_iter();
-        let libraries =
-            libraries.filter(|name| map.libraries.get(*name) != next.libraries.get(*name));
-        let libraries = libraries.map(|name| format!("library {name}"));
-        let all = nodes.chain(users).chain(libraries);
+        let all = nodes.chain(map.catalog.differences(&next.catalog));
         return all.collect::<Vec<_>>().join(", ");
     };
     let text = |replicas: &[ReplicaId]| {
@@ -281,7 +270,7 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
     }
 }
 
-/// Changes the users or the libraries of functions, as the leader of the meta shard. The response is the new map.
+/// Changes the catalog, as the leader of the meta shard. The response is the new map.
 pub fn decide_on_contents(
     ctx: &mut Context<'_, '_, '_>,
     command: CommandId,
@@ -292,11 +281,7 @@ pub fn decide_on_contents(
     let Some(map) = map.filter(|_| can_propose(ctx.node)) else {
         return Flow::Locked;
     };
-    let next = match is_change(command) {
-        true => functions::change(ctx.node, &map, command, args),
-        false => users::change(&map, command, args),
-    };
-    match next {
+    match catalog::changed_map(ctx.node, &map, command, args) {
         Ok(next) if next == map => {
             ctx.reply.ok();
             Flow::Continue

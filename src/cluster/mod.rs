@@ -20,8 +20,8 @@
 //!   several; [`transaction`]: EXEC and WATCH; [`broadcast`]: PUBLISH; [`wait`]: WAIT.
 //! - [`serve`]: commands that other nodes forwarded.
 //! - [`bootstrap`]: from a list of addresses to a cluster; [`apply_map`], [`membership`]: nodes join and leave;
-//!   [`leader_transfer`]: leaders move to where the map wants them; [`users`]: ACL SETUSER and DELUSER;
-//!   [`functions`]: libraries of functions; [`changed_map`]: the replies.
+//!   [`leader_transfer`]: leaders move to where the map wants them;
+//!   [`catalog`]: changes of users, functions, tables and settings.
 //! - [`failover`]: an operator chooses the leaders; [`sentinel`]: the master for clients of Redis Sentinel.
 //! - [`time`]: the time by which keys expire; [`hash_seed`]: the order in which SCAN returns them.
 //! - [`busy`]: keep-alives during long commands.
@@ -34,10 +34,9 @@ pub mod blocking;
 pub mod bootstrap;
 pub mod broadcast;
 pub mod busy;
-pub mod changed_map;
+pub mod catalog;
 pub mod failover;
 pub mod forward;
-pub mod functions;
 pub mod handshake;
 pub mod hash_seed;
 pub mod health;
@@ -57,7 +56,6 @@ pub mod snapshot_receive;
 pub mod snapshot_send;
 pub mod time;
 pub mod transaction;
-pub mod users;
 pub mod wait;
 
 use crate::engine::keyspace::Keyspace;

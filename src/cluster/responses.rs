@@ -2,8 +2,8 @@
 
 use crate::command::id::CommandId;
 use crate::node::Node;
+use crate::node::catalog::is_change;
 use crate::node::clients::answer;
-use crate::node::functions::is_change;
 use crate::node::peers::broadcast::Broadcast;
 use crate::node::peers::frames::{self, Response, WAITS};
 use crate::node::peers::links::LinkId;
@@ -14,8 +14,8 @@ use crate::topology::map::{NodeId, ReplicaId};
 use crate::wire::reply::Reply;
 
 use super::{
-    blocking, broadcast, changed_map, forward, scatter_gather, sessions, snapshot_send,
-    transaction, wait,
+    blocking, broadcast, catalog, forward, scatter_gather, sessions, snapshot_send, transaction,
+    wait,
 };
 
 /// The reply if no leader was found in time.
@@ -108,11 +108,8 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
             }
             match pending.command {
                 CommandId::Wait | CommandId::Waitaof => wait::deliver(cx, &pending, reply),
-                command
-                    if is_change(command)
-                        || matches!(command, CommandId::AclSetuser | CommandId::AclDeluser) =>
-                {
-                    changed_map::on_response(cx, pending, &request.args, reply);
+                command if is_change(command) => {
+                    catalog::on_response(cx, pending, &request.args, reply);
                 }
                 _ if request.flags & WAITS != 0 => blocking::on_attempt_reply(cx, &pending, reply),
                 _ => forward::deliver(cx, &pending, reply),

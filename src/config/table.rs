@@ -41,8 +41,10 @@ pub enum ValueType {
 /// When an option can be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutability {
-    /// At startup and by `CONFIG SET`.
+    /// At startup, and by `CONFIG SET` for one node until it stops.
     Runtime,
+    /// At startup, and by `CONFIG SET` for all nodes and over restarts.
+    Shared,
     /// At startup.
     Startup,
     /// Never with an effect: `CONFIG GET` reports it for clients that expect Redis.
@@ -65,7 +67,7 @@ const fn row(
     }
 }
 
-use Mutability::{Fixed, Runtime, Startup};
+use Mutability::{Fixed, Runtime, Shared, Startup};
 use ValueType::{Bytes, Choice, Events, Integer, OptionalInteger, Text, YesNo};
 
 /// The default of `data`.
@@ -116,31 +118,31 @@ pub static SETTINGS: [Setting; 88] = [
     row("tls-auth-clients", "no", Choice(&tls::CLIENT_AUTH), Startup, "whether clients need a certificate of an authority in tls-ca; optional: one that they present must be valid"),
     row("tls-min-version", "1.2", Choice(&tls::VERSIONS), Startup, "oldest version of TLS that clients may use"),
     row("replicas", "3", Integer(1, REPLICAS_MAX as i64), Startup, "number of replicas of each shard"),
-    row("sentinel-name", "mymaster", Text, Runtime, "master names under which clients of Redis Sentinel find the nodes, separated by commas"),
-    row("sentinel-auth", "yes", YesNo, Runtime, "whether clients of Redis Sentinel need a password to ask for the addresses of the nodes"),
+    row("sentinel-name", "mymaster", Text, Shared, "master names under which clients of Redis Sentinel find the nodes, separated by commas"),
+    row("sentinel-auth", "yes", YesNo, Shared, "whether clients of Redis Sentinel need a password to ask for the addresses of the nodes"),
     row("seed", "", OptionalInteger(0, i64::MAX), Startup, "seed of the random numbers; empty takes one from the kernel"),
-    row("maxclients", "10000", Integer(1, 1_000_000), Runtime, "maximum number of client connections"),
-    row("maxclients-per-address", "0", Integer(0, 1_000_000), Runtime, "maximum number of client connections from one address of another host; 0 disables it"),
-    row("auth-timeout", "30", Integer(0, 86_400), Runtime, "seconds within which a client must authenticate, if a password is required; 0 disables it"),
-    row("auth-max-failures", "10", Integer(0, 1_000_000), Runtime, "failed authentications after which an address of another host has to wait, up to a minute; 0 disables it"),
+    row("maxclients", "10000", Integer(1, 1_000_000), Shared, "maximum number of client connections"),
+    row("maxclients-per-address", "0", Integer(0, 1_000_000), Shared, "maximum number of client connections from one address of another host; 0 disables it"),
+    row("auth-timeout", "30", Integer(0, 86_400), Shared, "seconds within which a client must authenticate, if a password is required; 0 disables it"),
+    row("auth-max-failures", "10", Integer(0, 1_000_000), Shared, "failed authentications after which an address of another host has to wait, up to a minute; 0 disables it"),
     row("tcp-backlog", "511", Integer(1, 65_535), Startup, "length of the queue of connections to accept"),
     row("tcp-keepalive", "300", Integer(0, 86_400), Startup, "seconds of silence before TCP keepalive probes; 0 disables them"),
-    row("timeout", "0", Integer(0, 31_536_000), Runtime, "seconds after which an idle client is disconnected; 0 disables it"),
-    row("proto-max-bulk-len", "512mb", Bytes(1 << 20, 512 << 20), Runtime, "maximum size of one argument"),
-    row("client-query-buffer-limit", "1gb", Bytes(1 << 20, 1 << 40), Runtime, "maximum size of requests that a client sends before they are executed; by default at most 1/8 of the available memory"),
-    row("client-output-limit", "1gb", Bytes(1 << 20, 1 << 40), Runtime, "size of unread replies at which a client is disconnected; by default at most 1/8 of the available memory"),
-    row("maxmemory-clients", "2gb", Bytes(0, 1 << 40), Runtime, "memory of all clients at which the largest is disconnected; by default at most 1/4 of the available memory; 0 disables it"),
-    row("maxmemory", "0", Bytes(0, 1 << 50), Runtime, "memory of the node at which maxmemory-policy takes effect; 0: no limit"),
-    row("maxmemory-policy", "noeviction", Choice(&EVICTION_POLICIES), Runtime, "keys to evict at maxmemory: of all (allkeys) or with an expiry (volatile), those unused for longest (lru), used least (lfu), expiring first (ttl), or any (random); noeviction rejects writes instead"),
-    row("maxmemory-samples", "5", Integer(1, 64), Runtime, "keys that are examined for each evicted one: more find better ones, and take longer"),
-    row("lfu-log-factor", "10", Integer(0, 1_000_000), Runtime, "how slowly the access counter of a key grows (policies with lfu)"),
-    row("lfu-decay-time", "1", Integer(0, 1_000_000), Runtime, "minutes after which the counter of an unused key is decremented; 0: never"),
-    row("tracking-table-max-keys", "1000000", Integer(0, i64::MAX), Runtime, "keys that are remembered for client-side caching; beyond, clients remove keys from their caches; 0: no limit"),
-    row("notify-keyspace-events", "", Events, Runtime, "keyspace events to publish, in Redis's letters"),
-    row("unknown-outcome", "disconnect", Choice(&["disconnect", "error"]), Runtime, "what a client gets if the node that ran its write was lost, so that it may have been executed: its connection is closed, as by a lost Redis server (disconnect), or the error UNKNOWN (error)"),
-    row("busy-reply-threshold", "5000", Integer(0, i64::MAX), Runtime, "milliseconds after which other clients get the error BUSY instead of waiting for a script; 0: never"),
-    row("script-time-limit", "60000", Integer(1, 86_400_000), Runtime, "milliseconds after which a script is stopped and undone; in a cluster, keep it below keepalive-limit"),
-    row("keepalive-limit", "120000", Integer(0, 86_400_000), Runtime, "milliseconds for which a node that is busy with long commands keeps its place in the cluster; afterwards the others elect new leaders"),
+    row("timeout", "0", Integer(0, 31_536_000), Shared, "seconds after which an idle client is disconnected; 0 disables it"),
+    row("proto-max-bulk-len", "512mb", Bytes(1 << 20, 512 << 20), Shared, "maximum size of one argument"),
+    row("client-query-buffer-limit", "1gb", Bytes(1 << 20, 1 << 40), Shared, "maximum size of requests that a client sends before they are executed; by default at most 1/8 of the available memory"),
+    row("client-output-limit", "1gb", Bytes(1 << 20, 1 << 40), Shared, "size of unread replies at which a client is disconnected; by default at most 1/8 of the available memory"),
+    row("maxmemory-clients", "2gb", Bytes(0, 1 << 40), Shared, "memory of all clients at which the largest is disconnected; by default at most 1/4 of the available memory; 0 disables it"),
+    row("maxmemory", "0", Bytes(0, 1 << 50), Shared, "memory of the node at which maxmemory-policy takes effect; 0: no limit"),
+    row("maxmemory-policy", "noeviction", Choice(&EVICTION_POLICIES), Shared, "keys to evict at maxmemory: of all (allkeys) or with an expiry (volatile), those unused for longest (lru), used least (lfu), expiring first (ttl), or any (random); noeviction rejects writes instead"),
+    row("maxmemory-samples", "5", Integer(1, 64), Shared, "keys that are examined for each evicted one: more find better ones, and take longer"),
+    row("lfu-log-factor", "10", Integer(0, 1_000_000), Shared, "how slowly the access counter of a key grows (policies with lfu)"),
+    row("lfu-decay-time", "1", Integer(0, 1_000_000), Shared, "minutes after which the counter of an unused key is decremented; 0: never"),
+    row("tracking-table-max-keys", "1000000", Integer(0, i64::MAX), Shared, "keys that are remembered for client-side caching; beyond, clients remove keys from their caches; 0: no limit"),
+    row("notify-keyspace-events", "", Events, Shared, "keyspace events to publish, in Redis's letters"),
+    row("unknown-outcome", "disconnect", Choice(&["disconnect", "error"]), Shared, "what a client gets if the node that ran its write was lost, so that it may have been executed: its connection is closed, as by a lost Redis server (disconnect), or the error UNKNOWN (error)"),
+    row("busy-reply-threshold", "5000", Integer(0, i64::MAX), Shared, "milliseconds after which other clients get the error BUSY instead of waiting for a script; 0: never"),
+    row("script-time-limit", "60000", Integer(1, 86_400_000), Shared, "milliseconds after which a script is stopped and undone; in a cluster, keep it below keepalive-limit"),
+    row("keepalive-limit", "120000", Integer(0, 86_400_000), Shared, "milliseconds for which a node that is busy with long commands keeps its place in the cluster; afterwards the others elect new leaders"),
     row("slowlog-log-slower-than", "10000", Integer(-1, i64::MAX), Runtime, "microseconds from which a command enters the slow log; -1 disables it"),
     row("slowlog-max-len", "128", Integer(0, 1_000_000), Runtime, "maximum number of slow log entries"),
     row("latency-monitor-threshold", "0", Integer(0, i64::MAX), Runtime, "milliseconds from which a latency spike is recorded; 0 disables it"),

@@ -146,7 +146,7 @@ impl Values {
             );
         };
         let is_settable = match setting.mutability {
-            Mutability::Runtime => true,
+            Mutability::Runtime | Mutability::Shared => true,
             Mutability::Startup => *origin != Origin::Command,
             Mutability::Fixed => false,
         };

@@ -4,7 +4,7 @@
 //!   backup = section section ...         together they contain every shard once
 //!   section = snapshot file              written by one node: the shards that it led, as of one moment
 //!   number in its header                 shards of the section << 32 | shards of the cluster
-//!   first block, if there are any        the libraries of functions; in the section with shard 0
+//!   first block, unless it is empty      the catalog; in the section with shard 0
 //! ```
 //!
 //! Each node encrypts its section with its own keyring. The number is never encrypted, so that an incomplete copy is
@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
+use crate::catalog::{Catalog, settings};
 use crate::disk::encryption::Keyring;
 use crate::disk::header::FIRST_VERSION;
 use crate::disk::snapshot_file::read::SnapshotReader;
@@ -25,12 +26,42 @@ use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{Damage, Disk};
 use crate::shard::meta::{Meta, Part};
 use crate::store::{Entry, databases};
-use crate::wire::rdb::write::read_libraries;
+use crate::wire::rdb::write::libraries_payload;
 
+use super::catalog_file;
 use super::files::Files;
-use super::loading::{self, LIBRARIES, Loader};
+use super::loading::{self, CATALOG, LIBRARIES, Loader};
 
-/// Begins a section with the shards in `meta`. `libraries`: what `FUNCTION DUMP` returns; empty if there are none.
+/// The block with the catalog of a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CatalogBlock {
+    tag: u32,
+    bytes: Vec<u8>,
+}
+
+impl CatalogBlock {
+    /// The block of a catalog, without the entries of single nodes; `None` if it is empty.
+    pub fn new(mut catalog: Catalog) -> Option<CatalogBlock> {
+        catalog
+            .settings
+            .retain(|name, _| !settings::is_ceiling(name));
+        (!catalog.is_empty()).then(|| CatalogBlock {
+            tag: CATALOG,
+            bytes: catalog.to_string().into_bytes(),
+        })
+    }
+
+    /// The block that releases before format 3 read: only libraries and tables.
+    pub fn of_libraries(catalog: Catalog) -> Option<CatalogBlock> {
+        let libraries = catalog.with_tables_as_libraries().ok()?.libraries;
+        (!libraries.is_empty()).then(|| CatalogBlock {
+            tag: LIBRARIES,
+            bytes: libraries_payload(libraries.values().map(|code| &**code)),
+        })
+    }
+}
+
+/// Begins a section with the shards in `meta`.
 ///
 /// # Errors
 /// The disk's.
@@ -38,21 +69,19 @@ pub fn create(
     files: &Files,
     name: &str,
     meta: &Meta,
-    libraries: &[u8],
+    catalog: Option<&CatalogBlock>,
 ) -> io::Result<SnapshotWriter> {
     let (disk, key) = (Arc::clone(&files.backups), files.active_key());
     let number = (meta.parts.len() as u64) << 32 | u64::from(meta.shards);
     let entropy = &mut (files.entropy)();
-    let mut writer = SnapshotWriter::create_with(
-        disk,
-        name,
-        key,
-        entropy,
-        &meta.encode(),
-        (FIRST_VERSION, number),
-    )?;
-    if !libraries.is_empty() {
-        writer.block(LIBRARIES, libraries)?;
+    let format = match catalog {
+        Some(CatalogBlock { tag: CATALOG, .. }) => catalog_file::FORMAT,
+        _ => FIRST_VERSION,
+    };
+    let mut writer =
+        SnapshotWriter::create_with(disk, name, key, entropy, &meta.encode(), (format, number))?;
+    if let Some(block) = catalog {
+        writer.block(block.tag, &block.bytes)?;
     }
     Ok(writer)
 }
@@ -75,8 +104,8 @@ pub struct Backup {
     pub shards: u16,
     /// Its sections.
     pub sections: Vec<Section>,
-    /// The code of the libraries of functions.
-    pub libraries: Vec<Vec<u8>>,
+    /// Its catalog. Backups before format 3 have no users and no settings.
+    pub catalog: Catalog,
 }
 
 /// Callback that receives keys, with their database, until it returns false.
@@ -86,7 +115,7 @@ pub type OnKey<'k> = &'k mut dyn FnMut(u8, &[u8], Entry<'_>) -> bool;
 struct KeyLoader<'l, 'k> {
     on_key: &'l mut OnKey<'k>,
     is_stopped: bool,
-    libraries: Vec<u8>,
+    catalog: &'l mut Catalog,
 }
 
 impl Loader for KeyLoader<'_, '_> {
@@ -105,8 +134,8 @@ impl Loader for KeyLoader<'_, '_> {
 
     fn end(&mut self) {}
 
-    fn load_libraries(&mut self, payload: &[u8]) {
-        self.libraries = payload.to_vec();
+    fn load_catalog(&mut self, catalog: Catalog) {
+        *self.catalog = catalog;
     }
 }
 
@@ -123,7 +152,7 @@ pub fn read(
     on_progress: &mut dyn FnMut(u64),
     mut on_key: OnKey<'_>,
 ) -> Result<Backup, Damage> {
-    let (mut at, mut count, mut sections, mut libraries) = (0, 0, Vec::new(), Vec::new());
+    let (mut at, mut count, mut sections, mut catalog) = (0, 0, Vec::new(), Catalog::default());
     loop {
         let (mut reader, meta) = open(disk, name, at, keyrings)?;
         let Some((shards, of_all)) = count_shards(&reader, &meta, sections.is_empty()) else {
@@ -139,10 +168,9 @@ pub fn read(
             let mut loader = KeyLoader {
                 on_key: &mut on_key,
                 is_stopped: false,
-                libraries: Vec::new(),
+                catalog: &mut catalog,
             };
             loading::read_parts(&mut reader, name, &meta, on_progress, &mut loader)?;
-            libraries.extend(read_libraries(&loader.libraries).unwrap_or_default());
             parts = Some(meta.parts);
         } else {
             while reader.next(&mut Vec::new())?.is_some() {
@@ -158,7 +186,7 @@ pub fn read(
                 bytes: at,
                 shards: of_all,
                 sections,
-                libraries,
+                catalog,
             };
             return match backup.check(count) {
                 Ok(()) => Ok(backup),

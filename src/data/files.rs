@@ -6,7 +6,7 @@
 //!   spare-<number>               preallocated segments
 //!   snapshot-<shard>-<index>     one per shard; older ones are removed
 //!   map                          the cluster map, if the node is a member of a cluster
-//!   users, functions             the users and the libraries of functions, if it is not
+//!   catalog                      users, functions, tables and settings, if it is not
 //!   ballast                      removed when the disk is full, so that snapshots can be written and the log shortened
 //!   backups/<name>               created by BACKUP
 //!   <name>.tmp                   a file that is being written
@@ -24,9 +24,11 @@ use crate::disk::publish::is_temporary;
 pub const IDENTITY: &str = "identity";
 /// File name of the cluster map.
 pub const MAP: &str = "map";
-/// File name of the users.
+/// File name of the catalog.
+pub const CATALOG: &str = "catalog";
+/// File name of the users before format 3.
 pub const USERS: &str = "users";
-/// File name of the libraries of functions.
+/// File name of the function libraries before format 3.
 pub const FUNCTIONS: &str = "functions";
 /// Name of the file that is removed when the disk is full.
 pub const BALLAST: &str = "ballast";
@@ -48,10 +50,8 @@ pub enum Kind {
     Identity,
     /// The cluster map.
     Map,
-    /// The users.
-    Users,
-    /// The libraries of functions.
-    Functions,
+    /// The catalog, or a part of it in an earlier format.
+    Catalog,
     /// A segment of the log.
     Segment,
     /// A preallocated segment.
@@ -115,8 +115,7 @@ pub fn kind(name: &str) -> Kind {
     match name {
         IDENTITY => return Kind::Identity,
         MAP => return Kind::Map,
-        USERS => return Kind::Users,
-        FUNCTIONS => return Kind::Functions,
+        CATALOG | USERS | FUNCTIONS => return Kind::Catalog,
         BALLAST => return Kind::Ballast,
         OLD_BALLAST => return Kind::Temporary,
         _ => {}
@@ -171,7 +170,8 @@ mod tests {
         for (name, expected) in [
             ("identity", Kind::Identity),
             ("map", Kind::Map),
-            ("users", Kind::Users),
+            ("catalog", Kind::Catalog),
+            ("users", Kind::Catalog),
             ("functions", Kind::Functions),
             ("ballast", Kind::Ballast),
             (snapshot.as_str(), Kind::Snapshot(10, 0xabc)),

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::catalog::Catalog;
 use crate::disk::encryption::KeyLookup;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::wal::Record;
 use crate::disk::wal::replay::{self, End};
 use crate::disk::{Damage, Disk};
-use crate::script::library::Libraries;
 use crate::shard::meta::{CONTINUES, Meta, Part};
 use crate::shard::recovery::Recovery;
 use crate::shard::section;
@@ -18,7 +18,7 @@ use crate::testing::failpoint::{self, Point};
 use crate::topology::map::META;
 
 use super::files::{self, MAP};
-use super::{identity, libraries_file};
+use super::{catalog_file, identity};
 
 /// Largest number of keys to reserve memory for at once, seven bytes each, because a file claims them.
 const RESERVED_KEYS_MAX: u64 = 64 << 20;
@@ -26,7 +26,9 @@ const RESERVED_KEYS_MAX: u64 = 64 << 20;
 const PLAUSIBLE_KEYS: u64 = 64 << 10;
 /// Most keys per byte of a file: an entry has at least three bytes, and LZ4 compresses at most 255:1.
 const KEYS_PER_BYTE_MAX: u64 = 255 / 3;
-/// Tag of the block of a backup that has the libraries of functions, before those of the shards.
+/// Tag of the block of a backup that has the catalog, before those of the shards.
+pub const CATALOG: u32 = LIBRARIES + 1;
+/// Tag of that block before format 3, when it had only the function libraries.
 pub const LIBRARIES: u32 = 1 << 30;
 
 /// Receives the shards of a snapshot file, one after the other.
@@ -43,8 +45,8 @@ pub trait Loader {
     /// The shard is complete.
     fn end(&mut self);
 
-    /// Receives what `FUNCTION DUMP` returns.
-    fn load_libraries(&mut self, _: &[u8]) {}
+    /// Receives the catalog of a backup.
+    fn load_catalog(&mut self, _: Catalog) {}
 }
 
 /// Builds shards in memory, and passes them to `on_shard`.
@@ -111,8 +113,16 @@ pub fn read_parts(
     let (mut block, mut entries) = (Vec::new(), Vec::new());
     let mut at = reader.position();
     let mut tag = reader.next(&mut block)?;
-    if tag == Some(LIBRARIES) {
-        loader.load_libraries(&block);
+    if let Some(CATALOG | LIBRARIES) = tag {
+        let catalog = match tag {
+            Some(CATALOG) => Catalog::decode(&block),
+            _ => catalog_file::decode_libraries(&block).map(|libraries| Catalog {
+                libraries,
+                ..Catalog::default()
+            }),
+        };
+        let catalog = catalog.map_err(|reason| Damage::new(name, at, reason))?;
+        loader.load_catalog(catalog.with_own_tables());
         at = reader.position();
         tag = reader.next(&mut block)?;
     }
@@ -216,8 +226,8 @@ pub struct Directory {
     pub shards: Vec<Recovery>,
     /// Whether the directory belongs to a member of a cluster.
     pub is_member: bool,
-    /// The libraries of functions.
-    pub libraries: Libraries,
+    /// The catalog.
+    pub catalog: Catalog,
 }
 
 /// Loads all shards of a data directory that no node is using, with their complete log: also entries that this replica
@@ -263,6 +273,6 @@ pub fn load_directory(
     Ok(Directory {
         shards,
         is_member,
-        libraries: libraries_file::read_stored(disk)?,
+        catalog: catalog_file::read_stored(disk)?,
     })
 }

@@ -7,7 +7,9 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::catalog::CATALOG_VERSION;
 use crate::disk::encryption::Entropy;
+use crate::disk::header::FIRST_VERSION;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{Damage, Disk};
@@ -20,9 +22,16 @@ use super::files::MAP;
 ///
 /// # Errors
 /// The disk's.
-pub fn write(disk: Arc<dyn Disk>, entropy: &mut Entropy, text: &str) -> io::Result<()> {
+pub fn write(disk: Arc<dyn Disk>, entropy: &mut Entropy, map: &Map) -> io::Result<()> {
     failpoint::reach(Point::MapFileBegun);
-    let writer = SnapshotWriter::create(disk, MAP, None, entropy, text.as_bytes())?;
+    let format = if map.version >= CATALOG_VERSION {
+        3
+    } else {
+        FIRST_VERSION
+    };
+    let text = map.encode();
+    let writer =
+        SnapshotWriter::create_with(disk, MAP, None, entropy, text.as_bytes(), (format, 0))?;
     writer.finish().map(drop)
 }
 

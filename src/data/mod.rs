@@ -2,7 +2,7 @@
 //!
 //! - [`files`]: names, and the handles that jobs on other threads share.
 //! - [`identity`]: the node and the number of shards that the directory belongs to.
-//! - [`map_file`]: the last known cluster map; [`users_file`], [`libraries_file`]: users and functions.
+//! - [`map_file`]: the last known cluster map; [`catalog_file`]: the catalog of a standalone node.
 //! - [`loading`]: from files to shards.
 //! - [`backup`]: files with all shards of a node or cluster; [`restore`]: from a backup to a directory.
 //! - [`opening`]: from paths to locked directories and keyrings.
@@ -10,11 +10,10 @@
 //! Both the running node and the offline tools use this module.
 
 pub mod backup;
+pub mod catalog_file;
 pub mod files;
 pub mod identity;
-pub mod libraries_file;
 pub mod loading;
 pub mod map_file;
 pub mod opening;
 pub mod restore;
-pub mod users_file;

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //!   identity := restoring   from now on no node starts here
-//!   remove the old data     not users, backups or unknown files
-//!   snapshot-…, functions   copied block by block, so the data need not fit into memory
+//!   catalog                 that of the backup; if the directory has users, they stay instead
+//!   remove the old data     not backups or unknown files
+//!   snapshot-…              copied block by block, so the data need not fit into memory
 //!   identity := a new one   from now on a node starts here
 //! ```
 //!
@@ -20,10 +21,10 @@ use crate::shard::meta::{CONTINUES, Meta, Part};
 use crate::shard::state::SOLE_REPLICA;
 
 use super::backup::{self, Backup};
-use super::files::{self, FUNCTIONS, Files, Kind};
+use super::catalog_file;
+use super::files::{self, Files, Kind};
 use super::identity::{self, Identity};
-use super::loading::LIBRARIES;
-use super::users_file;
+use super::loading::{CATALOG, LIBRARIES};
 
 /// A backup that was verified and decrypted.
 pub struct Source {
@@ -43,10 +44,14 @@ pub struct Source {
 /// A disk's, or the backup has changed.
 pub fn restore(source: &Source, target: &Files, identity: &Identity) -> io::Result<Vec<String>> {
     let (disk, entropy) = (|| Arc::clone(&target.disk), &mut (target.entropy)());
-    // A backup has no users. Without the stored ones, the node would accept clients without a password.
-    let users = users_file::read_stored(target).map_err(io::Error::other)?;
+    // The stored users are newer: the backup may have none, or passwords that were revoked since.
+    let stored = catalog_file::read_stored(&target.disk).map_err(io::Error::other)?;
+    let mut catalog = source.backup.catalog.clone();
+    if !stored.users.is_empty() {
+        catalog.users = stored.users;
+    }
     identity::begin_restore(disk(), entropy)?;
-    users_file::write(disk(), entropy, &users)?;
+    catalog_file::write(&target.disk, entropy, &catalog)?;
     let unknown = clear(&*target.disk)?;
     let mut offset = 0;
     for section in &source.backup.sections {
@@ -61,10 +66,9 @@ fn clear(disk: &dyn Disk) -> io::Result<Vec<String>> {
     let mut unknown = Vec::new();
     for file in disk.list()? {
         match files::kind(&file.name) {
-            Kind::Identity | Kind::Users => {}
+            Kind::Identity | Kind::Catalog => {}
             Kind::Unknown => unknown.push(file.name),
             Kind::Map
-            | Kind::Functions
             | Kind::Segment
             | Kind::Preallocated
             | Kind::Snapshot(..)
@@ -84,14 +88,10 @@ fn copy_section(
     target: &Files,
 ) -> io::Result<u64> {
     let changed = || io::Error::other(format!("{} has changed since it was verified", source.name));
+    // Earlier releases must reject the directory: they would start without the users of its catalog.
     let create = |name: &str, key, meta: &[u8]| {
-        SnapshotWriter::create(
-            Arc::clone(&target.disk),
-            name,
-            key,
-            &mut (target.entropy)(),
-            meta,
-        )
+        let (disk, entropy) = (Arc::clone(&target.disk), &mut (target.entropy)());
+        SnapshotWriter::create_with(disk, name, key, entropy, meta, (catalog_file::FORMAT, 0))
     };
     let opened = backup::open(&source.disk, &source.name, offset, &source.keyrings);
     let (mut reader, meta) = opened.map_err(io::Error::other)?;
@@ -102,8 +102,7 @@ fn copy_section(
     let mut next = |block: &mut Vec<u8>| reader.next(block).map_err(io::Error::other);
     let mut block = Vec::new();
     let mut tag = next(&mut block)?;
-    if tag == Some(LIBRARIES) {
-        create(FUNCTIONS, None, &block)?.finish()?;
+    if let Some(CATALOG | LIBRARIES) = tag {
         tag = next(&mut block)?;
     }
     for part in parts {

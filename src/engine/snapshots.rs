@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::data::backup::CatalogBlock;
 use crate::data::files::Files;
 use crate::disk::encryption::Keyring;
 use crate::disk::snapshot_file::write::SnapshotWriter;
@@ -62,8 +63,8 @@ pub enum BackupError {
 enum Target {
     /// A snapshot of a shard, up to this index.
     Snapshot(u16, u64),
-    /// A backup with this name, and the libraries of functions.
-    Backup(String, Vec<u8>),
+    /// A backup with this name, and its catalog.
+    Backup(String, Option<CatalogBlock>),
 }
 
 /// A snapshot or backup that is being taken.
@@ -112,8 +113,8 @@ pub struct QueuedBackup {
     pub name: String,
     /// Its shards.
     pub shards: Vec<u16>,
-    /// The libraries of functions, as `FUNCTION DUMP` returns them; empty if the backup has none.
-    pub libraries: Vec<u8>,
+    /// Its catalog, if it has one.
+    pub catalog: Option<CatalogBlock>,
 }
 
 /// Shards to be saved.

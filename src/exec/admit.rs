@@ -278,6 +278,12 @@ pub fn evict(node: &mut Node) -> bool {
     excess > 0 && evict_bytes(node, excess) && node.excess_bytes() > 0
 }
 
+/// Whether `maxmemory` rejects a command that needs memory but has no keys. Evicts keys first.
+pub fn is_out_of_memory(node: &mut Node) -> bool {
+    evict(node);
+    node.memory.is_exhausted
+}
+
 /// Returns true if it has evicted a key.
 fn evict_bytes(node: &mut Node, bytes: usize) -> bool {
     let limit = node.config.options.memory;

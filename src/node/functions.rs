@@ -1,5 +1,6 @@
 //! Commands that change the libraries of functions.
 
+use crate::catalog::Catalog;
 use crate::command::id::CommandId;
 use crate::command::parse;
 use crate::script::functions::Functions;
@@ -18,32 +19,42 @@ pub fn is_change(command: CommandId) -> bool {
     )
 }
 
-/// The libraries after a FUNCTION command, and the name of the one that it has loaded.
+/// The catalog after a FUNCTION command.
 ///
 /// # Errors
 /// Why the command fails.
 pub fn change(
     functions: &mut Functions,
-    libraries: &Libraries,
+    mut catalog: Catalog,
     command: CommandId,
     args: Args<'_>,
-) -> Result<(Libraries, Option<String>), String> {
+) -> Result<Catalog, String> {
     // Those of changes that have failed.
     functions.forget_unused();
-    let mut next = libraries.clone();
-    let mut loaded = None;
+    if command == CommandId::FunctionLoad && library::is_table(args.at(args.len() - 1)) {
+        // A table may have the name of a library.
+        let tables = Catalog {
+            tables: catalog.tables,
+            ..Catalog::default()
+        };
+        let mut tables = tables.with_tables_as_libraries()?;
+        load(functions, &mut tables.libraries, args)?;
+        catalog.tables = tables.with_own_tables().tables;
+        return Ok(catalog);
+    }
+    let next = &mut catalog.libraries;
     match command {
-        CommandId::FunctionLoad => loaded = Some(load(functions, &mut next, args)?),
+        CommandId::FunctionLoad => _ = load(functions, next, args)?,
         CommandId::FunctionDelete => {
             let name = str::from_utf8(args.at(2)).ok();
             let deleted = name.and_then(|name| next.remove(name));
             deleted.ok_or("ERR Library not found")?;
         }
-        CommandId::FunctionRestore => restore(functions, &mut next, args)?,
-        _ => flush(&mut next, args)?,
+        CommandId::FunctionRestore => restore(functions, next, args)?,
+        _ => flush(next, args)?,
     }
-    library::check(&next).map_err(|reason| format!("ERR {reason}"))?;
-    Ok((next, loaded))
+    // The dump of an earlier release may have tables.
+    Ok(catalog.with_own_tables())
 }
 
 /// FUNCTION LOAD [REPLACE] code.

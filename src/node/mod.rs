@@ -6,6 +6,7 @@
 //! - [`clients`]: their records, the order of their replies, and what waits for a commit or for elements.
 //! - [`auth`]: their users, rights and passwords. [`pubsub`]: what they listen to, and what they have in their caches.
 //! - [`functions`]: function libraries. [`long_script`]: a script that takes long. [`memory`]: `maxmemory`.
+//! - [`catalog`]: stored users, functions, tables and settings.
 //! - [`sql`]: SQL, which another process computes.
 //! - [`stats`], [`process`]: what is measured and reported.
 //! - [`peers`]: the other nodes of the cluster.
@@ -15,6 +16,7 @@
 //! soon.
 
 pub mod auth;
+pub mod catalog;
 pub mod clients;
 pub mod context;
 pub mod dump;
@@ -52,6 +54,7 @@ use crate::wire::request::Parser;
 
 use auth::passwords::Passwords;
 use auth::users::Access;
+use catalog::CatalogState;
 use clients::blocked::Blocked;
 use clients::client::Clients;
 use clients::held::{Held, Notice, Ticket};
@@ -71,7 +74,9 @@ use stats::metrics::Metrics;
 
 /// The options of a node.
 pub struct Config {
-    /// As text, with their origins.
+    /// As text, with their origins, without the shared settings.
+    pub own: Values,
+    /// The values in effect.
     pub values: Values,
     /// Parsed.
     pub options: Options,
@@ -250,6 +255,8 @@ pub struct Node {
     pub listeners: Listeners,
     /// Users and their rights, and which nodes may become peers.
     pub access: Access,
+    /// Stored users, functions, tables and settings.
+    pub catalog: CatalogState,
     /// Lua scripts.
     pub scripts: Scripts,
     /// The other nodes, if this one belongs to a cluster or is about to.
@@ -286,11 +293,13 @@ impl Node {
             waiting: Waiting::default(),
             listeners: Listeners::default(),
             access: Access::new(password_key),
+            catalog: CatalogState::default(),
             scripts: Scripts::default(),
             peers: None,
             memory: Memory::default(),
             metrics: Metrics::default(),
             config: Config {
+                own: values.clone(),
                 values: values.clone(),
                 options: options.clone(),
                 seed,
@@ -325,7 +334,7 @@ impl Node {
     /// Limits `maxclients`, because the process has no descriptors for more.
     pub fn with_clients_max(mut self, clients_max: usize) -> Node {
         self.config.clients_max = clients_max;
-        let (values, options) = (self.config.values.clone(), self.config.options.clone());
+        let (values, options) = (self.config.own.clone(), self.config.options.clone());
         self.apply_config(values, options);
         self
     }
@@ -333,7 +342,7 @@ impl Node {
     /// Sets the memory that the process may use, from which the default limits of client buffers are derived.
     pub fn with_memory_bytes_max(mut self, bytes_max: usize) -> Node {
         self.config.memory_bytes_max = bytes_max;
-        let (values, options) = (self.config.values.clone(), self.config.options.clone());
+        let (values, options) = (self.config.own.clone(), self.config.options.clone());
         self.apply_config(values, options);
         self
     }
@@ -391,14 +400,20 @@ impl Node {
         self.engine.load(files, load, now);
     }
 
-    /// Applies options that were parsed together.
-    pub fn apply_config(&mut self, mut values: Values, mut options: Options) {
+    /// Applies the node's own values and the options that were parsed from them. Shared settings take precedence.
+    pub fn apply_config(&mut self, own: Values, options: Options) {
+        let (mut values, mut options) = self
+            .with_settings(&own)
+            .unwrap_or_else(|| (own.clone(), options));
+        self.config.own = own;
         let clients_max = self.config.clients_max;
         if options.clients_max > clients_max {
-            log::warn!(
-                "maxclients is {clients_max} instead of {}: the process can open no more files (ulimit -n)",
-                options.clients_max
-            );
+            if self.config.options.clients_max != clients_max {
+                log::warn!(
+                    "maxclients is {clients_max} instead of {}: the process can open no more files (ulimit -n)",
+                    options.clients_max
+                );
+            }
             options.clients_max = clients_max;
             // Always valid: it is lower than the valid value before.
             let _ = values.set("maxclients", &clients_max.to_string(), Origin::Default);
@@ -418,10 +433,9 @@ impl Node {
         if self.config.options.shards != shards {
             let origin = Origin::File(files::IDENTITY.to_owned(), 1);
             // Always valid: an identity holds the value of this option.
-            let _ = self
-                .config
-                .values
-                .set("shards", &shards.to_string(), origin);
+            for values in [&mut self.config.own, &mut self.config.values] {
+                let _ = values.set("shards", &shards.to_string(), origin.clone());
+            }
             self.config.options.shards = shards;
         }
     }

@@ -1,7 +1,7 @@
 //! What SIGHUP changes: a node reads its files again, and keeps what it has if one is invalid.
 //!
 //! Of the configuration file, only options that [can change at runtime](Mutability) take effect. What `CONFIG SET` has
-//! changed stays, unless the file has the option, too.
+//! changed stays, unless the file has the option, too, and it is not a shared setting.
 
 use std::path::Path;
 
@@ -97,15 +97,13 @@ impl Reload {
 /// Changes the options that the configuration file has changed.
 fn apply(node: &mut Node, new: &Values) {
     let is_file = |origin: &Origin| matches!(origin, Origin::File(path, _) if path != IDENTITY);
-    let mut values = node.config.values.clone();
+    let mut values = node.config.own.clone();
     let mut changed = Vec::new();
     if values.users != new.users {
         values.users.clone_from(&new.users);
         changed.push("users".to_owned());
     }
-    for ((setting, value, origin), (_, old, old_origin)) in
-        new.iter().zip(node.config.values.iter())
-    {
+    for ((setting, value, origin), (_, old, old_origin)) in new.iter().zip(node.config.own.iter()) {
         let name = setting.name;
         if value == old || !(is_file(origin) || is_file(old_origin)) {
             continue;
@@ -114,12 +112,17 @@ fn apply(node: &mut Node, new: &Values) {
             log::warn!("{name} changes to '{value}' when the node is restarted");
         } else if values.set(name, value, origin.clone()).is_ok() {
             changed.push(format!("{name} {value}"));
+            if node.catalog.current.settings.contains_key(name) {
+                log::warn!(
+                    "{name} was changed by CONFIG SET, which takes precedence until CONFIG SET {name} default"
+                );
+            }
         }
     }
     values.notes.merge(&new.notes);
     values.notes.log();
     if changed.is_empty() {
-        node.config.values.notes = values.notes;
+        node.config.own.notes = values.notes;
         return;
     }
     match Options::read(&values) {

@@ -5,8 +5,8 @@
 //!   redis.register_function('next', function(keys, args) … end)  runs once, when the library is loaded
 //! ```
 //!
-//! A library with the engine `sql` has no functions. It is a table that `TABLE ADD` has defined: the rest of its code
-//! is its definition.
+//! A library with the engine `sql` has no functions: the rest of its code is the definition of a table. Loading it
+//! adds that table to the catalog.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -105,6 +105,11 @@ pub fn is_table(code: &[u8]) -> bool {
 pub fn table_definition(code: &[u8]) -> Option<String> {
     let (_, text) = split(code).ok().filter(|_| is_table(code))?;
     Some(String::from_utf8_lossy(text.trim_ascii()).into_owned())
+}
+
+/// The library that defines a table.
+pub fn table_code(name: &str, definition: &str) -> String {
+    format!("#!sql name={name}\n{definition}")
 }
 
 /// Checks the length of all libraries.

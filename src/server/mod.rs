@@ -13,6 +13,7 @@
 
 pub mod access;
 pub mod audit;
+mod catalog;
 pub mod commands;
 pub mod dispatch;
 pub mod entrance;
@@ -30,8 +31,8 @@ use std::time::Duration;
 
 use crate::cluster;
 use crate::config::{self, Options};
+use crate::data::catalog_file;
 use crate::data::files::Files;
-use crate::data::{libraries_file, users_file};
 use crate::exec::blocking;
 use crate::node::clients::client_memory;
 use crate::node::pubsub::notifications;
@@ -111,14 +112,11 @@ pub(crate) fn listen_options(options: &Options, addr: SocketAddr) -> ListenOptio
     }
 }
 
-/// Starts to load the data directory. The users and the functions are known before the first client connects.
+/// Starts to load the data directory. The catalog is in effect before the first client connects.
 fn load(cx: &mut Cx<'_, Node>, files: Files) {
-    let users = users_file::read_stored(&files);
-    let stored = users.and_then(|users| Ok((users, libraries_file::read_stored(&files.disk)?)));
-    match stored {
-        Ok((users, libraries)) => {
-            cx.app.store_users(users, &mut cx.net);
-            cx.app.scripts.functions.replace(libraries);
+    match catalog_file::read_stored(&files.disk) {
+        Ok(catalog) => {
+            cx.app.apply_catalog(catalog, &mut cx.net);
             cx.app.load(files, cx.net.clock());
         }
         Err(damage) => main_loop::fail(cx, damage.to_string()),
@@ -167,6 +165,7 @@ fn tick(cx: &mut Cx<'_, Node>) {
     blocking::tick(node, &mut cx.net);
     sample(cx);
     client_memory::evict(cx.app, &mut cx.net);
+    catalog::store_deferred(cx.app, &mut cx.net);
     cluster::tick(cx);
 }
 

@@ -154,6 +154,8 @@ pub(super) struct Import {
     pub(super) keyrings: Vec<PathBuf>,
     /// The directory may lack shards and the latest writes.
     pub(super) is_incomplete: bool,
+    /// Users and settings are imported even if the target has keys.
+    pub(super) has_catalog: bool,
 }
 
 impl Import {
@@ -163,6 +165,7 @@ impl Import {
             path,
             keyrings,
             is_incomplete: false,
+            has_catalog: false,
         }
     }
 }
@@ -308,6 +311,7 @@ fn keyrings(matches: &Matches) -> Vec<PathBuf> {
 fn stored(matches: &Matches, path: &str) -> Import {
     Import {
         is_incomplete: matches.opt_present("incomplete"),
+        has_catalog: matches.opt_defined("catalog") && matches.opt_present("catalog"),
         ..Import::of_backup(PathBuf::from(path), keyrings(matches))
     }
 }
@@ -324,7 +328,7 @@ fn import_mode(matches: &Matches, path: &str) -> Result<Mode, String> {
     }
     reject(
         matches,
-        "encryption-keys incomplete",
+        "encryption-keys incomplete catalog",
         "has no effect on a running server",
     )?;
     let migration = Migration {

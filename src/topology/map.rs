@@ -16,8 +16,7 @@
 //!   meta 1.1 2.1 4.9                                     replicas of the meta shard, node.generation
 //!   shard 0 1.1 2.1 4.10                                 replicas of a shard; the first is the preferred leader
 //!   shard 1 2.1 3.1 1.1 > 2.1 4.12 1.1                   ... and the replicas after the pending change
-//!   user app on #5e88… ~app:* resetchannels +@all        a user, by the rules of ACL SETUSER
-//!   library counters "#!lua name=counters\nredis.…"       a library of functions, with its quoted code
+//!   user app on #5e88… ~app:* resetchannels +@all        the lines of the catalog
 //! ```
 //!
 //! - A *node* has a number, which the map assigns, and a name, which the node generates together with its data. A node
@@ -28,9 +27,8 @@
 //!   moment.
 //! - A node is *lost* if a new node has joined with its address while it was unreachable. Its replicas move away until
 //!   it returns, with its name, at whatever address.
-//! - The rules of a *user* are only text here: a node of an older version may not know all of them. See
-//!   [`access`](crate::access).
-//! - A map with a *library* has at least version [`LIBRARIES_VERSION`]: earlier nodes cannot read it.
+//! - A map with a *library* has at least version [`LIBRARIES_VERSION`], one with a *table* or a *setting* at least
+//!   [`CATALOG_VERSION`]: earlier nodes cannot read it.
 //!
 //! Invariants: [`Map::check`]. The text is canonical: a text that differs from the encoding of the map it describes is
 //! rejected.
@@ -39,20 +37,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 use std::str::{FromStr, Lines};
 
-use crate::access::user;
-use crate::access::users::UserRules;
+use crate::catalog::{CATALOG_VERSION, Catalog};
 use crate::config::address::Address;
 use crate::config::{NODES_MAX, REPLICAS_MAX};
-use crate::script::library::{self, Libraries};
 use crate::slot::SLOTS;
-use crate::wire::quote;
 
 /// Longest encoded map, in bytes. The largest valid map takes a tenth of it.
 pub const TEXT_BYTES_MAX: usize = 64 << 20;
 /// Key of the cluster map in the meta shard.
 pub const MAP_KEY: &[u8] = b"map";
-/// Longest text of all users, in bytes: each change sends it to every node.
-pub const USERS_BYTES_MAX: usize = 1 << 20;
 /// The first version whose nodes know functions.
 pub const LIBRARIES_VERSION: u32 = 10;
 /// Length of a node's name, in hex digits.
@@ -203,10 +196,8 @@ pub struct Map {
     pub meta: Placement,
     /// The replicas of each shard, by shard number.
     pub placements: Vec<Placement>,
-    /// The users that `ACL SETUSER` has changed.
-    pub users: UserRules,
-    /// The libraries of functions.
-    pub libraries: Libraries,
+    /// Users, function libraries, tables and settings.
+    pub catalog: Catalog,
 }
 
 impl Map {
@@ -289,15 +280,7 @@ impl Map {
         for (shard, placement) in self.placements.iter().enumerate() {
             writeln!(text, "shard {shard} {placement}")?;
         }
-        for (name, rules) in &self.users {
-            writeln!(text, "user {name} {rules}")?;
-        }
-        for (name, code) in &self.libraries {
-            let mut quoted = Vec::new();
-            quote::double_quoted(code, &mut quoted);
-            writeln!(text, "library {name} {}", String::from_utf8_lossy(&quoted))?;
-        }
-        Ok(())
+        write!(text, "{}", self.catalog)
     }
 
     /// Decodes a map.
@@ -347,8 +330,7 @@ impl Map {
             return Err("the number of placements differs from the number of shards".to_owned());
         }
         self.check_nodes()?;
-        self.check_users()?;
-        self.check_libraries()?;
+        self.check_catalog()?;
         for (shard, placement) in self.every_placement() {
             self.check_placement(placement)
                 .map_err(|reason| match shard {
@@ -383,32 +365,18 @@ impl Map {
         }
     }
 
-    fn check_users(&self) -> Result<(), String> {
-        let bytes = |(name, rules): (&String, &String)| name.len() + rules.len();
-        if self.users.iter().map(bytes).sum::<usize>() > USERS_BYTES_MAX {
-            return Err(format!("the users take more than {USERS_BYTES_MAX} bytes"));
-        }
-        let is_valid = |(name, rules): (&String, &String)| {
-            user::is_name(name.as_bytes()) && !rules.contains(char::is_control)
-        };
-        match self.users.iter().all(is_valid) {
-            true => Ok(()),
-            false => Err("the name or the rules of a user contain control characters".to_owned()),
-        }
-    }
-
-    fn check_libraries(&self) -> Result<(), String> {
-        if !self.libraries.is_empty() && self.version < LIBRARIES_VERSION {
+    fn check_catalog(&self) -> Result<(), String> {
+        let catalog = &self.catalog;
+        if !catalog.libraries.is_empty() && self.version < LIBRARIES_VERSION {
             return Err(format!("libraries need version {LIBRARIES_VERSION}"));
         }
-        if !self
-            .libraries
-            .keys()
-            .all(|name| library::is_name(name.as_bytes()))
-        {
-            return Err("the name of a library is invalid".to_owned());
+        let is_earlier = catalog.tables.is_empty() && catalog.settings.is_empty();
+        if !is_earlier && self.version < CATALOG_VERSION {
+            return Err(format!(
+                "tables and settings need version {CATALOG_VERSION}"
+            ));
         }
-        library::check(&self.libraries)
+        catalog.check()
     }
 
     fn check_placement(&self, placement: &Placement) -> Result<(), String> {
@@ -504,21 +472,9 @@ impl<'t> Reader<'t> {
             let text = self.field(&format!("shard {shard}"))?;
             placements.push(placement(text)?);
         }
-        let (mut users, mut libraries) = (UserRules::new(), Libraries::new());
+        let mut catalog = Catalog::default();
         while let Some(line) = self.next() {
-            let mut words = line.splitn(3, ' ');
-            match (words.next(), words.next(), words.next()) {
-                (Some("user"), Some(name), Some(rules)) => {
-                    users.insert(name.to_owned(), rules.to_owned());
-                }
-                (Some("library"), Some(name), Some(quoted)) => {
-                    let (mut code, mut ranges) = (Vec::new(), Vec::new());
-                    quote::split_line(quoted.as_bytes(), &mut code, &mut ranges)
-                        .map_err(|_| "the code of a library must be quoted")?;
-                    libraries.insert(name.to_owned(), code.into());
-                }
-                _ => return Err("expected 'user …' or 'library …' after the last shard".to_owned()),
-            }
+            catalog.read_line(line)?;
         }
         Ok(Map {
             cluster,
@@ -531,8 +487,7 @@ impl<'t> Reader<'t> {
             nodes,
             meta,
             placements,
-            users,
-            libraries,
+            catalog,
         })
     }
 

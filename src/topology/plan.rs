@@ -26,10 +26,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::access::users::UserRules;
+use crate::catalog::Catalog;
 use crate::config::NODES_MAX;
 use crate::config::address::Address;
-use crate::script::library::Libraries;
 
 use super::map::{EPOCH_MAX, META, Map, Member, NodeId, Placement, ReplicaId, is_name, shard_name};
 use super::placement::place;
@@ -113,8 +112,7 @@ pub fn bootstrap(
         nodes,
         meta: Placement::new(meta),
         placements: placements.iter().map(placed).collect(),
-        users: UserRules::new(),
-        libraries: Libraries::new(),
+        catalog: Catalog::default(),
     };
     map.check().map(|()| map)
 }
@@ -228,29 +226,16 @@ pub fn leave(map: &Map, node: NodeId) -> Result<Map, MembershipError> {
     Ok(next)
 }
 
-/// The map with these users; an equal one if nothing has changed.
+/// The map with this catalog; an equal one if nothing has changed.
 ///
 /// # Errors
-/// The users take too much space, or the epochs are used up.
-pub fn with_users(map: &Map, users: UserRules) -> Result<Map, String> {
-    if map.users == users {
+/// The catalog is invalid, or the epochs are used up.
+pub fn with_catalog(map: &Map, catalog: Catalog) -> Result<Map, String> {
+    if map.catalog == catalog {
         return Ok(map.clone());
     }
     let mut next = next_epoch(map).ok_or_else(|| MembershipError::Exhausted.to_string())?;
-    next.users = users;
-    next.check().map(|()| next)
-}
-
-/// The map with these libraries of functions; an equal one if nothing has changed.
-///
-/// # Errors
-/// The libraries take too much space, or the epochs are used up.
-pub fn with_libraries(map: &Map, libraries: Libraries) -> Result<Map, String> {
-    if map.libraries == libraries {
-        return Ok(map.clone());
-    }
-    let mut next = next_epoch(map).ok_or_else(|| MembershipError::Exhausted.to_string())?;
-    next.libraries = libraries;
+    next.catalog = catalog;
     next.check().map(|()| next)
 }
 

@@ -331,8 +331,6 @@ fn keyspace_events(cluster: &mut Cluster) {
         "
         1> CONFIG SET notify-keyspace-events KEA
         OK
-        3> CONFIG SET notify-keyspace-events Eg
-        OK
         1e> PSUBSCRIBE __keyspace@0__:*
         >3 psubscribe __keyspace@0__:* 1
         3e> SUBSCRIBE __keyevent@0__:del
@@ -365,7 +363,7 @@ fn keyspace_events(cluster: &mut Cluster) {
             thread::sleep(Duration::from_millis(30));
         }
     }
-    cluster.play("1> CONFIG SET notify-keyspace-events \"\"\nOK\n3> CONFIG SET notify-keyspace-events \"\"\nOK");
+    cluster.play("1> CONFIG SET notify-keyspace-events \"\"\nOK");
     for name in ["1e", "3e", "1s", "2s", "2t"] {
         cluster.clients.remove(name);
     }

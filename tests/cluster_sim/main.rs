@@ -11,6 +11,7 @@
 mod addresses;
 mod batches;
 mod bootstrap;
+mod catalog;
 mod clocks;
 mod disks;
 mod exactly_once;

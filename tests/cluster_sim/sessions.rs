@@ -221,10 +221,8 @@ fn a_node_connects_to_others_that_have_the_maximum_number_of_clients() {
         }
         world.run_for(std::time::Duration::from_millis(20));
     };
-    for node in 1..=2 {
-        assert_eq!(world.request(node, "CONFIG SET maxclients 6"), "OK");
-        fill(&mut world, node);
-    }
+    assert_eq!(world.request(1, "CONFIG SET maxclients 6"), "OK");
+    (1..=2).for_each(|node| fill(&mut world, node));
     world.crash(3);
     world.run_for(std::time::Duration::from_secs(1));
     (1..=2).for_each(|node| fill(&mut world, node));

@@ -144,6 +144,7 @@ fn blocks() -> Blocks {
     let tables = [
         ("startup options", options(Mutability::Startup)),
         ("runtime options", options(Mutability::Runtime)),
+        ("shared settings", options(Mutability::Shared)),
         ("fixed options", options(Mutability::Fixed)),
         ("log operations", log_operations()),
         ("encodings", encodings()),

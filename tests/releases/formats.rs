@@ -215,22 +215,13 @@ fn formats_change_only_with_their_version() {
 }
 
 #[test]
-fn identity_map_users_and_functions_are_written_as_1480b58_wrote_them() {
+fn identity_and_map_are_written_as_1480b58_wrote_them() {
     let sandbox = Sandbox::of("1480b58");
-    let blocks =
-        || ["identity", "users", "functions"].map(|name| meta_block(&sandbox, "single", name));
-    let (before, disk) = (blocks(), open(&sandbox, "single"));
+    let block = || meta_block(&sandbox, "single", "identity");
+    let (before, disk) = (block(), open(&sandbox, "single"));
     let stored = identity::read(Arc::clone(&disk)).unwrap();
     identity::write(disk, &mut opening::kernel_entropy(), &stored).unwrap();
-    let library = r##""#!lua name=other\nredis.register_function('f', function() end)""##;
-    let changes = format!(
-        "ACL SETUSER other\nACL DELUSER other\nFUNCTION LOAD {library}\nFUNCTION DELETE other"
-    );
-    assert_eq!(
-        sandbox.node("--data single").call(&changes),
-        "+OK\r\n:1\r\n$5\r\nother\r\n+OK\r\n"
-    );
-    assert_eq!(blocks(), before);
+    assert_eq!(block(), before);
     let map = map_file::read(open(&sandbox, "node-1")).unwrap();
     assert_eq!(
         map.encode().as_bytes(),

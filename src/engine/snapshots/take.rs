@@ -28,7 +28,7 @@ fn create_file(
     has_sessions: bool,
 ) -> impl FnOnce() -> io::Result<SnapshotWriter> {
     move || match target {
-        Target::Backup(name, libraries) => backup::create(&files, &name, &meta, &libraries),
+        Target::Backup(name, catalog) => backup::create(&files, &name, &meta, catalog.as_ref()),
         Target::Snapshot(shard, index) => {
             let name = files::snapshot_name(shard, index);
             let (key, mut entropy) = (files.active_key(), (files.entropy)());
@@ -115,7 +115,7 @@ impl<T: Default + 'static> Engine<T> {
             if !self.can_back_up(&backup.shards) {
                 return;
             }
-            let target = Target::Backup(backup.name, backup.libraries);
+            let target = Target::Backup(backup.name, backup.catalog);
             (target, VecDeque::from(backup.shards))
         } else if let Some((shard, index)) = self.next_queued() {
             (Target::Snapshot(shard, index), VecDeque::from([shard]))

@@ -8,7 +8,7 @@ use crate::access::failures::Failures;
 use crate::access::selector::Denial;
 use crate::access::token::{Token, TokenKeys};
 use crate::access::user::{DEFAULT, User};
-use crate::access::users::{UserRules, Users};
+use crate::access::users::Users;
 use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
 use crate::command::table;
@@ -91,10 +91,6 @@ pub struct Access {
     pub failures: Failures,
     /// Keys of tokens.
     pub token_keys: TokenKeys,
-    /// The stored users after all changes that are being written.
-    pub proposed: UserRules,
-    /// Number of these changes.
-    pub writing: usize,
     /// `ACL LOG`, latest first.
     pub log: VecDeque<LogEntry>,
     /// The latest authentications.
@@ -118,17 +114,8 @@ impl Access {
             passwords: Passwords::new(key),
             failures: Failures::default(),
             token_keys: TokenKeys::default(),
-            proposed: UserRules::new(),
-            writing: 0,
             log: VecDeque::new(),
             logins: VecDeque::new(),
-        }
-    }
-
-    /// The next change is based on the stored users, unless others are being written.
-    pub fn reset_proposed(&mut self) {
-        if self.writing == 0 {
-            self.proposed.clone_from(self.users.stored());
         }
     }
 
@@ -175,13 +162,6 @@ impl Access {
 }
 
 impl Node {
-    /// Replaces the stored users.
-    pub fn store_users(&mut self, users: UserRules, net: &mut Net<'_, Node>) {
-        self.access.users.store(users);
-        self.access.reset_proposed();
-        self.update_logins(net);
-    }
-
     /// Gives every connection the present rights of its user. Closes those of deleted users, and those that still
     /// receive what their user may no longer request.
     pub fn update_logins(&mut self, net: &mut Net<'_, Node>) {

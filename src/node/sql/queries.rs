@@ -15,14 +15,12 @@
 //! Connections of the engine also read the keys of this node: see [`scan`](super::scan).
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
-use serde_json::{Value as Json, json};
+use serde_json::json;
 
 use crate::access::user::User;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
-use crate::script::library;
 use crate::wire::reply::ReplyFormat;
 
 use super::scan::{self, Scan};
@@ -169,22 +167,12 @@ fn readers(login: &Login) -> Vec<String> {
         .collect()
 }
 
-/// The tables that `TABLE ADD` has defined: libraries of functions with the engine `sql`.
-fn tables(node: &Node) -> Json {
-    let libraries = node.scripts.functions.libraries().iter();
-    let text = |(name, code): (&String, &Arc<[u8]>)| {
-        let definition = library::table_definition(code)?;
-        Some((name.clone(), Json::from(definition)))
-    };
-    Json::Object(libraries.filter_map(text).collect())
-}
-
 /// Runs a query of the present client. The reply follows.
 pub fn submit(ctx: &mut Context<'_, '_, '_>, text: &[u8]) -> Flow {
     if !ctx.node.waiting.queries.is_installed {
         return ctx.error(NOT_INSTALLED);
     }
-    let tables = tables(ctx.node);
+    let tables = json!(ctx.node.catalog.current.tables);
     let format = match ctx.reply.format() {
         ReplyFormat::Resp2 => "resp2",
         ReplyFormat::Resp3 => "resp3",

@@ -1,22 +1,21 @@
 //! ACL: users and their rights.
 
-use std::borrow::Cow;
 use std::fmt::Write;
 
 use crate::access::revoked;
 use crate::access::selector::{self, CATEGORIES, Denial, Selector};
 use crate::access::user::{self, DEFAULT, User};
-use crate::access::users::{self, UserRules};
-use crate::cluster::{bootstrap, route, users as cluster_users};
+use crate::access::users;
 use crate::command::id::CommandId;
 use crate::command::parse::{self, NOT_INTEGER};
 use crate::command::{resolve, table};
 use crate::data::opening::kernel_entropy;
-use crate::data::users_file;
 use crate::node::auth::passwords;
 use crate::node::clients::client::Client;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, Observer, Wait};
+use crate::node::peers::frames;
+use crate::server::catalog::{self, change_error};
 use crate::server::user_files;
 use crate::wire::number;
 use crate::wire::reply::Reply;
@@ -205,20 +204,6 @@ pub fn log(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     Flow::Continue
 }
 
-/// Why the users or the libraries of functions cannot be changed now. `what`: which of them.
-pub(super) fn change_error(ctx: &Context<'_, '_, '_>, what: &str) -> Option<String> {
-    match () {
-        () if ctx.in_transaction => Some(format!("ERR {what} cannot be changed inside MULTI")),
-        () if ctx.node.is_loading() => {
-            Some("LOADING Marline is loading the dataset in memory".to_owned())
-        }
-        () if ctx.node.peers.is_some() && route::has_no_map(ctx.node) => {
-            Some(bootstrap::waiting_text(ctx.node))
-        }
-        () => None,
-    }
-}
-
 fn configured_error(name: &str) -> String {
     format!(
         "ERR user '{name}' is defined in a file (--users, --password-file): change the file on each node, then run ACL \
@@ -252,7 +237,7 @@ pub fn set_user(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         .iter()
         .map(|rule| revoked::with_time(rule, now))
         .collect();
-    let user = users::stored_user(&ctx.node.access.proposed, name);
+    let user = users::stored_user(&ctx.node.catalog.latest().users, name);
     let new = ctx.node.access.passwords.new_settings(name);
     if let Err(flow) = passwords::hashes(ctx, &user.passwords_to_hash(&rules, &new)) {
         return flow;
@@ -264,18 +249,15 @@ pub fn set_user(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     };
     // Checked here, because the leader of the meta shard does not see passwords.
     let rules = user.hash_rules(&rules, &new, &hash);
-    let changed =
-        rules.and_then(|rules| Ok((users::with_rules(&access.proposed, name, &rules)?, rules)));
-    let (users, rules) = match changed {
-        Ok(changed) => changed,
+    let stored = &ctx.node.catalog.latest().users;
+    let rules = match rules.and_then(|rules| users::with_rules(stored, name, &rules).map(|_| rules))
+    {
+        Ok(rules) => rules,
         Err(invalid) => return ctx.error(&users::error_text(&invalid)),
     };
-    if ctx.node.peers.is_none() {
-        return store(ctx, users, TaskResult::Ok);
-    }
-    let mut change = rules;
-    change.insert(0, Cow::Borrowed(name.as_bytes()));
-    cluster_users::request(ctx, CommandId::AclSetuser, b"SETUSER", &change)
+    let mut request = frames::command(&[b"REPL", b"SETUSER", name.as_bytes()]);
+    rules.iter().for_each(|rule| request.push(rule));
+    catalog::change(ctx, CommandId::AclSetuser, request.args())
 }
 
 /// ACL DELUSER name ...
@@ -295,7 +277,7 @@ pub fn delete_users(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     if let Some(name) = names.iter().find(|name| access.users.is_configured(name)) {
         return ctx.error(&configured_error(name));
     }
-    let mut users = access.proposed.clone();
+    let mut users = ctx.node.catalog.latest().users.clone();
     let deleted: Vec<&str> = names
         .into_iter()
         .filter(|name| users.remove(*name).is_some())
@@ -304,41 +286,11 @@ pub fn delete_users(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         ctx.reply.int(0);
         return Flow::Continue;
     }
-    if ctx.node.peers.is_none() {
-        return store(ctx, users, TaskResult::Count(deleted.len()));
-    }
-    let names: Vec<Cow<'_, [u8]>> = deleted.iter().map(|name| name.as_bytes().into()).collect();
-    cluster_users::request(ctx, CommandId::AclDeluser, b"DELUSER", &names)
-}
-
-/// Stores the users of a node that belongs to no cluster. They take effect when they are durable.
-fn store(ctx: &mut Context<'_, '_, '_>, users: UserRules, result: TaskResult) -> Flow {
-    ctx.node.access.proposed.clone_from(&users);
-    ctx.node.access.writing += 1;
-    let conn = ctx.conn;
-    let files = ctx.node.engine.snapshots.files().cloned();
-    let stored = users.clone();
-    let write = move || {
-        files.map_or(Ok(()), |files| {
-            users_file::write(files.disk.clone(), &mut (files.entropy)(), &stored)
-        })
-    };
-    ctx.net.defer_to_disk(write, move |cx, written| {
-        cx.app.access.writing -= 1;
-        let result = match written {
-            Ok(()) => {
-                cx.app.store_users(users, &mut cx.net);
-                result
-            }
-            Err(error) => {
-                log::error!("cannot store the users: {error}");
-                cx.app.access.reset_proposed();
-                TaskResult::Error(format!("ERR cannot store the users: {error}"))
-            }
-        };
-        cx.net.post(conn, Message::Done(result));
-    });
-    Flow::Wait(Wait::FOR_TASK)
+    let mut request = frames::command(&[b"REPL", b"DELUSER"]);
+    deleted
+        .iter()
+        .for_each(|name| request.push(name.as_bytes()));
+    catalog::change(ctx, CommandId::AclDeluser, request.args())
 }
 
 /// ACL LOAD.

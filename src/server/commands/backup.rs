@@ -14,8 +14,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
+use crate::catalog::CATALOG_VERSION;
 use crate::command::parse;
-use crate::data::libraries_file;
+use crate::data::backup::CatalogBlock;
 use crate::disk::publish::is_temporary;
 use crate::disk::{DIRECTORY, Disk};
 use crate::engine::snapshots::{BackupError, QueuedBackup};
@@ -115,15 +116,17 @@ fn create(ctx: &mut Context<'_, '_, '_>, disk: Arc<dyn Disk>, args: Args<'_>) ->
     Flow::Wait(Wait::FOR_TASK)
 }
 
-/// Queues a backup. The one with shard 0 has the libraries of functions. Returns false if the name is in use.
+/// Queues a backup. The one with shard 0 has the catalog. Returns false if the name is in use.
 fn queue(node: &mut Node, name: &str, shards: Vec<u16>) -> bool {
-    let libraries = node.scripts.functions.libraries();
-    let has_libraries = shards.contains(&0) && !libraries.is_empty();
-    let libraries = has_libraries.then(|| libraries_file::encode(libraries));
+    let encode = match node.common_version() >= CATALOG_VERSION {
+        true => CatalogBlock::new,
+        false => CatalogBlock::of_libraries,
+    };
+    let catalog = shards.contains(&0).then(|| node.catalog.current.clone());
     node.engine.snapshots.queue_backup(QueuedBackup {
         name: name.to_owned(),
         shards,
-        libraries: libraries.unwrap_or_default(),
+        catalog: catalog.and_then(encode),
     })
 }
 

@@ -2,7 +2,7 @@
 
 pub mod view;
 
-use crate::access::users::UserRules;
+use crate::catalog::Catalog;
 use crate::cluster::{forward, membership};
 use crate::command::id::CommandId;
 use crate::command::table;
@@ -10,7 +10,6 @@ use crate::exec::command::NO_CLUSTER;
 use crate::node::Node;
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::peers::Peers;
-use crate::script::library::Libraries;
 use crate::slot;
 use crate::topology::map::{Map, ReplicaId};
 use crate::wire::reply::Reply;
@@ -90,8 +89,7 @@ pub fn map(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
             Some(map) => {
                 // Without the hashes of passwords, and the code of functions.
                 let map = Map {
-                    users: UserRules::new(),
-                    libraries: Libraries::new(),
+                    catalog: Catalog::default(),
                     ..map.clone()
                 };
                 reply.verbatim(&map.encode());

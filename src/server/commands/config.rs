@@ -1,5 +1,6 @@
 //! CONFIG: the options, as clients see and change them.
 
+use crate::catalog::{Entries, settings};
 use crate::command::glob::Glob;
 use crate::config::Options;
 use crate::config::redis;
@@ -9,6 +10,7 @@ use crate::config::values::{Origin, Values};
 use crate::node::context::{Context, Flow, Observer};
 
 use crate::node::stats::metrics::Stats;
+use crate::server::catalog;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -57,26 +59,29 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         Ok(password) => password,
         Err(reason) => return ctx.error(&failed(requirepass::NAME, reason)),
     };
-    match changed(&ctx.node.config.values, pairs) {
-        Ok((mut values, options)) => {
-            values.notes.log();
-            ctx.node.apply_config(values, options);
-            if let Some(password) = password {
-                return requirepass::set(ctx, password);
-            }
-            ctx.reply.ok();
-            Flow::Continue
-        }
-        Err(text) => ctx.error(&text),
+    let (mut own, options, shared) = match changed(&ctx.node.config.own, pairs) {
+        Ok(changed) => changed,
+        Err(text) => return ctx.error(&text),
+    };
+    own.notes.log();
+    ctx.node.apply_config(own, options);
+    if let Some(password) = password {
+        return requirepass::set(ctx, password);
     }
+    if !shared.is_empty() {
+        return catalog::change_settings(ctx, shared);
+    }
+    ctx.reply.ok();
+    Flow::Continue
 }
 
-fn changed(values: &Values, pairs: Args<'_>) -> Result<(Values, Options), String> {
-    let mut values = values.clone();
+/// The node's own values and options after the changes that concern it alone, and the changes of shared settings.
+fn changed(own: &Values, pairs: Args<'_>) -> Result<(Values, Options, Entries), String> {
+    let (mut own, mut all, mut shared) = (own.clone(), own.clone(), Entries::new());
     let mut seen: Vec<String> = Vec::new();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     for (name, value) in pairs.iter().step_by(2).zip(pairs.iter().skip(1).step_by(2)) {
-        let name = text(name);
+        let (name, value) = (text(name), text(value));
         if table::find(&name).is_none() && !redis::is_setting(&name) {
             let text = "ERR Unknown option or number of arguments for CONFIG SET";
             return Err(format!("{text} - '{name}'"));
@@ -84,17 +89,33 @@ fn changed(values: &Values, pairs: Args<'_>) -> Result<(Values, Options), String
         if seen.iter().any(|seen| seen.eq_ignore_ascii_case(&name)) {
             return Err(failed(&name, "duplicate parameter"));
         }
-        if name.eq_ignore_ascii_case(requirepass::NAME) {
-            seen.push(name);
-            continue;
+        let set = |values: &mut Values| {
+            let set = values.set(&name, &value, Origin::Command);
+            set.map_err(|invalid| failed(&name, &invalid.reason))
+        };
+        // A setting of Redis may stand for an option with another name.
+        let effect = redis::translate(&redis::current_name(&name), &value).and_then(Result::ok);
+        let option = effect
+            .and_then(|effect| effect.option)
+            .map(|(option, _)| option);
+        let option = option.or_else(|| table::find(&name).map(|(_, setting)| setting.name));
+        match option.filter(|option| settings::is_shared(option)) {
+            None if name.eq_ignore_ascii_case(requirepass::NAME) => {}
+            None => set(&mut own).and_then(|()| set(&mut all))?,
+            Some(option) if value.eq_ignore_ascii_case(settings::DEFAULT) => {
+                shared.insert(option.to_owned(), settings::DEFAULT.to_owned());
+            }
+            Some(option) => {
+                set(&mut all)?;
+                shared.insert(option.to_owned(), all.get(option).to_owned());
+            }
         }
-        values
-            .set(&name, &text(value), Origin::Command)
-            .map_err(|invalid| failed(&name, &invalid.reason))?;
         seen.push(name);
     }
-    let options = Options::read(&values).map_err(|(name, reason)| failed(name, &reason))?;
-    Ok((values, options))
+    let read = |values| Options::read(values).map_err(|(name, reason)| failed(name, &reason));
+    let options = read(&all).and_then(|_| read(&own))?;
+    own.notes = all.notes;
+    Ok((own, options, shared))
 }
 
 fn failed(name: &str, reason: &str) -> String {

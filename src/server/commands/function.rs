@@ -1,27 +1,32 @@
 //! FUNCTION, FCALL: libraries of functions.
 
-use crate::cluster::functions as cluster_functions;
+use crate::catalog::CATALOG_VERSION;
 use crate::command::glob::Glob;
 use crate::command::id::CommandId;
-use crate::command::parse;
-use crate::data::libraries_file;
-use crate::node::clients::message::{Message, TaskResult};
-use crate::node::context::{Context, Flow, Observer, Wait};
-use crate::node::functions;
-use crate::node::peers::ScriptKind;
-use crate::script::library::{flag_names, is_table};
+use crate::command::spec::flag;
+use crate::command::{parse, table};
+use crate::exec::admit;
+use crate::node::context::{Context, Flow, Observer};
+use crate::node::peers::{NO_FUNCTIONS, ScriptKind, frames};
+use crate::script::library::flag_names;
+use crate::server::catalog;
+use crate::topology::map::LIBRARIES_VERSION;
+use crate::wire::rdb::write::libraries_payload;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
-
-use super::acl;
 
 /// FUNCTION LOAD [REPLACE] code.
 pub fn load(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     change(ctx, CommandId::FunctionLoad, args)
 }
 
-/// FUNCTION DELETE name.
+/// FUNCTION DELETE name. From the SQL engine, which sends it with the permissions of its client, it drops a table.
 pub fn delete(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    let is_engine = ctx.node.waiting.queries.is_engine(ctx.conn);
+    if is_engine && ctx.node.common_version() >= CATALOG_VERSION {
+        let request = frames::command(&[b"TABLE", b"DROP", args.at(2)]);
+        return change(ctx, CommandId::FunctionDelete, request.args());
+    }
     change(ctx, CommandId::FunctionDelete, args)
 }
 
@@ -36,39 +41,16 @@ pub fn restore(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 }
 
 fn change(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
-    if let Some(text) = acl::change_error(ctx, "libraries") {
+    if let Some(text) = catalog::change_error(ctx, "libraries") {
         return ctx.error(&text);
     }
-    if ctx.node.peers.is_some() {
-        return cluster_functions::request(ctx, command, args);
+    if ctx.node.common_version() < LIBRARIES_VERSION {
+        return ctx.error(NO_FUNCTIONS);
     }
-    let functions = &mut ctx.node.scripts.functions;
-    let present = functions.libraries().clone();
-    let (libraries, loaded) = match functions::change(functions, &present, command, args) {
-        Ok(changed) => changed,
-        Err(text) => return ctx.error(&text),
-    };
-    functions.replace(libraries.clone());
-    let (conn, files) = (ctx.conn, ctx.node.engine.snapshots.files().cloned());
-    let write = move || {
-        files.map_or(Ok(()), |files| {
-            libraries_file::write(files.disk.clone(), &mut (files.entropy)(), &libraries)
-        })
-    };
-    ctx.net.defer_to_disk(write, move |cx, written| {
-        let result = match (written, loaded) {
-            (Ok(()), Some(name)) => TaskResult::Bulk(name.into_bytes()),
-            (Ok(()), None) => TaskResult::Ok,
-            (Err(error), _) => {
-                log::error!("cannot store the libraries of functions: {error}");
-                let text =
-                    "ERR the libraries are changed until the next start, but cannot be stored";
-                TaskResult::Error(format!("{text}: {error}"))
-            }
-        };
-        cx.net.post(conn, Message::Done(result));
-    });
-    Flow::Wait(Wait::FOR_TASK)
+    if table::spec(command).is(flag::DENYOOM) && admit::is_out_of_memory(ctx.node) {
+        return ctx.error(admit::OUT_OF_MEMORY);
+    }
+    catalog::change(ctx, command, args)
 }
 
 /// FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE].
@@ -102,7 +84,7 @@ pub fn list(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
         reply.bulk(b"library_name");
         reply.bulk(library.name.as_bytes());
         reply.bulk(b"engine");
-        reply.bulk(if is_table(code) { b"SQL" } else { b"LUA" });
+        reply.bulk(b"LUA");
         reply.bulk(b"functions");
         reply.array(library.functions.len());
         for function in &library.functions {
@@ -161,5 +143,5 @@ pub fn stats(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 /// FUNCTION DUMP.
 pub fn dump(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     let libraries = it.node.scripts.functions.libraries();
-    reply.bulk(&libraries_file::encode(libraries));
+    reply.bulk(&libraries_payload(libraries.values().map(|code| &**code)));
 }

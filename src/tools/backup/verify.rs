@@ -62,11 +62,16 @@ fn report(read: Result<Backup, Damage>, path: &Path, output: Output<'_>) -> Verd
             ));
         }
     }
-    if !backup.libraries.is_empty() {
-        output(&format!(
-            "libraries of functions: {}",
-            backup.libraries.len()
-        ));
+    let catalog = &backup.catalog;
+    for (what, count) in [
+        ("users", catalog.users.len()),
+        ("libraries of functions", catalog.libraries.len()),
+        ("tables", catalog.tables.len()),
+        ("settings", catalog.settings.len()),
+    ] {
+        if count > 0 {
+            output(&format!("{what}: {count}"));
+        }
     }
     output(&summary(&backup));
     if let Some(id) = backup.encrypted() {

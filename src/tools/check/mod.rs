@@ -129,7 +129,7 @@ impl Check {
         for file in &listed {
             match files::kind(&file.name) {
                 Kind::Identity | Kind::Segment | Kind::Snapshot(..) => {}
-                Kind::Map | Kind::Users | Kind::Functions => {
+                Kind::Map | Kind::Catalog => {
                     if let Err(damage) = read::verify(Arc::clone(&self.disk), &file.name, None) {
                         findings.damage(&damage);
                     }

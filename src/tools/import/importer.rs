@@ -5,6 +5,7 @@
 
 use indicatif::ProgressBar;
 
+use super::catalog::CatalogImport;
 use super::source::Source;
 use crate::config::DATABASES;
 use crate::tools::connection::Target;
@@ -26,7 +27,10 @@ pub(in crate::tools) fn run(
     let bar = progress_bar(None, "{msg} {wide_bar} {percent}%, {eta}");
     let source = Source::open(import, &bar)?;
     let target = Target::new(options)?;
-    let is_complete = copy(&source, Link::open(&target)?, copying, "imported", &bar)?;
+    let mut link = Link::open(&target)?;
+    let catalog = CatalogImport::begin(&mut link, &source.catalog, import.has_catalog)?;
+    let has_keys = copy(&source, link, copying, "imported", &bar)?;
+    let is_complete = catalog.finish(&mut Link::open(&target)?, copying.keep_existing)? && has_keys;
     Ok(exit_code(is_complete))
 }
 

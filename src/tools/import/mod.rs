@@ -1,6 +1,7 @@
 //! `marline import`: writes keys into a node or cluster.
 //!
 //! - `importer`: imports a `source`: a Redis dump, a backup, or a data directory.
+//! - `catalog`: imports its tables, users and settings.
 //! - `migrate`: imports from a running server of Redis or Valkey through `replication`, or from the `masters` of a
 //!   Redis Cluster.
 //! - `follow`: receives the writes of such a server; `apply` executes them, after `rewrite` has adapted them.
@@ -9,6 +10,7 @@
 //! - `marker`: detects the remains of an interrupted import.
 
 mod apply;
+mod catalog;
 mod expiries;
 mod follow;
 pub(super) mod importer;

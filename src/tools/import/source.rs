@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
+use crate::catalog::Catalog;
 use crate::data::{backup, loading, opening};
 use crate::disk::encryption::Keyring;
 use crate::disk::real::Lock;
 use crate::disk::{Damage, Disk};
-use crate::script::library::Libraries;
 use crate::shard::recovery::Recovery;
 use crate::shard::state::NO_REPLICA;
 use crate::store::gatherer::{Gatherer, key_of};
@@ -39,6 +39,8 @@ pub(in crate::tools) struct Source {
     /// How far the last write is ahead of the clock, in milliseconds. A node on these data would go on from that time,
     /// so the keys expire as much earlier by the clock.
     ahead_ms: u64,
+    /// Its catalog; that of a dump is empty.
+    pub(super) catalog: Catalog,
 }
 
 enum Kind {
@@ -46,7 +48,6 @@ enum Kind {
     Backup(Vec<Arc<Keyring>>),
     Directory {
         shards: Vec<Recovery>,
-        libraries: Libraries,
         /// No node can start from the directory meanwhile.
         _lock: Lock,
     },
@@ -60,12 +61,13 @@ impl Source {
         let keyrings = keyrings.map_err(Failure::error)?;
         let path = import.path.clone();
         if path.is_dir() {
-            let (kind, at_ms) = load(import, &keyrings, bar)?;
+            let (kind, at_ms, catalog) = load(import, &keyrings, bar)?;
             let ahead_ms = ahead_ms(at_ms);
             return Ok(Source {
                 path,
                 kind,
                 ahead_ms,
+                catalog,
             });
         }
         let mut magic = Vec::new();
@@ -80,8 +82,10 @@ impl Source {
             path,
             kind,
             ahead_ms: 0,
+            catalog: Catalog::default(),
         };
-        source.ahead_ms = ahead_ms(source.pass("verifying", bar, &mut |_| Ok(()))?);
+        let (at_ms, catalog) = source.pass("verifying", bar, &mut |_| Ok(()))?;
+        (source.ahead_ms, source.catalog) = (ahead_ms(at_ms), catalog);
         Ok(source)
     }
 
@@ -97,29 +101,25 @@ impl Source {
             }
             handle(event)
         };
+        let mut codes = self.catalog.libraries.values();
+        codes.try_for_each(|code| handle(Event::Library(code.to_vec())))?;
         self.pass("copying", bar, &mut handle).map(drop)
     }
 
-    /// Reads the source once. Returns the time of the last write, 0 if it is unknown.
+    /// Reads the source once. Returns the time of the last write, 0 if it is unknown, and the catalog of a backup.
     fn pass(
         &self,
         task: &'static str,
         bar: &ProgressBar,
         handle: Handler<'_>,
-    ) -> Result<u64, Failure> {
+    ) -> Result<(u64, Catalog), Failure> {
         bar.reset();
         bar.set_message(task);
         let result = match &self.kind {
-            Kind::Dump => read_dump(&self.path, bar, handle).map(|()| 0),
+            Kind::Dump => read_dump(&self.path, bar, handle).map(|()| Default::default()),
             Kind::Backup(keyrings) => read_backup(&self.path, keyrings, bar, handle),
-            Kind::Directory {
-                shards, libraries, ..
-            } => {
-                let mut codes = libraries.values().map(|code| code.to_vec());
-                codes
-                    .try_for_each(|code| handle(Event::Library(code)))
-                    .and_then(|()| read_shards(shards, bar, handle))
-                    .map(|()| 0)
+            Kind::Directory { shards, .. } => {
+                read_shards(shards, bar, handle).map(|()| Default::default())
             }
         };
         bar.finish_and_clear();
@@ -156,7 +156,7 @@ fn read_backup(
     keyrings: &[Arc<Keyring>],
     bar: &ProgressBar,
     handle: Handler<'_>,
-) -> Result<u64, Failure> {
+) -> Result<(u64, Catalog), Failure> {
     let (disk, name) = opening::open_parent(path).map_err(Failure::error)?;
     bar.set_length(path.metadata().map_or(0, |metadata| metadata.len()));
     let disk: Arc<dyn Disk> = Arc::new(disk);
@@ -178,14 +178,9 @@ fn read_backup(
         .finish()
         .map_or(Ok(()), |key| handle(Event::Key(key)))?;
     let backup = read.map_err(|damage| damaged(path, damage))?;
-    let mut libraries = backup.libraries.iter().cloned();
-    libraries.try_for_each(|code| handle(Event::Library(code)))?;
+    let at_ms = backup.parts().map(|part| part.applied.at_ms).max();
     match backup.encrypted() {
-        None => Ok(backup
-            .parts()
-            .map(|part| part.applied.at_ms)
-            .max()
-            .unwrap_or(0)),
+        None => Ok((at_ms.unwrap_or(0), backup.catalog)),
         Some(id) => Err(Failure::error(format!(
             "{} is encrypted with key {id}: use --encryption-keys FILE",
             path.display()
@@ -198,12 +193,12 @@ fn damaged(path: &Path, damage: Damage) -> Failure {
     Failure::error(Damage { file, ..damage }.to_string())
 }
 
-/// Loads a data directory. Returns the time of the last write, too.
+/// Loads a data directory. Returns the time of the last write and the catalog, too.
 fn load(
     import: &Import,
     keyrings: &[Arc<Keyring>],
     bar: &ProgressBar,
-) -> Result<(Kind, u64), Failure> {
+) -> Result<(Kind, u64, Catalog), Failure> {
     let path = &import.path;
     let failed = |error: String| Failure::error(error);
     let disk = opening::open_existing(path).map_err(failed)?;
@@ -240,10 +235,9 @@ fn load(
     let at_ms = shards.iter().map(Recovery::at_ms).max().unwrap_or(0);
     let kind = Kind::Directory {
         shards,
-        libraries: directory.libraries,
         _lock: lock,
     };
-    Ok((kind, at_ms))
+    Ok((kind, at_ms, directory.catalog))
 }
 
 fn read_shards(shards: &[Recovery], bar: &ProgressBar, handle: Handler<'_>) -> Result<(), Failure> {

@@ -48,6 +48,7 @@ const OPTIONS: &[Row] = &[
     ("import export", "",  "replace",       "",        "delete the keys of the target that the source does not have"),
     ("import",        "",  "no-overwrite",  "",        "keep the values of existing keys"),
     ("import export", "",  "incomplete",    "",        "copy what one member of a lost cluster has"),
+    ("import",        "",  "catalog",       "",        "import users and settings even if the target has keys"),
     ("import",        "",  "source-cluster",       "",     "import all masters of the source's Redis Cluster"),
     ("import",        "",  "source-password-file", "FILE", "file that contains the password of a running source"),
     ("import",        "",  "source-tls-ca",        "FILE", "certificate authorities to trust for rediss://"),

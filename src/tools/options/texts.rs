@@ -95,6 +95,7 @@ of this machine can then read it. The user needs the rights +ping +replconf +psy
 
 --encryption-keys can be repeated: the nodes of a cluster may have different keyrings. --incomplete
 accepts the data directory of a member of a cluster, which may lack shards and the latest writes.
+The users and shared settings of a backup or directory are imported if the target has no keys, or with --catalog.
 
 Exit codes: 0 every key was imported · 1 the source cannot be read or is damaged, keys were skipped,
 the node returned an error for a key or a command, or --verify found a difference · 2 usage ·

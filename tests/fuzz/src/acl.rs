@@ -28,7 +28,7 @@ fuzz_target!(|data: &[u8]| {
     let user = new.with(&rules).expect("hashed rules are valid");
 
     let text = user.text();
-    let stored = users::encode(&[("u".to_owned(), text.clone())].into());
+    let stored = format!("user u {text}\n");
     assert_eq!(
         users::decode(&stored, &String::new),
         Ok(vec![user.clone()]),
