@@ -1,5 +1,5 @@
-//! Messages to all nodes: PUBLISH, SPUBLISH, keyspace notifications for subscribers on other nodes, and a map that a
-//! client has changed.
+//! Messages to all nodes: PUBLISH, SPUBLISH, keyspace notifications for subscribers on other nodes, commands about
+//! their clients, and a map that a client has changed.
 //!
 //! ```text
 //!   PUBLISH ─┬─▶ own subscribers ─────────────┐
@@ -23,23 +23,24 @@
 //! - The connection on which another node reports changes is opened or closed. As long as there is none although that
 //!   node answers reads, caches are emptied at every tick.
 //!
-//! Within a transaction PUBLISH cannot wait and returns the number of subscribers of one node.
+//! Within a transaction PUBLISH cannot wait and counts the [subscribers](subscriptions) that were announced.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::command::id::CommandId;
 use crate::command::op::Event;
-use crate::command::parse;
+use crate::command::{parse, resolve};
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::held::Notice;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::Peers;
 use crate::node::peers::broadcast::{CACHES, PendingPublish};
 use crate::node::peers::frames::{self, Head, Request, Response};
 use crate::node::peers::link::Listening;
 use crate::node::peers::request::PendingReply;
+use crate::node::peers::survey::{Question, write_part};
+use crate::node::peers::{Peers, SURVEY_VERSION, gathering};
 use crate::node::pubsub;
 use crate::node::pubsub::event_classes::EventClasses;
 use crate::node::pubsub::invalidation;
@@ -50,11 +51,11 @@ use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::{Map, NodeId};
 use crate::wire::number;
-use crate::wire::reply::Reply;
+use crate::wire::reply::{self, Reply};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::leader_transfer::IMPAIRED;
-use super::{forward, inbound};
+use super::{forward, inbound, subscriptions, survey};
 
 /// How long the answers of other nodes are waited for.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
@@ -67,7 +68,9 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>
         listeners
             .notices
             .push(Notice::Published(command, OwnedArgs::copy(args)));
-        ctx.reply.count(listeners.pubsub.count(command, args.at(1)));
+        let own = listeners.pubsub.count(command, args.at(1));
+        let others = subscriptions::receivers(ctx.node, command, args.at(1));
+        ctx.reply.count(own + others);
         return Flow::Continue;
     }
     let receivers = pubsub::publish_command(ctx, command, args);
@@ -84,7 +87,7 @@ pub fn send_to_all(
 ) -> Flow {
     let can_wait = !ctx.in_transaction && ctx.forwarded.is_none();
     let nodes_left = match &mut ctx.node.peers {
-        Some(peers) => send(peers, args, can_wait),
+        Some(peers) => send(peers, args, can_wait, 0),
         None => 0,
     };
     if nodes_left == 0 {
@@ -98,6 +101,7 @@ pub fn send_to_all(
     let publish = PendingPublish {
         reply: ctx.reserve_reply(command),
         answer,
+        survey: None,
         receivers: receivers as i64,
         nodes_left,
         until: ctx.net.now() + ANSWER_MAX.as_nanos() as Nanos,
@@ -108,10 +112,47 @@ pub fn send_to_all(
     Flow::Pending
 }
 
-/// Sends a request to all other nodes. Returns how many will answer the next publish that is inserted.
-fn send(peers: &mut Peers, args: Args<'_>, can_wait: bool) -> usize {
+/// PUBSUB, CLIENT LIST, KILL and UNBLOCK. In a transaction, the other nodes execute KILL and UNBLOCK uncounted.
+pub fn survey(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
+    let question = Question::of(command).expect("the table of handlers names only such commands");
+    let survey = survey::begin(ctx, question, args);
+    let can_wait = !ctx.in_transaction;
+    let is_needed = can_wait || matches!(question, Question::Kill | Question::Unblock);
+    let nodes_left = match &mut ctx.node.peers {
+        Some(peers) if is_needed && !survey.is_complete() => {
+            send(peers, args, can_wait, SURVEY_VERSION)
+        }
+        _ => 0,
+    };
+    if nodes_left == 0 {
+        survey.write(&mut ctx.reply);
+        return if survey.closes {
+            Flow::Close
+        } else {
+            Flow::Continue
+        };
+    }
+    ctx.count(command);
+    let pending = PendingPublish {
+        reply: ctx.reserve_reply(command),
+        answer: None,
+        survey: Some(survey),
+        receivers: 0,
+        nodes_left,
+        until: ctx.net.now() + ANSWER_MAX.as_nanos() as Nanos,
+    };
+    if let Some(peers) = &mut ctx.node.peers {
+        peers.broadcast.publishes.insert(pending);
+    }
+    Flow::Barrier
+}
+
+/// Sends a request to all other nodes that have at least this version. Returns how many will answer the next publish
+/// that is inserted.
+fn send(peers: &mut Peers, args: Args<'_>, can_wait: bool, version: u32) -> usize {
     let key = peers.broadcast.publishes.vacant_key();
-    let nodes: Vec<NodeId> = peers.other_links().map(|(node, _)| node).collect();
+    let links = peers.other_links().filter(|(_, link)| link.speaks(version));
+    let nodes: Vec<NodeId> = links.map(|(node, _)| node).collect();
     for &node in &nodes {
         let mut id = 0;
         if can_wait {
@@ -134,12 +175,13 @@ pub fn send_map(cx: &mut Cx<'_, Node>, reply: PendingReply, answer: Vec<u8>) {
     };
     let map = peers.map.as_ref().map(Map::encode).unwrap_or_default();
     let request = frames::command(&[b"REPL", b"MAP", format!("{seed}\n{map}").as_bytes()]);
-    match send(peers, request.args(), true) {
+    match send(peers, request.args(), true, 0) {
         0 => forward::deliver(cx, &reply, &answer),
         nodes_left => {
             peers.broadcast.publishes.insert(PendingPublish {
                 reply,
                 answer: Some(answer),
+                survey: None,
                 receivers: 0,
                 nodes_left,
                 until,
@@ -148,42 +190,45 @@ pub fn send_map(cx: &mut Cx<'_, Node>, reply: PendingReply, answer: Vec<u8>) {
     }
 }
 
-/// Processes the number of receivers on another node.
+/// Processes the answer of another node.
 pub fn on_response(cx: &mut Cx<'_, Node>, id: u64, response: Response<'_>) {
-    let count = match response {
-        Response::Reply(reply) => reply
-            .strip_prefix(b":")
-            .and_then(|text| text.strip_suffix(b"\r\n"))
-            .and_then(number::parse_i64),
-        Response::NotLeader(_)
-        | Response::Retry
-        | Response::Undecided
-        | Response::Waiting
-        | Response::Ready
-        | Response::Served(..) => None,
-    };
     let peers = cx.app.peers.as_mut();
     if let Some((_, key)) = peers.and_then(|peers| peers.broadcast.requests.remove(&id)) {
-        add_receivers(cx, key, count.unwrap_or(0));
+        let reply = if let Response::Reply(reply) = response {
+            reply
+        } else {
+            &[]
+        };
+        add_answer(cx, key, reply);
     }
 }
 
-fn add_receivers(cx: &mut Cx<'_, Node>, key: usize, count: i64) {
+/// Adds the reply of one node, which is empty if there is none, and answers the client after the last one.
+fn add_answer(cx: &mut Cx<'_, Node>, key: usize, reply: &[u8]) {
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
     let publishes = &mut peers.broadcast.publishes;
     let publish = &mut publishes[key];
-    publish.receivers += count;
+    if let Some(survey) = &mut publish.survey {
+        survey.add(gathering::decode(reply));
+    } else if let Some(count) = reply.strip_prefix(b":") {
+        publish.receivers += number::parse_i64(count.trim_ascii_end()).unwrap_or(0);
+    }
     publish.nodes_left -= 1;
-    if publish.nodes_left == 0 {
-        let publish = publishes.remove(key);
-        let out = publish.answer.unwrap_or_else(|| {
-            let mut out = Vec::new();
-            Reply::new(&mut out, publish.reply.format).int(publish.receivers);
-            out
-        });
-        forward::deliver(cx, &publish.reply, &out);
+    if publish.nodes_left > 0 {
+        return;
+    }
+    let publish = publishes.remove(key);
+    let out = publish.answer.unwrap_or_else(|| {
+        reply::encoded(publish.reply.format, |reply| match &publish.survey {
+            Some(survey) => survey.write(reply),
+            None => reply.int(publish.receivers),
+        })
+    });
+    forward::deliver(cx, &publish.reply, &out);
+    if publish.survey.is_some_and(|survey| survey.closes) {
+        answer::disconnect(cx.app, &mut cx.net, publish.reply.conn);
     }
 }
 
@@ -216,7 +261,7 @@ fn give_up(cx: &mut Cx<'_, Node>, is_over: impl Fn(NodeId, Nanos) -> bool) {
         }
         !is_over
     });
-    over.into_iter().for_each(|key| add_receivers(cx, key, 0));
+    over.into_iter().for_each(|key| add_answer(cx, key, &[]));
 }
 
 /// Executes a request of another node to this node itself.
@@ -226,6 +271,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
     let mut reply = Reply::new(&mut out, request.head.format);
     match args.at(0) {
         b"LISTEN" => return listen(ctx, args),
+        b"SUBSCRIBERS" => return subscriptions::receive(ctx, args),
         b"DISK" => return note_disk_state(ctx, args.get(1).unwrap_or_default()),
         b"INVALIDATE" => return invalidate(ctx.node, args.skip(1)),
         b"EVENT" => {
@@ -251,7 +297,10 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         command if parse::is(command, "SPUBLISH") && args.len() == 3 => {
             reply.count(pubsub::publish_to_shard(ctx, args.at(1), args.at(2)));
         }
-        _ => reply.error("ERR this request cannot be sent to a node"),
+        _ => match resolve::command(args).and_then(|spec| Question::of(spec.id)) {
+            Some(question) => write_part(&survey::begin(ctx, question, args).value, &mut reply),
+            None => reply.error("ERR this request cannot be sent to a node"),
+        },
     }
     answer::respond(ctx.node, ctx.conn, request.head.id, Response::Reply(&out));
 }

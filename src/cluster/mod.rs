@@ -23,6 +23,7 @@
 //!   [`leader_transfer`]: leaders move to where the map wants them;
 //!   [`catalog`]: changes of users, functions, tables and settings.
 //! - [`failover`]: an operator chooses the leaders; [`sentinel`]: the master for clients of Redis Sentinel.
+//! - [`survey`], [`subscriptions`]: the clients and subscribers of all nodes.
 //! - [`time`]: the time by which keys expire; [`hash_seed`]: the order in which SCAN returns them.
 //! - [`busy`]: keep-alives during long commands.
 //! - [`log_format`]: when the log may have a later format.
@@ -54,6 +55,8 @@ pub mod serve;
 pub mod sessions;
 pub mod snapshot_receive;
 pub mod snapshot_send;
+pub mod subscriptions;
+pub mod survey;
 pub mod time;
 pub mod transaction;
 pub mod wait;
@@ -245,6 +248,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     log_format::announce(cx);
     sessions::acknowledge(cx.app, cx.net.now(), false);
     forward::pump_all(cx.app, false);
+    subscriptions::announce(cx.app);
     let (engine, Some(peers)) = (&mut cx.app.engine, &mut cx.app.peers) else {
         return;
     };
@@ -293,6 +297,7 @@ pub fn remove_session(cx: &mut Cx<'_, Node>, conn: ConnId) {
     let client = cx.app.clients.get(conn);
     let is_node = client.is_some_and(|client| client.peer.is_some());
     peers.broadcast.listeners.remove(&conn);
+    peers.broadcast.subscribers.remove(&conn);
     peers.transfers.impaired.remove(&conn);
     cx.app.listeners.watches.remove_link(conn);
     cx.app.waiting.blocked.queues.remove_link(conn);

@@ -168,11 +168,15 @@ macro_rules! server_commands {
             ""
             "Returns this connection as one line.",
         ClientKill "client|kill" -3 [ADMIN NOSCRIPT LOADING] NONE Connection "2.4.0"
-            "<ip:port|<[ID client-id]|[TYPE <NORMAL|PUBSUB>]|[ADDR ip:port]|[LADDR ip:port]|[SKIPME <YES|NO>]> ...>"
-            "Closes connections.",
+            "<ip:port|<[ID client-id [client-id ...]]|[TYPE <NORMAL|PUBSUB|REPLICA>]|[USER username]|[ADDR ip:port]|[LADDR ip:port]|[IP ip]|\
+             [NAME name]|[LIB-NAME name]|[LIB-VER version]|[DB index]|[FLAGS flags]|\
+             [CAPA capa]|[MAXAGE seconds]|[IDLE seconds]|[SKIPME <YES|NO>]> ...>"
+            "Closes the connections of all nodes that match the filters.",
         ClientList "client|list" -2 [ADMIN NOSCRIPT LOADING] NONE Connection "2.4.0"
-            "[TYPE <NORMAL|PUBSUB>] [ID client-id [client-id ...]]"
-            "Returns all connections, one line each.",
+            "[ID client-id [client-id ...]] [TYPE <NORMAL|PUBSUB|REPLICA>] [USER username] [ADDR ip:port] [LADDR ip:port] [IP ip] \
+             [NAME name] [LIB-NAME name] [LIB-VER version] [DB index] [FLAGS flags] \
+             [CAPA capa] [MAXAGE seconds] [IDLE seconds] [SKIPME <YES|NO>]"
+            "Returns the connections of all nodes that match the filters, one line each.",
         ClientNoEvict "client|no-evict" 3 [ADMIN NOSCRIPT LOADING] NONE Connection "7.0.0"
             "<ON|OFF>"
             "Exempts the connection from `maxmemory-clients`.",

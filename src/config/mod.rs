@@ -177,6 +177,8 @@ pub struct Options {
     pub notify_keyspace_events: String,
     /// Whether a client is disconnected if the outcome of its write is unknown; otherwise it gets an error.
     pub disconnects_if_unknown: bool,
+    /// Whether a member reports the mode `cluster`; `None`: unless a client has a proxy and there is one shard.
+    pub shows_cluster: Option<bool>,
     /// Limits of long commands.
     pub busy: BusyOptions,
     /// Run time from which a command is added to the slow log, in microseconds; `None`: never.
@@ -267,10 +269,9 @@ impl Options {
         let size = |name: &str| parse_bytes(values.get(name)).unwrap_or_default() as usize;
         let seconds = |name| Some(Duration::from_secs(unsigned(name))).filter(|it| !it.is_zero());
         let bind = bind_address(values.get("bind"), unsigned("port") as u16)?;
-        let announce = Some(values.get("announce")).filter(|text| !text.is_empty());
-        let announce = announce.map(parse_address).transpose();
         let path = |name: &str| Some(values.get(name)).filter(|path| !path.is_empty());
-        let data = data_directory(values)?;
+        let announce = path("announce").map(parse_address).transpose();
+        let (data, mode) = (data_directory(values)?, values.get("redis-mode"));
         let cluster = parse_cluster(values.get("cluster")).map_err(|reason| ("cluster", reason))?;
         let join = parse_join(values.get("join"), &cluster).map_err(|reason| ("join", reason))?;
         let options = Options {
@@ -324,6 +325,7 @@ impl Options {
             },
             notify_keyspace_events: values.get("notify-keyspace-events").to_owned(),
             disconnects_if_unknown: values.get("unknown-outcome") == "disconnect",
+            shows_cluster: (mode != "auto").then_some(mode == "cluster"),
             busy: BusyOptions::read(values),
             slowlog_threshold_us: u64::try_from(integer("slowlog-log-slower-than")).ok(),
             slowlog_len_max: unsigned("slowlog-max-len") as usize,

@@ -157,6 +157,13 @@ pub fn is_setting(name: &str) -> bool {
     translate(&current_name(name), "").is_some()
 }
 
+/// The option that a name stands for: its own, or the one that this value of a setting of Redis changes.
+pub fn option_of(name: &str, value: &str) -> Option<&'static str> {
+    let effect = translate(&current_name(name), value).and_then(Result::ok);
+    let translated = effect.and_then(|effect| Some(effect.option?.0));
+    translated.or_else(|| table::find(name).map(|(_, setting)| setting.name))
+}
+
 /// Whether `CONFIG GET` returns the value that was set, although it has no effect.
 pub(super) fn is_reported(name: &str) -> bool {
     REPORTED.split_whitespace().any(|it| it == name)

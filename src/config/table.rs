@@ -87,7 +87,7 @@ pub const EVICTION_POLICIES: [&str; 8] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 88] = [
+pub static SETTINGS: [Setting; 89] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -140,6 +140,7 @@ pub static SETTINGS: [Setting; 88] = [
     row("tracking-table-max-keys", "1000000", Integer(0, i64::MAX), Shared, "keys that are remembered for client-side caching; beyond, clients remove keys from their caches; 0: no limit"),
     row("notify-keyspace-events", "", Events, Shared, "keyspace events to publish, in Redis's letters"),
     row("unknown-outcome", "disconnect", Choice(&["disconnect", "error"]), Shared, "what a client gets if the node that ran its write was lost, so that it may have been executed: its connection is closed, as by a lost Redis server (disconnect), or the error UNKNOWN (error)"),
+    row("redis-mode", "auto", Choice(&["auto", "cluster", "standalone"]), Shared, "the mode that a member of a cluster reports in INFO and HELLO; auto: standalone through the balancer if there is one shard, else cluster; cluster also limits PUBSUB to one node"),
     row("busy-reply-threshold", "5000", Integer(0, i64::MAX), Shared, "milliseconds after which other clients get the error BUSY instead of waiting for a script; 0: never"),
     row("script-time-limit", "60000", Integer(1, 86_400_000), Shared, "milliseconds after which a script is stopped and undone; in a cluster, keep it below keepalive-limit"),
     row("keepalive-limit", "120000", Integer(0, 86_400_000), Shared, "milliseconds for which a node that is busy with long commands keeps its place in the cluster; afterwards the others elect new leaders"),

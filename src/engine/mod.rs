@@ -124,7 +124,7 @@ pub enum Event<T> {
     /// The backup with this name is done or failed.
     BackupFinished(String, Result<(), BackupError>),
     /// All data are in memory.
-    Loaded(Loaded),
+    Loaded(Box<Loaded>),
     /// A write or sync took this long, at least a millisecond.
     DiskLatency(Nanos),
     /// The node must stop, for this reason.

@@ -442,10 +442,10 @@ impl<T: Default + 'static> Engine<T> {
         let took_ms = self.clock.now.saturating_sub(loading.started) / 1_000_000;
         log::info!("ready: {} keys loaded in {took_ms} ms", self.keyspace.len());
         failpoint::reach(Point::StartEnded);
-        self.events.push_back(Event::Loaded(Loaded {
+        self.events.push_back(Event::Loaded(Box::new(Loaded {
             identity: loading.options.identity,
             map: loading.map,
-        }));
+        })));
     }
 
     fn fail_loading(&mut self, damage: &Damage) {

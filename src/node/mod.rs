@@ -289,7 +289,10 @@ impl Node {
         };
         let mut node = Node {
             engine: Engine::new(keyspace, hash_seed),
-            clients: Clients::default(),
+            clients: match options.is_standalone() {
+                true => Clients::default(),
+                false => Clients::of_member(random.u64(..)),
+            },
             waiting: Waiting::default(),
             listeners: Listeners::default(),
             access: Access::new(password_key),
@@ -471,6 +474,19 @@ impl Node {
     /// Whether the node belongs to a cluster or is about to.
     pub fn is_clustered(&self) -> bool {
         self.peers.is_some() || !self.config.options.is_standalone()
+    }
+
+    /// Whether the client of a connection sees a cluster: `redis_mode` in INFO, `mode` in HELLO.
+    pub fn shows_cluster(&self, conn: ConnId) -> bool {
+        let is_proxied =
+            (self.clients.get(conn)).is_some_and(|client| client.connection.is_proxied);
+        let has_one_address = is_proxied && self.engine.keyspace.count() == 1;
+        self.is_clustered()
+            && self
+                .config
+                .options
+                .shows_cluster
+                .unwrap_or(!has_one_address)
     }
 
     /// Whether the leadership of a shard is being transferred, or about to be.

@@ -10,7 +10,7 @@ pub mod notifications;
 pub mod tail;
 pub mod tracking;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use crate::command::glob::Glob;
@@ -24,6 +24,9 @@ use super::Node;
 use super::clients::client::{SubscriptionKind, Subscriptions};
 use super::context::Context;
 
+/// The error of a longer pattern than [`PATTERN_BYTES_MAX`](crate::config::PATTERN_BYTES_MAX).
+pub const PATTERN_TOO_LONG: &str = "ERR pattern is longer than 1024 bytes";
+
 /// Connections by the name that they are subscribed to.
 pub type Subscribers = BTreeMap<Box<[u8]>, Vec<ConnId>>;
 
@@ -36,10 +39,25 @@ pub struct PubSub {
     pub patterns: Subscribers,
     /// By shard channel. These have names of their own, which no pattern matches.
     pub shard_channels: Subscribers,
+    /// Names whose subscribers have changed since they were announced to other nodes; `None`: there are no others.
+    pub changed: Option<BTreeSet<(SubscriptionKind, Box<[u8]>)>>,
 }
 
 impl PubSub {
-    fn of(&mut self, kind: SubscriptionKind) -> &mut Subscribers {
+    /// The subscribers of this kind.
+    pub fn subscribers(&self, kind: SubscriptionKind) -> &Subscribers {
+        match kind {
+            SubscriptionKind::Channel => &self.channels,
+            SubscriptionKind::Pattern => &self.patterns,
+            SubscriptionKind::ShardChannel => &self.shard_channels,
+        }
+    }
+
+    /// The subscribers of this kind, to change those of `name`.
+    fn change(&mut self, kind: SubscriptionKind, name: &[u8]) -> &mut Subscribers {
+        if let Some(changed) = &mut self.changed {
+            changed.insert((kind, name.into()));
+        }
         match kind {
             SubscriptionKind::Channel => &mut self.channels,
             SubscriptionKind::Pattern => &mut self.patterns,
@@ -49,12 +67,15 @@ impl PubSub {
 
     /// Adds a subscriber.
     pub fn add(&mut self, kind: SubscriptionKind, name: &[u8], conn: ConnId) {
-        self.of(kind).entry(name.into()).or_default().push(conn);
+        self.change(kind, name)
+            .entry(name.into())
+            .or_default()
+            .push(conn);
     }
 
     /// Removes a subscriber.
     pub fn remove(&mut self, kind: SubscriptionKind, name: &[u8], conn: ConnId) {
-        let subscribers = self.of(kind);
+        let subscribers = self.change(kind, name);
         if let Some(conns) = subscribers.get_mut(name) {
             conns.retain(|&subscriber| subscriber != conn);
             if conns.is_empty() {

@@ -77,8 +77,14 @@ impl Entrance {
         loop {
             match opening.find() {
                 Found::Incomplete => return self.opening = Some(opening),
-                Found::Proxy(Some(client)) => self.set_address(cx, client),
-                Found::Proxy(None) => {}
+                Found::Proxy(client) => {
+                    client
+                        .into_iter()
+                        .for_each(|client| self.set_address(cx, client));
+                    if let Some(client) = cx.app.clients.get_mut(cx.net.id()) {
+                        client.connection.is_proxied = true;
+                    }
+                }
                 Found::Other => break,
                 Found::Http => {
                     self.front = match std::mem::replace(&mut self.front, Front::Refused(Refused)) {

@@ -1,7 +1,7 @@
 //! The handler of each command. Its type limits what the command can do.
 
 use crate::cluster::{
-    busy, failover, handshake, inbound, log_format, serve, sessions, snapshot_receive,
+    broadcast, busy, failover, handshake, inbound, log_format, serve, sessions, snapshot_receive,
 };
 use crate::command::id::CommandId;
 use crate::command::id::ServerCommandId;
@@ -31,6 +31,8 @@ const ONLY_NODES: &str = "NOPERM only nodes may send this command, after REPL HE
 pub enum Handler {
     /// It reports the state of the node and cannot change it.
     Report(fn(&Observer<'_, '_>, Args<'_>, &mut Reply<'_>)),
+    /// It concerns the clients of all nodes.
+    Survey,
     /// It changes the client's own record only.
     Connection(fn(&mut Client, Args<'_>, &mut Reply<'_>) -> Flow),
     /// It runs the queued commands of a transaction.
@@ -41,12 +43,15 @@ pub enum Handler {
     Admin(fn(&mut Context<'_, '_, '_>, Args<'_>) -> Flow),
 }
 
-use Handler::{Admin, Connection, Peer, Report, Transaction};
+use Handler::{Admin, Connection, Peer, Report, Survey, Transaction};
 
 /// Whether a command changes nothing.
 pub fn only_reports(spec: &CommandSpec) -> bool {
     match spec.id.server_command() {
-        Some(command) => matches!(handler(command), Report(_)) || spec.id == CommandId::ReplDigest,
+        Some(ServerCommandId::ClientKill | ServerCommandId::ClientUnblock) => false,
+        Some(command) => {
+            matches!(handler(command), Report(_) | Survey) || spec.id == CommandId::ReplDigest
+        }
         None => !spec.is(flag::WRITE),
     }
 }
@@ -73,6 +78,7 @@ pub fn handle(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: A
             );
             Flow::Continue
         }
+        Survey => broadcast::survey(ctx, spec.id, args),
         _ if ctx.in_script && !is_for_scripts => ctx.error(NOT_ALLOWED),
         Connection(run) => {
             let client = ctx.node.clients.get_mut(ctx.conn);
@@ -104,11 +110,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::Ssubscribe => Admin(pubsub::ssubscribe),
         Id::Sunsubscribe => Admin(pubsub::sunsubscribe),
         Id::Spublish => Admin(pubsub::spublish),
-        Id::PubsubChannels => Report(pubsub::channels),
-        Id::PubsubNumpat => Report(|it, _, reply| reply.count(it.node.listeners.pubsub.patterns.len())),
-        Id::PubsubNumsub => Report(pubsub::subscriber_counts),
-        Id::PubsubShardchannels => Report(pubsub::shard_channels),
-        Id::PubsubShardnumsub => Report(pubsub::shard_subscriber_counts),
+        Id::PubsubChannels | Id::PubsubNumpat | Id::PubsubNumsub | Id::PubsubShardchannels | Id::PubsubShardnumsub => Survey,
         // Connections.
         Id::Ping => Connection(connection::ping),
         Id::Echo => Report(|_, args, reply| reply.bulk(args.at(1))),
@@ -139,8 +141,8 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ClientGetredir => Connection(tracking::get_redirect),
         Id::ClientId => Connection(client::id),
         Id::ClientInfo => Report(client::info),
-        Id::ClientKill => Admin(client::kill),
-        Id::ClientList => Report(client::list),
+        Id::ClientKill => Survey,
+        Id::ClientList => Survey,
         Id::ClientNoEvict => Connection(client::no_evict),
         Id::ClientNoTouch => Connection(client::no_touch),
         Id::ClientPause => Admin(client::pause),
@@ -149,7 +151,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ClientSetname => Connection(client::set_name),
         Id::ClientTracking => Admin(tracking::tracking),
         Id::ClientTrackinginfo => Connection(tracking::info),
-        Id::ClientUnblock => Admin(client::unblock),
+        Id::ClientUnblock => Survey,
         Id::ClientUnpause => Admin(client::unpause),
         // Documentation.
         Id::Command => Report(|_, _, reply| command::all(reply)),

@@ -132,7 +132,8 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             let result = backup::result(result);
             cx.app.on_backup_finished(&name, result, &mut cx.net);
         }
-        Event::Loaded(Loaded { identity, map }) => {
+        Event::Loaded(loaded) => {
+            let Loaded { identity, map } = *loaded;
             cx.app.set_shard_count(identity.shards);
             cx.app.lifecycle.name = identity.node;
             cluster::start(cx, map);

@@ -106,14 +106,14 @@ def clients_that_wait_for_replies_share_connections(_server):
     with Cluster() as cluster, Balancer(cluster.nodes) as balancer:
         eventually(balancer.knows_leaders, "the balancer does not know the leaders")
         clients = [Connection(balancer.port) for _ in range(100)]
-        before = sum(len(node.call("CLIENT", "LIST").splitlines()) for node in cluster.nodes)
+        before = len(cluster.nodes[0].call("CLIENT", "LIST").splitlines())
         for round in range(20):
             for number, client in enumerate(clients):
                 client.send(b"SET k%d %d\r\n" % (number, round) if round % 2 else b"GET k%d\r\n" % number)
             for number, client in enumerate(clients):
                 expected = "OK" if round % 2 else (b"%d" % (round - 1) if round else None)
                 equal(client.read_reply(), expected)
-        after = sum(len(node.call("CLIENT", "LIST").splitlines()) for node in cluster.nodes)
+        after = len(cluster.nodes[0].call("CLIENT", "LIST").splitlines())
         check(after - before < 10, f"100 clients have {after - before} connections to the nodes")
         clients[0].call("HELLO", "3")
         equal(clients[0].call("GET", "missing"), None)

@@ -12,6 +12,7 @@ mod addresses;
 mod batches;
 mod bootstrap;
 mod catalog;
+mod clients;
 mod clocks;
 mod disks;
 mod exactly_once;

@@ -378,7 +378,7 @@ fn check_leaks(world: &mut World, deaths: usize) {
         // A listener, one link to and one from each node including itself, and the links of nodes that disappeared,
         // since this network has no keepalive.
         if sockets > 1 + 2 * nodes + 2 * deaths {
-            let list = world.request(node, "CLIENT LIST");
+            let list = world.request(node, "CLIENT LIST TYPE replica");
             panic!("node {node} has {sockets} sockets open: {list}");
         }
         if !world.plan().is_encrypted {

@@ -93,6 +93,8 @@ pub struct Connection {
     pub input_bytes: usize,
     /// The last command.
     pub last_command: Option<CommandId>,
+    /// Whether it began with the header of a proxy, such as the balancer.
+    pub is_proxied: bool,
     /// Its user.
     pub login: Login,
 }
@@ -258,7 +260,7 @@ impl Subscriptions {
 }
 
 /// SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SubscriptionKind {
     /// One channel.
     Channel,
@@ -394,20 +396,18 @@ impl Client {
             })
     }
 
-    /// Its line in CLIENT LIST. `out_bytes`: replies that it has not read.
-    pub fn describe(&self, now: Nanos, out_bytes: usize) -> String {
-        let seconds = |from: Nanos| now.saturating_sub(from) / 1_000_000_000;
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let [channels, patterns, shard_channels] = self.subscription_counts();
+    /// Its flags in CLIENT LIST. `awaits_elements`: whether it is in a blocking command.
+    pub fn flags(&self, awaits_elements: bool) -> String {
         let tracking = self.tracking.as_deref();
         let mut flags = String::new();
         for (flag, is_set) in [
             ('O', self.modes.is_monitor),
+            ('S', self.peer.is_some()),
             ('P', self.is_subscribed()),
             ('r', self.modes.allow_stale_reads),
             ('a', self.modes.ack_on_leader),
             ('x', self.transaction.is_some()),
-            ('b', self.is_blocked()),
+            ('b', self.is_blocked() || awaits_elements),
             ('t', tracking.is_some()),
             ('R', tracking.is_some_and(|it| it.is_redirect_broken)),
             ('B', tracking.is_some_and(|it| it.mode == Mode::Broadcast)),
@@ -423,6 +423,16 @@ impl Client {
         if flags.is_empty() {
             flags.push('N');
         }
+        flags
+    }
+
+    /// Its line in CLIENT LIST. `out_bytes`: replies that it has not read.
+    pub fn describe(&self, now: Nanos, out_bytes: usize, awaits_elements: bool) -> String {
+        let seconds = |from: Nanos| now.saturating_sub(from) / 1_000_000_000;
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let [channels, patterns, shard_channels] = self.subscription_counts();
+        let tracking = self.tracking.as_deref();
+        let flags = self.flags(awaits_elements);
         let labels = self.connection.labels.as_deref();
         let transaction = self.transaction.as_ref();
         format!(
@@ -483,6 +493,15 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// The clients of a member of a cluster. Their ids follow a random one, so that they differ from those of other
+    /// nodes and of earlier starts, also before the node has joined. They remain exact as doubles.
+    pub fn of_member(random: u64) -> Clients {
+        Clients {
+            last_id: random >> 12,
+            ..Clients::default()
+        }
+    }
+
     /// Adds a client.
     pub fn add(
         &mut self,
@@ -505,6 +524,7 @@ impl Clients {
             labels: None,
             input_bytes: 0,
             last_command: None,
+            is_proxied: false,
             login,
         };
         self.slots[index] = Some(Box::new(Client::new(self.last_id, conn, connection)));

@@ -4,6 +4,7 @@ pub mod answer;
 pub mod blocked;
 pub mod client;
 pub mod client_memory;
+pub mod filter;
 pub mod held;
 pub mod message;
 pub mod output;

@@ -15,6 +15,7 @@ use super::super::pubsub::tracking::Writer;
 use super::frames::{self, Head};
 use super::link::{Link, Listening};
 use super::request::PendingReply;
+use super::survey::Survey;
 use super::{LINK_BYTES_MAX, Peers};
 
 /// The second argument of LISTEN from a node whose clients cache keys.
@@ -24,12 +25,14 @@ const CHANGED_BYTES_MAX: usize = 4 << 20;
 /// Requests for which a node remembers that their client has NOLOOP.
 const OWN_WRITES_MAX: usize = 256;
 
-/// A PUBLISH that waits for the number of receivers on other nodes.
+/// A PUBLISH, or another command for all nodes, that waits for their answers.
 pub struct PendingPublish {
     /// The client that waits.
     pub reply: PendingReply,
     /// The reply to a command that needs no number.
     pub answer: Option<Vec<u8>>,
+    /// The parts so far, if the command is about the clients of all nodes.
+    pub survey: Option<Survey>,
     /// Receivers so far.
     pub receivers: i64,
     /// Number of nodes that have not answered.
@@ -37,6 +40,9 @@ pub struct PendingPublish {
     /// When the wait ends.
     pub until: Nanos,
 }
+
+/// For each kind of subscription, the number of subscribers by name.
+pub type SubscriberCounts = [BTreeMap<Box<[u8]>, usize>; 3];
 
 /// Keys that have changed in this turn, for the caches of other nodes' clients.
 #[derive(Default)]
@@ -59,6 +65,8 @@ pub struct Broadcast {
     last_id: u32,
     /// What other nodes listen for, by their link.
     pub listeners: BTreeMap<ConnId, (NodeId, Listening)>,
+    /// The subscribers of other nodes, by their link.
+    pub subscribers: BTreeMap<ConnId, SubscriberCounts>,
     changed: ChangedKeys,
     /// Requests of clients with NOLOOP that may have changed keys elsewhere: the last ones, by their id.
     own_writes: VecDeque<(u64, ConnId)>,

@@ -104,7 +104,8 @@ impl Gathering {
     }
 }
 
-fn decode(reply: &[u8]) -> Value {
+/// Decodes the reply of another node.
+pub fn decode(reply: &[u8]) -> Value {
     let mut decoder = Decoder::new(Limits {
         text_bytes_max: TEXT_BYTES_MAX,
         ..Limits::default()

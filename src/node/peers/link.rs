@@ -77,6 +77,8 @@ pub struct Announced {
     pub epoch: u64,
     /// What this node listens for.
     pub listening: Listening,
+    /// Whether it has the numbers of all subscribers of this node.
+    pub has_subscribers: bool,
     /// Whether the disk of this node is impaired.
     pub is_impaired: bool,
     /// The version of the format that this node's log entries may need.

@@ -8,6 +8,7 @@
 //! - [`request`]: requests of this node's clients; [`gathering`]: the replies to their parts.
 //! - [`forwarded`]: commands of other nodes' clients.
 //! - [`broadcast`]: published messages and keyspace notifications.
+//! - [`survey`]: commands about the clients of all nodes.
 //! - [`snapshot_transfer`]: snapshots for replicas that lag behind.
 
 pub mod broadcast;
@@ -23,6 +24,7 @@ pub mod routes;
 pub mod secrets;
 pub mod session;
 pub mod snapshot_transfer;
+pub mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,6 +77,8 @@ pub const FAILOVER_VERSION: u32 = 12;
 pub const SESSIONS_VERSION: u32 = 12;
 /// The first version whose nodes know the commands of Redis 8.8 and Valkey 9.1, and their effects on streams.
 pub const REDIS_8_VERSION: u32 = 12;
+/// The first version whose nodes answer PUBSUB and CLIENT for others, and announce their subscribers.
+pub const SURVEY_VERSION: u32 = 12;
 /// The first version whose nodes know `REPL BUSY`.
 pub const BUSY_VERSION: u32 = 11;
 /// The first version whose nodes read logs of format 2.

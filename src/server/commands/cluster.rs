@@ -61,6 +61,15 @@ pub fn info(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 
 /// CLUSTER NODES.
 pub fn nodes(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
+    // This library sends it to every server, and a reply overrides the mode that it has read from INFO.
+    let is_stack_exchange = |label: &Vec<u8>| memchr::memmem::find(label, b"SE.Redis").is_some();
+    let client = it.node.clients.get(it.conn);
+    let labels = client.and_then(|client| client.connection.labels.as_deref());
+    if labels.is_some_and(|it| is_stack_exchange(&it.library) || is_stack_exchange(&it.name))
+        && !it.node.shows_cluster(it.conn)
+    {
+        return reply.error(NO_CLUSTER);
+    }
     let at_ms = it.node.engine.unix_ms();
     report(it, reply, |view, _, reply| {
         reply.verbatim(&view.nodes(at_ms));

@@ -93,13 +93,7 @@ fn changed(own: &Values, pairs: Args<'_>) -> Result<(Values, Options, Entries), 
             let set = values.set(&name, &value, Origin::Command);
             set.map_err(|invalid| failed(&name, &invalid.reason))
         };
-        // A setting of Redis may stand for an option with another name.
-        let effect = redis::translate(&redis::current_name(&name), &value).and_then(Result::ok);
-        let option = effect
-            .and_then(|effect| effect.option)
-            .map(|(option, _)| option);
-        let option = option.or_else(|| table::find(&name).map(|(_, setting)| setting.name));
-        match option.filter(|option| settings::is_shared(option)) {
+        match redis::option_of(&name, &value).filter(|option| settings::is_shared(option)) {
             None if name.eq_ignore_ascii_case(requirepass::NAME) => {}
             None => set(&mut own).and_then(|()| set(&mut all))?,
             Some(option) if value.eq_ignore_ascii_case(settings::DEFAULT) => {

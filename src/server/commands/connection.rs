@@ -97,7 +97,7 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 
 fn write_server_facts(ctx: &mut Context<'_, '_, '_>) {
     let id = ctx.client().id;
-    let mode = redis_mode(ctx.node.is_clustered());
+    let mode = redis_mode(ctx.node.shows_cluster(ctx.conn));
     let reply = &mut ctx.reply;
     if reply.format() == ReplyFormat::Line {
         return reply.simple(concat!(

@@ -123,7 +123,7 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let uptime = it.net.now().saturating_sub(node.lifecycle.started) / 1_000_000_000;
     let executable = std::env::current_exe().unwrap_or_default();
     out.add("redis_version", REDIS_VERSION);
-    out.add("redis_mode", redis_mode(node.is_clustered()));
+    out.add("redis_mode", redis_mode(node.shows_cluster(it.conn)));
     out.add("server_name", "marline");
     out.add("marline_version", env!("CARGO_PKG_VERSION"));
     out.add("os", std::env::consts::OS);

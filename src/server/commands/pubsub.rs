@@ -1,21 +1,19 @@
-//! SUBSCRIBE, PUBLISH, PUBSUB and relatives.
+//! SUBSCRIBE, PUBLISH and relatives.
 
 use crate::cluster::{broadcast, route};
-use crate::command::glob::Glob;
 use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
 use crate::command::table;
 use crate::config::{CHANNEL_BYTES_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX};
 use crate::node::clients::client::SubscriptionKind;
-use crate::node::context::{Context, Flow, Observer};
-use crate::node::pubsub::Subscribers;
+use crate::node::context::{Context, Flow};
+use crate::node::pubsub::PATTERN_TOO_LONG;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
 const CHANNEL_TOO_LONG: &str = "ERR channel is longer than 65536 bytes";
 const TOO_MANY_PATTERNS: &str =
     "ERR the clients of this node would subscribe to more than 100000 patterns";
-const PATTERN_TOO_LONG: &str = "ERR pattern is longer than 1024 bytes";
 
 /// SUBSCRIBE channel ...
 pub fn subscribe(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
@@ -141,53 +139,6 @@ fn confirm(
     reply.bulk(format!("{prefix}{action}").as_bytes());
     reply.bulk_or_nil(name);
     reply.count(count);
-}
-
-/// PUBSUB CHANNELS [pattern].
-pub fn channels(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
-    put_channels(&it.node.listeners.pubsub.channels, args, reply);
-}
-
-/// PUBSUB SHARDCHANNELS [pattern].
-pub fn shard_channels(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
-    put_channels(&it.node.listeners.pubsub.shard_channels, args, reply);
-}
-
-fn put_channels(channels: &Subscribers, args: Args<'_>, reply: &mut Reply<'_>) {
-    let pattern = args.get(2);
-    if let Some(text) = pattern.and_then(|pattern| length_error(SubscriptionKind::Pattern, pattern))
-    {
-        return reply.error(text);
-    }
-    let glob = pattern.map(Glob::new);
-    let matching = channels
-        .keys()
-        .filter(|channel| glob.as_ref().is_none_or(|it| it.matches(channel)));
-    let matching: Vec<&Box<[u8]>> = matching.collect();
-    reply.array(matching.len());
-    matching.into_iter().for_each(|channel| reply.bulk(channel));
-}
-
-/// PUBSUB NUMSUB [channel ...].
-pub fn subscriber_counts(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
-    put_counts(&it.node.listeners.pubsub.channels, args.skip(2), reply);
-}
-
-/// PUBSUB SHARDNUMSUB [channel ...].
-pub fn shard_subscriber_counts(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
-    put_counts(
-        &it.node.listeners.pubsub.shard_channels,
-        args.skip(2),
-        reply,
-    );
-}
-
-fn put_counts(channels: &Subscribers, names: Args<'_>, reply: &mut Reply<'_>) {
-    reply.array(names.len() * 2);
-    for name in names.iter() {
-        reply.bulk(name);
-        reply.count(channels.get(name).map_or(0, Vec::len));
-    }
 }
 
 /// Whether a subscribed RESP2 client may send a command: RESP2 cannot tell a message from a reply.

@@ -32,7 +32,7 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, password: &[u8]) -> Flow {
         ctx.node.is_clustered() && ctx.node.config.options.cluster_secret_file.is_none();
     if is_open_to_nodes && !password.is_empty() {
         let text = "without cluster-secret-file, every process of this host can connect as a node, which needs no password";
-        let notes = &mut ctx.node.config.values.notes;
+        let notes = &mut ctx.node.config.own.notes;
         notes.add("CONFIG SET", NAME, log::Level::Warn, text);
         notes.log();
     }
