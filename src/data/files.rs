@@ -172,7 +172,7 @@ mod tests {
             ("map", Kind::Map),
             ("catalog", Kind::Catalog),
             ("users", Kind::Catalog),
-            ("functions", Kind::Functions),
+            ("functions", Kind::Catalog),
             ("ballast", Kind::Ballast),
             (snapshot.as_str(), Kind::Snapshot(10, 0xabc)),
             ("wal-00000000000000ff", Kind::Segment),
