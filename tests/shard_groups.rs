@@ -12,6 +12,7 @@ use marline::shard::meta::Part;
 use marline::shard::peer;
 use marline::shard::recovery::Recovery;
 use marline::shard::section;
+use marline::shard::state::Tick;
 use marline::store::{HashSeed, Stamp};
 use marline::wire::reply::Reply;
 
@@ -181,7 +182,7 @@ impl World {
         };
         if one.tick_at <= now {
             one.tick_at += TICK_MS;
-            one.shard.tick();
+            one.shard.tick(Tick::default());
         }
         if let Some((_, record, number)) = one.writing.take_if(|writing| writing.0 <= now) {
             one.log.push(record);

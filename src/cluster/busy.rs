@@ -76,11 +76,12 @@ pub fn kill_scripts(node: &Node, net: &mut Net<'_, Node>, kind: ScriptKind) -> O
     found
 }
 
-/// At every tick, before any timeout is checked: excuses the silence of busy nodes.
+/// At every tick, before any timeout is checked: excuses the silence of busy nodes. Raft does so at its
+/// [own ticks](super::election).
 pub fn tick(cx: &mut Cx<'_, Node>) {
     cx.net
         .set_keepalive_limit(cx.app.config.options.busy.keepalive_limit);
-    let (keyspace, Some(peers)) = (&mut cx.app.engine.keyspace, &mut cx.app.peers) else {
+    let Some(peers) = &mut cx.app.peers else {
         return;
     };
     let (ticks, clients) = (peers.ticks, &cx.app.clients);
@@ -88,9 +89,6 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         ticks - busy.received <= SILENT_TICKS_MAX && clients.get(busy.conn).is_some()
     });
     for &node in peers.busy.keys() {
-        for shard in keyspace.numbers() {
-            keyspace.shard_mut(shard).on_busy(node);
-        }
         if let Some(link) = peers.links.to_mut(node) {
             link.ticks.received = ticks;
         }

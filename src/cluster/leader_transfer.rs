@@ -15,14 +15,13 @@
 use crate::node::peers::frames::{self, Head};
 use crate::node::peers::{Peers, Transfer};
 use crate::node::{Node, Stopping};
-use crate::shard::state::ELECTION_TICKS;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{Map, ReplicaId, shard_name};
 
-use super::forward;
+use super::{election, forward};
 
-/// Ticks after which a transfer has failed.
-const TICKS_MAX: u64 = 15;
+/// Ticks, beyond an election timeout, after which a transfer has failed.
+const GRACE_TICKS: u64 = 5;
 /// Ticks between two transfers. They double with each failure, which costs the shard its leader for a while.
 const PAUSE_TICKS: u64 = 5;
 /// Number of times that they double.
@@ -129,6 +128,7 @@ fn announce_disk_state(peers: &mut Peers, is_impaired: bool) {
 
 /// At every tick and at the end of every turn: moves the present transfer on.
 pub fn advance(node: &mut Node) {
+    let timeout = election::timeout_ticks(node);
     let (engine, Some(peers)) = (&mut node.engine, &mut node.peers) else {
         return;
     };
@@ -136,9 +136,9 @@ pub fn advance(node: &mut Node) {
         return;
     };
     let ticks = peers.ticks;
-    if ticks > started + TICKS_MAX || !engine.keyspace.is_leader(shard) {
+    if ticks > started + timeout + GRACE_TICKS || !engine.keyspace.is_leader(shard) {
         // Raft gives up a transfer after an election timeout; a successful one takes much less.
-        let has_succeeded = ticks < started + ELECTION_TICKS as u64;
+        let has_succeeded = ticks < started + timeout;
         failpoint::reach(Point::LeaderTransferEnded);
         let transfers = &mut peers.transfers;
         (transfers.current, transfers.last_tick) = (None, ticks);

@@ -25,7 +25,7 @@
 //! - [`failover`]: an operator chooses the leaders; [`sentinel`]: the master for clients of Redis Sentinel.
 //! - [`survey`], [`subscriptions`]: the clients and subscribers of all nodes.
 //! - [`time`]: the time by which keys expire; [`hash_seed`]: the order in which SCAN returns them.
-//! - [`busy`]: keep-alives during long commands.
+//! - [`election`]: the ticks of Raft; [`busy`]: keep-alives during long commands.
 //! - [`log_format`]: when the log may have a later format.
 //! - [`health`]: the state of the cluster in the log.
 //! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
@@ -36,6 +36,7 @@ pub mod bootstrap;
 pub mod broadcast;
 pub mod busy;
 pub mod catalog;
+pub mod election;
 pub mod failover;
 pub mod forward;
 pub mod handshake;
@@ -71,12 +72,11 @@ use crate::node::pubsub::event_classes::EventClasses;
 use crate::node::pubsub::invalidation;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
-use crate::shard::state::ELECTION_TICKS;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{Map, NodeId, ReplicaId};
 
-/// Ticks after which commands that wait for a former leader's entries fail.
-const LOST_LEADERSHIP_TICKS_MAX: usize = 5 * ELECTION_TICKS;
+/// Ticks, beyond an election timeout, after which commands that wait for a former leader's entries fail.
+const LOST_LEADERSHIP_TICKS: usize = 40;
 /// Ticks between time stamps for expired keys.
 const STAMP_TICKS: u64 = 10;
 /// Ticks between checks for changes of members.
@@ -123,7 +123,7 @@ fn own_identity(node: &Node) -> SelfIdentity {
     }
 }
 
-/// A tick of Raft, if the node belongs to a cluster.
+/// Ten times a second, if the node belongs to a cluster.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     if cx.app.peers.is_none() {
         return;
@@ -133,10 +133,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     process_link_events(cx);
     busy::tick(cx);
     time::tick(cx);
-    let clocks = cx.app.engine.clocks(cx.net.clock());
-    if !is_removed(cx.app) {
-        cx.app.engine.keyspace.tick(clocks);
-    }
+    election::tick(cx);
     bootstrap::tick(cx);
     links::tick(cx);
     health::tick(cx);
@@ -175,6 +172,7 @@ pub fn is_removed(node: &Node) -> bool {
 
 /// Fails commands that wait for entries of a shard that this node led, if no next leader has decided on them in time.
 fn fail_after_lost_leadership(node: &mut Node) {
+    let ticks_max = election::timeout_ticks(node) as usize + LOST_LEADERSHIP_TICKS;
     let (engine, Some(peers)) = (&mut node.engine, &mut node.peers) else {
         return;
     };
@@ -187,7 +185,7 @@ fn fail_after_lost_leadership(node: &mut Node) {
         }
         let ticks = lost.entry(shard).or_default();
         *ticks += 1;
-        if *ticks > LOST_LEADERSHIP_TICKS_MAX {
+        if *ticks > ticks_max {
             engine.fail_pending(shard);
         }
     }

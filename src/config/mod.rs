@@ -202,6 +202,8 @@ pub struct BusyOptions {
     pub script_limit: Duration,
     /// Length of a turn at which a member of a cluster stops sending keep-alives.
     pub keepalive_limit: Duration,
+    /// Silence of a leader, keep-alives included, after which its followers elect another one.
+    pub election_timeout: Duration,
 }
 
 impl BusyOptions {
@@ -211,6 +213,7 @@ impl BusyOptions {
             reply_threshold: Some(time("busy-reply-threshold")).filter(|it| !it.is_zero()),
             script_limit: time("script-time-limit"),
             keepalive_limit: time("keepalive-limit"),
+            election_timeout: time("election-timeout"),
         }
     }
 }

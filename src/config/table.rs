@@ -87,7 +87,7 @@ pub const EVICTION_POLICIES: [&str; 8] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 89] = [
+pub static SETTINGS: [Setting; 90] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -144,6 +144,7 @@ pub static SETTINGS: [Setting; 89] = [
     row("busy-reply-threshold", "5000", Integer(0, i64::MAX), Shared, "milliseconds after which other clients get the error BUSY instead of waiting for a script; 0: never"),
     row("script-time-limit", "60000", Integer(1, 86_400_000), Shared, "milliseconds after which a script is stopped and undone; in a cluster, keep it below keepalive-limit"),
     row("keepalive-limit", "120000", Integer(0, 86_400_000), Shared, "milliseconds for which a node that is busy with long commands keeps its place in the cluster; afterwards the others elect new leaders"),
+    row("election-timeout", "1000", Integer(300, 5_000), Shared, "milliseconds without a message of its leader after which a shard elects another one"),
     row("slowlog-log-slower-than", "10000", Integer(-1, i64::MAX), Runtime, "microseconds from which a command enters the slow log; -1 disables it"),
     row("slowlog-max-len", "128", Integer(0, 1_000_000), Runtime, "maximum number of slow log entries"),
     row("latency-monitor-threshold", "0", Integer(0, i64::MAX), Runtime, "milliseconds from which a latency spike is recorded; 0 disables it"),

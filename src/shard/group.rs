@@ -17,12 +17,9 @@
 //! answers with the last entry that it has ([`Group::reject_missing_entry`]), and the leader lowers the match index
 //! that it keeps for that replica ([`Group::reset_match_index`]). Committed entries stay committed; until they are sent
 //! again, one disk fewer holds them.
-//!
-//! *Votes are delayed after a start.* A replica grants no votes for one election timeout after it starts: it may have
-//! promised a leader not to vote, and that promise is not persisted. Election timeouts differ by the replica's rank in
-//! its group instead of by chance, so that two candidates do not collide again and again, and nothing here is random.
 
 mod busy;
+mod election;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -31,28 +28,26 @@ use raft::eraftpb::{ConfChangeV2, Entry as RaftEntry, EntryType, Message, Messag
 use raft::{Config, GetEntriesContext, ProgressTracker, RawNode, SnapshotStatus, StateRole};
 
 use super::fragment::{self, Fragment, Joiner};
-use super::lease::Lease;
+use super::lease::{Lease, Promise};
 use super::log::Log;
 use super::members::Members;
 use super::peer::check::{Rejection, View, check, term_of};
 use super::section::{self, Base, Committed, HardState, RecordBuffer, STAMP_BYTES};
-use super::state::{AppliedState, Clocks, ELECTION_TICKS, Ready};
+use super::state::{AppliedState, Clocks, ELECTION_TICKS, Ready, Tick};
 use crate::testing::buggify::{self, Size};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{ReplicaId, shard_name};
 
 /// Bytes of committed entries in one `Ready` of raft.
 const COMMITTED_BYTES_MAX: usize = 16 << 20;
-/// Number of different election timeouts in a group.
-const RANKS_MAX: usize = 10;
 /// Ticks between two heartbeats of a leader.
 const HEARTBEAT_TICKS: usize = 2;
 /// Bytes of entries in one message, unless a single entry is longer.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 /// Append messages in flight to one follower.
 const INFLIGHT_MAX: usize = 64;
-/// How long entries are kept for a follower that is away, in ticks. Most restarts take less.
-const SILENT_TICKS_MAX: usize = 300;
+/// How long entries are kept for a follower that is away, in nanoseconds. Most restarts take less.
+const SILENT_NANOS_MAX: u64 = 30_000_000_000;
 
 /// A `Ready` of raft whose record is not persisted yet.
 struct PendingReady {
@@ -86,12 +81,14 @@ pub(super) struct Group {
     lease: Lease,
     /// The term in which this replica is leader. The lease is valid in that term only.
     leader_term: Option<u64>,
-    /// No vote is granted until so many ticks have passed.
-    vote_delay_ticks: usize,
+    /// While it binds this replica, it neither votes nor campaigns.
+    promise: Promise,
+    /// The last tick.
+    tick: Tick,
     /// The leader term in which a leadership transfer was started.
     transfer_term: Option<u64>,
-    /// A leader's count of ticks since each follower was last active.
-    silent_ticks: BTreeMap<u64, usize>,
+    /// On a leader: the time since each follower was last active.
+    silent_nanos: BTreeMap<u64, u64>,
 }
 
 impl Group {
@@ -103,7 +100,7 @@ impl Group {
             id: replica,
             election_tick: ELECTION_TICKS,
             min_election_tick: ELECTION_TICKS,
-            max_election_tick: ELECTION_TICKS + RANKS_MAX,
+            max_election_tick: election::TIMEOUT_TICKS_MAX + 1,
             heartbeat_tick: HEARTBEAT_TICKS,
             applied,
             max_size_per_msg: buggify::size(Size::Message, MESSAGE_BYTES_MAX) as u64,
@@ -137,8 +134,13 @@ impl Group {
             lease: Lease::default(),
             leader_term: None,
             transfer_term: None,
-            silent_ticks: BTreeMap::new(),
-            vote_delay_ticks: if is_alone { 0 } else { ELECTION_TICKS },
+            silent_nanos: BTreeMap::new(),
+            promise: if is_alone {
+                Promise::default()
+            } else {
+                Promise::after_start()
+            },
+            tick: Tick::default(),
         }
     }
 
@@ -272,9 +274,10 @@ impl Group {
             message.get_msg_type(),
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
         );
-        if is_vote_request && self.vote_delay_ticks > 0 {
+        if is_vote_request && !self.considers(&message) {
             return;
         }
+        self.give_promise(&message);
         self.reset_match_index(&message);
         let vote = self.raft.raft.vote;
         // An error is a message that raft drops, for example a response of a removed replica.
@@ -309,6 +312,7 @@ impl Group {
         answer.commit = committed;
         // Entries after the commit index of this replica may differ from the committed ones.
         (heartbeat.commit, heartbeat.commit_term) = (committed, 0);
+        self.give_promise(&heartbeat);
         let _ = self.raft.step(heartbeat);
         self.outbox.push(answer);
     }
@@ -333,18 +337,17 @@ impl Group {
     }
 
     /// Advances raft's clock by one tick.
-    pub(super) fn tick(&mut self) {
-        self.vote_delay_ticks = self.vote_delay_ticks.saturating_sub(1);
-        self.count_silent_ticks();
+    pub(super) fn tick(&mut self, tick: Tick) {
+        self.tick = tick;
+        self.promise.tick(tick.elapsed_nanos);
+        self.measure_silence();
         self.trim_log();
         self.step_down_after_failed_transfer();
-        // Raft must not campaign while a part of its log is being written.
-        if self.is_leader() || !self.is_writing() {
-            let before = |&&other: &&u64| other < self.replica;
-            let rank = self.members().voters.iter().filter(before).count();
-            let timeout = ELECTION_TICKS + rank.min(RANKS_MAX - 1);
-            self.raft.raft.set_randomized_election_timeout(timeout);
+        if self.is_leader() {
             self.raft.tick();
+        } else if !self.is_writing() {
+            // Raft must not campaign while a part of its log is being written.
+            self.tick_election();
         }
     }
 
@@ -356,17 +359,6 @@ impl Group {
             let term = self.raft.raft.term;
             self.raft.raft.become_follower(term, 0);
         }
-    }
-
-    /// Starts an election now. Only a replica that has never promised anything to a leader may do so.
-    pub(super) fn campaign(&mut self) {
-        self.vote_delay_ticks = 0;
-        let _ = self.raft.campaign();
-    }
-
-    /// Grants votes from now on. Only for a replica that has never promised anything to a leader.
-    pub(super) fn end_vote_delay(&mut self) {
-        self.vote_delay_ticks = 0;
     }
 
     /// Starts to transfer the leadership to the replica `to`.
@@ -409,7 +401,7 @@ impl Group {
         if !self.raft.raft.commit_to_current_term() {
             return false;
         }
-        match self.lease.begin(clocks) {
+        match self.lease.begin(clocks, self.tick.length_nanos) {
             Some(context) => {
                 self.raft.read_index(context);
                 true
@@ -634,23 +626,26 @@ impl Group {
         Some(entry)
     }
 
-    /// Counts how long each follower has been away.
-    fn count_silent_ticks(&mut self) {
+    /// Measures how long each follower has been away.
+    fn measure_silence(&mut self) {
         let progress = self.progress().iter();
         let followers = progress.filter(|(id, _)| self.is_leader() && **id != self.replica);
-        let silent_ticks = followers.map(|(&replica, it)| {
-            let before = self.silent_ticks.get(&replica).map_or(0, |ticks| ticks + 1);
+        let silent_nanos = followers.map(|(&replica, it)| {
+            let before = self
+                .silent_nanos
+                .get(&replica)
+                .map_or(0, |nanos| nanos + self.tick.elapsed_nanos);
             (replica, if it.recent_active { 0 } else { before })
         });
-        self.silent_ticks = silent_ticks.collect();
+        self.silent_nanos = silent_nanos.collect();
     }
 
     /// The last entry that all followers have or will have with a snapshot, and a follower that has no later one. Only
     /// followers count that need no other snapshot and have not been away for long.
     fn last_common(&self) -> Option<(u64, u64)> {
         let (base, receiver) = (self.base(), self.raft.store().receiver());
-        let followers = self.silent_ticks.iter();
-        let present = followers.filter(|&(_, &ticks)| ticks <= SILENT_TICKS_MAX);
+        let followers = self.silent_nanos.iter();
+        let present = followers.filter(|&(_, &nanos)| nanos <= SILENT_NANOS_MAX);
         let last_indices = present.filter_map(|(&replica, _)| {
             let snapshot = receiver.filter(|(id, _)| *id == replica);
             let matched = self.progress().get(replica)?.matched;

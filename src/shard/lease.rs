@@ -4,11 +4,13 @@
 //!   round starts ──heartbeats──▶ majority answers ──▶ lease until: start of the round + promise of the voters
 //! ```
 //!
-//! A voter that has received a heartbeat grants no vote for an election timeout (raft's check-quorum). Neither does a
-//! replica after it has started ([`Group`](super::group)). So no other leader can be elected before the first voter of
-//! the answering majority is free to vote, and it was bound at least from the *start* of the round on. Voters measure
-//! the election timeout in ticks, each of which takes at least the length of a tick. The first tick may be half over
-//! when the heartbeat arrives, and clocks drift: the lease is shorter by both.
+//! The heartbeats of a round state a time, and a voter that receives one makes a [`Promise`]: it neither votes nor
+//! campaigns for that long. So no other leader can be elected before the first voter of the answering majority is free
+//! to vote, and it was bound at least from the *start* of the round on. Clocks drift: the lease is shorter by 5 %.
+//!
+//! *The election timeout may change at any time, and differ between replicas.* A leader derives the time from its own
+//! timeout, so that promises do not delay elections, but a voter keeps the promise whatever its timeout is. Promises
+//! are not persisted. Instead none exceeds [`PROMISE_NANOS_MAX`], and a replica starts with one of that length.
 //!
 //! *A machine can be suspended*, and a hypervisor can pause it, with the leader's clock standing still while another
 //! leader is elected. The monotonic clock counts suspension ([`Backend::now`](crate::reactor::backend::Backend::now)).
@@ -24,21 +26,83 @@
 
 use super::state::{Clocks, ELECTION_TICKS, TICK_NANOS};
 
-/// How long a voter's promise lasts: an election timeout, less one tick, less 5 % for clock drift.
-const PROMISE_NANOS: u64 = (ELECTION_TICKS as u64 - 1) * TICK_NANOS / 100 * 95;
-/// The lease is renewed after this time.
-const RENEWAL_NANOS: u64 = PROMISE_NANOS / 2;
+/// The longest promise: the default election timeout, less the tick that may be nearly over when a heartbeat arrives.
+/// Replicas before version 12 of the protocol between nodes always give and expect this one.
+const PROMISE_NANOS_MAX: u64 = (ELECTION_TICKS as u64 - 1) * TICK_NANOS;
 /// After this time an unanswered round counts as lost; raft drops read requests without an error.
 const ROUND_NANOS_MAX: u64 = 2 * TICK_NANOS;
 
-/// See the module.
+/// A round of heartbeats.
+#[derive(Debug, Clone, Copy)]
+struct Round {
+    number: u64,
+    start: Clocks,
+    /// The promise that it asks for.
+    promise_nanos: u64,
+}
+
+impl Round {
+    /// The context of its heartbeats: number and promise, 8 bytes each.
+    fn context(self) -> Vec<u8> {
+        [self.number, self.promise_nanos]
+            .map(u64::to_le_bytes)
+            .concat()
+    }
+
+    /// How long after its start the lease ends.
+    fn lease_nanos(self) -> u64 {
+        self.promise_nanos / 100 * 95
+    }
+}
+
+/// The lease of a leader.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// The current round: its number and start.
-    round: Option<(u64, Clocks)>,
+    /// The round in progress.
+    round: Option<Round>,
     rounds: u64,
-    /// The start of the last round that was confirmed.
-    since: Option<Clocks>,
+    /// The last round that was confirmed.
+    confirmed: Option<Round>,
+}
+
+/// A voter's promise neither to vote nor to campaign. It is measured in ticks, which never take less than their length.
+#[derive(Debug, Default)]
+pub(super) struct Promise {
+    left_nanos: u64,
+    /// Whether it was given during the current tick, which therefore does not count.
+    is_new: bool,
+}
+
+impl Promise {
+    /// The promise of a replica that has just started: any that it may have given before.
+    pub(super) fn after_start() -> Promise {
+        Promise {
+            left_nanos: PROMISE_NANOS_MAX,
+            is_new: true,
+        }
+    }
+
+    /// Gives the promise that a heartbeat with this context asks for, if it belongs to a round.
+    pub(super) fn give(&mut self, context: &[u8]) {
+        let nanos = match context.as_chunks().0 {
+            [] => return,
+            [_, nanos] => u64::from_le_bytes(*nanos).min(PROMISE_NANOS_MAX),
+            _ => PROMISE_NANOS_MAX,
+        };
+        (self.left_nanos, self.is_new) = (self.left_nanos.max(nanos), true);
+    }
+
+    /// A tick of at least this length has ended.
+    pub(super) fn tick(&mut self, nanos: u64) {
+        if !std::mem::take(&mut self.is_new) {
+            self.left_nanos = self.left_nanos.saturating_sub(nanos);
+        }
+    }
+
+    /// Whether it still holds.
+    pub(super) fn is_binding(&self) -> bool {
+        self.left_nanos > 0
+    }
 }
 
 /// The time since `start` by the clock that has advanced further, in nanoseconds. It is unknown, and taken to be
@@ -54,41 +118,44 @@ fn elapsed(start: Clocks, clocks: Clocks) -> u64 {
 impl Lease {
     /// Whether a value may be returned to a client. The value must have been read before the clocks.
     pub(super) fn is_valid(&self, clocks: Clocks) -> bool {
-        (self.since).is_some_and(|since| elapsed(since, clocks) < PROMISE_NANOS)
+        (self.confirmed).is_some_and(|round| elapsed(round.start, clocks) < round.lease_nanos())
     }
 
-    /// Starts a round, if the lease needs to be renewed; returns the context to send with its heartbeats.
-    pub(super) fn begin(&mut self, clocks: Clocks) -> Option<Vec<u8>> {
-        let is_within = |start: Option<Clocks>, nanos| {
-            start.is_some_and(|start| elapsed(start, clocks) < nanos)
-        };
-        let round = self.round.map(|(_, start)| start);
-        if is_within(round, ROUND_NANOS_MAX) || is_within(self.since, RENEWAL_NANOS) {
+    /// Starts a round, if half of the lease is over; returns the context to send with its heartbeats. `tick_nanos`: the
+    /// length of this replica's ticks.
+    pub(super) fn begin(&mut self, clocks: Clocks, tick_nanos: u64) -> Option<Vec<u8>> {
+        let is_pending = |round: Round| elapsed(round.start, clocks) < ROUND_NANOS_MAX;
+        let is_fresh = |round: Round| elapsed(round.start, clocks) < round.lease_nanos() / 2;
+        if self.round.is_some_and(is_pending) || self.confirmed.is_some_and(is_fresh) {
             return None;
         }
         self.rounds += 1;
-        self.round = Some((self.rounds, clocks));
-        Some(self.rounds.to_le_bytes().to_vec())
+        self.round = Some(Round {
+            number: self.rounds,
+            start: clocks,
+            promise_nanos: PROMISE_NANOS_MAX.min((ELECTION_TICKS as u64 - 1) * tick_nanos),
+        });
+        self.round.map(Round::context)
     }
 
     /// Extends the lease: a majority has answered the round with this context.
     pub(super) fn confirm(&mut self, context: &[u8]) {
-        if let Some((round, start)) = self.round
-            && round.to_le_bytes() == context
-        {
-            (self.round, self.since) = (None, Some(start));
+        if let Some(round) = self.round.take_if(|round| round.context() == context) {
+            self.confirmed = Some(round);
         }
     }
 
     /// Ends the lease: the term or role has changed, or a leadership transfer starts.
     pub(super) fn end(&mut self) {
-        (self.round, self.since) = (None, None);
+        (self.round, self.confirmed) = (None, None);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const LEASE_NANOS: u64 = 855_000_000;
 
     /// Both clocks, if they agree.
     fn at(now: u64) -> Clocks {
@@ -100,15 +167,29 @@ mod tests {
     fn lease_lasts_from_the_start_of_its_round() {
         let mut lease = Lease::default();
         assert!(!lease.is_valid(at(0)));
-        let context = lease.begin(at(1_000)).expect("there is no lease");
-        assert_eq!(lease.begin(at(2_000)), None, "a round is in progress");
+        let context = lease
+            .begin(at(1_000), TICK_NANOS)
+            .expect("there is no lease");
+        assert_eq!(
+            lease.begin(at(2_000), TICK_NANOS),
+            None,
+            "a round is in progress"
+        );
         lease.confirm(b"another");
         assert!(!lease.is_valid(at(3_000)));
         lease.confirm(&context);
-        assert!(lease.is_valid(at(PROMISE_NANOS - 1)));
-        assert!(!lease.is_valid(at(1_000 + PROMISE_NANOS)));
-        assert_eq!(lease.begin(at(3_000)), None, "the lease is fresh");
-        assert!(lease.begin(at(2_000 + RENEWAL_NANOS)).is_some());
+        assert!(lease.is_valid(at(LEASE_NANOS - 1)));
+        assert!(!lease.is_valid(at(1_000 + LEASE_NANOS)));
+        assert_eq!(
+            lease.begin(at(3_000), TICK_NANOS),
+            None,
+            "the lease is fresh"
+        );
+        assert!(
+            lease
+                .begin(at(2_000 + LEASE_NANOS / 2), TICK_NANOS)
+                .is_some()
+        );
         lease.end();
         assert!(!lease.is_valid(at(3_000)));
     }
@@ -116,21 +197,21 @@ mod tests {
     #[test]
     fn lost_round_is_repeated_and_its_late_answer_ignored() {
         let mut lease = Lease::default();
-        let lost = lease.begin(at(0)).expect("there is no lease");
-        let second = lease.begin(at(ROUND_NANOS_MAX));
+        let lost = lease.begin(at(0), TICK_NANOS).expect("there is no lease");
+        let second = lease.begin(at(ROUND_NANOS_MAX), TICK_NANOS);
         let second = second.expect("the first was lost");
         lease.confirm(&lost);
         assert!(!lease.is_valid(at(1)));
         lease.confirm(&second);
-        assert!(lease.is_valid(at(PROMISE_NANOS)));
+        assert!(lease.is_valid(at(LEASE_NANOS)));
     }
 
     #[test]
     fn lease_ends_when_one_clock_has_passed_its_end_although_the_other_stood_still() {
         let mut lease = Lease::default();
-        let context = lease.begin(at(0)).expect("there is no lease");
+        let context = lease.begin(at(0), TICK_NANOS).expect("there is no lease");
         lease.confirm(&context);
-        let late = at(PROMISE_NANOS);
+        let late = at(LEASE_NANOS);
         for clocks in [
             Clocks { now: 0, ..late },
             Clocks {
@@ -139,10 +220,44 @@ mod tests {
             },
         ] {
             assert!(!lease.is_valid(clocks));
-            assert!(lease.begin(clocks).is_some(), "the round was not repeated");
+            assert!(
+                lease.begin(clocks, TICK_NANOS).is_some(),
+                "the round was not repeated"
+            );
             lease.round = None;
         }
         let set_back = Clocks { now: 1, wall_ms: 0 };
         assert!(!lease.is_valid(set_back));
+    }
+
+    #[test]
+    fn promise_outlasts_the_lease_whatever_ticks_leader_and_voter_have() {
+        const TICKS: [u64; 4] = [30_000_000, 70_000_000, TICK_NANOS, 500_000_000];
+        for (of_leader, of_voter) in TICKS.into_iter().flat_map(|a| TICKS.map(|b| (a, b))) {
+            let mut lease = Lease::default();
+            let context = lease.begin(at(0), of_leader).expect("there is no lease");
+            lease.confirm(&context);
+            let mut given = Promise::default();
+            given.give(&context);
+            for mut promise in [given, Promise::after_start()] {
+                // The first tick ends at once.
+                promise.tick(of_voter);
+                let mut now = 0;
+                while promise.is_binding() {
+                    promise.tick(of_voter);
+                    now += of_voter;
+                }
+                assert!(!lease.is_valid(at(now)), "{of_leader} and {of_voter}");
+            }
+        }
+    }
+
+    #[test]
+    fn round_of_an_earlier_version_gets_the_longest_promise() {
+        let mut promise = Promise::default();
+        promise.give(&[]);
+        assert!(!promise.is_binding());
+        promise.give(&7_u64.to_le_bytes());
+        assert_eq!(promise.left_nanos, PROMISE_NANOS_MAX);
     }
 }

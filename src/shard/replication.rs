@@ -21,7 +21,7 @@ use super::members::{Change, Members};
 use super::peer::check::Rejection;
 use super::recovery::Recovery;
 use super::section;
-use super::state::{AppliedState, Clocks};
+use super::state::{AppliedState, Clocks, Tick};
 use crate::store::database::DeferredFree;
 use crate::testing::failpoint::{self, Point};
 
@@ -118,12 +118,12 @@ impl Shard {
         log.kept_bytes() + unapplied.unwrap_or(0)
     }
 
-    /// Advances raft's clock by one tick: [`TICK_NANOS`](super::TICK_NANOS) have passed.
-    pub fn tick(&mut self) {
+    /// Advances raft's clock by one tick.
+    pub fn tick(&mut self, tick: Tick) {
         if !self.is_alone() {
             let store_bytes = self.store.memory_bytes();
             self.group.log_mut().set_store_bytes(store_bytes);
-            self.group.tick();
+            self.group.tick(tick);
             if self.is_leader() && self.has_earlier_terms() {
                 self.catch_up.on_leading();
             }

@@ -6,7 +6,7 @@ use super::section;
 pub const NO_REPLICA: u64 = section::NUMBER_MAX;
 /// Replica id on a node that does not belong to a cluster: the only member of each group.
 pub const SOLE_REPLICA: u64 = 1;
-/// Nanoseconds between two ticks of raft.
+/// Nanoseconds between two ticks of raft, with the default election timeout.
 pub const TICK_NANOS: u64 = 100_000_000;
 /// Election timeout in ticks. A replica's rank in its group adds to it.
 pub const ELECTION_TICKS: usize = 10;
@@ -43,4 +43,22 @@ pub struct AppliedState {
     pub term: u64,
     /// The latest timestamp up to that entry, in unix milliseconds.
     pub at_ms: u64,
+}
+
+/// A tick of raft.
+#[derive(Debug, Clone, Copy)]
+pub struct Tick {
+    /// The time that has passed since the previous one, at least.
+    pub elapsed_nanos: u64,
+    /// The length of ticks from now on: the election timeout, divided by [`ELECTION_TICKS`].
+    pub length_nanos: u64,
+}
+
+impl Default for Tick {
+    fn default() -> Tick {
+        Tick {
+            elapsed_nanos: TICK_NANOS,
+            length_nanos: TICK_NANOS,
+        }
+    }
 }

@@ -15,6 +15,7 @@ mod catalog;
 mod clients;
 mod clocks;
 mod disks;
+mod elections;
 mod exactly_once;
 mod failover;
 mod formats;

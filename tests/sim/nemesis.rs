@@ -44,6 +44,7 @@ enum Step {
     Disk(usize),
     Full(usize),
     Memory(usize),
+    ElectionTimeout(usize),
     Secret(usize),
     /// A node is armed. After it has stopped, it is down for this many nanoseconds.
     Armed(usize, u64),
@@ -325,6 +326,7 @@ impl Nemesis {
                 Step::SlowDisk(node) => world.slow_disk(node, None),
                 Step::Full(node) => world.limit_disk(node, None),
                 Step::Memory(node) => world.set_maxmemory(node, 0),
+                Step::ElectionTimeout(node) => world.set_election_timeout(node, 1_000),
                 Step::Secret(node) => world.set_secrets(node, &["right"]),
                 Step::Disk(node) => {
                     world.repair_disk(node);

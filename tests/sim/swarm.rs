@@ -136,6 +136,12 @@ fn draw_memory_weight(seed: u64) -> Option<(FaultKind, u32)> {
     (rng.u8(..3) == 0).then(|| (FaultKind::MemoryFull, rng.u32(2..=8)))
 }
 
+/// Draws the frequency of [`FaultKind::ElectionTimeout`], which a third of all seeds have.
+fn draw_timeout_weight(seed: u64) -> Option<(FaultKind, u32)> {
+    let mut rng = Rng::with_seed(seed.rotate_left(56));
+    (rng.u8(..3) == 0).then(|| (FaultKind::ElectionTimeout, rng.u32(2..=8)))
+}
+
 /// Draws the kind of data loss that is allowed, if any.
 fn draw_disk_loss(rng: &mut Rng) -> Option<FaultKind> {
     let loses_disks = rng.u8(..3) == 0;
@@ -205,6 +211,7 @@ impl Swarm {
             weights.push((FaultKind::WrongSecret, secret_rng.u32(1..=4)));
         }
         weights.extend(draw_memory_weight(seed));
+        weights.extend(draw_timeout_weight(seed));
         if failpoint.is_some() {
             weights.push((FaultKind::Halt, failpoint_rng.u32(1..=4)));
         }

@@ -8,7 +8,7 @@ use crate::shard::members::Change;
 use crate::shard::meta::Part;
 use crate::shard::peer::check::Rejection;
 use crate::shard::recovery::Recovery;
-use crate::shard::state::Clocks;
+use crate::shard::state::{Clocks, Tick};
 use crate::store::HashSeed;
 use crate::store::database::DeferredFree;
 use crate::testing::buggify::{self, Size};
@@ -128,14 +128,14 @@ impl Keyspace {
     }
 
     /// Advances Raft's clock by one tick in all shards.
-    pub fn tick(&mut self, clocks: Clocks) {
+    pub fn tick(&mut self, clocks: Clocks, tick: Tick) {
         for index in 0..self.shards.len() {
             let was_read = std::mem::take(&mut self.was_read[index]);
             let shard = &mut self.shards[index];
             if was_read {
                 shard.renew_lease(clocks);
             }
-            shard.tick();
+            shard.tick(tick);
             if shard.has_ready() {
                 self.mark_dirty(index);
             }

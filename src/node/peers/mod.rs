@@ -397,6 +397,8 @@ pub struct Peers {
     pub busy: BTreeMap<NodeId, BusyNode>,
     /// Ticks since the start.
     pub ticks: u64,
+    /// What the next tick of the node counts for in Raft; `None`: Raft has a timer of its own.
+    pub next_raft_tick: Option<Nanos>,
 }
 
 impl Peers {
@@ -417,6 +419,7 @@ impl Peers {
             clocks: MemberClocks::default(),
             busy: BTreeMap::new(),
             ticks: 0,
+            next_raft_tick: Some(0),
         }
     }
 

@@ -61,6 +61,7 @@ impl Nemesis {
                 nodes.iter().for_each(|&node| world.set_maxmemory(node, 1));
                 return Some(nodes.into_iter().map(Step::Memory).collect());
             }
+            FaultKind::ElectionTimeout => return Some(change_timeouts(world, rng)),
             FaultKind::Halt => {
                 self.arm_node(world, rng, node);
                 return Some(Vec::new());
@@ -300,6 +301,24 @@ impl Nemesis {
         self.forget_requests.push((client, now));
         Some(())
     }
+}
+
+/// Gives most nodes another election timeout. In half of all cases the leader of a shard keeps its longer one, and loses
+/// its followers.
+fn change_timeouts(world: &mut World, rng: &mut Rng) -> Vec<Step> {
+    let leader = Nemesis::leading_node(world, rng).filter(|_| rng.bool());
+    let mut steps = Vec::new();
+    for node in world.nodes().filter(|&node| Some(node) != leader) {
+        if let Some(ms) = [None, Some(300), Some(300), Some(450), Some(2_000)][rng.usize(..5)] {
+            world.set_election_timeout(node, ms);
+            steps.push(Step::ElectionTimeout(node));
+        }
+    }
+    if let Some(leader) = leader {
+        world.isolate(leader);
+        steps.push(Step::Links);
+    }
+    steps
 }
 
 /// The links of a node, in both directions.

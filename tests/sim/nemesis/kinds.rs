@@ -31,6 +31,8 @@ pub enum FaultKind {
     DiskFull,
     /// One node or all exceed `maxmemory`, and evict nothing.
     MemoryFull,
+    /// Some nodes have another election timeout.
+    ElectionTimeout,
     /// The wall clock of one node, always the same, is set ahead or right.
     ClockJump,
     /// A monotonic clock runs too fast or too slow.

@@ -238,6 +238,15 @@ impl World {
         }
     }
 
+    /// Sets the election timeout of a running node, as if only this one had received the change.
+    pub fn set_election_timeout(&mut self, node: usize, ms: u64) {
+        self.log_node(node, &format!("election timeout {ms} ms"));
+        let timeout = Duration::from_millis(ms);
+        if let Some(process) = &mut self.machine(node).process {
+            process.with(|cx| cx.app.config.options.busy.election_timeout = timeout);
+        }
+    }
+
     /// Sets the offset of the wall clock of a node.
     pub fn set_clock(&mut self, node: usize, skew_ms: i64) {
         self.log_node(node, &format!("clock: {skew_ms} ms off"));

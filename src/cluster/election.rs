@@ -1,0 +1,54 @@
+//! The ticks of Raft, whose length is a tenth of `election-timeout`.
+//!
+//! With the default timeout they are those of the node, so that an idle node wakes up once for both. Otherwise they have
+//! a timer of their own. Leases stay safe while the timeout changes: see the module `shard::lease`.
+
+use std::time::Duration;
+
+use crate::node::Node;
+use crate::reactor::app::Cx;
+use crate::shard::state::{ELECTION_TICKS, TICK_NANOS, Tick};
+
+/// The election timeout in ticks of the node, rounded up.
+pub fn timeout_ticks(node: &Node) -> u64 {
+    let timeout = node.config.options.busy.election_timeout;
+    (timeout.as_nanos() as u64).div_ceil(TICK_NANOS)
+}
+
+/// At every tick of the node.
+pub fn tick(cx: &mut Cx<'_, Node>) {
+    let peers = cx.app.peers.as_ref();
+    if let Some(elapsed_nanos) = peers.and_then(|peers| peers.next_raft_tick) {
+        tick_raft(cx, elapsed_nanos, true);
+    }
+}
+
+/// `is_shared`: whether this is also a tick of the node.
+fn tick_raft(cx: &mut Cx<'_, Node>, elapsed_nanos: u64, is_shared: bool) {
+    let length = cx.app.config.options.busy.election_timeout / ELECTION_TICKS as u32;
+    let length_nanos = length.as_nanos() as u64;
+    let clocks = cx.app.engine.clocks(cx.net.clock());
+    let (keyspace, Some(peers)) = (&mut cx.app.engine.keyspace, &mut cx.app.peers) else {
+        return;
+    };
+    for &busy in peers.busy.keys() {
+        for shard in keyspace.numbers() {
+            keyspace.shard_mut(shard).on_busy(busy);
+        }
+    }
+    if !peers.own.is_removed {
+        let tick = Tick {
+            elapsed_nanos,
+            length_nanos,
+        };
+        keyspace.tick(clocks, tick);
+    }
+    if length_nanos == TICK_NANOS {
+        // After a tick of the other timer, the next one of the node may follow at once.
+        peers.next_raft_tick = Some(if is_shared { TICK_NANOS } else { 0 });
+    } else {
+        peers.next_raft_tick = None;
+        cx.net
+            .call_later(length, move |cx| tick_raft(cx, length_nanos, false));
+    }
+}

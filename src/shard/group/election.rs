@@ -1,0 +1,83 @@
+//! When a replica campaigns, and when it votes.
+//!
+//! Timeouts differ by the replica's rank in its group instead of by chance, so that two candidates do not collide again
+//! and again, and nothing here is random. After the death of a leader, the first candidate may fail in two ways, and
+//! neither costs another timeout:
+//!
+//! - The ticks of the other replica end later, so it still ignores requests. The candidate repeats its pre-vote.
+//! - The other replica has a longer log. In a group of three it campaigns at once.
+
+use raft::eraftpb::{Message, MessageType};
+use raft::{CAMPAIGN_TRANSFER, StateRole};
+
+use super::Group;
+use crate::shard::lease::Promise;
+use crate::shard::state::ELECTION_TICKS;
+
+/// Ticks between the timeouts of two ranks: the first candidate has repeated its pre-vote before the second one begins.
+const RANK_TICKS: usize = 2;
+/// The timeout of the last rank.
+pub(super) const TIMEOUT_TICKS_MAX: usize = ELECTION_TICKS + 9 * RANK_TICKS;
+/// Ticks after a pre-vote at which it is repeated.
+const REPEAT_TICKS: usize = 2;
+
+impl Group {
+    /// A tick of a replica that does not lead.
+    pub(super) fn tick_election(&mut self) {
+        let (own, leader) = (self.replica, self.leader());
+        let is_before = |&&other: &&u64| other < own && Some(other) != leader;
+        let rank = self.members().voters.iter().filter(is_before).count();
+        let raft = &mut self.raft.raft;
+        raft.set_randomized_election_timeout(
+            TIMEOUT_TICKS_MAX.min(ELECTION_TICKS + rank * RANK_TICKS),
+        );
+        if self.promise.is_binding() {
+            // The timer stops just before the timeout.
+            raft.election_elapsed = raft.election_elapsed.min(ELECTION_TICKS - 2);
+        }
+        raft.tick();
+        let is_repeated = (1..=REPEAT_TICKS).contains(&raft.election_elapsed);
+        if raft.state == StateRole::PreCandidate && is_repeated {
+            let _ = self.raft.campaign();
+        }
+    }
+
+    /// Keeps the promise that a heartbeat asks for.
+    pub(super) fn give_promise(&mut self, message: &Message) {
+        let is_current = message.term >= self.raft.raft.term;
+        if message.get_msg_type() == MessageType::MsgHeartbeat && is_current {
+            self.promise.give(&message.context);
+        }
+    }
+
+    /// Whether raft may process a request for a vote or a pre-vote. A leader that transfers its leadership has ended
+    /// its lease, so no promise hinders its transferee.
+    pub(super) fn considers(&mut self, request: &Message) -> bool {
+        if self.promise.is_binding() {
+            return request.context == CAMPAIGN_TRANSFER;
+        }
+        let raft = &self.raft.raft;
+        let has_lost_leader =
+            self.leader().is_some() && !self.is_leader() && raft.election_elapsed >= ELECTION_TICKS;
+        let is_ahead = !raft.raft_log.is_up_to_date(request.index, request.log_term);
+        // In a larger group, several replicas would campaign at the same moment.
+        let is_only_choice = self.members().voters.len() <= 3 && raft.promotable();
+        let is_pre_vote = request.get_msg_type() == MessageType::MsgRequestPreVote;
+        if is_pre_vote && has_lost_leader && is_ahead && is_only_choice && !self.is_writing() {
+            self.raft.raft.election_elapsed = 0;
+            let _ = self.raft.campaign();
+        }
+        true
+    }
+
+    /// Starts an election now. Only a replica that has never promised anything to a leader may do so.
+    pub(in crate::shard) fn campaign(&mut self) {
+        self.end_vote_delay();
+        let _ = self.raft.campaign();
+    }
+
+    /// Grants votes from now on. Only for a replica that has never promised anything to a leader.
+    pub(in crate::shard) fn end_vote_delay(&mut self) {
+        self.promise = Promise::default();
+    }
+}
