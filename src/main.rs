@@ -7,6 +7,7 @@
 //! marline import [options] …   imports a backup, a data directory or a Redis dump
 //! marline export [options] …   writes an RDB file, or keeps another server up to date
 //! marline restore FILE …       creates a data directory from a backup
+//! marline recover DIR          continues a cluster without a majority with one node
 //! marline leave [options] …    removes a node from its cluster
 //! marline check [options] …    verifies a data directory
 //! marline balance --nodes …    one address for a cluster
@@ -57,6 +58,7 @@ fn main() {
         "leave" => tools::run(Tool::Leave, rest),
         "doctor" => tools::run(Tool::Doctor, rest),
         "restore" => tools::restore::run(rest),
+        "recover" => tools::recover::run(rest),
         "check" => tools::check::run(rest),
         "balance" => {
             let format = std::env::var("MARLINE_LOG_FORMAT").unwrap_or_default();

@@ -3,7 +3,6 @@
 use std::io;
 use std::time::Duration;
 
-use crate::command::op::{Action, Op, Set, SetAnswer, SetExpiry};
 use crate::data::files::Files;
 use crate::data::identity::{self, Identity};
 use crate::data::map_file;
@@ -28,21 +27,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub const FIRST_MAP_KEY: &[u8] = b"first-map";
 /// The same key in a cluster that release 4606e55 has created.
 pub const OLD_FIRST_MAP_KEY: &[u8] = b"founding";
-
-/// The operation that stores a text in the meta shard.
-pub fn put_text<'o>(key: &'o [u8], text: &'o [u8]) -> Op<'o> {
-    let set = Set {
-        value: text,
-        expiry: SetExpiry::Clear,
-        condition: None,
-        answer: SetAnswer::Silent,
-    };
-    Op {
-        db: 0,
-        key,
-        action: Action::Set(set),
-    }
-}
 
 /// The map under a key of the meta shard, if this node has a replica of it.
 pub fn read_map(node: &Node, key: &[u8]) -> Option<Result<Map, String>> {

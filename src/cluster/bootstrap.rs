@@ -23,6 +23,7 @@
 use std::collections::BTreeSet;
 
 use crate::command::encode::encode_op;
+use crate::data::map_file::put_text;
 use crate::node::Node;
 use crate::node::context::Context;
 use crate::node::peers::Bootstrap;
@@ -36,7 +37,7 @@ use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{MAP_KEY, META, Map};
 use crate::topology::plan;
 
-use super::apply_map::{self, FIRST_MAP_KEY, put_text};
+use super::apply_map::{self, FIRST_MAP_KEY};
 use super::{links, membership};
 
 /// Ticks that a node of `--cluster` waits for the first map before it asks to join.

@@ -1,9 +1,7 @@
 //! The ticks of Raft, whose length is a tenth of `election-timeout`.
 //!
-//! With the default timeout they are those of the node, so that an idle node wakes up once for both. Otherwise they have
-//! a timer of their own. Leases stay safe while the timeout changes: see the module `shard::lease`.
-
-use std::time::Duration;
+//! With the default timeout they are those of the node, so that an idle node wakes up once for both. Otherwise they
+//! have a timer of their own. Leases stay safe while the timeout changes: see the module `shard::lease`.
 
 use crate::node::Node;
 use crate::reactor::app::Cx;

@@ -5,6 +5,8 @@
 //! - why a node that belongs to no cluster still waits.
 
 use crate::config::address::Address;
+use crate::config::values::Values;
+use crate::data::recover;
 use crate::node::Node;
 use crate::node::peers::link::Link;
 use crate::node::peers::{Outage, Peers};
@@ -25,7 +27,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     match peers.map.take() {
         Some(map) => {
             if check_members(peers, &map, now) {
-                check_shards(peers, &map);
+                check_shards(peers, &map, &cx.app.config.values);
             }
             peers.map = Some(map);
         }
@@ -90,7 +92,7 @@ fn failure<'p>(peers: &'p Peers, address: &Address) -> &'p str {
 }
 
 /// Reports how many shards lack a majority, if that has changed.
-fn check_shards(peers: &mut Peers, map: &Map) {
+fn check_shards(peers: &mut Peers, map: &Map, values: &Values) {
     let health = &mut peers.membership.health;
     let missing: Vec<NodeId> = health.outages.keys().copied().collect();
     let lacks_majority = |shard: &u16| {
@@ -112,6 +114,9 @@ fn check_shards(peers: &mut Peers, map: &Map) {
         "{count} of {shards} shards have no majority and accept no writes: unreachable nodes: {}",
         missing.join(", ")
     );
+    let (directory, keyring) = (values.get("data"), values.get("encryption-keys"));
+    let advice = recover::advice(map, peers.own.node, directory, keyring);
+    log::error!("start those nodes; only if they are lost for good, {advice}");
 }
 
 /// Why this node, which belongs to no cluster, still waits.

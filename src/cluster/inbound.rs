@@ -188,7 +188,8 @@ fn with_map(
     Flow::Continue
 }
 
-fn decode_map(frame: &[u8]) -> Result<(Map, HashSeed), String> {
+/// Decodes a line with the hash seed, and the map after it.
+pub(super) fn decode_map(frame: &[u8]) -> Result<(Map, HashSeed), String> {
     let end = frame.iter().position(|&byte| byte == b'\n');
     let (seed, map) = frame.split_at(end.map_or(0, |end| end + 1));
     let seed = String::from_utf8_lossy(seed).trim_end().parse()?;

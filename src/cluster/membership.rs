@@ -24,6 +24,7 @@
 //!
 //! ```text
 //!   REPL JOIN name address      a node shall become a member
+//!   REPL REPLACE name node address    it shall replace a member whose files are damaged, see the module `repair`
 //!   REPL LEAVE node             a member shall hand over its replicas and then be removed
 //!   REPL COMPLETE shard epoch       the change of a shard that the map of this epoch requests is complete
 //!   REPL CANCEL shard epoch       it cannot be made, and its new replica has no vote
@@ -38,13 +39,14 @@ use crate::command::encode;
 use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
 use crate::config::address::Address;
+use crate::data::map_file::put_text;
 use crate::engine::keyspace::{KeyChanges, View};
 use crate::exec::hold;
 use crate::node::Node;
 use crate::node::catalog;
 use crate::node::context::{Context, Flow};
 
-use crate::node::peers::{Peers, frames};
+use crate::node::peers::{Peers, REPAIR_VERSION, frames};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::shard::Shard;
@@ -55,7 +57,6 @@ use crate::topology::map::{MAP_KEY, META, Map, Member, NodeId, Placement, Replic
 use crate::topology::plan;
 use crate::wire::request::Args;
 
-use super::apply_map::put_text;
 use super::{forward, leader_transfer, links};
 
 /// Log entries that a learner may lack when it gets its vote.
@@ -68,6 +69,8 @@ const UNREACHABLE_MAX: u32 = 600;
 pub enum MembershipRequest {
     /// A node with this name shall become a member, at this address.
     Join(String, Address),
+    /// The same, in place of this member.
+    Replace(String, NodeId, Address),
     /// A member shall leave.
     Leave(NodeId),
     /// The change of a shard that the map of this epoch requests is complete.
@@ -85,6 +88,11 @@ pub fn parse(command: CommandId, args: Args<'_>) -> Option<MembershipRequest> {
     }
     match command {
         CommandId::ReplJoin => Some(MembershipRequest::Join(word(args, 2)?, word(args, 3)?)),
+        CommandId::ReplReplace => Some(MembershipRequest::Replace(
+            word(args, 2)?,
+            word(args, 3)?,
+            word(args, 4)?,
+        )),
         CommandId::ReplLeave => Some(MembershipRequest::Leave(word(args, 2)?)),
         CommandId::ReplComplete => {
             Some(MembershipRequest::Complete(word(args, 2)?, word(args, 3)?))
@@ -246,6 +254,15 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
             let is_reachable = |node| peers.is_some_and(|peers| peers.is_reachable(node));
             plan::join(&map, name, address, is_reachable)
         }
+        MembershipRequest::Replace(name, former, address) => {
+            let peers = ctx.node.peers.as_ref();
+            match peers.filter(|peers| check_replacement(peers, &map, *former).is_ok()) {
+                Some(peers) => {
+                    plan::replace(&map, *former, name, address, |it| peers.is_reachable(it))
+                }
+                None => Ok(map.clone()),
+            }
+        }
         MembershipRequest::Leave(node) => plan::leave(&map, *node),
         MembershipRequest::Complete(shard, epoch) if *epoch == map.epoch => {
             Ok(plan::complete(&map, *shard).unwrap_or_else(|| map.clone()))
@@ -268,6 +285,34 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
         Ok(next) => propose_for(ctx, CommandId::Repl, &map, &next),
         Err(reason) => ctx.error(&format!("ERR {reason}")),
     }
+}
+
+/// Checks that the cluster can do without the data of a member.
+///
+/// # Errors
+/// Why it cannot, for the log of that node.
+pub fn check_replacement(peers: &Peers, map: &Map, former: NodeId) -> Result<(), String> {
+    let lacks_majority = |placement: &Placement| {
+        let voters = placement.replicas.iter();
+        let reachable = voters.filter(|replica| peers.is_reachable(replica.node()));
+        reachable.count() * 2 <= placement.replicas.len()
+    };
+    let weak = map.every_placement().find(|(_, it)| lacks_majority(it));
+    let is_draining = map.nodes.get(&former).is_none_or(|it| it.is_draining);
+    Err(match weak {
+        _ if map.version < REPAIR_VERSION => {
+            "a member has a version without repairs: upgrade all nodes".to_owned()
+        }
+        _ if peers.is_reachable(former) => {
+            format!("node {former} is running: this directory is a copy of its data")
+        }
+        _ if is_draining => format!("node {former} is leaving the cluster"),
+        Some((shard, _)) => format!(
+            "the reachable replicas of shard {} are no majority",
+            shard_name(shard)
+        ),
+        None => return Ok(()),
+    })
 }
 
 /// Changes the catalog, as the leader of the meta shard. The response is the new map.

@@ -24,6 +24,7 @@
 //!   [`catalog`]: changes of users, functions, tables and settings.
 //! - [`failover`]: an operator chooses the leaders; [`sentinel`]: the master for clients of Redis Sentinel.
 //! - [`survey`], [`subscriptions`]: the clients and subscribers of all nodes.
+//! - [`repair`]: a member with damaged files joins again.
 //! - [`time`]: the time by which keys expire; [`hash_seed`]: the order in which SCAN returns them.
 //! - [`election`]: the ticks of Raft; [`busy`]: keep-alives during long commands.
 //! - [`log_format`]: when the log may have a later format.
@@ -48,6 +49,7 @@ pub mod leader_transfer;
 pub mod links;
 pub mod log_format;
 pub mod membership;
+pub mod repair;
 pub mod responses;
 pub mod route;
 pub mod scatter_gather;
@@ -128,6 +130,9 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     if cx.app.peers.is_none() {
         return;
     }
+    if repair::pending(cx.app).is_some() {
+        return repair::tick(cx);
+    }
     blocking::tick(cx);
     // Timeouts and messages below must not overtake what has already arrived.
     process_link_events(cx);
@@ -202,6 +207,10 @@ pub fn process_link_events(cx: &mut Cx<'_, Node>) {
     for id in ids {
         while let Some(event) = next_event(cx.app, id) {
             match event {
+                LinkEvent::Ready if repair::pending(cx.app).is_some() => {}
+                LinkEvent::Responses(reply) if repair::pending(cx.app).is_some() => {
+                    repair::on_reply(cx, &reply);
+                }
                 LinkEvent::Ready => {
                     links::reconcile(cx);
                     links::exchange_addresses(cx, id);

@@ -390,6 +390,9 @@ macro_rules! server_commands {
         ReplRaft "repl|raft" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "messages"
             "Between nodes: Raft messages between the replicas of shards.",
+        ReplReplace "repl|replace" 5 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
+            "name former address"
+            "Between nodes: a member with damaged files requests to join under a new name.",
         ReplSnapshot "repl|snapshot" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             "piece"
             "Between nodes: part of a snapshot, for a replica that is too far behind the log.",

@@ -9,6 +9,7 @@
 //!   catalog                      users, functions, tables and settings, if it is not
 //!   ballast                      removed when the disk is full, so that snapshots can be written and the log shortened
 //!   backups/<name>               created by BACKUP
+//!   damaged.<name>               a file that a repair has put aside; it is never read again
 //!   <name>.tmp                   a file that is being written
 //! ```
 //!
@@ -34,6 +35,8 @@ pub const FUNCTIONS: &str = "functions";
 pub const BALLAST: &str = "ballast";
 /// Least length of the ballast.
 pub const BALLAST_BYTES: u64 = 32 << 20;
+/// Prefix of the names of files that a repair has put aside.
+pub const DAMAGED: &str = "damaged.";
 /// Directory of the backups, in the data directory.
 pub const BACKUPS: &str = "backups";
 

@@ -88,9 +88,8 @@ pub fn read(disk: Arc<dyn Disk>) -> Result<Identity, Damage> {
     reader.next(&mut Vec::new())?;
     let text = String::from_utf8_lossy(&meta);
     if text == RESTORING {
-        return Err(damage(
-            "a restore was interrupted: repeat marline restore with --force",
-        ));
+        let reason = "a restore was interrupted: repeat marline restore with --force";
+        return Err(damage(reason).of_intact_file());
     }
     let field = |name: &str| {
         text.lines()

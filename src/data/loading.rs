@@ -240,6 +240,28 @@ pub fn load_directory(
     keys: KeyLookup<'_>,
     on_progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Directory, Damage> {
+    let (mut shards, _) = load_shards(disk, keys, on_progress)?;
+    let has_map = disk
+        .list()
+        .is_ok_and(|listed| listed.iter().any(|file| file.name == MAP));
+    let is_member = has_map || shards.iter().any(|shard| shard.replica() != SOLE_REPLICA);
+    shards.pop();
+    Ok(Directory {
+        shards,
+        is_member,
+        catalog: catalog_file::read_stored(disk)?,
+    })
+}
+
+/// The shards of [`load_directory`] and the meta shard after them, and the end of the log.
+///
+/// # Errors
+/// A file is damaged, or `keys` does not have its key.
+pub fn load_shards(
+    disk: &Arc<dyn Disk>,
+    keys: KeyLookup<'_>,
+    on_progress: &mut dyn FnMut(u64, u64),
+) -> Result<(Vec<Recovery>, End), Damage> {
     let identity = identity::read(Arc::clone(disk))?;
     let listed = disk.list();
     let listed = listed.map_err(|error| Damage::new("the directory", 0, error.to_string()))?;
@@ -260,19 +282,12 @@ pub fn load_directory(
         let disk = Arc::clone(disk);
         load_snapshot(disk, name, keys, identity.seed, on_progress, &mut keep)?;
     }
-    replay_log(&**disk, keys, &mut shards, &mut |record, _| {
+    let end = replay_log(&**disk, keys, &mut shards, &mut |record, _| {
         on_progress(record.payload.len() as u64, 0);
     })?;
     for shard in &mut shards {
         let applied = shard.apply_all();
         applied.map_err(|reason| Damage::new("the log", 0, reason))?;
     }
-    let is_of_group = |shard: &Recovery| shard.replica() != SOLE_REPLICA;
-    let is_member = listed.iter().any(|file| file.name == MAP) || shards.iter().any(is_of_group);
-    shards.pop();
-    Ok(Directory {
-        shards,
-        is_member,
-        catalog: catalog_file::read_stored(disk)?,
-    })
+    Ok((shards, end))
 }

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::catalog::CATALOG_VERSION;
+use crate::command::op::{Action, Op, Set, SetAnswer, SetExpiry};
 use crate::disk::encryption::Entropy;
 use crate::disk::header::FIRST_VERSION;
 use crate::disk::snapshot_file::read::SnapshotReader;
@@ -17,6 +18,21 @@ use crate::testing::failpoint::{self, Point};
 use crate::topology::map::Map;
 
 use super::files::MAP;
+
+/// The operation that stores a text in the meta shard.
+pub fn put_text<'o>(key: &'o [u8], text: &'o [u8]) -> Op<'o> {
+    let set = Set {
+        value: text,
+        expiry: SetExpiry::Clear,
+        condition: None,
+        answer: SetAnswer::Silent,
+    };
+    Op {
+        db: 0,
+        key,
+        action: Action::Set(set),
+    }
+}
 
 /// Writes or replaces the map. On return it is durable.
 ///

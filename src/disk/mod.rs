@@ -90,6 +90,9 @@ pub struct Damage {
     pub offset: u64,
     /// What is wrong there.
     pub reason: String,
+    /// Whether the files themselves are wrong. Otherwise they may be intact: a key or an option is wrong, the program
+    /// is too old, or the disk returns errors.
+    pub is_corruption: bool,
 }
 
 impl Damage {
@@ -99,6 +102,15 @@ impl Damage {
             file: file.to_owned(),
             offset,
             reason: reason.into(),
+            is_corruption: true,
+        }
+    }
+
+    /// The same, for a file that may be [intact](Self::is_corruption).
+    pub fn of_intact_file(self) -> Damage {
+        Damage {
+            is_corruption: false,
+            ..self
         }
     }
 
@@ -107,7 +119,7 @@ impl Damage {
         let reason = format!(
             "{NEWER} of Marline (format {version}; this program reads up to {supported}): upgrade this program"
         );
-        Damage::new(file, 0, reason)
+        Damage::new(file, 0, reason).of_intact_file()
     }
 
     /// Whether the file was rejected only because of its [version](Self::newer).
@@ -117,7 +129,7 @@ impl Damage {
 
     /// A failed read at a position in a file.
     fn unreadable(file: &str, offset: u64, error: &io::Error) -> Damage {
-        Damage::new(file, offset, format!("cannot be read: {error}"))
+        Damage::new(file, offset, format!("cannot be read: {error}")).of_intact_file()
     }
 }
 

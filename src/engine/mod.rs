@@ -44,6 +44,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::command::data::Time;
+use crate::data::repair::Remains;
+use crate::disk::Damage;
 use crate::reactor::timer::Nanos;
 use crate::shard::recovery::Recovery;
 use crate::shard::section::{Base, RecordBuffer, RecordData};
@@ -125,6 +127,8 @@ pub enum Event<T> {
     BackupFinished(String, Result<(), BackupError>),
     /// All data are in memory.
     Loaded(Box<Loaded>),
+    /// The data directory of a member is damaged. Loading continues with [`Engine::begin_again`].
+    Damaged(Damage, Box<Remains>),
     /// A write or sync took this long, at least a millisecond.
     DiskLatency(Nanos),
     /// The node must stop, for this reason.

@@ -9,8 +9,10 @@
 //! been synced. Until then nothing in the directory changes except leftovers of unfinished writes, so that a crash at
 //! any point finds the same data again.
 //!
-//! Damage ends the start with the file, the offset and the cause. A torn last record is not damage: it is reported and
-//! left out. With `--sync always` it was never acknowledged.
+//! Damage ends the start with the file, the offset and the cause, unless the other members of a cluster can
+//! [replace the data](crate::data::repair): then loading waits until they have admitted a new member.
+//!
+//! A torn last record is not damage: it is reported and left out. With `--sync always` it was never acknowledged.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,6 +21,7 @@ use std::sync::atomic::Ordering;
 
 use crate::data::files::{self, BALLAST, Files, IDENTITY, Kind, MAP};
 use crate::data::identity::{self, Identity};
+use crate::data::repair::{self, Prognosis};
 use crate::data::{loading, map_file};
 use crate::disk::publish::is_temporary;
 use crate::disk::wal::replay::End;
@@ -66,7 +69,8 @@ fn read_directory(
     is_shard_count_given: bool,
 ) -> Result<Directory, Damage> {
     let disk = &*files.disk;
-    let unreadable = |error: io::Error| Damage::new("the directory", 0, error.to_string());
+    let unreadable =
+        |error: io::Error| Damage::new("the directory", 0, error.to_string()).of_intact_file();
     let listed = disk.list().map_err(unreadable)?;
     let is_leftover = |file: &&FileInfo| files::kind(&file.name) == Kind::Temporary;
     for file in listed.iter().filter(is_leftover) {
@@ -79,12 +83,13 @@ fn read_directory(
     }
     // Files that only look like a log are reason enough not to create a new identity.
     let is_data = |file: &FileInfo| {
-        file.name.starts_with("wal-") || matches!(files::kind(&file.name), Kind::Snapshot(..))
+        file.name.starts_with("wal-")
+            || matches!(files::kind(&file.name), Kind::Snapshot(..) | Kind::Map)
     };
     let identity = match listed.iter().any(|file| file.name == IDENTITY) {
         true => stored_identity(files, is_shard_count_given.then_some(own.shards))?,
         false if listed.iter().any(is_data) => {
-            let reason = "missing, although the directory holds data; start with another directory, and import a backup";
+            let reason = "missing, although the directory holds data";
             return Err(Damage::new(IDENTITY, 0, reason));
         }
         false => {
@@ -127,7 +132,7 @@ fn stored_identity(files: &Files, shards: Option<u16>) -> Result<Identity, Damag
     if shards.is_some_and(|shards| stored.shards != shards) {
         let stored = stored.shards;
         let reason = format!("the directory has {stored} shards: start with --shards {stored}");
-        return Err(Damage::new(IDENTITY, 0, reason));
+        return Err(Damage::new(IDENTITY, 0, reason).of_intact_file());
     }
     Ok(stored)
 }
@@ -242,7 +247,7 @@ impl FirstRecord {
 }
 
 impl<T: Default + 'static> Engine<T> {
-    /// Starts to load a data directory. Ends with [`Event::Loaded`] or [`Event::Fatal`].
+    /// Starts to load a data directory. Ends with [`Event::Loaded`], [`Event::Damaged`] or [`Event::Fatal`].
     pub fn load(&mut self, files: Files, options: LoadOptions, now: Nanos) {
         self.clock.now = now;
         let (disk, own) = (files.clone(), options.identity.clone());
@@ -255,6 +260,7 @@ impl<T: Default + 'static> Engine<T> {
             snapshots_left: 0,
             shards: Vec::new(),
             map: None,
+            damage: None,
         });
         self.defer(
             Thread::Pool,
@@ -274,13 +280,13 @@ impl<T: Default + 'static> Engine<T> {
             bytes,
         } = match directory {
             Ok(directory) => directory,
-            Err(damage) => return self.fail_loading(&damage),
+            Err(damage) => return self.fail_loading(damage),
         };
         let (count, seed) = (identity.shards, identity.seed);
         let has_shard = |&shard: &u16| shard < count || shard == META;
         if let Some(shard) = snapshots.keys().find(|shard| !has_shard(shard)) {
             let damage = Damage::new(&snapshots[shard], 0, "there is no such shard");
-            return self.fail_loading(&damage);
+            return self.fail_loading(damage);
         }
         self.hash_seed = seed;
         (loading.options.identity, loading.map) = (identity, map);
@@ -308,21 +314,25 @@ impl<T: Default + 'static> Engine<T> {
     }
 
     fn on_snapshot_loaded(&mut self, recovery: Result<Recovery, Damage>) {
-        let recovery = match recovery {
-            Ok(recovery) => recovery,
-            Err(damage) => return self.fail_loading(&damage),
-        };
         let Some(loading) = &mut self.startup.loading else {
             return;
         };
-        let index = match recovery.number() {
-            META => loading.shards.len() - 1,
-            number => number.into(),
-        };
-        loading.shards[index] = Some(recovery);
+        match recovery {
+            Ok(recovery) => {
+                let index = match recovery.number() {
+                    META => loading.shards.len() - 1,
+                    number => number.into(),
+                };
+                loading.shards[index] = Some(recovery);
+            }
+            Err(damage) => loading.damage = loading.damage.take().or(Some(damage)),
+        }
+        // Also after damage: no job of this attempt may end during the one after a repair.
         loading.snapshots_left -= 1;
-        if loading.snapshots_left == 0 {
-            self.replay();
+        match (loading.snapshots_left, loading.damage.clone()) {
+            (0, None) => self.replay(),
+            (0, Some(damage)) => self.fail_loading(damage),
+            _ => {}
         }
     }
 
@@ -344,7 +354,7 @@ impl<T: Default + 'static> Engine<T> {
     fn on_log_replayed(&mut self, replayed: Result<Replayed, Damage>) {
         let replayed = match replayed {
             Ok(replayed) => replayed,
-            Err(damage) => return self.fail_loading(&damage),
+            Err(damage) => return self.fail_loading(damage),
         };
         let Some(loading) = &self.startup.loading else {
             return;
@@ -448,19 +458,58 @@ impl<T: Default + 'static> Engine<T> {
         })));
     }
 
-    fn fail_loading(&mut self, damage: &Damage) {
+    fn fail_loading(&mut self, damage: Damage) {
+        let Some(loading) = &mut self.startup.loading else {
+            return;
+        };
+        loading.shards.clear();
+        let files = loading.files.clone();
+        let examine = move || (repair::examine(&files, &damage), damage);
+        self.defer(Thread::Pool, examine, Engine::on_examined);
+    }
+
+    fn on_examined(&mut self, (prognosis, damage): (Prognosis, Damage)) {
         let Some(Loading { options, .. }) = &self.startup.loading else {
             return;
         };
-        if damage.is_newer() {
-            return self.fail(format!(
-                "cannot load the data: {damage}. Nothing was changed"
-            ));
-        }
         let (directory, address) = (&options.directory, &options.address);
+        let check = format!(". All damage: marline check {directory}");
+        let (damage, advice) = match prognosis {
+            Prognosis::Repairable(remains) => {
+                return self.events.push_back(Event::Damaged(damage, remains));
+            }
+            Prognosis::Refused(damage) => (damage, String::new()),
+            Prognosis::Standalone if damage.is_newer() => (damage, String::new()),
+            Prognosis::Standalone => {
+                let restore =
+                    "To restore a backup, start with another --data, then: marline import";
+                (damage, format!("{check}. {restore} {address} BACKUP"))
+            }
+            Prognosis::Indispensable => {
+                let recover = "The cluster has too few replicas to repair this one; to continue with another member \
+                    alone, stop it and run marline recover on its directory";
+                (damage, format!("{check}. {recover}"))
+            }
+        };
         self.fail(format!(
-            "cannot load the data: {damage}. Nothing was changed. All damage: marline check {directory}. To restore a \
-             backup, start with another --data, then: marline import {address} BACKUP"
+            "cannot load the data: {damage}. Nothing was changed{advice}"
         ));
+    }
+
+    /// After [`Event::Damaged`]: puts the files aside, and loads the directory of the new member `identity` of `map`.
+    pub fn begin_again(&mut self, identity: Identity, map: Map) {
+        let Some(loading) = &self.startup.loading else {
+            return;
+        };
+        let files = loading.files.clone();
+        let replace = move || repair::begin_again(&files, &identity, &map);
+        self.defer(Thread::Disk, replace, |engine, replaced| {
+            if let Err(error) = replaced {
+                return engine.fail_disk(&error);
+            }
+            if let Some(Loading { files, options, .. }) = engine.startup.loading.take() {
+                engine.load(files, options, engine.clock.now);
+            }
+        });
     }
 }

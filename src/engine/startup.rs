@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::config::Sync;
 use crate::data::files::Files;
 use crate::data::identity::Identity;
+use crate::disk::Damage;
 use crate::disk::wal::replay::End;
 use crate::reactor::timer::Nanos;
 use crate::shard::recovery::Recovery;
@@ -83,6 +84,8 @@ pub(super) struct Loading {
     /// By index; `None` until its snapshot is loaded.
     pub(super) shards: Vec<Option<Recovery>>,
     pub(super) map: Option<Map>,
+    /// The first damage in a snapshot.
+    pub(super) damage: Option<Damage>,
 }
 
 /// The first record of the new segment.

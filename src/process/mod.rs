@@ -60,6 +60,7 @@ Usage: marline [node] [options]               run a node
        marline import HOST:PORT PATH          restore a backup; import a data directory or a Redis dump
        marline export HOST:PORT DESTINATION   write an RDB file, or keep a Redis or another cluster up to date
        marline restore FILE --data DIR        create the data directory of a standalone node from a backup
+       marline recover DIR                    continue with one node when most of a cluster is lost
        marline feed KEY                       append lines of stdin, a file or connections to a stream
        marline check DIR                      verify a data directory
        marline leave HOST:PORT                remove a node from its cluster

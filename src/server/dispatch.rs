@@ -4,6 +4,7 @@
 //! rights of the user, long script, subscribed client, pause, transaction. A command that is rejected while a
 //! transaction is being typed makes it fail.
 
+use crate::cluster::repair;
 use crate::cluster::route::{self, Route};
 use crate::cluster::sessions;
 use crate::cluster::transaction as cluster_transaction;
@@ -15,6 +16,7 @@ use crate::exec::account;
 use crate::exec::admit::OUT_OF_MEMORY;
 use crate::exec::command::Step;
 use crate::exec::unit::{self, Place};
+use crate::node::Node;
 use crate::node::clients::client::{Client, ReplyMode};
 use crate::node::context::{Attempt, Context, DelayedReply, Flow, Request, Wait};
 use crate::node::peers::OWN_IDS_VERSION;
@@ -64,8 +66,10 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
             _ => Flow::Drain,
         };
     }
-    if ctx.node.is_loading() && !spec.is(flag::LOADING) {
-        return reject(ctx, Some(spec), LOADING.as_bytes());
+    if ctx.node.is_loading()
+        && let Some(text) = refusal_while_loading(ctx.node, spec)
+    {
+        return reject(ctx, Some(spec), text.as_bytes());
     }
     if let Some(script) = &ctx.node.waiting.script
         && let Some(text) = script.refusal(spec, args)
@@ -93,6 +97,16 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
         add_syntax(ctx, args, before);
     }
     flow
+}
+
+/// Why a command may not run before the data are loaded. If the stored users are lost, no command may.
+#[cold]
+fn refusal_while_loading(node: &Node, spec: &CommandSpec) -> Option<String> {
+    match (repair::pending(node), spec.is(flag::LOADING)) {
+        (None, may_run) => (!may_run).then(|| LOADING.to_owned()),
+        (Some(repair), true) if repair.knows_users => None,
+        (Some(_), _) => Some(repair::waiting_text(node)),
+    }
 }
 
 /// Whether a command may run before the pending replies of its client are sent: it is on keys, or part of a

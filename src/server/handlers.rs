@@ -1,7 +1,8 @@
 //! The handler of each command. Its type limits what the command can do.
 
 use crate::cluster::{
-    broadcast, busy, failover, handshake, inbound, log_format, serve, sessions, snapshot_receive,
+    broadcast, busy, failover, handshake, inbound, log_format, repair, serve, sessions,
+    snapshot_receive,
 };
 use crate::command::id::CommandId;
 use crate::command::id::ServerCommandId;
@@ -256,6 +257,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ReplForward => Peer(|ctx, args| serve::requests(ctx, args, handle)),
         Id::ReplSnapshot => Peer(snapshot_receive::frame),
         Id::ReplJoin => Peer(inbound::join),
+        Id::ReplReplace => Peer(repair::request),
         Id::ReplMap => Peer(inbound::map),
         Id::ReplBootstrap => Peer(inbound::first_map),
         // Requests to the leader of the meta shard, which nodes forward to it.

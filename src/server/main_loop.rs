@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::cluster::{self, apply_map, forward, leader_transfer, serve, snapshot_send, time};
+use crate::cluster::{
+    self, apply_map, forward, leader_transfer, repair, serve, snapshot_send, time,
+};
 use crate::engine::batches::Outcome;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
@@ -138,6 +140,7 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             cx.app.lifecycle.name = identity.node;
             cluster::start(cx, map);
         }
+        Event::Damaged(damage, remains) => repair::start(cx, &damage, *remains),
         Event::DiskLatency(nanos) => cx.app.record_latency("disk", nanos / 1_000_000),
         Event::Fatal(reason) => fail(cx, reason),
     }

@@ -32,7 +32,7 @@ use std::time::Duration;
 use crate::cluster;
 use crate::config::{self, Options};
 use crate::data::catalog_file;
-use crate::data::files::Files;
+use crate::data::files::{Files, MAP};
 use crate::exec::blocking;
 use crate::node::clients::client_memory;
 use crate::node::pubsub::notifications;
@@ -119,6 +119,10 @@ fn load(cx: &mut Cx<'_, Node>, files: Files) {
             cx.app.apply_catalog(catalog, &mut cx.net);
             cx.app.load(files, cx.net.clock());
         }
+        // Loading finds the same damage, and has it repaired.
+        Err(damage) if damage.file == MAP && damage.is_corruption => {
+            cx.app.load(files, cx.net.clock());
+        }
         Err(damage) => main_loop::fail(cx, damage.to_string()),
     }
 }
@@ -171,7 +175,8 @@ fn tick(cx: &mut Cx<'_, Node>) {
 
 /// Logs the progress of loading.
 fn log_loading(node: &Node) {
-    if let Some(progress) = node.engine.loading_progress() {
+    let is_waiting = cluster::repair::pending(node).is_some();
+    if let Some(progress) = node.engine.loading_progress().filter(|_| !is_waiting) {
         let keys = progress.keys.load(Ordering::Relaxed);
         log::info!("loading: {} %, {keys} keys", progress.percent());
     }

@@ -13,6 +13,7 @@
 //!
 //! - [`check`]: verifies a data directory.
 //! - [`restore`]: creates a data directory from a backup.
+//! - [`recover`]: continues a cluster that has lost its majority with one node.
 //! - [`demo`]: starts three nodes and kills one.
 //! - [`tls`], [`token`]: create the certificates of a cluster, and tokens for clients.
 //!
@@ -51,6 +52,7 @@ pub mod offline;
 mod options;
 pub mod output;
 mod prompt;
+pub mod recover;
 pub mod restore;
 pub mod tls;
 pub mod token;

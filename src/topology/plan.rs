@@ -165,6 +165,54 @@ pub fn join(
     Ok(next)
 }
 
+/// As [`join`], in place of the member `former`, which is lost whatever its address was.
+///
+/// # Errors
+/// The node cannot join.
+pub fn replace(
+    map: &Map,
+    former: NodeId,
+    name: &str,
+    address: &Address,
+    is_reachable: impl Fn(NodeId) -> bool,
+) -> Result<Map, MembershipError> {
+    let mut next = join(map, name, address, is_reachable)?;
+    if next.epoch > map.epoch
+        && let Some(member) = next.nodes.get_mut(&former)
+    {
+        member.is_lost = true;
+    }
+    Ok(next)
+}
+
+/// The map of a new cluster `cluster` that has only the member `node`, with these replicas. The catalog stays.
+///
+/// # Errors
+/// The violation that [`Map::check`] finds.
+pub fn continue_alone(
+    map: &Map,
+    cluster: u64,
+    node: NodeId,
+    replica_of: impl Fn(u16) -> ReplicaId,
+) -> Result<Map, String> {
+    let mut next = map.clone();
+    (next.cluster, next.has_chosen_leaders) = (cluster, false);
+    next.nodes.retain(|&id, _| id == node);
+    for member in next.nodes.values_mut() {
+        (member.is_draining, member.is_lost) = (false, false);
+    }
+    for shard in (0..map.shards).chain([META]) {
+        let replica = replica_of(shard);
+        // A replica may be of a later map than the last one that this node has stored.
+        next.epoch = next.epoch.max(replica.generation().into());
+        if let Some(placement) = next.placement_mut(shard) {
+            *placement = Placement::new(vec![replica]);
+        }
+    }
+    next.epoch += 1;
+    next.check().map(|()| next)
+}
+
 /// Records where members were found. They are not lost.
 pub fn locate(map: &Map, found: Vec<(NodeId, Address)>) -> Option<Map> {
     let mut next = next_epoch(map)?;

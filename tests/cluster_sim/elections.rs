@@ -40,7 +40,7 @@ fn write_waits_little_longer_than_the_timeout_after_the_death_of_the_leader() {
             assert_eq!(world.request(leader, "SET a 1"), "OK");
             world.kill(leader);
             let killed = world.net.now();
-            world.run_for(Duration::from_millis(10));
+            world.run_until("another node leads", |world| world.leader(0).is_some());
             assert_eq!(world.request(other, "INCR a"), "2");
             let pause_ms = (world.net.now() - killed) / 1_000_000;
             assert!(

@@ -23,6 +23,7 @@ mod leaders;
 mod machines;
 mod membership;
 mod power;
+mod repair;
 mod scans;
 mod script;
 mod secrets;

@@ -5,8 +5,8 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
-use marline::cluster::apply_map::put_text;
 use marline::command::op::{Action, Op, SetExpiry};
+use marline::data::map_file::put_text;
 use marline::data::{identity, opening};
 use marline::store::HashSeed;
 use marline::store::databases::Databases;

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use marline::config::Options;
 use marline::config::values::{Origin, Values};
-use marline::data::files::{Files, Keys};
+use marline::data::files::Keys;
 use marline::disk::encryption::{Entropy, Keyring};
 use marline::node::Node;
 use marline::node::peers::VERSION;
@@ -169,6 +169,8 @@ struct Machine {
     disks: u64,
     /// The kind of corruption on its disk.
     rot: Option<Rot>,
+    /// Whether a process has waited for the repair of that corruption.
+    awaits_repair: bool,
     /// How often its disk was replaced by a backup.
     restore_count: u64,
     /// Whether its last process was stopped by a disk error.
@@ -279,6 +281,7 @@ impl World {
             disk_number: 1,
             disks: 1,
             rot: None,
+            awaits_repair: false,
             restore_count: 0,
             has_failed: false,
         };
@@ -449,7 +452,6 @@ impl World {
             Plan {
                 seed,
                 has_disks,
-                segment_bytes,
                 mixes_versions,
                 ..
             },
@@ -457,18 +459,11 @@ impl World {
         ) = (self.plan, self.net.clone());
         let tls = self.tls.clone();
         let is_required = self.map().is_some_and(|map| map.version > VERSION);
+        let files = self.open_files(node);
         let machine = self.machine(node);
         assert!(machine.process.is_none(), "node {node} is running");
         machine.incarnation += 1;
         machine.has_failed = false;
-        let files = Files {
-            disk: Arc::new(machine.disk.clone()),
-            backups: Arc::new(SimDisk::new(0)),
-            keys: machine.keys.clone(),
-            entropy,
-            segment_bytes,
-            ballast_bytes: BALLAST_BYTES,
-        };
         let process_id = node as u64 * 1_000 + machine.incarnation;
         let seed = seed.wrapping_mul(1_000_000).wrapping_add(process_id);
         let mut state = Node::new(values, options, seed);
@@ -546,7 +541,7 @@ impl World {
         machine.disk = SimDisk::new(chance);
         machine.disks += 1;
         machine.disk_number = machine.disks;
-        (machine.rot, machine.has_failed) = (None, false);
+        (machine.rot, machine.awaits_repair, machine.has_failed) = (None, false, false);
     }
 
     /// From now on, the node joins the cluster when it starts without data.
@@ -638,6 +633,7 @@ impl World {
             halted.extend(advanced.err());
         }
         halted.into_iter().for_each(|halted| self.halted(halted));
+        self.follow_repairs();
         self.receive();
     }
 

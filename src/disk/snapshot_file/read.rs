@@ -163,7 +163,7 @@ impl SnapshotReader {
         reader.decryption = decryption(&header, keys).ok_or_else(|| {
             let id = header.key_id;
             let reason = format!("encrypted with key {id}, which is not in the keyring");
-            moved(Damage::new(name, 12, reason))
+            moved(Damage::new(name, 12, reason).of_intact_file())
         })?;
         reader.totals = Totals::new(&reader.unread()[..HEADER_BYTES]);
         reader.consume(HEADER_BYTES);
@@ -231,9 +231,10 @@ impl SnapshotReader {
                 let context = &encoded[CHECKED_FROM..];
                 match cipher.decrypt(head.number, context, &mut self.decrypted) {
                     Some(decrypted) => decompress(&head, decrypted, raw),
-                    None => Err(
-                        "cannot be decrypted: the keyring has another key with this id, or the block was forged",
-                    ),
+                    None => {
+                        let reason = "cannot be decrypted: the keyring has another key with this id, or the block was forged";
+                        return Err(self.damage(reason).of_intact_file());
+                    }
                 }
             }
         };

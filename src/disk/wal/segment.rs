@@ -92,7 +92,7 @@ impl Segment {
         if header.key_id == 0 || secret.is_some() {
             let payload = codec
                 .payload(&mut beginning, offset, &head)
-                .ok_or_else(|| damage(offset, &wrong_key(header.key_id)))?;
+                .ok_or_else(|| damage(offset, &wrong_key(header.key_id)).of_intact_file())?;
             let record = OpenRecord::decode(payload)
                 .filter(|open| open.previous == number - 1)
                 .ok_or_else(|| damage(offset, "invalid contents of the open record"))?;
@@ -181,7 +181,7 @@ impl Reader<'_> {
         }
         if self.segment.open.is_some() {
             let Some(payload) = codec.payload(&mut self.bytes, self.offset, &head) else {
-                return Err(self.damage(wrong_key(self.segment.key_id)));
+                return Err(self.damage(wrong_key(self.segment.key_id)).of_intact_file());
             };
             let accepted = on_record(&Record {
                 segment: codec.number,

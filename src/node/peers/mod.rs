@@ -79,6 +79,8 @@ pub const SESSIONS_VERSION: u32 = 12;
 pub const REDIS_8_VERSION: u32 = 12;
 /// The first version whose nodes answer PUBSUB and CLIENT for others, and announce their subscribers.
 pub const SURVEY_VERSION: u32 = 12;
+/// The first version whose nodes know `REPL REPLACE`.
+pub const REPAIR_VERSION: u32 = 12;
 /// The first version whose nodes know `REPL BUSY`.
 pub const BUSY_VERSION: u32 = 11;
 /// The first version whose nodes read logs of format 2.
@@ -254,6 +256,19 @@ pub struct Health {
     pub states: BTreeMap<String, String>,
 }
 
+/// A member with damaged files, which waits to be admitted under a new name.
+#[derive(Debug)]
+pub struct Repair {
+    /// Its former name, if its identity can be read.
+    pub former_name: Option<String>,
+    /// Its address in its last cluster map, if that can be read.
+    pub former_address: Option<Address>,
+    /// Whether its stored users are known.
+    pub knows_users: bool,
+    /// The reasons for a refusal that were logged.
+    pub refusals: BTreeSet<String>,
+}
+
 /// Changes of the cluster's members.
 #[derive(Default)]
 pub struct Membership {
@@ -261,6 +276,8 @@ pub struct Membership {
     pub health: Health,
     /// What remains to be done of the bootstrap.
     pub bootstrap: Option<Bootstrap>,
+    /// The repair of this node.
+    pub repair: Option<Repair>,
     /// Addresses of nodes that shall become members: CLUSTER MEET.
     pub meeting: BTreeSet<Address>,
     /// The epoch of the map after which no further change is planned.

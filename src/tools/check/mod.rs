@@ -137,6 +137,9 @@ impl Check {
                 Kind::Preallocated => findings.other_file(file, "space for the log"),
                 Kind::Ballast => findings.other_file(file, "space for when the disk is full"),
                 Kind::Temporary => findings.other_file(file, LEFTOVER),
+                Kind::Unknown if file.name.starts_with(files::DAMAGED) => {
+                    findings.other_file(file, "put aside by a repair; can be removed");
+                }
                 Kind::Unknown => findings.other_file(file, "unknown"),
             }
         }
@@ -434,8 +437,8 @@ impl Entries {
             let range = self.ranges.entry(shard).or_insert((index, index));
             *range = (range.0.min(index), range.1.max(index));
             self.count += 1;
-            if entry.fragment != Fragment::Whole {
-                // The replay checks it, with the others.
+            if entry.fragment != Fragment::Whole || entry.is_members {
+                // The replay checks it.
                 continue;
             }
             let body = section::body(entry.data).map_err(|error| invalid(&error))?;

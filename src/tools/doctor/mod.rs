@@ -12,6 +12,7 @@ use super::members::{self, text};
 use super::options::Options;
 use super::output::print;
 use super::{EXIT_OK, Failure};
+use crate::data::recover;
 use crate::topology::map::Map;
 use crate::wire::decode::Value;
 
@@ -48,6 +49,8 @@ struct State {
     /// `user NAME RULES`.
     users: Vec<String>,
     map: Option<Map>,
+    /// Its name in the cluster.
+    name: String,
 }
 
 /// Examines a node, prints the findings, and returns the exit code.
@@ -93,11 +96,15 @@ fn query(connection: &mut Connection) -> Result<State, ConnectionError> {
         .get("cluster_enabled")
         .is_some_and(|value| value == "1");
     let map = is_member.then(|| members::map(connection)).transpose()?;
+    let name = is_member
+        .then(|| text(connection, "CLUSTER MYID"))
+        .transpose()?;
     Ok(State {
         info,
         config,
         users,
         map,
+        name: name.unwrap_or_default(),
     })
 }
 
@@ -248,6 +255,8 @@ fn examine_files(state: &State, add: &mut Add<'_>) {
 }
 
 fn examine_cluster(state: &State, map: &Map, add: &mut Add<'_>) {
+    let shards = state.info("marline_shards_without_majority");
+    let has_majority = matches!(shards, "" | "0");
     for node in state
         .info("marline_unreachable_nodes")
         .split(',')
@@ -258,18 +267,26 @@ fn examine_cluster(state: &State, map: &Map, add: &mut Add<'_>) {
         add(
             Level::Danger,
             &format!("node {node}{address} cannot be reached"),
-            &format!("start it; if it is lost: marline cli cluster forget {node}"),
+            &match has_majority {
+                true => format!("start it; if it is lost: marline cli cluster forget {node}"),
+                false => "start it".to_owned(),
+            },
         );
     }
-    let shards = state.info("marline_shards_without_majority");
-    if !matches!(shards, "" | "0") {
+    if !has_majority {
         let text =
             format!("{shards} shards accept no writes: most of their replicas cannot be reached");
-        add(
-            Level::Danger,
-            &text,
-            "start the nodes that cannot be reached",
+        let node = map.node_by_name(&state.name).unwrap_or_default();
+        let advice = recover::advice(
+            map,
+            node,
+            state.config("data"),
+            state.config("encryption-keys"),
         );
+        let fix = format!(
+            "start the nodes that cannot be reached; only if they are lost for good, {advice}"
+        );
+        add(Level::Danger, &text, &fix);
     }
     let clocks = state.info("marline_clocks_ahead_ms").split(',');
     for (node, ms) in clocks.filter_map(|clock| clock.split_once('=')) {
@@ -325,6 +342,7 @@ mod tests {
             config: owned(config),
             users: users.iter().map(|&user| user.to_owned()).collect(),
             map: None,
+            name: String::new(),
         }
     }
 

@@ -303,8 +303,8 @@ impl Nemesis {
     }
 }
 
-/// Gives most nodes another election timeout. In half of all cases the leader of a shard keeps its longer one, and loses
-/// its followers.
+/// Gives most nodes another election timeout. In half of all cases the leader of a shard keeps its longer one, and
+/// loses its followers.
 fn change_timeouts(world: &mut World, rng: &mut Rng) -> Vec<Step> {
     let leader = Nemesis::leading_node(world, rng).filter(|_| rng.bool());
     let mut steps = Vec::new();

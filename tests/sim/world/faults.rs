@@ -1,10 +1,15 @@
 //! Faults of machines, links, disks, memory and clocks.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use marline::cluster::repair;
+use marline::config::address::Address;
+use marline::data::files::{DAMAGED, Files};
 use marline::reactor::timer::Nanos;
+use marline::topology::map::{Map, Member};
 use simulation::disk::rot::Rot;
-use simulation::disk::{Crash, Fault};
+use simulation::disk::{Crash, Fault, SimDisk};
 use simulation::net::SimNet;
 
 use super::{Backup, World};
@@ -141,11 +146,67 @@ impl World {
         rng: &mut fastrand::Rng,
     ) -> Option<String> {
         let machine = self.machine(node);
-        let may_rot = |name: &str| name.starts_with(prefix) && !name.starts_with("spare-");
+        let is_read = |name: &str| !name.starts_with("spare-") && !name.starts_with(DAMAGED);
+        let may_rot = |name: &str| name.starts_with(prefix) && is_read(name);
         let what = machine.disk.rot(kind, rng, may_rot)?;
         machine.rot = Some(kind);
         self.log_node(node, &format!("rot: {what}"));
         Some(what)
+    }
+
+    /// Flips a bit of a file of a stopped node.
+    pub fn flip(&mut self, node: usize, name: &str, offset: usize) {
+        self.log_node(node, &format!("rot: {name} at {offset}"));
+        let machine = self.machine(node);
+        machine.disk.flip(name, offset, 1);
+        machine.rot = Some(Rot::Bit);
+    }
+
+    /// Replaces a file of a stopped node.
+    pub fn install_file(&mut self, node: usize, name: &str, bytes: &[u8]) {
+        self.machine(node).disk.install(name, bytes);
+    }
+
+    /// Gives a stopped node another keyring, whose key has the same id.
+    pub fn replace_keyring(&mut self, node: usize) {
+        self.machine(node).keys = Some(super::keys(0));
+    }
+
+    /// The files of a node, as its process or a tool opens them.
+    pub fn open_files(&self, node: usize) -> Files {
+        let machine = &self.machines[node - 1];
+        Files {
+            disk: Arc::new(machine.disk.clone()),
+            backups: Arc::new(SimDisk::new(0)),
+            keys: machine.keys.clone(),
+            entropy: super::entropy,
+            segment_bytes: self.plan.segment_bytes,
+            ballast_bytes: super::BALLAST_BYTES,
+        }
+    }
+
+    /// Follows the repairs of damaged nodes. One that has been repaired has a sound disk. One whose member is removed
+    /// is refused, and gets an empty disk.
+    pub(super) fn follow_repairs(&mut self) {
+        for node in self.nodes() {
+            let Some(state) = self.node(node).filter(|_| self.has_rot(node)) else {
+                continue;
+            };
+            let (repair, is_loaded) = (repair::pending(state), !state.is_loading());
+            let (is_waiting, address) = (repair.is_some(), Address::from(self.address(node)));
+            let name = repair.and_then(|repair| repair.former_name.as_ref());
+            let is_own = |it: &Member| it.address == address || Some(&it.name) == name;
+            let stays = |map: &Map| map.nodes.values().any(|it| is_own(it) && !it.is_draining);
+            if is_waiting && !self.plan.has_containers && !self.map().is_none_or(stays) {
+                self.wipe(node);
+                self.start(node);
+            } else if is_waiting {
+                self.machine(node).awaits_repair = true;
+            } else if is_loaded && std::mem::take(&mut self.machine(node).awaits_repair) {
+                self.log_node(node, "repaired");
+                self.machine(node).rot = None;
+            }
+        }
     }
 
     /// Whether the disk of a node has corrupted data.
