@@ -17,8 +17,6 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
-
 use super::{DIRECTORY, Disk, FileInfo};
 
 /// The file that is locked while a process uses the directory. [`Disk::list`] omits it.
@@ -180,11 +178,17 @@ impl RealDisk {
 
 /// Makes Btrfs overwrite new files of a directory in place, so that an allocated segment of the log needs no space
 /// later. Other file systems do so anyway, and reject the request.
+#[cfg(target_os = "linux")]
 fn overwrite_in_place(directory: &File) {
+    use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
     if let Ok(flags) = ioctl_getflags(directory) {
         let _ = ioctl_setflags(directory, flags | IFlags::NOCOW);
     }
 }
+
+/// Other systems have no such flag.
+#[cfg(not(target_os = "linux"))]
+fn overwrite_in_place(_: &File) {}
 
 /// Creates a directory and its missing parents, and makes their names durable.
 fn create_directory(path: &Path) -> io::Result<()> {

@@ -20,8 +20,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, killpg};
-use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
+use rustix::process::{WaitId, WaitIdOptions, waitid};
 
 /// Length of the end of stderr that is kept.
 pub const STDERR_BYTES_MAX: usize = 64 << 10;
@@ -183,7 +183,7 @@ impl Program {
         let group = Pid::from_raw(child.id().cast_signed());
         lock(&GUARD).add(group);
         let state = Arc::new(State::default());
-        let events = serve(&mut child, group, &state, self.shows_messages, input);
+        let events = serve(&mut child, &state, self.shows_messages, input);
         let mut run = Run {
             limit: self.stall_limit,
             group,
@@ -334,7 +334,6 @@ impl Run {
 /// Starts the threads that serve the pipes of a program and wait for its end.
 fn serve(
     child: &mut Child,
-    group: Pid,
     state: &Arc<State>,
     shows_messages: bool,
     input: impl FnOnce(&mut Input) -> io::Result<()> + Send + 'static,
@@ -377,9 +376,10 @@ fn serve(
             let _ = events.send(Event::MessagesEnd);
         });
     }
+    let process = rustix::process::Pid::from_child(child);
     report(&sender, move |events| {
-        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
-        while waitid(Id::Pid(group), flags) == Err(nix::errno::Errno::EINTR) {}
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        let _ = rustix::io::retry_on_intr(|| waitid(WaitId::Pid(process), options));
         let _ = events.send(Event::Exit);
     });
     events

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use cap::Cap;
-use nix::sys::resource::{Resource, getrlimit};
+use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
+use nix::sys::time::{TimeVal, TimeValLike};
 
 static ALLOCATOR: OnceLock<&'static Cap<System>> = OnceLock::new();
 
@@ -80,17 +81,13 @@ fn kib_in(file: &str, field: &str) -> usize {
     kib.and_then(|kib| kib.parse().ok()).unwrap_or(0)
 }
 
-/// CPU seconds in user and system mode, in hundredths.
+/// CPU seconds in user and system mode.
 pub fn cpu_seconds() -> (f64, f64) {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The process name in parentheses may contain blanks: the fields are counted after it.
-    let fields = stat.rsplit(") ").next().unwrap_or_default();
-    let fields: Vec<&str> = fields.split(' ').collect();
-    let ticks = |index: usize| {
-        let field = fields.get(index).and_then(|text| text.parse::<f64>().ok());
-        field.unwrap_or(0.0)
-    };
-    (ticks(11) / 100.0, ticks(12) / 100.0)
+    let seconds = |time: TimeVal| time.num_microseconds() as f64 / 1e6;
+    let usage = getrusage(UsageWho::RUSAGE_SELF);
+    usage.map_or((0.0, 0.0), |it| {
+        (seconds(it.user_time()), seconds(it.system_time()))
+    })
 }
 
 #[cfg(test)]

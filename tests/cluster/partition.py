@@ -34,10 +34,14 @@ def run(*command):
 
 def run_in_hub(scenario, seed, shards):
     """Runs a scenario in a process with a network namespace of its own; returns the figures it prints."""
+    return run_program_in_hub(f"import scenarios; print(scenarios.{scenario}({seed}, {shards}))")
+
+
+def run_program_in_hub(program):
+    """The same for the text of a Python program."""
     if os.geteuid() != 0:
         raise Skip("network namespaces need root")
     run("unshare", "-n", "true")
-    program = f"import scenarios; print(scenarios.{scenario}({seed}, {shards}))"
     done = subprocess.run(["unshare", "-n", sys.executable, "-c", program],
                           env={**os.environ, HUB: "1", "PYTHONPATH": os.pathsep.join(sys.path)},
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)

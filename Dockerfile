@@ -1,0 +1,21 @@
+# An image with a node, built from source, which runs without root:
+#   docker build -t marline .
+# It has no SQL engine; scripts/packaging/Dockerfile makes an image of the Debian package, which may have one.
+FROM rust:1.95-bookworm AS build
+WORKDIR /source
+COPY Cargo.toml Cargo.lock ./
+COPY tests/simulation tests/simulation
+COPY src src
+RUN cargo build --locked --profile dist --bin marline && install -s target/dist/marline /marline
+
+FROM debian:12-slim
+COPY --from=build /marline /usr/bin/
+RUN install -d -m 700 -o 10001 -g 10001 /data
+USER 10001:10001
+WORKDIR /data
+VOLUME /data
+ENV MARLINE_BIND=0.0.0.0 MARLINE_HTTP_PORT=8101 MARLINE_DATA=/data/node
+EXPOSE 8001 8101
+# A node that demands a password is alive, too.
+HEALTHCHECK CMD marline cli --timeout 5 ping 2>&1 | grep -qE 'PONG|NOAUTH'
+ENTRYPOINT ["marline"]
