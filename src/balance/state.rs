@@ -217,7 +217,7 @@ mod tests {
         let mut settings = Settings::default();
         for line in lines {
             with_args(format!("{line}\r\n").as_bytes(), |args| {
-                settings.apply(args)
+                settings.apply(args);
             })
             .unwrap();
         }

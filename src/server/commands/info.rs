@@ -16,6 +16,7 @@ use crate::node::context::Observer;
 use crate::engine::histogram;
 use crate::node::clients::client_memory;
 use crate::node::process;
+use crate::store::sessions::Sessions;
 use crate::tls::expiry;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -314,11 +315,11 @@ fn replication(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     };
     out.add(
         "marline_sessions",
-        sessions().map(|it| it.count()).sum::<usize>(),
+        sessions().map(Sessions::count).sum::<usize>(),
     );
     out.add(
         "marline_session_bytes",
-        sessions().map(|it| it.memory_bytes()).sum::<usize>(),
+        sessions().map(Sessions::memory_bytes).sum::<usize>(),
     );
     out.add(
         "marline_repeated_replies",

@@ -21,7 +21,7 @@ Exit codes: 0 recovered · 1 failed · 2 usage";
 
 /// Runs the tool with the arguments after `marline recover`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    run_tool("recover", USAGE, Options::new(), args, recover_directory)
+    run_tool("recover", USAGE, &Options::new(), args, recover_directory)
 }
 
 fn recover_directory(line: &CommandLine) -> Result<i32, i32> {
