@@ -24,7 +24,8 @@ pub enum Refusal {
 
 /// The refusal that a reply is.
 pub fn refusal(reply: &[u8]) -> Option<Refusal> {
-    const NOT_EXECUTED: [&[u8]; 7] = [
+    const NOT_EXECUTED: [&[u8]; 8] = [
+        b"LOADING the files of this node are damaged",
         b"CLUSTERDOWN the cluster is starting",
         b"LOADING Marline is loading",
         b"ERR the node is stopping",

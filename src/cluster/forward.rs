@@ -293,7 +293,9 @@ pub fn send_own(node: &mut Node, now: Nanos, shard: u16, is_write: bool, args: &
 pub fn retry_reads(node: &mut Node, now: Nanos, held: &mut Held) {
     held.replies.retain(|reply| {
         let (ticket, details) = (&reply.ticket, reply.details.as_ref());
+        // The balancer repeats its reads itself, after the writes before them.
         let is_plain = !ticket.has(FORWARDED | BLOCKING | WAITED)
+            && !ticket.is_of_balancer()
             && table::spec(ticket.command).parser.is_some();
         let (Some(args), Some(peers), true) = (
             details.and_then(|it| it.read.as_ref()),
@@ -309,8 +311,7 @@ pub fn retry_reads(node: &mut Node, now: Nanos, held: &mut Held) {
             command: ticket.command,
             format: ticket.format,
         });
-        let mut request = ForwardedRequest::new(reply_to, ticket.db, ticket.format, 0, args.args());
-        request.id = ticket.id.filter(|id| id.number > 0);
+        let request = ForwardedRequest::new(reply_to, ticket.db, ticket.format, 0, args.args());
         peers.requests.add_early(ticket.shard, now, request);
         false
     });

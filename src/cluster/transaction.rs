@@ -158,7 +158,10 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction) -> Option<
     ctx.node.peers.as_ref()?;
     let watched = watched_shard(ctx);
     let shard = transaction.shard.or(watched)?;
-    if route::has_pending(ctx, shard) && !ctx.node.engine.keyspace.is_leader(shard)
+    // If the writes before it are undone here, the balancer repeats them: EXEC must not reach the next leader first.
+    let may_overtake = ctx.client().pending.has_held && ctx.request.id.is_some();
+    if may_overtake
+        || route::has_pending(ctx, shard) && !ctx.node.engine.keyspace.is_leader(shard)
         || !sessions::number_reads(ctx.node, ctx.conn)
     {
         return Some(Flow::Drain);

@@ -178,7 +178,7 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
             + reply.len()
             + shared.map(|(_, it)| it.len()).sum::<usize>();
         pending.count += 1;
-        pending.has_writes = true;
+        (pending.has_writes, pending.has_held) = (true, true);
         let precedes = |last: &&mut HeldReply| {
             last.ticket.number + 1 == pending.queue.assigned()
                 && last.details.is_none()

@@ -69,7 +69,10 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
     if ctx.node.is_loading()
         && let Some(text) = refusal_while_loading(ctx.node, spec)
     {
-        return reject(ctx, Some(spec), text.as_bytes());
+        // After a refused AUTH or SELECT, later commands would run as another user or in another database.
+        let is_setting = spec.is(flag::LOADING);
+        let flow = reject(ctx, Some(spec), text.as_bytes());
+        return if is_setting { Flow::Close } else { flow };
     }
     if let Some(script) = &ctx.node.waiting.script
         && let Some(text) = script.refusal(spec, args)

@@ -239,7 +239,7 @@ def nothing_forbidden_is_seen_or_changed_on_any_path():
             "HTTP": lambda user: Http(follower, user),
             "HTTP through the balancer": lambda user: Http(balancer, user),
         }
-        # Idle connections time out: those that outlast the revocation are used first, others are opened late.
+        # Idle connections time out: those that outlast the revocation are kept in use, others are opened late.
         revoked = {path: connect("revoked") for path, connect in reversed(paths.items())}
         for path, client in revoked.items():
             ((replies, _),) = client.ask([[["EXISTS", "LIMIT"]]])
@@ -249,6 +249,8 @@ def nothing_forbidden_is_seen_or_changed_on_any_path():
         for user, path in itertools.product(("revoked", None, "restricted"), revoked):
             client, login = revoked[path] if user == "revoked" else paths[path](user), user or "none"
             for context in CONTEXTS:
+                for idle in revoked.values() if user == "revoked" else ():
+                    list(idle.ask([[["ECHO", "alive"]]]))
                 wrong += [f"{path}, {login}, {context}: {it}" for it in problems(client, login, context, table)]
         check(not wrong, f"{len(wrong)} problems:\n" + "\n".join(wrong[:200]))
         equal(protected_state(admin), before, "forbidden keys and settings")

@@ -20,7 +20,9 @@ fn plan() -> Plan {
 
 /// The commands that only nodes may send, with some arguments.
 fn peer_commands() -> Vec<String> {
-    let others = ["help", "status", "digest", "tail", "once", "hello", "prove"];
+    let others = [
+        "help", "status", "digest", "tail", "once", "ack", "hello", "prove",
+    ];
     let commands = table::subcommands(table::find(b"repl").unwrap());
     let commands = commands.filter(|spec| !others.iter().any(|name| spec.name.ends_with(name)));
     let line = |spec: &CommandSpec| {

@@ -30,6 +30,8 @@ struct Pusher {
     len: u64,
     /// The lines that are still to arrive.
     expected: VecDeque<String>,
+    /// Its last commands, and the lines that have arrived since.
+    history: String,
     /// When it has sent its commands, or sends the next ones.
     at: u64,
 }
@@ -80,6 +82,7 @@ impl Pusher {
             _ => (format!("LLEN {key}"), &[&len]),
         };
         self.expected.extend(lines.iter().map(ToString::to_string));
+        self.history += &format!("{text}\n");
         world.send(conn, &text);
     }
 }
@@ -92,6 +95,7 @@ impl Once {
             key: String::new(),
             len: 0,
             expected: VecDeque::new(),
+            history: String::new(),
             at: 0,
         };
         Once {
@@ -137,6 +141,7 @@ impl Once {
                 Entrance::AnyNode => world.connect_silently(any),
             }
         });
+        pusher.history = format!("at {} ns:\n", world.net.now());
         for _ in 0..=world.net.random() % PIPELINE_MAX {
             pusher.send_next(world, conn);
         }
@@ -152,11 +157,12 @@ impl Once {
             if line.starts_with('-') {
                 return Err(line);
             }
-            let (key, entrance) = (&pusher.key, pusher.entrance);
+            pusher.history += &format!("-> {line}\n");
+            let (history, entrance) = (&pusher.history, pusher.entrance);
             assert_eq!(
                 Some(line),
                 pusher.expected.pop_front(),
-                "{key} ({entrance:?}): a command has not run exactly once in its place"
+                "{entrance:?}: a command has not run exactly once in its place, {history}"
             );
             self.replies += 1;
             if pusher.expected.is_empty() {

@@ -173,6 +173,7 @@ fn on_answered(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, count: u3
     if pending.count == 0 {
         // What the leader alone has acknowledged may not be committed yet.
         (pending.bytes, pending.has_writes) = (0, client.modes.ack_on_leader);
+        pending.has_held = false;
         if std::mem::take(&mut pending.notify_when_drained) {
             net.post(conn, Message::Drained);
         }

@@ -153,6 +153,8 @@ pub struct PendingReplies {
     pub queue: ReplyQueue,
     /// The reply to a WAIT in a cluster, which CLIENT UNBLOCK can send earlier.
     pub wait: Option<PendingReply>,
+    /// Whether this node has executed one of them, and holds its reply.
+    pub has_held: bool,
     /// Its forwarded reads that have no id.
     pub unnumbered: UnnumberedReads,
     /// The database that a forwarded transaction selects if it runs.

@@ -1,6 +1,7 @@
 //! `CONFIG SET requirepass`: the password of the default user. Like every stored user, it is durable and holds on all
 //! nodes.
 
+use crate::config::redis;
 use crate::config::table::{self, Mutability};
 use crate::node::context::{Context, Flow};
 use crate::wire::request::{Args, OwnedArgs};
@@ -19,7 +20,11 @@ pub fn find(pairs: Args<'_>) -> Result<Option<&[u8]>, &'static str> {
     let Some(at) = names().position(|name| name.eq_ignore_ascii_case(NAME.as_bytes())) else {
         return Ok(None);
     };
-    let mut settings = names().filter_map(|name| table::find(str::from_utf8(name).ok()?));
+    let text = |at: usize| String::from_utf8_lossy(pairs.get(at).unwrap_or_default());
+    let options = (0..pairs.len())
+        .step_by(2)
+        .filter_map(|at| redis::option_of(&text(at), &text(at + 1)));
+    let mut settings = options.filter_map(table::find);
     match settings.all(|(_, setting)| setting.mutability == Mutability::Fixed) {
         true => Ok(Some(pairs.at(2 * at + 1))),
         false => Err("change the password and other options with separate commands"),

@@ -30,7 +30,9 @@ pub(in crate::tools) fn run(
     let mut link = Link::open(&target)?;
     let catalog = CatalogImport::begin(&mut link, &source.catalog, import.has_catalog)?;
     let has_keys = copy(&source, link, copying, "imported", &bar)?;
-    let is_complete = catalog.finish(&mut Link::open(&target)?, copying.keep_existing)? && has_keys;
+    let has_catalog =
+        catalog.is_empty() || catalog.finish(&mut Link::open(&target)?, copying.keep_existing)?;
+    let is_complete = has_catalog && has_keys;
     Ok(exit_code(is_complete))
 }
 
