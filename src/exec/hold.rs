@@ -90,10 +90,13 @@ pub fn end(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
     ctx.reply.fail_if_over_limit(unit.before);
     let has_written = has_written(ctx);
     if ctx.request.id.is_some() && unit.flags & REPEATED == 0 {
-        // An earlier attempt may still arrive, and must find that this one has had no effect.
-        let is_contested =
-            ctx.request.is_contested() && ctx.scope.view == View::Latest && unit.flags & READ == 0;
-        keep_reply(ctx, unit, has_written || is_contested);
+        let can_write =
+            !ctx.node.engine.log.is_full() && ctx.node.lifecycle.stopping.accepts_writes();
+        keep_reply(
+            ctx,
+            unit,
+            has_written || ctx.request.is_of_balancer() && can_write,
+        );
     }
     let changes = &ctx.node.engine.changes;
     if !changes.keys.is_empty() || changes.has_flushed {

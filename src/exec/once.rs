@@ -76,7 +76,10 @@ pub fn keep_reply(
         notices.any(|notice| matches!(notice, Notice::Published(..)))
     };
     let must_commit = must_commit || has_published();
-    if !has_sessions && (!must_commit || ctx.node.common_version() < KEPT_REPLIES_VERSION) {
+    // Without a number, an id whose request has had no effect stays free.
+    if id.number == 0 && !must_commit
+        || !has_sessions && ctx.node.common_version() < KEPT_REPLIES_VERSION
+    {
         return;
     }
     let accepts_writes = ctx.node.lifecycle.stopping.accepts_writes();

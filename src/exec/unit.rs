@@ -201,7 +201,7 @@ fn view(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> View {
     };
     let keyspace = &ctx.node.engine.keyspace;
     let is_latest = unit.needs.sees_latest
-        || ctx.request.is_repeated && unit.place != Place::Node
+        || (ctx.request.is_repeated || ctx.request.is_of_balancer()) && unit.place != Place::Node
         || keyspace.has_uncommitted()
             && unit.place != Place::Node
             && (unit.needs.reads_other_keys && keyspace.undo_records() > REWOUND_MAX

@@ -143,9 +143,11 @@ pub struct Request {
 }
 
 impl Request {
-    /// Whether an earlier attempt may still be on its way through another node.
-    pub fn is_contested(&self) -> bool {
-        self.is_repeated && self.id.is_some_and(RequestId::is_of_client)
+    /// Whether a balancer has numbered it. Its reply must be committed even without an effect: an earlier attempt may
+    /// still arrive, and a later write may reach the next leader although the balancer has not got this reply.
+    #[inline]
+    pub fn is_of_balancer(&self) -> bool {
+        self.id.is_some_and(|id| id.is_of_client() && id.number > 0)
     }
 }
 

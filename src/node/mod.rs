@@ -128,6 +128,10 @@ pub struct Lifecycle {
     pub certificate_expires_ms: Option<u64>,
     /// Version of the protocol between nodes.
     pub peer_version: u32,
+    /// The id of its process.
+    pub process_id: u32,
+    /// The path of its program.
+    pub executable: std::path::PathBuf,
     /// Monotonic time of the start.
     pub started: Nanos,
     /// Unix milliseconds of the start.
@@ -319,6 +323,8 @@ impl Node {
                 http_port: 0,
                 certificate_expires_ms: None,
                 peer_version: peers::VERSION,
+                process_id: std::process::id(),
+                executable: std::env::current_exe().unwrap_or_default(),
                 started: 0,
                 started_ms: 0,
             },

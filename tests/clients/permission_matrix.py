@@ -88,6 +88,8 @@ def forms(syntax):
 def requests(name, group, syntax):
     """(words, whether they name something forbidden): with permitted keys, and with each forbidden in turn."""
     forbidden = f"{CANARY}:{group if group in FILL else 'string'}"
+    # Only a polygon needs no centre.
+    syntax = re.sub(r"\[(FROMMEMBER.*?)\]", r"<\1>", syntax)
     for form in forms(syntax):
         protected = set() if name == "cluster|keyslot" else set(KEYS)
         protected |= {"pattern"} if name.startswith(("sort", "psub")) else set()

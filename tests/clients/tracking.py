@@ -463,8 +463,8 @@ def every_node_of_a_cluster_sends_the_messages(_server):
 
 
 @scenario(only_marline=True)
-def clients_of_a_balancer_stay_with_their_node(_server):
-    """It closes their connection with the node, and does not redirect messages."""
+def the_balancer_invalidates_the_caches_of_a_lost_node(_server):
+    """It does not redirect messages."""
     with Cluster() as cluster, Balancer(cluster.nodes) as balancer:
         with tracking(balancer) as client, balancer.connect() as other:
             client.call("GET", "k")
@@ -479,4 +479,4 @@ def clients_of_a_balancer_stay_with_their_node(_server):
                 other = balancer.connect()
             [node] = [node for node in cluster.nodes if info(node, "clients") == [1]]
             node.kill()
-            client.read_to_end()
+            equal(client.read_reply(), [b"invalidate", None])

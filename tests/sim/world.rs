@@ -472,6 +472,8 @@ impl World {
             machine.version = VERSION + 1;
         }
         state = state.with_peer_version(machine.version);
+        // The balancer receives them, and the length of a message changes the run.
+        (state.lifecycle.process_id, state.lifecycle.executable) = Default::default();
         if has_disks {
             state = state.with_files(files);
         }

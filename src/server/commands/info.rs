@@ -122,7 +122,7 @@ pub fn info(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
 fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let (node, options) = (it.node, &it.node.config.options);
     let uptime = it.net.now().saturating_sub(node.lifecycle.started) / 1_000_000_000;
-    let executable = std::env::current_exe().unwrap_or_default();
+
     out.add("redis_version", REDIS_VERSION);
     out.add("redis_mode", redis_mode(node.shows_cluster(it.conn)));
     out.add("server_name", "marline");
@@ -130,7 +130,7 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("os", std::env::consts::OS);
     out.add("arch_bits", usize::BITS);
     out.add("multiplexing_api", "mio");
-    out.add("process_id", std::process::id());
+    out.add("process_id", node.lifecycle.process_id);
     out.add("run_id", &node.lifecycle.run_id);
     out.add("tcp_port", node.lifecycle.listening.port());
     out.add("marline_ready", u8::from(node.unready_reason().is_none()));
@@ -142,7 +142,7 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("uptime_in_days", uptime / 86_400);
     out.add("hz", 10);
     out.add("configured_hz", 10);
-    out.add("executable", executable.display());
+    out.add("executable", node.lifecycle.executable.display());
     out.add("config_file", "");
     out.add("marline_seed", node.config.seed);
     out.add("marline_shards", options.shards);

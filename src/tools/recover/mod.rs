@@ -2,9 +2,8 @@
 
 use std::path::Path;
 
-use getopts::Options;
-
 use super::offline::{CommandLine, EXIT_OK, print, run_tool, usage_error};
+use super::options::table;
 use crate::data::opening;
 use crate::data::recover::{self, Recovered};
 
@@ -21,7 +20,13 @@ Exit codes: 0 recovered · 1 failed · 2 usage";
 
 /// Runs the tool with the arguments after `marline recover`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
-    run_tool("recover", USAGE, &Options::new(), args, recover_directory)
+    run_tool(
+        "recover",
+        USAGE,
+        &table::of_offline("recover"),
+        args,
+        recover_directory,
+    )
 }
 
 fn recover_directory(line: &CommandLine) -> Result<i32, i32> {
