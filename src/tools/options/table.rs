@@ -65,7 +65,7 @@ const OPTIONS: &[Row] = &[
     ("check",         "",  "verbose",       "",        "print every change in the log"),
     ("restore",       "",  "data",          "DIR",     "the data directory to create"),
     ("restore",       "",  "force",         "",        "replace the data in the directory"),
-    ("import export verify check restore", "", "encryption-keys", "FILE", "keyring of encrypted files"),
+    ("import export verify check restore recover", "", "encryption-keys", "FILE", "keyring of encrypted files"),
 
     ("tls",           "",  "nodes",         "HOSTS",   "hosts of the nodes"),
     ("tls",           "",  "clients",       "NAMES",   "names of clients"),
