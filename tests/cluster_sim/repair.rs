@@ -150,14 +150,16 @@ fn two_damaged_members_change_nothing_and_found_no_cluster() {
     damage(&mut world, 2, "map");
     damage(&mut world, 3, "identity");
     let files = [2, 3].map(|node| world.files(node));
-    let world = play_in(
-        world,
-        "start 2 3
-         sleep 10 s
-         # Its users are unknown.
-         node 2 receives CONFIG SET maxmemory 1
-         node 2 replies -LOADING the files of this node are damaged*",
+    let mut world = play_in(world, "start 2 3\nsleep 10 s");
+    // Its users are unknown, so it refuses even the first command of a connection, and closes that.
+    let (client, time) = (world.connect_silently(2), std::time::Duration::from_secs(5));
+    world.send(client, "CONFIG SET maxmemory 1");
+    let reply = world.wait_for_line(client, time).unwrap_or_default();
+    assert!(
+        reply.starts_with("-LOADING the files of this node are damaged"),
+        "{reply}"
     );
+    assert!(world.run_within(time, |world| world.is_closed(client)));
     assert!([2, 3].map(|node| world.files(node)) == files);
 }
 
