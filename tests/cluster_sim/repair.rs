@@ -152,7 +152,7 @@ fn two_damaged_members_change_nothing_and_found_no_cluster() {
     let files = [2, 3].map(|node| world.files(node));
     let mut world = play_in(world, "start 2 3\nsleep 10 s");
     // Its users are unknown, so it refuses even the first command of a connection, and closes that.
-    let (client, time) = (world.connect_silently(2), std::time::Duration::from_secs(5));
+    let (client, time) = (world.connect_silently(2), Duration::from_secs(5));
     world.send(client, "CONFIG SET maxmemory 1");
     let reply = world.wait_for_line(client, time).unwrap_or_default();
     assert!(
