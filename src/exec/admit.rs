@@ -127,6 +127,10 @@ pub fn write_error(node: &Node, space: Space) -> Option<&'static str> {
 /// Why a unit is rejected now.
 #[inline]
 pub fn refusal(node: &Node, needs: Needs) -> Option<&'static str> {
+    // A script must not get this error from a command: its reply would be kept, and the next node would repeat it.
+    if needs.may_write && !node.lifecycle.stopping.accepts_writes() {
+        return Some(STOPPING);
+    }
     let of_script = (needs.denies_oom && node.memory.is_exhausted).then_some(OUT_OF_MEMORY);
     needs
         .space
