@@ -153,7 +153,6 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     fail_after_lost_leadership(cx.app);
     leader_transfer::advance(cx.app);
     failover::tick(cx);
-    sentinel::tick(cx);
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
@@ -253,6 +252,7 @@ fn next_event(node: &mut Node, id: LinkId) -> Option<LinkEvent> {
 /// Sends everything that this turn has for other nodes.
 pub fn flush(cx: &mut Cx<'_, Node>) {
     log_format::announce(cx);
+    sentinel::announce(cx);
     sessions::acknowledge(cx.app, cx.net.now(), false);
     forward::pump_all(cx.app, false);
     subscriptions::announce(cx.app);

@@ -46,8 +46,8 @@ pub fn master(node: &Node) -> Option<NodeId> {
     leader.or(Some(peers.own.node))
 }
 
-/// At every tick: announces a new master to the subscribers of this node.
-pub fn tick(cx: &mut Cx<'_, Node>) {
+/// Announces a new master to the subscribers of this node. In every turn: a client may have been told the old one.
+pub fn announce(cx: &mut Cx<'_, Node>) {
     let keyspace = &cx.app.engine.keyspace;
     let is_elected = keyspace.is_absent(0) || keyspace.leader(0).is_some();
     let (Some(master), Some(peers)) = (master(cx.app), &mut cx.app.peers) else {
