@@ -117,7 +117,10 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
         }
         ReplyTo::Part { gathering, part } => {
             if let Some((pending, reply)) = scatter_gather::on_reply(cx, gathering, part, reply) {
-                forward::deliver(cx, &pending, &reply);
+                match pending.command {
+                    CommandId::Wait | CommandId::Waitaof => wait::deliver(cx, &pending, &reply),
+                    _ => forward::deliver(cx, &pending, &reply),
+                }
             }
         }
         ReplyTo::None => {}

@@ -18,6 +18,7 @@
 //! | DBSIZE | all shards | the sum |
 //! | KEYS | all shards | all keys, one shard after the other |
 //! | FLUSHALL, FLUSHDB | all shards | `OK` |
+//! | WAIT, WAITAOF | all shards | the fewest copies |
 //! | RANDOMKEY | DBSIZE of all shards, then RANDOMKEY of one, chosen by its size | that key |
 //!
 //! SCAN is forwarded unchanged to the shard in its cursor.
@@ -77,6 +78,9 @@ pub fn by_shards(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'
     let (combined, part) = match spec.id {
         CommandId::Dbsize => (Combined::Sum(0), OwnedArgs::copy(args)),
         CommandId::Keys => (Combined::Keys(Vec::new()), OwnedArgs::copy(args)),
+        CommandId::Wait | CommandId::Waitaof => {
+            (Combined::Least(Vec::new()), OwnedArgs::copy(args))
+        }
         CommandId::Randomkey => {
             let sizes = vec![0; shards.into()];
             (Combined::Sizes(sizes), frames::command(&[b"DBSIZE"]))
@@ -106,6 +110,9 @@ fn scatter(
         combined,
     };
     let now = ctx.net.now();
+    if matches!(gathering.combined, Combined::Least(_)) {
+        ctx.client().pending.wait = Some(gathering.reply);
+    }
     if let Some((shard, _)) = parts.last().filter(|_| is_write) {
         ctx.client().last_write = Some(*shard);
     }
@@ -121,8 +128,11 @@ fn send_parts(node: &mut Node, now: Nanos, key: usize, parts: Vec<(u16, OwnedArg
     let gathering = &mut peers.gatherings[key];
     gathering.parts_left = parts.len();
     let (db, flags, is_write) = (gathering.db, gathering.flags, gathering.is_write);
-    // RANDOMKEY sends two requests to one shard, and any key is a correct reply.
-    let is_numbered = gathering.reply.command != CommandId::Randomkey;
+    // RANDOMKEY sends two requests to one shard, and any key is a correct reply. No write follows WAIT.
+    let is_numbered = !matches!(
+        gathering.reply.command,
+        CommandId::Randomkey | CommandId::Wait | CommandId::Waitaof
+    );
     let id = gathering.id.filter(|_| is_numbered);
     failpoint::reach(Point::PartsSent);
     for (part, (shard, args)) in parts.into_iter().enumerate() {

@@ -2,7 +2,7 @@
 //!
 //! An acknowledged write is on a majority of its shard's replicas, so that WAIT waits only if it asks for more. The
 //! leader of the shard that the connection wrote to last knows which log entries each follower has; the write is no
-//! later than the last entry when WAIT arrives.
+//! later than the last entry when WAIT arrives. For a balancer's connection that has not written, all shards count.
 //!
 //! The leader checks again and again until enough replicas have the entry or the time is over, at most [`WAIT_MAX`]: a
 //! node that forwarded the command does not wait forever. It answers only while its lease is valid; a former leader
@@ -14,6 +14,7 @@
 use std::time::Duration;
 
 use crate::command::id::CommandId;
+use crate::command::table;
 use crate::config::Sync;
 use crate::node::Node;
 use crate::node::clients::answer;
@@ -28,7 +29,7 @@ use crate::wire::number::parse_i64;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
-use super::forward;
+use super::{forward, scatter_gather};
 
 /// Longest wait: less than a forwarded command may remain unanswered.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -141,14 +142,22 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, wanted: Wanted) -> Fl
         let replicas = usize::from(map.replicas).min(map.nodes.len());
         replicas.saturating_sub(1)
     });
-    let (command, is_alone) = (wanted.command(), peers.is_none());
+    let (command, is_alone, has_map) = (wanted.command(), peers.is_none(), map.is_some());
     if ctx.in_transaction {
         // The writes of the transaction are not even logged.
         let local = wanted.local.map(|_| false);
         Copies { local, replicas: 0 }.reply(&mut ctx.reply);
         return Flow::Continue;
     }
-    let Some(shard) = ctx.client().last_write.or(is_alone.then_some(0)) else {
+    // A balancer may have sent the writes of its client through other connections.
+    let may_have_written = is_alone || has_map && ctx.client().connection.is_proxied;
+    let has_one_shard = is_alone || ctx.node.engine.keyspace.count() == 1;
+    let only = (may_have_written && has_one_shard).then_some(0);
+    let Some(shard) = ctx.client().last_write.or(only) else {
+        if may_have_written {
+            scatter_gather::by_shards(ctx, table::spec(command), args);
+            return Flow::Barrier;
+        }
         let local = wanted.local.map(|_| !ctx.node.engine.log.is_none());
         Copies {
             local,

@@ -45,6 +45,8 @@ pub enum Combined {
         /// By part.
         values: Vec<std::vec::IntoIter<Value>>,
     },
+    /// The least number of WAIT, or the two of WAITAOF.
+    Least(Vec<i64>),
     /// All keys.
     Keys(Vec<Value>),
     /// `OK`.
@@ -132,6 +134,20 @@ impl Combined {
         match (self, value) {
             (Combined::Sum(sum), Value::Int(count)) => *sum += count,
             (Combined::Values { values, .. }, Value::Array(all)) => values[part] = all.into_iter(),
+            (Combined::Least(least), value) => {
+                let values = match value {
+                    Value::Array(values) => values,
+                    value => vec![value],
+                };
+                least.resize(values.len(), i64::MAX);
+                for (least, value) in least.iter_mut().zip(values) {
+                    *least = if let Value::Int(count) = value {
+                        count.min(*least)
+                    } else {
+                        0
+                    };
+                }
+            }
             (Combined::Keys(keys), Value::Array(mut all)) => keys.append(&mut all),
             (Combined::Sizes(sizes), Value::Int(count)) => sizes[part] = count.unsigned_abs(),
             (Combined::Key(_, key), Value::Bulk(found)) => *key = Some(found),
@@ -162,6 +178,12 @@ impl Combined {
     fn write(self, reply: &mut Reply<'_>) {
         match self {
             Combined::Sum(sum) => reply.int(sum),
+            Combined::Least(least) => {
+                if least.len() > 1 {
+                    reply.array(least.len());
+                }
+                least.into_iter().for_each(|count| reply.int(count));
+            }
             Combined::Ok => reply.ok(),
             Combined::Keys(keys) => {
                 reply.array(keys.len());
