@@ -33,10 +33,12 @@ pub(super) const BLOCK_MARK: u8 = 0x81;
 const BLOCK_BYTES: usize = 1 << 20;
 /// How long the replies of a session that is not used are kept, in milliseconds.
 const KEPT_MS: u64 = 300_000;
-/// Bytes of replies beyond which those of the least recently used sessions expire earlier.
+/// Bytes of replies beyond which those of the largest sessions expire earlier.
 const BYTES_MAX: usize = 256 << 20;
 /// Number of sessions beyond which the least recently used ones are forgotten.
 const SESSIONS_MAX: usize = 100_000;
+/// Ranges of finished numbers beyond which a session may add only one that begins with its first number.
+const RANGES_MAX: usize = 100_000;
 /// How long after its first attempt a request is repeated at most, in milliseconds.
 const REPEATED_MS_MAX: u64 = 60_000;
 /// The time of the last use of a session is updated in these steps, in milliseconds.
@@ -116,7 +118,10 @@ impl Sessions {
 
     /// On the leader: the sender of a session needs the replies with these numbers no more.
     pub fn acknowledge(&mut self, id: u64, numbers: &[Range<u64>], at_ms: u64) {
-        if self.by_id.contains_key(&id) {
+        if let Some(session) = self.by_id.get(&id) {
+            let from_first = usize::from(numbers.first().is_some_and(|it| it.start <= 1));
+            let room = RANGES_MAX.saturating_sub(session.finished().len());
+            let numbers = &numbers[..numbers.len().min(room.max(from_first))];
             let before = self.bytes;
             let ranges = self.update(id, at_ms, |session| {
                 session.finish(numbers);
@@ -218,13 +223,17 @@ impl Sessions {
     /// limits.
     pub fn expire(&mut self, at_ms: u64) {
         while let Some(&(used_ms, id)) = self.active.first()
-            && (used_ms.saturating_add(KEPT_MS) < at_ms
-                || self.bytes > BYTES_MAX
-                || self.active.len() > SESSIONS_MAX)
+            && (used_ms.saturating_add(KEPT_MS) < at_ms || self.active.len() > SESSIONS_MAX)
         {
-            self.active.pop_first();
-            self.expired.insert((used_ms, id));
-            self.edit(id, Session::expire);
+            self.expire_session(used_ms, id);
+        }
+        if self.bytes > BYTES_MAX {
+            // Largest first, so that one sender cannot take the replies of the others.
+            let mut all: Vec<(u64, u64)> = self.active.iter().copied().collect();
+            all.sort_by_cached_key(|(_, id)| self.by_id[id].bytes());
+            while let Some((used_ms, id)) = all.pop().filter(|_| self.bytes > BYTES_MAX / 8 * 7) {
+                self.expire_session(used_ms, id);
+            }
         }
         while let Some(&(used_ms, id)) = self.expired.first()
             && (self.by_id.len() > SESSIONS_MAX || self.bytes > BYTES_MAX)
@@ -235,6 +244,12 @@ impl Sessions {
             self.bytes -= self.by_id.remove(&id).map_or(0, |it| it.bytes());
             self.forgotten_ms = self.forgotten_ms.max(Some(used_ms + USE_STEP_MS));
         }
+    }
+
+    fn expire_session(&mut self, used_ms: u64, id: u64) {
+        self.active.remove(&(used_ms, id));
+        self.expired.insert((used_ms, id));
+        self.edit(id, Session::expire);
     }
 
     /// Number of sessions.
@@ -393,6 +408,40 @@ mod tests {
         sessions.expire(KEPT_MS + 1);
         let found = [1, 2, 4].map(|number| find(&sessions, number));
         assert_eq!(found, [Found::New, Found::Unknown, Found::Note(&[1])]);
+    }
+
+    #[test]
+    fn a_sender_with_too_many_bytes_loses_its_own_replies() {
+        let mut sessions = Sessions::default();
+        sessions.keep(id(1), b":1", 0);
+        let greedy = |number| RequestId {
+            session: 8,
+            ..id(number)
+        };
+        for number in 1..=5 {
+            sessions.keep(
+                greedy(number),
+                &vec![number as u8; BYTES_MAX / 4],
+                USE_STEP_MS,
+            );
+            sessions.log(number, &mut Vec::new());
+        }
+        sessions.expire(USE_STEP_MS);
+        assert_eq!(find(&sessions, 1), Found::Reply(b":1"));
+        assert_eq!(sessions.find(greedy(5), true, 0), Found::Unknown);
+    }
+
+    #[test]
+    fn acknowledgements_with_many_gaps_take_bounded_memory() {
+        let mut sessions = Sessions::default();
+        sessions.keep(id(1), b":1", 0);
+        for part in 1..10 {
+            let starts = (part << 20..).step_by(2).take(RANGES_MAX / 2);
+            sessions.acknowledge(7, &starts.map(|it| it..it + 1).collect::<Vec<_>>(), 0);
+        }
+        assert_eq!(sessions.by_id[&7].finished().len(), RANGES_MAX);
+        sessions.acknowledge(7, std::slice::from_ref(&(1..10 << 20)), 0);
+        assert!(sessions.memory_bytes() < 1_000);
     }
 
     #[test]
