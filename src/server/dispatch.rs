@@ -17,7 +17,7 @@ use crate::exec::admit::OUT_OF_MEMORY;
 use crate::exec::command::Step;
 use crate::exec::unit::{self, Place};
 use crate::node::Node;
-use crate::node::clients::client::{Client, ReplyMode};
+use crate::node::clients::client::ReplyMode;
 use crate::node::context::{Attempt, Context, DelayedReply, Flow, Request, Wait};
 use crate::node::peers::OWN_IDS_VERSION;
 use crate::node::pubsub::{invalidation, monitor};
@@ -38,8 +38,7 @@ const NO_SESSIONS: &str =
 /// Runs one request of `request_bytes` bytes.
 pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usize) -> Flow {
     let found = find(ctx, args);
-    let client = ctx.client();
-    if client.pending.count > 0 && !found.as_ref().is_ok_and(|spec| may_follow(client, spec)) {
+    if ctx.client().pending.count > 0 && !found.as_ref().is_ok_and(|spec| may_follow(ctx, spec)) {
         return Flow::Drain;
     }
     let spec = match found {
@@ -114,7 +113,8 @@ fn refusal_while_loading(node: &Node, spec: &CommandSpec) -> Option<String> {
 
 /// Whether a command may run before the pending replies of its client are sent: it is on keys, or part of a
 /// transaction.
-fn may_follow(client: &Client, spec: &CommandSpec) -> bool {
+fn may_follow(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bool {
+    let (maxmemory, client) = (ctx.node.config.options.memory.bytes_max, ctx.client());
     let is_on_keys =
         spec.is(flag::WRITE | flag::READONLY) && spec.group != Group::Scripting || spec.is_script();
     let is_part = match spec.id {
@@ -123,7 +123,7 @@ fn may_follow(client: &Client, spec: &CommandSpec) -> bool {
         _ => client.transaction.is_some(),
     };
     // MIGRATE sends the committed state of its keys.
-    (is_on_keys || is_part) && spec.id != CommandId::Migrate && !client.pending.is_full()
+    (is_on_keys || is_part) && spec.id != CommandId::Migrate && !client.pending.is_full(maxmemory)
 }
 
 /// The error of an invalid request, and its command if that is known.
@@ -366,12 +366,13 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
     if let Err(text) = cluster_transaction::check_queued(ctx, spec, args) {
         return reject(ctx, Some(spec), text.as_bytes());
     }
-    // In a cluster, the memory of the leader decides, at EXEC.
+    // EXEC decides in a cluster, by the memory of the leader; and for a balancer, which may repeat what was executed.
     let can_evict = ctx.node.config.options.memory.eviction.is_some();
     if spec.is(flag::DENYOOM)
         && !can_evict
         && ctx.node.peers.is_none()
         && ctx.node.excess_bytes() > 0
+        && !ctx.client().connection.is_proxied
     {
         return reject(ctx, Some(spec), OUT_OF_MEMORY.as_bytes());
     }

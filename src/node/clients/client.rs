@@ -177,9 +177,13 @@ pub struct Unconverted {
 impl PendingReplies {
     /// Whether no further command may run before these replies are sent.
     #[inline]
-    pub fn is_full(&self) -> bool {
+    pub fn is_full(&self, maxmemory: usize) -> bool {
         let count_max = buggify::size(Size::PendingReplies, PENDING_MAX);
-        self.count as usize >= count_max || self.bytes >= PENDING_BYTES_MAX
+        let bytes_max = match maxmemory {
+            0 => PENDING_BYTES_MAX,
+            _ => (maxmemory / PENDING_DIVISOR).clamp(PENDING_BYTES_MIN, PENDING_BYTES_MAX),
+        };
+        self.count as usize >= count_max || self.bytes >= bytes_max
     }
 
     /// Keeps bytes until the replies before them are sent. Returns false if there are none.
@@ -219,6 +223,10 @@ pub struct Watched {
 const PENDING_MAX: usize = 4_096;
 /// Bytes of their requests and replies.
 const PENDING_BYTES_MAX: usize = 1 << 20;
+/// They take at most this part of `maxmemory`: a follower has each in several buffers, and evicts nothing for them.
+const PENDING_DIVISOR: usize = 128;
+/// The same at least, however low `maxmemory` is.
+const PENDING_BYTES_MIN: usize = 128 << 10;
 /// Expected length of the first reply to a forwarded read, in bytes.
 const UNKNOWN_REPLY_BYTES: usize = 64 << 10;
 /// Minimum expected length of such replies, in bytes: a long one may follow many short ones.
