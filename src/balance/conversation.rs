@@ -21,9 +21,10 @@ use crate::command::{parse, resolve};
 use crate::reactor::timer::Nanos;
 use crate::slot;
 use crate::wire::http::Method;
+use crate::wire::opening::KILLED;
 use crate::wire::request::Args;
 
-use super::kind::{self, Kind};
+use super::kind::{self, Kind, Queued};
 use super::numbering::{Attempt, Numbering};
 use super::replies::{self, Refusal};
 use super::state::{Settings, Subscriptions, with_args};
@@ -34,6 +35,9 @@ pub const SHARED_BYTES_MAX: usize = 64 << 10;
 const SHARED_REQUESTS_MAX: usize = 64;
 /// A blocking command that has waited so long has not crashed its node.
 const WAITED: Nanos = 1_000_000_000;
+
+/// How often a request is repeated because its leader was deposed. A script can return that error for ever.
+const UNDECIDED_MAX: u8 = 20;
 
 /// Sent in place of a CLIENT TRACKING that names another client: the node replies that there is none with this id.
 const REDIRECT_TO_NONE: &[u8] = b"CLIENT TRACKING ON REDIRECT -1\r\n";
@@ -55,6 +59,8 @@ struct Request {
     is_repeated: bool,
     /// Whether a node was lost while it had the request.
     was_lost: bool,
+    /// How often a deposed leader has returned it.
+    undecided: u8,
     /// If it only restores the state of the client: whether its reply is to be an error.
     hidden: Option<bool>,
     /// Confirmations of subscriptions that the client has got for it.
@@ -71,6 +77,7 @@ impl Request {
             number: 0,
             is_repeated: false,
             was_lost: false,
+            undecided: 0,
             hidden: None,
             confirmed: 0,
         }
@@ -103,11 +110,13 @@ pub enum Verdict {
     Pass,
     /// It is dropped.
     Hide,
+    /// The client gets it, and then this message.
+    Append(&'static [u8]),
     /// The client gets this one instead.
     Replace(&'static [u8]),
     /// Another node must execute the request.
     Repeat(Loss),
-    /// The state of the client cannot be restored.
+    /// The client is disconnected: it was killed, its state cannot be restored, or the outcome of a write is unknown.
     Close,
 }
 
@@ -138,6 +147,8 @@ pub struct Conversation {
     subscriptions: Subscriptions,
     /// Answered requests that prepare the next ones: WATCH, MULTI and its commands, CLIENT CACHING.
     prepared: Vec<(Request, Vec<u8>)>,
+    /// Their bytes.
+    prepared_bytes: usize,
     /// Whether the next EXEC must return nil.
     has_lost_watches: bool,
     /// Whether the last request of the client is part of a transaction.
@@ -168,14 +179,19 @@ impl Conversation {
         self.sent.count > 0
     }
 
-    /// Bytes of the requests without a reply.
+    /// Bytes of the requests that another node would need.
     pub fn bytes(&self) -> usize {
-        self.text.len() - self.begin
+        self.text.len() - self.begin + self.prepared_bytes
     }
 
     /// Whether there is something to send.
     pub fn has_unsent(&self) -> bool {
-        self.sent.bytes < self.bytes()
+        self.begin + self.sent.bytes < self.text.len()
+    }
+
+    /// Whether a write is among that.
+    pub fn has_unsent_write(&self) -> bool {
+        self.unsent_writes > 0
     }
 
     /// Whether the next request can be sent to another node than the last one, and nothing is lost by that.
@@ -188,7 +204,16 @@ impl Conversation {
     /// Whether another node could continue now.
     pub fn can_continue(&self) -> bool {
         let mut sent = self.requests.range(..self.sent.count);
-        !self.is_raw && sent.all(Request::can_be_repeated)
+        let is_bound = self.has(Kind::Exec)
+            && (self.has(Kind::Queued(Queued::Setting)) || self.has(Kind::Queued(Queued::Once)));
+        !self.is_raw && !is_bound && sent.all(Request::can_be_repeated)
+    }
+
+    /// Whether the present node has a request of this kind that is unanswered, or prepares the next ones.
+    fn has(&self, kind: Kind) -> bool {
+        let prepared = self.prepared.iter().map(|(it, _)| it);
+        let mut known = prepared.chain(self.requests.range(..self.sent.count));
+        known.any(|it| it.kind == kind)
     }
 
     /// Whether a node may have executed a write that has no reply.
@@ -349,20 +374,23 @@ impl Conversation {
     /// The node has sent a reply, of which `reply` is at least the beginning. Also returns whether a request has
     /// ended.
     pub fn on_reply(&mut self, reply: &[u8], numbering: &mut Numbering) -> (Verdict, bool) {
+        if reply == KILLED {
+            return (Verdict::Close, false);
+        }
         if self.is_message(reply) {
             return (Verdict::Pass, false);
         }
         let (request, is_error) = (self.requests[0], replies::is_error(reply));
-        if let Some(refusal) = replies::refusal(reply).filter(|_| self.can_continue()) {
-            let loss = match refusal {
-                Refusal::NotExecuted => Loss::Refused,
-                Refusal::Undecided => Loss::Abandoned,
-            };
-            return (Verdict::Repeat(loss), false);
+        if is_error && let Some(verdict) = self.on_error(reply) {
+            return (verdict, false);
         }
         let mut verdict = match request.hidden {
             None if request.kind == Kind::Publish && request.is_repeated => {
                 Verdict::Replace(NO_RECEIVERS)
+            }
+            // A kept reply may be older than the last invalidation.
+            None if request.is_repeated && request.number > 0 && self.has_cache() => {
+                Verdict::Append(INVALIDATE_ALL)
             }
             None => Verdict::Pass,
             Some(was_error) if was_error == is_error => Verdict::Hide,
@@ -395,6 +423,26 @@ impl Conversation {
         (verdict, true)
     }
 
+    /// What follows if an error is not the outcome of the first request.
+    fn on_error(&mut self, reply: &[u8]) -> Option<Verdict> {
+        let request = &mut self.requests[0];
+        let is_again = request.is_repeated || request.hidden.is_some();
+        let loss = match replies::refusal(reply) {
+            Some(Refusal::NotExecuted) => Loss::Refused,
+            Some(Refusal::Busy) if is_again => Loss::Refused,
+            Some(Refusal::Undecided) if request.undecided < UNDECIDED_MAX => {
+                request.undecided += 1;
+                Loss::Abandoned
+            }
+            // The node has not looked for the reply of the earlier attempt.
+            Some(Refusal::Denied) if is_again && request.kind.is_write() => {
+                return Some(Verdict::Close);
+            }
+            _ => return None,
+        };
+        self.can_continue().then_some(Verdict::Repeat(loss))
+    }
+
     /// The first request has its reply, which may be an error or an array.
     pub fn finish_first(&mut self, is_error: bool, is_array: bool) {
         let Some(request) = self.requests.pop_front() else {
@@ -405,7 +453,13 @@ impl Conversation {
         sent.unnumbered_reads -= usize::from(request.is_unnumbered_read());
         sent.blocking -= usize::from(request.kind == Kind::Blocking);
         sent.confirmations = (0, 0);
+        let before = self.prepared.len();
         self.update_state(request, is_error, is_array);
+        match self.prepared.len() {
+            0 => self.prepared_bytes = 0,
+            len if len > before => self.prepared_bytes += request.bytes,
+            _ => {}
+        }
         self.begin += request.bytes;
         // Each byte moves at most once on average.
         if self.begin * 2 >= self.text.len() {
@@ -438,7 +492,7 @@ impl Conversation {
             Kind::Multi | Kind::Queued(_) => prepared.push((again, text.to_vec())),
             Kind::Exec | Kind::Discard if in_transaction => {
                 let is_applied = |it: &Request| {
-                    it.kind == Kind::Queued(true) && it.hidden == Some(false) && is_array
+                    it.kind == Kind::Queued(Queued::Setting) && it.hidden == Some(false) && is_array
                 };
                 let settings = prepared.drain(..).filter(|(it, _)| is_applied(it));
                 for (_, text) in settings {
@@ -468,14 +522,9 @@ impl Conversation {
         let has_waited =
             now.saturating_sub(self.sent.blocked_at) > WAITED && self.sent.blocking > 0;
         let is_suspect = loss == Loss::Closed && !has_waited;
-        let sent = self.requests.range(..self.sent.count);
-        let is_second = is_suspect && sent.clone().any(|it| it.was_lost);
-        let known = self.prepared.iter().map(|(it, _)| it).chain(sent);
-        let has = |kind: Kind| known.clone().any(|it| it.kind == kind);
-        // The kept reply of a transaction does not apply its settings to another connection.
-        let has_lost_settings = has(Kind::Exec) && has(Kind::Queued(true));
-        if !self.can_continue() || is_second || has_lost_settings || has(Kind::Watch) && !can_number
-        {
+        let mut sent = self.requests.range(..self.sent.count);
+        let is_second = is_suspect && sent.any(|it| it.was_lost);
+        if !self.can_continue() || is_second || self.has(Kind::Watch) && !can_number {
             return None;
         }
         self.has_lost_watches = false;
@@ -487,7 +536,7 @@ impl Conversation {
             std::mem::take(&mut self.requests),
             std::mem::take(&mut self.sent),
         );
-        self.unsent_writes = 0;
+        (self.unsent_writes, self.prepared_bytes) = (0, 0);
         self.restore_subscriptions();
         for (request, text) in std::mem::take(&mut self.prepared) {
             self.push(request, &text);
@@ -513,8 +562,15 @@ impl Conversation {
                 text,
             );
         }
-        let has_cache = self.settings.is_tracking() && self.settings.is_resp3();
-        Some(if has_cache { INVALIDATE_ALL } else { &[] })
+        Some(if self.has_cache() {
+            INVALIDATE_ALL
+        } else {
+            &[]
+        })
+    }
+
+    fn has_cache(&self) -> bool {
+        self.settings.is_tracking() && self.settings.is_resp3()
     }
 
     fn restore_subscriptions(&mut self) {
@@ -531,8 +587,9 @@ impl Conversation {
     /// Removes all requests: no node can be reached. Returns how many replies the client expects, and whether it keeps
     /// its state.
     pub fn fail(&mut self) -> (usize, bool) {
-        let is_whole =
-            !self.is_raw && !self.is_queueing && self.requests.iter().all(|it| it.hidden.is_none());
+        let is_whole = !(self.is_raw || self.is_queueing)
+            && self.prepared.is_empty()
+            && self.requests.iter().all(|it| it.hidden.is_none());
         self.text.clear();
         (self.begin, self.sent, self.unsent_writes) = (0, Sent::default(), 0);
         let count = self

@@ -34,14 +34,25 @@ pub enum Kind {
     Unwatch,
     /// MULTI.
     Multi,
-    /// A command of a transaction; whether it is a setting.
-    Queued(bool),
+    /// A command of a transaction.
+    Queued(Queued),
     /// EXEC, which needs a number.
     Exec,
     /// DISCARD.
     Discard,
     /// RESET.
     Reset,
+}
+
+/// The kind of a command of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Queued {
+    /// It is a setting. A kept reply does not apply it to another connection.
+    Setting,
+    /// It runs on the node itself, which keeps no reply.
+    Once,
+    /// Any other.
+    Plain,
 }
 
 impl Kind {
@@ -55,7 +66,9 @@ impl Kind {
         match self {
             Kind::Exec | Kind::Discard | Kind::Reset => Some(self),
             Kind::Subscription(..) => None,
-            kind => Some(Kind::Queued(kind == Kind::Setting)),
+            Kind::Setting => Some(Kind::Queued(Queued::Setting)),
+            Kind::Once => Some(Kind::Queued(Queued::Once)),
+            _ => Some(Kind::Queued(Queued::Plain)),
         }
     }
 }

@@ -28,6 +28,9 @@ pub struct Numbering {
     last: u64,
     /// Whether a node has reported that all members accept numbers.
     pub is_accepted: bool,
+    /// Whether a node has reported that or the opposite. Until then writes wait: without a number, one that is refused
+    /// could not be sent to another node.
+    pub is_decided: bool,
     /// Bytes of the replies that have arrived since the last acknowledgement.
     unacknowledged: usize,
 }
@@ -39,6 +42,7 @@ impl Numbering {
             session: session.to_string(),
             last: 0,
             is_accepted: false,
+            is_decided: false,
             unacknowledged: 0,
         }
     }

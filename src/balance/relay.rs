@@ -54,6 +54,12 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     if !client.conversation.has_unsent() || client.is_pausing {
         return;
     }
+    if !app.numbering.is_decided && client.conversation.has_unsent_write() {
+        if !client.conversation.is_waiting() {
+            pause_client(cx, id);
+        }
+        return;
+    }
     if let Some(key) = client.upstream {
         let upstream = &app.upstreams[key];
         if upstream.owner.is_none() {
@@ -144,13 +150,6 @@ fn connect(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return;
     };
-    client.is_pausing = false;
-    let is_late = client
-        .failing_since
-        .is_some_and(|since| now.saturating_sub(since) >= WAIT);
-    if is_late {
-        return give_up(cx, id);
-    }
     let Some(node) = cx.app.nodes.choose(client.need(), now) else {
         return pause_client(cx, id);
     };
@@ -180,7 +179,19 @@ fn pause_client(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     if let Some(client) = cx.app.clients.get_mut(&id) {
         client.failing_since.get_or_insert(cx.net.now());
         client.is_pausing = true;
-        cx.net.call_later(PAUSE, move |cx| connect(cx, id));
+        cx.net.call_later(PAUSE, move |cx| try_again(cx, id));
+    }
+}
+
+fn try_again(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    if let Some(client) = cx.app.clients.get_mut(&id) {
+        client.is_pausing = false;
+        let waited = |since: Nanos| cx.net.now().saturating_sub(since);
+        let is_late = client.failing_since.is_some_and(|it| waited(it) >= WAIT);
+        match is_late && !client.conversation.is_waiting() {
+            true => give_up(cx, id),
+            false => forward(cx, id),
+        }
     }
 }
 

@@ -20,6 +20,10 @@ pub enum Refusal {
     NotExecuted,
     /// It has lost the leadership, and the next leader knows whether the request was executed.
     Undecided,
+    /// A long script runs. A client gets this error unless its request was on another node before.
+    Busy,
+    /// This attempt may not run, which says nothing about an earlier one.
+    Denied,
 }
 
 /// The refusal that a reply is.
@@ -34,12 +38,24 @@ pub fn refusal(reply: &[u8]) -> Option<Refusal> {
         b"CLUSTERDOWN this node is ",
         b"CLUSTERDOWN removed from the cluster",
     ];
+    const DENIED: [&[u8]; 6] = [
+        b"NOPERM ",
+        b"NOAUTH ",
+        b"EXECABORT Transaction discarded because of previous errors",
+        b"EXECABORT Transaction discarded because of: BUSY ",
+        b"EXECABORT Transaction discarded because of: NOPERM ",
+        b"EXECABORT Transaction discarded because of: NOAUTH ",
+    ];
     let text = reply.strip_prefix(b"-")?;
     if text.starts_with(b"TRYAGAIN the shard has a new leader: repeat the request") {
         return Some(Refusal::Undecided);
     }
-    let is_refusal = NOT_EXECUTED.iter().any(|known| text.starts_with(known));
-    is_refusal.then_some(Refusal::NotExecuted)
+    let is_one_of = |all: &[&[u8]]| all.iter().any(|known| text.starts_with(known));
+    match () {
+        () if text.starts_with(b"BUSY ") => Some(Refusal::Busy),
+        () if is_one_of(&DENIED) => Some(Refusal::Denied),
+        () => is_one_of(&NOT_EXECUTED).then_some(Refusal::NotExecuted),
+    }
 }
 
 /// Whether a reply is an error.

@@ -11,7 +11,7 @@ use crate::wire::opening::proxy_header;
 use super::balancer::{Access, Balancer, Message, Scanner};
 use super::conversation::{Loss, Verdict};
 use super::relay::{self, OUTPUT, reject, retire};
-use super::replies::{self, Malformed};
+use super::replies::{self, Malformed, Refusal};
 use super::watch;
 
 /// Unused connections are closed after this time. Nodes close theirs for HTTP after 60 s.
@@ -66,7 +66,8 @@ impl UpstreamProtocol {
         }
         while self.settings > 0 && !data.is_empty() {
             let upstream = cx.app.upstreams.get_mut(self.key)?;
-            if upstream.scanner.is_between() && replies::refusal(data).is_some() {
+            let refusal = replies::refusal(data).filter(|&it| it != Refusal::Denied);
+            if upstream.scanner.is_between() && refusal.is_some() {
                 relay::abandon(cx, self.key, Loss::Refused);
                 return None;
             }
@@ -186,6 +187,7 @@ fn take_replies(
             std::mem::take(&mut upstream.is_streaming),
         );
         let reply = if whole.is_empty() { piece } else { &whole };
+        let rest = if was_streamed { &[] } else { reply };
         let (verdict, is_finished) = match &mut client {
             Some(client) if is_http => {
                 client.conversation.finish_first(false, false);
@@ -195,8 +197,9 @@ fn take_replies(
             None => (Verdict::Hide, true),
         };
         match verdict {
-            Verdict::Pass if !was_streamed => out.extend_from_slice(reply),
-            Verdict::Pass | Verdict::Hide => {}
+            Verdict::Pass => out.extend_from_slice(rest),
+            Verdict::Append(message) => out.extend_from_slice(&[rest, message].concat()),
+            Verdict::Hide => {}
             Verdict::Replace(reply) => out.extend_from_slice(reply),
             Verdict::Repeat(loss) => return Err(Stop::Repeat(loss)),
             Verdict::Close => return Err(Stop::Close),

@@ -59,11 +59,15 @@ impl Watch {
                 let text = String::from_utf8_lossy(&text);
                 log::warn!("{address} rejects the user of the balancer: {text}");
             }
-            (Some(Question::Acknowledgement), Value::Int(1)) => cx.app.numbering.is_accepted = true,
+            (Some(Question::Acknowledgement), reply) => {
+                // An older release does not know the command.
+                cx.app.numbering.is_decided |= reply != Value::Int(-1) && !is_busy(&reply);
+                cx.app.numbering.is_accepted |= reply == Value::Int(1);
+            }
             (Some(Question::Info), info) => self.info = Some(info),
             (Some(Question::Slots), slots) => {
                 // A node that runs a long script is alive, and its last report stays valid.
-                let is_busy = |reply: &Value| matches!(reply, Value::Error(text) if text.starts_with(b"BUSY "));
+
                 cx.app.nodes.set_asked(self.node, None);
                 if let Some(info) = self
                     .info
@@ -88,6 +92,10 @@ impl Watch {
             _ => {}
         }
     }
+}
+
+fn is_busy(reply: &Value) -> bool {
+    matches!(reply, Value::Error(text) if text.starts_with(b"BUSY "))
 }
 
 impl Protocol<Balancer> for Watch {

@@ -88,7 +88,7 @@ pub fn acknowledge(node: &mut Node, now: Nanos, is_tick: bool) {
 }
 
 /// REPL ACK session numbers: from a balancer to every node, or from a node to the leader of a shard. Returns whether
-/// requests may have numbers.
+/// requests may have numbers, or -1 if this node does not know that yet.
 pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let session = args.get(2).and_then(number::parse_u64);
     let (Some(session), Some(Ok(numbers))) = (session, args.get(3).map(decode_numbers)) else {
@@ -101,12 +101,20 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         None => (0..node.engine.keyspace.count())
             .for_each(|shard| once::acknowledge(node, shard, session | OF_BALANCER, &numbers)),
     }
-    ctx.reply.count(usize::from(has_sessions(node)));
+    let answer = if knows_members(node) {
+        has_sessions(node).into()
+    } else {
+        -1
+    };
+    ctx.reply.int(answer);
     Flow::Continue
 }
 
 /// Whether clients may number their requests: the node is standalone, or knows that all members have sessions.
 pub fn has_sessions(node: &Node) -> bool {
-    let has_map = node.peers.as_ref().is_none_or(|peers| peers.map.is_some());
-    !node.is_loading() && has_map && node.common_version() >= SESSIONS_VERSION
+    knows_members(node) && node.common_version() >= SESSIONS_VERSION
+}
+
+fn knows_members(node: &Node) -> bool {
+    !node.is_loading() && node.peers.as_ref().is_none_or(|peers| peers.map.is_some())
 }

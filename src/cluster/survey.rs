@@ -7,6 +7,7 @@ use crate::command::id::CommandId;
 use crate::command::parse::{self, NOT_INTEGER};
 use crate::config::PATTERN_BYTES_MAX;
 use crate::exec::blocking;
+use crate::node::clients::answer;
 use crate::node::clients::client::Client;
 use crate::node::clients::filter::Filter;
 use crate::node::clients::message::{Message, TaskResult};
@@ -102,7 +103,7 @@ fn kill(
     for &conn in &selected {
         match conn == ctx.conn {
             true => *closes = true,
-            false => ctx.net.abort(conn),
+            false => answer::kill(ctx.node, ctx.net, conn),
         }
     }
     Ok(Value::Int(selected.len() as i64))

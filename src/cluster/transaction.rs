@@ -153,11 +153,18 @@ fn watched_shard(ctx: &mut Context<'_, '_, '_>) -> Option<u16> {
     Some(ctx.node.engine.keyspace.shard_of(key))
 }
 
-/// EXEC of a transaction with keys or watches. `None`: it runs on this node.
+/// EXEC of a transaction that needs a leader. `None`: it runs on this node.
 pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction) -> Option<Flow> {
     ctx.node.peers.as_ref()?;
     let watched = watched_shard(ctx);
-    let shard = transaction.shard.or(watched)?;
+    // Only a shard can keep the reply, so that a repeated transaction does not publish again.
+    let is_numbered = ctx.request.id.is_some() && !transaction.is_local;
+    let publishes = |args: &OwnedArgs| {
+        let spec = resolve::command(args.args());
+        spec.is_some_and(|spec| matches!(spec.id, CommandId::Publish | CommandId::Spublish))
+    };
+    let first = || (is_numbered && transaction.queued.iter().any(publishes)).then_some(0);
+    let shard = transaction.shard.or(watched).or_else(first)?;
     // If the writes before it are undone here, the balancer repeats them: EXEC must not reach the next leader first.
     let may_overtake = ctx.client().pending.has_held && ctx.request.id.is_some();
     if may_overtake

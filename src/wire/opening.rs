@@ -13,6 +13,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::http::HEAD_BYTES_MAX;
 
+/// What a proxy is sent before CLIENT KILL closes its connection.
+pub const KILLED: &[u8] =
+    b"-UNKNOWN the client was killed: a command without a reply may have been executed\r\n";
 /// Longest header of a proxy, with its line end.
 const PROXY_BYTES_MAX: usize = 107;
 const PROXY: &[u8] = b"PROXY ";

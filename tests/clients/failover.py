@@ -208,7 +208,8 @@ def a_repeated_request_gets_its_first_reply_after_snapshots_and_restarts(deploym
     expect(front, ("REPL ONCE 2 5:1 INCR a", 1), *transaction, ("REPL ONCE 2 77 EXEC", [1]))
     expect(front, ("REPL ONCE 2 5:2 INCR a", 2), ("ACL SETUSER u on >p ~* +@all", "OK"))
     expect(deployment.connect(), ("AUTH u p", "OK"), ("REPL ONCE 2 5:1 INCR a", Error("UNKNOWN")))
-    equal(deployment.leader.call("REPL", "ACK", 5, b"\x01\x02"), 1)
+    for node in deployment.nodes:
+        equal(node.call("REPL", "ACK", 5, b"\x01\x02"), 1)
     expect(front, ("REPL ONCE 1 5:1 INCR a", Error("UNKNOWN")), ("MGET a b", [b"2", b"1"]))
 
 

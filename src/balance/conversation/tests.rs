@@ -191,3 +191,61 @@ fn short_requests_can_share_a_connection() {
     it.add(&["SET a 1"]);
     assert_eq!(it.0.shareable(), None, "it is in a transaction");
 }
+
+#[test]
+fn an_error_that_precedes_the_kept_reply_is_not_the_outcome_of_a_repeated_write() {
+    let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
+    for (error, verdict) in [
+        ("-BUSY Redis is busy\r\n", Verdict::Repeat(Loss::Refused)),
+        ("-NOPERM no\r\n", Verdict::Close),
+        (aborted, Verdict::Close),
+    ] {
+        let mut it = Talk::new();
+        it.send(&["INCR a", "INCR b"]);
+        assert_eq!(it.reply(error), Verdict::Pass, "a first attempt");
+        assert!(it.lose(Loss::Closed));
+        it.send(&[]);
+        assert_eq!(it.reply(error), verdict);
+    }
+}
+
+#[test]
+fn a_cache_is_invalidated_after_a_kept_reply() {
+    let mut it = Talk::new();
+    it.answer(&["HELLO 3", "CLIENT TRACKING ON"]);
+    it.send(&["GET k", "INCR x"]);
+    assert!(it.lose(Loss::Closed));
+    it.send(&[]);
+    assert_eq!(it.reply("$3\r\nold\r\n"), Verdict::Append(INVALIDATE_ALL));
+}
+
+#[test]
+fn a_transaction_with_an_administrative_command_is_not_repeated() {
+    let mut it = Talk::new();
+    it.answer(&["MULTI", "CONFIG RESETSTAT"]);
+    assert!(it.0.can_continue());
+    it.send(&["EXEC"]);
+    assert!(!it.lose(Loss::Closed));
+}
+
+#[test]
+fn a_script_that_returns_the_error_of_a_deposed_leader_ends() {
+    let (mut it, mut attempts) = (Talk::new(), 1);
+    it.send(&["EVAL x 0"]);
+    let error = "-TRYAGAIN the shard has a new leader: repeat the request\r\n";
+    while let Verdict::Repeat(loss) = it.reply(error) {
+        assert!(it.lose(loss) && attempts <= UNDECIDED_MAX);
+        it.send(&[]);
+        attempts += 1;
+    }
+    assert!(it.0.is_idle());
+}
+
+#[test]
+fn answered_requests_count_while_another_node_would_need_them() {
+    let mut it = Talk::new();
+    it.answer(&["WATCH a", "WATCH a"]);
+    assert_eq!(it.0.bytes(), 18);
+    it.answer(&["UNWATCH"]);
+    assert_eq!(it.0.bytes(), 0);
+}

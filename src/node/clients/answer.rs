@@ -10,6 +10,7 @@ use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::shared::Insertion;
 use crate::testing::failpoint::{self, Point};
+use crate::wire::opening::KILLED;
 use crate::wire::reply::{self, Reply, ReplyFormat};
 
 use super::client::Client;
@@ -254,6 +255,20 @@ pub fn disconnect(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
         output::send(&mut node.clients, net, conn, &mut corked, Vec::new());
     }
     net.lose(conn);
+}
+
+/// Closes the connection of a client at once. A proxy gets an error first, so that it does not take this for a failure
+/// and continue on another connection.
+pub fn kill(node: &Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    let client = node.clients.get(conn);
+    let is_told =
+        client.is_some_and(|it| it.connection.is_proxied && it.pending.unconverted.is_none());
+    if is_told && net.out_len_of(conn) == 0 {
+        net.write_to(conn, KILLED);
+        net.lose(conn);
+    } else {
+        net.abort(conn);
+    }
 }
 
 fn on_cork_timer(cx: &mut Cx<'_, Node>) {
