@@ -142,7 +142,10 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
     time::on_map(cx);
     match old {
         Some(old) => handshake::on_map(cx, &old),
-        None => cx.app.end_open_logins(),
+        None => {
+            cx.app.end_open_logins(&mut cx.net);
+            cx.app.drop_anonymous_settings();
+        }
     }
     links::reconcile(cx);
     persist(cx, map);

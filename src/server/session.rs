@@ -648,7 +648,10 @@ impl SessionFactory {
             }
         };
         let login = match self.is_for_engine {
-            true => Login::new(default),
+            true => Login {
+                has_password: true,
+                ..Login::new(default)
+            },
             false => Login::of_new_client(default),
         };
         cx.app.clients.add(conn, addresses, now, login);

@@ -8,7 +8,7 @@ use siphasher::sip::SipHasher13;
 
 use crate::access::selector::Denial;
 use crate::access::token::Token;
-use crate::access::user::User;
+use crate::access::user::{DEFAULT, User};
 use crate::command::spec::CommandSpec;
 use crate::wire::request::Args;
 
@@ -21,7 +21,7 @@ pub struct Login {
     pub is_authenticated: bool,
     /// Whether it may do everything: its commands need no check.
     pub is_unlimited: bool,
-    /// Whether it has proven who it is.
+    /// Whether it has proven its identity. An `AUTH` as a default user that accepts every password is no proof.
     pub has_password: bool,
     /// The token with which it has authenticated.
     pub token: Option<Arc<Token>>,
@@ -33,7 +33,7 @@ impl Login {
         Login {
             is_authenticated: true,
             is_unlimited: user.is_unlimited(),
-            has_password: true,
+            has_password: !(user.name == DEFAULT && user.is_passwordless),
             token: None,
             user,
         }
@@ -43,6 +43,7 @@ impl Login {
     pub fn with_token(user: Arc<User>, token: Arc<Token>) -> Login {
         Login {
             is_unlimited: false,
+            has_password: true,
             token: Some(token),
             ..Login::new(user)
         }

@@ -212,14 +212,23 @@ impl Node {
     }
 
     /// The node has entered a cluster, whose users it did not know before: connections that were accepted without a
-    /// password need the one that the cluster demands.
-    pub fn end_open_logins(&mut self) {
+    /// password need the one that the cluster demands. Those that would receive data without a request are closed.
+    pub fn end_open_logins(&mut self, net: &mut Net<'_, Node>) {
         let default = self.access.users.default_user();
         let conns: Vec<ConnId> = self.clients.iter().map(|client| client.conn).collect();
         for conn in conns {
             let client = self.clients.get_mut(conn);
             if let Some(client) = client.filter(|client| !client.connection.login.has_password) {
                 client.connection.login = Login::of_new_client(Arc::clone(&default));
+                let is_listening = client.is_subscribed()
+                    || client.modes.is_monitor
+                    || client.tracking.is_some()
+                    || self.listeners.tails.contains(conn);
+                if is_listening && !default.is_open() {
+                    let address = &client.connection.peer;
+                    log::info!("closing client {address}: the cluster requires a password");
+                    net.abort(conn);
+                }
             }
         }
     }
