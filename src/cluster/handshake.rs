@@ -276,6 +276,7 @@ fn accept(ctx: &mut Context<'_, '_, '_>, candidate: Candidate, proven: Option<Pr
     ctx.net.set_timeout(Some(INBOUND_TIMEOUT));
     ctx.net.set_output_limits(RESPONSE_LIMITS);
     ctx.client().peer = Some(Box::new(PeerIdentity::new(name, address, proven)));
+    ctx.node.clients.set_internal(ctx.conn);
     Flow::Continue
 }
 

@@ -617,7 +617,7 @@ impl SessionFactory {
         let is_clustered = cx.app.is_clustered();
         let options = &cx.app.config.options;
         let stats = &mut cx.app.metrics.stats;
-        let clients = cx.app.clients.len();
+        let clients = cx.app.clients.external_count();
         let is_full = clients >= options.clients_max && !self.is_for_engine;
         let is_local = self.unix_socket.is_some() || is_same_machine(peer.ip());
         let default = cx.app.access.users.default_user();
@@ -656,6 +656,7 @@ impl SessionFactory {
         };
         cx.app.clients.add(conn, addresses, now, login);
         if self.is_for_engine {
+            cx.app.clients.set_internal(conn);
             cx.app.waiting.queries.add_engine(conn);
         }
         cx.net.set_timeout(match nodes_only {

@@ -497,6 +497,8 @@ pub struct Clients {
     ids: BTreeMap<u64, ConnId>,
     /// Number of clients of each [network](network_of).
     by_network: BTreeMap<IpAddr, usize>,
+    /// The ids of the [internal](Self::set_internal) connections.
+    internal: BTreeSet<u64>,
     last_id: u64,
     /// Their memory when it was last added up.
     pub measured: Measured,
@@ -549,7 +551,29 @@ impl Clients {
         let slot = self.slots.get_mut(conn.index())?;
         let client = slot.take_if(|client| client.conn == conn)?;
         self.ids.remove(&client.id);
-        if let Some(network) = client.connection.peer.ip().map(network_of)
+        if !self.internal.remove(&client.id) {
+            self.uncount(client.connection.peer.ip());
+        }
+        Some(client)
+    }
+
+    /// Leaves a link of another node, or a connection of the SQL engine, out of the limits for clients.
+    pub fn set_internal(&mut self, conn: ConnId) {
+        let client = self.get(conn).map(|it| (it.id, it.connection.peer.ip()));
+        if let Some((id, address)) = client
+            && self.internal.insert(id)
+        {
+            self.uncount(address);
+        }
+    }
+
+    /// Number of clients that count towards `maxclients`.
+    pub fn external_count(&self) -> usize {
+        self.ids.len() - self.internal.len()
+    }
+
+    fn uncount(&mut self, address: Option<IpAddr>) {
+        if let Some(network) = address.map(network_of)
             && let Entry::Occupied(mut count) = self.by_network.entry(network)
         {
             *count.get_mut() -= 1;
@@ -557,7 +581,6 @@ impl Clients {
                 count.remove();
             }
         }
-        Some(client)
     }
 
     /// Number of clients with this address, or of its network if it is an IPv6 address.

@@ -151,8 +151,9 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 fn clients(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let clients = &it.node.clients;
     let blocked = clients.iter().filter(|client| client.is_blocked());
-    out.add("connected_clients", clients.len());
-    out.add("cluster_connections", 0);
+    out.add("connected_clients", clients.external_count());
+    let links = clients.iter().filter(|client| client.peer.is_some());
+    out.add("cluster_connections", links.count());
     out.add("maxclients", it.node.config.options.clients_max);
     let waiting = it.node.waiting.blocked.commands.keys();
     let waiting = waiting.filter(|&&conn| clients.get(conn).is_some()).count();
