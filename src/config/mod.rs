@@ -343,6 +343,7 @@ impl Options {
     fn checked(self, values: &Values) -> Result<Options, (&'static str, String)> {
         let replicas = (!self.is_standalone()).then_some(self.replicas);
         redis::check_replicas(|name| values.get(name), replicas)?;
+        ignored_settings(values).map_err(|reason| ("ignore-settings", reason))?;
         self.check_hosts().map(|()| self.with_peer_ports())
     }
 
@@ -451,6 +452,19 @@ fn tls_policy(values: &Values) -> Result<TlsPolicy, (&'static str, String)> {
         values.get("tls-min-version"),
     );
     TlsPolicy::parse(client_auth, version, has("tls-cert"), has("tls-ca"))
+}
+
+/// The current names of the settings in `ignore-settings`.
+///
+/// # Errors
+/// One is not a shared setting.
+pub fn ignored_settings(values: &Values) -> Result<Vec<&'static str>, String> {
+    let current_name = |name: &String| match table::find(name) {
+        Some((_, it)) if it.mutability == table::Mutability::Shared => Ok(it.name),
+        _ => Err(format!("{} is not a shared setting", name.escape_debug())),
+    };
+    let names = parse_list(values.get("ignore-settings"));
+    names.iter().map(current_name).collect()
 }
 
 /// The words between commas.
