@@ -279,6 +279,9 @@ impl Selector {
         if !self.commands[spec.id as usize] && !spec.is(flag::NO_AUTH) && !allows_argument() {
             return Err(Denial::Command);
         }
+        if equivalent(spec.id, args).is_some_and(|command| !self.commands[command as usize]) {
+            return Err(Denial::Command);
+        }
         if let Some(patterns) = &self.keys {
             for (nth, at) in spec.keys.positions(args).enumerate() {
                 let needed = needed_access(spec, nth, args);
@@ -319,6 +322,19 @@ impl Selector {
         };
         let channels = self.channels.as_ref();
         channels.is_none_or(|channels| channels.iter().any(|allowed| matches(allowed)))
+    }
+}
+
+/// The command whose permission a request needs as well, because it has the same effect. Otherwise rules that were
+/// written for an earlier release would give access to all keys.
+fn equivalent(command: CommandId, args: Args<'_>) -> Option<CommandId> {
+    let sets_password = || {
+        let mut names = args.iter().skip(2).step_by(2);
+        names.any(|name| parse::is(name, "REQUIREPASS"))
+    };
+    match command == CommandId::ConfigSet && sets_password() {
+        true => Some(CommandId::AclSetuser),
+        false => (command == CommandId::Sync).then_some(CommandId::Backup),
     }
 }
 

@@ -167,3 +167,15 @@ def the_id_of_another_user_reveals_no_reply():
             equal(app.call("REPL", "ONCE", 2, 7, "BLPOP", "own", 0.01), None)
             replies = app.pipeline([["MULTI"], ["SET", "own", 1], ["REPL", "ONCE", 2, 7, "EXEC"]])
             equal(list(replies), ["OK", "QUEUED", ["OK"]])
+
+
+@scenario(only_marline=True)
+def a_denied_command_is_not_available_under_another_name(server):
+    for rules, command in (
+        ("+config", "CONFIG SET requirepass mine"),
+        ("~app:* +@all -backup -repl -acl -config", "SYNC"),
+    ):
+        with log_in(server, rules) as client:
+            contains(str(client.call(*command.split())), "NOPERM")
+    with log_in(server, "+config +acl|setuser") as client:
+        equal(client.call("CONFIG", "SET", "requirepass", ""), "OK")
