@@ -141,7 +141,7 @@ fn propose_next_map(node: &mut Node, map: &Map) {
     let own_version = node.lifecycle.peer_version;
     let Some(peers) = &mut node.peers else { return };
     let moved = moved_members(peers, map);
-    let version = common_version(peers, map, own_version);
+    let version = common_version(peers, map.nodes.keys(), own_version);
     let settled_epoch = &mut peers.membership.settled_epoch;
     let next = match *settled_epoch == Some(map.epoch) {
         _ if !moved.is_empty() => plan::locate(map, moved),
@@ -156,8 +156,8 @@ fn propose_next_map(node: &mut Node, map: &Map) {
     }
 }
 
-/// The version that every member speaks; 0 if one cannot be reached.
-fn common_version(peers: &Peers, map: &Map, own: u32) -> u32 {
+/// The version that all of these members speak; 0 if one cannot be reached.
+fn common_version<'m>(peers: &Peers, members: impl Iterator<Item = &'m NodeId>, own: u32) -> u32 {
     let version = |&node: &NodeId| match node == peers.own.node {
         true => own,
         false => {
@@ -165,7 +165,7 @@ fn common_version(peers: &Peers, map: &Map, own: u32) -> u32 {
             identity.map_or(0, |identity| identity.version)
         }
     };
-    map.nodes.keys().map(version).min().unwrap_or_default()
+    members.map(version).min().unwrap_or_default()
 }
 
 /// The members that this node reaches at another address than that of the map, or that the map calls lost.
@@ -299,10 +299,11 @@ pub fn check_replacement(peers: &Peers, map: &Map, former: NodeId) -> Result<(),
     };
     let weak = map.every_placement().find(|(_, it)| lacks_majority(it));
     let is_draining = map.nodes.get(&former).is_none_or(|it| it.is_draining);
+    // The version of the map does not rise while the former member is missing.
+    let others = map.nodes.iter();
+    let others = others.filter(|&(&node, member)| node != former && !member.is_lost);
+    let version = common_version(peers, others.map(|(node, _)| node), REPAIR_VERSION);
     Err(match weak {
-        _ if map.version < REPAIR_VERSION => {
-            "a member has a version without repairs: upgrade all nodes".to_owned()
-        }
         _ if peers.is_reachable(former) => {
             format!("node {former} is running: this directory is a copy of its data")
         }
@@ -311,6 +312,10 @@ pub fn check_replacement(peers: &Peers, map: &Map, former: NodeId) -> Result<(),
             "the reachable replicas of shard {} are no majority",
             shard_name(shard)
         ),
+        None if map.version.max(version) < REPAIR_VERSION => {
+            "a member has a version without repairs, or is unreachable during an upgrade: upgrade and start all nodes"
+                .to_owned()
+        }
         None => return Ok(()),
     })
 }
