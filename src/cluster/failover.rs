@@ -8,7 +8,8 @@
 //!
 //! The choice is recorded in the cluster map, because [leaders move](super::leader_transfer) to the replica that the
 //! map prefers: a transfer alone would be reverted. The node of the client repeats its request until its map shows the
-//! choice. A request names the epoch that it was made for, so a late one has no effect.
+//! choice. A request names the epoch that it was made for, so a late one has no effect. An abandoned
+//! choice is reverted only where the map shows it, so that a later failover takes precedence.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -181,6 +182,7 @@ fn begin(ctx: &mut Context<'_, '_, '_>, request: &Request) -> Flow {
         is_forced: request.is_forced,
         leaders,
         until: after(ctx.net.now(), request.timeout.unwrap_or(timeout)),
+        requested_epoch: 0,
     };
     log::info!("failover requested by {}", ctx.client().connection.peer);
     if let Some(peers) = &mut ctx.node.peers {
@@ -269,9 +271,9 @@ fn abort(ctx: &mut Context<'_, '_, '_>) -> Flow {
     let Some(peers) = peers.filter(|peers| peers.transfers.is_failing_over()) else {
         return ctx.error(NOT_IN_PROGRESS);
     };
-    if let Some(Failover { conn, former, .. }) = peers.transfers.failover.take() {
-        peers.transfers.failover = reverting(former, now);
-        if let Some(conn) = conn {
+    if let Some(failover) = peers.transfers.failover.take() {
+        peers.transfers.failover = reverting(&failover, now);
+        if let Some(conn) = failover.conn {
             let result = TaskResult::Error(ABORTED.to_owned());
             ctx.net.post(conn, Message::Done(result));
         }
@@ -281,14 +283,24 @@ fn abort(ctx: &mut Context<'_, '_, '_>) -> Flow {
 }
 
 /// The failover that returns to the former leaders.
-fn reverting(former: Option<BTreeMap<u16, NodeId>>, now: Nanos) -> Option<Failover> {
+fn reverting(abandoned: &Failover, now: Nanos) -> Option<Failover> {
     Some(Failover {
         conn: None,
-        leaders: former?,
-        former: None,
-        is_forced: false,
+        former: Some(abandoned.former.clone()?),
+        leaders: abandoned.leaders.clone(),
         until: after(now, TIMEOUT),
+        ..*abandoned
     })
+}
+
+/// The former leaders of the shards for which the map shows an abandoned choice.
+fn to_revert(map: &Map, abandoned: &Failover) -> BTreeMap<u16, NodeId> {
+    let mut former = abandoned.former.clone().unwrap_or_default();
+    former.retain(|shard, node| {
+        let chosen = abandoned.leaders.get(shard);
+        chosen.is_some_and(|chosen| chosen != node && is_preferred(map, *shard, *chosen))
+    });
+    former
 }
 
 /// At every tick: requests the chosen leaders, and answers the client when they lead or the time is over.
@@ -298,36 +310,60 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let (Some(failover), Some(map)) = (&peers.transfers.failover, &peers.map) else {
         return;
     };
+    let is_due = peers.ticks.is_multiple_of(REQUEST_TICKS);
+    if failover.conn.is_none() {
+        let former = to_revert(map, failover);
+        // Until the map has a later epoch, the abandoned request may still be recorded.
+        let is_reverted = former.is_empty() && map.epoch > failover.requested_epoch;
+        if is_reverted || now >= failover.until {
+            finish(cx, TaskResult::Ok, None);
+        } else if is_due && !former.is_empty() {
+            request(cx, map.epoch, &former);
+        }
+        return;
+    }
     let is_recorded = is_recorded(map, &failover.leaders);
-    // A return lasts until its timeout: the request that it reverts may still be recorded.
-    if is_recorded && failover.conn.is_some() && has_arrived(node, peers, map, failover) {
+    if is_recorded && has_arrived(node, peers, map, failover) {
         return finish(cx, TaskResult::Ok, None);
     }
     if now >= failover.until {
-        let next = reverting(failover.former.clone().filter(|_| !failover.is_forced), now);
+        let next = reverting(failover, now).filter(|_| !failover.is_forced);
         let text = next.as_ref().map_or(STILL_PENDING, |_| TIMED_OUT);
         return finish(cx, TaskResult::Error(text.to_owned()), next);
     }
-    if !is_recorded && peers.ticks.is_multiple_of(REQUEST_TICKS) {
-        let pairs = failover.leaders.iter();
-        let numbers = pairs.flat_map(|(&shard, &node)| [u64::from(shard), node.into()]);
-        let numbers = [map.epoch].into_iter().chain(numbers);
-        let words: Vec<String> = numbers.map(|number| number.to_string()).collect();
-        let mut args = vec![&b"REPL"[..], b"LEADERS"];
-        args.extend(words.iter().map(String::as_bytes));
-        membership::request(cx.app, now, &args);
+    if !is_recorded && is_due {
+        let (epoch, leaders) = (map.epoch, failover.leaders.clone());
+        let peers = cx.app.peers.as_mut();
+        if let Some(failover) = peers.and_then(|peers| peers.transfers.failover.as_mut()) {
+            failover.requested_epoch = epoch;
+        }
+        request(cx, epoch, &leaders);
     }
+}
+
+/// Requests that the map after that of `epoch` prefers these leaders.
+fn request(cx: &mut Cx<'_, Node>, epoch: u64, leaders: &BTreeMap<u16, NodeId>) {
+    let pairs = leaders.iter();
+    let numbers = pairs.flat_map(|(&shard, &node)| [u64::from(shard), node.into()]);
+    let numbers = [epoch].into_iter().chain(numbers);
+    let words: Vec<String> = numbers.map(|number| number.to_string()).collect();
+    let mut args = vec![&b"REPL"[..], b"LEADERS"];
+    args.extend(words.iter().map(String::as_bytes));
+    membership::request(cx.app, cx.net.now(), &args);
+}
+
+fn is_preferred(map: &Map, shard: u16, node: NodeId) -> bool {
+    let first = map.voters(shard).first();
+    first.is_some_and(|replica| replica.node() == node)
 }
 
 /// Whether the map prefers these leaders; without any, whether it balances them.
 fn is_recorded(map: &Map, leaders: &BTreeMap<u16, NodeId>) -> bool {
-    let is_preferred = |(&shard, &node): (&u16, &NodeId)| {
-        let first = map.voters(shard).first();
-        first.is_some_and(|replica| replica.node() == node)
-    };
     match leaders.is_empty() {
         true => !map.has_chosen_leaders,
-        false => leaders.iter().all(is_preferred),
+        false => leaders
+            .iter()
+            .all(|(&shard, &node)| is_preferred(map, shard, node)),
     }
 }
 

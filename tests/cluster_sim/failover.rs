@@ -110,6 +110,34 @@ fn aborted_failover_keeps_the_leader() {
 }
 
 #[test]
+fn later_failover_takes_precedence_over_an_abandoned_one() {
+    for (is_aborted, has_same_target) in [(false, false), (false, true), (true, false)] {
+        let mut world = cluster(seed(), 1);
+        let [_, first, other] = roles(&world);
+        let command = to(&world, first);
+        let abandon = match is_aborted {
+            true => format!(
+                "node {first} receives {command}
+                 sleep 5 ms
+                 node {first}: FAILOVER ABORT -> OK"
+            ),
+            false => format!("node {first}: {command} TIMEOUT 1 -> -ERR FAILOVER timed out*"),
+        };
+        world = play_in(world, &format!("{abandon}\nsleep 500 ms"));
+        let target = if has_same_target { first } else { other };
+        let epoch = world.map().unwrap().epoch;
+        assert_eq!(world.request(other, &to(&world, target)), "OK");
+        for _ in 0..150 {
+            world.run_for(Duration::from_millis(100));
+            assert_eq!(world.leader(0), Some(target));
+        }
+        // One map with the later choice, and at most one that reverts the abandoned one.
+        let maps = world.map().unwrap().epoch - epoch;
+        assert!(maps <= 2, "{maps} maps");
+    }
+}
+
+#[test]
 fn impossible_failovers_are_rejected() {
     let world = cluster(seed(), 1);
     let [leader, gone, _] = roles(&world);

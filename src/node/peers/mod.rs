@@ -302,7 +302,7 @@ pub struct Transfer {
 /// A FAILOVER that a client has sent to this node.
 #[derive(Debug)]
 pub struct Failover {
-    /// The client that waits for the result; `None` if this failover reverts another one.
+    /// The client that waits for the result; `None` if the failover was abandoned and is being reverted.
     pub conn: Option<ConnId>,
     /// By shard: the node that shall lead it. Empty: the leaders shall be balanced.
     pub leaders: BTreeMap<u16, NodeId>,
@@ -312,6 +312,8 @@ pub struct Failover {
     pub is_forced: bool,
     /// When it times out.
     pub until: Nanos,
+    /// The epoch of its latest request; 0 before the first.
+    pub requested_epoch: u64,
 }
 
 /// Transfers of leadership: one at a time.
