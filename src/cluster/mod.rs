@@ -99,6 +99,7 @@ pub fn start(cx: &mut Cx<'_, Node>, stored: Option<Map>) {
     let mut peers = Box::new(Peers::new(own));
     peers.session = OwnSession::new(cx.net.random());
     cx.app.peers = Some(peers);
+    cx.app.clients.number_as_member();
     cx.app.engine.batches.split();
     match map {
         Some(map) if bootstrap::is_incomplete(cx.app, &map) => bootstrap::create_replicas(cx, map),

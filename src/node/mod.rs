@@ -293,10 +293,7 @@ impl Node {
         };
         let mut node = Node {
             engine: Engine::new(keyspace, hash_seed),
-            clients: match options.is_standalone() {
-                true => Clients::default(),
-                false => Clients::of_member(random.u64(..)),
-            },
+            clients: Clients::new(random.u64(..)),
             waiting: Waiting::default(),
             listeners: Listeners::default(),
             access: Access::new(password_key),
@@ -330,6 +327,9 @@ impl Node {
             },
             scratch: Scratch::default(),
         };
+        if !options.is_standalone() {
+            node.clients.number_as_member();
+        }
         node.apply_config(values, options);
         node
     }

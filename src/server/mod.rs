@@ -114,6 +114,11 @@ pub(crate) fn listen_options(options: &Options, addr: SocketAddr) -> ListenOptio
 
 /// Starts to load the data directory. The catalog is in effect before the first client connects.
 fn load(cx: &mut Cx<'_, Node>, files: Files) {
+    // A member needs no --cluster, and accepts clients while it loads.
+    let listed = files.disk.list().unwrap_or_default();
+    if listed.iter().any(|file| file.name == MAP) {
+        cx.app.clients.number_as_member();
+    }
     match catalog_file::read_stored(&files.disk) {
         Ok(catalog) => {
             cx.app.apply_catalog(catalog, &mut cx.net);

@@ -500,18 +500,25 @@ pub struct Clients {
     /// The ids of the [internal](Self::set_internal) connections.
     internal: BTreeSet<u64>,
     last_id: u64,
+    /// The number that the ids follow if the node is a member of a cluster.
+    member_base: u64,
     /// Their memory when it was last added up.
     pub measured: Measured,
 }
 
 impl Clients {
-    /// The clients of a member of a cluster. Their ids follow a random one, so that they differ from those of other
-    /// nodes and of earlier starts, also before the node has joined. They remain exact as doubles.
-    pub fn of_member(random: u64) -> Clients {
+    /// No clients. Their ids begin at 1, unless the node [is a member](Self::number_as_member).
+    pub fn new(random: u64) -> Clients {
         Clients {
-            last_id: random >> 12,
+            member_base: random >> 12,
             ..Clients::default()
         }
+    }
+
+    /// Lets further ids follow a random one, so that they differ from those of other nodes and of earlier starts, also
+    /// before the node has joined. They remain exact as doubles.
+    pub fn number_as_member(&mut self) {
+        self.last_id = self.last_id.max(self.member_base);
     }
 
     /// Adds a client.
