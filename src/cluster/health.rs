@@ -13,7 +13,7 @@ use crate::node::peers::{Outage, Peers};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::shard::state::TICK_NANOS;
-use crate::topology::map::{Map, NodeId};
+use crate::topology::map::{Map, Member, NodeId};
 
 /// Ticks after which an unreachable member, or a node that waits, is reported. A restart may be faster.
 const REPORT_TICKS: u64 = 10;
@@ -70,7 +70,7 @@ fn check_members(peers: &mut Peers, map: &Map, now: Nanos) -> bool {
         });
         let is_due = now.saturating_sub(outage.since) >= REPORT_TICKS * TICK_NANOS;
         if is_due && !outage.is_reported {
-            let reason = failure(peers, address);
+            let reason = outage_reason(peers, map, member);
             log::warn!("node {node} at {address} cannot be reached: {reason}");
             outage.is_reported = true;
             has_changed = true;
@@ -78,6 +78,19 @@ fn check_members(peers: &mut Peers, map: &Map, now: Nanos) -> bool {
     }
     peers.membership.health.outages = outages;
     has_changed
+}
+
+/// Why a member cannot be reached.
+fn outage_reason<'p>(peers: &'p Peers, map: &Map, member: &Member) -> &'p str {
+    let link = peers.links.at(&member.address);
+    let answering = link.and_then(Link::identity);
+    match answering {
+        _ if member.is_lost => "a new member replaces it",
+        Some(it) if map.node_by_name(&it.name).is_none() => {
+            "a new node answers there, which replaces the member when it has joined"
+        }
+        _ => failure(peers, &member.address),
+    }
 }
 
 /// Why there is no link to an address.

@@ -53,3 +53,22 @@ def doctor_and_log_name_the_command_that_recovers_from_a_lost_majority(_server):
         cluster.wait_until_equal()
         survivor.kill()
         equal(lost[0].call("GET", "k"), b"vw")
+
+
+@scenario(only_marline=True)
+def log_advises_no_command_while_a_member_is_replaced_automatically(_server):
+    with Cluster() as cluster:
+        observer, absent, wiped = cluster.nodes
+        # Without a majority, the replacement stays pending.
+        for node in (observer, absent, wiped):
+            node.kill()
+        shutil.rmtree(wiped.data)
+        wiped.start()
+        observer.start()
+        line = f"at {wiped.address} cannot be reached: a new node answers there, which replaces the member"
+        eventually(lambda: f"at {wiped.address} cannot be reached" in observer.log_text(), "no line in the log")
+        contains(observer.log_text(), line)
+        absent.start()
+        cluster.wait_until_fully_replicated()
+        for node in cluster.nodes:
+            equal("CLUSTER FORGET" in node.log_text(), False, f"whether {node} advises CLUSTER FORGET")
