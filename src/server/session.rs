@@ -617,8 +617,7 @@ impl SessionFactory {
         let is_clustered = cx.app.is_clustered();
         let options = &cx.app.config.options;
         let stats = &mut cx.app.metrics.stats;
-        let clients = cx.app.clients.external_count();
-        let is_full = clients >= options.clients_max && !self.is_for_engine;
+        let is_full = cx.app.clients.admitted_count() >= options.clients_max && !self.is_for_engine;
         let is_local = self.unix_socket.is_some() || is_same_machine(peer.ip());
         let default = cx.app.access.users.default_user();
         let is_accepted = is_local || options.insecure || !default.is_open();
@@ -633,8 +632,8 @@ impl SessionFactory {
             () if is_crowded => Some(TOO_MANY_OF_ADDRESS),
             () => (!is_accepted).then_some(REMOTE_CLIENT),
         };
-        let has_no_place = !is_clustered || clients >= options.clients_max + NODE_PLACES;
-        if places == 0 || is_full && has_no_place {
+        let has_no_place = cx.app.clients.external_count() >= options.clients_max + NODE_PLACES;
+        if places == 0 || is_full && !is_clustered || has_no_place && !self.is_for_engine {
             stats.rejected_connections += 1;
             return None;
         }
@@ -658,6 +657,8 @@ impl SessionFactory {
         if self.is_for_engine {
             cx.app.clients.set_internal(conn);
             cx.app.waiting.queries.add_engine(conn);
+        } else if nodes_only.is_some() {
+            cx.app.clients.set_nodes_only(conn);
         }
         cx.net.set_timeout(match nodes_only {
             Some(_) if is_full || is_crowded => Some(NODE_TIMEOUT),

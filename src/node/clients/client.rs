@@ -499,6 +499,8 @@ pub struct Clients {
     by_network: BTreeMap<IpAddr, usize>,
     /// The ids of the [internal](Self::set_internal) connections.
     internal: BTreeSet<u64>,
+    /// The ids of the connections that are refused unless they become links.
+    nodes_only: BTreeSet<u64>,
     last_id: u64,
     /// The number that the ids follow if the node is a member of a cluster.
     member_base: u64,
@@ -558,6 +560,7 @@ impl Clients {
         let slot = self.slots.get_mut(conn.index())?;
         let client = slot.take_if(|client| client.conn == conn)?;
         self.ids.remove(&client.id);
+        self.nodes_only.remove(&client.id);
         if !self.internal.remove(&client.id) {
             self.uncount(client.connection.peer.ip());
         }
@@ -570,13 +573,24 @@ impl Clients {
         if let Some((id, address)) = client
             && self.internal.insert(id)
         {
+            self.nodes_only.remove(&id);
             self.uncount(address);
         }
     }
 
-    /// Number of clients that count towards `maxclients`.
+    /// Notes that only another node may use a connection, so it takes no place of a client.
+    pub fn set_nodes_only(&mut self, conn: ConnId) {
+        self.nodes_only.extend(self.get(conn).map(|it| it.id));
+    }
+
+    /// Number of connections that are not internal.
     pub fn external_count(&self) -> usize {
         self.ids.len() - self.internal.len()
+    }
+
+    /// Number of clients that count towards `maxclients`.
+    pub fn admitted_count(&self) -> usize {
+        self.external_count() - self.nodes_only.len()
     }
 
     fn uncount(&mut self, address: Option<IpAddr>) {

@@ -151,7 +151,7 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 fn clients(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let clients = &it.node.clients;
     let blocked = clients.iter().filter(|client| client.is_blocked());
-    out.add("connected_clients", clients.external_count());
+    out.add("connected_clients", clients.admitted_count());
     let links = clients.iter().filter(|client| client.peer.is_some());
     out.add("cluster_connections", links.count());
     out.add("maxclients", it.node.config.options.clients_max);
