@@ -7,6 +7,7 @@
     balancer    SET and GET, 50 connections, P=1 and 16, --sync 1s: to the leader, through marline balance, and haproxy
     kill        longest time between two acknowledged writes when the leader is killed and restarted
     pause       the same when the leader is stopped with SIGSTOP for 5 s
+    elections   changes of the term without a fault: SET, 256 connections, P=16, --sync always
     join        errors and duration when a fourth node joins while 20 connections read and write (50 % each)
     idle        CPU time of each node of a cluster without clients
 
@@ -15,8 +16,7 @@ Connections are distributed evenly over Marline's nodes. etcd is used through al
 whichever is faster in a trial. Its load comes from wrk, with 258 connections, because redis-benchmark and load.c do not
 speak HTTP.
 
-kill and pause: one client writes to another node, with a pause of 2 ms after each reply, and counts errors. The outcome
-of one command may be unknown when a leader dies.
+kill and pause: one client writes to another node, with a pause of 2 ms after each reply, and counts errors.
 """
 
 import collections
@@ -188,6 +188,7 @@ def measure_gaps(benchmark, name, inject):
     function that repairs it."""
     gaps, errors = [], collections.Counter()
     with MarlineCluster("always") as cluster:
+        set_election_timeout(benchmark, cluster)
         for number in range(benchmark.options.faults):
             leader = cluster.leaders()["0"]
             other = cluster.nodes[(leader.number + number % 2) % 3]
@@ -201,7 +202,23 @@ def measure_gaps(benchmark, name, inject):
             repair()
             cluster.wait_until_ready()
     benchmark.row(f"time without acknowledged writes after {name}, {len(gaps)} times", NONE,
-                  f"median {statistics.median(gaps):.2f} s, longest {max(gaps):.2f} s{describe_errors(errors)}")
+                  f"median {statistics.median(gaps):.2f} s, p99 {sorted(gaps)[(len(gaps) * 99 - 1) // 100]:.2f} s, "
+                  f"longest {max(gaps):.2f} s{describe_errors(errors)}")
+
+
+def set_election_timeout(benchmark, cluster):
+    reply = cluster.nodes[0].call("CONFIG", "SET", "election-timeout", benchmark.options.election_timeout)
+    assert reply == "OK", reply
+
+
+def elections(benchmark):
+    with MarlineCluster("always") as cluster:
+        set_election_timeout(benchmark, cluster)
+        before = int(cluster.nodes[0].shards()["0"]["term"])
+        rates = [measure(benchmark, cluster.ports, ETCD_CONNECTIONS, PIPELINE, 0)[0] for _ in range(benchmark.options.rounds)]
+        count = int(cluster.nodes[0].shards()["0"]["term"]) - before
+    benchmark.row(f"elections under full load, timeout {benchmark.options.election_timeout} ms", NONE,
+                  f"{count} in {len(rates) * benchmark.options.seconds:g} s at {statistics.median(rates):,.0f} SET/s")
 
 
 def describe_errors(errors):
@@ -311,10 +328,11 @@ def idle(benchmark):
 
 def add_options(parser):
     parser.add_argument("--faults", type=int, default=20, help="number of faults in kill and pause (20)")
+    parser.add_argument("--election-timeout", type=int, default=1000, metavar="MS", help="in kill, pause and elections (1000)")
 
 
 if __name__ == "__main__":
     main("scripts/bench cluster", __doc__, {
         "writes": writes, "reads": reads, "replicated": replicated, "forwarding": forwarding, "balancer": balancer, "kill": kill,
-        "pause": pause, "join": join, "idle": idle}, peer="peer", keys=1_000_000,
+        "pause": pause, "elections": elections, "join": join, "idle": idle}, peer="peer", keys=1_000_000,
         programs=("etcd", "haproxy", "redis-server", "wrk"), add_options=add_options)

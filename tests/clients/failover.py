@@ -7,10 +7,11 @@ import socket
 import threading
 import time
 
+import partition
 from balancing import Balancer
 from cluster import Cluster
 from deployment import Error, expect, has_reply, info
-from harness import check, contains, equal, scenario
+from harness import check, check_time, contains, equal, scenario
 from resp import ErrorReply, Push, encode
 from server import Connection, Server, eventually
 
@@ -80,12 +81,15 @@ KINDS += (produce, pop, read_group)
 
 
 class Load:
-    """A client of every kind for each port. Each checks its replies, and ends at its first failure."""
+    """A client of every kind for each server. Each checks its replies, and ends at its first failure."""
 
-    def __init__(self, ports):
+    def __init__(self, servers):
         self.counts, self.failures, self.longest, self.is_running = {}, [], 0, True
-        tags = {port: f"{{{next(TAGS)}}}" for port in ports}
-        self.clients = [(kind, tags[port] + kind.__name__, Connection(port, 60)) for port in ports for kind in KINDS]
+        self.clients = [
+            (kind, f"{{{tag}}}{kind.__name__}", Connection(server.port, 60, getattr(server, "host", "127.0.0.1")))
+            for server, tag in zip(servers, TAGS, strict=False)
+            for kind in KINDS
+        ]
         self.threads = [threading.Thread(target=self.run, args=client, daemon=True) for client in self.clients]
 
     def run(self, kind, key, client):
@@ -145,15 +149,19 @@ def standstill(node):
         node.process.send_signal(signal.SIGCONT)
 
 
-def fail_leader(cluster, balancer, fault):
+def fail_leader(cluster, balancer, fault, network=None):
     """Runs all kinds of clients through one fault. Returns the longest time of a request."""
     leader = cluster.busiest_leader()
     survivor = next(node for node in cluster.nodes if node is not leader)
-    with Load([survivor.port, balancer.port]) as load:
+    with Load([survivor, balancer]) as load:
         load.wait_for_progress()
         if fault == "stop":
             with standstill(leader):
                 load.wait_for_progress()
+        elif fault == "partition":
+            network.isolate(leader.number)
+            load.wait_for_progress()
+            network.heal()
         else:
             leader.kill() if fault == "kill" else leader.terminate()
             load.wait_for_progress()
@@ -173,6 +181,36 @@ def clients_of_every_kind_notice_only_a_pause(request):
         pauses = [(fault, round(fail_leader(cluster, balancer, fault), 2)) for fault in faults]
         cluster.wait_until_equal()
         return f"longest pauses in seconds: {pauses}"
+
+
+def partition_leaders(count):
+    with partition.Network(3) as network:
+        options = {"options": ["--insecure"], "places": network.places(), "secret": "partition" * 4}
+        with balanced_cluster(**options) as (cluster, balancer):
+            pauses = [round(fail_leader(cluster, balancer, "partition", network), 2) for _ in range(count)]
+            cluster.wait_until_equal()
+    print(f"longest pauses in seconds: {pauses}")
+
+
+@scenario(only_marline=True, seconds=1200)
+def clients_of_every_kind_notice_a_partition_as_a_pause(request):
+    """The leader is cut off from the other nodes, but not from the balancer: once for every 25 of --cycles."""
+    count = max(1, request.config.option.cycles // 25)
+    return partition.run_program_in_hub(f"import failover; failover.partition_leaders({count})")
+
+
+@scenario(only_marline=True, seconds=1200)
+def clients_of_every_kind_notice_a_rolling_restart_as_a_short_pause(request):
+    """All nodes are restarted behind the balancer: once for every 100 of --cycles."""
+    with balanced_cluster() as (cluster, balancer), Load([balancer]) as load:
+        for node in cluster.nodes * max(1, request.config.option.cycles // 100):
+            load.wait_for_progress()
+            node.terminate()
+            node.start()
+            cluster.wait_until_ready()
+        load.wait_for_progress()
+    check_time(load.longest <= 0.3, f"a pause of {load.longest:.2f} s")
+    return f"longest pause: {load.longest:.2f} s"
 
 
 @scenario(only_marline=True)
@@ -331,7 +369,7 @@ def the_restart_of_a_standalone_node_behind_the_balancer_is_a_pause(_server):
     """Its clients get neither LOADING nor the error of a node that stops."""
     with Server(data="data") as node, Balancer([node]) as balancer:
         eventually(lambda: "cmdstat_repl|ack" in info(node), "the balancer has not asked for sessions")
-        with Load([balancer.port]) as load:
+        with Load([balancer]) as load:
             for stop in (node.terminate, node.kill):
                 load.wait_for_progress()
                 stop()
