@@ -47,7 +47,7 @@ pub fn value_of(entry: Entry<'_>, at_ms: u64, ahead_ms: u64) -> Value {
             Value::SortedSet(names, scores)
         }
         ValueType::Stream => Value::Stream(Box::new(match Stream::of(view) {
-            Some(stream) => read_stream(stream),
+            Some(stream) => read_stream(stream, at_ms),
             None => value::Stream::default(),
         })),
         kind => {
@@ -64,7 +64,7 @@ fn pair(id: StreamId) -> Id {
     (id.ms, id.number)
 }
 
-fn read_stream(stream: Stream<'_>) -> value::Stream {
+fn read_stream(stream: Stream<'_>, at_ms: u64) -> value::Stream {
     let header = stream.header();
     let all = 0..stream.entries.len();
     value::Stream {
@@ -84,29 +84,23 @@ fn read_stream(stream: Stream<'_>) -> value::Stream {
             .into_iter()
             .map(|(name, group)| read_group(stream, name, group))
             .collect(),
+        producers: stream.producers(at_ms),
     }
 }
 
-/// The format has no entries without a consumer. Released ones get a consumer without a name, and are idle since 1970.
 fn read_group(stream: Stream<'_>, name: &[u8], group: Group) -> value::Group {
     let consumers = stream.consumers(name).into_iter();
-    let mut consumers: Vec<(Vec<u8>, u64)> = consumers
+    let consumers: Vec<(Vec<u8>, u64)> = consumers
         .map(|(name, times)| (name.to_vec(), times.seen_ms))
         .collect();
-    let mut pending = stream.pending(name, StreamId::default());
-    if consumers.first().is_none_or(|(name, _)| !name.is_empty())
-        && pending.any(|entry| entry.consumer.is_none())
-    {
-        consumers.insert(0, (Vec::new(), 0));
-    }
     let index = |name: &[u8]| consumers.binary_search_by_key(&name, |(name, _)| name);
     let pending = stream.pending(name, StreamId::default());
     let pending = pending.filter_map(|entry| {
         Some(value::Pending {
             id: pair(entry.id),
-            delivered_ms: entry.delivered_ms(),
+            delivered_ms: entry.at_ms,
             deliveries: entry.deliveries,
-            consumer: index(entry.consumer.unwrap_or_default()).ok()?,
+            consumer: entry.consumer.map(index).transpose().ok()?,
         })
     });
     let pending = pending.collect();
@@ -120,7 +114,8 @@ fn read_group(stream: Stream<'_>, name: &[u8], group: Group) -> value::Group {
 }
 
 /// The encoding and the flat value of a serialized value, without fields that had expired at this time. `None` if a
-/// hash has no others. `ahead_ms`: as above.
+/// hash has no others. `ahead_ms`: as above. `has_earlier_replicas`: whether a stream must be
+/// [downgraded](value::Stream::downgrade).
 ///
 /// # Errors
 /// Redis's error for an invalid one.
@@ -128,13 +123,17 @@ pub fn restored(
     payload: &[u8],
     at_ms: u64,
     ahead_ms: u64,
+    has_earlier_replicas: bool,
 ) -> Result<Option<(Encoding, Vec<u8>)>, &'static str> {
     const FOOTER: &str = "ERR DUMP payload version or checksum are wrong";
     const VALUE: &str = "ERR Bad data format";
-    let value = read_payload(payload).map_err(|error| match error {
+    let mut value = read_payload(payload).map_err(|error| match error {
         PayloadError::Footer => FOOTER,
         PayloadError::Value => VALUE,
     })?;
+    if let (Value::Stream(stream), true) = (&mut value, has_earlier_replicas) {
+        stream.downgrade();
+    }
     let all = match value {
         Value::String(text) => return Ok(Some((Encoding::Plain, text))),
         Value::Other(_) => return Err(VALUE),
@@ -177,7 +176,7 @@ fn collection_of(value: &Value, at_ms: u64, ahead_ms: u64) -> Collection {
             }
             set
         }
-        Value::Stream(stream) => stream_of(stream),
+        Value::Stream(stream) => stream_of(stream, at_ms),
         Value::Hash(fields) => {
             let (mut hash, fields) = (new(ValueType::Hash), fields.args());
             for (field, value) in fields.iter().zip(fields.skip(1).iter()).step_by(2) {
@@ -202,7 +201,7 @@ fn collection_of(value: &Value, at_ms: u64, ahead_ms: u64) -> Collection {
     }
 }
 
-fn stream_of(stream: &value::Stream) -> Collection {
+fn stream_of(stream: &value::Stream, at_ms: u64) -> Collection {
     let id = |(ms, number)| StreamId { ms, number };
     let mut all = Collection::empty(ValueType::Stream, Vec::new());
     let mut into = StreamMut(&mut all);
@@ -214,6 +213,7 @@ fn stream_of(stream: &value::Stream) -> Collection {
         max_deleted: id(stream.max_deleted),
         added: stream.added,
     });
+    into.set_producers(&stream.producers, at_ms);
     for group in &stream.groups {
         let mut into = into.group(&group.name);
         into.set_state(Group {
@@ -224,12 +224,12 @@ fn stream_of(stream: &value::Stream) -> Collection {
             into.set_consumer(consumer, *seen_ms);
         }
         for entry in &group.pending {
-            let consumer = group.consumers.get(entry.consumer);
+            let consumer = entry.consumer.and_then(|at| group.consumers.get(at));
             into.set_pending(Pending {
                 id: id(entry.id),
                 at_ms: entry.delivered_ms,
                 deliveries: entry.deliveries,
-                consumer: Some(consumer.map_or(&[], |(name, _)| name)),
+                consumer: consumer.map(|(name, _)| name.as_slice()),
             });
         }
     }

@@ -15,6 +15,7 @@ from server import REDIS, Server, eventually, free_port, marline_binary, patienc
 
 CAUGHT_UP = "the target has all data"
 HOUR_MS, SHORT_MS = 3_600_000, 200
+DIGEST_OF_1 = "65cd25028f98f158"
 LIBRARY = "#!lua name=lib{0}\nredis.register_function('f{0}', function() return {1} end)"
 
 
@@ -141,18 +142,28 @@ class Tunnel:
             target.shutdown(socket.SHUT_RDWR)
 
 
-def random_write(rng, has_field_expiry=True, prefix=""):
-    """A command that writes. Both peers and Marline know most of them."""
+def random_write(rng, has_new_formats=True, prefix=""):
+    """A command that writes. Marline knows all of them, each peer most. `has_new_formats`: whether it may create state
+    that Redis 7.0 cannot load."""
     kind, n, pick = rng.choice("slezhxpg"), rng.randrange(12), rng.choice
     key, other = (f"{prefix}{kind}{rng.randrange(6)}" for _ in range(2))
     ms, group = pick((SHORT_MS, HOUR_MS + n, 2 * HOUR_MS, 900 * 24 * HOUR_MS)), f"g{n % 2}"
     when = pick(("", "NX", "XX", "GT", "LT"))
     fields = f"""HPEXPIRE K {ms} {when} FIELDS 2 f{n} f1; HSETEX K PX {ms} FIELDS 1 f{n} 1; HPERSIST K FIELDS 1 f{n};
-        HGETEX K PX {ms} FIELDS 1 f{n}; HSETEX K KEEPTTL FIELDS 1 f{n} 2; HGETDEL K FIELDS 1 f{n}"""
+        HGETEX K PX {ms} FIELDS 1 f{n}; HSETEX K KEEPTTL FIELDS 1 f{n} 2; HGETDEL K FIELDS 1 f{n};
+        HSETEX K {pick(("FNX", "FXX", "NX", "XX"))} PX {ms} FIELDS 2 f{n} 3 f1 4; HGETEX K PERSIST FIELDS 1 f{n}"""
+    expiry = pick(("", f"PX {ms}", "KEEPTTL"))
+    condition = pick(("IFEQ 1", "IFNE 1", f"IFDEQ {DIGEST_OF_1}", f"IFDNE {DIGEST_OF_1}"))
+    references, ids = pick(("KEEPREF", "DELREF", "ACKED")), f"IDS 2 {n + 1}-0 {rng.randrange(1, 12)}-1"
+    producers = f"""XADD K IDMP p{n % 2} m{n % 3} * a {n}; XADD K IDMPAUTO p{n % 2} MAXLEN ~ 5 * a {n % 2};
+        XADD K IDMP p m{n} MAXLEN {n} * a 1; XCFGSET K IDMP-DURATION {n + 500} IDMP-MAXSIZE {n + 1};
+        XNACK K {group} {pick(("SILENT", "FAIL", "FATAL"))} {ids} {pick(("", "FORCE", "RETRYCOUNT 3"))}"""
     forms = {
         "s": f"""SET K {n}; SET K {n} PX {ms}; SET K {n} KEEPTTL GET; INCR K; INCRBYFLOAT K 0.5; APPEND K {n};
             SETRANGE K {n} x; SETBIT K {n} 1; BITFIELD K INCRBY u8 {n} 7; BITOP XOR K O K; GETDEL K; GETEX K PX {ms};
-            MSET K 1 O 2; MSETNX K 1 O 2; INCREX K BYINT 2 PX {ms}""",
+            MSET K 1 O 2; MSETNX K 1 O 2; INCREX K BYINT 2 PX {ms}; SET K 1 {condition} {expiry}; DELEX K {condition};
+            DELIFEQ K 1; MSETEX 2 K 1 O {n} {pick(("", "NX", "XX"))} {expiry}; INCREX K UBOUND {n} SATURATE PERSIST;
+            INCREX K BYFLOAT 0.5 PX {ms} ENX; BITOP {pick(("DIFF", "DIFF1", "ANDOR", "ONE"))} K O K""",
         "l": f"""RPUSH K {n} a b; LPUSH K {n}; LPOP K; RPOP K 2; LMOVE K O LEFT RIGHT; BLMOVE K O RIGHT LEFT 0.001;
             LSET K 0 {n}; LINSERT K BEFORE a {n}; LREM K 1 a; LTRIM K 1 30; LMPOP 2 K O LEFT; SORT K ALPHA STORE O""",
         "e": f"""SADD K {n} {n + 1}; SADD K m{n}; SREM K {n}; SPOP K; SPOP K 2; SMOVE K O {n}; SUNIONSTORE K K O;
@@ -160,12 +171,16 @@ def random_write(rng, has_field_expiry=True, prefix=""):
         "z": f"""ZADD K {n}.1 m{n} -inf low; ZADD K GT {n} m1; ZINCRBY K 0.3 m{n}; ZREM K m{n}; ZPOPMIN K;
             BZPOPMAX K 0.001; ZREMRANGEBYSCORE K 3 4; ZUNIONSTORE K 2 K O; ZRANGESTORE K O 0 3; ZMPOP 1 K MAX""",
         "h": f"HSET K f{n} {n} f1 1; HSETNX K f{n} 0; HINCRBY K f{n} 2; HINCRBYFLOAT K f{n} 1.5; HDEL K f{n}"
-        + f"; {fields}" * has_field_expiry,
+        + f"; {fields}" * has_new_formats,
         "x": f"""XADD K * a {n}; XADD K * b {n}; XADD K MAXLEN ~ 3 LIMIT 200 * a 1; XADD K MAXLEN 9 * a 2;
             XTRIM K MAXLEN ~ 0 LIMIT 500; XGROUP CREATE K {group} 0 MKSTREAM; XGROUP SETID K {group} 0;
             XREADGROUP GROUP {group} c{n % 3} COUNT 2 STREAMS K >; XREADGROUP GROUP {group} c0 NOACK STREAMS K >;
             XAUTOCLAIM K {group} c{n % 3} 0 0 COUNT 2; XGROUP DELCONSUMER K {group} c1; XADD K {n + 1}-* a 3;
-            XACK K {group} {n + 1}-0; XDEL K {n + 1}-0""",
+            XACK K {group} {n + 1}-0; XDEL K {n + 1}-0; XACKDEL K {group} {references} {ids};
+            XDELEX K {references} {ids};
+            XADD K {references} MAXLEN 4 {n + 1}-* a 4; XTRIM K MAXLEN {n} {references}; DEL K;
+            XTRIM K MAXLEN ~ 0 {references}; XREADGROUP GROUP {group} c{n % 3} COUNT 2 CLAIM 0 STREAMS K >"""
+        + f"; {producers}" * has_new_formats,
         "p": f"PFADD K {n} {rng.random()}; PFMERGE K O; PFCOUNT K",
         "g": f"GEOADD K {n} {n}.5 p{n}; GEOSEARCHSTORE K O FROMLONLAT 3 3 BYRADIUS 900 km",
     }[kind]
@@ -175,10 +190,10 @@ def random_write(rng, has_field_expiry=True, prefix=""):
     return [{"K": key, "O": other}.get(word, word) for word in pick(forms.split(";")).split()]
 
 
-def write(connection, rng, count, has_field_expiry=True):
+def write(connection, rng, count, has_new_formats=True):
     """Random writes in three databases: alone, in transactions and in scripts."""
     for _ in range(count):
-        command, chance, n = random_write(rng, has_field_expiry), rng.random(), rng.randrange(3)
+        command, chance, n = random_write(rng, has_new_formats), rng.random(), rng.randrange(3)
         if chance < 0.05:
             commands = [["SELECT", n], command]
         elif chance < 0.1:
@@ -202,15 +217,15 @@ def wait_for_short_expiries():
 class Writer(threading.Thread):
     """Writes to any of the nodes that runs, until the end of a `with` block."""
 
-    def __init__(self, nodes, has_field_expiry=True):
+    def __init__(self, nodes, has_new_formats=True):
         super().__init__(daemon=True)
-        self.nodes, self.has_field_expiry, self.rng = nodes, has_field_expiry, random.Random(random.random())
+        self.nodes, self.has_new_formats, self.rng = nodes, has_new_formats, random.Random(random.random())
         self.is_stopped, self.count = False, 0
 
     def run(self):
         while not self.is_stopped:
             with contextlib.suppress(OSError), self.rng.choice(self.nodes).connect() as connection:
-                write(connection, self.rng, 50, self.has_field_expiry)
+                write(connection, self.rng, 50, self.has_new_formats)
                 self.count += 50
             time.sleep(0.03)
 

@@ -16,6 +16,7 @@ from copying import (
     Writer,
     compare,
     content,
+    pairs,
     peer,
     tool,
     url,
@@ -31,11 +32,11 @@ FAULTS = int(os.environ.get("MARLINE_COPY_FAULTS", "4"))
 DEBIAN = {}
 
 
-def fill(node, has_field_expiry):
+def fill(node, has_new_formats):
     with node.connect() as connection:
-        write(connection, random, 600, has_field_expiry)
+        write(connection, random, 600, has_new_formats)
         pipeline(connection, ("RPUSH", "long", *range(20_000)), ("SET", b"\xff \r\n", b"\0"), ("SET", "", ""))
-        if has_field_expiry:
+        if has_new_formats:
             pipeline(connection, "HSET fields a 1 b 2", f"HPEXPIRE fields {HOUR_MS} FIELDS 1 a")
     wait_for_short_expiries()
 
@@ -53,13 +54,13 @@ def load(path, source, *environments):
 def peers_load_the_export_of_a_cluster_and_of_a_backup():
     with Cluster(shards=3) as cluster:
         node = cluster.nodes[0]
-        fill(node, has_field_expiry=False)
+        fill(node, has_new_formats=False)
         contains(tool("export", node.address, node.home / "all.rdb"), "failed: 0, skipped: 0")
         load(node.home / "all.rdb", node, DEBIAN, REDIS_8, VALKEY)
         equal([path.name for path in node.home.glob("all.*")], ["all.rdb"], "files")
         equal((node.home / "all.rdb").stat().st_mode & 0o777, 0o600, "mode")
         contains(tool("export", node.address, node.home / "all.rdb", code=1), "already exists")
-        fill(node, has_field_expiry=True)
+        fill(node, has_new_formats=True)
         backup = node.home / "backup"
         tool("backup", node.address, backup)
         contains(tool("export", backup, node.home / "redis.rdb"), "--format valkey")
@@ -78,7 +79,7 @@ def peers_load_the_export_of_a_cluster_and_of_a_backup():
 def redis_cli_saves_an_rdb_file(deployment):
     """Also through the balancer. Replicas are rejected, because no commands follow the file."""
     node = deployment.front
-    fill(node, has_field_expiry=False)
+    fill(node, has_new_formats=False)
     if deployment.cluster:
         deployment.cluster.wait_until_equal()
     path = node.home / "cli.rdb"
@@ -87,7 +88,7 @@ def redis_cli_saves_an_rdb_file(deployment):
     with Balancer(deployment.nodes) as balancer:
         run(PEERS / "valkey-server-9.1/bin/valkey-cli", "-p", balancer.port, "--rdb", path)
     load(path, node, VALKEY)
-    fill(node, has_field_expiry=True)
+    fill(node, has_new_formats=True)
     if deployment.cluster:
         deployment.cluster.wait_until_equal()
     run(PEERS / "redis-server-8.8/bin/redis-cli", "-p", node.port, "--rdb", path)
@@ -118,6 +119,56 @@ def sync_is_a_snapshot_and_ends_with_its_client(server):
         expect(slow, ("PING", "PONG"))
     tool("import", server.address, server.home / "slow.rdb")
     check(content(server) == expected, "the file is not the state at SYNC")
+
+
+IDEMPOTENT = (
+    *("XADD s 1 a 1", "XADD s 2 a 2", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >"),
+    *("XNACK s g FAIL IDS 1 1-0", "XCFGSET s IDMP-DURATION 5000 IDMP-MAXSIZE 7", "XADD s IDMP p m * a 3"),
+)
+
+
+def check_idempotent(server):
+    """Fails unless the server has the state that IDEMPOTENT has created."""
+    with server.connect() as client:
+        info = pairs(client.call("XINFO", "STREAM", "s"))
+        equal([info[b"idmp-duration"], info[b"idmp-maxsize"], info[b"iids-tracked"]], [5000, 7, 1])
+        expect(client, ("XADD s IDMP p m * a 3", info[b"last-generated-id"]), ("XLEN s", 3))
+        equal([it[1:3] for it in client.call("XPENDING", "s", "g", "-", "+", 1)], [[b"", -1]], "released entry")
+        equal(len(client.call("XINFO", "CONSUMERS", "s", "g")), 1, "consumers")
+
+
+@scenario(only_marline=True)
+def idempotent_producers_and_released_entries_move_to_redis_and_back(tmp_path):
+    with Server(data=tmp_path / "data") as server:
+        move_idempotent(server)
+
+
+def move_idempotent(server):
+    with server.connect() as client:
+        pipeline(client, *IDEMPOTENT)
+    contains(tool("export", server.address, server.home / "dump.rdb"), "Redis 8.8 and later")
+    loaded = peer(REDIS_8)
+    shutil.copy(server.home / "dump.rdb", loaded.home)
+    with loaded:
+        check_idempotent(loaded)
+    tool("export", "--format", "redis7", server.address, server.home / "old.rdb")
+    load(server.home / "old.rdb", server, DEBIAN)
+    with peer(DEBIAN) as old:
+        contains(tool("export", "--verify", server.address, url(old)), "different: 0")
+    with peer(REDIS_8) as redis, redis.connect() as source:
+        tool("export", server.address, url(redis))
+        check_idempotent(redis)
+        with Tool("import", "--follow", "--replace", server.address, url(redis)) as running:
+            running.wait_for()
+            check_idempotent(server)
+            # Redis sends repeated messages to its replicas too.
+            pipeline(source, "DEL s", *IDEMPOTENT, IDEMPOTENT[-1], *["XADD t IDMPAUTO p * a 1 b 2"] * 2)
+            running.interrupt()
+        check_idempotent(server)
+        equal(
+            server.call("XADD", "t", "IDMPAUTO", "p", "*", "b", 2, "a", 1), source.call("XRANGE", "t", "-", "+")[0][0]
+        )
+        compare(server, redis)
 
 
 def export_with_faults(targets):

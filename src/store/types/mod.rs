@@ -18,4 +18,4 @@ mod stream_group_ops;
 pub mod stream_groups;
 mod stream_info;
 pub(super) mod stream_ops;
-mod stream_producers;
+pub mod stream_producers;

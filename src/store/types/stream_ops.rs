@@ -128,7 +128,7 @@ fn add(
     let content;
     let message = match options.producer {
         Some((producer, b"")) => {
-            content = stream_producers::name_of_content(fields);
+            content = stream_producers::name_of_content(fields.pairs());
             Some([producer, &content])
         }
         named => named.map(|(producer, message)| [producer, message]),

@@ -9,11 +9,8 @@ use super::stream::{
     key_with_id, number_at, split_name,
 };
 use crate::command::stream_id::{ID_BYTES, StreamId};
-use crate::command::strings::Strings;
+use crate::wire::rdb::value::{Message, Producers};
 
-/// Redis's `stream-idmp-duration` and `stream-idmp-maxsize`.
-const DURATION_SECONDS: u64 = 100;
-const MESSAGES_MAX: u64 = 100;
 /// The most expired messages that a new one removes.
 const REMOVED_MAX: usize = 16;
 
@@ -40,9 +37,9 @@ impl Idempotency {
 }
 
 /// The name that IDMPAUTO gives a message: a hash of its fields and values, whatever their order is.
-pub(super) fn name_of_content(fields: Strings<'_>) -> [u8; 16] {
+pub fn name_of_content<'f>(fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) -> [u8; 16] {
     let hash = |(field, value)| XxHash3_128::oneshot(&key(0, &[field, value]));
-    let sum = fields.pairs().map(hash).fold(0, u128::wrapping_add);
+    let sum = fields.map(hash).fold(0, u128::wrapping_add);
     sum.to_be_bytes()
 }
 
@@ -59,11 +56,34 @@ impl Stream<'_> {
     pub(super) fn idempotency(self) -> Idempotency {
         let found = self.find(&[IDEMPOTENCY]).ok();
         let number = |nth: usize| found.map(|(_, value)| number_at(value, 8 * nth));
+        let default = Producers::default();
         Idempotency {
-            duration_seconds: number(0).unwrap_or(DURATION_SECONDS),
-            messages_max: number(1).unwrap_or(MESSAGES_MAX),
+            duration_seconds: number(0).unwrap_or(default.duration_seconds),
+            messages_max: number(1).unwrap_or(default.messages_max),
             added: number(2).unwrap_or(0),
             duplicates: number(3).unwrap_or(0),
+        }
+    }
+
+    /// The settings, the counters, and the messages that have not expired.
+    pub(in crate::store) fn producers(self, now_ms: u64) -> Producers {
+        let settings = self.idempotency();
+        let first = settings.first_kept(now_ms);
+        let messages = self.prefixed(&[MESSAGE_BY_PRODUCER]).filter_map(|record| {
+            let (producer, rest) = split_name(record);
+            let id = id_at(rest, 0);
+            (id >= first).then(|| Message {
+                producer: producer.to_vec(),
+                name: split_name(&rest[ID_BYTES..]).0.to_vec(),
+                id: (id.ms, id.number),
+            })
+        });
+        Producers {
+            duration_seconds: settings.duration_seconds,
+            messages_max: settings.messages_max,
+            messages: messages.collect(),
+            added: settings.added,
+            duplicates: settings.duplicates,
         }
     }
 
@@ -106,6 +126,21 @@ impl StreamMut<'_> {
             it.duplicates,
         ];
         self.put(&[IDEMPOTENCY], numbers.map(u64::to_be_bytes).as_flattened());
+    }
+
+    /// The inverse of [`Stream::producers`], for a new stream.
+    pub(in crate::store) fn set_producers(&mut self, all: &Producers, now_ms: u64) {
+        if *all == Producers::default() {
+            return;
+        }
+        self.change_idempotency(|it| {
+            (it.duration_seconds, it.messages_max) = (all.duration_seconds, all.messages_max);
+        });
+        for message in &all.messages {
+            let (ms, number) = message.id;
+            self.add_message([&message.producer, &message.name], StreamId { ms, number }, now_ms);
+        }
+        self.change_idempotency(|it| (it.added, it.duplicates) = (all.added, all.duplicates));
     }
 
     /// Remembers a message. The oldest one of its producer is forgotten if there are too many.

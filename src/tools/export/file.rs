@@ -3,6 +3,7 @@
 //! A running node or cluster is first fetched as a backup, so that each shard is saved as of one moment. The file is
 //! written under a temporary name, and renamed when it is durable. An existing file is never replaced.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -24,6 +25,8 @@ use crate::wire::rdb::write::Dialect;
 const WRITE_BYTES: usize = 256 * 1024;
 const FIELD_EXPIRY: &str = "hash fields with an expiry have no common format: Redis 7.4 and later load this file; \
     --format valkey writes one for Valkey 9";
+const NEW_STREAMS: &str = "streams have idempotent producers or released entries: Redis 8.8 and later load this file; \
+    --format redis7 and --format valkey leave that state out";
 
 /// A file that is removed when this is dropped.
 struct Temporary(PathBuf);
@@ -40,6 +43,15 @@ impl Drop for Temporary {
     fn drop(&mut self) {
         // It does not exist after an early failure, or after it was renamed.
         let _ = fs::remove_file(&self.0);
+    }
+}
+
+/// The note about a value that not all servers load in the default format.
+fn version_note(value: &Value) -> Option<&'static str> {
+    match value {
+        Value::ExpiringHash(..) => Some(FIELD_EXPIRY),
+        Value::Stream(stream) if stream.needs_redis_8_8() => Some(NEW_STREAMS),
+        _ => None,
     }
 }
 
@@ -81,7 +93,7 @@ pub(super) fn run(
         Encoder::new(dialect.unwrap_or(Dialect::Redis)),
         Tally::default(),
     );
-    let (now_ms, mut has_field_expiry) = (unix_ms(), false);
+    let (now_ms, mut notes) = (unix_ms(), BTreeSet::new());
     source.read(&bar, &mut |event| {
         match event {
             Event::Key(key) if key.expires_ms.is_some_and(|at| at <= now_ms) => tally.expired += 1,
@@ -89,7 +101,7 @@ pub(super) fn run(
             Event::Key(key) => match &key.value {
                 Value::Other(what) => tally.skip(what.to_string()),
                 value => {
-                    has_field_expiry |= matches!(value, Value::ExpiringHash(..));
+                    notes.extend(version_note(value));
                     encoder.key(&key);
                     tally.written += 1;
                 }
@@ -111,8 +123,8 @@ pub(super) fn run(
     // Another process may have created the file in the meantime.
     fetch::require_absent(path)?;
     publish(&temporary.0, path).map_err(failed)?;
-    if has_field_expiry && dialect.is_none() {
-        print_error(Tool::Export, FIELD_EXPIRY);
+    for note in notes.into_iter().filter(|_| dialect.is_none()) {
+        print_error(Tool::Export, note);
     }
     tally.print("exported")?;
     Ok(tally.is_complete())

@@ -122,9 +122,11 @@ impl<'o> Applier<'o> {
             self.tally.skipped += 1;
             return Ok(());
         };
-        let Some(command) = rewrite(command, &mut self.expiries) else {
-            return Ok(());
-        };
+        let mut commands = rewrite(command, &mut self.expiries).into_iter();
+        commands.try_for_each(|command| self.add_rewritten((&name, has_db), db, command))
+    }
+
+    fn add_rewritten(&mut self, (name, has_db): (&[u8], bool), db: u8, command: OwnedArgs) -> Result<(), Stop> {
         let args = command.args();
         let is_foreign = || {
             keys_of(db, args)
@@ -136,7 +138,7 @@ impl<'o> Applier<'o> {
         }
         if !has_db || name == b"flushdb" {
             self.execute()?;
-            return self.execute_alone(&name, db, args);
+            return self.execute_alone(name, db, args);
         }
         if self.repair.concerns(db, args) {
             return self.drop_command(db, args);
@@ -264,6 +266,10 @@ impl<'o> Applier<'o> {
         line.extend_from_slice(text);
         if classify(text) != ErrorClass::Rejected {
             return Err(Failure::error(String::from_utf8_lossy(&line)).into());
+        }
+        // The entry was trimmed at once, or the source has forgotten an earlier message sooner than the target.
+        if name == "XIDMPRECORD" {
+            return Ok(());
         }
         let count = self.tally.failed.entry(name).or_default();
         *count += 1;

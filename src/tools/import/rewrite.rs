@@ -1,16 +1,15 @@
 //! Adapts a command of the replication stream to a target that executes it as a command of a client.
 
 use super::expiries::Expiries;
+use crate::store::types::stream_producers::name_of_content;
 use crate::wire::number::parse_i64;
 use crate::wire::rdb::write::{has_field_expiry, payload, read_payload};
 use crate::wire::request::{Args, OwnedArgs};
 
-/// The command to execute instead; `None` if it changes nothing that Marline stores.
-pub(super) fn rewrite(command: OwnedArgs, expiries: &mut Expiries) -> Option<OwnedArgs> {
+/// The commands to execute instead.
+pub(super) fn rewrite(command: OwnedArgs, expiries: &mut Expiries) -> Vec<OwnedArgs> {
     let args = command.args();
     let changed = match args.at(0).to_ascii_lowercase().as_slice() {
-        // The ids with which the source has detected repeated entries.
-        b"xcfgset" | b"xidmprecord" => return None,
         // The source sends it only if its condition was met.
         b"pexpireat" => with_time(args.take(3), Some(2), |at| expiries.of_key(at)),
         b"set" => with_time(args, after(args, 3, "PXAT"), |at| expiries.of_key(at)),
@@ -22,7 +21,7 @@ pub(super) fn rewrite(command: OwnedArgs, expiries: &mut Expiries) -> Option<Own
         b"hpexpireat" => with_time(args, Some(2), |at| expiries.of_field(at)),
         b"hsetex" | b"hgetex" => with_time(args, field_time(args), |at| expiries.of_field(at)),
         b"restore" => restore(args, expiries),
-        b"xadd" | b"xtrim" => Some(without_stream_options(args)),
+        b"xadd" | b"xtrim" => return stream_commands(args),
         // Each master of a cluster sends the same library, and the command may be repeated.
         b"function" if is(args, 1, "LOAD") && args.len() == 3 => {
             Some(joined([args.at(0), args.at(1), b"REPLACE", args.at(2)]))
@@ -32,7 +31,7 @@ pub(super) fn rewrite(command: OwnedArgs, expiries: &mut Expiries) -> Option<Own
         }
         _ => None,
     };
-    Some(changed.unwrap_or(command))
+    vec![changed.unwrap_or(command)]
 }
 
 fn is(args: Args<'_>, at: usize, word: &str) -> bool {
@@ -93,18 +92,28 @@ fn restore(args: Args<'_>, expiries: &mut Expiries) -> Option<OwnedArgs> {
     ))
 }
 
-/// The source has replaced `~` by an exact threshold but kept `LIMIT`, which only a replica accepts. And it sends an
-/// entry with `IDMP` only if that is no repetition.
-fn without_stream_options(args: Args<'_>) -> OwnedArgs {
+/// XADD or XTRIM, and the XIDMPRECORD that replaces `IDMP`: clients may not combine that with an explicit id.
+///
+/// The source has replaced `~` by an exact threshold but kept `LIMIT`, which only a replica accepts. It also sends a
+/// repeated message, which has added no entry: its id is still `*`.
+fn stream_commands(args: Args<'_>) -> Vec<OwnedArgs> {
     let (mut kept, mut at) = (OwnedArgs::copy(args.take(2)), 2);
+    let (mut idempotency, mut entry) = (None, args.take(0));
     while let Some(word) = args.get(at) {
         let (count, is_kept) = match word.to_ascii_lowercase().as_slice() {
-            b"limit" | b"idmpauto" => (2, false),
-            b"idmp" => (3, false),
+            b"limit" => (2, false),
+            name @ (b"idmp" | b"idmpauto") => {
+                let count = if name == b"idmp" { 3 } else { 2 };
+                idempotency = Some(args.skip(at).take(count));
+                (count, false)
+            }
             b"maxlen" | b"minid" if is(args, at + 1, "=") || is(args, at + 1, "~") => (3, true),
             b"maxlen" | b"minid" => (2, true),
             b"nomkstream" | b"keepref" | b"delref" | b"acked" => (1, true),
-            _ => (args.len() - at, true),
+            _ => {
+ entry = args.skip(at);
+ (entry.len(), true)
+ }
         };
         if is_kept {
             args.skip(at)
@@ -114,7 +123,18 @@ fn without_stream_options(args: Args<'_>) -> OwnedArgs {
         }
         at += count;
     }
-    kept
+    let producer = idempotency.and_then(|words| words.get(1));
+    let (Some(producer), Some(id)) = (producer, entry.get(0)) else {
+        return vec![kept];
+    };
+    if id == b"*" {
+        return Vec::new();
+    }
+    let fields = entry.skip(1).iter().zip(entry.skip(2).iter()).step_by(2);
+    let message = idempotency.and_then(|words| words.get(2));
+    let message = message.map_or_else(|| name_of_content(fields).to_vec(), <[u8]>::to_vec);
+    let record = joined([b"XIDMPRECORD", args.at(1), producer, &message, id]);
+    vec![kept, record]
 }
 
 #[cfg(test)]
@@ -153,8 +173,10 @@ mod tests {
             ),
             (
                 "XADD s IDMP p 1 ACKED MINID 1 1-0 a b",
-                "XADD s ACKED MINID 1 1-0 a b",
+                "XADD s ACKED MINID 1 1-0 a b;XIDMPRECORD s p 1 1-0",
             ),
+("XADD s IDMP p 1 * a b", ""),
+("XADD s IDMPAUTO p MAXLEN ~ 5 * a b", ""),
             ("XTRIM s MAXLEN = 0 LIMIT 500", "XTRIM s MAXLEN = 0"),
             ("FUNCTION LOAD code", "FUNCTION LOAD REPLACE code"),
         ] {
@@ -165,7 +187,8 @@ mod tests {
                 )
             };
             let found = rewrite(words(line), &mut Expiries::default());
-            assert_eq!(found, Some(words(expected)), "{line}");
+            let expected: Vec<_> = expected.split_terminator(';').map(words).collect();
+assert_eq!(found, expected, "{line}");
         }
     }
 }

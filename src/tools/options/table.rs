@@ -54,7 +54,7 @@ const OPTIONS: &[Row] = &[
     ("import",        "",  "source-tls-ca",        "FILE", "certificate authorities to trust for rediss://"),
     ("import",        "",  "source-tls-cert",      "FILE", "client certificate for rediss://"),
     ("import",        "",  "source-tls-key",       "FILE", "its key"),
-    ("export",        "",  "format",               "NAME", "of the file: redis (default), or valkey if hash fields expire"),
+    ("export",        "",  "format",               "NAME", "of the file: redis (default), redis7 (before 8.8) or valkey"),
     ("export",        "",  "target-password-file", "FILE", "file that contains the password of the target"),
     ("export",        "",  "target-tls-ca",        "FILE", "certificate authorities to trust for rediss://"),
     ("export",        "",  "target-tls-cert",      "FILE", "client certificate for rediss://"),

@@ -123,6 +123,7 @@ const EXPORT_NOTES: &str = "
 A file must not exist. It is not encrypted. A running source is fetched as a backup beside it first, which
 needs a data directory on the nodes, and --encryption-keys if they encrypt it. Redis 7.0 and later and
 Valkey load the file. If hash fields expire, it needs Redis 7.4, or --format valkey and Valkey 9.
+If streams have idempotent producers or released entries, it needs Redis 8.8; other formats leave these out.
 
 A server must have no keys, unless --replace is given. Its function libraries are replaced. With --follow
 the tool then copies every key that changes, until Ctrl-C, which first waits for the writes before it. So

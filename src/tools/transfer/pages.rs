@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::link::Link;
 use crate::tools::{Failure, unix_ms};
 use crate::wire::decode::Value as Reply;
-use crate::wire::rdb::value::{Group, Id, Pending, Stream, Value};
+use crate::wire::rdb::value::{Group, Id, Pending, Producers, Stream, Value};
 use crate::wire::request::OwnedArgs;
 
 const PAGE_ELEMENTS: usize = 500;
@@ -234,7 +234,14 @@ impl Pages<'_, '_> {
         })?;
         groups.iter_mut().try_for_each(|group| self.fill(group))?;
         let stream = self.call("XINFO STREAM", &[], |info| {
+            // No command returns the messages of producers.
+            let (setting, default) = (|name| field(&info, name).and_then(number), Producers::default());
             Some(Stream {
+                producers: Producers {
+                    duration_seconds: setting("idmp-duration").unwrap_or(default.duration_seconds),
+                    messages_max: setting("idmp-maxsize").unwrap_or(default.messages_max),
+                    ..default
+                },
                 last: id(field(&info, "last-generated-id")?)?,
                 max_deleted: id(field(&info, "max-deleted-entry-id")?)?,
                 added: number(field(&info, "entries-added")?)?,
@@ -272,8 +279,9 @@ impl Pages<'_, '_> {
                 let [first, owner, idle, deliveries] = array(reply)?.try_into().ok()?;
                 let owner = string(owner)?;
                 let known = consumers.iter().position(|(name, _)| *name == owner);
-                let consumer = known.unwrap_or(consumers.len());
-                consumers.extend(known.is_none().then_some((owner, 0)));
+                let is_new = known.is_none() && !owner.is_empty();
+                let consumer = known.or(is_new.then_some(consumers.len()));
+                consumers.extend(is_new.then_some((owner, 0)));
                 Some(Pending {
                     id: id(&first)?,
                     delivered_ms: time(&idle).unwrap_or(0),

@@ -10,7 +10,7 @@ use crate::slot;
 use crate::tools::Failure;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::{ELEMENT_BYTES, Id, Stream, Value};
-use crate::wire::rdb::write::payload;
+use crate::wire::rdb::write::{Dialect, payload_in};
 use crate::wire::request::{Args, OwnedArgs};
 
 /// Bytes of elements in one command, or one element more.
@@ -20,7 +20,7 @@ const PART_BYTES: usize = 128 * 1024;
 pub(super) fn write(
     link: &mut Link<'_>,
     (db, key): (u8, &[u8]),
-    value: &Value,
+    (value, dialect): (&Value, Dialect),
     expires_ms: Option<&[u8]>,
     keep_existing: bool,
 ) -> Result<Reply, Failure> {
@@ -32,6 +32,7 @@ pub(super) fn write(
             link,
             db,
             key: &temporary,
+            dialect,
             batch: Batch::default(),
         };
         match parts.write(value, expires_ms, key, keep_existing) {
@@ -72,6 +73,7 @@ struct Parts<'p, 'o> {
     db: u8,
     /// The temporary key.
     key: &'p [u8],
+    dialect: Dialect,
     batch: Batch,
 }
 
@@ -160,11 +162,12 @@ impl Parts<'_, '_> {
     /// Only `RESTORE` creates pending entries that were deleted from their stream, so the groups come first.
     fn add_stream(&mut self, stream: &Stream) -> Result<(), Stop> {
         let text = |(ms, number): Id| format!("{ms}-{number}");
-        let groups = payload(&Value::Stream(Box::new(Stream {
+        let groups = payload_in(&Value::Stream(Box::new(Stream {
+            producers: stream.producers.clone(),
             groups: stream.groups.clone(),
             added: stream.added,
             ..Stream::default()
-        })));
+        })), self.dialect);
         self.add(b"RESTORE", [b"0".as_slice(), &groups])?;
         for (id, fields) in &stream.entries {
             let id = text(*id);

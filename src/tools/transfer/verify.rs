@@ -189,7 +189,9 @@ fn hash_content<'v>(all: &'v OwnedArgs, times: &[Option<u64>], now_ms: u64) -> O
 fn stream_content(stream: &Stream) -> Content<'_> {
     let groups = stream.groups.iter().map(|group| {
         let pending = group.pending.iter();
-        let pending = pending.map(|entry| (entry.id, group.consumers[entry.consumer].0.as_slice()));
+        // Servers without XNACK have a consumer with an empty name for released entries.
+        let name = |at: usize| group.consumers[at].0.as_slice();
+        let pending = pending.map(|entry| (entry.id, entry.consumer.map_or(&[][..], name)));
         (group.name.as_slice(), group.last, sorted(pending))
     });
     Content::Stream(

@@ -122,11 +122,12 @@ impl<'o> Writer<'o> {
                 return self.add(db, &words, key);
             }
             Value::ExpiringHash(..) => self.dialect()?,
+            Value::Stream(stream) if stream.needs_redis_8_8() => self.dialect()?,
             _ => Dialect::Redis,
         };
         let bytes = value.bytes();
         if bytes > SMALL_BYTES && bytes > self.whole_bytes_max()? {
-            let reply = parts::write(&mut self.link, (db, key), value, time, self.keep_existing)?;
+            let reply = parts::write(&mut self.link, (db, key), (value, dialect), time, self.keep_existing)?;
             self.count(key, &reply);
             return Ok(());
         }
@@ -141,8 +142,14 @@ impl<'o> Writer<'o> {
             return Ok(dialect);
         }
         let info = self.link.call(0, &[b"INFO", b"server"])?;
-        let version = info_field(info.text().unwrap_or_default(), "valkey_version");
-        let dialect = version.map_or(Dialect::Redis, |_| Dialect::Valkey);
+        let field = |name| info_field(info.text().unwrap_or_default(), name);
+        let version = field("redis_version").unwrap_or_default().split('.');
+        let version = version.map(|part| part.parse::<u32>().unwrap_or(0));
+        let dialect = match field("valkey_version") {
+            Some(_) => Dialect::Valkey,
+            None if version.lt([8, 8]) => Dialect::Redis7,
+            None => Dialect::Redis,
+        };
         Ok(*self.dialect.insert(dialect))
     }
 

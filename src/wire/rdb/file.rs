@@ -2,7 +2,7 @@
 //!
 //! The dialect of Redis has version 10, which Redis 7.0 and later and every Valkey load. The exception is a hash with
 //! fields that expire: it has type 24, which Redis knows since 7.4 and accepts in any version. Valkey has another type
-//! for it, and version 80.
+//! for it, and version 80. Likewise, a stream with idempotent producers or released entries has type 27 of Redis 8.8.
 
 use crc::{Digest, Table};
 
@@ -29,7 +29,7 @@ impl Encoder {
     /// Begins a dump.
     pub fn new(dialect: Dialect) -> Encoder {
         let header = match dialect {
-            Dialect::Redis => b"REDIS0010",
+            Dialect::Redis | Dialect::Redis7 => b"REDIS0010",
             Dialect::Valkey => b"VALKEY080",
         };
         Encoder {

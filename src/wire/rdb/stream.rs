@@ -1,7 +1,9 @@
 //! Streams in a dump.
 //!
 //! ```text
-//! stream     nodes, number of entries, last id, [first id, largest deleted id, entries ever added], groups
+//! stream     nodes, number of entries, last id, [first id, largest deleted id, entries ever added], groups,
+//!            [seconds, messages per producer, producers, added messages, duplicates]
+//! producer   name, messages: name, id
 //! node       id (16, big-endian), listpack
 //! listpack   count, deleted, number of fields, fields …, 0, entries
 //! entry      options, difference of the milliseconds and of the sequence to the node's id,
@@ -11,31 +13,36 @@
 //!            [ids of pending entries without a consumer (16)]
 //! ```
 //!
-//! Since Redis 8.6, the ids of messages that producers have sent more than once follow. They are skipped.
-//!
 //! What stands in brackets is absent in older formats. Source: `t_stream.c` and `rdb.c` of Redis 7.0, as described in
 //! their comments.
 
+use std::borrow::Cow;
 use std::io::Read;
+use std::ops::RangeInclusive;
 
 use super::error::RdbError;
 use super::input::Input;
 use super::output::{length, string};
 use super::packed::{self, to_listpack};
-use super::value::{Group, Id, Pending, Stream};
+use super::value::{Group, Id, Message, Pending, Producers, Stream};
 use crate::wire::number::parse_i64;
 use crate::wire::request::{Args, OwnedArgs};
 
 /// The first format with the largest deleted id and counts of entries.
 const WITH_COUNTS: u8 = 19;
-/// The format that is written.
+/// The format that is written, unless a stream needs [`WITH_RELEASED`].
 pub(super) const STREAM: u8 = WITH_COUNTS;
 /// The first format with two times of each consumer.
 const WITH_TWO_TIMES: u8 = 21;
 /// The first format with the ids of producers.
 const WITH_PRODUCERS: u8 = 26;
 /// The first format with pending entries that have no consumer (`XNACK`).
-const WITH_RELEASED: u8 = 27;
+pub(super) const WITH_RELEASED: u8 = 27;
+/// The consumer of a pending entry while the consumers are read.
+const UNASSIGNED: Option<usize> = Some(usize::MAX);
+/// The values that XCFGSET accepts.
+const DURATION_SECONDS: RangeInclusive<u64> = 1..=86_400;
+const MESSAGES_MAX: RangeInclusive<u64> = 1..=10_000;
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 /// Redis's `stream-node-max-entries` and `stream-node-max-bytes`.
@@ -74,7 +81,7 @@ pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Stream, Rd
         stream.groups.push(group(kind, input)?);
     }
     if kind >= WITH_PRODUCERS {
-        skip_producers(input)?;
+        stream.producers = producers(input)?;
     }
     let is_sorted = stream.entries.is_sorted_by(|(a, _), (b, _)| a < b);
     let is_last = stream
@@ -87,17 +94,32 @@ pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Stream, Rd
     }
 }
 
-fn skip_producers<R: Read>(input: &mut Input<R>) -> Result<(), RdbError> {
-    let _limits = id(input)?;
+fn producers<R: Read>(input: &mut Input<R>) -> Result<Producers, RdbError> {
+    let (duration_seconds, messages_max) = (input.length()?, input.length()?);
+    if !DURATION_SECONDS.contains(&duration_seconds) || !MESSAGES_MAX.contains(&messages_max) {
+        return Err(input.error("the limits for the producers of a stream are invalid"));
+    }
+    let (mut messages, mut bytes_left) = (Vec::new(), STREAM_BYTES_MAX);
     for _ in 0..input.length()? {
-        input.skip_string()?;
+        let producer = input.string()?;
         for _ in 0..input.length()? {
-            input.skip_string()?;
-            id(input)?;
+            // A few bytes can repeat a long name many times.
+            bytes_left = (bytes_left.checked_sub(producer.len()))
+                .ok_or_else(|| input.error("the producers of a stream are too long"))?;
+            messages.push(Message {
+                producer: producer.clone(),
+                name: input.string()?,
+                id: id(input)?,
+            });
         }
     }
-    let _counts = id(input)?;
-    Ok(())
+    Ok(Producers {
+        duration_seconds,
+        messages_max,
+        messages,
+        added: input.length()?.min(i64::MAX as u64),
+        duplicates: input.length()?.min(i64::MAX as u64),
+    })
 }
 
 /// Appends the entries of a node, whose fields and values have at most `bytes_left` bytes.
@@ -175,7 +197,7 @@ fn group<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Group, RdbError> {
             id: raw_id(input)?,
             delivered_ms: u64::from_le_bytes(input.array()?),
             deliveries: input.length()?,
-            consumer: usize::MAX,
+            consumer: UNASSIGNED,
         });
     }
     pending.sort_by_key(|entry| entry.id);
@@ -185,16 +207,15 @@ fn group<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Group, RdbError> {
         if kind >= WITH_TWO_TIMES {
             input.skip(8)?;
         }
-        own_entries(index as usize, &mut pending, input)?;
+        own_entries(&mut pending, input, |entry| entry.consumer = Some(index as usize))?;
     }
     if kind >= WITH_RELEASED {
-        // Marline has no such entries. Those of a consumer without a name can be claimed like all others.
-        let index = consumers.len();
-        if own_entries(index, &mut pending, input)? > 0 {
-            consumers.push((Vec::new(), 0));
-        }
+        let mut ranks = 0..;
+        own_entries(&mut pending, input, |entry| {
+            (entry.consumer, entry.delivered_ms) = (None, ranks.next().unwrap_or_default());
+        })?;
     }
-    match pending.iter().all(|entry| entry.consumer != usize::MAX) {
+    match pending.iter().all(|entry| entry.consumer != UNASSIGNED) {
         true => Ok(Group {
             name,
             last,
@@ -206,21 +227,20 @@ fn group<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Group, RdbError> {
     }
 }
 
-/// Reads the ids of the pending entries of a consumer. Returns their number.
+/// Reads ids of pending entries, and passes each of these to `assign`.
 fn own_entries<R: Read>(
-    consumer: usize,
     pending: &mut [Pending],
     input: &mut Input<R>,
-) -> Result<u64, RdbError> {
-    let count = input.length()?;
-    for _ in 0..count {
+    mut assign: impl FnMut(&mut Pending),
+) -> Result<(), RdbError> {
+    for _ in 0..input.length()? {
         let id = raw_id(input)?;
         match pending.binary_search_by_key(&id, |entry| entry.id) {
-            Ok(at) => pending[at].consumer = consumer,
+            Ok(at) => assign(&mut pending[at]),
             Err(_) => return Err(input.error("a consumer has an unknown entry")),
         }
     }
-    Ok(count)
+    Ok(())
 }
 
 fn put_id(id: Id, out: &mut Vec<u8>) {
@@ -255,8 +275,8 @@ fn node(entries: &[(Id, OwnedArgs)]) -> OwnedArgs {
     words
 }
 
-/// Appends a stream in the format [`STREAM`].
-pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
+/// Appends a stream in the format `kind`, without the state that this cannot hold.
+pub(super) fn write(kind: u8, stream: &Stream, out: &mut Vec<u8>) {
     let (mut nodes, mut bytes, mut begin) = (Vec::new(), 0, 0);
     for (at, (_, fields)) in stream.entries.iter().enumerate() {
         if at - begin >= NODE_ENTRIES || bytes > NODE_BYTES {
@@ -280,29 +300,62 @@ pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
     length(stream.added, out);
     length(stream.groups.len() as u64, out);
     for group in &stream.groups {
-        write_group(group, out);
+        let mut group = Cow::Borrowed(group);
+        if kind < WITH_RELEASED && group.pending.iter().any(|it| it.consumer.is_none()) {
+            group.to_mut().assign_released();
+        }
+        write_group(kind, &group, out);
+    }
+    if kind >= WITH_PRODUCERS {
+        write_producers(&stream.producers, out);
     }
 }
 
-fn write_group(group: &Group, out: &mut Vec<u8>) {
+fn write_group(kind: u8, group: &Group, out: &mut Vec<u8>) {
     string(&group.name, out);
     put_id(group.last, out);
     length(group.read.unwrap_or(u64::MAX), out);
     length(group.pending.len() as u64, out);
+    let (mut owned, mut released) = (vec![Vec::new(); group.consumers.len()], Vec::new());
     for entry in &group.pending {
         put_raw_id(entry.id, out);
-        out.extend(entry.delivered_ms.to_le_bytes());
+        out.extend(entry.consumer.map_or(0, |_| entry.delivered_ms).to_le_bytes());
         length(entry.deliveries, out);
+        match entry.consumer {
+            Some(index) => owned[index].push(entry.id),
+            None => released.push((entry.delivered_ms, entry.id)),
+        }
     }
     length(group.consumers.len() as u64, out);
-    let mut owned = vec![Vec::new(); group.consumers.len()];
-    for entry in &group.pending {
-        owned[entry.consumer].push(entry.id);
-    }
     for ((name, seen_ms), own) in group.consumers.iter().zip(owned) {
         string(name, out);
         out.extend(seen_ms.to_le_bytes());
+        if kind >= WITH_TWO_TIMES {
+            out.extend(seen_ms.to_le_bytes());
+        }
         length(own.len() as u64, out);
         own.into_iter().for_each(|id| put_raw_id(id, out));
     }
+    if kind >= WITH_RELEASED {
+        released.sort_unstable();
+        length(released.len() as u64, out);
+        released.into_iter().for_each(|(_, id)| put_raw_id(id, out));
+    }
+}
+
+fn write_producers(producers: &Producers, out: &mut Vec<u8>) {
+    length(producers.duration_seconds, out);
+    length(producers.messages_max, out);
+    let by_producer = || producers.messages.chunk_by(|a, b| a.producer == b.producer);
+    length(by_producer().count() as u64, out);
+    for messages in by_producer() {
+        string(&messages[0].producer, out);
+        length(messages.len() as u64, out);
+        for message in messages {
+            string(&message.name, out);
+            put_id(message.id, out);
+        }
+    }
+    length(producers.added, out);
+    length(producers.duplicates, out);
 }

@@ -309,7 +309,10 @@ fn values_of_all_types_are_read() {
             assert_eq!(stream.entries, [(id, words(&["f", "v"]))]);
             let group = &stream.groups[0];
             assert_eq!((group.last, group.read), ((5, 6), (kind > 15).then_some(4)));
-            assert_eq!((group.pending[0].id, group.pending[0].consumer), (id, 0));
+            assert_eq!(
+                (group.pending[0].id, group.pending[0].consumer),
+                (id, Some(0))
+            );
             assert_eq!(group.consumers[0].0, b"c");
         } else {
             assert_eq!(*stream, Stream::default());
@@ -417,8 +420,9 @@ fn the_types_of_redis_8_8_are_read_or_skipped() {
     let owners: Vec<_> = group.pending.iter().map(|entry| entry.consumer).collect();
     assert_eq!(
         (consumers, owners),
-        (vec![b"me".as_slice(), b""], vec![1, 0])
+        (vec![b"me".as_slice()], vec![None, Some(0)])
     );
+    assert_eq!(read_payload(&payload(values["s"])).as_ref(), Ok(values["s"]));
 }
 
 #[test]

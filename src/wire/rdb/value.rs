@@ -84,6 +84,64 @@ pub struct Stream {
     pub added: u64,
     /// The groups of consumers.
     pub groups: Vec<Group>,
+    /// The state of idempotent `XADD`.
+    pub producers: Producers,
+}
+
+impl Stream {
+    /// Whether it has state that only the format of Redis 8.8 holds. Counters alone are not worth that format.
+    pub fn needs_redis_8_8(&self) -> bool {
+        let (own, default) = (&self.producers, Producers::default());
+        let mut pending = self.groups.iter().flat_map(|group| &group.pending);
+        (own.duration_seconds, own.messages_max) != (default.duration_seconds, default.messages_max)
+            || !own.messages.is_empty()
+            || pending.any(|entry| entry.consumer.is_none())
+    }
+
+    /// Removes that state. Released entries get a consumer with an empty name, and are idle since 1970.
+    pub fn downgrade(&mut self) {
+        self.producers = Producers::default();
+        self.groups.iter_mut().for_each(Group::assign_released);
+    }
+}
+
+/// The settings, counters and messages of the idempotent producers of a stream.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Producers {
+    /// How long a message is kept.
+    pub duration_seconds: u64,
+    /// How many messages of one producer are kept.
+    pub messages_max: u64,
+    /// The messages, grouped by producer, the oldest first.
+    pub messages: Vec<Message>,
+    /// Messages that were ever added.
+    pub added: u64,
+    /// Messages that were sent again.
+    pub duplicates: u64,
+}
+
+impl Default for Producers {
+    /// Redis's `stream-idmp-duration` and `stream-idmp-maxsize`.
+    fn default() -> Self {
+        Producers {
+            duration_seconds: 100,
+            messages_max: 100,
+            messages: Vec::new(),
+            added: 0,
+            duplicates: 0,
+        }
+    }
+}
+
+/// A message of an idempotent producer.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Message {
+    /// The name of the producer.
+    pub producer: Vec<u8>,
+    /// The name that the producer has given it.
+    pub name: Vec<u8>,
+    /// The entry that it has added.
+    pub id: Id,
 }
 
 /// A group of consumers.
@@ -101,15 +159,29 @@ pub struct Group {
     pub pending: Vec<Pending>,
 }
 
+impl Group {
+    /// Gives the released entries to a consumer with an empty name.
+    pub(super) fn assign_released(&mut self) {
+        let known = self.consumers.iter().position(|(name, _)| name.is_empty());
+        let index = known.unwrap_or(self.consumers.len());
+        for entry in self.pending.iter_mut().filter(|it| it.consumer.is_none()) {
+            (entry.consumer, entry.delivered_ms) = (Some(index), 0);
+            if index == self.consumers.len() {
+                self.consumers.push((Vec::new(), 0));
+            }
+        }
+    }
+}
+
 /// An entry that was received and not acknowledged.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Pending {
     /// Its id.
     pub id: Id,
-    /// When it was delivered last, in Unix milliseconds.
+    /// When it was delivered last, in Unix milliseconds. Of a released entry: its rank among those.
     pub delivered_ms: u64,
     /// How often it was delivered.
     pub deliveries: u64,
-    /// The index of its consumer.
-    pub consumer: usize,
+    /// The index of its consumer; `None` if `XNACK` has released it.
+    pub consumer: Option<usize>,
 }

@@ -12,15 +12,20 @@ use crate::wire::request::Args;
 const VERSION: u16 = 10;
 /// The version of Redis 7.4, the first one with fields that expire.
 const VERSION_WITH_FIELD_EXPIRY: u16 = 12;
+/// The version of Redis 8.8, the first one with released entries of streams.
+const VERSION_WITH_RELEASED: u16 = 14;
 /// The version of Valkey 9, the first one with fields that expire.
 const VALKEY_VERSION: u16 = 80;
 const FOOTER_BYTES: usize = 10;
 
-/// The servers that a value is written for. Only hashes with fields that expire differ.
+/// The servers that a value is written for. Only hashes with fields that expire, and streams that
+/// [need Redis 8.8](super::value::Stream::needs_redis_8_8), differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
-    /// Redis 7.4 and later.
+    /// Redis 8.8 and later.
     Redis,
+    /// Redis 7.4 to 8.6.
+    Redis7,
     /// Valkey 9 and later.
     Valkey,
 }
@@ -107,7 +112,8 @@ pub fn has_field_expiry(payload: &[u8]) -> bool {
     matches!(payload.first(), Some(22..=25))
 }
 
-/// A value as DUMP returns it. Redis 7.0 and later can read it, a hash with fields that expire Redis 7.4 and later.
+/// A value as DUMP returns it. Redis 7.0 and later can read it, but a hash with fields that expire needs Redis 7.4,
+/// and a stream with idempotent producers or released entries 8.8.
 pub fn payload(value: &Value) -> Vec<u8> {
     payload_in(value, Dialect::Redis)
 }
@@ -116,8 +122,9 @@ pub fn payload(value: &Value) -> Vec<u8> {
 pub fn payload_in(value: &Value, dialect: Dialect) -> Vec<u8> {
     let mut out = encoded(value, dialect);
     let version = match (value, dialect) {
-        (Value::ExpiringHash(..), Dialect::Redis) => VERSION_WITH_FIELD_EXPIRY,
+        (Value::ExpiringHash(..), Dialect::Redis | Dialect::Redis7) => VERSION_WITH_FIELD_EXPIRY,
         (Value::ExpiringHash(..), Dialect::Valkey) => VALKEY_VERSION,
+        _ if out.first() == Some(&stream::WITH_RELEASED) => VERSION_WITH_RELEASED,
         _ => VERSION,
     };
     push_footer(version, &mut out);
@@ -167,8 +174,12 @@ pub(super) fn encoded(value: &Value, dialect: Dialect) -> Vec<u8> {
             }
         }
         Value::Stream(stream) => {
-            out.push(stream::STREAM);
-            stream::write(stream, &mut out);
+            let kind = match dialect == Dialect::Redis && stream.needs_redis_8_8() {
+                true => stream::WITH_RELEASED,
+                false => stream::STREAM,
+            };
+            out.push(kind);
+            stream::write(kind, stream, &mut out);
         }
         Value::String(text) => {
             out.push(read::STRING);
