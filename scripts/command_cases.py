@@ -26,7 +26,9 @@ SIZED = {
         GET {k} | SET {k} {m} | SET {k} {m} EX 1000 ; PERSIST {k} | SETEX {k} 1000 {m} | PSETEX {k} 1000000 {m}
         SETNX {k} {m} | GETSET {k} {m} | GETEX {k} PERSIST | GETDEL {k} ; SET {k} {m} | STRLEN {k}
         MGET {k} {k} {k} {k} | MSET {k} {m} {k} {m} | MSETNX {k} {m} {k} {m} | APPEND {k} x ; SET {k} {m}
-        GETRANGE bits {i} {i} | SUBSTR bits 0 9 | SETRANGE bits {i} x
+        GETRANGE bits {i} {i} | SUBSTR bits 0 9 | SETRANGE bits {i} x | DIGEST {k} | SET {k} {m} IFNE other
+        SET {k} {m} ; DELEX {k} IFEQ {m} ; SET {k} {m} | SET {k} {m} ; DELIFEQ {k} {m} ; SET {k} {m}
+        MSETEX 2 {k} {m} {k} {m} EX 1000
     """,
     "bits": """
         GETBIT bits {i} | SETBIT bits {i} 1 | BITCOUNT bits | BITPOS bits 0 | BITOP AND copy bits bits
@@ -91,6 +93,9 @@ SIZED = {
         XGROUP CREATE stream {c} $ ; XGROUP SETID stream {c} 0 ; XGROUP DESTROY stream {c}
         XGROUP CREATECONSUMER stream g new ; XGROUP DELCONSUMER stream g new | XSETID stream 9999999-0
         XADD events MAXLEN ~ {size} * field {m} | XADD events * field {m} ; XTRIM events MAXLEN {size}
+        XDELEX stream ACKED IDS 1 {id} | XCFGSET stream IDMP-DURATION 100 | XIDMPRECORD stream p {m} {id}
+        XACKDEL stream g ACKED IDS 1 0-1 | XADD events IDMPAUTO p MAXLEN ~ {size} * field {c}
+        XNACK stream g FAIL IDS 1 {id} ; XCLAIM stream g c 0 {id} JUSTID
     """,
     "scripts": """
         EVAL "return redis.call('HSET', KEYS[1], ARGV[1], ARGV[2])" 1 hash {m} {i}
@@ -100,7 +105,8 @@ SIZED = {
 
 # Cases that run at the smallest size only.
 PLAIN = f"""
-    INCR n | DECR n | INCRBY n 5 | DECRBY n 5 | INCRBYFLOAT float 0.5 | LCS {{k}} {{k}}
+    INCR n | DECR n | INCRBY n 5 | DECRBY n 5 | INCRBYFLOAT float 0.5 | LCS {{k}} {{k}} | INCREX n BYINT 2
+    WAITAOF 0 0 0 | LOLWUT VERSION 1 | RESTORE-ASKING copy 0 {{dump}} REPLACE
     PING | ECHO {{m}} | TIME | INFO | ROLE | LASTSAVE | SELECT 0 | HELLO 2 | RESET | WAIT 0 0
     MULTI ; INCR n ; EXPIRE n 1000 ; EXEC | MULTI ; DISCARD | WATCH {{k}} ; UNWATCH
     SELECT 1 ; SET k v ; FLUSHDB ; SELECT 0
@@ -120,8 +126,8 @@ PLAIN = f"""
 UNMEASURED = {
     "only Marline has them": "backup cas help key repl sql table",
     "they administer the server": "acl bgsave client cluster command config debug flushall function latency memory "
-    "failover module monitor save script sentinel shutdown slowlog",
-    "they need another configuration, or end the connection": "asking auth object|freq quit readonly readwrite",
+    "bgrewriteaof commandlog failover hotkeys module monitor replconf save script sentinel shutdown slowlog sync",
+    "they need another configuration, or end the connection": "asking auth migrate object|freq quit readonly readwrite",
 }
 
 
