@@ -60,6 +60,19 @@ pub enum Denial {
     Channel(usize),
 }
 
+impl Denial {
+    /// The error without its code. As in Redis, it names no key or channel: a script may have computed these.
+    pub fn text(self, user: &str, command: &str) -> String {
+        match self {
+            Denial::Command => {
+                format!("User {user} has no permissions to run the '{command}' command")
+            }
+            Denial::Key(_) | Denial::Pattern(_) => "No permissions to access a key".to_owned(),
+            Denial::Channel(_) => "No permissions to access a channel".to_owned(),
+        }
+    }
+}
+
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selector {

@@ -191,15 +191,14 @@ impl Running<'_, '_> {
         self.node
             .access
             .note(denied, self.node.engine.unix_ms(), description);
-        let text = match denial {
-            Denial::Pattern(at) => return sort::denial_text(args, at),
-            Denial::Command => "can't run this command or subcommand",
-            Denial::Key(_) => {
-                "can't access at least one of the keys mentioned in the command arguments"
-            }
-            Denial::Channel(_) => "can't publish to the channel mentioned in the command",
-        };
-        format!("ERR The user executing the script {text}")
+        let user = &self.call.users[0].name;
+        match denial {
+            Denial::Pattern(at) => sort::denial_text(args, at),
+            denial => format!(
+                "ERR ACL failure in script: {}",
+                denial.text(user, spec.name)
+            ),
+        }
     }
 
     /// Whether a command concerns keys of other shards of a cluster.

@@ -54,20 +54,10 @@ fn denial_in(
     if ctx.client().pending.count == 0 {
         note(ctx, spec, args, denial, is_queued);
     }
+    let user = &ctx.client().connection.login.user;
     Some(match denial {
-        Denial::Command => {
-            let name = spec.name;
-            format!("NOPERM this user has no permissions to run the '{name}' command")
-        }
-        Denial::Key(_) => {
-            "NOPERM this user has no permissions to access one of the keys used as arguments"
-                .to_owned()
-        }
         Denial::Pattern(at) => sort::denial_text(args, at),
-        Denial::Channel(_) => {
-            "NOPERM this user has no permissions to access one of the channels used as arguments"
-                .to_owned()
-        }
+        denial => format!("NOPERM {}", denial.text(&user.name, spec.name)),
     })
 }
 

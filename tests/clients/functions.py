@@ -173,7 +173,7 @@ def a_function_has_the_rights_of_its_caller(server):
         equal(client.call("AUTH", "part", "pw"), "OK")
         equal(client.call("FCALL", "add", 1, "own:n"), 1)
         check(str(client.call("FCALL", "add", 1, "n")).startswith("NOPERM"), "a key of others")
-        contains(str(client.call("FCALL", "value", 1, "own:n")), "The user executing the script can't run this command")
+        contains(str(client.call("FCALL", "value", 1, "own:n")), "has no permissions to run the 'get' command")
         check(str(client.call("FUNCTION", "FLUSH")).startswith("NOPERM"), "FUNCTION FLUSH")
 
 

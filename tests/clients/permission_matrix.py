@@ -42,7 +42,7 @@ FILL = {
     "hyperloglog": ["PFADD", CANARY],
 }
 SCRIPT = "return redis.pcall(unpack(ARGV))"
-DENIAL = re.compile(r"NOPERM|NOAUTH|no permissions|can't (run|access|publish)|denied|not allowed|HTTP 40[01]")
+DENIAL = re.compile(r"NOPERM|NOAUTH|[Nn]o permissions|denied|not allowed|HTTP 40[01]")
 CONTEXTS = {
     "plain": lambda words: [words],
     "MULTI": lambda words: [["MULTI"], words, ["EXEC"]],
@@ -194,7 +194,7 @@ def problems(path, login, context, table):
             yield f"{words} reveals {text[:200]}"
         elif is_denied and not DENIAL.search(text):
             yield f"{words} is not denied: {text[:200]}"
-        elif not is_denied and re.search("NOAUTH|no permissions|wrong number|syntax error", text):
+        elif not is_denied and re.search("NOAUTH|[Nn]o permissions|wrong number|syntax error", text):
             yield f"{words} is permitted, but: {text[:200]}"
         if not (DENIAL.search(after) if login == "none" else after == "next"):
             yield f"after {words}, the next reply is {after[:200]}"

@@ -4,7 +4,7 @@ use super::script::{play_bootstrapped, play_in};
 use super::seed;
 use super::world::{Plan, World};
 
-const DENIED: &str = "\"This user has no permissions to access the 'b' key\"";
+const DENIED: &str = "\"User app has no permissions to access the 'b' key\"";
 
 #[test]
 fn a_user_has_the_same_rights_on_every_node() {
@@ -21,7 +21,7 @@ fn a_user_has_the_same_rights_on_every_node() {
                  node 1: ACL DELUSER app nobody -> 1
                  node 2: ACL DRYRUN app GET a -> -ERR User 'app' not found
                  node 3: ACL DELUSER app -> 0
-                 node 3: ACL DRYRUN other PING -> \"This user has no permissions to run the 'ping' command\"
+                 node 3: ACL DRYRUN other PING -> \"User other has no permissions to run the 'ping' command\"
                  node 1: ACL SETUSER default nonsense -> -ERR Error in ACL SETUSER modifier 'nonsense': Syntax error"
             ),
         );

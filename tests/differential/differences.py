@@ -39,8 +39,6 @@ INTENDED = [
     (rb".*", rb".*One or more scores can't be converted", rb"[^-]", "SORT of Redis reports the overflow of an earlier command"),
     (rb"((eval|fcall|fcall_ro) .*)?bitcount ", rb".*ERR syntax error", rb".*", "a start without an end, as in Valkey"),
     (rb"((eval|fcall|fcall_ro) .*)?increx ", rb".*ERR [IULB]", rb".*ERR syntax error", "the other of two errors"),
-    (rb"acl dryrun ", rb"\$\d+\r\nUser \S+ has no permissions to (run|access)", rb"\$\d+\r\nThis user has no permissions to",
-     "the wording of Redis 7.0"),
     (rb"object encoding", rb"\$10\r\nlistpackex", rb"\$8\r\nlistpack", "Redis converts a hash even if no field gets an expiry"),
     (rb"object encoding", rb"\$3\r\nraw", rb"\$6\r\nembstr", "in Redis, the length of the key counts too"),
     (rb"((eval|fcall|fcall_ro) .*)?xpending ", rb".*", rb".*ERR syntax error", "Redis ignores surplus arguments"),

@@ -129,7 +129,7 @@ pub fn dry_run(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
         Err(Denial::Key(at) | Denial::Pattern(at)) => ("access", args.at(at), "key"),
         Err(Denial::Channel(at)) => ("access", args.at(at), "channel"),
     };
-    let begin = format!("This user has no permissions to {verb} the '");
+    let begin = format!("User {} has no permissions to {verb} the '", user.name);
     let end = format!("' {kind}");
     let object = parse::as_c_string(object);
     reply.bulk(&[begin.as_bytes(), object, end.as_bytes()].concat());
