@@ -29,7 +29,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::command::id::CommandId;
-use crate::command::op::Event;
+use crate::command::notification::Notification;
 use crate::command::{parse, resolve};
 use crate::node::Node;
 use crate::node::clients::answer;
@@ -276,7 +276,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         b"INVALIDATE" => return invalidate(ctx.node, args.skip(1)),
         b"EVENT" => {
             let name = args.get(1).unwrap_or_default();
-            let mut events = Event::ALL.into_iter();
+            let mut events = Notification::all();
             let event = events.find(|event| event.name().as_bytes() == name);
             if let (Some(event), Some(key)) = (event, args.get(2)) {
                 notifications::publish_event(ctx, event, request.head.db, key);

@@ -46,6 +46,16 @@ pub fn master(node: &Node) -> Option<NodeId> {
     leader.or(Some(peers.own.node))
 }
 
+/// With `sentinel-roles yes`, the address of the master if this node is to report that it is a replica.
+pub fn reported_master(node: &Node) -> Option<&Address> {
+    let peers = node
+        .peers
+        .as_ref()
+        .filter(|_| node.config.values.get("sentinel-roles") == "yes")?;
+    let master = master(node).filter(|&id| id != peers.own.node)?;
+    Some(&peers.map.as_ref()?.nodes.get(&master)?.address)
+}
+
 /// Announces a new master to the subscribers of this node. In every turn: a client may have been told the old one.
 pub fn announce(cx: &mut Cx<'_, Node>) {
     let keyspace = &cx.app.engine.keyspace;

@@ -41,11 +41,13 @@ pub fn tips(id: Id) -> &'static [&'static str] {
         | Id::ClusterShards
         | Id::ClusterSlots
         | Id::ClusterGetkeysinslot => &[VARYING],
-        Id::ConfigSet | Id::ConfigResetstat | Id::SlowlogReset | Id::LatencyReset => {
-            &[ALL_NODES, "response_policy:all_succeeded"]
-        }
-        Id::SlowlogLen => &[ALL_NODES, "response_policy:agg_sum", VARYING],
-        Id::SlowlogGet => &[ALL_NODES, VARYING],
+        Id::ConfigSet
+        | Id::ConfigResetstat
+        | Id::SlowlogReset
+        | Id::CommandlogReset
+        | Id::LatencyReset => &[ALL_NODES, "response_policy:all_succeeded"],
+        Id::SlowlogLen | Id::CommandlogLen => &[ALL_NODES, "response_policy:agg_sum", VARYING],
+        Id::SlowlogGet | Id::CommandlogGet => &[ALL_NODES, VARYING],
         Id::Info
         | Id::MemoryDoctor
         | Id::MemoryStats

@@ -86,6 +86,7 @@ pub mod glob;
 pub mod id;
 pub mod increment;
 pub mod migrate;
+pub mod notification;
 pub mod op;
 pub mod operands;
 pub mod parse;

@@ -670,7 +670,7 @@ coded! {
 /// What an operation did, for WATCH and notifications: bit 0 is set if the key was modified, and one bit for each
 /// event, at the position after its code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Effect(u128);
+pub struct Effect(pub(super) u128);
 
 #[inline]
 fn bit(event: Event) -> u128 {

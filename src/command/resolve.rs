@@ -204,10 +204,20 @@ pub fn is_only_in_redis(name: &str) -> bool {
 }
 
 /// Commands of Redis that Marline does not have, and what to know instead.
-const ABSENT: [(&str, &str); 1] = [(
-    "replicaof slaveof psync",
-    "nodes replicate as a cluster, see `marline --help`",
-)];
+const ABSENT: [(&str, &str); 3] = [
+    (
+        "replicaof slaveof psync",
+        "nodes replicate as a cluster, see `marline --help`",
+    ),
+    (
+        "clusterscan",
+        "SCAN on any node returns the keys of the whole cluster",
+    ),
+    (
+        "pfdebug pfselftest",
+        "it is a debugging aid for the internals of Redis",
+    ),
+];
 
 /// Words that people type, and the commands that do this.
 const SYNONYMS: [(&str, CommandId); 11] = [

@@ -149,6 +149,12 @@ macro_rules! server_commands {
         ClientAck "client|ack" 3 [NOSCRIPT LOADING] NONE Connection "7.0.15"
             "<QUORUM|LEADER>"
             "Sets whether writes of this connection wait for a majority of the replicas or for the leader only.",
+        ClientCapa "client|capa" -3 [NOSCRIPT LOADING ALLOW_BUSY] NONE Connection "8.0.0"
+            "capability [capability ...]"
+            "Declares what the client supports. No reply depends on that: nodes forward commands instead of redirecting.",
+        ClientImportSource "client|import-source" 3 [NOSCRIPT LOADING] NONE Connection "8.1.0"
+            "<OFF|ON>"
+            "Accepts OFF: there is no import mode, because marline import postpones expiries itself.",
         ClientCaching "client|caching" 3 [NO_MULTI NOSCRIPT LOADING] NONE Connection "6.0.0"
             "<YES|NO>"
             "Chooses whether the keys that the next command reads are tracked, in the modes OPTIN and OPTOUT.",
@@ -292,8 +298,8 @@ macro_rules! server_commands {
             ""
             "The same as BGSAVE: snapshots shorten the log.",
         Bgsave "bgsave" -1 [ADMIN NOSCRIPT] NONE Server "1.0.0"
-            "[SCHEDULE]"
-            "Starts a snapshot of every shard.",
+            "[SCHEDULE|CANCEL]"
+            "Starts a snapshot of every shard; CANCEL returns an error.",
         Lastsave "lastsave" 1 [LOADING FAST ADMIN_ONLY_IN_ACL] NONE Server "1.0.0"
             ""
             "Returns the unix time of the last complete snapshot.",
@@ -429,6 +435,42 @@ macro_rules! server_commands {
         SlowlogReset "slowlog|reset" 2 [ADMIN LOADING] NONE Server "2.2.12"
             ""
             "Clears the slow log.",
+        Commandlog "commandlog" -2 [] NONE None "8.1.0"
+            ""
+            "Shows slow commands, large requests and large replies.",
+        CommandlogGet "commandlog|get" 4 [ADMIN LOADING] NONE Server "8.1.0"
+            "count <SLOW|LARGE-REQUEST|LARGE-REPLY>"
+            "Returns the latest commands of a log; all if the count is -1.",
+        CommandlogHelp "commandlog|help" 2 [LOADING] NONE Server "8.1.0"
+            ""
+            "Lists the subcommands.",
+        CommandlogLen "commandlog|len" 3 [ADMIN LOADING] NONE Server "8.1.0"
+            "<SLOW|LARGE-REQUEST|LARGE-REPLY>"
+            "Returns the number of commands in a log.",
+        CommandlogReset "commandlog|reset" 3 [ADMIN LOADING] NONE Server "8.1.0"
+            "<SLOW|LARGE-REQUEST|LARGE-REPLY>"
+            "Clears a log.",
+        Hotkeys "hotkeys" -2 [] NONE None "8.6.0"
+            ""
+            "Finds the keys that take the most CPU time or network traffic.",
+        HotkeysGet "hotkeys|get" 2 [ADMIN NOSCRIPT] NONE Server "8.6.0"
+            ""
+            "Returns the hottest keys of the current or last measurement.",
+        HotkeysHelp "hotkeys|help" 2 [LOADING] NONE Server "8.6.0"
+            ""
+            "Lists the subcommands.",
+        HotkeysReset "hotkeys|reset" 2 [ADMIN NOSCRIPT] NONE Server "8.6.0"
+            ""
+            "Discards the results of a measurement that has stopped.",
+        HotkeysStart "hotkeys|start" -5 [ADMIN NOSCRIPT] NONE Server "8.6.0"
+            "METRICS count <CPU|NET> [CPU|NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot [slot ...]]"
+            "Starts a measurement of the commands that this node executes.",
+        HotkeysStop "hotkeys|stop" 2 [ADMIN NOSCRIPT] NONE Server "8.6.0"
+            ""
+            "Stops the measurement, and keeps its results.",
+        Lolwut "lolwut" -1 [LOADING FAST] NONE Server "5.0.0"
+            "[VERSION version]"
+            "Returns the version, without Redis's artwork.",
         Latency "latency" -2 [] NONE None "2.8.13"
             ""
             "Shows latency spikes.",
@@ -484,11 +526,14 @@ macro_rules! server_commands {
             ""
             "Streams all commands as they run.",
         Shutdown "shutdown" -1 [ADMIN NOSCRIPT LOADING NO_MULTI ALLOW_BUSY] NONE Server "1.0.0"
-            "[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]"
-            "Stops the node.",
+            "[NOSAVE|SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]"
+            "Stops the node; with SAFE only if every shard keeps a majority.",
         Script "script" -2 [] NONE None "2.6.0"
             ""
             "Lua scripts that EVALSHA runs.",
+        ScriptDebug "script|debug" 3 [NOSCRIPT] NONE Scripting "3.2.0"
+            "<NO|YES|SYNC>"
+            "Accepts NO: there is no debugger for scripts.",
         ScriptExists "script|exists" -3 [NOSCRIPT] NONE Scripting "2.6.0"
             "sha1 [sha1 ...]"
             "Returns 1 for each script that the node knows, otherwise 0.",

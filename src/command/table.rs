@@ -183,7 +183,8 @@ impl CommandSpec {
         let admin = self.is(flag::ADMIN | flag::ADMIN_ONLY_IN_ACL);
         let own = [
             group.filter(|_| keyspace),
-            self.is(flag::READONLY).then_some("@read"),
+            // LOLWUT has no keys, and so it lacks the flag that routes a command to a shard.
+            (self.is(flag::READONLY) || self.id == CommandId::Lolwut).then_some("@read"),
             self.is(flag::WRITE).then_some("@write"),
             group.filter(|_| !keyspace && !late && !sorts),
             sorts.then_some("@set"),

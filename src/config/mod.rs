@@ -183,8 +183,6 @@ pub struct Options {
     pub busy: BusyOptions,
     /// Run time from which a command is added to the slow log, in microseconds; `None`: never.
     pub slowlog_threshold_us: Option<u64>,
-    /// Maximum number of slow log entries.
-    pub slowlog_len_max: usize,
     /// Duration from which a latency spike is recorded, in milliseconds; `None`: never.
     pub latency_threshold_ms: Option<u64>,
     /// Maximum time that a shutdown waits for clients to read their replies.
@@ -331,7 +329,6 @@ impl Options {
             shows_cluster: (mode != "auto").then_some(mode == "cluster"),
             busy: BusyOptions::read(values),
             slowlog_threshold_us: u64::try_from(integer("slowlog-log-slower-than")).ok(),
-            slowlog_len_max: unsigned("slowlog-max-len") as usize,
             latency_threshold_ms: Some(unsigned("latency-monitor-threshold")).filter(|&ms| ms > 0),
             shutdown_timeout: Duration::from_secs(unsigned("shutdown-timeout")),
             sql: SqlOptions::read(values),

@@ -72,8 +72,7 @@ const WITHOUT_EFFECT: [(&str, Level, &str); 15] = [
       vset-force-single-threaded-execution"),
     ("the statistics and logs of commands have fixed limits", Info,
      "acllog-max-len latency-tracking latency-tracking-info-percentiles key-memory-histograms slowlog-entry-max-argc \
-      slowlog-entry-max-string-len commandlog-large-reply-max-len commandlog-large-request-max-len \
-      commandlog-reply-larger-than commandlog-request-larger-than"),
+      slowlog-entry-max-string-len"),
     ("all connections use tls-cert, and only ciphers with forward secrecy and authenticated encryption", Info,
      "tls-ciphers tls-ciphersuites tls-prefer-server-ciphers tls-dh-params-file tls-session-caching \
       tls-session-cache-size tls-session-cache-timeout tls-replication tls-cluster tls-client-cert-file \

@@ -87,7 +87,7 @@ pub const EVICTION_POLICIES: [&str; 8] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 91] = [
+pub static SETTINGS: [Setting; 96] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -120,6 +120,7 @@ pub static SETTINGS: [Setting; 91] = [
     row("replicas", "3", Integer(1, REPLICAS_MAX as i64), Startup, "number of replicas of each shard"),
     row("ignore-settings", "", Text, Startup, "shared settings for which this node uses its own value instead of that of CONFIG SET, separated by commas"),
     row("sentinel-name", "mymaster", Text, Shared, "master names under which clients of Redis Sentinel find the nodes, separated by commas"),
+    row("sentinel-roles", "no", YesNo, Shared, "whether followers report the role slave in ROLE and INFO, which some clients of Redis Sentinel require of a replica"),
     row("sentinel-auth", "yes", YesNo, Shared, "whether clients of Redis Sentinel need a password to ask for the addresses of the nodes"),
     row("seed", "", OptionalInteger(0, i64::MAX), Startup, "seed of the random numbers; empty takes one from the kernel"),
     row("maxclients", "10000", Integer(1, 1_000_000), Shared, "maximum number of client connections"),
@@ -147,6 +148,10 @@ pub static SETTINGS: [Setting; 91] = [
     row("keepalive-limit", "120000", Integer(0, 86_400_000), Shared, "milliseconds for which a node that is busy with long commands keeps its place in the cluster; afterwards the others elect new leaders"),
     row("election-timeout", "1000", Integer(300, 5_000), Shared, "milliseconds without a message of its leader after which a shard elects another one"),
     row("slowlog-log-slower-than", "10000", Integer(-1, i64::MAX), Runtime, "microseconds from which a command enters the slow log; -1 disables it"),
+    row("commandlog-request-larger-than", "1048576", Integer(-1, i64::MAX), Runtime, "bytes from which a request enters the log of large requests; -1 disables it"),
+    row("commandlog-large-request-max-len", "128", Integer(0, 1_000_000), Runtime, "maximum number of entries in the log of large requests"),
+    row("commandlog-reply-larger-than", "1048576", Integer(-1, i64::MAX), Runtime, "bytes from which a reply enters the log of large replies; -1 disables it"),
+    row("commandlog-large-reply-max-len", "128", Integer(0, 1_000_000), Runtime, "maximum number of entries in the log of large replies"),
     row("slowlog-max-len", "128", Integer(0, 1_000_000), Runtime, "maximum number of slow log entries"),
     row("latency-monitor-threshold", "0", Integer(0, i64::MAX), Runtime, "milliseconds from which a latency spike is recorded; 0 disables it"),
     row("sql-engine", "", Text, Startup, "path of marline-sql, the program that runs SQL; empty: the one beside the marline binary, if there is one; none: no SQL"),
@@ -238,10 +243,10 @@ impl Setting {
             },
             Events => match text
                 .bytes()
-                .all(|letter| b"KEg$lshzxetdmnA".contains(&letter))
+                .all(|letter| b"KEg$lshzxetdmnocA".contains(&letter))
             {
                 true => Ok(text.to_owned()),
-                false => Err("Invalid event class character. Use 'Ag$lszhxeKEtmdn'.".to_owned()),
+                false => Err("Invalid event class character. Use 'Ag$lszhxeKEtmdnoc'.".to_owned()),
             },
             Choice(words) => match words.iter().find(|word| word.eq_ignore_ascii_case(text)) {
                 Some(word) => Ok((*word).to_owned()),

@@ -1,10 +1,10 @@
-//! What every command leaves behind, whatever its origin: a line of MONITOR, counters, and an entry of the slow log.
+//! What every command leaves behind, whatever its origin: a line of MONITOR, counters, and entries of the command logs.
 
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::node::context::{Context, Flow};
 use crate::node::pubsub::monitor;
-use crate::node::stats::slowlog;
+use crate::node::stats::slowlog::{self, LogType};
 use crate::reactor::timer::Nanos;
 use crate::wire::reply;
 use crate::wire::request::{Args, OwnedArgs};
@@ -63,13 +63,16 @@ pub fn call(
     if is_monitored && !is_reported_later(spec) {
         shown.with(|args| monitor::report(ctx, spec, args));
     }
+    let (metrics, request_bytes) = (&ctx.node.metrics, ctx.request.bytes);
+    let is_tracked = metrics.hot_keys.as_ref().is_some_and(|it| it.is_active());
     let is_quick =
-        is_short(spec) && ctx.request.bytes <= QUICK_BYTES_MAX && !ctx.node.metrics.times_each;
+        is_short(spec) && request_bytes <= QUICK_BYTES_MAX && !metrics.times_each && !is_tracked;
     let started = (!is_quick).then(|| {
         ctx.end_run();
         ctx.node.metrics.clock()
     });
     let (before, errors) = (ctx.reply.len(), ctx.reply.errors());
+    let total_before = ctx.reply.total_len();
     let flow = run(ctx);
     if is_monitored && is_reported_later(spec) && !matches!(flow, Flow::Locked | Flow::Drain) {
         shown.with(|args| monitor::report(ctx, spec, args));
@@ -80,8 +83,17 @@ pub fn call(
     if ctx.reply.errors() != errors {
         count_error(ctx, spec, before);
     }
+    let (logs, reply_bytes) = (
+        &ctx.node.metrics.command_logs,
+        ctx.reply.total_len().saturating_sub(total_before),
+    );
+    // The size of a queued command is known only from its arguments.
+    let may_be_large = request_bytes >= logs.request_bytes || ctx.in_transaction;
+    if (may_be_large || reply_bytes >= logs.reply_bytes) && !ctx.in_script {
+        log_if_large(ctx, spec, shown, reply_bytes);
+    }
     match started {
-        Some(started) => end_timing(ctx, spec, shown, started),
+        Some(started) => end_timing(ctx, spec, shown, started, reply_bytes),
         None if is_counted(ctx) => {}
         None => ctx.count(spec.id),
     }
@@ -98,7 +110,42 @@ fn count_error(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, before: usize)
     ctx.is_error_counted = false;
 }
 
-fn end_timing(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, shown: Shown<'_>, started: Nanos) {
+/// The size of a request in RESP.
+fn encoded_len(args: Args<'_>) -> usize {
+    let header = |count: usize| count.checked_ilog10().unwrap_or(0) as usize + 4;
+    let words = args.iter().map(|word| header(word.len()) + word.len() + 2);
+    header(args.len()) + words.sum::<usize>()
+}
+
+fn log_if_large(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    shown: Shown<'_>,
+    reply_bytes: usize,
+) {
+    let logs = &ctx.node.metrics.command_logs;
+    let (large_request, large_reply) = (logs.request_bytes, logs.reply_bytes);
+    if spec.is(flag::SKIP_SLOWLOG) {
+        return;
+    }
+    shown.with(|args| {
+        let request_bytes = encoded_len(args);
+        if request_bytes >= large_request {
+            slowlog::record(ctx, LogType::LargeRequest, spec, args, request_bytes as u64);
+        }
+        if reply_bytes >= large_reply {
+            slowlog::record(ctx, LogType::LargeReply, spec, args, reply_bytes as u64);
+        }
+    });
+}
+
+fn end_timing(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    shown: Shown<'_>,
+    started: Nanos,
+    reply_bytes: usize,
+) {
     ctx.net.keep_alive();
     ctx.end_run();
     let nanos = ctx.node.metrics.clock().saturating_sub(started);
@@ -116,7 +163,21 @@ fn end_timing(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, shown: Shown<'_
     }
     let (took_us, threshold) = (nanos / 1_000, ctx.node.config.options.slowlog_threshold_us);
     if threshold.is_some_and(|threshold| took_us >= threshold) && !spec.is(flag::SKIP_SLOWLOG) {
-        shown.with(|args| slowlog::record(ctx, spec, args, took_us));
+        shown.with(|args| slowlog::record(ctx, LogType::Slow, spec, args, took_us));
+    }
+    // The commands of a transaction count, and a script as a whole.
+    let is_counted_once = !ctx.in_script && !spec.is(flag::SKIP_SLOWLOG);
+    if let Some(hot_keys) = &mut ctx.node.metrics.hot_keys
+        && is_counted_once
+        && hot_keys.is_active_at(ctx.net.now())
+    {
+        shown.with(|args| {
+            hot_keys.add(
+                spec,
+                args,
+                [nanos, (encoded_len(args) + reply_bytes) as u64],
+            );
+        });
     }
     ctx.node.record_command_latency(spec, took_us);
 }

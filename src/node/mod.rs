@@ -430,6 +430,7 @@ impl Node {
         options.fit_to_memory(&mut values, self.config.memory_bytes_max);
         self.listeners.key_events = EventClasses::parse(&options.notify_keyspace_events);
         let has_short_threshold = options.slowlog_threshold_us.is_some_and(|us| us < 1_000);
+        self.metrics.command_logs.configure(&values);
         self.metrics.times_each = has_short_threshold || options.latency_threshold_ms.is_some();
         self.config.values = values;
         self.config.options = options;

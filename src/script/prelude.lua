@@ -188,7 +188,8 @@ function redis.status_reply(text)
   return { ok = text }
 end
 
--- One log has the effects of a script: there is nothing to choose.
+-- One log has all effects of a script. In Redis, set_repl only keeps writes out of the stream of commands: snapshots
+-- and full resynchronizations have them, so no script can rely on their absence.
 function redis.replicate_commands() return true end
 function redis.set_repl(...)
   if select("#", ...) ~= 1 then error({ err = "ERR redis.set_repl() requires one argument." }) end

@@ -12,13 +12,14 @@ use crate::exec::script::NOT_ALLOWED;
 use crate::node::clients::client::Client;
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::peers::ScriptKind;
+use crate::node::stats::slowlog::LogType;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
 use super::commands::sync;
 use super::commands::{
-    acl, backup, client, cluster, command, config, connection, function, help, info, key, latency,
-    pubsub, repl, script, sentinel, server, slowlog, sql, tracking, transaction,
+    acl, backup, client, cluster, command, config, connection, function, help, hotkeys, info, key,
+    latency, pubsub, repl, script, sentinel, server, slowlog, sql, tracking, transaction,
 };
 
 /// The error of REPL ONCE with other arguments.
@@ -137,6 +138,8 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::AclUsers => Report(acl::names),
         Id::AclWhoami => Connection(acl::who_am_i),
         Id::ClientAck => Connection(client::ack),
+        Id::ClientCapa => Report(|_, _, reply| reply.ok()),
+        Id::ClientImportSource => Report(client::import_source),
         Id::ClientCaching => Connection(tracking::caching),
         Id::ClientGetname => Connection(client::get_name),
         Id::ClientGetredir => Connection(tracking::get_redirect),
@@ -184,6 +187,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::MemoryMallocStats => Report(server::memory_malloc_stats),
         Id::MemoryPurge => Report(|_, _, reply| reply.ok()),
         Id::MemoryStats => Report(server::memory_stats),
+        Id::ScriptDebug => Report(script::debug),
         Id::ScriptExists => Report(script::exists),
         Id::ScriptFlush => Admin(script::flush),
         Id::ScriptKill => Admin(|ctx, _| script::kill(ctx, ScriptKind::Script)),
@@ -203,8 +207,16 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::KeyRotate => Admin(key::rotate),
         Id::KeyStatus => Admin(key::status),
         Id::SlowlogGet => Report(slowlog::get),
-        Id::SlowlogLen => Report(|it, _, reply| reply.count(it.node.metrics.slow_log.commands.len())),
+        Id::SlowlogLen => Report(|it, _, reply| reply.count(it.node.metrics.command_logs[LogType::Slow].commands.len())),
         Id::SlowlogReset => Admin(slowlog::reset),
+        Id::CommandlogGet => Report(slowlog::get_of_type),
+        Id::CommandlogLen => Report(slowlog::len_of_type),
+        Id::CommandlogReset => Admin(slowlog::reset_of_type),
+        Id::HotkeysGet => Report(hotkeys::get),
+        Id::HotkeysReset => Admin(hotkeys::reset),
+        Id::HotkeysStart => Admin(hotkeys::start),
+        Id::HotkeysStop => Admin(hotkeys::stop),
+        Id::Lolwut => Report(server::lolwut),
         Id::LatencyDoctor => Report(latency::doctor),
         Id::LatencyGraph => Report(latency::graph),
         Id::LatencyHistogram => Report(latency::histogram),
@@ -267,6 +279,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::Acl | Id::AclHelp | Id::Client | Id::ClientHelp | Id::Cluster | Id::ClusterHelp | Id::CommandHelp | Id::Config | Id::ConfigHelp
         | Id::Debug | Id::DebugHelp | Id::Function | Id::FunctionHelp | Id::Key | Id::KeyHelp | Id::Latency
         | Id::Module | Id::ModuleHelp | Id::Script | Id::ScriptHelp | Id::LatencyHelp | Id::Memory | Id::MemoryHelp | Id::Object | Id::ObjectHelp | Id::Xgroup | Id::XgroupHelp | Id::Xinfo | Id::XinfoHelp | Id::Pubsub | Id::PubsubHelp
+        | Id::Commandlog | Id::CommandlogHelp | Id::Hotkeys | Id::HotkeysHelp
         | Id::Sentinel | Id::SentinelHelp
         | Id::Repl | Id::ReplHelp | Id::Slowlog | Id::SlowlogHelp => Report(help::subcommands),
     }

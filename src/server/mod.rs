@@ -168,6 +168,9 @@ fn tick(cx: &mut Cx<'_, Node>) {
         node.engine.record_time();
         node.engine.keyspace.expire_sessions(node.engine.at_ms());
         node.take_sample();
+        if let Some(hot_keys) = &mut node.metrics.hot_keys {
+            hot_keys.is_active_at(cx.net.now());
+        }
         node.set_tracking();
     }
     notifications::report_committed(node, &mut cx.net);

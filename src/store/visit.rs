@@ -25,6 +25,16 @@ use crate::command::op::{Effect, Encoding, Event, ValueType};
 use crate::shared::{SHARED_BYTES_MIN, Shared, SharedSlice};
 use crate::wire::reply::Reply;
 
+/// Whether a value that is stored with this event is independent of the former one.
+#[inline]
+fn replaces_value(event: Event) -> bool {
+    use Event::{Append, IncrBy, IncrByFloat, PfAdd, SetBit, SetRange};
+    !matches!(
+        event,
+        Append | IncrBy | IncrByFloat | PfAdd | SetBit | SetRange
+    )
+}
+
 /// What RENAME, COPY and MOVE give another key.
 pub(super) struct Content {
     value: Long,
@@ -318,6 +328,7 @@ impl<'d, 'k> Visit<'d, 'k> {
             shared: None,
             large: None,
         };
+        self.note_overwriting(content.encoding);
         self.store(&item.with_value(&content.value));
         self.at = None;
         self.changed(event);
@@ -464,6 +475,9 @@ impl<'d, 'k> Visit<'d, 'k> {
             true => Large::from_flat(encoding, value),
             false => None,
         };
+        if replaces_value(event) {
+            self.note_overwriting(encoding);
+        }
         self.store(&Item {
             key: self.key,
             value,
@@ -475,6 +489,14 @@ impl<'d, 'k> Visit<'d, 'k> {
         });
         self.at = None;
         self.changed(event);
+    }
+
+    /// Records the events of replacing the value, if there is one, by a value with this encoding.
+    #[inline]
+    fn note_overwriting(&mut self, encoding: Encoding) {
+        let Some(at) = self.at else { return };
+        let former = entry::encoding(self.dict.heap().get(at)).value_type();
+        self.effect.set_overwritten(former != encoding.value_type());
     }
 
     /// Replaces the entry, or adds one.

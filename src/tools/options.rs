@@ -378,7 +378,11 @@ fn export_mode(matches: &Matches, path: Option<&String>, to: &str) -> Result<Mod
             Some("redis") => Some(Dialect::Redis),
             Some("redis7") => Some(Dialect::Redis7),
             Some("valkey") => Some(Dialect::Valkey),
-            Some(other) => return Err(format!("--format: '{other}' is not redis, redis7 or valkey")),
+            Some(other) => {
+                return Err(format!(
+                    "--format: '{other}' is not redis, redis7 or valkey"
+                ));
+            }
         };
         Destination::File(PathBuf::from(to), dialect)
     };

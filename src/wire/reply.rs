@@ -201,6 +201,12 @@ impl<'o> Reply<'o> {
         self.out.len()
     }
 
+    /// As [`len`](Self::len), with the shared values.
+    #[inline]
+    pub fn total_len(&self) -> usize {
+        self.out.len() + self.shared_bytes
+    }
+
     /// Returns true if the buffer is empty.
     pub fn is_empty(&self) -> bool {
         self.out.is_empty()

@@ -5,7 +5,7 @@ import socket
 import redis
 
 from deployment import Error, expect, has_reply, info, pipeline, script, transaction
-from harness import check, equal, scenario
+from harness import HERE, check, equal, run, scenario
 from resp import encode
 from server import REDIS, REDIS_8, VALKEY, Server, eventually, free_port
 
@@ -24,6 +24,31 @@ def cursors_of_large_collections_fit_a_double(server):
                 cursor, part = client.call(f"{key}SCAN", key, cursor or 0, *options)
                 cursor, found = int(float(cursor)), found + part
             equal(sorted(found), names, f"{key}SCAN")
+    for program, path in (("node", "node/cursors.mjs"), ("php", "apps/cursors.php")):
+        equal(run(program, HERE / path, server.port).split(), ["2000"] * 3, path)
+
+
+@scenario(only_marline=True)
+def writes_that_set_repl_excludes_survive_a_restart_as_in_redis(deployment):
+    source = "redis.set_repl(redis.REPL_NONE) return redis.call('INCR', KEYS[1])"
+    with Server(REDIS, environment=REDIS_8) as redis:
+        expect(redis.connect(), (["EVAL", source, 1, "n"], 1), ("SAVE", "OK"))
+        redis.kill()
+        redis.start()
+        equal(redis.call("GET", "n"), b"1")
+    expect(deployment.connect(), (["EVAL", source, 1, "n"], 1))
+    deployment.restart()
+    expect(deployment.connect(), ("GET n", b"1"))
+
+
+@scenario(only_marline=True)
+def denials_have_the_words_of_redis(server):
+    with Server(REDIS, environment=REDIS_8) as redis, redis.connect() as theirs, server.connect() as ours:
+        denied = [["SET", "a", 1], ["GET", "b"], ["PUBLISH", "b", 1]]
+        commands = [["ACL", "SETUSER", "u", "on", "nopass", "+get", "+eval", "+publish", "~a", "&a"]]
+        commands += [*(["ACL", "DRYRUN", "u", *it] for it in denied), ["AUTH", "u", "x"], *denied]
+        for command in commands + [["EVAL", "return redis.call(unpack(ARGV))", 0, *it] for it in denied]:
+            equal(ours.call(*command), theirs.call(*command), command)
 
 
 @scenario(seconds=120)

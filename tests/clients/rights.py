@@ -30,6 +30,10 @@ SIMILAR = {
     **dict.fromkeys(("xackdel", "xcfgset", "xdelex", "xidmprecord", "xnack"), ["XDEL", "KEY", "1"]),
     **dict.fromkeys(("delifeq", "increx"), ["GETDEL", "KEY"]), "digest": ["GET", "KEY"], "msetex": ["MSET", "w:1", "1"],
     "delex": ["APPEND", "KEY", "1"], "script|show": ["SCRIPT", "EXISTS", "1"], "waitaof": ["WAIT", "0", "0"],
+    **{f"commandlog|{name}": ["SLOWLOG", "LEN"] for name in ("get", "len", "reset")},
+    **{f"hotkeys|{name}": ["SLOWLOG", "LEN"] for name in ("get", "reset", "start", "stop")},
+    **dict.fromkeys(("commandlog|help", "hotkeys|help"), ["MEMORY", "HELP"]),
+    **dict.fromkeys(("client|capa", "client|import-source"), ["CLIENT", "ID"]),
     "sql": ["INFO"], "table": ["INFO"],
     **dict.fromkeys(("hexpire", "hpexpire", "hexpireat", "hpexpireat", "hpersist", "hsetex"), ["HDEL", "KEY", "f"]),
     **dict.fromkeys(("httl", "hpttl", "hexpiretime", "hpexpiretime"), ["HGET", "KEY", "f"]),
@@ -87,7 +91,7 @@ def decision(reply):
     text = reply.decode(errors="replace") if isinstance(reply, bytes) else str(reply)
     if "NOAUTH Authentication required" in text:
         return "no login"
-    if "no permissions to" not in text:
+    if "no permissions to" not in text.lower():
         return "only nodes" if text.startswith(ONLY_NODES) else "allowed"
     return next(kind for kind, part in (("command", "to run the"), ("channel", "channel"), ("key", "key")) if part in text)
 

@@ -68,9 +68,9 @@ def a_script_has_the_rights_of_its_user(server):
         equal(admin.call("ACL", "SETUSER", "part", "on", ">pw", "+eval", "+get", "+set", "~own:*"), "OK")
         equal(client.call("AUTH", "part", "pw"), "OK")
         equal(client.call("EVAL", "return redis.call('SET', 'own:k', 1)", 0), "OK")
-        for text, reason in (("return redis.call('SET', 'k', 1)", "ACL failure in script: No permissions to access a key"),
-                             ("return redis.call('DEL', 'own:k')", "has no permissions to run the 'del' command")):
-            contains(str(client.call("EVAL", text, 0)), f"ERR The user executing the script {reason}")
+        for text, reason in (("return redis.call('SET', 'k', 1)", "No permissions to access a key"),
+                             ("return redis.call('DEL', 'own:k')", "User part has no permissions to run the 'del' command")):
+            contains(str(client.call("EVAL", text, 0)), f"ERR ACL failure in script: {reason}")
         contains(str(client.call("EVAL", "redis.call('SET', 'own:k', 2) while true do end", 0)), "ran too long")
         equal(admin.call("GET", "own:k"), b"1", "a stopped script changes nothing")
 

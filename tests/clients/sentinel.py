@@ -10,7 +10,7 @@ import redis
 
 from cluster import Cluster
 from deployment import Error, expect
-from harness import HERE, Skip, check, equal, scenario
+from harness import HERE, Skip, check, equal, run, scenario
 from programs import celery_tasks, succeeds, worker
 from server import REDIS, Server, eventually, patience
 
@@ -158,6 +158,18 @@ def redis_py_follows_the_master(_server):
 
         lose_two_masters(cluster, progress)
         equal(replica.scard("numbers"), len(added))
+
+
+@scenario(only_marline=True)
+def clients_that_require_a_replica_connect_with_sentinel_roles(_server):
+    with Cluster(["--sentinel-roles=yes"]) as cluster:
+        leader = cluster.busiest_leader()
+        for node in (node for node in cluster.nodes if node is not leader):
+            expected = [b"slave", leader.host.encode(), leader.port, b"connected"]
+            eventually(lambda node=node, it=expected: node.call("ROLE")[:4] == it, f"{node} is no replica")
+        equal(leader.call("ROLE")[0], b"master")
+        equal(run("node", HERE / "node/sentinel_roles.mjs", ports(cluster)).split(), ["ioredis", "slave"])
+        equal(run("ruby", HERE / "apps/sentinel_roles.rb", ports(cluster)).split(), ["redis-rb", "slave"])
 
 
 def node_client_follows_the_master(library, acknowledged):

@@ -224,7 +224,7 @@ class Case:
     def notifications(self):
         """The keyspace notifications of a batch. Those of MSETEX and of XREADGROUP on several streams have another order."""
         is_in_order = lambda args: b"MSETEX" not in map(bytes.upper, args) and b"STREAMS" not in args[:-3]  # noqa: E731
-        on = [self.command(b"CONFIG", b"SET", b"notify-keyspace-events", b"KEAn")]
+        on = [self.command(b"CONFIG", b"SET", b"notify-keyspace-events", b"KEAnoc")]
         off = [self.command(b"CONFIG", b"SET", b"notify-keyspace-events", b"")]
         return [Batch("b", on), Batch("e", [self.command(b"PSUBSCRIBE", b"__key*__:*")]),
                 Batch("a", self.some(BATCH, is_in_order)), Batch("e", [self.command(b"PING")]),

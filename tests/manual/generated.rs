@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::{env, fs};
 
 use marline::command::binary::Malformed;
+use marline::command::notification::Notification;
 use marline::command::op::{Encoding, Event, LOG_OPERATIONS};
 use marline::command::rows::ROWS;
 use marline::command::spec::{CommandSpec, Group};
@@ -132,10 +133,13 @@ fn event_codes() -> Vec<String> {
 }
 
 fn event_classes() -> Vec<String> {
-    let rows = "g$lshztxemn".chars().map(|letter| {
+    let rows = "g$lshztxemnoc".chars().map(|letter| {
         let class = EventClasses::parse(&letter.to_string());
-        let events = Event::ALL.into_iter().filter(|it| class.includes(*it));
-        [format!("`{letter}`"), code_list(events.map(Event::name))]
+        let events = Notification::all().filter(|it| class.includes(*it));
+        [
+            format!("`{letter}`"),
+            code_list(events.map(Notification::name)),
+        ]
     });
     markdown_table(["letter", "events"], rows)
 }

@@ -146,7 +146,12 @@ impl Interpreter<'_> {
         if !replace && self.lookup(key).is_some() {
             return Err("BUSYKEY Target key name already exists.");
         }
-        let restored = serialized::restored(payload, self.time.at_ms, ahead_ms, self.scope.has_earlier_replicas)?;
+        let restored = serialized::restored(
+            payload,
+            self.time.at_ms,
+            ahead_ms,
+            self.scope.has_earlier_replicas,
+        )?;
         let is_expired = expire_at_ms.is_some_and(|at_ms| at_ms <= self.time.at_ms);
         let action = match &restored {
             Some((encoding, value)) if !is_expired => Action::Put {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use slab::Slab;
 
-use crate::command::op::Event;
+use crate::command::notification::Notification;
 use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -144,7 +144,7 @@ fn invalidation(keys: &BTreeMap<Box<[u8]>, Writer>, link: ConnId) -> OwnedArgs {
 
 impl Peers {
     /// Sends an event on a key to the nodes that listen for its class.
-    pub fn send_key_event(&mut self, event: Event, (db, key): &DbKey) {
+    pub fn send_key_event(&mut self, event: Notification, (db, key): &DbKey) {
         let listeners = self.broadcast.listeners.values();
         let listeners = listeners.filter(|(_, listening)| listening.events.includes(event));
         let nodes: Vec<NodeId> = listeners.map(|&(node, _)| node).collect();

@@ -1,5 +1,6 @@
 //! The classes of [keyspace notifications](super::notifications) that `notify-keyspace-events` selects.
 
+use crate::command::notification::Notification;
 use crate::command::op::Event;
 
 /// Classes of notifications.
@@ -27,7 +28,9 @@ const LETTERS: [(u8, u16); 13] = [
 pub(super) const KEYSPACE: u16 = 1;
 pub(super) const KEYEVENT: u16 = 1 << 1;
 const NEW: u16 = 1 << 13;
-/// The letter `A`: all classes except key misses and new keys.
+const OVERWRITTEN: u16 = 1 << 14;
+const TYPE_CHANGED: u16 = 1 << 15;
+/// The letter `A`: all classes except key misses, and new, overwritten and retyped keys.
 const ALL: u16 = 0xffc;
 
 impl EventClasses {
@@ -36,6 +39,8 @@ impl EventClasses {
         let bit = |letter: u8| match letter {
             b'A' => ALL,
             b'n' => NEW,
+            b'o' => OVERWRITTEN,
+            b'c' => TYPE_CHANGED,
             letter => {
                 let known = LETTERS.iter().find(|(known, _)| *known == letter);
                 known.map_or(0, |(_, bit)| *bit)
@@ -55,7 +60,14 @@ impl EventClasses {
             let classes = LETTERS.iter().filter(|(_, bit)| bit & ALL & self.bits != 0);
             text.extend(classes.map(|(letter, _)| char::from(*letter)));
         }
-        for (letter, bit) in [('K', KEYSPACE), ('E', KEYEVENT), ('m', 1 << 12), ('n', NEW)] {
+        for (letter, bit) in [
+            ('K', KEYSPACE),
+            ('E', KEYEVENT),
+            ('m', 1 << 12),
+            ('n', NEW),
+            ('o', OVERWRITTEN),
+            ('c', TYPE_CHANGED),
+        ] {
             if self.bits & bit != 0 {
                 text.push(letter);
             }
@@ -68,9 +80,18 @@ impl EventClasses {
         self.bits & (KEYSPACE | KEYEVENT) != 0 && self.bits & !(KEYSPACE | KEYEVENT) != 0
     }
 
-    /// Whether the class of this event is selected.
-    pub fn includes(self, event: Event) -> bool {
-        let class = match event {
+    /// Whether the class of this notification is selected.
+    pub fn includes(self, notification: Notification) -> bool {
+        let class = match notification {
+            Notification::Event(event) => Self::class_of(event),
+            Notification::Overwritten => OVERWRITTEN,
+            Notification::TypeChanged => TYPE_CHANGED,
+        };
+        self.bits & class != 0
+    }
+
+    fn class_of(event: Event) -> u16 {
+        match event {
             Event::Expired => 1 << 8,
             Event::Evicted => 1 << 9,
             Event::New => NEW,
@@ -136,8 +157,7 @@ impl EventClasses {
             | Event::ZRangeStore
             | Event::GeoSearchStore
             | Event::GeoRadiusStore => 1 << 7,
-        };
-        self.bits & class != 0
+        }
     }
 }
 

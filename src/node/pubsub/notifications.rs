@@ -5,6 +5,7 @@
 //! watches or caches keys, changes are not recorded and cost nothing. In a cluster, the leader of a shard reports
 //! changes to its keys, also to the nodes that [asked for them](crate::node::peers::broadcast).
 
+use crate::command::notification::Notification;
 use crate::command::op::Event;
 use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
@@ -84,12 +85,12 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, notices: &[Notice]) {
                     && let Some(Notice::Changed(destination, next, _)) = notices.get(at + 1)
                     && next.has(Event::New)
                 {
-                    send_event(ctx, Event::New, destination);
+                    send_event(ctx, Notification::Event(Event::New), destination);
                     is_new_sent = true;
                 }
                 let events = effect
-                    .events()
-                    .filter(|&event| !skips_new || event != Event::New);
+                    .notifications()
+                    .filter(|&event| !skips_new || event != Notification::Event(Event::New));
                 events.for_each(|event| send_event(ctx, event, key));
             }
             Notice::AllChanged => {}
@@ -98,7 +99,7 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, notices: &[Notice]) {
 }
 
 /// Sends an event to the subscribers of this node, and to the nodes that have asked for it.
-fn send_event(ctx: &mut Context<'_, '_, '_>, event: Event, key: &DbKey) {
+fn send_event(ctx: &mut Context<'_, '_, '_>, event: Notification, key: &DbKey) {
     if let Some(peers) = &mut ctx.node.peers {
         peers.send_key_event(event, key);
     }
@@ -157,7 +158,7 @@ fn on_swap(node: &mut Node, (one, other): (u8, u8)) {
 }
 
 /// Publishes the notifications of one event on a key of the database `db` to subscribers on this node.
-pub fn publish_event(ctx: &mut Context<'_, '_, '_>, event: Event, db: u8, key: &[u8]) {
+pub fn publish_event(ctx: &mut Context<'_, '_, '_>, event: Notification, db: u8, key: &[u8]) {
     let classes = ctx.node.listeners.key_events;
     if !classes.includes(event) {
         return;

@@ -11,9 +11,10 @@ use crate::engine::histogram::{BUCKETS, Histogram, bucket};
 use crate::reactor::stats::Stats as ReactorStats;
 use crate::reactor::timer::Nanos;
 
+use super::hot_keys::HotKeys;
 use super::latency::LatencyEvents;
 use super::overview::History;
-use super::slowlog::SlowLog;
+use super::slowlog::CommandLogs;
 use crate::node::context::Context;
 
 /// Error codes that are counted individually.
@@ -143,8 +144,10 @@ pub struct Metrics {
     pub history: History,
     /// The reactor's counters at the last CONFIG RESETSTAT.
     pub reactor_base: ReactorStats,
-    /// Slow commands.
-    pub slow_log: SlowLog,
+    /// Slow and large commands.
+    pub command_logs: CommandLogs,
+    /// The current or last measurement of HOTKEYS.
+    pub hot_keys: Option<Box<HotKeys>>,
     /// Latency spikes.
     pub latency: LatencyEvents,
     /// Whether every command is timed individually, because a threshold asks for short ones.

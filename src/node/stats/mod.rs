@@ -1,6 +1,7 @@
 //! What the node counts and reports about itself.
 
 pub mod arrivals;
+pub mod hot_keys;
 pub mod latency;
 pub mod log_lines;
 pub mod metrics;

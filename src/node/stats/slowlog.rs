@@ -1,10 +1,12 @@
-//! The slow log: the latest commands that took long, with at most [`ARGS_MAX`] arguments of [`ARG_BYTES_MAX`] bytes
-//! each.
+//! The slow log and the logs of large requests and replies: the latest such commands, with at most [`ARGS_MAX`]
+//! arguments of [`ARG_BYTES_MAX`] bytes each.
 
 use std::collections::VecDeque;
+use std::ops::{Index, IndexMut};
 
 use crate::command::redaction::redact;
 use crate::command::spec::CommandSpec;
+use crate::config::values::Values;
 use crate::wire::request::{Args, OwnedArgs};
 
 use crate::node::context::Context;
@@ -12,15 +14,15 @@ use crate::node::context::Context;
 const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
 
-/// A slow command.
+/// A slow or large command.
 #[derive(Debug)]
 pub struct SlowCommand {
     /// Its number, counted from the start.
     pub id: i64,
     /// When it ran, in Unix seconds.
     pub at_seconds: i64,
-    /// Its duration in microseconds.
-    pub took_us: u64,
+    /// Its duration in microseconds, or its size in bytes.
+    pub amount: u64,
     /// Its arguments, shortened.
     pub args: OwnedArgs,
     /// Address of the client.
@@ -29,35 +31,97 @@ pub struct SlowCommand {
     pub client_name: Vec<u8>,
 }
 
-/// The slow log.
+/// One of the logs.
 #[derive(Debug, Default)]
 pub struct SlowLog {
-    /// Slow commands, latest first.
+    /// The commands, latest first.
     pub commands: VecDeque<SlowCommand>,
     next_id: i64,
+    len_max: usize,
 }
 
-/// Adds a command to the slow log.
-pub fn record(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>, took_us: u64) {
-    let options = &ctx.node.config.options;
-    let len_max = options.slowlog_len_max;
+/// The types of COMMANDLOG.
+#[derive(Debug, Clone, Copy)]
+pub enum LogType {
+    /// Commands that took long.
+    Slow,
+    /// Commands with a large request.
+    LargeRequest,
+    /// Commands with a large reply.
+    LargeReply,
+}
+
+/// The logs of all types.
+#[derive(Debug)]
+pub struct CommandLogs {
+    logs: [SlowLog; 3],
+    /// The size from which a request is large.
+    pub request_bytes: usize,
+    /// The size from which a reply is large.
+    pub reply_bytes: usize,
+}
+
+impl Default for CommandLogs {
+    fn default() -> Self {
+        CommandLogs {
+            logs: Default::default(),
+            request_bytes: usize::MAX,
+            reply_bytes: usize::MAX,
+        }
+    }
+}
+
+impl CommandLogs {
+    /// Applies the settings. The threshold -1 disables a log.
+    pub fn configure(&mut self, values: &Values) {
+        let number = |name| values.get(name).parse().unwrap_or(usize::MAX);
+        self.request_bytes = number("commandlog-request-larger-than");
+        self.reply_bytes = number("commandlog-reply-larger-than");
+        self[LogType::Slow].len_max = number("slowlog-max-len");
+        self[LogType::LargeRequest].len_max = number("commandlog-large-request-max-len");
+        self[LogType::LargeReply].len_max = number("commandlog-large-reply-max-len");
+    }
+}
+
+impl Index<LogType> for CommandLogs {
+    type Output = SlowLog;
+
+    fn index(&self, kind: LogType) -> &SlowLog {
+        &self.logs[kind as usize]
+    }
+}
+
+impl IndexMut<LogType> for CommandLogs {
+    fn index_mut(&mut self, kind: LogType) -> &mut SlowLog {
+        &mut self.logs[kind as usize]
+    }
+}
+
+/// Adds a command to a log.
+pub fn record(
+    ctx: &mut Context<'_, '_, '_>,
+    kind: LogType,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    amount: u64,
+) {
     let client = ctx.client();
     let (address, client_name) = (client.connection.peer.to_string(), client.name().to_vec());
     let at_seconds = (ctx.node.engine.unix_ms() / 1000).cast_signed();
     let redacted = redact(spec, args);
     let args = redacted.as_ref().map_or(args, OwnedArgs::args);
-    let log = &mut ctx.node.metrics.slow_log;
+    let log = &mut ctx.node.metrics.command_logs[kind];
     let id = log.next_id;
     log.next_id += 1;
     log.commands.push_front(SlowCommand {
         id,
         at_seconds,
-        took_us,
+        amount,
         args: shorten(args),
         address,
         client_name,
     });
-    log.commands.truncate(len_max);
+    log.commands.truncate(log.len_max);
 }
 
 /// The arguments as the slow log keeps them.

@@ -125,6 +125,14 @@ pub fn ack(client: &mut Client, args: Args<'_>, reply: &mut Reply<'_>) -> Flow {
     )
 }
 
+/// CLIENT IMPORT-SOURCE ON | OFF, as Valkey answers it without `import-mode`.
+pub fn import_source(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
+    match parse::is(args.at(2), "OFF") {
+        true => reply.ok(),
+        false => reply.error("ERR Server is not in import mode: use marline import"),
+    }
+}
+
 /// CLIENT PAUSE timeout [WRITE | ALL].
 pub fn pause(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let includes_reads = match args.get(3) {

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::sync::atomic::Ordering;
 
 use crate::cluster::forward;
+use crate::cluster::sentinel;
 use crate::command::parse;
 use crate::config::REDIS_VERSION;
 use crate::config::VALUE_BYTES_MAX;
@@ -299,7 +300,13 @@ fn stats(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 
 fn replication(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let lost = it.node.metrics.stats.leader_acked_lost;
-    out.add("role", "master");
+    let master = sentinel::reported_master(it.node);
+    out.add("role", master.map_or("master", |_| "slave"));
+    if let Some(master) = master {
+        out.add("master_host", master.host());
+        out.add("master_port", master.port());
+        out.add("master_link_status", "up");
+    }
     out.add("connected_slaves", 0);
     let peers = it.node.peers.as_ref();
     let state = match peers.is_some_and(|peers| peers.transfers.is_failing_over()) {

@@ -9,6 +9,7 @@ pub mod config;
 pub mod connection;
 pub mod function;
 pub mod help;
+pub mod hotkeys;
 pub mod info;
 pub mod key;
 mod key_specifications;

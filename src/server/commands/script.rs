@@ -43,6 +43,17 @@ pub fn exists(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     }
 }
 
+/// SCRIPT DEBUG YES | SYNC | NO.
+pub fn debug(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
+    match args.at(2) {
+        word if parse::is(word, "NO") => reply.ok(),
+        word if parse::is(word, "YES") || parse::is(word, "SYNC") => {
+            reply.error("ERR there is no debugger for scripts: use redis.log or MONITOR");
+        }
+        _ => reply.error("ERR Use SCRIPT DEBUG YES/SYNC/NO"),
+    }
+}
+
 /// SCRIPT SHOW sha1.
 pub fn show(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     let hash = String::from_utf8_lossy(args.at(2)).to_ascii_lowercase();

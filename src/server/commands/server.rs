@@ -1,13 +1,16 @@
 //! Commands about the node: TIME, SAVE, SHUTDOWN, WAIT, MEMORY, DEBUG.
 
-use crate::cluster::route;
 use crate::cluster::wait::{self as cluster_wait, Wanted};
+use crate::cluster::{route, sentinel};
 use crate::command::id::CommandId;
 use crate::command::parse::{self, SYNTAX};
 use crate::command::table;
+use crate::config::REDIS_VERSION;
+use crate::node::Node;
 use crate::node::clients::client_memory;
 use crate::node::context::{Context, DelayedReply, Flow, Observer, Until, Wait};
 use crate::node::process;
+use crate::topology::map::{ReplicaId, shard_name};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -25,6 +28,12 @@ pub fn time(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     reply.array(2);
     reply.bulk((unix_ms / 1000).to_string().as_bytes());
     reply.bulk(micros.to_string().as_bytes());
+}
+
+/// LOLWUT. Its arguments only select the artwork of Redis.
+pub fn lolwut(_: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
+    let own = env!("CARGO_PKG_VERSION");
+    reply.verbatim(&format!("Marline {own}, Redis ver. {REDIS_VERSION}\n"));
 }
 
 /// MEMORY DOCTOR.
@@ -107,8 +116,16 @@ enum Field {
     Number(f64),
 }
 
-/// ROLE: every node accepts all commands, as a master does.
+/// ROLE: every node accepts all commands, as a master does; but see [`sentinel::reported_master`].
 pub fn role(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
+    if let Some(master) = sentinel::reported_master(it.node) {
+        reply.array(5);
+        reply.bulk(b"slave");
+        reply.bulk(master.host().as_bytes());
+        reply.int(master.port().into());
+        reply.bulk(b"connected");
+        return reply.int(it.node.engine.keyspace.log_index().cast_signed());
+    }
     reply.array(3);
     reply.bulk(b"master");
     reply.int(it.node.engine.keyspace.log_index().cast_signed());
@@ -206,8 +223,14 @@ pub fn shorten_log(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     Flow::Continue
 }
 
-/// BGSAVE [SCHEDULE].
+/// BGSAVE [SCHEDULE | CANCEL].
 pub fn bgsave(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    if args.len() == 2 && parse::is(args.at(1), "CANCEL") {
+        return ctx.error(match ctx.node.engine.snapshots.is_busy() {
+            true => "ERR snapshots cannot be cancelled: the log is shortened only after them",
+            false => "ERR Background saving is currently not in progress or scheduled",
+        });
+    }
     let is_valid = |word: &[u8]| parse::is(word, "SCHEDULE");
     if args.len() > 2 || !args.get(1).is_none_or(is_valid) {
         ctx.reply.error_bytes(&SYNTAX.text);
@@ -219,18 +242,46 @@ pub fn bgsave(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     }
 }
 
-/// SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]: no reply; the connection ends with the node.
+/// A shard of this node whose other reachable replicas are no majority.
+fn shard_that_needs(node: &Node) -> Option<u16> {
+    let peers = node.peers.as_ref()?;
+    let map = peers.map.as_ref()?;
+    let is_other = |it: &&ReplicaId| it.node() != peers.own.node && peers.is_reachable(it.node());
+    let mut shards = map
+        .replicas_on(peers.own.node)
+        .into_iter()
+        .map(|(shard, _)| shard);
+    shards.find(|&shard| {
+        let voters = map.voters(shard);
+        voters.iter().filter(is_other).count() * 2 <= voters.len()
+    })
+}
+
+/// SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]: no reply; the connection ends with the node.
+/// A node always hands over its leadership first, which is what FAILOVER requests.
 pub fn shutdown(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    const OPTIONS: [&str; 5] = ["NOSAVE", "SAVE", "NOW", "FORCE", "ABORT"];
+    const OPTIONS: [&str; 7] = [
+        "NOSAVE", "SAVE", "NOW", "FORCE", "SAFE", "FAILOVER", "ABORT",
+    ];
     let options = args.skip(1);
     let is_option = |word: &[u8]| OPTIONS.iter().any(|option| parse::is(word, option));
-    let is_abort = options.iter().any(|word| parse::is(word, "ABORT"));
+    let has = |option| options.iter().any(|word| parse::is(word, option));
+    let is_abort = has("ABORT");
     if !options.iter().all(is_option) || is_abort && options.len() > 1 {
         ctx.reply.error_bytes(&SYNTAX.text);
         return Flow::Continue;
     }
     if is_abort {
         return ctx.error("ERR No shutdown in progress.");
+    }
+    if has("SAFE")
+        && !has("FORCE")
+        && let Some(shard) = shard_that_needs(ctx.node)
+    {
+        let shard = shard_name(shard);
+        return ctx.error(&format!(
+            "ERR Errors trying to SHUTDOWN: shard {shard} has no majority without this node"
+        ));
     }
     log::info!("stopping: SHUTDOWN from {}", ctx.client().connection.peer);
     if let Some(script) = &mut ctx.node.waiting.script {

@@ -138,7 +138,11 @@ impl StreamMut<'_> {
         });
         for message in &all.messages {
             let (ms, number) = message.id;
-            self.add_message([&message.producer, &message.name], StreamId { ms, number }, now_ms);
+            self.add_message(
+                [&message.producer, &message.name],
+                StreamId { ms, number },
+                now_ms,
+            );
         }
         self.change_idempotency(|it| (it.added, it.duplicates) = (all.added, all.duplicates));
     }

@@ -126,7 +126,12 @@ impl<'o> Applier<'o> {
         commands.try_for_each(|command| self.add_rewritten((&name, has_db), db, command))
     }
 
-    fn add_rewritten(&mut self, (name, has_db): (&[u8], bool), db: u8, command: OwnedArgs) -> Result<(), Stop> {
+    fn add_rewritten(
+        &mut self,
+        (name, has_db): (&[u8], bool),
+        db: u8,
+        command: OwnedArgs,
+    ) -> Result<(), Stop> {
         let args = command.args();
         let is_foreign = || {
             keys_of(db, args)

@@ -111,9 +111,9 @@ fn stream_commands(args: Args<'_>) -> Vec<OwnedArgs> {
             b"maxlen" | b"minid" => (2, true),
             b"nomkstream" | b"keepref" | b"delref" | b"acked" => (1, true),
             _ => {
- entry = args.skip(at);
- (entry.len(), true)
- }
+                entry = args.skip(at);
+                (entry.len(), true)
+            }
         };
         if is_kept {
             args.skip(at)
@@ -175,8 +175,8 @@ mod tests {
                 "XADD s IDMP p 1 ACKED MINID 1 1-0 a b",
                 "XADD s ACKED MINID 1 1-0 a b;XIDMPRECORD s p 1 1-0",
             ),
-("XADD s IDMP p 1 * a b", ""),
-("XADD s IDMPAUTO p MAXLEN ~ 5 * a b", ""),
+            ("XADD s IDMP p 1 * a b", ""),
+            ("XADD s IDMPAUTO p MAXLEN ~ 5 * a b", ""),
             ("XTRIM s MAXLEN = 0 LIMIT 500", "XTRIM s MAXLEN = 0"),
             ("FUNCTION LOAD code", "FUNCTION LOAD REPLACE code"),
         ] {
@@ -188,7 +188,7 @@ mod tests {
             };
             let found = rewrite(words(line), &mut Expiries::default());
             let expected: Vec<_> = expected.split_terminator(';').map(words).collect();
-assert_eq!(found, expected, "{line}");
+            assert_eq!(found, expected, "{line}");
         }
     }
 }

@@ -235,7 +235,10 @@ impl Pages<'_, '_> {
         groups.iter_mut().try_for_each(|group| self.fill(group))?;
         let stream = self.call("XINFO STREAM", &[], |info| {
             // No command returns the messages of producers.
-            let (setting, default) = (|name| field(&info, name).and_then(number), Producers::default());
+            let (setting, default) = (
+                |name| field(&info, name).and_then(number),
+                Producers::default(),
+            );
             Some(Stream {
                 producers: Producers {
                     duration_seconds: setting("idmp-duration").unwrap_or(default.duration_seconds),

@@ -162,12 +162,15 @@ impl Parts<'_, '_> {
     /// Only `RESTORE` creates pending entries that were deleted from their stream, so the groups come first.
     fn add_stream(&mut self, stream: &Stream) -> Result<(), Stop> {
         let text = |(ms, number): Id| format!("{ms}-{number}");
-        let groups = payload_in(&Value::Stream(Box::new(Stream {
-            producers: stream.producers.clone(),
-            groups: stream.groups.clone(),
-            added: stream.added,
-            ..Stream::default()
-        })), self.dialect);
+        let groups = payload_in(
+            &Value::Stream(Box::new(Stream {
+                producers: stream.producers.clone(),
+                groups: stream.groups.clone(),
+                added: stream.added,
+                ..Stream::default()
+            })),
+            self.dialect,
+        );
         self.add(b"RESTORE", [b"0".as_slice(), &groups])?;
         for (id, fields) in &stream.entries {
             let id = text(*id);

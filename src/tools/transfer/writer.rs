@@ -127,7 +127,13 @@ impl<'o> Writer<'o> {
         };
         let bytes = value.bytes();
         if bytes > SMALL_BYTES && bytes > self.whole_bytes_max()? {
-            let reply = parts::write(&mut self.link, (db, key), (value, dialect), time, self.keep_existing)?;
+            let reply = parts::write(
+                &mut self.link,
+                (db, key),
+                (value, dialect),
+                time,
+                self.keep_existing,
+            )?;
             self.count(key, &reply);
             return Ok(());
         }

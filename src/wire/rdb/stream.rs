@@ -207,7 +207,9 @@ fn group<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Group, RdbError> {
         if kind >= WITH_TWO_TIMES {
             input.skip(8)?;
         }
-        own_entries(&mut pending, input, |entry| entry.consumer = Some(index as usize))?;
+        own_entries(&mut pending, input, |entry| {
+            entry.consumer = Some(index as usize);
+        })?;
     }
     if kind >= WITH_RELEASED {
         let mut ranks = 0..;
@@ -319,7 +321,12 @@ fn write_group(kind: u8, group: &Group, out: &mut Vec<u8>) {
     let (mut owned, mut released) = (vec![Vec::new(); group.consumers.len()], Vec::new());
     for entry in &group.pending {
         put_raw_id(entry.id, out);
-        out.extend(entry.consumer.map_or(0, |_| entry.delivered_ms).to_le_bytes());
+        out.extend(
+            entry
+                .consumer
+                .map_or(0, |_| entry.delivered_ms)
+                .to_le_bytes(),
+        );
         length(entry.deliveries, out);
         match entry.consumer {
             Some(index) => owned[index].push(entry.id),

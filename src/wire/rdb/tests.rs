@@ -422,7 +422,10 @@ fn the_types_of_redis_8_8_are_read_or_skipped() {
         (consumers, owners),
         (vec![b"me".as_slice()], vec![None, Some(0)])
     );
-    assert_eq!(read_payload(&payload(values["s"])).as_ref(), Ok(values["s"]));
+    assert_eq!(
+        read_payload(&payload(values["s"])).as_ref(),
+        Ok(values["s"])
+    );
 }
 
 #[test]
