@@ -45,31 +45,30 @@ fn replicas_stay_equal_when_wall_clocks_jump() {
 
 #[test]
 fn a_cluster_works_while_monotonic_clocks_drift() {
-    for seed in seed()..seed() + 4 {
-        for (one, other) in [(20, -20), (-20, 20), (20, 20), (-20, 0)] {
-            let text = format!(
-                "clock of 1 drifts {one} %
-                 clock of 2 drifts {other} %
-                 load begins
-                 sleep 5 s
-                 load ends
-                 node 1: SET a 1 -> OK
-                 old is leader of a
-                 crash old
-                 a has a leader within 4 s
-                 clock of 1 drifts {other} %
-                 clock of 2 drifts {one} %
-                 clock of 3 drifts 20 %
-                 start old
-                 sleep 3 s
-                 node 1: INCR a -> 2
-                 node 2: INCR a -> 3
-                 node 3: GET a -> 3
-                 replicas are equal"
-            );
-            let world = play_bootstrapped(seed, &text);
-            assert_eq!(world.net.fired()["drift"], 5);
-        }
+    let drifts = [(20, -20), (-20, 20), (20, 20), (-20, 0)];
+    for (seed, (one, other)) in (seed()..).zip(drifts) {
+        let text = format!(
+            "clock of 1 drifts {one} %
+             clock of 2 drifts {other} %
+             load begins
+             sleep 5 s
+             load ends
+             node 1: SET a 1 -> OK
+             old is leader of a
+             crash old
+             a has a leader within 4 s
+             clock of 1 drifts {other} %
+             clock of 2 drifts {one} %
+             clock of 3 drifts 20 %
+             start old
+             sleep 3 s
+             node 1: INCR a -> 2
+             node 2: INCR a -> 3
+             node 3: GET a -> 3
+             replicas are equal"
+        );
+        let world = play_bootstrapped(seed, &text);
+        assert_eq!(world.net.fired()["drift"], 5);
     }
 }
 

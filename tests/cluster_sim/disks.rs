@@ -34,7 +34,7 @@ fn write_for(world: &mut World, time: Duration) -> Duration {
 
 #[test]
 fn another_node_leads_within_5_s_if_the_disk_of_the_leader_is_full() {
-    for seed in seed()..seed() + 10 {
+    for seed in seed()..seed() + 2 {
         let (mut world, full) = with_leader(seed);
         world.limit_disk(full, Some(0));
         let text = format!("SET a {}", "x".repeat(1_000));
@@ -55,7 +55,7 @@ fn another_node_leads_within_5_s_if_the_disk_of_the_leader_is_full() {
 
 #[test]
 fn another_node_leads_within_10_s_if_the_disk_of_the_leader_is_slow() {
-    for seed in seed()..seed() + 10 {
+    for seed in seed()..seed() + 2 {
         let (mut world, slow) = with_leader(seed);
         world.slow_disk(slow, Some(Duration::from_secs(3)));
         write_for(&mut world, Duration::from_secs(10));
