@@ -50,13 +50,13 @@ fn main() {
     }
     exit(match command {
         "node" => process::run(rest),
-        "cli" => tools::run(Tool::Cli, rest),
-        "import" => tools::run(Tool::Import, rest),
-        "export" => tools::run(Tool::Export, rest),
+        "cli" => tools::subcommands::run(Tool::Cli, rest),
+        "import" => tools::subcommands::run(Tool::Import, rest),
+        "export" => tools::subcommands::run(Tool::Export, rest),
         "backup" if rest.iter().any(|arg| arg == "--verify") => tools::backup::verify::run(rest),
-        "backup" => tools::run(Tool::Backup, rest),
-        "leave" => tools::run(Tool::Leave, rest),
-        "doctor" => tools::run(Tool::Doctor, rest),
+        "backup" => tools::subcommands::run(Tool::Backup, rest),
+        "leave" => tools::subcommands::run(Tool::Leave, rest),
+        "doctor" => tools::subcommands::run(Tool::Doctor, rest),
         "restore" => tools::restore::run(rest),
         "recover" => tools::recover::run(rest),
         "check" => tools::check::run(rest),
@@ -67,7 +67,7 @@ fn main() {
         }
         "work" | "map" | "jobs" | "feed" => {
             log_output::start(false);
-            let code = jobs::run(command, rest);
+            let code = jobs::subcommands::run(command, rest);
             log_output::flush();
             code
         }

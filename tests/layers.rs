@@ -22,14 +22,8 @@ const INTENDED_CYCLES: &[(&str, &str)] = &[
     ("reactor::app", "reactor::net"),
 ];
 
-/// Folders in which a module and its own submodules still import each other. Such imports are ignored there.
-#[rustfmt::skip]
-const CYCLES_WITH_PARENTS: &[&str] = &[
-    "src/client/", "src/cluster/", "src/config/", "src/jobs/", "src/node/", "src/reactor/", "src/script/", "src/server/",
-    "src/shard/group/", "src/tools/", "sql/src/text/",
-];
-/// The module of `sql/` that is still part of a cycle: the modules that it uses import its `Engine` and `Request`.
-const SQL_CYCLE: &str = "query";
+/// The reactor's modules and their own submodules import each other. Such imports are ignored there.
+const CYCLES_WITH_PARENTS: &str = "src/reactor/";
 
 /// One source file.
 struct Source {
@@ -316,8 +310,9 @@ fn edges(sources: &[Source]) -> Edges {
                 continue;
             };
             let is_related = to.starts_with(&source.module) || source.module.starts_with(&to);
-            let is_listed = |folder: &&str| source.path.starts_with(folder);
-            if to != source.module && !(is_related && CYCLES_WITH_PARENTS.iter().any(is_listed)) {
+
+            if to != source.module && !(is_related && source.path.starts_with(CYCLES_WITH_PARENTS))
+            {
                 let place = format!("{}:{}", source.path, import.line);
                 let from = edges.entry(source.module.clone()).or_default();
                 from.entry(to).or_insert(place);
@@ -370,9 +365,8 @@ fn files_do_not_import_each_other_in_cycles() {
     for folder in ["src", "sql/src"] {
         let sources = sources(folder);
         let mut edges = edges(&sources);
-        match folder {
-            "src" => remove_intended_cycles(&mut edges, &mut errors),
-            _ => drop(edges.remove(&[SQL_CYCLE.to_owned()][..])),
+        if folder == "src" {
+            remove_intended_cycles(&mut edges, &mut errors);
         }
         for module in edges.keys() {
             if let Some(mut cycle) = chain(module, module, &edges, &mut BTreeSet::new()) {

@@ -14,7 +14,9 @@
 //! - [`session`]: how DataFusion is set up for an attempt. [`functions`]: where the engine computes differently.
 //! - [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`limits`]: of this process.
 
+mod channels;
 mod config;
+mod engine;
 mod errors;
 mod files;
 mod functions;
@@ -28,6 +30,7 @@ mod parquet;
 mod partitions;
 mod plan;
 mod query;
+mod request;
 mod schema;
 mod session;
 mod shards;
@@ -43,8 +46,8 @@ use std::error::Error;
 use std::process::exit;
 use std::sync::Arc;
 
+use crate::engine::Engine;
 use config::Config;
-use query::Engine;
 
 /// Queries that run at the same time; others wait in the node.
 const QUERIES_MAX: usize = 4;

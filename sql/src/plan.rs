@@ -16,7 +16,7 @@ use crate::errors;
 use crate::files::InputFile;
 use crate::keys::TABLES;
 use crate::misfit::{self, Tables};
-use crate::query::Request;
+use crate::request::Request;
 use crate::session::Session;
 use crate::statement::split_word;
 use crate::syntax::names::Spellings;

@@ -8,32 +8,27 @@
 //!
 //! The query ends as soon as the node closes the connection: the client has left.
 
-use std::collections::BTreeMap;
-use std::error::Error;
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::{Result, exec_datafusion_err, exec_err, plan_err};
-use datafusion::execution::memory_pool::FairSpillPool;
-use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
-use datafusion_distributed::{Worker, display_plan_ascii};
+use datafusion_distributed::display_plan_ascii;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
-use serde_json::Value as Json;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::task::JoinSet;
 
-use crate::config::Config;
+use crate::engine::Engine;
 use crate::files::InputFile;
 use crate::node::{self, Reply};
 use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
 use crate::plan::Plan;
+use crate::request::Request;
 use crate::session::{Cluster, Session, Strategy};
 use crate::statement::{Statement, Target, split_word};
-use crate::workers::Channels;
 use crate::{errors, misfit};
 
 /// Time for which a query is repeated after its first failure. A node replaces an engine that hangs after ten seconds.
@@ -55,76 +50,6 @@ const CONNECTION_ERRORS: [&str; 4] = [
 const HELD_BYTES_MAX: usize = 4 << 20;
 /// Keys that are written at a time.
 const KEYS_AT_ONCE: usize = 500;
-
-/// What all queries share.
-pub struct Engine {
-    /// The configuration from the node.
-    pub config: Config,
-    /// Memory and files for operations that exceed it.
-    pub runtime: Arc<RuntimeEnv>,
-    /// Connections to the other engines.
-    pub channels: Channels,
-    /// What runs the tasks of this engine, for queries from anywhere.
-    pub worker: OnceLock<Worker>,
-}
-
-impl Engine {
-    /// An engine without queries. Operators that sort and group may use two thirds of the memory.
-    ///
-    /// # Errors
-    /// A file for TLS cannot be read.
-    pub fn new(config: Config) -> Result<Engine, Box<dyn Error>> {
-        let pool = FairSpillPool::new(config.memory / 3 * 2);
-        let runtime = RuntimeEnvBuilder::new()
-            .with_memory_pool(Arc::new(pool))
-            .with_temp_file_path(&config.directory)
-            .with_max_temp_directory_size(config.disk_bytes());
-        Ok(Engine {
-            runtime: runtime.build_arc()?,
-            channels: Channels::new(&config)?,
-            worker: OnceLock::new(),
-            config,
-        })
-    }
-}
-
-/// A query as the node describes it.
-pub struct Request {
-    text: String,
-    connection: Connection,
-    /// The database of the client.
-    pub db: u64,
-    /// Rules of the users who must be allowed to read a key.
-    pub readers: Vec<String>,
-    /// Definitions by name.
-    pub tables: BTreeMap<String, String>,
-}
-
-impl Request {
-    fn parse(json: &Json) -> Request {
-        let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
-        let tables = json["tables"].as_object().into_iter().flatten();
-        Request {
-            text: text(&json["text"]),
-            connection: match json["format"].as_str() {
-                Some("line") => Connection::Line,
-                Some("json") => Connection::Json,
-                Some("resp3") => Connection::Resp3,
-                _ => Connection::Resp2,
-            },
-            db: json["db"].as_u64().unwrap_or(0),
-            readers: json["readers"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .map(text)
-                .collect(),
-            tables: tables
-                .map(|(name, definition)| (name.clone(), text(definition)))
-                .collect(),
-        }
-    }
-}
 
 /// Runs one query after the other until the process ends.
 pub async fn serve(engine: Arc<Engine>) {

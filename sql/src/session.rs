@@ -18,12 +18,12 @@ use datafusion_distributed::{DistributedExt, SessionStateBuilderExt};
 use serde_json::Value as Json;
 use url::Url;
 
+use crate::engine::Engine;
 use crate::functions::{self, casts};
 use crate::gathered::Gathered;
 use crate::keys::{self, Keys};
 use crate::misfit::{self, Tables};
 use crate::node;
-use crate::query::Engine;
 use crate::shards::{Local, Scans};
 use crate::text::scan;
 use crate::workers::{self, Codec, Members};

@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::files::{self, Found, InputFile};
 use crate::keys::Keys;
 use crate::misfit::{self, Tables};
-use crate::query::Request;
+use crate::request::Request;
 use crate::session::Session;
 use crate::source::Source;
 use crate::syntax::parse::{self, Query};

@@ -5,10 +5,6 @@ use std::time::Duration;
 
 use rustls::ClientConfig;
 
-use super::Client;
-use super::batch::Batch;
-use super::error::Error;
-
 /// Configuration of a client. See the methods for the defaults.
 #[derive(Debug, Clone)]
 pub struct Builder {
@@ -84,15 +80,5 @@ impl Builder {
         let words = [Some(b"AUTH".to_vec()), user, Some(password.to_vec())];
         self.login = Some(words.into_iter().flatten().collect());
         self
-    }
-
-    /// Connects to the first reachable node.
-    ///
-    /// # Errors
-    /// [`Error::NotApplied`]: no node is reachable.
-    pub fn connect(self) -> Result<Client, Error> {
-        let mut client = Client::new(self);
-        client.run(&Batch::default())?;
-        Ok(client)
     }
 }

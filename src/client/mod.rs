@@ -63,7 +63,6 @@ use batch::Batch;
 use builder::Builder;
 use connection::Connection;
 use error::{Cause, Error, TOO_MANY_CLIENTS};
-use pipeline::{Pipeline, Transaction};
 
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -83,6 +82,18 @@ struct Failure {
     /// Number of commands that were sent completely, counted from the first of the batch.
     sent: usize,
     cause: Cause,
+}
+
+impl Builder {
+    /// Connects to the first reachable node.
+    ///
+    /// # Errors
+    /// [`Error::NotApplied`]: no node is reachable.
+    pub fn connect(self) -> Result<Client, Error> {
+        let mut client = Client::new(self);
+        client.run(&Batch::default())?;
+        Ok(client)
+    }
 }
 
 impl Client {
@@ -127,16 +138,6 @@ impl Client {
             Value::Error(text) => Err(Error::from_reply(self.node(), text)),
             value => Ok(value),
         }
-    }
-
-    /// Starts a pipeline: commands that are sent without waiting for each reply.
-    pub fn pipeline(&mut self) -> Pipeline<'_> {
-        Pipeline::new(self)
-    }
-
-    /// Starts a transaction: commands that are executed atomically.
-    pub fn transaction(&mut self) -> Transaction<'_> {
-        Transaction::new(self)
     }
 
     /// Returns one reply for each command, after as many attempts as are allowed and safe.

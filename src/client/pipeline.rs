@@ -5,6 +5,18 @@ use super::batch::Batch;
 use super::error::{Cause, Error};
 use crate::wire::decode::Value;
 
+impl Client {
+    /// Starts a pipeline: commands that are sent without waiting for each reply.
+    pub fn pipeline(&mut self) -> Pipeline<'_> {
+        Pipeline::new(self)
+    }
+
+    /// Starts a transaction: commands that are executed atomically.
+    pub fn transaction(&mut self) -> Transaction<'_> {
+        Transaction::new(self)
+    }
+}
+
 /// Commands that are sent without waiting for each reply. Commands of other clients can be executed between them.
 #[derive(Debug)]
 pub struct Pipeline<'c> {

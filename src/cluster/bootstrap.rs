@@ -38,6 +38,7 @@ use crate::topology::map::{MAP_KEY, META, Map};
 use crate::topology::plan;
 
 use super::apply_map::{self, FIRST_MAP_KEY};
+use super::identity;
 use super::{links, membership};
 
 /// Ticks that a node of `--cluster` waits for the first map before it asks to join.
@@ -59,7 +60,7 @@ pub fn start(cx: &mut Cx<'_, Node>) {
 /// The error of commands while there is no cluster map.
 pub fn waiting_text(node: &Node) -> String {
     let options = &node.config.options;
-    if super::is_removed(node) {
+    if identity::is_removed(node) {
         return format!("CLUSTERDOWN {REMOVED}");
     }
     if let Some(address) = &options.join {

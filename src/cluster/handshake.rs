@@ -20,12 +20,14 @@ use crate::config::address::Address;
 use crate::node::Node;
 use crate::node::clients::client::ClientAddress;
 use crate::node::context::{Context, Flow};
+use crate::node::peers::OLDEST_VERSION;
 use crate::node::peers::handshake::{
-    Candidate, Proven, REMOTE_WITHOUT_SECRET, REMOVED, REMOVED_WORD, SECRET_REQUIRED, WRONG_SECRET,
+    Candidate, REMOTE_WITHOUT_SECRET, REMOVED, REMOVED_WORD, SECRET_REQUIRED, WRONG_SECRET,
     cluster_text, is_removed, is_same_machine, parse_version_and_run, version_and_run_text,
 };
+use crate::node::peers::identity::PeerIdentity;
+use crate::node::peers::identity::Proven;
 use crate::node::peers::secrets::{ClusterSecrets, Role, Transcript};
-use crate::node::peers::{OLDEST_VERSION, PeerIdentity};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::testing::failpoint::{self, Point};

@@ -17,6 +17,7 @@ use crate::topology::map::{self, Map, NodeId};
 use crate::wire::number;
 use crate::wire::request::Args;
 
+use super::identity;
 use super::links::{self, FRAME_BYTES_MAX};
 use super::{apply_map, bootstrap, hash_seed, membership, time};
 
@@ -85,7 +86,7 @@ pub fn whole_frame<'f>(ctx: &mut Context<'_, '_, '_>, end: &'f [u8]) -> Cow<'f, 
 
 /// REPL RAFT: messages of Raft.
 pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    let Some(from) = sender(ctx).filter(|_| !super::is_removed(ctx.node)) else {
+    let Some(from) = sender(ctx).filter(|_| !identity::is_removed(ctx.node)) else {
         return Flow::Continue;
     };
     if let Some(peers) = &mut ctx.node.peers {

@@ -432,7 +432,13 @@ impl Protocol<Node> for LinkProtocol {
         let (secrets, lifecycle) = (cx.app.access.admission.secrets.as_ref(), &cx.app.lifecycle);
         let run = (lifecycle.peer_version, lifecycle.run_id.as_str());
         let binding = cx.net.channel_binding();
-        let (handshake, hello) = Initiator::new(run, peers, secrets, &address, binding);
+        let (handshake, hello) = Initiator::new(
+            run,
+            (&peers.own, peers.map.as_ref()),
+            secrets,
+            &address,
+            binding,
+        );
         let ticks = peers.ticks;
         let Some(link) = peers.links.get_mut(self.id) else {
             return;

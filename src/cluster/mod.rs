@@ -43,6 +43,7 @@ pub mod forward;
 pub mod handshake;
 pub mod hash_seed;
 pub mod health;
+mod identity;
 pub mod inbound;
 pub mod isolation;
 pub mod leader_transfer;
@@ -66,16 +67,17 @@ pub mod wait;
 
 use crate::engine::keyspace::Keyspace;
 use crate::node::Node;
+use crate::node::peers::Peers;
 use crate::node::peers::link::{LinkEvent, Listening};
 use crate::node::peers::links::LinkId;
 use crate::node::peers::session::OwnSession;
-use crate::node::peers::{Peers, SelfIdentity};
 use crate::node::pubsub::event_classes::EventClasses;
 use crate::node::pubsub::invalidation;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{Map, NodeId, ReplicaId};
+use identity::own_identity;
 
 /// Ticks, beyond an election timeout, after which commands that wait for a former leader's entries fail.
 const LOST_LEADERSHIP_TICKS: usize = 40;
@@ -105,24 +107,6 @@ pub fn start(cx: &mut Cx<'_, Node>, stored: Option<Map>) {
         Some(map) if bootstrap::is_incomplete(cx.app, &map) => bootstrap::create_replicas(cx, map),
         Some(map) => apply_map::apply(cx, map),
         None => bootstrap::start(cx),
-    }
-}
-
-fn own_identity(node: &Node) -> SelfIdentity {
-    let options = &node.config.options;
-    let port = node.lifecycle.listening.port();
-    let address = options.announce.clone();
-    let address = address.unwrap_or_else(|| {
-        let address = options.bind.clone().with_port(port);
-        address.or_peer_port(options.peer_port)
-    });
-    SelfIdentity {
-        name: node.lifecycle.name.clone(),
-        learns_address: address.is_unspecified(),
-        address,
-        node: 0,
-        may_be_copy: false,
-        is_removed: false,
     }
 }
 
@@ -166,13 +150,6 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         membership::tick(cx);
         bootstrap::request_join(cx);
     }
-}
-
-/// Whether this node knows that it was removed from the cluster.
-pub fn is_removed(node: &Node) -> bool {
-    node.peers
-        .as_ref()
-        .is_some_and(|peers| peers.own.is_removed)
 }
 
 /// Fails commands that wait for entries of a shard that this node led, if no next leader has decided on them in time.

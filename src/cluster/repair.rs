@@ -29,6 +29,7 @@ use crate::reactor::app::Cx;
 use crate::topology::map::{Map, Member, NodeId};
 use crate::wire::request::Args;
 
+use super::identity;
 use super::{inbound, links, membership};
 
 /// Ticks between two requests.
@@ -49,7 +50,7 @@ pub fn start(cx: &mut Cx<'_, Node>, damage: &Damage, Remains { name, map }: Rema
     let is_former = |member: &&Member| Some(&member.name) == name.as_ref();
     let members = map.iter().flat_map(|map| map.nodes.values());
     let (former, others): (Vec<&Member>, Vec<&Member>) = members.partition(is_former);
-    let mut peers = Peers::new(super::own_identity(cx.app));
+    let mut peers = Peers::new(identity::own_identity(cx.app));
     peers.membership.meeting = others.iter().map(|it| it.address.clone()).collect();
     peers.membership.repair = Some(Repair {
         former_address: former.first().map(|member| member.address.clone()),

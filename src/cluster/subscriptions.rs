@@ -16,7 +16,7 @@ use crate::node::clients::client::SubscriptionKind;
 use crate::node::context::Context;
 use crate::node::peers::SURVEY_VERSION;
 use crate::node::peers::frames::{self, Head};
-use crate::node::pubsub::PubSub;
+use crate::node::pubsub::subscribers::PubSub;
 use crate::wire::number;
 use crate::wire::request::Args;
 

@@ -2,7 +2,7 @@
 
 use crate::node::Node;
 use crate::node::peers::Peers;
-use crate::node::stats::overview::Sample;
+use crate::node::stats::history::Sample;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;

@@ -54,8 +54,6 @@ pub const VALUE_BYTES_MAX: usize = 512 << 20;
 
 /// Maximum number of nodes in a cluster.
 pub const NODES_MAX: usize = 1_000;
-/// Maximum number of replicas of a shard.
-pub const REPLICAS_MAX: u8 = 7;
 
 /// When writes are synced to disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

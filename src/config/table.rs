@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use super::{REPLICAS_MAX, renamed, tls};
+use super::{renamed, tls};
 
 /// One option.
 #[derive(Debug)]
@@ -278,6 +278,9 @@ pub fn parse_bytes(text: &str) -> Option<u64> {
     let divisor = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
     u64::try_from(u128::from(scaled?) * u128::from(unit) / divisor).ok()
 }
+
+/// Maximum number of replicas of a shard.
+pub const REPLICAS_MAX: u8 = 7;
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,8 @@ use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::node::context::{Context, Flow};
 use crate::node::pubsub::monitor;
-use crate::node::stats::slowlog::{self, LogType};
+use crate::node::stats::recording;
+use crate::node::stats::slowlog::LogType;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply;
 use crate::wire::request::{Args, OwnedArgs};
@@ -131,10 +132,10 @@ fn log_if_large(
     shown.with(|args| {
         let request_bytes = encoded_len(args);
         if request_bytes >= large_request {
-            slowlog::record(ctx, LogType::LargeRequest, spec, args, request_bytes as u64);
+            recording::slow_command(ctx, LogType::LargeRequest, spec, args, request_bytes as u64);
         }
         if reply_bytes >= large_reply {
-            slowlog::record(ctx, LogType::LargeReply, spec, args, reply_bytes as u64);
+            recording::slow_command(ctx, LogType::LargeReply, spec, args, reply_bytes as u64);
         }
     });
 }
@@ -163,7 +164,7 @@ fn end_timing(
     }
     let (took_us, threshold) = (nanos / 1_000, ctx.node.config.options.slowlog_threshold_us);
     if threshold.is_some_and(|threshold| took_us >= threshold) && !spec.is(flag::SKIP_SLOWLOG) {
-        shown.with(|args| slowlog::record(ctx, LogType::Slow, spec, args, took_us));
+        shown.with(|args| recording::slow_command(ctx, LogType::Slow, spec, args, took_us));
     }
     // The commands of a transaction count, and a script as a whole.
     let is_counted_once = !ctx.in_script && !spec.is(flag::SKIP_SLOWLOG);

@@ -17,7 +17,7 @@ use crate::node::peers::missing_feature;
 use crate::node::pubsub::invalidation;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
-use crate::script::Commands;
+use crate::script::commands::Commands;
 use crate::slot;
 use crate::wire::reply::{self, Reply};
 use crate::wire::request::Args;

@@ -50,12 +50,11 @@ mod source;
 mod splitting_tests;
 mod stream_worker;
 mod streams;
+pub mod subcommands;
 mod submit;
 mod texts;
 mod windows;
 mod work;
-
-use std::io::{self, ErrorKind, Write};
 
 use crate::client::error::Error;
 
@@ -98,28 +97,4 @@ impl From<Error> for Failure {
 fn host_name() -> String {
     let name = nix::unistd::gethostname().unwrap_or_default();
     name.to_string_lossy().into_owned()
-}
-
-/// Runs `marline work`, `map`, `jobs` or `feed` with the arguments after that word, and returns the exit code.
-pub fn run(command: &str, args: &[String]) -> i32 {
-    let result = match command {
-        "work" => work::run(args),
-        "map" => map::run(args),
-        "feed" => feed::run(args),
-        _ => manage::run(args),
-    };
-    match result {
-        Ok(()) => 0,
-        Err(Failure::Help(text)) => match io::stdout().write_all(text.as_bytes()) {
-            Err(error) if error.kind() != ErrorKind::BrokenPipe => EXIT_ERROR,
-            _ => 0,
-        },
-        Err(Failure::Exit(code, reason)) => {
-            eprintln!("marline {command}: {reason}");
-            if code == EXIT_USAGE {
-                eprintln!("Try: marline {command} --help");
-            }
-            code
-        }
-    }
 }

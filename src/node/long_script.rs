@@ -9,17 +9,16 @@
 //! Clients are served in nested turns of the reactor. The script's changes are in the store by then, so no command
 //! that reads or changes a key may run. Links from other nodes are not read: Raft is never re-entered.
 
-use crate::command::id::CommandId;
-use crate::command::parse;
-use crate::command::spec::{CommandSpec, flag};
+pub mod state;
+
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::script::{Program, Scripts};
-use crate::wire::request::Args;
 
 use super::Node;
 use super::peers::{BUSY_VERSION, ScriptKind};
+use state::LongScript;
 
 /// Run time from which a script is announced to other nodes, and the time between two announcements.
 const LONG_NANOS: Nanos = 100_000_000;
@@ -34,50 +33,6 @@ const STANDSTILL_CHECKS_MAX: u32 = 100_000;
 const TOO_LONG: &str = "ERR the script was stopped because it ran too long: nothing was changed";
 /// The error of a script that was killed.
 const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
-
-/// The error of other commands while a script or function is running.
-pub fn busy_text(kind: ScriptKind) -> &'static str {
-    match kind {
-        ScriptKind::Script => {
-            "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
-        }
-        ScriptKind::Function => {
-            "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
-        }
-    }
-}
-
-/// The script that is running, as nested turns see it.
-#[derive(Debug)]
-pub struct LongScript {
-    /// When it began. Also its id for other nodes.
-    pub started: Nanos,
-    /// Whether it is a function.
-    pub kind: ScriptKind,
-    /// Its hash, or the name of the function.
-    pub name: String,
-    /// The number of libraries and of their functions: the node has lent them to the script.
-    pub function_counts: [usize; 2],
-    /// Whether it must stop.
-    pub is_killed: bool,
-    /// Whether `busy-reply-threshold` has passed.
-    serves_clients: bool,
-    /// When it was last announced to other nodes.
-    announced: Nanos,
-}
-
-impl LongScript {
-    /// The error of a command that must not run now.
-    pub fn refusal(&self, spec: &CommandSpec, args: Args<'_>) -> Option<&'static str> {
-        let is_allowed = match spec.id {
-            CommandId::Shutdown => args.iter().any(|word| parse::is(word, "NOSAVE")),
-            // It reads its keys.
-            CommandId::Watch => false,
-            _ => spec.is(flag::ALLOW_BUSY),
-        };
-        (!is_allowed).then(|| busy_text(self.kind))
-    }
-}
 
 /// Times one run of a script. Short scripts never reach a check, and read no clock.
 pub struct ScriptTimer<'s> {

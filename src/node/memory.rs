@@ -1,7 +1,6 @@
 //! The memory that the process uses, and the part of it that counts for `maxmemory`.
 
 use crate::config::memory::EvictionOrder;
-use crate::engine::eviction::Candidates;
 use crate::engine::keyspace::memory::Reserved;
 use crate::store::memory::usage::Tracking;
 
@@ -12,17 +11,6 @@ const OVERHEAD_DIVISOR: usize = 4;
 
 /// Turns for which a peak of that memory is remembered, roughly.
 const PEAK_TURNS: usize = 128;
-
-/// The state of the memory.
-#[derive(Default)]
-pub struct Memory {
-    /// The next keys to evict.
-    pub candidates: Candidates,
-    /// Bytes that counted at the end of the last turn, besides keys and values.
-    overhead: usize,
-    /// Whether writes that need memory are rejected, as of the start of the last unit that may write.
-    pub is_exhausted: bool,
-}
 
 impl Node {
     /// Bytes of memory in use: all that the process has allocated, except memory that new keys can use now or soon, and

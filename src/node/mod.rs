@@ -41,6 +41,7 @@ use crate::config::values::{Origin, Values};
 use crate::data::files::{self, Files};
 use crate::data::identity::Identity;
 use crate::engine::Engine;
+use crate::engine::eviction::Candidates;
 use crate::engine::keyspace::Keyspace;
 use crate::engine::snapshots::Policy;
 use crate::engine::startup::LoadOptions;
@@ -52,24 +53,23 @@ use crate::store::HashSeed;
 use crate::wire::reply::Reply;
 use crate::wire::request::Parser;
 
-use auth::passwords::Passwords;
+use auth::passwords::cache::Passwords;
 use auth::users::Access;
-use catalog::CatalogState;
+use catalog::state::CatalogState;
 use clients::blocked::Blocked;
 use clients::client::Clients;
 use clients::held::{Held, Notice, Ticket};
 use clients::message::{Message, TaskResult};
 use clients::reply_queue::Corks;
 use clients::transaction::Watches;
-use long_script::LongScript;
-use memory::Memory;
+use long_script::state::LongScript;
 use peers::Peers;
 use peers::secrets::ClusterSecrets;
-use pubsub::PubSub;
 use pubsub::event_classes::EventClasses;
-use pubsub::tail::Tails;
+use pubsub::subscribers::PubSub;
+use pubsub::tails::Tails;
 use pubsub::tracking::Tracking;
-use sql::queries::Queries;
+use sql::queries::state::Queries;
 use stats::metrics::Metrics;
 
 /// The options of a node.
@@ -577,4 +577,15 @@ impl Node {
         self.engine.reports_entries = !self.listeners.tails.is_empty();
         self.waiting.paused.retain(|&paused| paused != conn);
     }
+}
+
+/// The state of the memory.
+#[derive(Default)]
+pub struct Memory {
+    /// The next keys to evict.
+    pub candidates: Candidates,
+    /// Bytes that counted at the end of the last turn, besides keys and values.
+    pub(super) overhead: usize,
+    /// Whether writes that need memory are rejected, as of the start of the last unit that may write.
+    pub is_exhausted: bool,
 }

@@ -7,13 +7,11 @@ pub mod event_classes;
 pub mod invalidation;
 pub mod monitor;
 pub mod notifications;
+pub mod subscribers;
 pub mod tail;
+pub mod tails;
 pub mod tracking;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
-
-use crate::command::glob::Glob;
 use crate::command::id::CommandId;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -21,115 +19,10 @@ use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
 use super::Node;
-use super::clients::client::{SubscriptionKind, Subscriptions};
 use super::context::Context;
 
 /// The error of a longer pattern than [`PATTERN_BYTES_MAX`](crate::config::PATTERN_BYTES_MAX).
 pub const PATTERN_TOO_LONG: &str = "ERR pattern is longer than 1024 bytes";
-
-/// Connections by the name that they are subscribed to.
-pub type Subscribers = BTreeMap<Box<[u8]>, Vec<ConnId>>;
-
-/// All subscribers.
-#[derive(Debug, Default)]
-pub struct PubSub {
-    /// By channel.
-    pub channels: Subscribers,
-    /// By pattern.
-    pub patterns: Subscribers,
-    /// By shard channel. These have names of their own, which no pattern matches.
-    pub shard_channels: Subscribers,
-    /// Names whose subscribers have changed since they were announced to other nodes; `None`: there are no others.
-    pub changed: Option<BTreeSet<(SubscriptionKind, Box<[u8]>)>>,
-}
-
-impl PubSub {
-    /// The subscribers of this kind.
-    pub fn subscribers(&self, kind: SubscriptionKind) -> &Subscribers {
-        match kind {
-            SubscriptionKind::Channel => &self.channels,
-            SubscriptionKind::Pattern => &self.patterns,
-            SubscriptionKind::ShardChannel => &self.shard_channels,
-        }
-    }
-
-    /// The subscribers of this kind, to change those of `name`.
-    fn change(&mut self, kind: SubscriptionKind, name: &[u8]) -> &mut Subscribers {
-        if let Some(changed) = &mut self.changed {
-            changed.insert((kind, name.into()));
-        }
-        match kind {
-            SubscriptionKind::Channel => &mut self.channels,
-            SubscriptionKind::Pattern => &mut self.patterns,
-            SubscriptionKind::ShardChannel => &mut self.shard_channels,
-        }
-    }
-
-    /// Adds a subscriber.
-    pub fn add(&mut self, kind: SubscriptionKind, name: &[u8], conn: ConnId) {
-        self.change(kind, name)
-            .entry(name.into())
-            .or_default()
-            .push(conn);
-    }
-
-    /// Removes a subscriber.
-    pub fn remove(&mut self, kind: SubscriptionKind, name: &[u8], conn: ConnId) {
-        let subscribers = self.change(kind, name);
-        if let Some(conns) = subscribers.get_mut(name) {
-            conns.retain(|&subscriber| subscriber != conn);
-            if conns.is_empty() {
-                subscribers.remove(name);
-            }
-        }
-    }
-
-    /// Removes all subscriptions of a client.
-    pub fn remove_all(&mut self, subscriptions: &Subscriptions, conn: ConnId) {
-        for name in &subscriptions.channels {
-            self.remove(SubscriptionKind::Channel, name, conn);
-        }
-        for name in &subscriptions.patterns {
-            self.remove(SubscriptionKind::Pattern, name, conn);
-        }
-        for name in &subscriptions.shard_channels {
-            self.remove(SubscriptionKind::ShardChannel, name, conn);
-        }
-    }
-
-    /// Whether a subscription may match keyspace notifications.
-    pub fn may_receive_key_events(&self) -> bool {
-        const PREFIX: &[u8] = b"__key";
-        let from = (Bound::Included(PREFIX), Bound::Unbounded);
-        let first = self.channels.range::<[u8], _>(from).next();
-        !self.patterns.is_empty() || first.is_some_and(|(channel, _)| channel.starts_with(PREFIX))
-    }
-
-    /// The number of receivers of PUBLISH or SPUBLISH on this node.
-    pub fn count(&self, command: CommandId, channel: &[u8]) -> usize {
-        match command {
-            CommandId::Spublish => self.shard_receivers(channel).len(),
-            _ => self.receivers(channel).len(),
-        }
-    }
-
-    /// The receivers of a message on `channel`, each with the pattern that matched.
-    fn receivers(&self, channel: &[u8]) -> Vec<(ConnId, Option<Box<[u8]>>)> {
-        let by_name = self.channels.get(channel).into_iter().flatten();
-        let by_name = by_name.map(|&conn| (conn, None));
-        let matching = self.patterns.iter();
-        let matching = matching.filter(|(pattern, _)| Glob::new(pattern).matches(channel));
-        let by_pattern = matching
-            .flat_map(|(pattern, conns)| conns.iter().map(|&conn| (conn, Some(pattern.clone()))));
-        by_name.chain(by_pattern).collect()
-    }
-
-    /// The receivers of a message on a shard channel.
-    fn shard_receivers(&self, channel: &[u8]) -> Vec<(ConnId, Option<Box<[u8]>>)> {
-        let conns = self.shard_channels.get(channel).into_iter().flatten();
-        conns.map(|&conn| (conn, None)).collect()
-    }
-}
 
 /// Sends a message to the subscribers of a channel on this node. Returns their number.
 pub fn publish(ctx: &mut Context<'_, '_, '_>, channel: &[u8], message: &[u8]) -> usize {

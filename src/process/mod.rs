@@ -39,6 +39,7 @@ use crate::tls;
 
 use crate::server::entrance::Port;
 use crate::server::session::SessionFactory;
+use crate::server::shutdown;
 use crate::server::user_files;
 
 use reload::Reload;
@@ -322,7 +323,7 @@ fn handle_signals(reactor: &Reactor<MioBackend, Node>, mut reload: Reload) {
                 "stopping: accepting no clients, sending outstanding replies; a second signal stops at once"
             );
             let _ = sd_notify::notify(&[NotifyState::Stopping]);
-            remote.call(|cx| crate::server::stop(cx.app, &mut cx.net));
+            remote.call(|cx| shutdown::stop(cx.app, &mut cx.net));
         }
     });
 }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, Value};
 
-use super::{COMMANDS, Stop};
+use super::commands::{COMMANDS, Stop};
 
 /// Instructions of the virtual machine that one function in Rust or the loading of a library may take: less than a
 /// second.

@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use mlua::{RegistryKey, Table, Value};
 
+use super::commands::Stop;
 use super::library::{self, Libraries};
-use super::{Machine, Purpose, Stop};
+use super::machine::{Machine, Purpose};
 
 /// A registered function.
 #[derive(Debug)]

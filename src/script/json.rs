@@ -7,7 +7,7 @@ use std::rc::Rc;
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::budget::Budget;
-use super::failed;
+use super::error::failed;
 use super::json_decode::{ARRAY_MARK, decode};
 use super::json_settings::{Setting, Settings, bad_argument};
 use super::number::general;

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use mlua::{Lua, Value};
 
 use super::budget::Budget;
-use super::failed;
+use super::error::failed;
 use super::json_settings::{Setting, Settings};
 use super::number::strtod;
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::failed;
+use super::error::failed;
 
 /// Tables are never nested more deeply than this, whatever the settings are: the conversions are recursive.
 const DEPTH_MAX: i64 = 1_000;

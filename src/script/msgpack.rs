@@ -6,7 +6,7 @@ use std::rc::Rc;
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use super::budget::Budget;
-use super::failed;
+use super::error::failed;
 use super::value::{count_pairs, stable};
 
 /// Depth of tables; deeper ones are written as nil.

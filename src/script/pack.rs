@@ -5,7 +5,7 @@ use std::rc::Rc;
 use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
 use super::budget::{Budget, VALUE_INSTRUCTIONS};
-use super::failed;
+use super::error::failed;
 
 /// Longest integer, in bytes.
 const INTEGER_BYTES_MAX: usize = 32;

@@ -7,7 +7,8 @@
 use mlua::{Lua, LuaString, Value};
 
 use super::budget::{Budget, INSTRUCTION_BYTES, INSTRUCTIONS_CHECKED};
-use super::{COMMANDS, failed};
+use super::commands::COMMANDS;
+use super::error::failed;
 
 /// Depth of recursion: one level for each quantifier and parenthesis.
 const DEPTH_MAX: usize = 1_000;

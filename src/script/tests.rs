@@ -1,7 +1,11 @@
 //! Scripts on commands that only these tests know.
 
 use super::library::Libraries;
+use mlua::Lua;
+
 use super::*;
+use crate::wire::reply::ReplyFormat;
+use crate::wire::request::OwnedArgs;
 
 /// Answers ECHO, and stops at STOP or after [`CHECKS_MAX`].
 #[derive(Default)]

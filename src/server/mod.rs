@@ -22,6 +22,7 @@ pub mod http;
 mod input;
 pub mod main_loop;
 pub mod session;
+pub mod shutdown;
 pub mod user_files;
 
 use std::io;
@@ -34,15 +35,14 @@ use crate::config::{self, Options};
 use crate::data::catalog_file;
 use crate::data::files::{Files, MAP};
 use crate::exec::blocking;
+use crate::node::Node;
 use crate::node::clients::client_memory;
 use crate::node::pubsub::notifications;
-use crate::node::{Node, Stopping};
 use crate::reactor::Reactor;
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Backend;
 
 use crate::reactor::limits::{Limits, ListenOptions};
-use crate::reactor::net::Net;
 use crate::shard::state::TICK_NANOS;
 use crate::testing::buggify::{self, Size};
 
@@ -142,16 +142,6 @@ fn resolve_bind(backend: &mut impl Backend, options: &Options) -> io::Result<Soc
     let address = found.first().ok_or(io::ErrorKind::NotFound)?;
     config::check_bind(address.ip(), options.is_protected()).map_err(io::Error::other)?;
     Ok(*address)
-}
-
-/// Stops a node: pending commands are persisted and answered first.
-pub fn stop(node: &mut Node, net: &mut Net<'_, Node>) {
-    if node.is_loading() || node.lifecycle.fatal.is_some() {
-        return net.stop();
-    }
-    if node.lifecycle.stopping == Stopping::No {
-        node.lifecycle.stopping = Stopping::HandingOver(net.now());
-    }
 }
 
 /// Ten times a second: log, snapshots, expired keys, samples for INFO, and the cluster.

@@ -34,7 +34,7 @@ use crate::node::clients::{answer, client_memory, output};
 use crate::node::context::{Context, DelayedReply, Flow, Until, Wait};
 use crate::node::peers::handshake::is_same_machine;
 use crate::node::sql::queries;
-use crate::node::stats::arrivals::{Stop, Stopwatch};
+use crate::node::stats::stopwatch::{Stop, Stopwatch};
 use crate::node::{Node, Scratch, prefetch};
 use crate::reactor::app::Cx;
 use crate::reactor::limits::OutputLimits;

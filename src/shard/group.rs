@@ -100,7 +100,7 @@ impl Group {
             id: replica,
             election_tick: ELECTION_TICKS,
             min_election_tick: ELECTION_TICKS,
-            max_election_tick: election::TIMEOUT_TICKS_MAX + 1,
+            max_election_tick: TIMEOUT_TICKS_MAX + 1,
             heartbeat_tick: HEARTBEAT_TICKS,
             applied,
             max_size_per_msg: buggify::size(Size::Message, MESSAGE_BYTES_MAX) as u64,
@@ -706,3 +706,9 @@ impl Group {
         complete.take_while(has_room).collect()
     }
 }
+
+/// Ticks between the timeouts of two ranks: the first candidate has repeated its pre-vote before the second one begins.
+pub(super) const RANK_TICKS: usize = 2;
+
+/// The timeout of the last rank.
+pub(super) const TIMEOUT_TICKS_MAX: usize = ELECTION_TICKS + 9 * RANK_TICKS;

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use getopts::Matches;
 
 use super::connection::Target;
+use super::failure::Failure;
 use super::options::{Mode, connection_options, table};
-use super::{EXIT_ERROR, EXIT_USAGE, Failure};
+use super::{EXIT_ERROR, EXIT_USAGE};
 use crate::client::builder::Builder;
 use crate::config::environment;
 

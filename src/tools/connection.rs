@@ -19,13 +19,15 @@ use std::time::{Duration, Instant};
 
 use rustls::ClientConfig;
 
+use super::EXIT_USAGE;
+use super::failure::ConnectionError;
+use super::failure::Failure;
 use super::options::Options;
 use super::prompt;
-use super::{EXIT_CONNECT, EXIT_ERROR, EXIT_USAGE, Failure};
 use crate::client::Client;
 use crate::client::builder::Builder;
 use crate::client::error::Cause;
-use crate::client::stream::{IdleState, Stream, is_tls_error};
+use crate::client::stream::{IdleState, Stream};
 use crate::config::address::Address;
 use crate::tls;
 use crate::wire::decode::{Decoder, Limits, Value};
@@ -121,84 +123,6 @@ impl Expected {
     /// Whether this is the reply to the command, and not a push message that arrived before it.
     pub(super) fn is_reply(&self, reply: &Reply) -> bool {
         self.is_push || !matches!(reply, Reply::Value(Value::Push(_)))
-    }
-}
-
-/// Why a command has no usable reply.
-#[derive(Debug)]
-pub(super) enum ConnectionError {
-    /// One of the causes that the client library has, too.
-    Cause(Cause),
-    /// An error reply to a command that the tool depends on: the command and the text.
-    Rejected(&'static str, Vec<u8>),
-    /// A reply that is not in the format of the command's replies: the command and the reason.
-    Unexpected(&'static str, String),
-    /// Ctrl-C.
-    Interrupted,
-}
-
-impl From<Cause> for ConnectionError {
-    fn from(cause: Cause) -> Self {
-        ConnectionError::Cause(cause)
-    }
-}
-
-impl ConnectionError {
-    pub(super) fn exit_code(&self) -> i32 {
-        match self {
-            ConnectionError::Rejected(..) => EXIT_ERROR,
-            _ => EXIT_CONNECT,
-        }
-    }
-
-    /// Whether the node may be ready later: it starts, loads its data, or has no leader.
-    pub(super) fn is_temporary(&self) -> bool {
-        const CODES: [&[u8]; 4] = [b"LOADING", b"CLUSTERDOWN", b"TRYAGAIN", b"MASTERDOWN"];
-        match self {
-            ConnectionError::Cause(cause) => !matches!(cause, Cause::Protocol(_)),
-            ConnectionError::Rejected(_, text) => CODES.iter().any(|code| text.starts_with(code)),
-            ConnectionError::Unexpected(..) | ConnectionError::Interrupted => false,
-        }
-    }
-
-    /// The message about the node at `address`.
-    pub(super) fn message(&self, address: &dyn fmt::Display) -> String {
-        match self {
-            ConnectionError::Cause(cause) => format!("{address}: {cause}"),
-            ConnectionError::Rejected(command, text) => {
-                let text = String::from_utf8_lossy(text);
-                format!("{address}: {command} failed: {text}")
-            }
-            ConnectionError::Unexpected(command, reason) => {
-                format!("{address}: unexpected reply to {command}: {reason}")
-            }
-            ConnectionError::Interrupted => "interrupted".to_owned(),
-        }
-    }
-
-    /// The message about the node of `options`, and what the user can do.
-    pub(super) fn message_with_hint(&self, options: &Options) -> String {
-        let message = self.message(options);
-        match self {
-            ConnectionError::Cause(Cause::Connect(error)) if is_tls_error(error) => format!(
-                "{message}\n\
-                 --tls-ca FILE names the authority that has issued the certificate of the node."
-            ),
-            ConnectionError::Cause(Cause::Connect(_)) if options.socket.is_some() => format!(
-                "{message}\n\
-                 Is a node running there? `marline --unix-socket {options}` starts one."
-            ),
-            ConnectionError::Cause(Cause::Connect(_)) => format!(
-                "{message}\n\
-                 Is a node running there? `marline --port {}` starts one; -h HOST and -p PORT, or MARLINE_HOST and \
-                 MARLINE_PORT, select another.",
-                options.nodes[0].1
-            ),
-            ConnectionError::Cause(Cause::Timeout(_)) => {
-                format!("{message}\n--timeout SECONDS sets the limit.")
-            }
-            _ => message,
-        }
     }
 }
 

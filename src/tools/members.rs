@@ -11,8 +11,9 @@
 
 use std::time::Duration;
 
-use super::Failure;
-use super::connection::{Connection, ConnectionError, Reply, Target};
+use super::connection::{Connection, Reply, Target};
+use super::failure::ConnectionError;
+use super::failure::Failure;
 use crate::topology::map::{META, Map, NodeId};
 use crate::wire::decode::Value;
 

@@ -45,6 +45,7 @@ mod connection;
 pub mod demo;
 mod doctor;
 mod export;
+mod failure;
 mod import;
 mod leave;
 mod members;
@@ -54,24 +55,17 @@ pub mod output;
 mod prompt;
 pub mod recover;
 pub mod restore;
+pub mod subcommands;
 pub mod tls;
 pub mod token;
 mod transfer;
 
 use std::fmt;
-use std::io::{self, ErrorKind, IsTerminal};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::config::environment;
 use crate::wire::quote::{Unbalanced, split_command};
-
-use cli::{cluster, once, pipe, scan, script, shell};
-use connection::ConnectionError;
-use import::{importer, migrate};
-use options::{Mode, Options, Parsed};
-use output::{print, print_error};
 
 const EXIT_OK: i32 = 0;
 /// An error reply, or a failure that is not listed below.
@@ -109,86 +103,6 @@ impl fmt::Display for Tool {
             Tool::Leave => "leave",
             Tool::Doctor => "doctor",
         })
-    }
-}
-
-/// Runs a tool with the arguments after its name, and returns the exit code.
-pub fn run(tool: Tool, args: &[String]) -> i32 {
-    let options = match options::parse(tool, args, environment::variable) {
-        Ok(Parsed::Run(options)) => options,
-        Ok(Parsed::Help(text)) => {
-            return print(text.as_bytes()).map_or(EXIT_ERROR, |()| EXIT_OK);
-        }
-        Err(reason) => {
-            print_error(tool, &format!("{reason}\nTry: marline {tool} --help"));
-            return match tool {
-                Tool::Doctor => doctor::EXIT_UNKNOWN,
-                _ => EXIT_USAGE,
-            };
-        }
-    };
-    let result = match &options.mode {
-        Mode::Once(once) => once::run(&options, once),
-        Mode::Pipe => pipe::run(&options),
-        Mode::Scan(keys) => scan::run(&options, keys),
-        Mode::Import(import, copying) => importer::run(&options, import, *copying),
-        Mode::Migrate(migration, copying) => migrate::run(&options, migration, *copying),
-        Mode::Export(export, copying) => export::run(&options, export, *copying),
-        Mode::Backup(file) => backup::fetch::run(&options, file),
-        Mode::Cluster(cluster) => cluster::run(&options, cluster),
-        Mode::Leave(wait) => leave::run(&options, *wait),
-        Mode::Doctor => doctor::run(&options),
-        Mode::Session if io::stdin().is_terminal() => shell::run(&options),
-        Mode::Session => script::run(&options),
-    };
-    result.unwrap_or_else(|failure| match (tool, failure.report(tool, &options)) {
-        (Tool::Doctor, _) => doctor::EXIT_UNKNOWN,
-        (_, code) => code,
-    })
-}
-
-/// Why a tool failed.
-#[derive(Debug)]
-enum Failure {
-    /// The exit code and the message.
-    Exit(i32, String),
-    Connection(ConnectionError),
-    Stdin(io::Error),
-    Stdout(io::Error),
-}
-
-impl From<ConnectionError> for Failure {
-    fn from(error: ConnectionError) -> Self {
-        Failure::Connection(error)
-    }
-}
-
-impl Failure {
-    /// A failure with exit code 1.
-    fn error(message: impl Into<String>) -> Failure {
-        Failure::Exit(EXIT_ERROR, message.into())
-    }
-
-    /// Adds a line to the message.
-    fn followed_by(self, line: &str) -> Failure {
-        match self {
-            Failure::Exit(code, message) => Failure::Exit(code, format!("{message}\n{line}")),
-            failure => failure,
-        }
-    }
-
-    /// Prints the message, and returns the exit code.
-    fn report(&self, tool: Tool, options: &Options) -> i32 {
-        let (code, message) = match self {
-            Failure::Exit(code, message) => (*code, message.clone()),
-            Failure::Connection(error) => (error.exit_code(), error.message_with_hint(options)),
-            Failure::Stdin(error) => (EXIT_ERROR, format!("cannot read stdin: {error}")),
-            // The reader of the output has ended, as in `marline cli … | head`.
-            Failure::Stdout(error) if error.kind() == ErrorKind::BrokenPipe => return EXIT_ERROR,
-            Failure::Stdout(error) => (EXIT_ERROR, format!("cannot write to stdout: {error}")),
-        };
-        print_error(tool, &message);
-        code
     }
 }
 

@@ -4,14 +4,17 @@
 //! string is printed with the quotes of inline commands, so that it can be pasted as an argument. *Plain* is one line
 //! for each element, with nested arrays flattened.
 
+use std::io::ErrorKind;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use super::EXIT_ERROR;
+use super::Tool;
 use super::connection::Reply;
+use super::failure::Failure;
 use super::options::Options;
-use super::{Failure, Tool};
 use crate::wire::decode::Value;
 use crate::wire::quote::double_quoted;
 
@@ -218,6 +221,22 @@ fn number(at: usize, width: usize, mark: char, indent: usize, out: &mut Vec<u8>)
     let indent = if at == 0 { 0 } else { indent };
     // Writing to memory cannot fail.
     let _ = write!(out, "{:indent$}{:>width$}{mark} ", "", at + 1);
+}
+
+impl Failure {
+    /// Prints the message, and returns the exit code.
+    pub(super) fn report(&self, tool: Tool, options: &Options) -> i32 {
+        let (code, message) = match self {
+            Failure::Exit(code, message) => (*code, message.clone()),
+            Failure::Connection(error) => (error.exit_code(), error.message_with_hint(options)),
+            Failure::Stdin(error) => (EXIT_ERROR, format!("cannot read stdin: {error}")),
+            // The reader of the output has ended, as in `marline cli … | head`.
+            Failure::Stdout(error) if error.kind() == ErrorKind::BrokenPipe => return EXIT_ERROR,
+            Failure::Stdout(error) => (EXIT_ERROR, format!("cannot write to stdout: {error}")),
+        };
+        print_error(tool, &message);
+        code
+    }
 }
 
 #[cfg(test)]

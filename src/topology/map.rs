@@ -38,8 +38,9 @@ use std::fmt::{self, Write};
 use std::str::{FromStr, Lines};
 
 use crate::catalog::{CATALOG_VERSION, Catalog};
+use crate::config::NODES_MAX;
 use crate::config::address::Address;
-use crate::config::{NODES_MAX, REPLICAS_MAX};
+use crate::config::table::REPLICAS_MAX;
 use crate::slot::SLOTS;
 
 /// Longest encoded map, in bytes. The largest valid map takes a tenth of it.

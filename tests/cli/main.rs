@@ -19,6 +19,7 @@ use std::thread;
 
 use marline::disk::header::{HEADER_BYTES, Header, Kind};
 use marline::tools::Tool;
+use marline::tools::subcommands;
 
 /// The variable with the arguments of the tool, separated by [`SEPARATOR`].
 const ARGS: &str = "MARLINE_TEST_CLI_ARGS";
@@ -46,7 +47,7 @@ fn run_tool() {
         Some((name, rest)) if name == "leave" => (Tool::Leave, rest),
         _ => (Tool::Cli, args.as_slice()),
     };
-    std::process::exit(marline::tools::run(tool, rest));
+    std::process::exit(subcommands::run(tool, rest));
 }
 
 /// The result of a run.

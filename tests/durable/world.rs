@@ -14,6 +14,7 @@ use marline::reactor::Reactor;
 use marline::reactor::backend::{Backend, Raw};
 use marline::reactor::timer::Nanos;
 use marline::server;
+use marline::server::shutdown;
 use simulation::disk::{Crash, SimDisk};
 use simulation::net::{Faults, SimBackend, SimNet};
 
@@ -357,7 +358,7 @@ impl World {
 
     /// Stops the node in the orderly way of SIGTERM.
     pub fn stop(&mut self) {
-        self.node.with(|cx| server::stop(cx.app, &mut cx.net));
+        self.node.with(|cx| shutdown::stop(cx.app, &mut cx.net));
         self.run_until(|world| world.has_stopped);
         assert!(self.has_stopped);
     }

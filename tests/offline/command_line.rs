@@ -10,9 +10,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use marline::disk::encryption::Keyring;
 use marline::disk::real::RealDisk;
+use marline::tools::Tool;
 use marline::tools::backup::verify;
 use marline::tools::check;
-use marline::tools::{self, Tool};
+use marline::tools::subcommands;
 
 use super::world::{AT_MS, World, keyring, world};
 
@@ -165,7 +166,7 @@ fn imported_keys_expire_in_time_if_the_clock_of_their_node_was_ahead() {
     for source in ["data/backups/tuesday", "data"] {
         let (address, expiries) = node();
         let args = strings(&[&address, &home.path(source)]);
-        assert_eq!(tools::run(Tool::Import, &args), 0, "{source}");
+        assert_eq!(subcommands::run(Tool::Import, &args), 0, "{source}");
         let last = expiries.iter().max().unwrap();
         assert!(
             last.abs_diff(now_ms + 1_000_000) < 500_000,

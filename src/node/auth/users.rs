@@ -1,25 +1,19 @@
 //! The users of the node, and the log of denied commands.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
-use std::time::Duration;
 
 use crate::access::failures::Failures;
 use crate::access::selector::Denial;
-use crate::access::token::{Token, TokenKeys};
-use crate::access::user::{DEFAULT, User};
+use crate::access::token::TokenKeys;
 use crate::access::users::Users;
 use crate::command::id::CommandId;
 use crate::command::spec::CommandSpec;
 use crate::command::table;
-use crate::reactor::id::ConnId;
-use crate::reactor::net::Net;
 use crate::wire::request::Args;
 use crate::wire::request::OwnedArgs;
 
 use super::login::Login;
-use super::passwords::Passwords;
-use crate::node::Node;
+use super::passwords::cache::Passwords;
 use crate::node::clients::client::{Client, Subscriptions};
 use crate::node::peers::handshake::Admission;
 
@@ -159,111 +153,6 @@ impl Access {
         self.log.truncate(LOG_LEN_MAX);
         count
     }
-}
-
-impl Node {
-    /// Gives every connection the present rights of its user. Closes those of deleted users, and those that still
-    /// receive what their user may no longer request.
-    pub fn update_logins(&mut self, net: &mut Net<'_, Node>) {
-        let conns: Vec<ConnId> = self.clients.iter().map(|client| client.conn).collect();
-        for conn in conns {
-            let Some(client) = self.clients.get_mut(conn) else {
-                continue;
-            };
-            let login = &client.connection.login;
-            let name = login.user.name.clone();
-            let Some(user) = self.access.users.get(&name) else {
-                end_login(client, net);
-                continue;
-            };
-            if login.user == *user {
-                continue;
-            }
-            let user = Arc::clone(user);
-            client.connection.login = login.with(user);
-            let is_tailing = self.listeners.tails.contains(conn);
-            if client.connection.login.is_revoked() {
-                end_login(client, net);
-            } else if !may_receive(client, &client.connection.login, is_tailing) {
-                let address = &client.connection.peer;
-                log::info!(
-                    "closing client {address}: its user may no longer run the SUBSCRIBE, MONITOR or REPL TAIL whose \
-                     results it receives"
-                );
-                net.abort(conn);
-            }
-        }
-    }
-
-    /// Replaces the keys of tokens. Closes connections whose token has a key that is no longer accepted.
-    pub fn replace_token_keys(&mut self, keys: TokenKeys, net: &mut Net<'_, Node>) {
-        let conns: Vec<ConnId> = self.clients.iter().map(|client| client.conn).collect();
-        for conn in conns {
-            let client = self.clients.get_mut(conn);
-            let has_lost_key = |client: &&mut Client| {
-                let token = client.connection.login.token.as_ref();
-                token.is_some_and(|token| !keys.has(&token.key))
-            };
-            if let Some(client) = client.filter(has_lost_key) {
-                end_login(client, net);
-            }
-        }
-        self.access.token_keys = keys;
-    }
-
-    /// The node has entered a cluster, whose users it did not know before: connections that were accepted without a
-    /// password need the one that the cluster demands. Those that would receive data without a request are closed.
-    pub fn end_open_logins(&mut self, net: &mut Net<'_, Node>) {
-        let default = self.access.users.default_user();
-        let conns: Vec<ConnId> = self.clients.iter().map(|client| client.conn).collect();
-        for conn in conns {
-            let client = self.clients.get_mut(conn);
-            if let Some(client) = client.filter(|client| !client.connection.login.has_password) {
-                client.connection.login = Login::of_new_client(Arc::clone(&default));
-                let is_listening = client.is_subscribed()
-                    || client.modes.is_monitor
-                    || client.tracking.is_some()
-                    || self.listeners.tails.contains(conn);
-                if is_listening && !default.is_open() {
-                    let address = &client.connection.peer;
-                    log::info!("closing client {address}: the cluster requires a password");
-                    net.abort(conn);
-                }
-            }
-        }
-    }
-}
-
-/// Closes the connection of a client when its token expires, unless it has authenticated again. `at_ms`: Unix time.
-pub fn end_login_with_token(conn: ConnId, token: &Arc<Token>, at_ms: u64, net: &mut Net<'_, Node>) {
-    let delay = Duration::from_millis((token.expires * 1_000).saturating_sub(at_ms));
-    let token = Arc::downgrade(token);
-    net.call_later(delay, move |cx| {
-        let client = cx.app.clients.get_mut(conn);
-        let is_same = |client: &&mut Client| {
-            let present = client.connection.login.token.as_ref();
-            present.is_some_and(|present| Arc::as_ptr(present) == token.as_ptr())
-        };
-        if let Some(client) = client.filter(is_same) {
-            let address = &client.connection.peer;
-            log::info!("closing client {address}: its token has expired");
-            end_login(client, &mut cx.net);
-        }
-    });
-}
-
-/// Takes all rights from a client and closes its connection.
-fn end_login(client: &mut Client, net: &mut Net<'_, Node>) {
-    let conn = client.conn;
-    client.connection.login = Login::of_new_client(no_rights());
-    // The reply to the command that deleted the user comes first.
-    net.call_later(Duration::ZERO, move |cx| cx.net.lose(conn));
-}
-
-fn no_rights() -> Arc<User> {
-    let user = User::new(DEFAULT);
-    let rules = [b"reset"[..].into()];
-    Arc::new(user.with(&rules).unwrap_or(user))
 }
 
 /// Whether a login may run the commands whose results a client keeps receiving. `is_tailing`: REPL TAIL is among them.

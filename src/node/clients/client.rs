@@ -22,7 +22,7 @@ use crate::wire::reply::ReplyFormat;
 use super::reply_queue::ReplyQueue;
 use super::transaction::{Transaction, WatchedKey};
 use crate::node::auth::login::Login;
-use crate::node::peers::PeerIdentity;
+use crate::node::peers::identity::PeerIdentity;
 use crate::node::peers::request::PendingReply;
 use crate::node::pubsub::tracking::{ClientTracking, Mode};
 use crate::node::stats::arrivals::Arrivals;

@@ -1,22 +1,19 @@
 //! What concerns every node: published messages, and changes to keys for subscribers and caches elsewhere.
 
+mod sending;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use slab::Slab;
 
-use crate::command::notification::Notification;
-use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::NodeId;
-use crate::wire::request::OwnedArgs;
 
 use super::super::pubsub::tracking::Writer;
-use super::frames::{self, Head};
-use super::link::{Link, Listening};
+use super::link::Listening;
 use super::request::PendingReply;
 use super::survey::Survey;
-use super::{LINK_BYTES_MAX, Peers};
 
 /// The second argument of LISTEN from a node whose clients cache keys.
 pub const CACHES: &[u8] = b"CACHES";
@@ -125,85 +122,5 @@ impl Broadcast {
         let mut known = self.own_writes.iter();
         let found = known.find(|(request, _)| *request == id);
         found.map_or(Writer::NONE, |&(request, conn)| Writer { conn, request })
-    }
-}
-
-/// The message that these keys have changed, or all if there are none. Each key follows the id of the request that has
-/// changed it, if it came on the same link.
-fn invalidation(keys: &BTreeMap<Box<[u8]>, Writer>, link: ConnId) -> OwnedArgs {
-    let mut command = frames::command(&[b"INVALIDATE"]);
-    for (key, writer) in keys {
-        match writer.conn == link {
-            true => command.push(&writer.request.to_le_bytes()),
-            false => command.push(&[]),
-        }
-        command.push(key);
-    }
-    command
-}
-
-impl Peers {
-    /// Sends an event on a key to the nodes that listen for its class.
-    pub fn send_key_event(&mut self, event: Notification, (db, key): &DbKey) {
-        let listeners = self.broadcast.listeners.values();
-        let listeners = listeners.filter(|(_, listening)| listening.events.includes(event));
-        let nodes: Vec<NodeId> = listeners.map(|&(node, _)| node).collect();
-        for node in nodes {
-            // A node that does not keep up misses events.
-            let link = self.link_to(node);
-            if let Some(link) = link.filter(|link| link.requests.len() < LINK_BYTES_MAX) {
-                let args = frames::command(&[b"EVENT", event.name().as_bytes(), key]);
-                let head = Head {
-                    db: *db,
-                    ..Head::of_node(0)
-                };
-                frames::put_request(&mut link.requests, head, args.args());
-            }
-        }
-    }
-
-    /// Sends the changes of this turn to the nodes whose clients cache keys. Unlike events, none may be missed.
-    pub fn send_changed(&mut self) {
-        let changed = std::mem::take(&mut self.broadcast.changed);
-        if changed.keys.is_empty() && !changed.has_all {
-            return;
-        }
-        let listeners = self.broadcast.listeners.iter();
-        let listeners = listeners.filter(|(_, (_, listening))| listening.has_caches);
-        let listeners: Vec<_> = listeners.map(|(&link, &(node, _))| (link, node)).collect();
-        for (link, node) in listeners {
-            self.send_invalidation(node, &invalidation(&changed.keys, link));
-        }
-    }
-
-    /// Lets the clients of a node empty their caches: it may have missed changes.
-    pub fn invalidate_all_of(&mut self, node: NodeId) {
-        self.send_invalidation(node, &invalidation(&BTreeMap::new(), ConnId::NONE));
-    }
-
-    /// Without a link, the node does the same when it gets a new one.
-    fn send_invalidation(&mut self, node: NodeId, message: &OwnedArgs) {
-        if let Some(link) = self.link_to(node) {
-            frames::put_request(&mut link.requests, Head::of_node(0), message.args());
-        }
-    }
-
-    /// Announces to the other nodes what this one listens for, if that has changed.
-    pub fn announce_listening(&mut self, listening: Listening) {
-        let is_announced = |(_, link): (_, &Link)| link.announced.listening == listening;
-        if self.links.iter().all(is_announced) {
-            return;
-        }
-        for (_, link) in self.other_links() {
-            if link.announced.listening != listening {
-                link.announced.listening = listening;
-                let classes = listening.events.text();
-                let mut command = frames::command(&[b"LISTEN", classes.as_bytes()]);
-                if listening.has_caches {
-                    command.push(CACHES);
-                }
-                frames::put_request(&mut link.requests, Head::of_node(0), command.args());
-            }
-        }
     }
 }

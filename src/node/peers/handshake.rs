@@ -10,7 +10,8 @@ use crate::reactor::id::ConnId;
 use crate::topology::map::Map;
 
 use super::secrets::{ClusterSecrets, Role, Transcript};
-use super::{Peers, SelfIdentity};
+
+use super::identity::SelfIdentity;
 
 /// The highest version that stands in the first word of a handshake.
 pub const PLAIN_VERSION_MAX: u32 = 11;
@@ -96,15 +97,6 @@ fn parse_identity(text: &[u8]) -> Option<(Identity, Option<&str>)> {
     Some((identity, words.next()))
 }
 
-/// What a proof of the other node is valid for. It can be checked again when the secrets change.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Proven {
-    /// The connection.
-    pub transcript: Transcript,
-    /// The proof.
-    pub proof: Vec<u8>,
-}
-
 /// What the initiator does next.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Progress {
@@ -130,14 +122,14 @@ impl Initiator {
     /// connection if it is encrypted.
     pub fn new(
         (version, run): (u32, &str),
-        peers: &Peers,
+        (own, map): (&SelfIdentity, Option<&Map>),
         secrets: Option<&ClusterSecrets>,
         target: &Address,
         binding: Option<[u8; 32]>,
     ) -> (Initiator, String) {
-        let SelfIdentity { name, address, .. } = &peers.own;
-        let cluster = cluster_text(peers.cluster_id());
-        let epoch = peers.map.as_ref().map_or(0, |map| map.epoch);
+        let SelfIdentity { name, address, .. } = own;
+        let cluster = cluster_text(map.map(|map| map.cluster));
+        let epoch = map.map_or(0, |map| map.epoch);
         let (version, run) = version_and_run_text(version, run);
         let mut line = format!("{version} {cluster} {name} {run} {address} {target} {epoch}");
         if let Some(secrets) = secrets {

@@ -14,13 +14,13 @@ use std::collections::VecDeque;
 use raft::eraftpb::{Message, MessageType};
 
 use crate::config::address::Address;
+use crate::reactor::app::App;
 use crate::reactor::id::{ConnId, ConnectorId};
 use crate::reactor::net::Net;
 use crate::shard::peer;
 use crate::store::HashSeed;
 use crate::topology::map::{Map, NodeId};
 
-use super::super::Node;
 use super::handshake::{Identity, Initiator};
 use crate::node::pubsub::event_classes::EventClasses;
 
@@ -102,7 +102,7 @@ struct Outbox {
 
 impl Outbox {
     /// Sends the next append. Returns false if there is none.
-    fn send_append(&mut self, net: &mut Net<'_, Node>, conn: ConnId) -> bool {
+    fn send_append(&mut self, net: &mut Net<'_, impl App>, conn: ConnId) -> bool {
         let Some(frame) = self.appends.pop_front() else {
             return false;
         };
@@ -112,7 +112,7 @@ impl Outbox {
     }
 
     /// Sends the next piece of another frame. Returns false if there is none.
-    fn send_piece(&mut self, net: &mut Net<'_, Node>, conn: ConnId) -> bool {
+    fn send_piece(&mut self, net: &mut Net<'_, impl App>, conn: ConnId) -> bool {
         let Some((verb, frame)) = self.frames.front() else {
             return false;
         };
@@ -215,7 +215,7 @@ impl Link {
     }
 
     /// Sends the messages and requests of this turn; without a connection they are dropped.
-    pub fn flush(&mut self, net: &mut Net<'_, Node>) {
+    pub fn flush(&mut self, net: &mut Net<'_, impl App>) {
         let Some(conn) = self.conn else {
             self.requests.clear();
             self.outbox = Outbox::default();
@@ -233,7 +233,7 @@ impl Link {
     }
 
     /// Sends what waits, until the connection has enough output.
-    pub fn send_waiting(&mut self, net: &mut Net<'_, Node>) {
+    pub fn send_waiting(&mut self, net: &mut Net<'_, impl App>) {
         let Some(conn) = self.conn else { return };
         while net.out_len_of(conn) <= AHEAD_BYTES_MAX {
             let has_append = self.outbox.send_append(net, conn);
@@ -245,7 +245,7 @@ impl Link {
     }
 
     /// Sends a line, if the link is connected.
-    pub fn send_line(&self, net: &mut Net<'_, Node>, line: &str) {
+    pub fn send_line(&self, net: &mut Net<'_, impl App>, line: &str) {
         if let Some(conn) = self.conn {
             net.write_to(conn, line.as_bytes());
             net.write_to(conn, b"\r\n");
@@ -253,7 +253,7 @@ impl Link {
     }
 
     /// Sends `REPL verb frame` at once, if the link is connected.
-    pub fn send_now(&self, net: &mut Net<'_, Node>, verb: &str, frame: &[u8]) {
+    pub fn send_now(&self, net: &mut Net<'_, impl App>, verb: &str, frame: &[u8]) {
         if let Some(conn) = self.conn {
             put_frame(net, conn, verb, frame);
         }
@@ -262,7 +262,7 @@ impl Link {
     /// Sends `REPL verb frame` after earlier frames, if the link is connected. Returns an empty buffer for reuse.
     pub fn send(
         &mut self,
-        net: &mut Net<'_, Node>,
+        net: &mut Net<'_, impl App>,
         verb: &'static str,
         mut frame: Vec<u8>,
     ) -> Vec<u8> {
@@ -277,12 +277,12 @@ impl Link {
     }
 
     /// Sends a cluster map and the hash seed of the cluster, if the link is connected.
-    pub fn send_map(&self, net: &mut Net<'_, Node>, verb: &str, map: &Map, seed: HashSeed) {
+    pub fn send_map(&self, net: &mut Net<'_, impl App>, verb: &str, map: &Map, seed: HashSeed) {
         self.send_now(net, verb, format!("{seed}\n{}", map.encode()).as_bytes());
     }
 }
 
-fn put_frame(net: &mut Net<'_, Node>, conn: ConnId, verb: &str, frame: &[u8]) {
+fn put_frame(net: &mut Net<'_, impl App>, conn: ConnId, verb: &str, frame: &[u8]) {
     let (verb_len, len) = (verb.len(), frame.len());
     let head = format!("*3\r\n$4\r\nREPL\r\n${verb_len}\r\n{verb}\r\n${len}\r\n");
     net.write_to(conn, head.as_bytes());

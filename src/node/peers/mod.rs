@@ -17,6 +17,7 @@ pub mod forwarded;
 pub mod frames;
 pub mod gathering;
 pub mod handshake;
+pub mod identity;
 pub mod link;
 pub mod links;
 pub mod request;
@@ -43,7 +44,7 @@ use broadcast::Broadcast;
 use clocks::MemberClocks;
 use forwarded::Forwarded;
 use gathering::Gathering;
-use handshake::Proven;
+use identity::SelfIdentity;
 use link::Link;
 use links::Links;
 use request::ForwardedRequest;
@@ -162,62 +163,6 @@ pub fn missing_feature(
     (version < FIELD_EXPIRY_VERSION && sets_field_expiry(spec, args)).then_some(
         "ERR a node of the cluster has a version without expiring hash fields: upgrade all nodes first",
     )
-}
-
-/// Requests of a turn on a link beyond which published messages are dropped, in bytes.
-const LINK_BYTES_MAX: usize = 64 << 20;
-
-/// The node at the other end of a session, after the handshake.
-#[derive(Debug, Clone)]
-pub struct PeerIdentity {
-    /// Its name.
-    pub name: String,
-    /// The address that it has announced.
-    pub address: Address,
-    /// Whether it sends its messages and requests here, after `REPL OPEN`.
-    pub is_open: bool,
-    /// Its id in the cluster map of `epoch`; 0 if it is not a member.
-    pub node: NodeId,
-    /// The epoch.
-    pub epoch: u64,
-    /// The arguments of `REPL PLAN`: the cluster that it wants to bootstrap.
-    pub plan: String,
-    /// The beginning of the next frame, which arrives in pieces.
-    pub part: Vec<u8>,
-    /// Its proof that it knows the cluster secret, if there is one.
-    pub proven: Option<Proven>,
-}
-
-impl PeerIdentity {
-    /// The node with this name, after the handshake.
-    pub fn new(name: String, address: Address, proven: Option<Proven>) -> PeerIdentity {
-        PeerIdentity {
-            name,
-            address,
-            is_open: false,
-            node: 0,
-            epoch: 0,
-            plan: String::new(),
-            part: Vec::new(),
-            proven,
-        }
-    }
-}
-
-/// This node as the others know it.
-pub struct SelfIdentity {
-    /// Its name, which lasts as long as its data.
-    pub name: String,
-    /// Where other nodes reach it. An unspecified host stands for the one from which it connects.
-    pub address: Address,
-    /// Whether the node learns `address` from others, which know where they have reached it.
-    pub learns_address: bool,
-    /// Its id in the cluster map; 0 if it is not a member.
-    pub node: NodeId,
-    /// Whether another process may run with the same name: until this node has tried its last known address.
-    pub may_be_copy: bool,
-    /// Whether a member has refused this node because it was removed from the cluster.
-    pub is_removed: bool,
 }
 
 /// What remains to be done after the first replicas of a new cluster were created.

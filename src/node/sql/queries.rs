@@ -14,7 +14,7 @@
 //! the client could write. If the client leaves, the node closes the connection, and the engine cancels the query.
 //! Connections of the engine also read the keys of this node: see [`scan`](super::scan).
 
-use std::collections::{BTreeMap, VecDeque};
+pub mod state;
 
 use serde_json::json;
 
@@ -23,13 +23,14 @@ use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::wire::reply::ReplyFormat;
 
-use super::scan::{self, Scan};
+use super::scan;
 use crate::node::auth::login::Login;
 use crate::node::clients::client::{Client, ReplyMode};
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::clients::output;
 use crate::node::context::{Context, Flow, Wait};
 use crate::node::{Node, Stopping};
+use state::{Query, ReplyTo, Running, Task};
 
 /// Why there is no engine.
 pub const NOT_INSTALLED: &str =
@@ -37,115 +38,6 @@ pub const NOT_INSTALLED: &str =
 /// The error of a client whose query was running when the engine ended.
 const ENGINE_LOST: &str =
     "ERR the SQL engine has ended while it ran this query: the log of the node has the reason";
-
-/// What a connection of the engine does.
-#[derive(Default)]
-pub enum Task {
-    /// Nothing.
-    #[default]
-    None,
-    /// It waits for a query.
-    Ready,
-    /// It runs a query.
-    Query(Running),
-    /// It reads keys.
-    Scan(Box<Scan>),
-}
-
-/// The client of a query.
-#[derive(Clone, Copy)]
-struct ReplyTo {
-    conn: ConnId,
-    /// Whether it wants no reply.
-    is_silent: bool,
-    /// Whether a person may have typed the query.
-    is_typed: bool,
-    /// Whether it has received the empty line before a text.
-    has_begun: bool,
-}
-
-/// A query that is running.
-pub struct Running {
-    query: Query,
-    has_output: bool,
-    /// Whether the engine waits until the client has read enough.
-    is_paused: bool,
-}
-
-/// A query.
-struct Query {
-    client: ReplyTo,
-    /// What the engine receives.
-    description: Vec<u8>,
-    /// Whether an engine was lost while it ran.
-    is_repeated: bool,
-}
-
-/// See the module.
-#[derive(Default)]
-pub struct Queries {
-    waiting: VecDeque<Query>,
-    engines: BTreeMap<ConnId, Task>,
-    /// Whether there is an engine, which may have to start.
-    pub is_installed: bool,
-    /// Whether the present engine has connected.
-    has_connected: bool,
-}
-
-impl Queries {
-    /// Notes a new connection of the engine.
-    pub fn add_engine(&mut self, conn: ConnId) {
-        self.engines.insert(conn, Task::None);
-        self.has_connected = true;
-    }
-
-    /// Whether a connection is one of the engine.
-    pub fn is_engine(&self, conn: ConnId) -> bool {
-        self.engines.contains_key(&conn)
-    }
-
-    /// What a connection of the engine does; `None`: it is not one.
-    pub fn task(&mut self, conn: ConnId) -> Option<&mut Task> {
-        self.engines.get_mut(&conn)
-    }
-
-    /// The scan of a connection of the engine.
-    pub fn scan(&mut self, conn: ConnId) -> Option<&mut Scan> {
-        match self.engines.get_mut(&conn) {
-            Some(Task::Scan(scan)) => Some(scan),
-            _ => None,
-        }
-    }
-
-    /// The scans of this node's keys.
-    pub fn scans(&mut self) -> impl Iterator<Item = &mut Scan> {
-        self.engines.values_mut().filter_map(|task| match task {
-            Task::Scan(scan) => Some(&mut **scan),
-            _ => None,
-        })
-    }
-
-    /// Removes the first query that may begin. Repeated queries run one at a time: one of them may have ended the
-    /// engine, and must not end the others again.
-    fn take_next(&mut self) -> Option<Query> {
-        let is_repeated = |task: &Task| matches!(task, Task::Query(it) if it.query.is_repeated);
-        let is_repeating = self.engines.values().any(is_repeated);
-        let may_begin = |query: &Query| !(is_repeating && query.is_repeated);
-        let at = self.waiting.iter().position(may_begin)?;
-        self.waiting.remove(at)
-    }
-
-    fn query_of(&mut self, client: ConnId) -> Option<(ConnId, &mut Running)> {
-        self.engines
-            .iter_mut()
-            .find_map(|(&conn, task)| match task {
-                Task::Query(running) if running.query.client.conn == client => {
-                    Some((conn, running))
-                }
-                _ => None,
-            })
-    }
-}
 
 /// The rules of a user without its passwords.
 fn rights(user: &User) -> String {

@@ -10,102 +10,25 @@
 //!
 //! Only long blocks are converted on another thread: a second busy thread would take the processor from clients.
 
-use std::collections::VecDeque;
+pub mod state;
+
 use std::time::Duration;
 
-use crate::access::user::User;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
-use crate::store::columns::ColumnReader;
 
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, Wait};
+use state::{Converter, Scan};
 
 /// Bytes that may wait for the engine before the next slice is taken.
 const AHEAD_BYTES_MAX: usize = 1 << 20;
-/// Bytes of columns in one reply, or up to one block more.
-const BATCH_BYTES: usize = 64 << 10;
 /// Longer blocks, which contain a long value, are converted on another thread.
 const INLINE_BYTES_MAX: usize = 32 << 10;
 /// The error if this node does not lead the shard, or has lost the replica in between.
 pub const MOVED: &str = "TRYAGAIN another node leads the shard";
-
-/// A scan of one shard.
-pub struct Scan {
-    /// The shard.
-    pub shard: u16,
-    /// Converts blocks, unless another thread is doing that.
-    converter: Option<Converter>,
-    batches: VecDeque<Vec<u8>>,
-    /// Whether the snapshot has ended.
-    is_complete: bool,
-    is_scheduled: bool,
-    /// Whether the engine waits for the next columns.
-    is_awaited: bool,
-    /// Whether the replica was replaced: the rest is lost.
-    pub is_lost: bool,
-}
-
-struct Converter {
-    parts: Vec<(ColumnReader, Selection)>,
-    /// Whether each batch begins with the index of its part: a little-endian `u32`.
-    is_numbered: bool,
-}
-
-impl Converter {
-    /// Adds the rows of a block. Returns the batches that are full or the last ones.
-    fn convert(&mut self, block: &[u8], is_last: bool) -> Vec<Vec<u8>> {
-        let mut batches = Vec::new();
-        for (index, (reader, selection)) in (0u32..).zip(&mut self.parts) {
-            let read = reader.read(block, &|key| selection.contains(key));
-            read.expect("a snapshot gathers valid blocks");
-            if is_last || reader.bytes() >= BATCH_BYTES {
-                batches.push(match self.is_numbered {
-                    true => [&index.to_le_bytes()[..], &reader.take()].concat(),
-                    false => reader.take(),
-                });
-            }
-        }
-        batches
-    }
-}
-
-/// The keys that are converted.
-pub struct Selection {
-    /// Only those that begin with these bytes.
-    pub prefix: Vec<u8>,
-    /// Only this one; `None`: all.
-    pub key: Option<String>,
-    /// Only those that all of these users may read.
-    pub users: Vec<User>,
-}
-
-impl Selection {
-    fn contains(&self, key: &[u8]) -> bool {
-        let only = self.key.as_ref();
-        key.starts_with(&self.prefix)
-            && only.is_none_or(|only| only.as_bytes() == key)
-            && self.users.iter().all(|user| user.may_read(key))
-    }
-}
-
-impl Scan {
-    /// A scan that has begun. It has a part for each table that a query reads. `is_numbered`: each batch begins with
-    /// the index of its part.
-    pub fn new(shard: u16, parts: Vec<(ColumnReader, Selection)>, is_numbered: bool) -> Scan {
-        Scan {
-            shard,
-            converter: Some(Converter { parts, is_numbered }),
-            batches: VecDeque::new(),
-            is_complete: false,
-            is_scheduled: false,
-            is_awaited: false,
-            is_lost: false,
-        }
-    }
-}
 
 /// REPL SQL FETCH: the next columns; an empty string after the last ones.
 pub fn fetch(ctx: &mut Context<'_, '_, '_>) -> Flow {

@@ -11,11 +11,10 @@ use crate::engine::histogram::{BUCKETS, Histogram, bucket};
 use crate::reactor::stats::Stats as ReactorStats;
 use crate::reactor::timer::Nanos;
 
+use super::history::History;
 use super::hot_keys::HotKeys;
 use super::latency::LatencyEvents;
-use super::overview::History;
 use super::slowlog::CommandLogs;
-use crate::node::context::Context;
 
 /// Error codes that are counted individually.
 const ERROR_CODES_MAX: usize = 128;
@@ -126,10 +125,10 @@ impl Rate {
 
 /// The run of commands that is being timed.
 #[derive(Debug, Default)]
-struct Run {
+pub(super) struct Run {
     /// The command, and whether it runs for clients of this node.
-    command: Option<(CommandId, bool)>,
-    count: u64,
+    pub(super) command: Option<(CommandId, bool)>,
+    pub(super) count: u64,
     since: Nanos,
 }
 
@@ -152,7 +151,7 @@ pub struct Metrics {
     pub latency: LatencyEvents,
     /// Whether every command is timed individually, because a threshold asks for short ones.
     pub times_each: bool,
-    run: Run,
+    pub(super) run: Run,
 }
 
 impl Metrics {
@@ -171,36 +170,5 @@ impl Metrics {
             self.stats.add_run(command, count, nanos);
         }
         nanos
-    }
-}
-
-impl Context<'_, '_, '_> {
-    /// Counts a command that ran as part of the present run.
-    #[inline]
-    pub fn count(&mut self, command: CommandId) {
-        let command = (command, self.forwarded.is_none());
-        if self.node.metrics.run.command != Some(command) {
-            self.end_run();
-            self.node.metrics.run.command = Some(command);
-        }
-        self.node.metrics.run.count += 1;
-    }
-
-    /// Ends the present run. Returns its duration in nanoseconds.
-    pub fn end_run(&mut self) -> u64 {
-        let now = self.net.clock();
-        self.node.metrics.end_run(now)
-    }
-
-    /// Counts the error reply that was written after the first `before` bytes.
-    pub fn count_error(&mut self, command: CommandId, before: usize) {
-        let stats = &mut self.node.metrics.stats;
-        stats.of(command).failed += 1;
-        if std::mem::take(&mut self.is_error_counted) {
-            return;
-        }
-        let text = self.reply.written_from(before);
-        let text = text.strip_prefix(b"-").unwrap_or(b"ERR");
-        stats.count_error(text.split(|&byte| byte == b'\r').next().unwrap_or_default());
     }
 }

@@ -1,10 +1,13 @@
 //! What the node counts and reports about itself.
 
 pub mod arrivals;
+pub mod history;
 pub mod hot_keys;
 pub mod latency;
 pub mod log_lines;
 pub mod metrics;
 pub mod overview;
+pub mod recording;
 pub mod slowlog;
 pub mod status;
+pub mod stopwatch;

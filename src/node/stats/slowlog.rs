@@ -4,12 +4,8 @@
 use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
 
-use crate::command::redaction::redact;
-use crate::command::spec::CommandSpec;
 use crate::config::values::Values;
 use crate::wire::request::{Args, OwnedArgs};
-
-use crate::node::context::Context;
 
 const ARGS_MAX: usize = 32;
 const ARG_BYTES_MAX: usize = 128;
@@ -36,8 +32,8 @@ pub struct SlowCommand {
 pub struct SlowLog {
     /// The commands, latest first.
     pub commands: VecDeque<SlowCommand>,
-    next_id: i64,
-    len_max: usize,
+    pub(super) next_id: i64,
+    pub(super) len_max: usize,
 }
 
 /// The types of COMMANDLOG.
@@ -95,33 +91,6 @@ impl IndexMut<LogType> for CommandLogs {
     fn index_mut(&mut self, kind: LogType) -> &mut SlowLog {
         &mut self.logs[kind as usize]
     }
-}
-
-/// Adds a command to a log.
-pub fn record(
-    ctx: &mut Context<'_, '_, '_>,
-    kind: LogType,
-    spec: &CommandSpec,
-    args: Args<'_>,
-    amount: u64,
-) {
-    let client = ctx.client();
-    let (address, client_name) = (client.connection.peer.to_string(), client.name().to_vec());
-    let at_seconds = (ctx.node.engine.unix_ms() / 1000).cast_signed();
-    let redacted = redact(spec, args);
-    let args = redacted.as_ref().map_or(args, OwnedArgs::args);
-    let log = &mut ctx.node.metrics.command_logs[kind];
-    let id = log.next_id;
-    log.next_id += 1;
-    log.commands.push_front(SlowCommand {
-        id,
-        at_seconds,
-        amount,
-        args: shorten(args),
-        address,
-        client_name,
-    });
-    log.commands.truncate(log.len_max);
 }
 
 /// The arguments as the slow log keeps them.

@@ -4,7 +4,7 @@ use crate::cluster::{broadcast, busy};
 use crate::command::id::CommandId;
 use crate::command::parse;
 use crate::node::context::{Context, Flow, Observer};
-use crate::node::long_script::busy_text;
+use crate::node::long_script::state::busy_text;
 use crate::node::peers::ScriptKind;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;

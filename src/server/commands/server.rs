@@ -10,6 +10,7 @@ use crate::node::Node;
 use crate::node::clients::client_memory;
 use crate::node::context::{Context, DelayedReply, Flow, Observer, Until, Wait};
 use crate::node::process;
+use crate::server::shutdown;
 use crate::topology::map::{ReplicaId, shard_name};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -287,6 +288,6 @@ pub fn shutdown(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     if let Some(script) = &mut ctx.node.waiting.script {
         script.is_killed = true;
     }
-    super::super::stop(ctx.node, ctx.net);
+    shutdown::stop(ctx.node, ctx.net);
     Flow::Close
 }

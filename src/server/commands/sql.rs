@@ -8,8 +8,10 @@ use crate::command::parse;
 use crate::config::address::Address;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
-use crate::node::sql::queries::{self, Task};
-use crate::node::sql::scan::{self, MOVED, Scan, Selection};
+use crate::node::sql::queries;
+use crate::node::sql::queries::state::Task;
+use crate::node::sql::scan::state::{Scan, Selection};
+use crate::node::sql::scan::{self, MOVED};
 use crate::store::columns::{ColumnReader, Table};
 use crate::wire::request::Args;
 

@@ -11,13 +11,10 @@ use raft::eraftpb::{Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, StateRole};
 
 use super::Group;
+use super::{RANK_TICKS, TIMEOUT_TICKS_MAX};
 use crate::shard::lease::Promise;
 use crate::shard::state::ELECTION_TICKS;
 
-/// Ticks between the timeouts of two ranks: the first candidate has repeated its pre-vote before the second one begins.
-const RANK_TICKS: usize = 2;
-/// The timeout of the last rank.
-pub(super) const TIMEOUT_TICKS_MAX: usize = ELECTION_TICKS + 9 * RANK_TICKS;
 /// Ticks after a pre-vote at which it is repeated.
 const REPEAT_TICKS: usize = 2;
 

@@ -28,10 +28,12 @@ use crate::data::backup::{self, Backup};
 use crate::data::opening;
 use crate::disk::real::RealDisk;
 use crate::disk::{DIRECTORY, Disk};
-use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::tools::connection::{Connection, Reply, Target};
+use crate::tools::failure::ConnectionError;
+use crate::tools::failure::Failure;
 use crate::tools::options::Options;
 use crate::tools::output::{counted, print, print_error, progress_bar};
-use crate::tools::{EXIT_OK, Failure, Tool, interrupt_flag, members, unix_time};
+use crate::tools::{EXIT_OK, Tool, interrupt_flag, members, unix_time};
 use crate::topology::map::{Map, NodeId};
 use crate::wire::decode::Value;
 

@@ -18,11 +18,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::tools::connection::{Connection, ConnectionError, Target};
+use crate::tools::connection::{Connection, Target};
+use crate::tools::failure::ConnectionError;
+use crate::tools::failure::Failure;
 use crate::tools::members::{self, Replica, TIMEOUT};
 use crate::tools::options::{Cluster, Options};
 use crate::tools::output::{counted, print};
-use crate::tools::{EXIT_ERROR, EXIT_OK, Failure};
+use crate::tools::{EXIT_ERROR, EXIT_OK};
 use crate::topology::map::{META, Map, Member, NodeId, shard_name};
 use crate::topology::plan::{self, Moves};
 

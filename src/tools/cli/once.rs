@@ -7,10 +7,12 @@ use std::io::{self, IsTerminal, Read};
 use std::thread;
 
 use super::sql;
-use crate::tools::connection::{Connection, ConnectionError, Expected, Reply, Target};
+use crate::tools::connection::{Connection, Expected, Reply, Target};
+use crate::tools::failure::ConnectionError;
+use crate::tools::failure::Failure;
 use crate::tools::options::{Once, Options};
 use crate::tools::output::{Style, print, print_error_line, write_reply};
-use crate::tools::{EXIT_ERROR, EXIT_NIL, EXIT_OK, EXIT_USAGE, Failure};
+use crate::tools::{EXIT_ERROR, EXIT_NIL, EXIT_OK, EXIT_USAGE};
 use crate::wire::decode::Value;
 
 /// Maximum length of a string in Marline and Redis.

@@ -19,10 +19,12 @@ use indicatif::ProgressBar;
 
 use crate::client::error::Cause;
 use crate::client::stream::Stream;
-use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::tools::connection::{Connection, Reply, Target};
+use crate::tools::failure::ConnectionError;
+use crate::tools::failure::Failure;
 use crate::tools::options::Options;
 use crate::tools::output::{ErrorReplies, print, print_error, progress_bar};
-use crate::tools::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Failure, Tool};
+use crate::tools::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Tool};
 use crate::wire::decode::Value;
 use crate::wire::encode::encode_request;
 

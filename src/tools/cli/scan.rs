@@ -2,10 +2,12 @@
 
 use std::thread;
 
-use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::tools::EXIT_OK;
+use crate::tools::connection::{Connection, Reply, Target};
+use crate::tools::failure::ConnectionError;
+use crate::tools::failure::Failure;
 use crate::tools::options::{Options, Scan};
 use crate::tools::output::{Style, print, write_reply};
-use crate::tools::{EXIT_OK, Failure};
 use crate::wire::decode::Value;
 
 /// Prints the keys.

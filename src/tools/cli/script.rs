@@ -13,10 +13,12 @@ use std::thread;
 
 use crate::client::stream::Stream;
 use crate::text::{BYTE_ORDER_MARK, lines};
-use crate::tools::connection::{Connection, ConnectionError, Expected, Reply, Target};
+use crate::tools::connection::{Connection, Expected, Reply, Target};
+use crate::tools::failure::ConnectionError;
+use crate::tools::failure::Failure;
 use crate::tools::options::Options;
 use crate::tools::output::{Style, print, print_error_line, write_reply};
-use crate::tools::{EXIT_ERROR, EXIT_OK, Failure, split_args};
+use crate::tools::{EXIT_ERROR, EXIT_OK, split_args};
 use crate::wire::decode::Value;
 use crate::wire::encode::encode_request;
 use crate::wire::quote::Unbalanced;

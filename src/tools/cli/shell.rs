@@ -16,10 +16,12 @@ use rustyline::{Config, Editor};
 use super::hints::Hints;
 use super::history::{History, is_secret};
 use super::sql::{self, Typed};
-use crate::tools::connection::{Connection, ConnectionError, Expected, Target};
+use crate::tools::connection::{Connection, Expected, Target};
+use crate::tools::failure::ConnectionError;
+use crate::tools::failure::Failure;
 use crate::tools::options::Options;
 use crate::tools::output::{Style, print, print_error, write_reply};
-use crate::tools::{EXIT_OK, Failure, Tool, interrupt_flag, split_args};
+use crate::tools::{EXIT_OK, Tool, interrupt_flag, split_args};
 
 /// The duration of a command is printed if it exceeds this.
 const SLOW: Duration = Duration::from_millis(500);

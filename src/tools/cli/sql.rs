@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use crate::client::error::Cause;
-use crate::tools::connection::{Connection, ConnectionError, Reply};
+use crate::tools::connection::{Connection, Reply};
+use crate::tools::failure::ConnectionError;
 use crate::tools::output::{Style, counted, progress_bar, write_reply};
 use crate::wire::decode::Value;
 

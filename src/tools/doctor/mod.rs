@@ -7,11 +7,13 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::connection::{Connection, ConnectionError, Target};
+use super::EXIT_OK;
+use super::connection::{Connection, Target};
+use super::failure::ConnectionError;
+use super::failure::Failure;
 use super::members::{self, text};
 use super::options::Options;
 use super::output::print;
-use super::{EXIT_OK, Failure};
 use crate::data::recover;
 use crate::topology::map::Map;
 use crate::wire::decode::Value;

@@ -11,8 +11,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::client::error::Cause;
-use crate::tools::Failure;
-use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::tools::connection::{Connection, Reply, Target};
+use crate::tools::failure::ConnectionError;
+use crate::tools::failure::Failure;
 use crate::tools::members::{self, Replica};
 use crate::tools::transfer::link::{REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
 use crate::tools::transfer::reader::Name;

@@ -11,12 +11,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use crate::tools::backup::fetch;
-use crate::tools::connection::ConnectionError;
+use crate::tools::failure::ConnectionError;
+use crate::tools::failure::Failure;
 use crate::tools::import::source::Source;
 use crate::tools::options::{Export, Import, Options};
 use crate::tools::output::{print_error, progress_bar};
 use crate::tools::transfer::writer::Tally;
-use crate::tools::{Failure, Tool, interrupt_flag, unix_ms};
+use crate::tools::{Tool, interrupt_flag, unix_ms};
 use crate::wire::rdb::Event;
 use crate::wire::rdb::file::Encoder;
 use crate::wire::rdb::value::Value;

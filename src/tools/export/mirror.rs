@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use super::changes::Changes;
 use crate::tools::connection::Target;
+use crate::tools::failure::Failure;
 use crate::tools::options::Copying;
 use crate::tools::output::{Progress, counted, progress_bar};
 use crate::tools::transfer::link::{Link, info_field};
@@ -24,7 +25,7 @@ use crate::tools::transfer::reader::{self, Name, Scan};
 use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::verify::Verifier;
 use crate::tools::transfer::writer::Writer;
-use crate::tools::{Failure, Tool, interrupt_flag};
+use crate::tools::{Tool, interrupt_flag};
 use crate::topology::map::Map;
 use crate::wire::rdb::write::libraries_payload;
 

@@ -8,13 +8,14 @@ mod file;
 mod mirror;
 
 use super::connection::Target;
+use super::exit_code;
+use super::failure::Failure;
 use super::import::importer;
 use super::import::source::Source;
 use super::options::{Copying, Destination, Export, Options};
 use super::output::progress_bar;
 use super::transfer::link::Link;
 use super::transfer::reader::Scan;
-use super::{Failure, exit_code};
 
 /// Exports. The exit code is 1 if anything was left out.
 pub(super) fn run(options: &Options, export: &Export, copying: Copying) -> Result<i32, Failure> {

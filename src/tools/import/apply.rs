@@ -15,7 +15,7 @@ use crate::client::error::{ErrorClass, classify};
 use crate::command::resolve;
 use crate::command::spec::CommandSpec;
 use crate::config::DATABASES;
-use crate::tools::Failure;
+use crate::tools::failure::Failure;
 use crate::tools::output::{print, print_error_line};
 use crate::tools::transfer::link::{Batch, Outcome};
 use crate::tools::transfer::slots::Slots;

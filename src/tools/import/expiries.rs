@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::tools::Failure;
+use crate::tools::failure::Failure;
 use crate::tools::transfer::link::{Batch, Link};
 use crate::tools::transfer::reader::{self, Name, Scan, Stored};
 use crate::tools::transfer::slots::Slots;

@@ -18,10 +18,11 @@ use std::time::{Duration, Instant};
 use super::apply::{Applier, Stop};
 use super::replication::{BUFFER_HINT, Replication, Resumed, Status};
 use crate::client::error::Cause;
+use crate::tools::Tool;
 use crate::tools::connection::Target;
+use crate::tools::failure::Failure;
 use crate::tools::output::{Progress, counted};
 use crate::tools::transfer::link::{Link, RETRY_PAUSE, RETRY_TIME};
-use crate::tools::{Failure, Tool};
 use crate::wire::number::parse_u64;
 use crate::wire::request::OwnedArgs;
 

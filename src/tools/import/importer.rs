@@ -9,13 +9,14 @@ use super::catalog::CatalogImport;
 use super::source::Source;
 use crate::config::DATABASES;
 use crate::tools::connection::Target;
+use crate::tools::exit_code;
+use crate::tools::failure::Failure;
 use crate::tools::options::{Copying, Import, Options};
 use crate::tools::output::progress_bar;
 use crate::tools::transfer::link::Link;
 use crate::tools::transfer::reader::{BATCH_BYTES, BATCH_KEYS, Stored};
 use crate::tools::transfer::verify::Verifier;
 use crate::tools::transfer::writer::Writer;
-use crate::tools::{Failure, exit_code};
 use crate::wire::rdb::Event;
 
 /// Imports a source. The exit code is 1 if any of its keys is not in the node afterwards, except expired ones.

@@ -7,8 +7,8 @@
 //! The key is in the last database, which applications rarely use. A user without the permission for it gets no marker.
 
 use crate::config::DATABASES;
-use crate::tools::Failure;
 use crate::tools::connection::Target;
+use crate::tools::failure::Failure;
 use crate::tools::transfer::link::Link;
 use crate::tools::transfer::slots::MARKER_PREFIX;
 use crate::wire::decode::Value;

@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 
 use crate::config::address::Address;
 use crate::slot::SLOTS;
-use crate::tools::Failure;
 use crate::tools::connection::Target;
+use crate::tools::failure::Failure;
 use crate::tools::transfer::link::{Link, info_field};
 use crate::tools::transfer::slots::Slots;
 

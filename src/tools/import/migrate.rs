@@ -17,13 +17,14 @@ use super::marker::Marker;
 use super::masters::{self, SLOTS_MOVE};
 use super::replication::{self, BUFFER_HINT, Replication, Status};
 use crate::tools::connection::Target;
+use crate::tools::failure::Failure;
 use crate::tools::options::{Copying, Migration, Options};
 use crate::tools::output::{Progress, counted, print_error, progress_bar};
 use crate::tools::transfer::link::{Link, REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
 use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::verify::Verifier;
 use crate::tools::transfer::writer::Writer;
-use crate::tools::{Failure, Tool, exit_code, interrupt_flag};
+use crate::tools::{Tool, exit_code, interrupt_flag};
 use crate::wire::rdb::error::{RdbError, UNREADABLE};
 use crate::wire::rdb::{Event, Rdb};
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::replication::Report;
 use crate::command::resolve;
 use crate::slot;
-use crate::tools::Failure;
+use crate::tools::failure::Failure;
 use crate::tools::transfer::link::{Batch, Link};
 use crate::tools::transfer::reader::{self, BATCH_KEYS, Name, Stored};
 use crate::tools::transfer::slots::Slots;

@@ -23,8 +23,9 @@ use std::time::{Duration, Instant};
 
 use crate::client::error::Cause;
 use crate::client::stream::Stream;
-use crate::tools::Failure;
-use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::tools::connection::{Connection, Reply, Target};
+use crate::tools::failure::ConnectionError;
+use crate::tools::failure::Failure;
 use crate::tools::transfer::link::info_field;
 use crate::wire::encode::encode_request;
 use crate::wire::number::parse_u64;

@@ -19,9 +19,10 @@ use crate::disk::{Damage, Disk};
 use crate::shard::recovery::Recovery;
 use crate::shard::state::NO_REPLICA;
 use crate::store::gatherer::{Gatherer, key_of};
+use crate::tools::failure::Failure;
 use crate::tools::options::Import;
 use crate::tools::output::print_error;
-use crate::tools::{Failure, Tool, unix_time};
+use crate::tools::{Tool, unix_time};
 use crate::wire::rdb::error::RdbError;
 use crate::wire::rdb::{Event, Rdb};
 

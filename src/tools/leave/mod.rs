@@ -20,11 +20,13 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::connection::{Connection, ConnectionError, Target};
+use super::connection::{Connection, Target};
+use super::failure::ConnectionError;
+use super::failure::Failure;
 use super::members::{self, TIMEOUT};
 use super::options::Options;
 use super::output::{counted, print, print_error, progress_bar};
-use super::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Failure, Tool, interrupt_flag};
+use super::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Tool, interrupt_flag};
 use crate::config::address::Address;
 use crate::topology::map::{Map, NodeId, shard_name};
 

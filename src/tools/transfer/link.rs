@@ -8,8 +8,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::client::error::{ErrorClass, classify};
-use crate::tools::Failure;
-use crate::tools::connection::{Connection, ConnectionError, Reply, Target};
+use crate::tools::connection::{Connection, Reply, Target};
+use crate::tools::failure::ConnectionError;
+use crate::tools::failure::Failure;
 use crate::wire::decode::Value;
 use crate::wire::encode::encode_request;
 

@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 
 use super::link::Link;
-use crate::tools::{Failure, unix_ms};
+use crate::tools::failure::Failure;
+use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::{Group, Id, Pending, Producers, Stream, Value};
 use crate::wire::request::OwnedArgs;

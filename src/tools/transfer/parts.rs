@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use super::link::{Batch, Link, RETRY_TIME};
 use crate::slot;
-use crate::tools::Failure;
+use crate::tools::failure::Failure;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::{ELEMENT_BYTES, Id, Stream, Value};
 use crate::wire::rdb::write::{Dialect, payload_in};

@@ -3,7 +3,7 @@
 use super::link::{Batch, Link};
 use super::pages;
 use crate::config::DATABASES;
-use crate::tools::Failure;
+use crate::tools::failure::Failure;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::Value;
 use crate::wire::rdb::write::{read_libraries, read_payload};

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use super::link::Link;
 use super::reader::{self, Name, Scan};
 use crate::slot;
-use crate::tools::Failure;
+use crate::tools::failure::Failure;
 
 /// Begins the names of the keys that mark an unfinished import. They belong to no source.
 pub(in crate::tools) const MARKER_PREFIX: &str = "marline:unfinished-import:";

@@ -21,7 +21,8 @@ use marline::data::files::{Files, Keys};
 use marline::disk::encryption::{Entropy, Keyring};
 use marline::node::Node;
 use marline::reactor::backend::Backend;
-use marline::server;
+
+use marline::server::shutdown;
 use marline::wire::decode::{Decoder, Limits, Value};
 use marline_fuzz::sim::{Client, World};
 use simulation::disk::{Crash, SimDisk};
@@ -213,7 +214,7 @@ impl Run {
         if matches!(ending, Ending::Orderly) {
             self.world
                 .server
-                .with(|cx| server::stop(cx.app, &mut cx.net));
+                .with(|cx| shutdown::stop(cx.app, &mut cx.net));
             self.world.run_within(PATIENCE, |_| false);
             assert!(self.world.stopped, "the node stops on request");
             self.check_fatal();

@@ -19,8 +19,9 @@ use marline::config::Options;
 use marline::config::values::{Origin, Values};
 use marline::node::Node;
 use marline::node::peers::handshake::{Initiator, Progress};
+use marline::node::peers::identity::SelfIdentity;
 use marline::node::peers::secrets::{ClusterSecrets, Transcript};
-use marline::node::peers::{Peers, SelfIdentity, VERSION};
+use marline::node::peers::{Peers, VERSION};
 use marline_fuzz::sim::{Client, World};
 use simulation::net::{Faults, SimNet};
 
@@ -72,7 +73,8 @@ fn answer(script: &[u8]) {
     });
     let secrets = Some(&secrets());
     let target = ADDRESS.parse().expect("an address");
-    let (mut initiator, _) = Initiator::new((VERSION, NAME), &peers, secrets, &target, None);
+    let (mut initiator, _) =
+        Initiator::new((VERSION, NAME), (&peers.own, None), secrets, &target, None);
     let hello = format!("{} {}", identity(), "1".repeat(64));
     let [mut own_proof, answer] = recorded_proofs();
     for line in script.split(|&byte| byte == b'\n') {

@@ -7,6 +7,7 @@ use marline::cluster::repair;
 use marline::config::address::Address;
 use marline::data::files::{DAMAGED, Files};
 use marline::reactor::timer::Nanos;
+use marline::server::shutdown;
 use marline::topology::map::{Map, Member};
 use simulation::disk::rot::Rot;
 use simulation::disk::{Crash, Fault, SimDisk};
@@ -27,7 +28,7 @@ impl World {
         self.log_node(node, "stop");
         self.let_stop(node);
         let process = self.machine(node).process.as_mut().unwrap();
-        process.with(|cx| marline::server::stop(cx.app, &mut cx.net));
+        process.with(|cx| shutdown::stop(cx.app, &mut cx.net));
     }
 
     /// Restores all links.

@@ -1,0 +1,45 @@
+//! A query as the node describes it.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value as Json;
+
+use crate::output::Connection;
+
+/// A query as the node describes it.
+pub struct Request {
+    pub(super) text: String,
+    pub(super) connection: Connection,
+    /// The database of the client.
+    pub db: u64,
+    /// Rules of the users who must be allowed to read a key.
+    pub readers: Vec<String>,
+    /// Definitions by name.
+    pub tables: BTreeMap<String, String>,
+}
+
+impl Request {
+    pub(super) fn parse(json: &Json) -> Request {
+        let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
+        let tables = json["tables"].as_object().into_iter().flatten();
+        Request {
+            text: text(&json["text"]),
+            connection: match json["format"].as_str() {
+                Some("line") => Connection::Line,
+                Some("json") => Connection::Json,
+                Some("resp3") => Connection::Resp3,
+                _ => Connection::Resp2,
+            },
+            db: json["db"].as_u64().unwrap_or(0),
+            readers: json["readers"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .map(text)
+                .collect(),
+            tables: tables
+                .map(|(name, definition)| (name.clone(), text(definition)))
+                .collect(),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The queries that wait for an engine or run in one.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::node::sql::scan::state::Scan;
+use crate::reactor::id::ConnId;
+
+/// What a connection of the engine does.
+#[derive(Default)]
+pub enum Task {
+    /// Nothing.
+    #[default]
+    None,
+    /// It waits for a query.
+    Ready,
+    /// It runs a query.
+    Query(Running),
+    /// It reads keys.
+    Scan(Box<Scan>),
+}
+
+/// The client of a query.
+#[derive(Clone, Copy)]
+pub(super) struct ReplyTo {
+    pub(super) conn: ConnId,
+    /// Whether it wants no reply.
+    pub(super) is_silent: bool,
+    /// Whether a person may have typed the query.
+    pub(super) is_typed: bool,
+    /// Whether it has received the empty line before a text.
+    pub(super) has_begun: bool,
+}
+
+/// A query that is running.
+pub struct Running {
+    pub(super) query: Query,
+    pub(super) has_output: bool,
+    /// Whether the engine waits until the client has read enough.
+    pub(super) is_paused: bool,
+}
+
+/// A query.
+pub(super) struct Query {
+    pub(super) client: ReplyTo,
+    /// What the engine receives.
+    pub(super) description: Vec<u8>,
+    /// Whether an engine was lost while it ran.
+    pub(super) is_repeated: bool,
+}
+
+/// See the module.
+#[derive(Default)]
+pub struct Queries {
+    pub(super) waiting: VecDeque<Query>,
+    pub(super) engines: BTreeMap<ConnId, Task>,
+    /// Whether there is an engine, which may have to start.
+    pub is_installed: bool,
+    /// Whether the present engine has connected.
+    pub(super) has_connected: bool,
+}
+
+impl Queries {
+    /// Notes a new connection of the engine.
+    pub fn add_engine(&mut self, conn: ConnId) {
+        self.engines.insert(conn, Task::None);
+        self.has_connected = true;
+    }
+
+    /// Whether a connection is one of the engine.
+    pub fn is_engine(&self, conn: ConnId) -> bool {
+        self.engines.contains_key(&conn)
+    }
+
+    /// What a connection of the engine does; `None`: it is not one.
+    pub fn task(&mut self, conn: ConnId) -> Option<&mut Task> {
+        self.engines.get_mut(&conn)
+    }
+
+    /// The scan of a connection of the engine.
+    pub fn scan(&mut self, conn: ConnId) -> Option<&mut Scan> {
+        match self.engines.get_mut(&conn) {
+            Some(Task::Scan(scan)) => Some(scan),
+            _ => None,
+        }
+    }
+
+    /// The scans of this node's keys.
+    pub fn scans(&mut self) -> impl Iterator<Item = &mut Scan> {
+        self.engines.values_mut().filter_map(|task| match task {
+            Task::Scan(scan) => Some(&mut **scan),
+            _ => None,
+        })
+    }
+
+    /// Removes the first query that may begin. Repeated queries run one at a time: one of them may have ended the
+    /// engine, and must not end the others again.
+    pub(super) fn take_next(&mut self) -> Option<Query> {
+        let is_repeated = |task: &Task| matches!(task, Task::Query(it) if it.query.is_repeated);
+        let is_repeating = self.engines.values().any(is_repeated);
+        let may_begin = |query: &Query| !(is_repeating && query.is_repeated);
+        let at = self.waiting.iter().position(may_begin)?;
+        self.waiting.remove(at)
+    }
+
+    pub(super) fn query_of(&mut self, client: ConnId) -> Option<(ConnId, &mut Running)> {
+        self.engines
+            .iter_mut()
+            .find_map(|(&conn, task)| match task {
+                Task::Query(running) if running.query.client.conn == client => {
+                    Some((conn, running))
+                }
+                _ => None,
+            })
+    }
+}

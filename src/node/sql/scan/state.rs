@@ -1,0 +1,84 @@
+//! A scan of the keys of a shard, and the conversion of its entries to rows.
+
+use std::collections::VecDeque;
+
+use crate::access::user::User;
+use crate::store::columns::ColumnReader;
+
+/// Bytes of columns in one reply, or up to one block more.
+const BATCH_BYTES: usize = 64 << 10;
+
+/// A scan of one shard.
+pub struct Scan {
+    /// The shard.
+    pub shard: u16,
+    /// Converts blocks, unless another thread is doing that.
+    pub(super) converter: Option<Converter>,
+    pub(super) batches: VecDeque<Vec<u8>>,
+    /// Whether the snapshot has ended.
+    pub(super) is_complete: bool,
+    pub(super) is_scheduled: bool,
+    /// Whether the engine waits for the next columns.
+    pub(super) is_awaited: bool,
+    /// Whether the replica was replaced: the rest is lost.
+    pub is_lost: bool,
+}
+
+pub(super) struct Converter {
+    parts: Vec<(ColumnReader, Selection)>,
+    /// Whether each batch begins with the index of its part: a little-endian `u32`.
+    is_numbered: bool,
+}
+
+impl Converter {
+    /// Adds the rows of a block. Returns the batches that are full or the last ones.
+    pub(super) fn convert(&mut self, block: &[u8], is_last: bool) -> Vec<Vec<u8>> {
+        let mut batches = Vec::new();
+        for (index, (reader, selection)) in (0u32..).zip(&mut self.parts) {
+            let read = reader.read(block, &|key| selection.contains(key));
+            read.expect("a snapshot gathers valid blocks");
+            if is_last || reader.bytes() >= BATCH_BYTES {
+                batches.push(match self.is_numbered {
+                    true => [&index.to_le_bytes()[..], &reader.take()].concat(),
+                    false => reader.take(),
+                });
+            }
+        }
+        batches
+    }
+}
+
+/// The keys that are converted.
+pub struct Selection {
+    /// Only those that begin with these bytes.
+    pub prefix: Vec<u8>,
+    /// Only this one; `None`: all.
+    pub key: Option<String>,
+    /// Only those that all of these users may read.
+    pub users: Vec<User>,
+}
+
+impl Selection {
+    fn contains(&self, key: &[u8]) -> bool {
+        let only = self.key.as_ref();
+        key.starts_with(&self.prefix)
+            && only.is_none_or(|only| only.as_bytes() == key)
+            && self.users.iter().all(|user| user.may_read(key))
+    }
+}
+
+impl Scan {
+    /// A scan that has begun. It has a part for each table that a query reads. `is_numbered`: each batch begins with
+    /// the index of its part.
+    pub fn new(shard: u16, parts: Vec<(ColumnReader, Selection)>, is_numbered: bool) -> Scan {
+        Scan {
+            shard,
+            converter: Some(Converter { parts, is_numbered }),
+            batches: VecDeque::new(),
+            is_complete: false,
+            is_scheduled: false,
+            is_awaited: false,
+            is_lost: false,
+        }
+    }
+}

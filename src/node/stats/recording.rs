@@ -1,0 +1,101 @@
+//! How commands and events enter the statistics, the latency monitor and the slow log.
+
+use crate::command::id::CommandId;
+use crate::command::redaction::redact;
+use crate::command::spec::{CommandSpec, flag};
+use crate::node::Node;
+use crate::node::context::Context;
+use crate::wire::request::{Args, OwnedArgs};
+
+use super::latency::Spike;
+use super::slowlog::{LogType, SlowCommand, shorten};
+
+/// Spikes kept for each event.
+const SPIKES_MAX: usize = 160;
+
+impl Node {
+    /// Records the duration of a command if it reaches the threshold.
+    pub fn record_command_latency(&mut self, spec: &CommandSpec, took_us: u64) {
+        let event = match spec.is(flag::FAST) {
+            true => "fast-command",
+            false => "command",
+        };
+        self.record_latency(event, took_us / 1_000);
+    }
+
+    /// Records a spike if it reaches the threshold.
+    pub fn record_latency(&mut self, event: &'static str, ms: u64) {
+        let threshold = self.config.options.latency_threshold_ms;
+        if threshold.is_none_or(|threshold| ms < threshold) {
+            return;
+        }
+        let at_seconds = self.engine.unix_ms() / 1000;
+        let spikes = self.metrics.latency.entry(event).or_default();
+        spikes.max_ms = spikes.max_ms.max(ms);
+        match spikes.latest.back_mut() {
+            Some(last) if last.at_seconds == at_seconds => last.ms = last.ms.max(ms),
+            _ => spikes.latest.push_back(Spike { at_seconds, ms }),
+        }
+        if spikes.latest.len() > SPIKES_MAX {
+            spikes.latest.pop_front();
+        }
+    }
+}
+
+impl Context<'_, '_, '_> {
+    /// Counts a command that ran as part of the present run.
+    #[inline]
+    pub fn count(&mut self, command: CommandId) {
+        let command = (command, self.forwarded.is_none());
+        if self.node.metrics.run.command != Some(command) {
+            self.end_run();
+            self.node.metrics.run.command = Some(command);
+        }
+        self.node.metrics.run.count += 1;
+    }
+
+    /// Ends the present run. Returns its duration in nanoseconds.
+    pub fn end_run(&mut self) -> u64 {
+        let now = self.net.clock();
+        self.node.metrics.end_run(now)
+    }
+
+    /// Counts the error reply that was written after the first `before` bytes.
+    pub fn count_error(&mut self, command: CommandId, before: usize) {
+        let stats = &mut self.node.metrics.stats;
+        stats.of(command).failed += 1;
+        if std::mem::take(&mut self.is_error_counted) {
+            return;
+        }
+        let text = self.reply.written_from(before);
+        let text = text.strip_prefix(b"-").unwrap_or(b"ERR");
+        stats.count_error(text.split(|&byte| byte == b'\r').next().unwrap_or_default());
+    }
+}
+
+/// Adds a command to a log.
+pub fn slow_command(
+    ctx: &mut Context<'_, '_, '_>,
+    kind: LogType,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    amount: u64,
+) {
+    let client = ctx.client();
+    let (address, client_name) = (client.connection.peer.to_string(), client.name().to_vec());
+    let at_seconds = (ctx.node.engine.unix_ms() / 1000).cast_signed();
+    let redacted = redact(spec, args);
+    let args = redacted.as_ref().map_or(args, OwnedArgs::args);
+    let log = &mut ctx.node.metrics.command_logs[kind];
+    let id = log.next_id;
+    log.next_id += 1;
+    log.commands.push_front(SlowCommand {
+        id,
+        at_seconds,
+        amount,
+        args: shorten(args),
+        address,
+        client_name,
+    });
+    log.commands.truncate(log.len_max);
+}

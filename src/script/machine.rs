@@ -1,0 +1,346 @@
+//! A Lua machine with Redis's libraries, and one run in it.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use mlua::{
+    Function, HookTriggers, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table, Value,
+    Variadic, VmState,
+};
+
+use crate::config::REDIS_VERSION;
+use crate::wire::number::format_f64;
+use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::request::{Args, OwnedArgs};
+
+use super::budget::{Budget, INSTRUCTIONS_CHECKED};
+use super::commands::{COMMANDS, Stop};
+use super::error::{ErrorReply, failed, place, text};
+use super::{bits, json, library, msgpack, pack, pattern, value};
+
+/// What a command counts, in instructions.
+const COMMAND_INSTRUCTIONS: usize = 100;
+
+/// Buffers of a command and its reply that are longer are not kept for the next one.
+const KEPT_BYTES_MAX: usize = 64 << 10;
+
+/// Memory of all scripts and their values.
+const MEMORY_BYTES_MAX: usize = 256 << 20;
+
+/// The state of `drand48` at the start, as in Redis.
+const RANDOM_SEED: u64 = 0x1234_abcd_330e;
+
+/// The state of the present run.
+#[derive(Default)]
+pub(super) struct Run {
+    pub(super) budget: Rc<Budget>,
+    /// Empty buffers for a command and its reply.
+    buffers: Cell<(OwnedArgs, Vec<u8>)>,
+    /// The generator of `drand48`.
+    pub(super) random: Cell<u64>,
+    /// Whether the script receives replies in RESP3.
+    pub(super) is_resp3: Cell<bool>,
+}
+
+impl Run {
+    pub(super) fn seed(&self, seed: i64) {
+        self.random.set((seed as u64 & 0xffff_ffff) << 16 | 0x330e);
+    }
+
+    /// A number from 0 to 1, as Redis draws it: the upper 31 bits of `drand48`.
+    fn draw(&self) -> f64 {
+        let next = self.random.get().wrapping_mul(0x5_deec_e66d) + 0xb;
+        self.random.set(next & 0xffff_ffff_ffff);
+        let max = i64::from(i32::MAX);
+        let drawn = (self.random.get() >> 17) as i64 % max;
+        drawn as f64 / max as f64
+    }
+}
+
+/// What a virtual machine runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Scripts,
+    Functions,
+}
+
+pub(super) struct Machine {
+    pub(super) lua: Lua,
+    pub(super) present: Rc<Run>,
+    /// Compiles a script, or loads a library.
+    pub(super) compile: Function,
+    pub(super) run: Function,
+}
+
+/// The name of a script.
+pub fn hash(text: &[u8]) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text);
+    let halves = digest
+        .as_ref()
+        .iter()
+        .flat_map(|byte| [byte >> 4, byte & 0xf]);
+    let mut text = String::with_capacity(40);
+    text.extend(halves.filter_map(|half| char::from_digit(half.into(), 16)));
+    text
+}
+
+/// The text of an uncaught error of the script or function with this name.
+pub(super) fn describe(error: &Value, name: &str) -> Vec<u8> {
+    let Value::Table(error) = error else {
+        let text = error.to_string().unwrap_or_default();
+        return format!("ERR {text} script: {name}").into_bytes();
+    };
+    let text = match error.raw_get("err") {
+        // As in Redis, a NUL byte ends it.
+        Ok(Value::String(text)) => text
+            .as_bytes()
+            .split(|&byte| byte == 0)
+            .next()
+            .unwrap_or_default()
+            .to_vec(),
+        _ => b"ERR unknown error".to_vec(),
+    };
+    let place = match error.raw_get("place") {
+        Ok(Value::String(place)) => format!(", on @{}.", place.to_string_lossy()),
+        _ => String::new(),
+    };
+    [&text, format!(" script: {name}{place}").as_bytes()].concat()
+}
+
+impl Machine {
+    pub(super) fn new(purpose: Purpose) -> mlua::Result<Machine> {
+        let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH | StdLib::OS;
+        let lua = Lua::new_with(libraries, LuaOptions::new())?;
+        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+        let present = Rc::new(Run::default());
+        present.random.set(RANDOM_SEED);
+        let budget = Rc::clone(&present.budget);
+        let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS_CHECKED);
+        lua.set_global_hook(triggers, move |_, _| {
+            budget.count(INSTRUCTIONS_CHECKED as usize)?;
+            Ok(VmState::Continue)
+        })?;
+        let native = native(&lua, &present)?;
+        let prelude = lua.load(include_str!("prelude.lua")).set_name("@prelude");
+        let (compile, run, load, run_function) = prelude.call(native)?;
+        let (compile, run) = match purpose {
+            Purpose::Scripts => (compile, run),
+            Purpose::Functions => (load, run_function),
+        };
+        Ok(Machine {
+            lua,
+            present,
+            compile,
+            run,
+        })
+    }
+
+    /// Prepares a compilation or a run.
+    pub(super) fn begin(&self) {
+        self.present.budget.reset();
+        self.present.is_resp3.set(false);
+        // Lua 5.1 collects no garbage when an allocation fails: that of one script would fail all later ones.
+        if self.lua.used_memory() > MEMORY_BYTES_MAX / 2
+            && let Err(error) = without_limit(&self.lua, || self.lua.gc_collect())
+        {
+            log::warn!("cannot free the memory of scripts: {error}");
+        }
+    }
+
+    pub(super) fn compile(&self, text: &[u8]) -> Result<RegistryKey, String> {
+        let failed = |reason: &str| format!("ERR Error compiling script (new function): {reason}");
+        self.begin();
+        self.lua.expire_registry_values();
+        let text = match text.strip_prefix(b"#!") {
+            Some(rest) => self.lua.create_string([b"--", rest].concat()),
+            None => self.lua.create_string(text),
+        };
+        let compiled =
+            text.and_then(|text| self.compile.call::<(Option<RegistryKey>, Value)>(text));
+        match compiled {
+            Ok((Some(function), _)) => Ok(function),
+            Ok((None, reason)) => Err(failed(&reason.to_string().unwrap_or_default())),
+            Err(error) => Err(failed(&error.to_string())),
+        }
+    }
+
+    /// Returns whether the script or function has ended without an error, and its result or the error.
+    pub(super) fn run(
+        &self,
+        callback: &RegistryKey,
+        [keys, arguments]: [Args<'_>; 2],
+    ) -> mlua::Result<(bool, Value)> {
+        self.begin();
+        self.present.budget.remove_limit();
+        let strings = |args: Args<'_>| self.lua.create_sequence_from(args.iter().map(value::text));
+        without_limit(&self.lua, || {
+            let (keys, arguments) = (strings(keys)?, strings(arguments)?);
+            self.lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+            self.run.call((callback, keys, arguments))
+        })
+    }
+}
+
+/// Creates values while the memory of scripts is not limited. With a limit, each creation is guarded against a failure,
+/// which takes longer than the creation itself.
+pub(super) fn without_limit<R>(
+    lua: &Lua,
+    create: impl FnOnce() -> mlua::Result<R>,
+) -> mlua::Result<R> {
+    lua.set_memory_limit(0)?;
+    let created = create();
+    lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+    created
+}
+
+/// Appends the command that a script has passed as arguments.
+fn read_request(values: MultiValue, budget: &Budget, request: &mut OwnedArgs) -> mlua::Result<()> {
+    for value in values {
+        match value {
+            Value::String(text) => {
+                let text = text.as_bytes();
+                budget.count_text(text.len())?;
+                request.push(&text);
+            }
+            Value::Integer(number) => request.push(itoa::Buffer::new().format(number).as_bytes()),
+            Value::Number(number) => request.push(format_f64(number).as_bytes()),
+            _ => {
+                let text = "ERR Lua redis lib command arguments must be strings or integers";
+                return Err(ErrorReply::raise(text.as_bytes()));
+            }
+        }
+    }
+    if request.args().is_empty() {
+        let text = "ERR Please specify at least one argument for this redis lib call";
+        return Err(ErrorReply::raise(text.as_bytes()));
+    }
+    Ok(())
+}
+
+/// Executes a command of a script. An error reply is raised.
+pub(super) fn execute(lua: &Lua, run: &Run, values: MultiValue) -> mlua::Result<Value> {
+    run.budget.count(COMMAND_INSTRUCTIONS)?;
+    let (mut request, mut out) = run.buffers.take();
+    (run.budget).limited(|| read_request(values, &run.budget, &mut request))?;
+    let format = match run.is_resp3.get() {
+        true => ReplyFormat::Resp3,
+        false => ReplyFormat::Resp2,
+    };
+    let mut reply = Reply::new(&mut out, format).with_bytes_max(MEMORY_BYTES_MAX);
+    if !COMMANDS.with(|commands| commands.execute(request.args(), &mut reply)) {
+        run.budget.stop.set(Some(Stop::ByCaller));
+        return Err(mlua::Error::runtime("stopped"));
+    }
+    reply.fail_if_over_limit(0);
+    if let Some(text) = out.strip_prefix(b"-") {
+        return Err(ErrorReply::raise(text.trim_ascii_end()));
+    }
+    run.budget.count_text(out.len())?;
+    let value = value::read(lua, &out, run.is_resp3.get());
+    if request.bytes() + out.len() <= KEPT_BYTES_MAX {
+        request.clear();
+        out.clear();
+        run.buffers.set((request, out));
+    }
+    value
+}
+
+/// The functions that `prelude.lua` needs.
+fn native(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
+    let native = lua.create_table()?;
+    let state = Rc::clone(run);
+    let is_stopped = lua.create_function(move |_, ()| Ok(state.budget.stop.get().is_some()))?;
+    native.set("is_stopped", is_stopped)?;
+    let text = |_: &Lua, error: Value| Ok(text(&error).unzip());
+    native.set("text", lua.create_function(text)?)?;
+    native.set("place", lua.create_function(|lua, ()| Ok(place(lua)))?)?;
+    let flag = |_: &Lua, name: String| Ok(library::flag(&name.to_ascii_lowercase()));
+    native.set("flag", lua.create_function(flag)?)?;
+    native.set("BAD_NAME", library::BAD_NAME)?;
+    let state = Rc::clone(run);
+    let random = move |lua: &Lua, limits: Variadic<i64>| {
+        let drawn = state.draw();
+        let (low, high) = match limits[..] {
+            [] => return Ok(Value::Number(drawn)),
+            [high] => (1, high),
+            [low, high, ..] => (low, high),
+        };
+        match low <= high {
+            true => Ok(Value::Number(
+                (drawn * (high as f64 - low as f64 + 1.0)).floor() + low as f64,
+            )),
+            false => failed(lua, "bad argument to 'random' (interval is empty)"),
+        }
+    };
+    native.set("random", lua.create_function(random)?)?;
+    let state = Rc::clone(run);
+    let seed = lua.create_function(move |_, seed: i64| {
+        state.seed(seed);
+        Ok(())
+    })?;
+    native.set("seed", seed)?;
+    native.set("dry_run", run.budget.function(lua, pattern::dry_run)?)?;
+    native.set("bit", bits::library(lua)?)?;
+    native.set("cjson", json::library(lua, &run.budget)?)?;
+    native.set("cmsgpack", msgpack::library(lua, &run.budget)?)?;
+    native.set("struct", pack::library(lua, &run.budget)?)?;
+    native.set("redis", redis(lua, run)?)?;
+    Ok(native)
+}
+
+/// The part of the library `redis` that is not written in Lua.
+pub(super) fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
+    let redis = lua.create_table()?;
+    let numbers = REDIS_VERSION.split('.').flat_map(str::parse::<u32>);
+    let version = numbers.fold(0, |version, part| version << 8 | part);
+    redis.set("REDIS_VERSION", REDIS_VERSION)?;
+    redis.set("REDIS_VERSION_NUM", version)?;
+    redis.set("SERVER_NAME", "marline")?;
+    let sha1hex = |_: &Lua, texts: Variadic<mlua::LuaString>| match &texts[..] {
+        [text] => Ok(hash(&text.as_bytes())),
+        _ => Err(mlua::Error::runtime("wrong number of arguments")),
+    };
+    redis.set("sha1hex", lua.create_function(sha1hex)?)?;
+    let state = Rc::clone(run);
+    let call =
+        move |lua: &Lua, values: MultiValue| without_limit(lua, || execute(lua, &state, values));
+    redis.set("call", lua.create_function(call)?)?;
+    let check = |_: &Lua, budget: &Budget, values: MultiValue| {
+        let mut request = OwnedArgs::default();
+        read_request(values, budget, &mut request)?;
+        let is_allowed = COMMANDS.with(|commands| commands.is_allowed(request.args()));
+        is_allowed.ok_or_else(|| {
+            ErrorReply::raise(b"ERR Invalid command passed to redis.acl_check_cmd()")
+        })
+    };
+    redis.set("acl_check_cmd", run.budget.function(lua, check)?)?;
+    let log = |_: &Lua, budget: &Budget, (level, texts): (i64, Variadic<mlua::LuaString>)| {
+        if texts.is_empty() {
+            return Err(mlua::Error::runtime(
+                "redis.log() requires two arguments or more.",
+            ));
+        }
+        let bytes: usize = texts.iter().map(|text| text.as_bytes().len()).sum();
+        budget.count(COMMAND_INSTRUCTIONS + bytes)?;
+        let texts: Vec<String> = texts.iter().map(mlua::LuaString::to_string_lossy).collect();
+        let level = match level {
+            0 | 1 => log::Level::Debug,
+            2 => log::Level::Info,
+            3 => log::Level::Warn,
+            _ => return Err(mlua::Error::runtime("Invalid log level.")),
+        };
+        log::log!(level, "script: {}", texts.join(" ").escape_debug());
+        Ok(())
+    };
+    redis.set("log", run.budget.function(lua, log)?)?;
+    let state = Rc::clone(run);
+    let set_resp = move |_: &Lua, version: i64| match version {
+        2 | 3 => {
+            state.is_resp3.set(version == 3);
+            Ok(())
+        }
+        _ => Err(mlua::Error::runtime("RESP version must be 2 or 3.")),
+    };
+    redis.set("setresp", lua.create_function(set_resp)?)?;
+    Ok(redis)
+}
