@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A script has no access to files, processes or other scripts, and cannot change its environment (`prelude.lua`). It
-//! has a [budget] of instructions and time, and may use [`MEMORY_BYTES_MAX`] bytes. Its random numbers are the same
+//! has a [budget] of instructions and time, and its [machine] a limit of memory. Its random numbers are the same
 //! after each start, as in Redis.
 //!
 //! Rust can hold only about 8,000 strings, tables and functions of a machine at once. Elements of tables are therefore

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::io;
 
-use super::EXIT_CONNECT;
-use super::EXIT_ERROR;
 use super::options::Options;
+use super::{EXIT_CONNECT, EXIT_ERROR};
 use crate::client::error::Cause;
 use crate::client::stream::is_tls_error;
 

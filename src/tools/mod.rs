@@ -19,6 +19,7 @@
 //!
 //! What they share:
 //!
+//! - [`subcommands`]: runs one of them; `failure`: why it ends early.
 //! - `options`: command line, environment and help texts, and the table of all options.
 //! - [`client_options`]: the same options for other commands of the binary, which use the client library.
 //! - `connection`: connects, authenticates, sends commands and receives replies.

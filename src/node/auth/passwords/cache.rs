@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ring::hmac;
-use ring::hmac::{HMAC_SHA256, Key};
+use ring::hmac::{self, HMAC_SHA256, Key};
 
 use crate::access::password;
 use crate::reactor::id::ConnId;
