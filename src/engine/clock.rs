@@ -14,6 +14,8 @@ use crate::shard::state::Clocks;
 const SLOWDOWN: Nanos = 32;
 /// Smaller differences are normal: the clocks of two leaders may differ.
 const AHEAD_MS_MIN: u64 = 1_000;
+/// Microseconds go on by the monotonic clock unless they are so far ahead of the milliseconds.
+const AHEAD_US_MAX: u64 = 5_000;
 
 /// Time, as the caller gives it.
 #[derive(Debug, Default)]
@@ -24,6 +26,8 @@ pub(super) struct Clock {
     wall_ms: u64,
     /// The present time according to all known clocks, in Unix milliseconds.
     pub(super) unix_ms: u64,
+    /// The same in microseconds, which come from the monotonic clock.
+    pub(super) unix_us: u64,
     /// The time by which keys expire, in Unix milliseconds.
     pub(super) at_ms: u64,
     /// The earliest value that `at_ms` may have, and the monotonic clock when it had it.
@@ -39,8 +43,27 @@ pub(super) struct Clock {
 impl Clock {
     /// Sets the present time. `wall_ms` is this node's own clock, `unix_ms` what is taken for the time.
     pub(super) fn set(&mut self, now: Nanos, wall_ms: u64, unix_ms: u64) {
+        let continued = self.unix_us + (now / 1_000).saturating_sub(self.now / 1_000);
+        let first_us = unix_ms.saturating_mul(1_000);
+        let is_plausible = continued
+            .checked_sub(first_us)
+            .is_some_and(|it| it < AHEAD_US_MAX);
+        self.unix_us = if is_plausible { continued } else { first_us };
         (self.now, self.wall_ms, self.unix_ms) = (now, wall_ms, unix_ms);
         self.at_ms = unix_ms.max(self.earliest());
+    }
+
+    /// The arguments of [`set`](Self::set) when the monotonic clock shows `now`, if a millisecond has passed.
+    #[inline]
+    pub(super) fn advanced(&self, now: Nanos) -> Option<(Nanos, u64, u64)> {
+        let ms = now.saturating_sub(self.now) / 1_000_000;
+        (ms > 0).then(|| {
+            (
+                self.now + ms * 1_000_000,
+                self.wall_ms + ms,
+                self.unix_ms + ms,
+            )
+        })
     }
 
     /// A random number that need not be secret: it chooses among elements, the same ones on all replicas. (SplitMix64;
@@ -101,6 +124,17 @@ mod tests {
     use super::*;
 
     const SECOND: Nanos = 1_000_000_000;
+
+    #[test]
+    fn microseconds_rise_whatever_the_phase_of_the_two_clocks() {
+        let (mut clock, mut last) = (Clock::default(), 0);
+        for us in (0..100_000).step_by(37) {
+            let unix_us = 1_700_000_000_000_400 + us;
+            clock.set(us * 1_000, unix_us / 1_000, unix_us / 1_000);
+            assert!(last < clock.unix_us && unix_us - clock.unix_us < 1_000);
+            last = clock.unix_us;
+        }
+    }
 
     #[test]
     fn time_goes_on_while_the_clocks_are_behind_it_until_they_agree() {

@@ -232,6 +232,11 @@ impl<T: Default + 'static> Engine<T> {
         self.clock.unix_ms
     }
 
+    /// The same in microseconds.
+    pub fn unix_us(&self) -> u64 {
+        self.clock.unix_us
+    }
+
     /// Sets the present time, once per turn: this node's own clocks, and the Unix time that is valid in its cluster.
     pub fn set_time(&mut self, now: Nanos, wall_ms: u64, unix_ms: u64) {
         // Entries that are not committed have this time already.
@@ -244,6 +249,14 @@ impl<T: Default + 'static> Engine<T> {
         // Reads of a standalone node remove expired keys. In a cluster only time stamps in the log do.
         if !self.batches.is_split() && !self.is_loading() {
             self.clock.keep(self.clock.at_ms);
+        }
+    }
+
+    /// Lets the time of a turn go on after slow commands. `now`: the monotonic clock.
+    #[inline]
+    pub fn advance_time(&mut self, now: Nanos) {
+        if let Some((now, wall_ms, unix_ms)) = self.clock.advanced(now) {
+            self.set_time(now, wall_ms, unix_ms);
         }
     }
 

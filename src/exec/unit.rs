@@ -49,6 +49,7 @@ pub fn command(
     place: Place,
     handle: Handle,
 ) -> Flow {
+    advance_time(ctx);
     let step = Step::parse(ctx, spec, args);
     let execute = |ctx: &mut Context<'_, '_, '_>| command::execute(ctx, spec, args, &step, handle);
     let needs = step.needs(spec, args);
@@ -83,6 +84,7 @@ pub fn transaction(
     place: Place,
     handle: Handle,
 ) -> Flow {
+    advance_time(ctx);
     let commands = queued.iter().map(OwnedArgs::args);
     let commands: Vec<_> = commands
         .filter_map(|args| Some((resolve::command(args)?, args)))
@@ -118,6 +120,15 @@ pub fn transaction(
         ctx.in_transaction = false;
         flow
     })
+}
+
+/// After a slow unit, the expiries of the next one must not count from the beginning of the turn. Within a unit time
+/// stands still.
+#[inline]
+fn advance_time(ctx: &mut Context<'_, '_, '_>) {
+    if ctx.node.waiting.script.is_none() {
+        ctx.node.engine.advance_time(ctx.node.metrics.clock());
+    }
 }
 
 #[inline]

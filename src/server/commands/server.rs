@@ -24,11 +24,10 @@ const SLEEP_SECONDS_MAX: f64 = 86_400.0;
 
 /// TIME.
 pub fn time(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    let unix_ms = it.node.engine.unix_ms();
-    let micros = unix_ms % 1000 * 1000 + it.net.now() / 1_000 % 1_000;
+    let unix_us = it.node.engine.unix_us();
     reply.array(2);
-    reply.bulk((unix_ms / 1000).to_string().as_bytes());
-    reply.bulk(micros.to_string().as_bytes());
+    reply.bulk((unix_us / 1_000_000).to_string().as_bytes());
+    reply.bulk((unix_us % 1_000_000).to_string().as_bytes());
 }
 
 /// LOLWUT. Its arguments only select the artwork of Redis.
