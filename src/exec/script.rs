@@ -17,7 +17,7 @@ use crate::node::peers::missing_feature;
 use crate::node::pubsub::invalidation;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
-use crate::script::commands::Commands;
+use crate::script::commands::{Commands, Stop};
 use crate::slot;
 use crate::wire::reply::{self, Reply};
 use crate::wire::request::Args;
@@ -28,6 +28,8 @@ use super::{account, hold};
 
 /// The error of a command with another number of arguments.
 const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
+/// The error of a script that exceeds the memory of Lua.
+const OUT_OF_MEMORY: &str = "OOM the script needs more than 256 MiB of memory: nothing was changed";
 /// The error of a command that scripts may not run.
 pub const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
@@ -67,7 +69,9 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
     let stopped = running.timer.finish(running.node);
     ctx.is_error_counted = running.has_failed && ctx.reply.errors() != errors;
     ctx.node.scripts = scripts;
-    if result.is_err() {
+    if result == Err(Stop::OutOfMemory) {
+        ctx.abort = Some(OUT_OF_MEMORY);
+    } else if result.is_err() {
         ctx.abort = Some(abort.unwrap_or(stopped));
     } else if has_read {
         invalidation::on_read(ctx.node, ctx.conn, call.keys.iter());

@@ -27,6 +27,8 @@ scoped_thread_local! {
 pub enum Stop {
     /// It ran too long.
     TooLong,
+    /// It needs more than the memory of scripts.
+    OutOfMemory,
     /// The caller has stopped it.
     ByCaller,
 }

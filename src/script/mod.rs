@@ -30,7 +30,7 @@ mod value;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use mlua::RegistryKey;
+use mlua::{RegistryKey, Value};
 
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -196,6 +196,11 @@ impl Scripts {
                         || budget.limited(|| value::reply(&value, is_resp3.get(), budget, reply));
                     without_limit(&machine.lua, write).map_err(|_| Stop::TooLong)?;
                 }
+                // Every other error has passed the handler, which makes a table of it.
+                Ok((false, Value::String(text))) if text == "not enough memory" => {
+                    return Err(Stop::OutOfMemory);
+                }
+                Err(mlua::Error::MemoryError(_)) => return Err(Stop::OutOfMemory),
                 Ok((false, error)) => reply.error_bytes(&describe(&error, name)),
                 Err(error) => reply.error(&format!("ERR {error} script: {name}")),
             }

@@ -197,8 +197,7 @@ fn a_script_that_takes_too_much_is_stopped() {
     let stopped = "pcall(redis.call, 'STOP') return 1";
     assert_eq!(run(&mut scripts, stopped), Err(Stop::ByCaller));
     let greedy = "local t = {} for i = 1, 1e6 do t[i] = ('x'):rep(1e6) .. i end";
-    let reply = run(&mut scripts, greedy).unwrap();
-    assert!(reply.contains("memory"), "{reply}");
+    assert_eq!(run(&mut scripts, greedy), Err(Stop::OutOfMemory));
     assert_eq!(
         run(&mut scripts, "return #('x'):rep(1e7)").as_deref(),
         Ok("10000000")

@@ -4,6 +4,7 @@ import signal
 
 from balancing import Balancer
 from cluster import Cluster, encrypt
+from deployment import Error, expect, pipeline, script
 from harness import check, contains, equal, scenario
 from resp import ErrorReply, encode
 from server import Server, eventually
@@ -187,3 +188,21 @@ def the_balancer_waits_for_a_busy_node():
             check(balancer.knows_leaders(), "the balancer has forgotten the leader")
             equal(client.call("SCRIPT", "KILL"), "OK")
             equal(runner.read_reply(), KILLED)
+
+
+@scenario(only_marline=True)
+def expiry_counts_from_its_own_command_after_a_slow_script(deployment):
+    client = deployment.connect(deployment.leader)
+    expect(client, (script("return 1"), 1))
+    slow = script("for i = 1, 2e7 do end")
+    before, _, _, expires = pipeline(client, "TIME", slow, "SET lock me PX 100000", "PEXPIRETIME lock")
+    took_us = max(entry[2] for entry in deployment.leader.call("SLOWLOG", "GET"))
+    before_ms = int(before[0]) * 1000 + int(before[1]) // 1000
+    check(expires - 100_000 >= before_ms + took_us // 1000 - 10, "the expiry counts from before the script")
+
+
+@scenario(only_marline=True)
+def script_that_exhausts_the_memory_of_lua_is_undone(deployment):
+    greedy = "local t, s = {}, ('x'):rep(2 ^ 24) for i = 1, 20 do t[i] = s .. i end"
+    text = f"local job = redis.call('LPOP', 'todo') {greedy} return redis.call('RPUSH', 'doing', job)"
+    expect(deployment.connect(), ("RPUSH todo j", 1), (script(text), Error("OOM the script")), ("LLEN todo", 1))
