@@ -127,6 +127,11 @@ impl Damage {
         self.reason.starts_with(NEWER)
     }
 
+    /// Whether the file was rejected only because the keyring lacks its key.
+    pub fn lacks_key(&self) -> bool {
+        self.reason.starts_with("encryption key ") || self.reason.starts_with("encrypted with key ")
+    }
+
     /// A failed read at a position in a file.
     fn unreadable(file: &str, offset: u64, error: &io::Error) -> Damage {
         Damage::new(file, offset, format!("cannot be read: {error}")).of_intact_file()

@@ -469,6 +469,7 @@ impl<T: Default + 'static> Engine<T> {
     }
 
     fn on_examined(&mut self, (prognosis, damage): (Prognosis, Damage)) {
+        const KEY_ADVICE: &str = ". Start with --encryption-keys and a keyring that has this key";
         let Some(Loading { options, .. }) = &self.startup.loading else {
             return;
         };
@@ -478,6 +479,8 @@ impl<T: Default + 'static> Engine<T> {
             Prognosis::Repairable(remains) => {
                 return self.events.push_back(Event::Damaged(damage, remains));
             }
+            Prognosis::Refused(damage) if damage.lacks_key() => (damage, KEY_ADVICE.to_owned()),
+            Prognosis::Standalone if damage.lacks_key() => (damage, KEY_ADVICE.to_owned()),
             Prognosis::Refused(damage) => (damage, String::new()),
             Prognosis::Standalone if damage.is_newer() => (damage, String::new()),
             Prognosis::Standalone => {

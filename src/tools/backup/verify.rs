@@ -12,6 +12,7 @@ use crate::disk::encryption::date;
 use crate::disk::{Damage, Disk};
 use crate::tools::offline::{CommandLine, Output, Verdict, key_text, print, run_tool};
 use crate::tools::options::table;
+use crate::tools::output::counted;
 
 const USAGE: &str = "\
 Usage: marline backup --verify FILE [--encryption-keys FILE]
@@ -86,14 +87,14 @@ fn report(read: Result<Backup, Damage>, path: &Path, output: Output<'_>) -> Verd
 
 /// Shards, keys and time of a backup.
 pub(in crate::tools) fn summary(backup: &Backup) -> String {
-    let shards = backup.shards;
+    let shards = counted(backup.shards.into(), "shard");
     let stamps = backup.parts().map(|part| part.applied.at_ms);
     match backup.encrypted() {
-        Some(_) if shards == 0 => "an unknown number of shards".to_owned(),
-        Some(_) => format!("{shards} shards"),
+        Some(_) if backup.shards == 0 => "an unknown number of shards".to_owned(),
+        Some(_) => shards,
         None => {
             let at = date::format(stamps.max().unwrap_or(0));
-            format!("{shards} shards: {} keys, {at}", backup.keys())
+            format!("{shards}: {} keys, {at}", backup.keys())
         }
     }
 }
