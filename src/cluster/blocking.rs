@@ -35,6 +35,8 @@ pub fn on_waiting(cx: &mut Cx<'_, Node>, reply: &PendingReply, leader: NodeId) {
         abandon(cx, reply.conn);
     } else if command.is_ending {
         cx.app.waiting.blocked.due.push(reply.conn);
+    } else {
+        cx.net.resume_reading_of(reply.conn);
     }
 }
 

@@ -60,16 +60,16 @@ macro_rules! list_commands {
         Lmpop(list::pop_first) "lmpop" -4 [WRITE] COUNTED List "7.0.0"
             "numkeys key [key ...] LEFT|RIGHT [COUNT count]"
             "Removes elements of the first list that is not empty, and returns them.",
-        Blpop(list::pop_left_and_wait) "blpop" -3 [WRITE NOSCRIPT BLOCKING] ALL_BUT_LAST List "2.0.0"
+        Blpop(list::pop_left_and_wait) "blpop" -3 [WRITE BLOCKING] ALL_BUT_LAST List "2.0.0"
             "key [key ...] timeout"
             "As LPOP on the first list that is not empty; waits for an element.",
-        Brpop(list::pop_right_and_wait) "brpop" -3 [WRITE NOSCRIPT BLOCKING] ALL_BUT_LAST List "2.0.0"
+        Brpop(list::pop_right_and_wait) "brpop" -3 [WRITE BLOCKING] ALL_BUT_LAST List "2.0.0"
             "key [key ...] timeout"
             "As RPOP on the first list that is not empty; waits for an element.",
-        Blmove(list::move_and_wait) "blmove" 6 [WRITE DENYOOM NOSCRIPT BLOCKING] TWO List "6.2.0"
+        Blmove(list::move_and_wait) "blmove" 6 [WRITE DENYOOM BLOCKING] TWO List "6.2.0"
             "source destination LEFT|RIGHT LEFT|RIGHT timeout"
             "As LMOVE, but waits for an element.",
-        Brpoplpush(list::pop_push_and_wait) "brpoplpush" 4 [WRITE DENYOOM NOSCRIPT BLOCKING] TWO List "2.2.0"
+        Brpoplpush(list::pop_push_and_wait) "brpoplpush" 4 [WRITE DENYOOM BLOCKING] TWO List "2.2.0"
             "source destination timeout"
             "As RPOPLPUSH, but waits for an element.",
         Blmpop(list::pop_first_and_wait) "blmpop" -5 [WRITE BLOCKING] COUNTED_SECOND List "7.0.0"

@@ -213,10 +213,10 @@ macro_rules! server_commands {
         ClientUnpause "client|unpause" 2 [ADMIN NOSCRIPT LOADING] NONE Connection "6.2.0"
             ""
             "Ends CLIENT PAUSE.",
-        Wait "wait" 3 [NOSCRIPT] NONE Connection "3.0.0"
+        Wait "wait" 3 [] NONE Connection "3.0.0"
             "numreplicas timeout"
             "Waits until replicas have this connection's writes; returns how many do.",
-        Waitaof "waitaof" 4 [NOSCRIPT] NONE Connection "7.2.0"
+        Waitaof "waitaof" 4 [] NONE Connection "7.2.0"
             "numlocal numreplicas timeout"
             "Waits until this connection's writes are synced; returns on how many leaders and other replicas they are.",
         Readonly "readonly" 1 [LOADING FAST] NONE Connection "3.0.0"

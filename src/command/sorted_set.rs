@@ -82,10 +82,10 @@ macro_rules! sorted_set_commands {
         Zmpop(sorted_set::pop_first) "zmpop" -4 [WRITE] COUNTED SortedSet "7.0.0"
             "numkeys key [key ...] MIN|MAX [COUNT count]"
             "Removes members of the first sorted set that is not empty, and returns them.",
-        Bzpopmin(sorted_set::pop_min_and_wait) "bzpopmin" -3 [WRITE NOSCRIPT FAST BLOCKING] ALL_BUT_LAST SortedSet "5.0.0"
+        Bzpopmin(sorted_set::pop_min_and_wait) "bzpopmin" -3 [WRITE FAST BLOCKING] ALL_BUT_LAST SortedSet "5.0.0"
             "key [key ...] timeout"
             "As ZPOPMIN on the first sorted set that is not empty; waits for a member.",
-        Bzpopmax(sorted_set::pop_max_and_wait) "bzpopmax" -3 [WRITE NOSCRIPT FAST BLOCKING] ALL_BUT_LAST SortedSet "5.0.0"
+        Bzpopmax(sorted_set::pop_max_and_wait) "bzpopmax" -3 [WRITE FAST BLOCKING] ALL_BUT_LAST SortedSet "5.0.0"
             "key [key ...] timeout"
             "As ZPOPMAX on the first sorted set that is not empty; waits for a member.",
         Bzmpop(sorted_set::pop_first_and_wait) "bzmpop" -5 [WRITE BLOCKING] COUNTED_SECOND SortedSet "7.0.0"

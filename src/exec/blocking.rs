@@ -301,6 +301,12 @@ pub fn end(
     true
 }
 
+/// Whether a client waits for an element. Its input is read meanwhile: only that shows that it has left.
+pub fn is_waiting(node: &Node, conn: ConnId) -> bool {
+    let command = node.waiting.blocked.commands.get(&conn);
+    command.is_some_and(|it| matches!(it.location, Location::Here | Location::On(_)))
+}
+
 /// The element that a client of this node was to get is not removed after all, unless the outcome `is_unknown`.
 pub fn wait_again(node: &mut Node, conn: ConnId, is_unknown: bool) {
     let blocked = &mut node.waiting.blocked;
@@ -319,7 +325,7 @@ pub fn serve(node: &mut Node, net: &mut Net<'_, Node>) {
     while let Some((key, interests)) = node.waiting.blocked.queues.take_ready() {
         let shard = node.engine.keyspace.shard_of(&key.1);
         // The keys are checked again at the next tick.
-        if !can_write(node, shard) {
+        if !can_write(node, shard) || node.waiting.pause.is_some() {
             continue;
         }
         for interest in interests {
@@ -330,17 +336,17 @@ pub fn serve(node: &mut Node, net: &mut Net<'_, Node>) {
             {
                 after = number;
                 if interest != Interest::Entries || has_entries(node, waiter, &key) {
-                    serve_waiter(node, net, number, &key);
+                    serve_waiter(node, net, number);
                 }
             }
         }
     }
     while let Some((number, waiter)) = node.waiting.blocked.queues.take_decided() {
-        let (Ticket { shard, id, .. }, key) = (waiter.ticket, waiter.keys[0].clone());
+        let Ticket { shard, id, .. } = waiter.ticket;
         if node.engine.keyspace.can_execute(shard)
             && id.is_some_and(|id| once::is_decided(node, shard, id))
         {
-            serve_waiter(node, net, number, &key);
+            serve_waiter(node, net, number);
         }
     }
 }
@@ -427,7 +433,7 @@ fn notify(node: &mut Node, now: Nanos, waiter: Waiter) {
 }
 
 /// Executes the command of a waiting client as a unit of its own.
-fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, key: &DbKey) {
+fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64) {
     let Some(waiter) = node.waiting.blocked.queues.take(number) else {
         return;
     };
@@ -441,11 +447,11 @@ fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, key: &DbK
     let Some(mut command) = parsed(node, &waiter) else {
         return;
     };
-    // Its other keys may have another type meanwhile.
+    // One unit may have filled several of its keys, and others may have another type meanwhile.
     if let Command::Many(Many::PopFirst { keys, .. }) = &mut command {
-        *keys = keys
-            .skip(keys.iter().position(|name| *name == *key.1).unwrap_or(0))
-            .take(1);
+        let first = (keys.iter())
+            .position(|name| is_ready(node, &(ticket.db, name.into()), &waiter.interest));
+        *keys = keys.skip(first.unwrap_or(0)).take(1);
     }
     if let Some(command) = node.waiting.blocked.commands.get_mut(&ticket.conn) {
         command.location = Location::Running;
@@ -543,7 +549,7 @@ pub fn inverse(command: CommandId, format: ReplyFormat, reply: &[u8]) -> Option<
         (CommandId::Blpop, [key, element]) => Some(frames::command(&[b"LPUSH", key, element])),
         (CommandId::Brpop, [key, element]) => Some(frames::command(&[b"RPUSH", key, element])),
         (CommandId::Bzpopmin | CommandId::Bzpopmax, [key, member, score]) => {
-            Some(frames::command(&[b"ZADD", key, score, member]))
+            Some(frames::command(&[b"ZADD", key, b"NX", score, member]))
         }
         _ => None,
     }

@@ -468,6 +468,7 @@ impl Protocol<Node> for Session {
             match self.phase {
                 Phase::Open => self.resume(cx),
                 Phase::Congested | Phase::Closing => {}
+                Phase::Draining if blocking::is_waiting(cx.app, cx.net.id()) => {}
                 Phase::Waiting(_) | Phase::Held | Phase::Draining if len > WAITING_BYTES_MAX => {
                     cx.net.pause_reading();
                 }

@@ -1,6 +1,7 @@
 """Blocked clients are served directly after the command, transaction or script that made their key ready."""
 
 import concurrent.futures
+import contextlib
 import time
 
 from deployment import Error, expect, has_reply, pipeline, script
@@ -225,3 +226,46 @@ def one_entry_serves_1000_readers_before_it_is_trimmed(deployment):
     blocked = block_many(deployment, ["XREAD BLOCK 0 STREAMS s $"] * WAITERS)
     equal(pipeline(deployment.connect(), "XADD s 1-1 f v", "XTRIM s MAXLEN 0"), [b"1-1", 1])
     equal([one.read_reply() for one in blocked], [entries("1-1")] * WAITERS)
+
+
+@scenario()
+def blocked_client_gets_the_first_of_its_keys_that_one_transaction_fills(deployment):
+    client = deployment.connect()
+    for command, served in (("BLPOP q r 0", [b"q", b"2"]), ("BLMPOP 0 2 q r LEFT", [b"q", [b"2"]])):
+        blocked = deployment.block(command)
+        pipeline(client, "MULTI", "RPUSH r 1", "RPUSH q 2", "EXEC")
+        equal(blocked.read_reply(), served, command)
+        expect(client, ("DEL r", 1))
+
+
+@scenario(only_marline=True)
+def blocked_client_gets_no_element_after_its_permission_is_revoked(deployment):
+    client, blocked = deployment.connect(), deployment.connect()
+    expect(client, ("ACL SETUSER u on >p ~q +@all", "OK"))
+    expect(blocked, ("AUTH u p", "OK"))
+    blocked.send(b"BLPOP q 0\r\n")
+    deployment.wait_until_blocked(1)
+    expect(client, ("ACL SETUSER u resetkeys ~other", "OK"))
+    with contextlib.suppress(ConnectionResetError):
+        equal(blocked.read_to_end(), b"")
+    deployment.wait_until_blocked(0)
+    expect(client, ("RPUSH q secret", 1), ("LLEN q", 1))
+
+
+@scenario()
+def blocked_client_that_leaves_after_long_input_takes_no_element(deployment):
+    client, blocked = deployment.connect(), deployment.connect()
+    blocked.send(encode(["BLMPOP", 0, 1, "q", "LEFT"]) + encode(["SET", "r", "x" * 300_000]))
+    deployment.wait_until_blocked(1)
+    blocked.close()
+    deployment.wait_until_blocked(0)
+    expect(client, ("RPUSH q j", 1), ("LLEN q", 1))
+
+
+@scenario(only_marline=True)
+def blocking_commands_do_not_wait_in_a_script(deployment):
+    client = deployment.connect()
+    for command in ("BLPOP q 0", "BRPOP q 0", "BZPOPMIN z 0", "BRPOPLPUSH q r 0", "BLMOVE q r LEFT LEFT 0"):
+        expect(client, (script("return redis.call(unpack(ARGV))", *command.split()), None))
+    text = "redis.call('RPUSH', 'q', 'x') return {redis.call('BLPOP', 'q', 0), redis.call('WAIT', 1, 0)}"
+    expect(client, (script(text), [[b"q", b"x"], 0]))

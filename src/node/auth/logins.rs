@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use crate::access::token::{Token, TokenKeys};
 use crate::access::user::{DEFAULT, User};
+use crate::command::table;
 use crate::node::Node;
+use crate::node::clients::blocked::BlockedCommand;
 use crate::node::clients::client::Client;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -15,7 +17,7 @@ use super::users::may_receive;
 
 impl Node {
     /// Gives every connection the present rights of its user. Closes those of deleted users, and those that still
-    /// receive what their user may no longer request.
+    /// wait for or receive what their user may no longer request.
     pub fn update_logins(&mut self, net: &mut Net<'_, Node>) {
         let conns: Vec<ConnId> = self.clients.iter().map(|client| client.conn).collect();
         for conn in conns {
@@ -34,8 +36,24 @@ impl Node {
             let user = Arc::clone(user);
             client.connection.login = login.with(user);
             let is_tailing = self.listeners.tails.contains(conn);
+            let is_denied = |command: &BlockedCommand| {
+                let (spec, args) = (table::spec(command.reply.command), command.args.args());
+                client.connection.login.check(spec, args).is_err()
+            };
             if client.connection.login.is_revoked() {
                 end_login(client, net);
+            } else if self
+                .waiting
+                .blocked
+                .commands
+                .get(&conn)
+                .is_some_and(is_denied)
+            {
+                let address = &client.connection.peer;
+                log::info!(
+                    "closing client {address}: its user may no longer run the command in which it waits"
+                );
+                net.abort(conn);
             } else if !may_receive(client, &client.connection.login, is_tailing) {
                 let address = &client.connection.peer;
                 log::info!(
