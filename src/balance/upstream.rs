@@ -118,6 +118,11 @@ impl UpstreamProtocol {
                 Ok(()) => self.continue_client(cx, id),
                 Err(Stop::Repeat(loss)) => return relay::abandon(cx, self.key, loss),
                 Err(Stop::Close) => {
+                    // Its connection lingers, and no other node may get its requests meanwhile.
+                    if let Some(client) = cx.app.clients.get_mut(&id) {
+                        client.upstream = None;
+                        client.conversation.fail();
+                    }
                     cx.net.lose(id);
                     return relay::abandon(cx, self.key, Loss::Abandoned);
                 }
