@@ -65,7 +65,12 @@ pub fn handle(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: A
     };
     let is_for_scripts = matches!(
         spec.id,
-        CommandId::Ping | CommandId::Publish | CommandId::Spublish | CommandId::SlowlogReset
+        CommandId::Ping
+            | CommandId::Publish
+            | CommandId::Spublish
+            | CommandId::SlowlogReset
+            | CommandId::Wait
+            | CommandId::Waitaof
     );
     match handler(command) {
         Report(report) => {
