@@ -163,12 +163,14 @@ pub fn retry(cx: &mut Cx<'_, Node>, conn: ConnId) -> bool {
     let Some(command) = command.filter(|command| command.location != Location::Running) else {
         return true;
     };
-    if cx.app.peers.is_none() || route::runs_here(cx.app, command.shard) {
+    // The attempt of a client that has gone must not decide for its next one.
+    let is_gone =
+        command.ticket().is_of_client() && (command.has_left || cx.net.is_disconnecting_of(conn));
+    let is_given_up = command.is_ending && is_gone;
+    if !is_given_up && (cx.app.peers.is_none() || route::runs_here(cx.app, command.shard)) {
         return false;
     }
-    // The attempt of a client that has gone must not decide for its next one.
-    let is_gone = command.ticket().is_of_client() && cx.net.is_disconnecting_of(conn);
-    if command.is_ending && (!command.may_be_served || is_gone) {
+    if is_given_up || command.is_ending && !command.may_be_served {
         abandon(cx, conn);
     } else {
         let (now, random) = (cx.net.now(), cx.net.random());

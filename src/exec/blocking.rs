@@ -254,6 +254,7 @@ pub fn begin(
         may_be_served: ctx.request.is_repeated,
         is_repeated: ctx.request.is_repeated,
         is_ending: false,
+        has_left: false,
         is_withdrawing: false,
         error: None,
     };

@@ -491,6 +491,9 @@ impl Protocol<Node> for Session {
     fn read_closed(&mut self, cx: &mut Cx<'_, Node>) {
         self.has_ended = true;
         let id = cx.net.id();
+        if let Some(command) = cx.app.waiting.blocked.commands.get_mut(&id) {
+            command.has_left = true;
+        }
         let blocked = cx.app.waiting.blocked.commands.get(&id);
         // The client may still read. What cannot be put back is answered.
         if blocked.is_some_and(|it| {

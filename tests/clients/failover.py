@@ -271,6 +271,18 @@ def a_late_first_attempt_neither_takes_nor_returns_an_element(deployment):
 
 
 @scenario(only_marline=True)
+def an_attempt_whose_connection_ends_does_not_decide_for_the_next_one(deployment):
+    """The balancer leaves a node that stops just after it has sent the command."""
+    eventually(lambda: has_sessions(deployment.front), "the node has no sessions")
+    first = deployment.connect()
+    with standstill(deployment.front):
+        first.send(b"REPL ONCE 1 5:1 BLPOP q 0\r\n")
+        first.socket.shutdown(socket.SHUT_WR)
+    first.read_to_end()
+    expect(deployment.connect(deployment.leader), ("RPUSH q x", 1), ("REPL ONCE 2 5:1 BLPOP q 0", [b"q", b"x"]))
+
+
+@scenario(only_marline=True)
 def acknowledged_replies_are_freed_on_all_replicas(_server):
     with balanced_cluster() as (cluster, balancer):
         follower = next(node for node in cluster.nodes if node is not cluster.busiest_leader())

@@ -54,6 +54,8 @@ pub struct BlockedCommand {
     pub may_be_served: bool,
     /// Whether it shall wait no longer: after its timeout, CLIENT UNBLOCK, or the end of its connection.
     pub is_ending: bool,
+    /// Whether its client sends no more. A balancer may have left, and sent the command to another node.
+    pub has_left: bool,
     /// Whether the attempt that is running withdraws it.
     pub is_withdrawing: bool,
     /// Its reply instead of nil, if it ends without an element.
