@@ -59,7 +59,10 @@ fn errors_explain_what_a_person_typed() {
             "command - syntax: CLIENT SETNAME connection-name;",
         ),
         ("CLIENT", "command - try CLIENT HELP"),
-        ("BGSAVE x y", "syntax error - syntax: BGSAVE [SCHEDULE]"),
+        (
+            "BGSAVE x y",
+            "syntax error - syntax: BGSAVE [SCHEDULE|CANCEL]",
+        ),
         ("DELETE greeting", "- did you mean DEL?"),
         ("put a b", "- did you mean SET?"),
         ("POST a b", "unknown command 'POST'"),
