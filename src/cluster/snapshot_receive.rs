@@ -24,6 +24,9 @@ use crate::wire::request::Args;
 
 use super::inbound;
 
+/// Ticks without a block after which a snapshot is dropped. Until then this node takes none of that shard itself.
+const IDLE_TICKS_MAX: u32 = 600;
+
 type Call = Box<dyn FnOnce(&mut Cx<'_, Node>)>;
 
 /// The sender, its link, and the id of the snapshot there.
@@ -61,9 +64,20 @@ pub fn frame(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     Flow::Continue
 }
 
+/// Drops the unfinished snapshot of a shard, unless a job has its file: a sender that gives up does not say so.
+fn drop_earlier(cx: &mut Cx<'_, Node>, shard: u16) {
+    let mut all = cx.app.peers.iter().flat_map(|it| &it.snapshots.incoming);
+    let earlier = all.find(|(_, it)| it.part.shard == shard && it.worker.is_some());
+    if let Some((source, serial)) = earlier.map(|(&from, it)| (source_of(from, it), it.serial)) {
+        remove(cx, source.node, serial);
+        respond(cx, source, Response::Retry);
+    }
+}
+
 fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
-    let node = &mut *cx.app;
     let part = meta.parts[0].clone();
+    drop_earlier(cx, part.shard);
+    let node = &mut *cx.app;
     let keyspace = &node.engine.keyspace;
     let is_wanted =
         meta.shards == keyspace.count() && keyspace.has_replica(part.shard, part.replica);
@@ -88,6 +102,7 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
         blocks: Vec::new(),
         processed: 0,
         has_ended: false,
+        idle_ticks: 0,
         worker: None,
     };
     failpoint::reach(Point::SnapshotReceiveBegun);
@@ -115,15 +130,20 @@ fn incoming<'c>(cx: &'c mut Cx<'_, Node>, from: NodeId, serial: u64) -> Option<&
     (incoming.serial == serial).then_some(incoming)
 }
 
-/// At every tick: drops snapshots whose sender is gone. One that a job is working on stays until the job ends, because
-/// it has the file.
+/// At every tick: drops snapshots whose sender is gone or silent. One that a job is working on stays until the job
+/// ends, because it has the file.
 pub fn tick(node: &mut Node) {
     let (clients, Some(peers)) = (&node.clients, &mut node.peers) else {
         return;
     };
     let all = &mut peers.snapshots.incoming;
     let before = all.len();
-    all.retain(|_, incoming| incoming.worker.is_none() || clients.get(incoming.conn).is_some());
+    all.retain(|_, incoming| {
+        incoming.idle_ticks += u32::from(incoming.worker.is_some());
+        let is_awaited =
+            clients.get(incoming.conn).is_some() && incoming.idle_ticks < IDLE_TICKS_MAX;
+        incoming.worker.is_none() || is_awaited
+    });
     if all.len() != before {
         update_receiving(node);
     }
@@ -137,6 +157,7 @@ fn on_block(cx: &mut Cx<'_, Node>, source: Source, block: Option<Vec<u8>>) {
         |incoming: &&mut Incoming| (incoming.id, incoming.conn) == (source.id, source.conn);
     if let Some(incoming) = incoming.filter(is_same) {
         incoming.has_ended |= block.is_none();
+        incoming.idle_ticks = 0;
         incoming.blocks.extend(block);
         let serial = incoming.serial;
         feed(cx, source.node, serial);

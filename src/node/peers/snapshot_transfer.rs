@@ -67,6 +67,8 @@ pub struct Incoming {
     pub processed: u64,
     /// Whether the last block has arrived.
     pub has_ended: bool,
+    /// Ticks for which the worker has waited for a block.
+    pub idle_ticks: u32,
     /// The worker, unless a job holds it.
     pub worker: Option<Worker>,
 }
