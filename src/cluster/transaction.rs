@@ -274,13 +274,9 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
         }
     }
     let command = command.args();
-    Some(forward::forward_as(
-        ctx,
-        CommandId::Watch,
-        command,
-        shard,
-        false,
-    ))
+    forward::forward_as(ctx, CommandId::Watch, command, shard, false);
+    // WATCH may be repeated at the next leader. A read that had overtaken it would then be older than the watch.
+    Some(Flow::Barrier)
 }
 
 /// The reply to WATCH. After an error, the client watches only the keys that it watched before.

@@ -85,3 +85,24 @@ fn a_rolling_restart_behind_the_balancer_pauses_no_client_for_300_ms() {
         clients.longest_ns
     );
 }
+
+#[test]
+fn a_read_after_watch_is_not_older_than_the_watch_at_the_next_leader() {
+    let mut world = World::bootstrapped(Plan {
+        shards: 1,
+        ..Plan::new(seed())
+    });
+    let (old, time) = (world.leader(0).unwrap(), Duration::from_secs(9));
+    assert_eq!(world.request(old, "SET w 1"), "OK");
+    let (writer, watcher) = (world.connect(old), world.connect(old));
+    world.isolate(old);
+    // The reply to WATCH waits for the commit of this write, which never comes.
+    world.send(writer, "SET w 2");
+    world.run_for(Duration::from_millis(5));
+    world.send(watcher, "WATCH w\nGET w");
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.request(old % 3 + 1, "SET w 3"), "OK");
+    world.heal();
+    let lines = [(); 2].map(|()| world.wait_for_line(watcher, time).unwrap_or_default());
+    assert_eq!(lines, ["OK", "3"]);
+}
