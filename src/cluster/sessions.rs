@@ -48,13 +48,26 @@ pub fn number_reads(node: &mut Node, conn: ConnId) -> bool {
         session,
         ..
     } = &mut **peers;
-    requests.for_waiting_since(reads.first, |shard, request| {
-        if request.is_unnumbered_read && request.reply_to.client(gatherings) == Some(conn) {
-            (request.id, request.is_unnumbered_read) = (Some(session.next(shard)), false);
-            reads.count -= 1;
+    let is_own = |request: &ForwardedRequest| {
+        request.is_unnumbered_read && request.reply_to.client(gatherings) == Some(conn)
+    };
+    let mut waiting = 0;
+    requests.for_waiting_since(reads.first, |_, request| {
+        if is_own(request) {
+            waiting += 1;
         }
     });
-    reads.count == 0
+    // All or none: the kept reply of a later read would be older than the new reply of an earlier one.
+    if waiting < reads.count {
+        return false;
+    }
+    requests.for_waiting_since(reads.first, |shard, request| {
+        if is_own(request) {
+            (request.id, request.is_unnumbered_read) = (Some(session.next(shard)), false);
+        }
+    });
+    reads.count = 0;
+    true
 }
 
 /// A request has ended, with a reply of this length.
