@@ -203,6 +203,7 @@ def expiry_counts_from_its_own_command_after_a_slow_script(deployment):
 
 @scenario(only_marline=True)
 def script_that_exhausts_the_memory_of_lua_is_undone(deployment):
-    greedy = "local t, s = {}, ('x'):rep(2 ^ 24) for i = 1, 20 do t[i] = s .. i end"
+    """The inner loop lets the node send keep-alives between the copies."""
+    greedy = "local t, s = {}, ('x'):rep(2 ^ 20) for i = 1, 300 do t[i] = s .. i for _ = 1, 500 do end end"
     text = f"local job = redis.call('LPOP', 'todo') {greedy} return redis.call('RPUSH', 'doing', job)"
     expect(deployment.connect(), ("RPUSH todo j", 1), (script(text), Error("OOM the script")), ("LLEN todo", 1))
