@@ -150,6 +150,8 @@ struct Machine {
     /// Where its process can be reached.
     address: SocketAddr,
     is_paused: bool,
+    /// Whether its wall clock was set during its pause, so that neither clock may show how long that has lasted.
+    is_pause_hidden: bool,
     /// The version of the protocol between nodes that its program speaks.
     version: u32,
     /// Whether the node joins a cluster when it starts without data.
@@ -271,6 +273,7 @@ impl World {
             at: net.node().node(),
             address: first_address(number + 1, plan.has_containers),
             is_paused: false,
+            is_pause_hidden: false,
             version: VERSION,
             joins: number >= plan.nodes,
             incarnation: 0,
@@ -556,7 +559,7 @@ impl World {
         let net = self.net.clone();
         let machine = self.machine(node);
         machine.process = None;
-        (machine.is_paused, machine.may_fail) = (false, false);
+        (machine.is_paused, machine.is_pause_hidden, machine.may_fail) = (false, false, false);
         leave(&net, machine.at);
         machine.disk.crash(how);
         self.request_clients.remove(&node);
@@ -574,7 +577,7 @@ impl World {
     pub fn resume(&mut self, node: usize) {
         self.log_node(node, "resume");
         let machine = self.machine(node);
-        machine.is_paused = false;
+        (machine.is_paused, machine.is_pause_hidden) = (false, false);
         let at = machine.at;
         self.net.resume(at);
     }

@@ -312,7 +312,8 @@ impl World {
     /// Sets the offset of the wall clock of a node.
     pub fn set_clock(&mut self, node: usize, skew_ms: i64) {
         self.log_node(node, &format!("clock: {skew_ms} ms off"));
-        self.net
-            .set_wall_skew_ms(self.machines[node - 1].at, skew_ms);
+        let machine = &mut self.machines[node - 1];
+        machine.is_pause_hidden = machine.is_paused;
+        self.net.set_wall_skew_ms(machine.at, skew_ms);
     }
 }

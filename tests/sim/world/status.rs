@@ -72,7 +72,8 @@ impl World {
             let shards = self.node(node).map(|it| it.readable_shards(clocks));
             shards.into_iter().flatten().map(move |shard| (node, shard))
         };
-        self.nodes().flat_map(of_node)
+        let has_clocks = |node: &usize| !self.machines[node - 1].is_pause_hidden;
+        self.nodes().filter(has_clocks).flat_map(of_node)
     }
 
     /// Whether a running node knows of an unfinished membership change.
