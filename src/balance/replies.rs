@@ -22,7 +22,7 @@ pub enum Refusal {
     Undecided,
     /// A long script runs. A client gets this error unless its request was on another node before.
     Busy,
-    /// This attempt may not run, which says nothing about an earlier one.
+    /// This attempt is not permitted; an earlier one may have been executed.
     Denied,
 }
 

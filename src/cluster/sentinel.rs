@@ -56,7 +56,7 @@ pub fn reported_master(node: &Node) -> Option<&Address> {
     Some(&peers.map.as_ref()?.nodes.get(&master)?.address)
 }
 
-/// Announces a new master to the subscribers of this node. In every turn: a client may have been told the old one.
+/// Announces a new master to the subscribers of this node. In every turn: a reply may have named the old one.
 pub fn announce(cx: &mut Cx<'_, Node>) {
     let keyspace = &cx.app.engine.keyspace;
     let is_elected = keyspace.is_absent(0) || keyspace.leader(0).is_some();

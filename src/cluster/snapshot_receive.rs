@@ -64,7 +64,7 @@ pub fn frame(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     Flow::Continue
 }
 
-/// Drops the unfinished snapshot of a shard, unless a job has its file: a sender that gives up does not say so.
+/// Drops the unfinished snapshot of a shard, unless a job has its file: no frame ends an abandoned transfer.
 fn drop_earlier(cx: &mut Cx<'_, Node>, shard: u16) {
     let mut all = cx.app.peers.iter().flat_map(|it| &it.snapshots.incoming);
     let earlier = all.find(|(_, it)| it.part.shard == shard && it.worker.is_some());

@@ -15,7 +15,7 @@ const PLAIN_RULES: [&str; 5] = ["on", "off", "nopass", "resetpass", "reset"];
 pub fn redact(spec: &CommandSpec, args: Args<'_>) -> Option<OwnedArgs> {
     let is_secret: &dyn Fn(usize) -> bool = match spec.id {
         CommandId::Auth => &|at| at > 0,
-        // Whoever knows a session can finish its requests.
+        // The id of a session is sufficient to finish its requests.
         CommandId::ReplAck => &|at| at == 2,
         CommandId::ReplOnce => &|at| at > 2,
         CommandId::AclSetuser => &|at| at > 2 && !is_plain_rule(args.at(at)),
