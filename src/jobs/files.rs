@@ -94,6 +94,17 @@ fn add_files(
     let entries = entries.map(|entry| entry.map(|entry| entry.path()));
     let mut entries: Vec<PathBuf> = entries.collect::<Result<_, _>>().map_err(failed)?;
     entries.sort();
+    let is_hidden = |entry: &&PathBuf| {
+        let name = entry.file_name().unwrap_or_default();
+        matches!(name.as_encoded_bytes(), [b'.' | b'_', ..])
+    };
+    if let Some(hidden) = entries.iter().find(is_hidden) {
+        log::warn!(
+            "{} is part of the input, like all names in the directory that begin with '.' or '_'; a pattern such as \
+             '*.csv' selects files",
+            hidden.display()
+        );
+    }
     entries
         .iter()
         .try_for_each(|entry| add_files(entry, files, seen))
@@ -109,6 +120,8 @@ struct Form {
     line_end: LineEnd,
     is_archive: bool,
     is_binary: bool,
+    /// Whether the text is in a legacy encoding, such as Latin-1.
+    is_legacy: bool,
 }
 
 impl Form {
@@ -133,6 +146,7 @@ impl Form {
             is_archive: ARCHIVES.iter().any(|it| has_extension(path, it))
                 || compression.is_none() && ARCHIVE_MAGICS.iter().any(|it| head.starts_with(it)),
             is_binary: text.contains(&0),
+            is_legacy: str::from_utf8(&text).is_err_and(|it| it.error_len().is_some()),
         }
     }
 
@@ -180,6 +194,11 @@ pub(super) fn cut(path: &Path, split: u64, decoding: Decoding) -> io::Result<Vec
         log::warn!(
             "{}: an archive or another binary file, whose content is not extracted for the program; with --raw there \
              is no warning",
+            path.display()
+        );
+    } else if decoding != Decoding::Raw && form.is_legacy {
+        log::warn!(
+            "{}: the text is not UTF-8, and the program gets its bytes as they are; with --raw there is no warning",
             path.display()
         );
     }

@@ -23,6 +23,8 @@ pub(super) struct KeyWriter {
     queue: Queue,
     line: Vec<u8>,
     pairs: Vec<Vec<u8>>,
+    /// Whether a line was stored so far.
+    has_begun: bool,
 }
 
 impl KeyWriter {
@@ -32,6 +34,7 @@ impl KeyWriter {
             queue: Queue::open(config, &Arc::new(AtomicBool::new(false)), PATIENCE)?,
             line: Vec::new(),
             pairs: Vec::new(),
+            has_begun: false,
         })
     }
 
@@ -43,6 +46,13 @@ impl KeyWriter {
             return;
         }
         let tab = memchr::memchr(b'\t', line).unwrap_or(line.len());
+        let is_first = !std::mem::replace(&mut self.has_begun, true);
+        if is_first && tab == line.len() && line.iter().any(|byte| b",; ".contains(byte)) {
+            log::warn!(
+                "--into: the first line has no TAB, so all of it becomes a key with an empty value; the program \
+                 should print key TAB value"
+            );
+        }
         let value = line.get(tab + 1..).unwrap_or_default();
         self.pairs.push([&self.prefix, &line[..tab]].concat());
         self.pairs.push(value.to_vec());

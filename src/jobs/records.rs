@@ -1,7 +1,8 @@
 //! The records of CSV text: lines, except that a line end in a quoted field belongs to the field.
 //!
 //! A quote opens a field only at its beginning, so `5" disk` is plain text. The delimiter is the most frequent of
-//! `, ; TAB |` in the first line that has one.
+//! `, ; TAB |` in the first line that has one. A backslash escapes a quote from the first record on in which that
+//! quote cannot end its field.
 
 use std::io::{self, BufRead, Read};
 
@@ -15,6 +16,10 @@ const DELIMITERS: &[u8] = b"|\t;,";
 pub(super) struct Records<R> {
     input: R,
     delimiter: Option<u8>,
+    /// Fields of the previous record.
+    width: usize,
+    /// Whether a backslash escapes quotes.
+    has_escapes: bool,
     /// The header has at most one name, and no warning was printed yet.
     has_short_header: bool,
 }
@@ -24,6 +29,8 @@ impl<R: BufRead> Records<R> {
         Records {
             input,
             delimiter: None,
+            width: 0,
+            has_escapes: false,
             has_short_header: false,
         }
     }
@@ -33,7 +40,7 @@ impl<R: BufRead> Records<R> {
     /// # Errors
     /// The input cannot be read, or the record is longer than [`RECORD_BYTES_MAX`].
     pub(super) fn read(&mut self, out: &mut Vec<u8>) -> io::Result<usize> {
-        let (start, mut is_quoted) = (out.len(), false);
+        let (start, mut is_quoted, mut fields) = (out.len(), false, 1);
         loop {
             let begin = out.len();
             let limit = RECORD_BYTES_MAX + 1 - (begin - start);
@@ -50,11 +57,12 @@ impl<R: BufRead> Records<R> {
             }
             let line = &out[begin..];
             self.delimiter = self.delimiter.or_else(|| most_frequent_delimiter(line));
-            is_quoted = ends_in_quotes(line, is_quoted, self.delimiter);
+            is_quoted = self.ends_in_quotes(line, is_quoted, &mut fields);
             if count == 0 || !is_quoted {
                 break;
             }
         }
+        self.width = fields;
         if self.has_short_header && self.has_several_values(&out[start..]) {
             self.has_short_header = false;
             log::warn!(
@@ -63,6 +71,36 @@ impl<R: BufRead> Records<R> {
             );
         }
         Ok(out.len() - start)
+    }
+
+    /// Whether the end of a line is in a quoted field. `is_quoted`: whether its beginning is. Counts the `fields`.
+    fn ends_in_quotes(&mut self, line: &[u8], mut is_quoted: bool, fields: &mut usize) -> bool {
+        // The position after the last closing quote: another one there continues the field.
+        let mut closed = None;
+        for at in memchr::memchr2_iter(b'"', self.delimiter.unwrap_or(b'"'), line) {
+            if line[at] != b'"' {
+                *fields += usize::from(!is_quoted);
+            } else if !is_quoted {
+                let before = line[..at].iter().rfind(|byte| **byte != b' ').copied();
+                is_quoted = closed == Some(at) || before.is_none() || before == self.delimiter;
+            } else if !self.is_escaped(line, at, *fields) {
+                (is_quoted, closed) = (false, Some(at + 1));
+            }
+        }
+        is_quoted
+    }
+
+    /// Whether the quote at `at` in the quoted field with this number is escaped. In `"C:\",` it is not.
+    fn is_escaped(&mut self, line: &[u8], at: usize, field: usize) -> bool {
+        let backslashes = line[..at].iter().rev().take_while(|it| **it == b'\\');
+        if backslashes.count() % 2 == 0 {
+            return false;
+        }
+        self.has_escapes |= match line[at + 1..].trim_ascii_start().first() {
+            None => field < self.width,
+            Some(&next) => next != b'"' && Some(next) != self.delimiter,
+        };
+        self.has_escapes
     }
 
     fn has_several_values(&self, record: &[u8]) -> bool {
@@ -108,17 +146,24 @@ fn most_frequent_delimiter(line: &[u8]) -> Option<u8> {
     (count > 0).then_some(delimiter)
 }
 
-/// Whether the end of a line is in a quoted field. `is_quoted`: whether its beginning is.
-fn ends_in_quotes(line: &[u8], mut is_quoted: bool, delimiter: Option<u8>) -> bool {
-    // The position after the last closing quote: another one there continues the field.
-    let mut closed = None;
-    for at in memchr::memchr_iter(b'"', line) {
-        if is_quoted {
-            (is_quoted, closed) = (false, Some(at + 1));
-        } else {
-            let before = line[..at].iter().rfind(|byte| **byte != b' ').copied();
-            is_quoted = closed == Some(at) || before.is_none() || before == delimiter;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backslash_escapes_only_a_quote_that_cannot_end_its_field() {
+        for expected in [
+            &["n,x\n", "\"a \\\"\nq\",1\n", "b,2\n"][..],
+            &["n,x\n", "1,\"a \\\"b\\\"\nc\"\n", "2,d\n"],
+            &["n,x\n", "\"C:\\\",\"D:\\\"\n", "b,2\n"],
+        ] {
+            let text = expected.concat();
+            let mut records = Records::new(text.as_bytes());
+            for record in expected {
+                let mut found = Vec::new();
+                records.read(&mut found).expect("a record");
+                assert_eq!(String::from_utf8_lossy(&found), *record);
+            }
         }
     }
-    is_quoted
 }

@@ -173,6 +173,16 @@ def map_names_damaged_files_and_archives(server):
 
 
 @scenario(only_marline=True)
+def map_warns_of_hidden_files_legacy_encodings_and_keys_without_values(server):
+    files = {"a.csv": b"a,1\n", "_SUCCESS": b"", "latin.txt": b"M\xfcller\t1\n"}
+    with directory(files) as path, Worker([server], "cat", "cat"):
+        _, messages = finish(start([server], "cat", "--input", path, "--into", "n:"))
+        for part in ("_SUCCESS is part of the input", "latin.txt: the text is not UTF-8", "the first line has no TAB"):
+            contains(messages, part)
+        equal(server.call("MGET", "n:a,1", b"n:M\xfcller"), [b"", b"1"])
+
+
+@scenario(only_marline=True)
 def map_stores_keys_without_marks_and_line_ends(server):
     """Also if the file changes its line ends, or the program prints CRLF."""
     files = {"windows.tsv": FORMS["mark"]("a\t1\r\nb\t2\r\n\r\n"), "mixed.tsv": "c\t3\nd\t4\r\n  \n"}
