@@ -33,7 +33,7 @@ A line is a command and its arguments: set greeting \"hello world\". In double q
   quit, Ctrl-D   exits           Up, Ctrl-R earlier lines
   clear          the screen      Ctrl-C     stops waiting, or a stream
 `subscribe channel` and `monitor` print messages until Ctrl-C.
-A query of several lines begins with `sql` alone, `select` or `with`, and ends with a semicolon.
+A query of several lines begins with `sql` alone, `select`, `describe` or their kin, and ends with a semicolon.
 ";
 
 type LineEditor = Editor<Hints, MemHistory>;

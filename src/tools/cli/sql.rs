@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use unicode_width::UnicodeWidthStr;
 
 use crate::client::error::Cause;
 use crate::tools::connection::{Connection, Reply};
@@ -12,7 +13,7 @@ use crate::wire::decode::Value;
 
 /// Time between two updates of the progress, and before the first.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
-/// Characters to which cells are padded at most. Longer values are complete, but not aligned.
+/// Columns of the terminal to which cells are padded at most. Longer values are complete, but not aligned.
 const WIDTH_MAX: usize = 200;
 /// Words with which no query ends.
 const OPEN_WORDS: [&str; 16] = [
@@ -36,7 +37,7 @@ pub(super) enum Typed {
     Incomplete,
 }
 
-/// A query that begins with `SELECT` or `WITH` ends with a semicolon. One after `SQL` does so only if its first line
+/// A query that begins with `SELECT` or its kin ends with a semicolon. One after `SQL` does so only if its first line
 /// is evidently incomplete.
 pub(super) fn complete(lines: &[String]) -> Typed {
     let text = lines.join("\n");
@@ -52,7 +53,7 @@ pub(super) fn complete(lines: &[String]) -> Typed {
         (Some("sql" | "table"), _) => true,
         // The command that selects a database.
         (Some("select"), [_, index]) if is_index(index) => return Typed::Complete(text),
-        (Some("select" | "with"), _) => false,
+        (Some("select" | "with" | "from" | "describe" | "explain" | "show"), _) => false,
         _ => return Typed::Complete(text),
     };
     let Some(code) = without_quotes(&text) else {
@@ -170,7 +171,7 @@ fn write_table(rows: &[Value], out: &mut Vec<u8>) {
     let layout = |at: usize| {
         let column = || rows.iter().filter_map(move |row| row.get(at));
         let width = column()
-            .map(|it| it.as_deref().unwrap_or("NULL").chars().count())
+            .map(|it| it.as_deref().unwrap_or("NULL").width())
             .max();
         let is_number = |text: &String| text.parse::<f64>().is_ok();
         (
@@ -182,10 +183,11 @@ fn write_table(rows: &[Value], out: &mut Vec<u8>) {
     for (number, row) in rows.iter().enumerate() {
         let padded = row.iter().zip(&columns).map(|(text, &(width, is_right))| {
             let text = text.as_deref().unwrap_or("NULL");
+            let padding = " ".repeat(width.saturating_sub(text.width()));
             if is_right && number > 0 {
-                format!("{text:>width$}")
+                format!("{padding}{text}")
             } else {
-                format!("{text:width$}")
+                format!("{text}{padding}")
             }
         });
         out.extend(format!("{}\n", padded.collect::<Vec<_>>().join(" | ").trim_end()).into_bytes());
@@ -238,6 +240,29 @@ mod tests {
         assert_eq!(
             typed("select *\nfrom t;"),
             Typed::Complete("SQL select *\nfrom t;".to_owned())
+        );
+    }
+
+    #[test]
+    fn other_statements_need_no_prefix() {
+        for line in [
+            "describe 'a.csv';",
+            "SHOW TABLES;",
+            "from 'a.csv';",
+            "explain select 1;",
+        ] {
+            assert_eq!(typed(line), Typed::Complete(format!("SQL {line}")));
+        }
+    }
+
+    #[test]
+    fn wide_characters_take_two_columns() {
+        let row = |cells: [&str; 2]| Value::Array(cells.map(|it| Value::Bulk(it.into())).into());
+        let mut out = Vec::new();
+        write_table(&[row(["a", "b"]), row(["東京", "x"])], &mut out);
+        assert_eq!(
+            String::from_utf8(out).unwrap(),
+            "a    | b\n-----+--\n東京 | x\n(1 row)\n"
         );
     }
 
