@@ -169,7 +169,10 @@ pub fn find(config: &Config, pattern: &str) -> Result<Vec<Found>> {
                 let is_hidden = |part: &str| {
                     part.starts_with(['.', '_']) && !pattern.split('/').any(|it| it == part)
                 };
-                if is_implied && name.split('/').any(is_hidden) {
+                // macOS writes the attributes of `a.csv` to `._a.csv`.
+                let is_attributes = |part: &str| part.starts_with("._") && !pattern.contains("._");
+                let is_skipped = |part: &str| is_implied && is_hidden(part) || is_attributes(part);
+                if name.split('/').any(is_skipped) {
                     continue;
                 }
                 let real = resolve(config, &path).map_err(|cause| match cause.kind() {

@@ -25,6 +25,7 @@ use datafusion::parquet::basic::Compression;
 use datafusion::parquet::file::properties::WriterProperties;
 use tempfile::SpooledTempFile;
 use tokio::sync::mpsc::Sender;
+use unicode_width::UnicodeWidthStr;
 
 use crate::config::Config;
 use crate::spreadsheet::{self, Workbook};
@@ -386,17 +387,12 @@ fn widths(schema: &SchemaRef, first: Option<&RecordBatch>) -> Result<Vec<usize>>
     let mut widths: Vec<usize> = schema
         .fields()
         .iter()
-        .map(|field| field.name().chars().count().min(WIDTH_MAX))
+        .map(|field| field.name().width().min(WIDTH_MAX))
         .collect();
     if let Some(batch) = first {
         for (width, column) in widths.iter_mut().zip(formatters(batch)?) {
             for row in 0..batch.num_rows() {
-                *width = (*width).max(
-                    cell(&column.value(row).to_string())
-                        .chars()
-                        .count()
-                        .min(WIDTH_MAX),
-                );
+                *width = (*width).max(cell(&column.value(row).to_string()).width().min(WIDTH_MAX));
             }
         }
     }
@@ -412,12 +408,14 @@ fn write_header(names: &[&str], widths: &[usize], out: &mut Vec<u8>) {
 
 /// Writes cells; those with `true` are aligned to the right.
 fn write_line(cells: impl Iterator<Item = (String, bool)>, widths: &[usize], out: &mut Vec<u8>) {
-    let padded = cells
-        .zip(widths)
-        .map(|((text, is_right), &width)| match is_right {
-            true => format!("{text:>width$}"),
-            false => format!("{text:width$}"),
-        });
+    let padded = cells.zip(widths).map(|((text, is_right), &width)| {
+        let padding = " ".repeat(width.saturating_sub(text.width()));
+        if is_right {
+            padding + &text
+        } else {
+            text + &padding
+        }
+    });
     let line = padded.collect::<Vec<_>>().join(" | ");
     let line = line.trim_end();
     // An empty line would end the text.

@@ -22,6 +22,7 @@ use crate::statement::split_word;
 use crate::syntax::names::Spellings;
 use crate::syntax::parse;
 use crate::tables::{self, Table};
+use crate::text::conversion::{self, Conversions};
 
 /// A query that can run.
 pub struct Plan {
@@ -148,13 +149,19 @@ impl Plan {
         request: &Request,
         sql: &str,
     ) -> Result<(Plan, Vec<Table>)> {
-        let (context, query) = (&session.context, parse::parse(sql)?);
+        let (context, mut query) = (&session.context, parse::parse(sql)?);
         let tables = tables::find(config, session, request, &query).await?;
         let mut spellings = Spellings::default();
         tables
             .iter()
             .for_each(|it| spellings.add(&it.provider.schema()));
         spellings.has_implied_filename = tables.iter().any(|it| it.implies_filename);
+        if let Statement::Statement(tree) = &mut query.statement {
+            let all = tables
+                .iter()
+                .flat_map(|it| it.detection.conversions.all.clone());
+            Conversions { all: all.collect() }.apply(tree);
+        }
         let mut statement = query.statement.clone();
         let aliases = match &mut statement {
             Statement::Statement(tree) => spellings.apply(tree),
@@ -247,7 +254,7 @@ fn explain_failure(error: &DataFusionError, tables: &[Table]) -> DataFusionError
     }
 }
 
-/// A text of DataFusion without the files as qualifiers: `sum(x)` instead of `sum(data/a.csv.x)`.
+/// A text of DataFusion without conversions, and without files as qualifiers: `sum(x)` for `sum(data/a.csv.x)`.
 fn without_paths(text: &str, tables: &[Table]) -> String {
     let paths = tables
         .iter()
@@ -255,10 +262,12 @@ fn without_paths(text: &str, tables: &[Table]) -> String {
         .filter(|it| !it.chars().all(|c| c.is_alphanumeric() || c == '_'));
     let mut paths: Vec<_> = paths.collect();
     paths.sort_by_key(|it| std::cmp::Reverse(it.len()));
-    paths.iter().fold(text.to_owned(), |text, path| {
-        text.replace(&format!("\"{path}\"."), "")
-            .replace(&format!("{path}."), "")
-    })
+    paths
+        .iter()
+        .fold(text.replace(conversion::MARK, ""), |text, path| {
+            text.replace(&format!("\"{path}\"."), "")
+                .replace(&format!("{path}."), "")
+        })
 }
 
 /// Converts the results of `->`, which are a union of Arrow, to JSON.

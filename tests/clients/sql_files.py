@@ -282,6 +282,240 @@ NAMES = [
     ),
 ]
 
+AS_TEXT = Error("would be compared as text")
+ORDERS = [
+    (
+        "log.jsonl",
+        '{"t":"2026-01-01T10:00:00Z","e":{"at":"2026-01-01T10:00:00Z"}}\n{"t":"2026-01-01T08:00:00Z"}\n',
+        {
+            "SELECT t FROM F WHERE t BETWEEN '2026-01-01 09:00' AND '2026-01-01 11:00'": [["2026-01-01T10:00:00Z"]],
+            "SELECT count(*) FROM F WHERE t = '2026-01-01 10:00:00' OR t IN ('2026-01-01 08:00')": [[2]],
+            "SELECT count(*) FROM F WHERE e.at < '2026-01-01 11:00'": [[1]],
+            "SELECT substr(max(t), 1, 13) FROM F WHERE t >= '2026-01' AND t LIKE '%Z'": [["2026-01-01T10"]],
+            "SELECT max(t) FROM F HAVING max(t) < '2026-01-01 11:00'": [["2026-01-01T10:00:00Z"]],
+            "SELECT count(*) FROM (SELECT min(t) AS first FROM F) WHERE first < '2026-01-01 09:00'": [[1]],
+            "SELECT hour(t), extract(year FROM t) FROM F ORDER BY t": [[8, 2026], [10, 2026]],
+        },
+    ),
+    (
+        "offsets.jsonl",
+        '{"t":"2026-01-01T01:00:00+02:00","x":1}\n{"t":"2025-12-31T23:30:00Z","x":2}\n'
+        '{"t":"2025-12-31T23:30:00.5Z","x":3}\n',
+        {
+            "SELECT x FROM F ORDER BY t": [[1], [2], [3]],
+            "SELECT max(t) FROM F": [["2025-12-31T23:30:00.500"]],
+            "SELECT DISTINCT t FROM F ORDER BY 1 LIMIT 1": [["2026-01-01T01:00:00+02:00"]],
+            "SELECT * FROM F ORDER BY 1 LIMIT 1": [["2025-12-31T23:00:00", 1]],
+            "SELECT row_number() OVER (ORDER BY t) FROM F ORDER BY x": [[1], [2], [3]],
+            "SELECT substr(t, 12, 2) AS t FROM F ORDER BY t LIMIT 1": [["01"]],
+            "WITH a(u, y) AS (FROM F) SELECT y FROM a ORDER BY u LIMIT 1": [[1]],
+        },
+    ),
+    (
+        "both.csv",
+        "d,x\n15/01/2026,9\n31/12/2025,NA\n02/01/2027,10\n",
+        {
+            "SELECT d FROM F WHERE d LIKE '%/01/%' ORDER BY d": [["15/01/2026"], ["02/01/2027"]],
+            "SELECT count(*) FROM F WHERE d > '14/01/2026'": [[2]],
+            "SELECT count(*) FROM F WHERE x = 'NA' OR x > 9": [[2]],
+            "SELECT year(d) FROM F WHERE x = 9": [[2026]],
+        },
+    ),
+    ("stamps.csv", "t\n2026-01-01 10:00:00\n", {"SELECT count(*) FROM F WHERE t > '2026-01-01 09:00'": [[1]]}),
+    ("clock.csv", "t\n10:00\n11:00\n", {"SELECT t FROM F WHERE t > '9:30' ORDER BY t": [["10:00"], ["11:00"]]}),
+    (
+        "year-first.csv",
+        "d\n25/12/31\n26/01/15\n",
+        {
+            "SELECT max(d) FROM F": Error("the day or the year"),
+            "SELECT max(d) FROM read_csv(F, dateformat='%y/%m/%d')": [["2026-01-15"]],
+        },
+    ),
+    ("year-last.csv", "d\n31/12/25\n15/01/26\n", {"SELECT max(d) FROM F": [["2026-01-15"]]}),
+    (
+        "points.csv",
+        "v\n10.11.12\n12.04.10\n",
+        {"SELECT v FROM F": [["10.11.12"], ["12.04.10"]], "SELECT max(v) FROM F": [["2012-11-10"]]},
+    ),
+    (
+        "mail.csv",
+        'd\n"Thu, 15 Jan 2026 10:00:00 GMT"\n"Wed, 31 Dec 2025 10:00:00 +0100"\n',
+        {"SELECT min(d) FROM F": [["2025-12-31T09:00:00"]]},
+    ),
+    (
+        "months.csv",
+        "d\nJan 2026\nSep 2025\n",
+        {"SELECT max(d) FROM F": AS_TEXT, "SELECT max(d) FROM read_csv(F, dateformat='%b %Y')": [["2026-01-01"]]},
+    ),
+    *(
+        (f"unsorted-{number}.csv", "n,x\n" + "".join(f"a,{it}\n" for it in cells), {"SELECT max(x) FROM F": AS_TEXT})
+        for number, cells in enumerate(
+            [
+                ["15-01-26", "31-12-25"],
+                ["01/15/2026", "31/12/2025"],
+                ["2026-01-01 10:00:00 CET", "2026-01-01 09:30:00 UTC"],
+                ["10/Oct/2025:13:55:36 -0700", "01/Nov/2025:13:55:36 -0700"],
+                ["9:30", "25:10"],
+                ["$9.50", "$10.00"],
+                ["9%", "10%"],
+                ["9", "x", "10"],
+            ]
+        )
+    ),
+    (
+        "division.csv",
+        "n,x\na,9\nb,#DIV/0!\nc,10\n",
+        {
+            "SELECT n FROM F ORDER BY x": Error("it has '#DIV/0!' in line 3"),
+            "SELECT n FROM F WHERE x > '8'": AS_TEXT,
+            "SELECT max(x::VARCHAR), count(x) FROM F": [["9", 3]],
+            "SELECT max(x) FROM read_csv(F, nullstr='#DIV/0!')": [[10]],
+            "SELECT * FROM F ORDER BY 1 LIMIT 1": [["a", "9"]],
+        },
+    ),
+    ("houses.csv", "x\n9\n12a\n10\n", {"SELECT min(x) FROM F": [["10"]]}),
+    (
+        "padded.csv",
+        "x\n9\n10\n007\n",
+        {
+            "SELECT x FROM F ORDER BY x": [["007"], ["9"], ["10"]],
+            "SELECT count(*) FROM (SELECT DISTINCT ON (x) x FROM F ORDER BY x)": [[3]],
+            "SELECT cardinality(array_agg(DISTINCT x ORDER BY x)) FROM F": [[3]],
+        },
+    ),
+    ("strings.jsonl", '{"x":"9.50"}\n{"x":"10.25"}\n', {"SELECT x FROM F ORDER BY x": [["9.50"], ["10.25"]]}),
+    ("answers.csv", "n,x\na,yes\nb,no\n", {"SELECT * FROM F WHERE x": [["a", "yes"]]}),
+]
+TOTALS = Error("totals='skip'")
+DOUBTS = [
+    (
+        "lists.csv",
+        'price,tags\n1.250,"1,2"\n2.500,"3,10"\n',
+        {
+            "SELECT sum(price) FROM F": Error("decimal_separator"),
+            "SELECT sum(price) FROM read_csv(F, decimal_separator='.')": [[3.75]],
+            "SELECT tags FROM F": [["1,2"], ["3,10"]],
+        },
+    ),
+    ("lists.jsonl", '{"x":"1.250","ids":"1,2"}\n', {"SELECT sum(x) FROM F": Error("decimal_separator")}),
+    ("lands/de.csv", "n;x\nb;10,5\n", {}),
+    ("lands/._de.csv", b"\0\5\x16\7", {}),
+    (
+        "lands/us.csv",
+        'n,x\na,"1,500"\n',
+        {"SELECT sum(x) FROM 'lands/*.csv'": Error("separately"), "SELECT count(*) FROM 'lands/*.csv'": [[2]]},
+    ),
+    ("five.csv", "id\n5\n", {}),
+    (
+        "codes.csv",
+        "id,code\n007,12E3\n7,1E10\n",
+        {
+            "SELECT count(DISTINCT id), (SELECT max(id + 1) FROM 'five.csv') FROM F": [[2, 6]],
+            "SELECT count(DISTINCT a.id), sum(b.id) FROM F a, 'five.csv' b": [[2, 10]],
+            "SELECT sum(n) FROM (SELECT id AS n FROM F)": [[14]],
+            "SELECT code, code FROM F LIMIT 1": [["12E3", "12E3"]],
+        },
+    ),
+    (
+        "renamed.csv",
+        "d,x\n01/02/2026,1\n03/01/2026,2\n",
+        {
+            f"SELECT count(*) FROM {it} t(a, b) WHERE a > '2026-01-01'": Error("dateformat")
+            for it in ("F", "(SELECT * FROM F)", "(SELECT d, x FROM F)")
+        },
+    ),
+    ("sku.csv", "sku,note\nTBD,\n1001,a\n1002,b\n", {"SELECT count(*) FROM F": [[3]]}),
+    ("loss.csv", "n,x\na,(500)\nb,100\nc,7\n", {"SELECT count(*) FROM F": [[3]]}),
+    ("unnamed.csv", "land,note,\nNorth,late,5\nEast,ok,6\n", {"SELECT sum(column2) FROM F": [[11]]}),
+    ("comments.csv", "# a\nn,x\na,1\n# b\nb,2\n", SUM),
+    ("words.csv", "word\n" + "a\n" * 300 + "total\nzoo\n", {"SELECT count(*) FROM F": [[302]]}),
+    ("pivot.csv", "name,age\n(blank),(blank)\na,1\nb,2\n", {"SELECT count(*) FROM F": [[3]]}),
+    ("unknown.csv", "name,age\n,unknown\nBob,30\nCy,40\n", {"SELECT count(*) FROM F": Error("units='keep'")}),
+    ("speed.csv", "name,x,y\n-,km/h,m²\nBob,30,1\n", {"SELECT count(*) FROM F": [[1]]}),
+    ("unit.csv", "name,x\ntext,kg\nBob,30\n", {"SELECT count(*) FROM F": Error("units='skip'")}),
+    (
+        "sums.csv",
+        "n,x\na,1\nb,2\nTotal,3\n",
+        {
+            "SELECT 'Total' AS label, sum(x) FROM F": TOTALS,
+            "SELECT sum(x) FROM F WHERE n <> 'total'": TOTALS,
+            "SELECT sum(x) FROM F WHERE lower(n) <> 'total'": [[3]],
+            "SELECT sum(x) FROM F WHERE n NOT LIKE 'Total%'": [[3]],
+        },
+    ),
+    *(
+        (
+            f"totals-{number}.csv",
+            f"n,x\na,1\nb,2\n{end}\n",
+            {"SELECT sum(x) FROM F": TOTALS, "SELECT count(*), sum(x) FROM read_csv(F, totals='skip')": [[2, 3]]},
+        )
+        for number, end in enumerate(["Total,3\n\nSource: ONS,", "Total (2 items),3", "Total sales,3", ",3"])
+    ),
+    ("notes.csv", "n,x\n" + "a,1\n" * 300 + "Total (all),300\nSource: ONS,\n", {"SELECT sum(x) FROM F": TOTALS}),
+    ("films.csv", "n,x\n" + "a,1\n" * 300 + "Total Recall,1\n", {"SELECT sum(x) FROM F": [[301]]}),
+    (
+        "backslash.csv",
+        "x,p\n" + "1,a\n" * 250 + '2,"a \\"q\\" b"\n',
+        {
+            "SELECT max(p) FROM F": Error("in line 252: a cell continues after its closing quote"),
+            "SELECT max(p) FROM read_csv(F, escape='\\')": [['a "q" b']],
+        },
+    ),
+    (
+        "nicknames.tsv",
+        'n\tx\n"Weird Al" Yankovic\t1\n"é ""b""" c\t2\n',
+        {"SELECT n FROM F": [['"Weird Al" Yankovic'], ['"é ""b""" c']]},
+    ),
+    ("first.csv", "Ada,,\nBob,3,x\nCy,4,y\n", {"SELECT count(*) FROM F": Error("header=false")}),
+    (
+        "people.csv",
+        "name\nSmith, John\nDoe, Jane\n",
+        {"SELECT count(*) FROM F": Error("delim=';'"), "SELECT count(*) FROM read_csv(F, delim=';')": [[2]]},
+    ),
+    (
+        "cases.jsonl",
+        '{"userId":1,"e":1,"E":2}\n{"userid":2,"e":1,"E":2}\n',
+        {
+            "SELECT sum(userId) FROM F": Error("differ only in letter case"),
+            'SELECT sum(coalesce("userId", "userid")), sum(e) FROM F': [[3, 2]],
+            "SELECT * FROM read_json(F, columns={'user_id': 'INT'})": Error("user_id is in no row"),
+            "SELECT * FROM read_json(F, columns={'e': 'INT', 'optional': 'INT'}) LIMIT 1": [[1, None]],
+        },
+    ),
+    (
+        "rounding.csv",
+        "x\n1.999\n-0.125\n",
+        {"SELECT x FROM read_csv(F, types={'x': 'DECIMAL(10, 2)'})": [[2], [-0.13]]},
+    ),
+    (
+        "nines.csv",
+        "g,x\n" + f"a,{'9' * 38}\n" * 2,
+        {
+            "SELECT sum(x) FROM F": Error("overflow"),
+            "SELECT sum(x) FROM F GROUP BY g": Error("overflow"),
+            "SELECT sum(x) OVER (ROWS 1 PRECEDING) FROM F": Error("overflow"),
+            "SELECT sum(DISTINCT x) FROM F": [[10**38 - 1]],
+        },
+    ),
+    (
+        "windows.csv",
+        "n,x\n1,5\n2,5\n3,9000000000000000000\n4,9000000000000000001\n",
+        {
+            "SELECT sum(DISTINCT x) OVER (ORDER BY n ROWS 1 PRECEDING) FROM F": Error("overflow"),
+            "SELECT sum(DISTINCT x) OVER (ORDER BY n ROWS 1 PRECEDING) FROM F WHERE n < 4": [
+                [5],
+                [5],
+                [9000000000000000005],
+            ],
+            "SELECT sum(x::BIGINT UNSIGNED * 2::BIGINT UNSIGNED) FROM F": Error("overflow"),
+            "SELECT 18446744073709551615 + n::BIGINT UNSIGNED FROM F": Error("overflow"),
+            "SELECT row_number() OVER (ORDER BY n) - row_number() OVER (ORDER BY n DESC) FROM F ORDER BY n LIMIT 1": [
+                [-3]
+            ],
+        },
+    ),
+]
+
 
 def result(node, query):
     """The rows of a query as values of JSON, or its error."""
@@ -322,6 +556,14 @@ def files_are_read_as_they_were_meant_or_the_cause_is_named(tmp_path):
         )
 
 
+@scenario(only_marline=True, seconds=240)
+def numbers_and_dates_are_not_compared_as_text_and_doubts_are_reported(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        check_cases(cluster.nodes[0], tmp_path, ORDERS + DOUBTS)
+        equal(ask(cluster.nodes[0], "SELECT max(t) FROM 'offsets.jsonl'")[0], [b"max(t)"])
+        contains(typed(cluster.nodes[0], "SQL SELECT '東京' AS a, 'x' AS b"), "a    | b\n-----+--\n東京 | x\n")
+
+
 def late(name, first, row, last, queries):
     """A file whose last row follows a sample of equal rows. Its column or field p only makes it long."""
     padding = "p" * (EXAMINED_BYTES // SAMPLE_ROWS)
@@ -345,6 +587,26 @@ def a_late_row_widens_the_type_of_its_column(tmp_path):
         ),
         late("order.csv", "d,p\n", "01/02/2026,P\n", "13/01/2026,\n", {"SELECT max(d) FROM F": [["2026-02-01"]]}),
         ("latin.csv", late("", "x,p\n", "a,P\n", "é,\n", {})[1].encode("cp1252"), {"SELECT max(x) FROM F": [["é"]]}),
+        late("hours.csv", "t,p\n", "10:00,P\n", "9:30,\n", {"SELECT min(t) FROM F": [["09:30:00"]]}),
+        late("comma.csv", "x,y,p\n", "1.234,1,P\n", '2.000,"1,5",\n', {"SELECT max(x) FROM F": Error("decimal_sep")}),
+        late("header.csv", "x,p\n", "9,P\n", "x,p\n10,\n", {"SELECT max(x) FROM F": AS_TEXT}),
+        late(
+            "dates.jsonl",
+            "",
+            '{"d":"2025-06-01","p":"P"}\n',
+            '{"d":"15 Jan 2026"}',
+            {
+                "SELECT count(*) FROM F WHERE d = '2026-01-15'": [[1]],
+                "SELECT max(d) FROM F": [["2026-01-15"]],
+            },
+        ),
+        late(
+            "zone.jsonl",
+            "",
+            '{"t":"2026-01-01T10:00:00+01:00","p":"P"}\n',
+            '{"t":"2026-01-01T09:30:00+00:00"}',
+            {"SELECT max(t) FROM F": [["2026-01-01T09:30:00"]]},
+        ),
         late("decimal.jsonl", "", row, '{"x":2.5}', {"SELECT sum(x) FROM F": [[1012.5]]}),
         late("all.jsonl", "", row, '{"x":2,"y":"z"}', {"SELECT * FROM F WHERE x = 2": [[2, None, None, "z"]]}),
         late("named.json", "[", row + ",", '{"y":"z"}]', {"SELECT max(y) FROM F": [["z"]]}),
@@ -369,6 +631,8 @@ def a_late_row_on_another_node_widens_the_type(tmp_path):
     with sql_cluster(tmp_path) as cluster:
         contains(typed(cluster.nodes[0], "SQL EXPLAIN SELECT sum(x) FROM 'long.csv'"), "DistributedExec")
         equal(result(cluster.nodes[0], "SELECT count(*), sum(x) FROM 'long.csv'"), [[count + 1, count + 2.5]])
+        both = "SELECT max(x) FROM 'long.csv' WHERE x LIKE '%5'"
+        equal(result(cluster.nodes[0], both), [[2.5]], "a column that other nodes convert")
 
 
 @scenario(only_marline=True, seconds=240)

@@ -9,9 +9,11 @@ use datafusion::common::{DFSchema, Result, exec_datafusion_err};
 use datafusion::config::ConfigOptions;
 use datafusion::execution::FunctionRegistry;
 use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
+use datafusion::logical_expr::sqlparser::ast::BinaryOperator;
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable, Operator, ReturnFieldArgs, ScalarFunctionArgs,
-    ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    ScalarUDF, ScalarUDFImpl, Signature, Volatility, cast,
 };
 use datafusion::physical_expr_common::datum::apply;
 
@@ -29,6 +31,7 @@ pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
     for function in OPERATORS.iter().filter_map(|it| function(it.0)) {
         registry.register_udf(Arc::new(function))?;
     }
+    registry.register_expr_planner(Arc::new(SignedDifferences))?;
     registry.register_function_rewrite(Arc::new(CheckOperators))
 }
 
@@ -110,20 +113,47 @@ impl FunctionRewrite for CheckOperators {
         schema: &DFSchema,
         _: &ConfigOptions,
     ) -> Result<Transformed<Expr>> {
-        let is_integer = |operand: &Expr| {
-            operand
-                .get_type(schema)
-                .is_ok_and(|it| it.is_signed_integer())
-        };
         if let Expr::BinaryExpr(BinaryExpr { left, op, right }) = &expr
             && let Some(function) = function(*op)
-            && is_integer(left)
-            && is_integer(right)
+            && let (Ok(one), Ok(other)) = (left.get_type(schema), right.get_type(schema))
+            && one.is_integer()
+            && other.is_integer()
+            // DataFusion computes with decimals if no type of integers holds both operands.
+            && (one.is_signed_integer() == other.is_signed_integer() || ![one, other].contains(&DataType::UInt64))
         {
             return Ok(Transformed::yes(
                 function.call(vec![(**left).clone(), (**right).clone()]),
             ));
         }
         Ok(Transformed::no(expr))
+    }
+}
+
+/// Subtracts unsigned integers as signed ones: the difference of two `row_number()` may be negative.
+#[derive(Debug)]
+struct SignedDifferences;
+
+impl ExprPlanner for SignedDifferences {
+    fn plan_binary_op(
+        &self,
+        expr: RawBinaryExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
+        let is_unsigned = |operand: &Expr| {
+            operand
+                .get_type(schema)
+                .is_ok_and(|it| it.is_unsigned_integer())
+        };
+        Ok(
+            match expr.op == BinaryOperator::Minus
+                && is_unsigned(&expr.left)
+                && is_unsigned(&expr.right)
+            {
+                true => PlannerResult::Planned(
+                    cast(expr.left, DataType::Int64) - cast(expr.right, DataType::Int64),
+                ),
+                false => PlannerResult::Original(expr),
+            },
+        )
     }
 }

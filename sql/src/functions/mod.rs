@@ -18,5 +18,6 @@ pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
     registry.register_expr_planner(Arc::new(objects::Arrows))?;
     datafusion_functions_json::register_all(registry)?;
     registry.register_udaf(Arc::new(sum::CheckedSum::default().into()))?;
+    registry.register_udf(Arc::new(crate::text::conversion::function()))?;
     arithmetic::register(registry)
 }

@@ -4,4 +4,5 @@ mod dialect;
 pub mod names;
 pub mod parse;
 mod paths;
+pub mod tree;
 pub mod uses;

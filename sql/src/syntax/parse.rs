@@ -1,4 +1,5 @@
-//! Parses a query, and replaces what DataFusion does not know: `read_csv` and its kin, paths of JSON, long integers.
+//! Parses a query, and replaces what DataFusion does not know: `read_csv` and its kin, paths of JSON, long integers,
+//! `year(…)` and its kin, repeated columns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -11,10 +12,15 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::dialect::Marline;
-use super::paths;
 use super::uses::Uses;
+use super::{paths, tree};
 use crate::source::Source;
 use crate::text::values::DIGITS_MAX;
+
+/// Parts of dates that DuckDB has as functions.
+const DATE_PARTS: [&str; 8] = [
+    "year", "quarter", "month", "week", "day", "hour", "minute", "second",
+];
 
 /// A parsed query.
 pub struct Query {
@@ -23,7 +29,16 @@ pub struct Query {
     pub calls: BTreeMap<String, Source>,
     /// Names of tables that are in single quotes, as those of files are.
     pub quoted: BTreeSet<String>,
-    pub uses: Uses,
+}
+
+impl Query {
+    /// What the query does with the columns of a table.
+    pub fn uses(&self, table: &str) -> Uses {
+        match &self.statement {
+            Statement::Statement(tree) => Uses::collect(tree, table),
+            _ => Uses::default(),
+        }
+    }
 }
 
 /// Parses one statement.
@@ -38,18 +53,16 @@ pub fn parse(sql: &str) -> Result<Query> {
     let (Some(mut statement), true) = (statements.pop_front(), statements.is_empty()) else {
         return plan_err!("SQL takes exactly one statement");
     };
-    let (mut rewriter, mut uses) = (Rewriter::default(), Uses::default());
-    if let Statement::Statement(tree) = &mut statement {
-        if let ControlFlow::Break(error) = tree.visit(&mut rewriter) {
-            return Err(error);
-        }
-        uses = Uses::collect(tree);
+    let mut rewriter = Rewriter::default();
+    if let Statement::Statement(tree) = &mut statement
+        && let ControlFlow::Break(error) = tree.visit(&mut rewriter)
+    {
+        return Err(error);
     }
     Ok(Query {
         statement,
         calls: rewriter.calls,
         quoted: rewriter.quoted,
-        uses,
     })
 }
 
@@ -71,6 +84,28 @@ impl VisitorMut for Rewriter {
         if select.flavor == SelectFlavor::FromFirstNoSelect {
             select.flavor = SelectFlavor::FromFirst;
             select.projection = vec![SelectItem::Wildcard(WildcardAdditionalOptions::default())];
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// DataFusion rejects two columns with the same expression.
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<DataFusionError> {
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for item in &mut select.projection {
+            let SelectItem::UnnamedExpr(expr) = item else {
+                continue;
+            };
+            let text = expr.to_string();
+            let count = counts.entry(text.clone()).or_default();
+            if *count > 0 {
+                let name = tree::name(expr).map_or(&text, |it| &it.value);
+                let (alias, expr) = (
+                    Ident::with_quote('"', format!("{name}_{count}")),
+                    expr.clone(),
+                );
+                *item = SelectItem::ExprWithAlias { expr, alias };
+            }
+            *count += 1;
         }
         ControlFlow::Continue(())
     }
@@ -113,6 +148,14 @@ impl VisitorMut for Rewriter {
                 array: false,
                 format: None,
             };
+        }
+        if let Expr::Function(call) = expr
+            && let part = tree::function_name(call)
+            && DATE_PARTS.contains(&part.as_str())
+            && let [date] = tree::arguments(call).collect::<Vec<_>>()[..]
+        {
+            let part = Expr::value(Value::SingleQuotedString(part));
+            *expr = tree::call("date_part", [part, date.clone()]);
         }
         flow(paths::rewrite(expr))
     }

@@ -1,4 +1,5 @@
-//! Converts values to the arrays of Arrow. A value that would be changed by its column's type is rejected.
+//! Converts values to the arrays of Arrow. A value that would be changed by its column's type is rejected,
+//! except that a declared `DECIMAL` rounds it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use datafusion::arrow::datatypes::{DataType, Date32Type, Decimal128Type};
 use datafusion::arrow::error::ArrowError;
 use serde::{Deserialize, Serialize};
 
+use super::form::Form;
 use super::json::{self, Value};
 use super::kind::Kind;
 use super::options::Options;
@@ -51,7 +53,7 @@ pub enum NewKeys {
     Reject,
     /// It is a misfit if it is a name in another letter case, and skipped otherwise.
     RejectSimilar,
-    /// It stands for the name in another letter case, if there is one.
+    /// It stands for the name in another letter case, if there is one and the object has no value for that.
     Match,
 }
 
@@ -88,7 +90,7 @@ impl Object {
         json::for_each_field(text, |key, value| match self.positions.get(key) {
             Some(&at) => found[at] = value,
             None => match (self.new_keys, self.folded.get(&fold(key))) {
-                (NewKeys::Match, Some(&at)) => found[at] = value,
+                (NewKeys::Match, Some(&at)) if found[at] == "null" => found[at] = value,
                 (NewKeys::Reject, _) | (NewKeys::RejectSimilar, Some(_)) => {
                     new = Some(excerpt(key))
                 }
@@ -194,6 +196,9 @@ impl Column {
                 (Kind::Unknown, _) if !options.is_missing(text.trim()) => {
                     return Err(self.misfit(text));
                 }
+                (Kind::Sorted(pattern), _) if Form::of(text.trim()).contradicts(*pattern) => {
+                    return Err(self.misfit(text));
+                }
                 (_, DataType::Timestamp(..) | DataType::Time64(_) | DataType::Date32)
                     if options.is_missing(text.trim()) =>
                 {
@@ -254,7 +259,7 @@ impl Column {
     /// Appends a number, date or boolean. `notation`: if it is not that of the column.
     fn convert(&mut self, options: &Options, text: &str, notation: Option<Notation>) -> Option<()> {
         match (&self.kind, &mut self.values) {
-            (Kind::Boolean, Values::Boolean(values)) => values.append_value(values::boolean(text)?),
+            (Kind::Boolean, Values::Boolean(values)) => values.append_value(values::answer(text)?),
             (
                 &Kind::Number {
                     notation: usual,
@@ -265,7 +270,7 @@ impl Column {
             ) => {
                 let number = values::number(text, notation.unwrap_or(usual))?;
                 let is_changed = if width == Width::Float {
-                    number.is_rounded
+                    number.is_rounded || notation.is_none() && number.is_exponent_code
                 } else {
                     number.is_code
                 };
@@ -290,10 +295,7 @@ impl Column {
                         values.append_value(integer().parse().ok()?)
                     }
                     Values::Decimal(values, precision, scale) => {
-                        values.append_value(
-                            parse_decimal::<Decimal128Type>(&number.text, *precision, *scale)
-                                .ok()?,
-                        );
+                        values.append_value(decimal(&number.text, *precision, *scale)?);
                     }
                     Values::Float(values) => values.append_value(number.text.parse().ok()?),
                     _ => return None,
@@ -398,6 +400,16 @@ impl Column {
         };
         cast(&array, &self.data_type)
     }
+}
+
+/// Parses a decimal number, and rounds halves away from zero. Arrow drops the further digits.
+fn decimal(text: &str, precision: u8, scale: i8) -> Option<i128> {
+    let parse = |precision, scale| parse_decimal::<Decimal128Type>(text, precision, scale).ok();
+    let finer = (scale < DIGITS_MAX.cast_signed()).then(|| parse(DIGITS_MAX, scale + 1));
+    let Some(finer) = finer.flatten() else {
+        return parse(precision, scale);
+    };
+    Some((finer + 5 * finer.signum()) / 10).filter(|it| it.abs() < 10i128.pow(precision.into()))
 }
 
 /// Whether a type of integers has a value.

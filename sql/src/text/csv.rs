@@ -36,6 +36,8 @@ pub struct Splitter<R> {
     pub quoted: usize,
     /// Whether a cell of the current row continues after its closing quote.
     pub is_irregular: bool,
+    /// Whether such a cell has several lines or a backslash before that quote. Others are kept as they are written.
+    pub is_misquoted: bool,
     /// Whether the input has ended inside the quotes of the current row.
     pub is_unclosed: bool,
     /// The first line of the current row, from 1.
@@ -55,6 +57,7 @@ impl<R: BufRead> Splitter<R> {
             cells: Vec::new(),
             quoted: 0,
             is_irregular: false,
+            is_misquoted: false,
             is_unclosed: false,
             line: 0,
             lines: 0,
@@ -90,6 +93,7 @@ impl<R: BufRead> Splitter<R> {
         } = self.dialect;
         self.cells.clear();
         (self.quoted, self.is_irregular, self.is_unclosed) = (0, false, false);
+        self.is_misquoted = false;
         let mut end = loop {
             self.text.clear();
             self.line = self.lines + 1;
@@ -118,11 +122,11 @@ impl<R: BufRead> Splitter<R> {
                 true => self.text[rest..at].trim_ascii_end().len(),
                 false => at - rest,
             };
-            if is_quoted {
-                self.is_irregular |= len > 0;
-                self.text.copy_within(rest..rest + len, cell.end);
+            if is_quoted && len > 0 {
+                cell = self.restore_quotes(cell, rest);
+            } else if is_quoted {
                 // The gap must not contain a part of a character.
-                self.text[cell.end + len..at].fill(b' ');
+                self.text[cell.end..at].fill(b' ');
             }
             self.cells.push(cell.start..cell.end + len);
             if at >= end {
@@ -130,6 +134,25 @@ impl<R: BufRead> Splitter<R> {
             }
             at += 1;
         }
+    }
+
+    /// Writes a cell in quotes again, as in `"Weird Al" Yankovic`. `end`: the position after its closing quote.
+    fn restore_quotes(&mut self, cell: Range<usize>, end: usize) -> Range<usize> {
+        let (content, quote) = (&self.text[cell.clone()], self.text[cell.start - 1]);
+        self.is_irregular = true;
+        self.is_misquoted |=
+            content.ends_with(b"\\") || memchr::memchr2(b'\n', b'\r', content).is_some();
+        let mut written = vec![quote];
+        for &byte in content {
+            written.extend((byte == quote).then(|| self.dialect.escape.unwrap_or(quote)));
+            written.push(byte);
+        }
+        written.push(quote);
+        // An escaped escape has become shorter.
+        let start = end - written.len();
+        self.text[cell.start - 1..start].fill(b' ');
+        self.text[start..end].copy_from_slice(&written);
+        start..end
     }
 
     /// Whether the current row has nothing but blanks and delimiters.

@@ -1,7 +1,7 @@
 //! Text files as tables: CSV, JSON and plain lines, each also compressed.
 //!
 //! ```text
-//!   bytes ─▶ input ─▶ csv, json ─▶ records ─┬─▶ survey: profile ─▶ kind      while the query is planned
+//!   bytes ─▶ input ─▶ csv, json ─▶ records ─┬─▶ survey: profile ─▶ chooser   while the query is planned
 //!                        ▲ sniff            └─▶ decoder: column ─▶ scan      while it runs
 //! ```
 //!
@@ -11,12 +11,16 @@
 //! The scan is not DataFusion's, because that one loses the compression on its way to another engine (its issue
 //! 24180), has no estimate of the rows for the order of joins, and reports malformed rows without their file.
 
+mod chooser;
 mod column;
+pub mod conversion;
 mod csv;
 mod decoder;
+mod form;
 pub mod input;
 mod json;
 mod kind;
+mod margins;
 pub mod options;
 mod profile;
 mod records;

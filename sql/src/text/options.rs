@@ -34,6 +34,28 @@ pub enum Treatment {
     Reject,
 }
 
+/// A text with which a query compares a column. The empty one also stands for a test for NULL.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Label {
+    /// It may be a pattern of `LIKE`.
+    pub text: String,
+    /// Whether the comparison is with a function of the column, or ignores the letter case.
+    pub is_loose: bool,
+}
+
+impl Label {
+    /// Whether the comparison distinguishes this cell from others.
+    pub fn matches(&self, cell: &str) -> bool {
+        let part = self.text.trim_matches(['%', '^', '$']);
+        match (self.is_loose, self.text.contains('%')) {
+            _ if part.is_empty() => cell.is_empty(),
+            (true, _) => cell.to_lowercase().contains(&part.to_lowercase()),
+            (false, true) => cell.contains(part),
+            (false, false) => cell == part,
+        }
+    }
+}
+
 /// The options of `read_csv` and `read_json`. `None`: detected.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Options {
@@ -56,6 +78,9 @@ pub struct Options {
     pub units: Option<Treatment>,
     /// A last row that is labelled as totals.
     pub totals: Option<Treatment>,
+    /// Labels of totals with which the query compares a column. It handles such a row itself.
+    #[serde(default)]
+    pub labels: Vec<Label>,
     /// Values that are NULL in all columns. They replace the common marks.
     pub missing: Option<Vec<String>>,
     pub notation: Option<Notation>,

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 
+use super::form::Tally;
 use super::json::{self, Value};
 use super::options::Options;
 use super::records::excerpt;
@@ -35,17 +36,23 @@ impl Numbers {
         })
     }
 
+    /// Those of a cell or a string.
     fn of(text: &str, notation: Notation) -> Option<Numbers> {
-        let values::Number {
-            width,
-            is_code,
-            is_rounded,
-            ..
-        } = values::number(text, notation)?;
+        let number = values::number(text, notation)?;
         Some(Numbers {
-            width,
-            is_code,
-            is_rounded,
+            width: number.width,
+            is_code: number.is_code,
+            is_rounded: number.is_rounded || number.is_exponent_code,
+        })
+    }
+
+    /// Those of a number of JSON.
+    fn of_literal(text: &str) -> Option<Numbers> {
+        let number = values::number(text, Notation::Plain)?;
+        Some(Numbers {
+            width: number.width,
+            is_code: number.is_code,
+            is_rounded: number.is_rounded,
         })
     }
 }
@@ -58,6 +65,18 @@ pub struct Profile {
     /// By [`Order`]; `None`: a value is not a date in it.
     pub moments: [Option<Precision>; 3],
     pub is_boolean: bool,
+    /// Whether all values are booleans or answers such as `yes`.
+    pub is_answer: bool,
+    /// What the values resemble.
+    pub tally: Tally,
+    /// The values of JSON, including `null`.
+    pub count: u64,
+    /// Whether the numbers of one of the files have two readings.
+    pub has_doubtful_file: bool,
+    /// The least and the greatest of the first and of the last numbers in dates such as `25/12/31`.
+    short_dates: Option<[(u32, u32); 2]>,
+    /// Whether a date is in a form that is converted only on demand: `10.11.12`, or with a day of the week.
+    pub has_rare_dates: bool,
     /// Whether all values are times of day, and whether one of them would be sorted wrongly as text, such as `9:30`.
     pub is_time: bool,
     pub has_local_times: bool,
@@ -114,6 +133,12 @@ impl Default for Profile {
             }); 3],
             moments: [Some(Precision::Day); 3],
             is_boolean: true,
+            is_answer: true,
+            tally: Tally::default(),
+            count: 0,
+            has_doubtful_file: false,
+            short_dates: None,
+            has_rare_dates: false,
             is_time: true,
             has_local_times: false,
             first: None,
@@ -132,10 +157,7 @@ impl Default for Profile {
 impl Profile {
     /// Adds a cell of CSV or a string of JSON.
     pub fn add_text(&mut self, options: &Options, line: u64, text: &str) {
-        let is_date = self.moments.iter().any(Option::is_some);
-        if self.obstacle.is_some() && !is_date && !self.is_boolean && !self.is_time
-            || options.is_null(text)
-        {
+        if options.is_null(text) {
             return;
         }
         let text = text.trim();
@@ -146,6 +168,8 @@ impl Profile {
             return;
         }
         self.first.get_or_insert_with(|| excerpt(text));
+        self.tally.add(line, text);
+        self.is_answer = self.is_answer && values::answer(text).is_some();
         self.is_boolean = self.is_boolean && values::boolean(text).is_some();
         self.is_time = self.is_time && values::time_of_day(text).is_some();
         self.has_local_times |=
@@ -153,7 +177,7 @@ impl Profile {
         if self.obstacle.is_none() {
             self.add_number(line, text);
         }
-        if is_date {
+        if self.moments.iter().any(Option::is_some) {
             let precision =
                 |order| values::moment(text, order, &options.date_formats).map(|it| it.1);
             let evident = precision(Order::Evident);
@@ -162,7 +186,33 @@ impl Profile {
                     known.and_then(|known| Some(known.max(evident.or_else(|| precision(order))?)));
             }
             self.has_local_dates |= !values::is_iso(text);
+            let short = values::short_date(text);
+            self.add_short_dates(short.map(|ends| ends.map(|it| (it, it))));
+            self.has_rare_dates |= short.is_some() && text.as_bytes()[2] == b'.'
+                || values::without_weekday(text).is_some();
         }
+    }
+
+    fn add_short_dates(&mut self, other: Option<[(u32, u32); 2]>) {
+        self.short_dates = match (self.short_dates, other) {
+            (Some(own), Some(other)) => {
+                Some([0, 1].map(|at| (own[at].0.min(other[at].0), own[at].1.max(other[at].1))))
+            }
+            (own, other) => own.or(other),
+        };
+    }
+
+    /// Whether dates such as `25/12/31` are much closer to each other if they begin with the year.
+    pub fn may_begin_with_year(&self) -> bool {
+        self.short_dates.is_some_and(|[first, last]| {
+            let are_days = last.0 >= 1 && last.1 <= 31;
+            are_days && first.0 > 12 && (first.1 - first.0 + 1) * 4 <= last.1 - last.0
+        })
+    }
+
+    /// Whether the numbers have two readings, as `1.234` does.
+    pub fn is_doubtful(&self) -> bool {
+        matches!(self.numbers, [_, Some(_), Some(_)]) && self.separated.is_some()
     }
 
     fn add_number(&mut self, line: u64, text: &str) {
@@ -203,13 +253,16 @@ impl Profile {
         text: &str,
         depth: usize,
     ) -> Result<(), String> {
+        self.count += 1;
         match json::value(text)? {
             Value::Null => {}
             Value::Text(text) => self.add_text(options, line, &text),
             Value::Literal => {
-                let number = Numbers::of(text, Notation::Plain);
+                let number = Numbers::of_literal(text);
                 self.numbers = self.numbers.map(|known| Numbers::merge(known, number));
                 self.is_boolean &= values::boolean(text).is_some();
+                self.is_answer &= values::boolean(text).is_some();
+                self.tally.add(line, text);
                 (self.has_literals, self.moments, self.is_time) = (true, [None; 3], false);
             }
             _ if self.is_irregular || depth > DEPTH_MAX => self.is_irregular = true,
@@ -259,6 +312,12 @@ impl Profile {
             *own = own.take().or_else(|| other.clone());
         }
         self.is_boolean &= other.is_boolean;
+        self.is_answer &= other.is_answer;
+        self.tally.merge(&other.tally);
+        self.count += other.count;
+        self.has_doubtful_file |= other.has_doubtful_file || other.is_doubtful();
+        self.add_short_dates(other.short_dates);
+        self.has_rare_dates |= other.has_rare_dates;
         self.is_time &= other.is_time;
         self.has_local_times |= other.has_local_times;
         self.has_local_dates |= other.has_local_dates;

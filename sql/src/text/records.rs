@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::input::{self, BUFFER_BYTES, Input};
 use super::options::{Format, Options, Shape, Treatment};
 use super::sniff::{self, FENCE};
-use super::{csv, json};
+use super::{csv, json, margins};
 use crate::files::InputFile;
 
 /// The last line of files from DOS and mainframes.
@@ -175,7 +175,11 @@ impl Records {
                         || is_line
                             && [FENCE.as_bytes(), END_OF_FILE]
                                 .contains(&splitter.text.trim_ascii_end())
-                        || *has_end && skips_totals(splitter, table)?;
+                        || is_line
+                            && table.has_comments
+                            && table.width > 1
+                            && splitter.text[0] == b'#'
+                        || *has_end && skips_totals(splitter, table, options)?;
                     if !is_skipped {
                         return Ok(Some(splitter.text.len()));
                     }
@@ -218,12 +222,17 @@ impl Records {
                 if splitter.is_unclosed {
                     return Err("a quote is not closed".to_owned().into());
                 }
+                if splitter.is_misquoted {
+                    let reason = "a cell continues after its closing quote; read_csv has the options escape='\\' \
+                                  and quote=''";
+                    return Err(reason.to_owned().into());
+                }
                 if count > width || count < width && !options.pads_rows {
                     let cells = if count == 1 { "cell" } else { "cells" };
                     let delimiter = char::from(table.dialect.delimiter);
                     let reason = format!(
                         "{count} {cells} instead of {width}, with the delimiter {delimiter:?}; read_csv has the \
-                         options delim, skip, null_padding and ignore_errors"
+                         options delim, skip, comment, null_padding and ignore_errors"
                     );
                     return Err(reason.into());
                 }
@@ -247,22 +256,38 @@ impl Records {
     }
 }
 
-/// Whether the current row is the last one, has totals, and is skipped.
-fn skips_totals(splitter: &mut csv::Splitter<Input>, table: &sniff::Table) -> io::Result<bool> {
-    if table.totals == Treatment::Keep {
+/// Whether the current row has totals and is skipped, with the notes that are the rest of the file.
+fn skips_totals(
+    splitter: &mut csv::Splitter<Input>,
+    table: &sniff::Table,
+    options: &Options,
+) -> io::Result<bool> {
+    if table.totals == Treatment::Keep || table.width == 1 && options.totals.is_none() {
         return Ok(false);
     }
-    let is_filler = |byte: &u8| byte.is_ascii_whitespace() || *byte == table.dialect.delimiter;
-    if !splitter.input.fill_buf()?.iter().all(is_filler) {
+    let rest = splitter.input.fill_buf()?;
+    if rest.len() > margins::NOTES_BYTES_MAX && !margins::is_filler(rest, table.dialect.delimiter) {
         return Ok(false);
     }
     let first = splitter.cells.iter().find(|cell| !cell.is_empty());
-    match first.is_some_and(|cell| sniff::is_totals_label(&splitter.text[cell.clone()])) {
-        true if table.totals == Treatment::Reject => Err(io::Error::other(
+    let first = String::from_utf8_lossy(first.map_or(&[], |it| &splitter.text[it.clone()]));
+    let is_totals = table.totals_line == Some(splitter.line)
+        || margins::is_totals_label(&first) && margins::are_notes(rest, table.dialect);
+    let label = || {
+        if margins::may_name_totals(&first) {
+            &*first
+        } else {
+            ""
+        }
+    };
+    match table.totals {
+        _ if !is_totals => Ok(false),
+        Treatment::Skip => splitter.skip(u64::MAX).map(|()| true),
+        _ if options.labels.iter().any(|it| it.matches(label())) => Ok(false),
+        _ => Err(io::Error::other(
             "the last row has totals, which would count twice: use the option totals='skip' or \
              totals='keep' of read_csv",
         )),
-        is_totals => Ok(is_totals),
     }
 }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::csv::{Dialect, Splitter};
 use super::input::Input;
+use super::margins;
 use super::options::{Options, Treatment};
 use super::values::{self, Notation, Order};
 
@@ -20,16 +21,6 @@ const LINES_MIN: usize = 3;
 /// Rows that may precede the header.
 const TITLE_ROWS_MAX: usize = 50;
 const DELIMITERS: [u8; 4] = *b",;\t|";
-/// The first cell of a row of totals, in any letter case.
-const TOTALS: [&str; 7] = [
-    "total",
-    "totals",
-    "grand total",
-    "sum",
-    "summe",
-    "gesamt",
-    "totaal",
-];
 /// The fence of a code block, which is copied with a table from a web page.
 pub const FENCE: &str = "```";
 
@@ -46,6 +37,12 @@ pub struct Table {
     pub width: usize,
     /// A last row that is labelled as totals.
     pub totals: Treatment,
+    /// The line of such a row in a short file, which its sums reveal.
+    #[serde(default)]
+    pub totals_line: Option<u64>,
+    /// Whether lines that begin with `#` precede the header. Those between the rows are then skipped as well.
+    #[serde(default)]
+    pub has_comments: bool,
 }
 
 /// A row of the sample.
@@ -58,6 +55,8 @@ struct Row {
     end: (u64, u64),
     quoted: usize,
     is_irregular: bool,
+    /// Whether it has a comma with a blank after it, and no quotes.
+    has_blank: bool,
     /// Whether an empty row precedes it.
     follows_gap: bool,
 }
@@ -78,20 +77,18 @@ impl Row {
     }
 }
 
-/// Whether a cell is the label of a row of totals.
-pub fn is_totals_label(text: &[u8]) -> bool {
-    let text = text.trim_ascii();
-    let text = text.strip_suffix(b":").unwrap_or(text);
-    TOTALS
-        .iter()
-        .any(|label| text.eq_ignore_ascii_case(label.as_bytes()))
+/// The first lines of a file.
+struct Sample {
+    text: Vec<u8>,
+    /// Lines and bytes before it.
+    start: (u64, u64),
+    /// The delimiter that the query or the file names.
+    delimiter: Option<u8>,
+    /// Whether the file ends with it.
+    is_complete: bool,
 }
 
-/// Returns the structure of a file and the cells of its header. `usual`: the delimiter that its name indicates.
-///
-/// # Errors
-/// Those of `input`, or the row below the header is ambiguous.
-pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, Vec<String>)> {
+fn read_sample(input: Input, usual: u8, options: &Options) -> io::Result<Sample> {
     let plain = Dialect {
         delimiter: usual,
         quote: None,
@@ -99,29 +96,49 @@ pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, 
         comment: None,
         is_padded: false,
     };
-    let (mut lines, mut sample) = (Splitter::new(input, plain), Vec::new());
+    let (mut lines, mut text) = (Splitter::new(input, plain), Vec::new());
     lines.skip(options.skip.unwrap_or(0))?;
     let (mut start, mut delimiter, mut is_complete) =
         ((lines.lines, lines.bytes), options.delimiter, false);
     for count in 0..LINES_MAX {
         is_complete = !lines.advance()?;
-        if is_complete || count >= LINES_MIN && sample.len() > BYTES_MAX {
+        if is_complete || count >= LINES_MIN && text.len() > BYTES_MAX {
             break;
         }
         // Excel's way to name the delimiter.
         if let (0, Some([named, b'\r' | b'\n', ..])) = (count, lines.text.strip_prefix(b"sep=")) {
             (start, delimiter) = ((lines.lines, lines.bytes), delimiter.or(Some(*named)));
         } else {
-            sample.extend_from_slice(&lines.text);
+            text.extend_from_slice(&lines.text);
         }
     }
+    Ok(Sample {
+        text,
+        start,
+        delimiter,
+        is_complete,
+    })
+}
+
+/// Returns the structure of a file and the cells of its header. `usual`: the delimiter that its name indicates.
+///
+/// # Errors
+/// Those of `input`, or one of the first rows is ambiguous.
+pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, Vec<String>)> {
+    let Sample {
+        text: sample,
+        start,
+        delimiter,
+        is_complete,
+    } = read_sample(input, usual, options)?;
     let (dialect, rows) = choose_dialect(&sample, usual, delimiter, options)?;
     let first = if options.skip.is_some() {
         0
     } else {
         first_row(&rows)
     };
-    let rows = &rows[first..];
+    let (titles, rows) = rows.split_at(first);
+    check_start(titles, rows, start.0, options)?;
     let has_header = !rows.is_empty() && options.header.unwrap_or_else(|| is_header(rows));
     let mut body = usize::from(has_header);
     if has_header && has_units(rows, start.0, options)? {
@@ -137,15 +154,16 @@ pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, 
         .take(usize::from(has_header))
         .flat_map(|row| row.cells.clone())
         .collect();
+    let (totals, totals_line) = totals(&rows[body..], is_complete);
     let table = Table {
         dialect,
         skipped_lines: start.0 + end.0,
         skipped_bytes: start.1 + end.1,
         header: has_header.then(|| start.0 + rows[0].line),
         width: align(&mut names, &rows[body..]),
-        totals: options
-            .totals
-            .unwrap_or_else(|| totals(&rows[body..], is_complete)),
+        totals: options.totals.unwrap_or(totals),
+        has_comments: titles.iter().any(|it| it.cells[0].starts_with('#')),
+        totals_line: totals_line.map(|it| start.0 + it),
     };
     Ok((table, names))
 }
@@ -189,6 +207,8 @@ fn split(sample: &[u8], dialect: Dialect) -> io::Result<Vec<Row>> {
             end: (splitter.lines, splitter.bytes),
             quoted: splitter.quoted,
             is_irregular: splitter.is_irregular,
+            has_blank: splitter.quoted == 0
+                && memchr::memmem::find(&splitter.text, b", ").is_some(),
             follows_gap: std::mem::take(&mut follows_gap),
         });
     }
@@ -488,21 +508,30 @@ fn has_units(rows: &[Row], lines: u64, options: &Options) -> io::Result<bool> {
         body.iter()
             .all(|it| it.is_typed.get(**column) != Some(&Some(false)))
     };
-    let labels = typed
+    let labels: Vec<usize> = typed
         .iter()
         .filter(is_clean)
-        .filter(|it| row.is_typed[**it] == Some(false))
-        .count();
-    if row.typed() > 0 || labels == 0 || row.cells.len() != header.cells.len() {
+        .copied()
+        .filter(|it| row.is_typed[*it] == Some(false))
+        .collect();
+    if row.typed() > 0 || labels.is_empty() || row.cells.len() != header.cells.len() {
         return Ok(false);
     }
-    let is_bracketed =
-        |text: &String| text.trim().is_empty() || text.trim().starts_with(['(', '[']);
-    let has_empty_texts = typed.len() < row.cells.len() && labels == row.filled();
-    if row.cells.iter().all(is_bracketed) || has_empty_texts {
+    let is_unit = |column: &usize| margins::is_unit(&row.cells[*column]);
+    let texts: Vec<usize> = (0..row.cells.len())
+        .filter(|it| row.is_typed[*it].is_some())
+        .collect();
+    let is_alone = typed.len() < row.cells.len() && labels == texts;
+    let is_bracketed = |column: &usize| row.cells[*column].trim().starts_with(['(', '[']);
+    if texts.iter().all(is_unit) && (is_alone || texts.iter().all(is_bracketed)) {
         return Ok(true);
     }
-    if labels < 2 {
+    // A single word is an odd value, unless it is a unit or stands where a row would have its name.
+    let is_known = is_unit(&labels[0])
+        && !row.cells[labels[0]]
+            .trim_matches([' ', '(', '['])
+            .starts_with(|it: char| it.is_ascii_digit());
+    if labels.len() < 2 && !is_known && (!is_alone || labels == [0]) {
         return Ok(false);
     }
     Err(io::Error::other(format!(
@@ -529,18 +558,21 @@ fn align(names: &mut Vec<String>, body: &[Row]) -> usize {
     names.len()
 }
 
-/// What happens to a last row with the label of totals. `is_complete`: the sample has all rows.
-fn totals(body: &[Row], is_complete: bool) -> Treatment {
-    let Some((last, above)) = body.split_last() else {
-        return Treatment::Keep;
+/// Whether a last row with the label of totals is rejected, and the line of a last row that has the sums of the others.
+/// `is_complete`: the sample has all rows.
+fn totals(body: &[Row], is_complete: bool) -> (Treatment, Option<u64>) {
+    let end = body
+        .iter()
+        .rposition(|row| row.filled() > 1 || row.typed() > 0);
+    let Some((last, above)) = end.map(|at| (&body[at], &body[..at])) else {
+        return (Treatment::Keep, None);
     };
-    let is_labelled = |row: &Row| row.cells.iter().any(|it| is_totals_label(it.as_bytes()));
-    let is_sum = |column: usize| {
+    let is_sum = |column: &usize| {
         [Notation::Point, Notation::Comma]
             .into_iter()
             .any(|notation| {
                 let value = |row: &Row| {
-                    values::number(row.cells.get(column)?.trim(), notation)?
+                    values::number(row.cells.get(*column)?.trim(), notation)?
                         .text
                         .parse::<f64>()
                         .ok()
@@ -549,8 +581,52 @@ fn totals(body: &[Row], is_complete: bool) -> Treatment {
                 value(last).is_some_and(|total| (total - sum).abs() <= sum.abs() / 1000.0)
             })
     };
-    match above.iter().any(is_labelled) || is_complete && !(0..last.cells.len()).any(is_sum) {
-        true => Treatment::Keep,
-        false => Treatment::Reject,
+    let is_labelled = |row: &Row| row.cells.iter().any(|it| margins::is_totals_label(it));
+    let columns = || 0..last.cells.len();
+    if above.iter().any(is_labelled) || is_complete && !columns().any(|it| is_sum(&it)) {
+        return (Treatment::Keep, None);
     }
+    let is_named = |row: &Row| !row.cells[0].trim().is_empty();
+    let has_label = margins::may_name_totals(last.cells[0].trim());
+    let mut filled = columns().skip(1).filter(|it| last.is_typed[*it].is_some());
+    let is_nonzero = |it: &String| it.contains(|digit| ('1'..='9').contains(&digit));
+    let has_sums = is_complete
+        && has_label
+        && above.len() > 1
+        && above.iter().all(is_named)
+        && last.cells.iter().any(is_nonzero)
+        && filled.all(|it| is_sum(&it));
+    (Treatment::Reject, has_sums.then_some(last.line))
+}
+
+/// Checks that the first row of the table has only one meaning. `lines`: those before the sample.
+fn check_start(titles: &[Row], rows: &[Row], lines: u64, options: &Options) -> io::Result<()> {
+    let [first, body @ ..] = rows else {
+        return Ok(());
+    };
+    let typed = typed_columns(body, first.cells.len());
+    let is_bare =
+        first.filled() == 1 && !first.cells[0].trim().is_empty() && typed.first() > Some(&0);
+    let line = lines + first.line;
+    if is_bare && options.header.is_none() && options.names.is_empty() {
+        return Err(io::Error::other(format!(
+            "line {line} is empty above all numbers and dates: use the option header=true or header=false of read_csv"
+        )));
+    }
+    let is_pair = |row: &Row| row.cells.len() == 2 && row.typed() == 0 && row.has_blank;
+    if let [title] = titles
+        && options.delimiter.is_none()
+        && title.cells.len() == 1
+        && !title.is_comment()
+        && !first.follows_gap
+        && rows.iter().all(is_pair)
+    {
+        return Err(io::Error::other(format!(
+            "line {} is a title, or the header of one column with commas: use the option skip={} or delim=';' of \
+             read_csv",
+            lines + title.line,
+            line - 1
+        )));
+    }
+    Ok(())
 }

@@ -6,10 +6,13 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::{Result, plan_datafusion_err, plan_err};
 
+use super::chooser::{Chooser, Circumstances};
 use super::column::NewKeys;
+use super::conversion::Conversions;
 use super::decoder::{Decoder, TextFile};
-use super::kind::{Chooser, Kind};
-use super::options::{Format, Treatment};
+use super::kind::Kind;
+use super::margins;
+use super::options::Format;
 use super::profile::Profile;
 use super::records::Structure;
 use super::scan::TextTable;
@@ -47,6 +50,7 @@ pub struct Detection {
     pub notes: HashMap<String, String>,
     /// Why columns with which the query computes are text.
     pub obstacles: Vec<String>,
+    pub conversions: Conversions,
     /// The table if its types follow from a sample.
     pub sampled: Tables,
     /// Whether later rows could add a column.
@@ -68,14 +72,11 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
         ..
     } = *inputs;
     let mut options = source.options.clone();
-    // A query that names the label handles the row itself.
-    if uses
-        .texts
+    let labels = uses
+        .labels
         .iter()
-        .any(|text| super::sniff::is_totals_label(text.trim_matches('%').as_bytes()))
-    {
-        options.totals.get_or_insert(Treatment::Keep);
-    }
+        .filter(|it| margins::may_name_totals(&it.text));
+    options.labels = labels.filter(|_| format == Format::Csv).cloned().collect();
     loop {
         let rows = match (format, is_exact || options.ignores_errors) {
             (Format::Lines, _) => SAMPLE_ROWS,
@@ -92,17 +93,10 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
         }
         is_exact = format == Format::Lines || surveys.iter().all(|it| it.is_complete);
         let columns = Columns::join(inputs, &surveys)?;
-        let has_semicolons = |survey: &Arc<Survey>| match &survey.layout.structure {
-            Structure::Csv(table) => table.dialect.delimiter == b';',
-            _ => false,
-        };
-        let mut chooser = Chooser::new(
-            &options,
-            uses,
-            format,
-            surveys.iter().any(has_semicolons),
-            &columns.all,
-        );
+        let names: Vec<_> = columns.all.iter().map(|it| it.0.as_str()).collect();
+        let uses = &uses.with_columns(&names);
+        let circumstances = circumstances(inputs, &surveys, is_exact);
+        let mut chooser = Chooser::new(&options, uses, circumstances, &columns.all);
         let (fields, kinds, notes) = choose_types(inputs, &columns, &mut chooser)?;
         match chooser.ambiguity {
             Some(reason) if is_exact => return plan_err!("{}: {reason}", files[0].name),
@@ -128,6 +122,7 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
                 },
             notes,
             obstacles: chooser.obstacles,
+            conversions: chooser.conversions,
             sampled: if is_detected { inputs.id } else { 0 },
             may_lack_columns: format == Format::Json,
             lacks_types: fields.iter().zip(&kinds).any(is_needed),
@@ -151,6 +146,18 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
             assemble(decoder, files, &surveys, columns.cells, constants),
             detection,
         ));
+    }
+}
+
+fn circumstances(inputs: &Inputs, surveys: &[Arc<Survey>], is_exact: bool) -> Circumstances {
+    let delimiter = |survey: &Arc<Survey>| match &survey.layout.structure {
+        Structure::Csv(table) => Some(table.dialect.delimiter),
+        _ => None,
+    };
+    Circumstances {
+        format: inputs.format,
+        delimiters: surveys.iter().filter_map(delimiter).collect(),
+        sampled: if is_exact { 0 } else { inputs.id },
     }
 }
 
@@ -194,6 +201,8 @@ fn choose_types(inputs: &Inputs, columns: &Columns, chooser: &mut Chooser) -> Re
         .flat_map(|it| it.fields().iter())
         .collect();
     let (mut fields, mut kinds, mut notes) = Types::default();
+    chooser.ambiguity = columns.misspelling();
+    chooser.check_spellings(&columns.all, columns.objects);
     for (name, profile) in &columns.all {
         let exact = given.iter().find(|it| it.name() == name);
         let declared = exact.or_else(|| given.iter().find(|it| fold(it.name()) == fold(name)));
@@ -236,6 +245,10 @@ struct Columns {
     all: Vec<(String, Profile)>,
     /// For each file and column, its position in that file.
     cells: Vec<Vec<Option<usize>>>,
+    /// The rows of JSON that were examined.
+    objects: u64,
+    /// The fields of JSON that are not declared.
+    undeclared: Vec<String>,
     /// Whether the rows are values of JSON other than objects.
     is_whole: bool,
 }
@@ -333,8 +346,30 @@ impl Columns {
         for ((_, profile), cell) in self.all.iter_mut().zip(&cells) {
             cell.iter().for_each(|at| profile.merge(&own[*at].1));
         }
+        if inputs.columns.is_some() && !is_csv {
+            let unbound = own.iter().zip(&is_bound).filter(|it| !it.1);
+            self.undeclared.extend(unbound.map(|it| it.0.0.clone()));
+        }
+        self.objects += survey.profile.count;
         self.cells.push(cells);
         Ok(())
+    }
+
+    /// The error if a declared column is in no row of JSON, and probably misspelt.
+    fn misspelling(&self) -> Option<String> {
+        let letters = |name: &str| fold(name).replace(['_', '-', ' '], "");
+        let is_absent = |it: &&(String, Profile)| it.1.count == 0;
+        let has_none = self.all.iter().all(|it| is_absent(&it));
+        self.all.iter().filter(is_absent).find_map(|(name, _)| {
+            let similar = self
+                .undeclared
+                .iter()
+                .find(|it| letters(it) == letters(name));
+            let field = similar.or(self.undeclared.first().filter(|_| has_none))?;
+            Some(format!(
+                "the declared column {name} is in no row, but the field {field} is"
+            ))
+        })
     }
 
     /// For each column, the position of its name among `own`; in another letter case if it is not there.

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, TimeDelta};
+use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, TimeDelta, Weekday};
 use serde::{Deserialize, Serialize};
 
 /// Digits of the widest integer.
@@ -62,6 +62,8 @@ pub struct Number<'a> {
     pub is_code: bool,
     /// Whether a floating-point type would lose something, as with `02134` and `9007199254740993`.
     pub is_rounded: bool,
+    /// Whether it is written as identifiers are, such as `12E3`. Programs add a sign or a point.
+    pub is_exponent_code: bool,
 }
 
 /// Parses a number without surrounding blanks.
@@ -112,6 +114,7 @@ pub fn number(text: &str, notation: Notation) -> Option<Number<'_>> {
         width,
         is_code,
         is_rounded,
+        is_exponent_code: false,
     })
 }
 
@@ -138,10 +141,14 @@ fn plain_number(text: &str) -> Option<Number<'_>> {
         _ if text.parse::<f64>().is_ok_and(f64::is_finite) => (Width::Float, false),
         _ => return None,
     };
+    let has_exponent = digits.get(whole) == Some(&b'E');
     Some(Number {
         text: Cow::Borrowed(text),
         width,
         is_code: is_padded || whole >= TELEPHONE_DIGITS && text.starts_with('+'),
+        is_exponent_code: has_exponent
+            && whole > 0
+            && digits[whole + 1..].iter().all(u8::is_ascii_digit),
         is_rounded: is_padded || is_rounded,
     })
 }
@@ -150,6 +157,13 @@ fn plain_number(text: &str) -> Option<Number<'_>> {
 pub fn boolean(text: &str) -> Option<bool> {
     let is = |word: &str| text.eq_ignore_ascii_case(word);
     (is("true") || is("false")).then(|| is("true"))
+}
+
+/// Parses `yes` and `no`, their initials, and booleans, in any letter case.
+pub fn answer(text: &str) -> Option<bool> {
+    let is = |words: [&str; 3]| words.iter().any(|it| text.eq_ignore_ascii_case(it));
+    let is_true = is(["yes", "y", "t"]);
+    boolean(text).or((is_true || is(["no", "n", "f"])).then_some(is_true))
 }
 
 /// Whether a text is a common mark for a missing value.
@@ -205,15 +219,19 @@ pub fn moment(text: &str, order: Order, formats: &[String]) -> Option<(NaiveDate
         let zoned = DateTime::parse_from_str(text, format).map(|it| it.naive_utc());
         match zoned.or_else(|_| NaiveDateTime::parse_from_str(text, format)) {
             Ok(time) => Some((time, Precision::Microsecond)),
-            Err(_) => Some((
-                NaiveDate::parse_from_str(text, format).ok()?.into(),
-                Precision::Day,
-            )),
+            Err(_) => {
+                // A month stands for its first day.
+                let month =
+                    |_| NaiveDate::parse_from_str(&format!("1 {text}"), &format!("%d {format}"));
+                let day = NaiveDate::parse_from_str(text, format).or_else(month);
+                Some((day.ok()?.into(), Precision::Day))
+            }
         }
     });
     if formatted.is_some() || !formats.is_empty() && !is_iso(text) {
         return formatted;
     }
+    let text = without_weekday(text).unwrap_or(text);
     let Some(colon) = text.bytes().position(|it| it == b':') else {
         return Some((date(text, order)?.into(), Precision::Day));
     };
@@ -224,6 +242,25 @@ pub fn moment(text: &str, order: Order, formats: &[String]) -> Option<(NaiveDate
     let fits =
         precision < Precision::Nanosecond || moment.and_utc().timestamp_nanos_opt().is_some();
     fits.then_some((moment, precision))
+}
+
+/// The date after a day of the week, as in `Thu, 15 Jan 2026`.
+pub fn without_weekday(text: &str) -> Option<&str> {
+    let starts_with_letter = text.starts_with(|it: char| it.is_ascii_alphabetic());
+    let (word, rest) = starts_with_letter.then(|| text.split_once(' '))??;
+    word.trim_end_matches(',').parse::<Weekday>().ok()?;
+    Some(rest)
+}
+
+/// The first and the last number of a date that has three numbers of two digits, such as `25/12/31`.
+pub fn short_date(text: &str) -> Option<[u32; 2]> {
+    match text.as_bytes() {
+        [_, _, b'/' | b'.', _, _, b'/' | b'.', _, _]
+        | [_, _, b'/' | b'.', _, _, b'/' | b'.', _, _, b' ', ..] => {
+            Some([digits(text.get(..2)?, 2)?, digits(text.get(6..8)?, 2)?])
+        }
+        _ => None,
+    }
 }
 
 /// The value of up to `len_max` digits.

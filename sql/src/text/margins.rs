@@ -1,0 +1,85 @@
+//! Recognises the cells around the data of a CSV file: units below the header, totals and notes at the end.
+
+use super::csv::{Dialect, Splitter};
+
+/// Bytes of the notes after a row of totals.
+pub const NOTES_BYTES_MAX: usize = 2048;
+/// The first cell of a row of totals, in any letter case.
+const TOTALS: [&str; 7] = [
+    "totals",
+    "total",
+    "grand total",
+    "summe",
+    "sum",
+    "gesamt",
+    "totaal",
+];
+/// Units in lower case, without a prefix.
+const UNITS: &str = "% ‰ ° °c °f degc degf deg c f k $ € £ ¥ usd eur gbp chf jpy cny inr cad aud g t lb lbs oz m in ft \
+    yd mi ha l gal s sec min h hr hrs d yr a v w wh j n pa bar psi atm hz b byte mol ppm ppb rpm mph kph kmh db cal ohm \
+    ω rad pc pcs stk unit count number second minute hour day week month year percent meter metre gram litre liter \
+    tonne ton dollar euro piece item person people thousand million billion";
+/// Prefixes of units, in lower case.
+const PREFIXES: [&str; 12] = [
+    "", "k", "m", "c", "g", "h", "µ", "μ", "u", "n", "kilo", "milli",
+];
+/// What pivot tables and forms write for a missing value.
+const PLACEHOLDERS: [&str; 7] = [
+    "blank", "none", "empty", "unknown", "other", "not set", "leer",
+];
+
+/// Whether a cell is a unit such as `kg`, `m/s` or `EUR`, or anything but a placeholder in brackets.
+pub fn is_unit(text: &str) -> bool {
+    let text = text.trim().to_lowercase();
+    if text.starts_with(['(', '[']) {
+        return !PLACEHOLDERS.contains(&text.trim_matches(['(', ')', '[', ']']));
+    }
+    let is_listed = |word: &str| UNITS.split(' ').any(|it| it == word);
+    let is_simple = |word: &str| {
+        let word = word.trim_end_matches(['^', '-', '1', '2', '3', '²', '³', '.']);
+        let mut stems = PREFIXES.iter().filter_map(|it| word.strip_prefix(it));
+        stems.any(|it| is_listed(it) || it.len() > 3 && it.strip_suffix('s').is_some_and(is_listed))
+    };
+    // `A1` and `B2` are codes.
+    let is_code = matches!(text.as_bytes(), [letter, b'0'..=b'9'] if *letter != b'm');
+    !is_code
+        && text
+            .split(['/', '*', '·', ' '])
+            .all(|it| it == "per" || is_simple(it))
+}
+
+/// Whether a cell is the label of a row of totals, such as `Total:` or `Total (2 items)`.
+pub fn is_totals_label(text: &str) -> bool {
+    let label = text.split(['(', ':']).next().unwrap_or_default().trim();
+    TOTALS.iter().any(|it| label.eq_ignore_ascii_case(it))
+}
+
+/// Whether a text is empty or has a word for totals.
+pub fn may_name_totals(text: &str) -> bool {
+    let text = text.to_lowercase();
+    text.is_empty() || TOTALS.iter().any(|it| text.contains(it))
+}
+
+/// Whether bytes are only blanks, line ends and delimiters.
+pub fn is_filler(bytes: &[u8], delimiter: u8) -> bool {
+    bytes
+        .iter()
+        .all(|it| it.is_ascii_whitespace() || *it == delimiter)
+}
+
+/// Whether each row of a text has at most one value, as `Source: ONS,` does.
+pub fn are_notes(text: &[u8], dialect: Dialect) -> bool {
+    let mut rows = Splitter::new(text, dialect);
+    while rows.advance().unwrap_or(false) {
+        let filled = rows
+            .cells
+            .iter()
+            .filter(|it| !rows.text[(*it).clone()].trim_ascii().is_empty());
+        // The text may be a buffer that ends within a row of data.
+        let is_whole = rows.text.ends_with(b"\n") || rows.text.contains(&b':');
+        if filled.count() > usize::from(is_whole) {
+            return false;
+        }
+    }
+    true
+}
