@@ -60,7 +60,8 @@ impl Channels {
         })
     }
 
-    fn channel(&self, url: &Url) -> Result<Channel> {
+    /// The connection to an engine, without the secret.
+    pub(super) fn channel(&self, url: &Url) -> Result<Channel> {
         let mut open = self.open.lock().expect("no thread panics with this lock");
         if let Some(channel) = open.get(url) {
             return Ok(channel.clone());

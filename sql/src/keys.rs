@@ -1,4 +1,5 @@
-//! The keys of the cluster as tables. Each shard is read by the engine beside the node that leads it.
+//! The keys of the cluster as tables. Each shard is read by the engine beside the node that leads it, unless the
+//! replicas [share](crate::shares) the scan.
 
 use std::sync::Arc;
 
@@ -29,6 +30,7 @@ use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use url::Url;
 
 use crate::shards::{Chunk, Local, Scans};
+use crate::shares;
 
 /// The names of the tables.
 pub const TABLES: [&str; 6] = ["keys", "hashes", "lists", "sets", "sorted_sets", "streams"];
@@ -306,7 +308,12 @@ impl DisplayAs for KeysExec {
         write!(f, "KeysExec: {table}, prefix '{prefix}'")?;
         homes.iter().try_for_each(|(url, shards)| {
             let host = url.authority();
-            write!(f, ", shards {shards:?} beside {host}")
+            let share = if self.scan.scans.is_shared {
+                "a share of "
+            } else {
+                ""
+            };
+            write!(f, ", {share}shards {shards:?} beside {host}")
         })
     }
 }
@@ -371,6 +378,11 @@ async fn read(
     local: &Local,
     out: &UnboundedSender<Arc<Chunk>>,
 ) -> Result<()> {
+    if scan.scans.is_shared {
+        let homes = scan.homes.iter().filter(|_| partition == 0);
+        let engines: Vec<_> = homes.map(|(url, _)| url).collect();
+        return shares::read(scan.scans.id, &engines, &scan.part(), out).await;
+    }
     let shards = scan.homes.iter().flat_map(|(_, shards)| shards);
     for shard in shards.skip(partition).step_by(scan.partitions) {
         let request = json!({"shard": shard, "db": scan.db, "readers": scan.readers});

@@ -33,6 +33,8 @@ pub struct Plan {
     pub files: Vec<InputFile>,
     /// The tables whose types follow from a sample.
     pub sampled: Tables,
+    /// Whether it has a table of keys.
+    pub reads_keys: bool,
 }
 
 impl Plan {
@@ -140,6 +142,7 @@ impl Plan {
             names: names.map(str::to_owned).into(),
             files,
             sampled: 0,
+            reads_keys: false,
         })
     }
 
@@ -186,6 +189,7 @@ impl Plan {
             names: rows.schema().fields().iter().map(name).collect(),
             rows: with_json_as_text(rows)?,
             files: tables.iter().flat_map(|it| it.files.clone()).collect(),
+            reads_keys: tables.iter().any(|it| it.files.is_empty()),
             sampled: tables.iter().fold(0, |all, it| all | it.detection.sampled),
         };
         Ok((plan, tables))

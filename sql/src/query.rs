@@ -18,6 +18,7 @@ use datafusion::common::{Result, exec_datafusion_err, exec_err, plan_err};
 use datafusion_distributed::display_plan_ascii;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
+use serde_json::json;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::task::JoinSet;
 
@@ -29,7 +30,7 @@ use crate::plan::Plan;
 use crate::request::Request;
 use crate::session::{Cluster, Session, Strategy};
 use crate::statement::{Statement, Target, split_word};
-use crate::{errors, misfit};
+use crate::{errors, misfit, shares};
 
 /// Time for which a query is repeated after its first failure. A node replaces an engine that hangs after ten seconds.
 const RETRY_TIME: Duration = Duration::from_secs(15);
@@ -257,6 +258,13 @@ async fn attempt_until_done(
         let text = error.to_string();
         // Errors of connections between engines arrive as text.
         let is_lost = CONNECTION_ERRORS.iter().any(|part| text.contains(part));
+        if let Some(next) = strategy
+            .after(&error)
+            .filter(|_| shares::is_failure(&error) && !has_sent)
+        {
+            strategy = next;
+            continue;
+        }
         losses += usize::from(is_lost);
         if is_lost && (has_sent || losses == LOSSES_MAX) {
             return exec_err!(
@@ -286,12 +294,9 @@ async fn execute(
     session: &Session,
     has_sent: &mut bool,
 ) -> Result<()> {
-    let (first, explained) = split_word(&statement.sql);
-    let is_explained = first.eq_ignore_ascii_case("EXPLAIN");
-    let sql = if is_explained {
-        explained
-    } else {
-        &statement.sql
+    let (is_explained, sql) = match split_word(&statement.sql) {
+        (first, rest) if first.eq_ignore_ascii_case("EXPLAIN") => (true, rest),
+        _ => (false, &*statement.sql),
     };
     let plan = Plan::new(&engine.config, session, request, sql).await?;
     let check_files = || plan.files.iter().try_for_each(InputFile::check);
@@ -304,6 +309,7 @@ async fn execute(
             .await
             .map_err(sent);
     }
+    let _shares = begin_shares(engine, request, session, &plan).await?;
     let count = match &statement.target {
         Target::Client => {
             let has_objects = statement
@@ -354,6 +360,23 @@ async fn execute(
         .send(Step::Rows(output::count_reply(request.connection, count)))
         .await
         .map_err(sent)
+}
+
+/// Begins the scans of keys that replicas share. They are available until the result is dropped.
+async fn begin_shares(
+    engine: &Engine,
+    request: &Request,
+    session: &Session,
+    plan: &Plan,
+) -> Result<impl Send + use<>> {
+    if !plan.reads_keys || !session.scans.is_shared {
+        return Ok(Vec::new());
+    }
+    // Planning adds the scans.
+    plan.rows.clone().create_physical_plan().await?;
+    let replicas: Vec<_> = session.homes.iter().map(|(url, _)| url).collect();
+    let shard = json!({"shard": 0, "db": request.db, "readers": request.readers});
+    shares::begin(&engine.channels, &replicas, &session.scans, shard).await
 }
 
 /// Starts a query. Its batches have the names of `schema`.

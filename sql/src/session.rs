@@ -25,6 +25,7 @@ use crate::keys::{self, Keys};
 use crate::misfit::{self, Tables};
 use crate::node;
 use crate::shards::{Local, Scans};
+use crate::shares;
 use crate::text::scan;
 use crate::workers::{self, Codec, Members};
 
@@ -37,6 +38,9 @@ const SORTED_BATCH_ROWS: usize = 1024;
 /// Bytes that each sort reserves for that merge.
 const MERGE_BYTES: usize = 1 << 20;
 
+/// Keys from which the replicas of a single shard share a scan.
+const SHARED_KEYS_MIN: u64 = 10_000;
+
 /// The engines that take part, and those beside the leaders of the shards.
 pub struct Cluster {
     own: Url,
@@ -44,6 +48,8 @@ pub struct Cluster {
     pub members: Vec<Url>,
     /// Empty if a shard has no leader with an engine: then no keys can be read.
     homes: Vec<(Url, Vec<u64>)>,
+    /// The engines beside the followers of the only shard, if it has enough keys to share a scan.
+    followers: Vec<Url>,
 }
 
 impl Cluster {
@@ -78,8 +84,12 @@ impl Cluster {
             };
             homes.entry(home.clone()).or_default().push(shard);
         }
+        let followers = json["followers"].as_array().into_iter().flatten();
+        let followers = followers.filter_map(|it| urls.get(&it.as_u64()?).cloned());
+        let is_large = json["keys"].as_u64() >= Some(SHARED_KEYS_MIN);
         Ok(Cluster {
             own,
+            followers: followers.filter(|_| is_large).collect(),
             members: urls.into_values().collect(),
             homes: homes.into_iter().collect(),
         })
@@ -91,6 +101,7 @@ impl Cluster {
         {
             self.homes.clear();
         }
+        self.followers.clear();
         self.members = members;
     }
 }
@@ -100,6 +111,8 @@ impl Cluster {
 pub struct Strategy {
     /// Whether this engine computes alone. The others only read their keys.
     is_local: bool,
+    /// Whether only leaders read keys.
+    avoids_followers: bool,
     /// Whether joins sort and merge their inputs, which can use the disk. Hash tables cannot.
     sorts_joins: bool,
     /// The tables whose types follow from all rows instead of a sample.
@@ -111,6 +124,10 @@ impl Strategy {
     pub fn after(self, error: &DataFusionError) -> Option<Strategy> {
         let exact = self.exact | misfit::tables(error);
         let next = match error.find_root() {
+            _ if shares::is_failure(error) => Strategy {
+                avoids_followers: true,
+                ..self
+            },
             _ if exact != self.exact => Strategy { exact, ..self },
             DataFusionError::ResourcesExhausted(_) => Strategy {
                 sorts_joins: true,
@@ -131,7 +148,7 @@ impl Strategy {
 pub struct Session {
     /// Plans and runs the query.
     pub context: SessionContext,
-    /// The engines beside leaders, and their shards; empty if no keys can be read.
+    /// The engines that read keys, and their shards; empty if no keys can be read. Leaders precede followers.
     pub homes: Vec<(Url, Vec<u64>)>,
     /// The tables whose types follow from all rows instead of a sample.
     pub exact: Tables,
@@ -154,11 +171,17 @@ impl Session {
             (true, false) => (distributed()?, None),
             (true, true) => (local()?, Some(distributed()?)),
         };
+        let mut homes = cluster.homes.clone();
+        let is_shared =
+            homes.len() == 1 && !cluster.followers.is_empty() && !strategy.avoids_followers;
+        if is_shared {
+            homes.extend(cluster.followers.iter().map(|url| (url.clone(), vec![0])));
+        }
         Ok(Session {
             context,
-            homes: cluster.homes.clone(),
+            homes,
             exact: strategy.exact,
-            scans: Scans::new(),
+            scans: Scans::new(is_shared),
             gatherer,
         })
     }

@@ -98,10 +98,12 @@ struct Recording {
 /// The scans of one attempt to run a query.
 #[derive(Debug)]
 pub struct Scans {
-    id: u64,
+    pub id: u64,
+    /// Whether the replicas of the only shard [share](crate::shares) them.
+    pub is_shared: bool,
     /// Table, columns and keys of each scan, in the form of the node.
     parts: Mutex<Vec<Json>>,
-    shards: Mutex<HashMap<u64, watch::Receiver<Recording>>>,
+    shards: Mutex<HashMap<u64, Replay>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -110,13 +112,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Scans {
     /// No scans yet.
-    pub fn new() -> Arc<Scans> {
-        Scans::with(RandomState::new().hash_one(0), Vec::new())
+    pub fn new(is_shared: bool) -> Arc<Scans> {
+        Scans::with(RandomState::new().hash_one(0), is_shared, Vec::new())
     }
 
-    fn with(id: u64, parts: Vec<Json>) -> Arc<Scans> {
+    fn with(id: u64, is_shared: bool, parts: Vec<Json>) -> Arc<Scans> {
         Arc::new(Scans {
             id,
+            is_shared,
             parts: Mutex::new(parts),
             shards: Mutex::default(),
         })
@@ -127,23 +130,34 @@ impl Scans {
         lock(&self.parts).push(part);
     }
 
+    /// The distinct scans, in an order that all engines agree on.
+    pub fn parts(&self) -> Vec<Json> {
+        let mut parts = lock(&self.parts).clone();
+        parts.sort_by_key(Json::to_string);
+        parts.dedup();
+        parts
+    }
+
     /// The description for another engine.
     pub fn to_json(&self) -> Json {
-        json!([self.id, *lock(&self.parts)])
+        json!([self.id, *lock(&self.parts), self.is_shared])
     }
 
     /// The scans that all tasks of a query share on this engine. An earlier version sends no description.
     pub fn of_json(json: &Json) -> Arc<Scans> {
         static KNOWN: LazyLock<Mutex<HashMap<u64, Weak<Scans>>>> = LazyLock::new(Mutex::default);
+        if let (Some(id), Some(true)) = (json[0].as_u64(), json[2].as_bool()) {
+            return Scans::with(id, true, Vec::new());
+        }
         let (Some(id), Some(parts @ [_, _, ..])) =
             (json[0].as_u64(), json[1].as_array().map(Vec::as_slice))
         else {
-            return Scans::new();
+            return Scans::new(false);
         };
         let mut known = lock(&KNOWN);
         known.retain(|_, it| it.strong_count() > 0);
         known.get(&id).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let scans = Scans::with(id, parts.to_vec());
+            let scans = Scans::with(id, false, parts.to_vec());
             known.insert(id, Arc::downgrade(&scans));
             let kept = Arc::clone(&scans);
             tokio::spawn(async move {
@@ -168,32 +182,73 @@ impl Scans {
         part: &Json,
         out: &UnboundedSender<Arc<Chunk>>,
     ) -> Result<()> {
-        let mut parts = lock(&self.parts).clone();
-        if parts.len() <= 1 {
+        if lock(&self.parts).len() <= 1 {
             request
                 .as_object_mut()
                 .into_iter()
                 .for_each(|it| it.extend(part.as_object().cloned().unwrap_or_default()));
-            return scan(local, &request, |_, chunk| out.send(chunk).is_ok()).await;
+            let node = begin(local, &request).await?;
+            return fetch(node, local, &request, |_, chunk| out.send(chunk).is_ok()).await;
         }
-        parts.sort_by_key(Json::to_string);
-        parts.dedup();
-        let own = parts
-            .iter()
-            .position(|it| it == part)
-            .ok_or_else(|| internal_datafusion_err!("an unknown scan of keys"))?;
-        request["parts"] = parts.into();
+        request["parts"] = self.parts().into();
         let shard = request["shard"].as_u64().unwrap_or_default();
-        let mut recording = lock(&self.shards)
+        let replay = lock(&self.shards)
             .entry(shard)
-            .or_insert_with(|| record(local.clone(), request))
+            .or_insert_with(|| Replay::start(local.clone(), request, None))
             .clone();
+        replay.send(part, out).await
+    }
+}
+
+/// A scan whose chunks are kept. It ends early only if all copies are dropped.
+#[derive(Debug, Clone)]
+pub struct Replay {
+    parts: Vec<Json>,
+    recording: watch::Receiver<Recording>,
+}
+
+impl Replay {
+    /// Records the parts of a request. `begun`: the connection on which the node has begun the scan already.
+    pub fn start(local: Local, request: Json, begun: Option<Connection>) -> Replay {
+        let (sender, recording) = watch::channel(Recording::default());
+        let parts = request["parts"].as_array().cloned().unwrap_or_default();
+        tokio::spawn(async move {
+            let add = |part, chunk| {
+                sender.send_modify(|it| it.chunks.push((part, chunk)));
+                true
+            };
+            let scan = async {
+                let node = match begun {
+                    Some(node) => node,
+                    None => begin(&local, &request).await?,
+                };
+                fetch(node, &local, &request, add).await
+            };
+            tokio::select! {
+                end = scan => {
+                    let end = end.map_err(|cause| cause.message().into_owned());
+                    sender.send_modify(|it| it.end = Some(end));
+                }
+                () = sender.closed() => {}
+            }
+        });
+        Replay { parts, recording }
+    }
+
+    /// Sends the chunks of one part to `out`.
+    ///
+    /// # Errors
+    /// The scan has failed.
+    pub async fn send(mut self, part: &Json, out: &UnboundedSender<Arc<Chunk>>) -> Result<()> {
+        let own = self.parts.iter().position(|it| it == part);
+        let own = own.ok_or_else(|| internal_datafusion_err!("an unknown scan of keys"))?;
         for next in 0.. {
-            let state = recording
+            let state = self
+                .recording
                 .wait_for(|it| it.chunks.len() > next || it.end.is_some())
                 .await;
             let state =
-                state.map_err(|_| exec_datafusion_err!("the scan of shard {shard} has failed"))?;
+                state.map_err(|_| exec_datafusion_err!("the scan of a shard has failed"))?;
             match (state.chunks.get(next), &state.end) {
                 (_, Some(Err(cause))) => return exec_err!("{cause}"),
                 (Some((part, chunk)), _) if *part != own || out.send(Arc::clone(chunk)).is_ok() => {
@@ -205,28 +260,8 @@ impl Scans {
     }
 }
 
-/// Starts a scan that ends early only if all receivers are dropped.
-fn record(local: Local, request: Json) -> watch::Receiver<Recording> {
-    let (sender, receiver) = watch::channel(Recording::default());
-    tokio::spawn(async move {
-        let add = |part, chunk| {
-            sender.send_modify(|it| it.chunks.push((part, chunk)));
-            !sender.is_closed()
-        };
-        let end = scan(&local, &request, add)
-            .await
-            .map_err(|cause| cause.message().into_owned());
-        sender.send_modify(|it| it.end = Some(end));
-    });
-    receiver
-}
-
-/// Reads a shard. `add` gets the index of a part and a chunk of it, and returns whether to continue.
-async fn scan(
-    local: &Local,
-    request: &Json,
-    mut add: impl FnMut(usize, Arc<Chunk>) -> bool,
-) -> Result<()> {
+/// Begins to read a shard that the node leads.
+async fn begin(local: &Local, request: &Json) -> Result<Connection> {
     let (mut node, text, shard) = (
         Connection::open(&local.0).await?,
         request.to_string(),
@@ -244,7 +279,17 @@ async fn scan(
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
-    let mut file = None;
+    Ok(node)
+}
+
+/// Reads the rest of a scan. `add` gets the index of a part and a chunk of it, and returns whether to continue.
+async fn fetch(
+    mut node: Connection,
+    local: &Local,
+    request: &Json,
+    mut add: impl FnMut(usize, Arc<Chunk>) -> bool,
+) -> Result<()> {
+    let (mut file, shard) = (None, &request["shard"]);
     loop {
         let columns = node.call(&[b"REPL", b"SQL", b"FETCH"]).await?;
         let columns = columns.map_err(|text| exec_datafusion_err!("shard {shard}: {text}"))?;

@@ -28,6 +28,7 @@ use crate::functions;
 use crate::keys::KeysExec;
 use crate::parquet;
 use crate::shards::Local;
+use crate::shares;
 use crate::text::scan::{self, TextExec};
 
 /// The address of an engine.
@@ -172,8 +173,15 @@ pub async fn serve(engine: Arc<Engine>) -> Result<(), Box<dyn Error>> {
         let identity = Identity::from_pem(read_pem(&tls.certificate)?, read_pem(&tls.key)?);
         server = server.tls_config(ServerTlsConfig::new().identity(identity))?;
     }
-    let service = InterceptedService::new(worker(&engine).clone().into_worker_server(), check);
-    let served = server.add_service(service).serve(config.listen).await;
+    let service =
+        InterceptedService::new(worker(&engine).clone().into_worker_server(), check.clone());
+    let local = Local(config.socket.clone(), config.directory.clone());
+    let shares = InterceptedService::new(shares::Service(local), check);
+    let served = server
+        .add_service(service)
+        .add_service(shares)
+        .serve(config.listen)
+        .await;
     served.map_err(|error| {
         let reason = error
             .source()

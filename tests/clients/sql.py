@@ -3,18 +3,20 @@
 import collections
 import contextlib
 import csv
+import functools
 import gzip
 import io
 import json
 import os
 import pathlib
 import random
+import re
 import signal
 import threading
 import time
 
 from cluster import Cluster
-from harness import Skip, check, contains, equal, run, scenario
+from harness import Skip, check, check_time, contains, equal, run, scenario
 from resp import ErrorReply, encode
 from server import eventually, is_timed, marline_binary
 
@@ -30,11 +32,11 @@ def engine():
 
 
 @contextlib.contextmanager
-def sql_cluster(home, nodes=3, shards=3, options=()):
+def sql_cluster(home, nodes=3, shards=3, options=(), prefix=None):
     """A cluster whose nodes have an engine, which may read `home`."""
     options = ["--sql-engine", engine(), "--sql-directories", home, "--sql-output", home, *options]
     # An engine has a low priority. In a session of its own it gets a full share of a busy machine (autogroup in sched(7)).
-    prefix = () if is_timed() else ("setsid",)
+    prefix = prefix or (() if is_timed() else ("setsid",))
     with Cluster(options, places=[("127.0.0.1", prefix)] * nodes, shards=shards) as cluster:
         for node in cluster.nodes:
             eventually(lambda node=node: not isinstance(node.call("SQL", "SELECT 1"), ErrorReply), "no engine", 30)
@@ -293,6 +295,88 @@ def all_tables_of_a_query_see_a_shard_at_the_same_moment(tmp_path):
             finally:
                 done.set()
                 thread.join()
+
+
+def shares_read(cluster):
+    """For each node, the indices of the log at which it has read a share of the keys."""
+    logs = [(node.home / "log").read_text() for node in cluster.nodes]
+    return [re.findall(r"SQL reads share \d of 3 at index (\d+)", log) for log in logs]
+
+
+@scenario(only_marline=True, seconds=240)
+def the_replicas_of_one_shard_share_a_scan_at_one_index(tmp_path):
+    """Without one of them, the leader reads alone."""
+    count = 10_000
+    queries = {
+        "SELECT count(*), count(DISTINCT key), sum(value::INT) FROM keys WHERE key LIKE 'k%'":
+            [[count, count, sum(range(count))]],
+        "SELECT count(*) FROM keys JOIN sets ON keys.key = member": [[10]],
+        "SELECT count(*) FROM keys WHERE key LIKE 'k1%' AND key NOT IN (SELECT member FROM sets)": [[1110]],
+        "SELECT count(*) FROM (SELECT key FROM keys LIMIT 7)": [[7]]}
+    total = next(iter(queries))
+    prefix = ("setsid", "env", "MARLINE_LOG=info,marline::server::commands::sql=debug")
+    with sql_cluster(tmp_path, shards=1, prefix=prefix) as cluster:
+        leader = cluster.busiest_leader()
+        leader.call("MSET", *(word for number in range(count) for word in (f"k{number}", number)))
+        leader.call("SADD", "s", *(f"k{number}" for number in range(10)))
+        leader.call("ACL", "SETUSER", "app", "on", ">secret", "~k1*", "+sql")
+
+        def is_shared(client, query, expected):
+            before = shares_read(cluster)
+            equal(rows(client.call("SQL", query)), expected, query)
+            new = [after[len(earlier):] for earlier, after in zip(before, shares_read(cluster))]
+            return len(new[0]) > 0 and new[0] == new[1] == new[2]
+
+        for node, (query, expected) in zip(cluster.nodes * 2, queries.items()):
+            with node.connect() as client:
+                eventually(functools.partial(is_shared, client, query, expected), f"not shared: {query}", 60)
+        with leader.connect() as client:
+            for number in range(3):
+                equal(client.call("SET", "last", number), "OK")
+                equal(rows(client.call("SQL", "SELECT value FROM keys WHERE key = 'last'")), [[str(number)]])
+            equal(client.call("AUTH", "app", "secret"), "OK")
+            eventually(lambda: is_shared(client, "SELECT count(*) FROM keys", [[1111]]), "not shared for a user", 60)
+        leader = cluster.busiest_leader()
+        follower = next(node for node in cluster.nodes if node is not leader)
+        follower.process.send_signal(signal.SIGSTOP)
+        try:
+            equal(leader.call("INCR", "last"), 3)
+            equal(rows(ask(leader, total)), queries[total], "beside a follower that lags")
+        finally:
+            follower.process.send_signal(signal.SIGCONT)
+        follower.kill()
+        equal(rows(ask(leader, total)), queries[total], "without a follower")
+
+
+def cpu_seconds(pid):
+    fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+@scenario(only_marline=True, seconds=240)
+def the_engine_gets_a_part_of_a_cpu_that_a_busy_process_wants(tmp_path):
+    """Both are in one session and on one CPU. The engine's weight is a tenth; with SCHED_IDLE it would be 0.3 %."""
+    (tmp_path / "a.csv").write_text("x\n1\n2\n3\n")
+    # The loop begins stopped, is no child of the node, and ends with it.
+    loop = 'echo $$ > "$0/busy"; kill -STOP $$; while kill -0 "$1"; do :; done'
+    start = f"(sh -c '{loop}' {tmp_path} $$ &); exec \"$@\""
+    prefix = ("setsid", "taskset", "-c", str(min(os.sched_getaffinity(0))), "sh", "-c", start, "sh")
+    with sql_cluster(tmp_path, nodes=1, shards=1, prefix=prefix) as cluster:
+        node, (own,) = cluster.nodes[0], engines(cluster)
+        busy = int((tmp_path / "busy").read_text())
+        try:
+            os.kill(busy, signal.SIGCONT)
+            begun = time.monotonic()
+            equal(rows(ask(node, "SELECT count(*) FROM 'a.csv'")), [[3]])
+            check_time(time.monotonic() - begun < 3, "the count of three rows took 3 s")
+            with node.connect() as client:
+                client.send(encode(["SQL", "SELECT sum(value % 7) FROM range(1000000000000)"]))
+                before = cpu_seconds(own), cpu_seconds(busy)
+                eventually(lambda: cpu_seconds(busy) > before[1] + 2, "the other process is not busy", 120)
+                part = (cpu_seconds(own) - before[0]) / (cpu_seconds(busy) - before[1])
+            check(part > 0.03, f"the engine got {part:.1%} of the CPU time of the other process")
+        finally:
+            os.kill(busy, signal.SIGKILL)
 
 
 @scenario(only_marline=True, seconds=120)

@@ -17,8 +17,11 @@ use crate::wire::request::Args;
 
 const ONLY_ENGINE: &str =
     "NOPERM only nodes may send this command: it is for the SQL engine of each";
-const USAGE: &str = "ERR usage: REPL SQL <NEXT|ROWS bytes|END [error]|CLUSTER|SCAN json|FETCH>";
+const USAGE: &str =
+    "ERR usage: REPL SQL <NEXT|ROWS bytes|END [error]|CLUSTER|SCAN json|SHARE json|FETCH>";
 const SAVING: &str = "TRYAGAIN a snapshot of the shard is being taken";
+const LAGGING: &str = "TRYAGAIN the replica has not applied the entry of the scan";
+const AHEAD: &str = "ERR the replica has applied entries after that of the scan";
 
 /// SQL, TABLE: the words are joined by blanks, unless the client has sent them as one argument.
 pub fn query(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
@@ -44,8 +47,15 @@ pub fn engine(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         Some(bytes) if is("ROWS") => queries::rows(ctx, bytes),
         error if is("END") => queries::end(ctx, error),
         Some(request) if is("SCAN") => match begin_scan(ctx, request) {
-            Ok(index) => {
+            Ok((index, _)) => {
                 ctx.reply.int(index.cast_signed());
+                Flow::Continue
+            }
+            Err(text) => ctx.error(&text),
+        },
+        Some(request) if is("SHARE") => match begin_scan(ctx, request) {
+            Ok(moment) => {
+                ctx.reply.bulk(json!(moment).to_string().as_bytes());
                 Flow::Continue
             }
             Err(text) => ctx.error(&text),
@@ -54,7 +64,8 @@ pub fn engine(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     }
 }
 
-/// The nodes whose engines can be reached, and the node that leads each shard.
+/// The nodes whose engines can be reached, and the node that leads each shard. With one shard also its followers,
+/// and the keys of this node.
 fn cluster(node: &Node) -> Json {
     let options = &node.config.options;
     let address = |id: u32, address: &Address| {
@@ -78,14 +89,23 @@ fn cluster(node: &Node) -> Json {
     let members = map.nodes.iter();
     let members = members.filter(|&(&id, _)| id == own || peers.is_reachable(id));
     let nodes: Vec<Json> = members.map(|(&id, it)| address(id, &it.address)).collect();
-    let leaders: Vec<_> = shards
+    let leaders: Vec<Option<u32>> = shards
         .map(|shard| forward::leader_of(node, shard))
         .collect();
-    json!({"own": own, "nodes": nodes, "leaders": leaders})
+    let replicas = map.voters(0).iter().map(|replica| replica.node());
+    let is_follower = |id: &u32| matches!(leaders[..], [Some(leader)] if leader != *id);
+    let followers: Vec<u32> = replicas.filter(is_follower).collect();
+    let keys = node.engine.keyspace.len();
+    json!({"own": own, "nodes": nodes, "leaders": leaders, "followers": followers, "keys": keys})
 }
 
 /// The columns and keys of a table that a scan returns. `None`: the request is invalid.
-fn scan_part(part: &Json, users: &[User], at_ms: u64) -> Option<(ColumnReader, Selection)> {
+fn scan_part(
+    part: &Json,
+    users: &[User],
+    share: Option<(u64, u64)>,
+    at_ms: u64,
+) -> Option<(ColumnReader, Selection)> {
     let columns = part["columns"].as_array().into_iter().flatten();
     let columns = columns.map(|column| Some(column.as_u64()? as usize));
     let table = Table::named(part["table"].as_str()?)?;
@@ -93,6 +113,7 @@ fn scan_part(part: &Json, users: &[User], at_ms: u64) -> Option<(ColumnReader, S
         prefix: part["prefix"].as_str()?.as_bytes().to_vec(),
         key: part["key"].as_str().map(str::to_owned),
         users: users.to_vec(),
+        share,
     };
     Some((
         ColumnReader::new(table, columns.collect::<Option<_>>()?, at_ms)?,
@@ -100,8 +121,9 @@ fn scan_part(part: &Json, users: &[User], at_ms: u64) -> Option<(ColumnReader, S
     ))
 }
 
-/// Begins to read a shard: one table, or the `parts` of the request. Returns the index of its last applied entry.
-fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<u64, String> {
+/// Begins to read a shard: one table, or the `parts` of the request. Returns its moment: the index of the last
+/// applied entry, and the time by which keys expire. A follower reads its `share` at the `moment` of the leader.
+fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<(u64, u64), String> {
     let invalid = || "ERR invalid scan".to_owned();
     let request: Json = serde_json::from_slice(request).map_err(|_| invalid())?;
     let number = |name: &str| request[name].as_u64();
@@ -114,25 +136,37 @@ fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<u64, Stri
     let users: Vec<User> = users.collect::<Option<_>>().ok_or_else(invalid)?;
     let engine = &mut ctx.node.engine;
     let clocks = engine.clocks(ctx.net.clock());
+    let pair = |name: &str| request[name][0].as_u64().zip(request[name][1].as_u64());
+    let (share, moment) = (pair("share"), pair("moment"));
+    let at_ms = moment.map_or(engine.at_ms(), |(_, at_ms)| at_ms);
     let listed = request["parts"].as_array();
     let parts = listed.map_or(std::slice::from_ref(&request), Vec::as_slice);
-    let parts = parts.iter().map(|it| scan_part(it, &users, engine.at_ms()));
+    let parts = parts.iter().map(|it| scan_part(it, &users, share, at_ms));
     let parts: Vec<_> = parts.collect::<Option<_>>().ok_or_else(invalid)?;
     let prefixes = parts.iter().map(|(_, selection)| &selection.prefix[..]);
     let prefix = prefixes
         .reduce(|one, other| &one[..one.iter().zip(other).take_while(|(a, b)| a == b).count()]);
     let prefix = prefix.ok_or_else(invalid)?;
-    if !engine.keyspace.can_read(shard, clocks) {
-        return Err(MOVED.to_owned());
+    let applied = engine.keyspace.applied(shard);
+    match moment {
+        None if !engine.keyspace.can_read(shard, clocks) => return Err(MOVED.to_owned()),
+        Some((index, _)) if applied < index || engine.keyspace.is_absent(shard) => {
+            return Err(LAGGING.to_owned());
+        }
+        Some((index, _)) if applied > index => return Err(AHEAD.to_owned()),
+        _ => {}
     }
     if engine.keyspace.is_snapshotting(shard) {
         return Err(SAVING.to_owned());
     }
     let index = engine.keyspace.begin_scan(shard, db, prefix);
+    if let Some((number, count)) = share {
+        log::debug!("shard {shard}: SQL reads share {number} of {count} at index {index}");
+    }
     let scan = Box::new(Scan::new(shard, parts, listed.is_some()));
     if let Some(task) = ctx.node.waiting.queries.task(ctx.conn) {
         *task = Task::Scan(scan);
     }
     scan::advance(ctx.node, ctx.net, ctx.conn);
-    Ok(index)
+    Ok((index, at_ms))
 }

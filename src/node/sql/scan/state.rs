@@ -56,12 +56,17 @@ pub struct Selection {
     pub key: Option<String>,
     /// Only those that all of these users may read.
     pub users: Vec<User>,
+    /// Only one of several shares: its number and their count. The CRC32C of a key decides, in all releases.
+    pub share: Option<(u64, u64)>,
 }
 
 impl Selection {
     fn contains(&self, key: &[u8]) -> bool {
         let only = self.key.as_ref();
+        let is_own =
+            |(number, count)| u64::from(crc32c::crc32c(key)).checked_rem(count) == Some(number);
         key.starts_with(&self.prefix)
+            && self.share.is_none_or(is_own)
             && only.is_none_or(|only| only.as_bytes() == key)
             && self.users.iter().all(|user| user.may_read(key))
     }
