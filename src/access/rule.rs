@@ -17,16 +17,21 @@ pub enum RuleError {
     UnknownPassword,
     /// The hash of a password is malformed.
     MalformedHash,
+    /// It restricts the databases, as in Valkey 9.1.
+    Databases,
 }
 
 impl RuleError {
-    /// Redis's text.
+    /// The reason, in the words of Redis if that has the error.
     pub fn text(self) -> &'static str {
         match self {
             RuleError::Syntax => "Syntax error",
             RuleError::UnknownCommand => "Unknown command or category name in ACL",
             RuleError::ArgumentOfSubcommand => {
                 "Allowing first-arg of a subcommand is not supported"
+            }
+            RuleError::Databases => {
+                "Permissions cannot be restricted to databases: use key patterns, and -select, -move, -copy and -swapdb"
             }
             RuleError::AllKeys => {
                 "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any \

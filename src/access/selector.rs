@@ -130,6 +130,11 @@ impl Selector {
             "resetkeys" => self.keys = Some(KeyPatterns::default()),
             "allchannels" | "&*" => self.channels = None,
             "resetchannels" => self.channels = Some(Vec::new()),
+            // Valkey 9.1 writes it into every user.
+            "alldbs" => {}
+            lower if lower == "resetdbs" || lower.starts_with("db=") => {
+                return Err(RuleError::Databases);
+            }
             "allcommands" | "+@all" => self.allow_all(true),
             "nocommands" | "-@all" => self.allow_all(false),
             lower => match rule.as_bytes().first() {

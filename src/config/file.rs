@@ -64,7 +64,9 @@ pub(super) fn parse(
     read: ReadFile<'_>,
     notes: &mut Notes,
 ) -> Result<Vec<Line>, BadLine> {
-    parse_nested(path, text, read, notes, 0)
+    let mut lines = Vec::new();
+    parse_nested(path, text, read, notes, 0, &mut lines)?;
+    Ok(lines)
 }
 
 fn parse_nested(
@@ -73,8 +75,8 @@ fn parse_nested(
     read: ReadFile<'_>,
     notes: &mut Notes,
     depth: usize,
-) -> Result<Vec<Line>, BadLine> {
-    let mut lines = Vec::new();
+    lines: &mut Vec<Line>,
+) -> Result<(), BadLine> {
     for (number, text) in (1..).zip(text.lines()) {
         // Files that were concatenated have a byte order mark each.
         let text = text.trim_start_matches('\u{feff}').trim();
@@ -89,16 +91,33 @@ fn parse_nested(
         if depth == INCLUDES_MAX {
             return Err(line.error("the files include each other"));
         }
-        for path in included(&line.value).map_err(|reason| line.error(&reason))? {
+        let dir = lines.iter().rfind(|line| line.name == "dir");
+        let paths = included(&line.value, dir.map(|line| line.value.as_str()));
+        let paths = paths.map_err(|reason| line.error(&reason))?;
+        if paths.is_empty() {
+            let text = format!("no file matches {}", line.value);
+            notes.add(path, "include", Level::Info, &text);
+        }
+        for path in paths {
             let text = read(&path).map_err(|reason| line.error(&reason))?;
-            lines.extend(parse_nested(&path, &text, read, notes, depth + 1)?);
+            parse_nested(&path, &text, read, notes, depth + 1, lines)?;
         }
     }
-    Ok(lines)
+    Ok(())
 }
 
 /// The files of an `include` line, in the order of their names. A pattern may match none.
-fn included(pattern: &str) -> Result<Vec<String>, String> {
+///
+/// Redis changes its working directory at a `dir` line, so files in the `dir` of an earlier line have precedence.
+fn included(pattern: &str, dir: Option<&str>) -> Result<Vec<String>, String> {
+    if let Some(dir) = dir {
+        let inside = Path::new(&glob::Pattern::escape(dir)).join(pattern);
+        let mut paths = included(&inside.to_string_lossy(), None)?;
+        paths.retain(|path| Path::new(path).exists());
+        if !paths.is_empty() {
+            return Ok(paths);
+        }
+    }
     if !pattern.contains(['*', '?', '[']) {
         return Ok(vec![pattern.to_owned()]);
     }

@@ -13,6 +13,8 @@ use log::Level::{self, Info, Warn};
 use super::renamed;
 use super::table::{self, Mutability, parse_bytes};
 
+/// The setting with the limits of all classes of clients.
+pub(super) const OUTPUT_LIMIT: &str = "client-output-buffer-limit";
 /// The lowest `client-output-limit`.
 const OUTPUT_BYTES_MIN: u64 = 1 << 20;
 
@@ -85,6 +87,19 @@ const WITHOUT_EFFECT: [(&str, Level, &str); 15] = [
      "bind-source-addr socket-mark-id mptcp unixsocketgroup rdma-bind rdma-port rdma-rx-size rdma-completion-vector \
       locale-collate extended-redis-compatibility stream-idmp-duration stream-idmp-maxsize"),
 ];
+
+/// The settings without effect whose values are texts or choices. The others are numbers, sizes, `yes` or `no`.
+const TEXTS: &str = "appendfsync save dbfilename appendfilename appenddirname rdb-version-check sanitize-dump-payload \
+    shutdown-on-sigint shutdown-on-sigterm hash-seed replicaof masterauth masteruser primaryauth primaryuser \
+    repl-diskless-load propagation-error-behavior cluster-config-file cluster-config-save-behavior \
+    cluster-preferred-endpoint-type cluster-slot-stats-enabled availability-zone replica-announce-ip \
+    cluster-announce-ip cluster-announce-hostname cluster-announce-human-nodename cluster-announce-client-ipv4 \
+    cluster-announce-client-ipv6 supervised pidfile proc-title-template oom-score-adj oom-score-adj-values logfile \
+    loglevel log-timestamp-format syslog-ident syslog-facility ignore-warnings server-cpulist bio-cpulist \
+    bgsave-cpulist aof-rewrite-cpulist latency-tracking-info-percentiles tls-ciphers tls-ciphersuites \
+    tls-dh-params-file tls-client-cert-file tls-client-key-file tls-client-key-file-pass tls-key-file-pass \
+    tls-ca-cert-dir tls-auth-clients-user enable-module-command enable-protected-configs enable-debug-command \
+    acl-pubsub-default bind-source-addr unixsocketgroup rdma-bind locale-collate";
 
 /// Settings that are refused, and what to do instead. Those with a harmless value may have it, or be empty.
 #[rustfmt::skip]
@@ -207,7 +222,7 @@ pub(super) fn translate(name: &str, value: &str) -> Option<Result<Effect, String
             Some(Ok(set("tls-min-version", "1.3")))
         }
         ("tls-protocols", _) => invalid("only TLSv1.2 and TLSv1.3 are supported"),
-        ("client-output-buffer-limit", classes) => Some(output_limits(classes)),
+        (OUTPUT_LIMIT, classes) => Some(output_limits(classes)),
         ("appendfsync", when) if !["always", "everysec", "no"].contains(&when) => {
             invalid("argument must be one of: always, everysec, no")
         }
@@ -223,6 +238,31 @@ fn without_effect(name: &str) -> Option<Effect> {
         option: None,
         note: Some((*level, format!("no effect: {reason}"))),
     })
+}
+
+/// Checks the value of a setting without effect, so that `CONFIG SET` reports a mistake as Redis does.
+pub(super) fn check_unused(name: &str, value: &str) -> Result<(), String> {
+    let is_checked = without_effect(name).is_some()
+        && !is_reported(name)
+        && !TEXTS.split_whitespace().any(|it| it == name);
+    let is_valid = value.parse::<i64>().is_ok()
+        || parse_bytes(value).is_some()
+        || ["yes", "no"]
+            .iter()
+            .any(|it| it.eq_ignore_ascii_case(value));
+    match is_checked && !is_valid {
+        true => Err("argument must be a number, a memory value, 'yes' or 'no'".to_owned()),
+        false => Ok(()),
+    }
+}
+
+/// Whether a setting removes the hard limit of the class `normal`, so that `client-output-limit` has its default again.
+pub fn disables_output_limit(name: &str, value: &str) -> bool {
+    let words: Vec<&str> = value.split_whitespace().collect();
+    let mut groups = words.as_chunks::<4>().0.iter();
+    let normal = groups.rfind(|[class, ..]| class.eq_ignore_ascii_case("normal"));
+    name.eq_ignore_ascii_case(OUTPUT_LIMIT)
+        && normal.is_some_and(|[_, hard, ..]| parse_bytes(hard) == Some(0))
 }
 
 /// Whether the text consists of pairs of seconds and changes.
@@ -254,7 +294,8 @@ fn output_limits(text: &str) -> Result<Effect, String> {
                     hard.max(OUTPUT_BYTES_MIN).to_string(),
                 ));
             }
-            "normal" | "replica" | "slave" | "pubsub" => {}
+            "normal" => effect.option = None,
+            "replica" | "slave" | "pubsub" => {}
             _ => return Err(INVALID.to_owned()),
         }
         if *class != "normal" || hard == 0 || soft > 0 {

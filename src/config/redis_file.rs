@@ -1,7 +1,7 @@
 //! The lines of a `redis.conf` whose meaning depends on other lines, or whose syntax differs from that of an option:
 //! the working directory, the addresses, TLS and users. They are rewritten as options of a node.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, UdpSocket};
 use std::path::Path;
 
 use log::Level::{Info, Warn};
@@ -52,7 +52,7 @@ pub(super) fn rewrite(
             _ => {}
         }
     }
-    apply_percentage(&mut lines);
+    undo_output_limits(&mut lines);
     Ok((lines, users))
 }
 
@@ -104,6 +104,11 @@ fn report_defaults(lines: &[Line], notes: &mut Notes) {
             Warn,
             "not set; its default is 8001, in Redis 6379",
         );
+    }
+    let has_tls_port = given(lines, "tls-port").is_some_and(|port| port.value != "0");
+    if last(lines, "port").is_some_and(|port| port.value == "0") && !has_tls_port {
+        let text = "0 selects a free port; unlike Redis, a node always listens on TCP";
+        notes.add(&line.path, "port", Warn, text);
     }
     if last(lines, "bind").is_none() {
         let text = "not set; its default is 127.0.0.1, in Redis all addresses";
@@ -190,8 +195,12 @@ fn apply_directory(lines: &mut Vec<Line>, notes: &mut Notes) {
                 .map_or(default, |line| &line.value),
         );
         if path.exists() && !data.exists() {
+            let from = match name {
+                "dbfilename" => "it, or a running Redis",
+                _ => "a running Redis, or the file that its SAVE writes",
+            };
             let text = format!(
-                "{} is not loaded; marline import copies the data of Redis",
+                "{} is not loaded; marline import copies {from}",
                 path.display()
             );
             notes.add(&dir.path, "dir", Warn, &text);
@@ -200,20 +209,30 @@ fn apply_directory(lines: &mut Vec<Line>, notes: &mut Notes) {
     lines.push(dir.with("data", &data.to_string_lossy()));
 }
 
-/// A node listens on one address: the first one that other hosts can reach, or else the first one.
+/// A node listens on one address: the first one that other hosts can reach, or else the first one. An optional address
+/// counts only if this host has it.
 fn choose_address(line: &mut Line, notes: &mut Notes) {
-    let addresses = line.value.split_whitespace();
-    // A hyphen marks an address that may be missing.
-    let addresses = addresses.map(|word| match word.trim_start_matches('-') {
-        "*" => "0.0.0.0",
-        "::*" => "::",
-        address => address,
+    // A hyphen marks an optional address.
+    let addresses = line.value.split_whitespace().map(|word| {
+        let address = match word.trim_start_matches('-') {
+            "*" => "0.0.0.0",
+            "::*" => "::",
+            address => address,
+        };
+        let is_missing = || {
+            address
+                .parse()
+                .is_ok_and(|ip: IpAddr| UdpSocket::bind((ip, 0)).is_err())
+        };
+        (address, word.starts_with('-') && is_missing())
     });
-    let addresses: Vec<&str> = addresses.collect();
+    let addresses: Vec<(&str, bool)> = addresses.collect();
     let is_local =
         |it: &str| it == "localhost" || it.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let chosen = addresses.iter().find(|it| !is_local(it));
-    let Some(chosen) = chosen.or(addresses.first()).map(|it| (*it).to_owned()) else {
+    let chosen = addresses
+        .iter()
+        .min_by_key(|(it, is_missing)| (*is_missing, is_local(it)));
+    let Some(chosen) = chosen.map(|(it, _)| (*it).to_owned()) else {
         return;
     };
     if addresses.len() > 1 {
@@ -223,12 +242,9 @@ fn choose_address(line: &mut Line, notes: &mut Notes) {
     line.value = chosen;
 }
 
-/// `maxmemory-clients` may be a percentage of `maxmemory`.
-fn apply_percentage(lines: &mut [Line]) {
-    let memory = last(lines, "maxmemory").and_then(|line| table::parse_bytes(&line.value));
-    for line in lines.iter_mut().filter(|it| it.name == "maxmemory-clients") {
-        if let Some(Ok(percent @ 0..=100)) = line.value.strip_suffix('%').map(str::parse::<u64>) {
-            line.value = (memory.unwrap_or(0) / 100 * percent).to_string();
-        }
-    }
+/// Removes the lines of `client-output-buffer-limit` before one that disables the limit of the class `normal`.
+fn undo_output_limits(lines: &mut Vec<Line>) {
+    let disables = |line: &Line| redis::disables_output_limit(&line.name, &line.value);
+    let mut earlier = 0..lines.iter().rposition(disables).unwrap_or(0);
+    lines.retain(|line| earlier.next().is_none() || line.name != redis::OUTPUT_LIMIT);
 }

@@ -133,7 +133,7 @@ pub static SETTINGS: [Setting; 96] = [
     row("proto-max-bulk-len", "512mb", Bytes(1 << 20, 512 << 20), Shared, "maximum size of one argument"),
     row("client-query-buffer-limit", "1gb", Bytes(1 << 20, 1 << 40), Shared, "maximum size of requests that a client sends before they are executed; by default at most 1/8 of the available memory"),
     row("client-output-limit", "1gb", Bytes(1 << 20, 1 << 40), Shared, "size of unread replies at which a client is disconnected; by default at most 1/8 of the available memory"),
-    row("maxmemory-clients", "2gb", Bytes(0, 1 << 40), Shared, "memory of all clients at which the largest is disconnected; by default at most 1/4 of the available memory; 0 disables it"),
+    row("maxmemory-clients", "2gb", Bytes(0, 1 << 40), Shared, "memory of all clients at which the largest is disconnected, or a percentage of maxmemory; by default at most 1/4 of the available memory; 0 disables it"),
     row("maxmemory", "0", Bytes(0, 1 << 50), Shared, "memory of the node at which maxmemory-policy takes effect; 0: no limit"),
     row("maxmemory-policy", "noeviction", Choice(&EVICTION_POLICIES), Shared, "keys to evict at maxmemory: of all (allkeys) or with an expiry (volatile), those unused for longest (lru), used least (lfu), expiring first (ttl), or any (random); noeviction rejects writes instead"),
     row("maxmemory-samples", "5", Integer(1, 64), Shared, "keys that are examined for each evicted one: more find better ones, and take longer"),

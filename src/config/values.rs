@@ -18,6 +18,9 @@ use super::redis::{self, ConfigUsers};
 use super::table::{self, Mutability, SETTINGS, Setting, ValueType};
 use super::{redis_file, renamed, spelling};
 
+/// The option that may be a percentage of `maxmemory`.
+const CLIENT_MEMORY: &str = "maxmemory-clients";
+
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
@@ -77,6 +80,8 @@ impl From<BadLine> for Invalid {
 pub struct Values {
     /// In the order of [`SETTINGS`].
     values: Vec<(String, Origin)>,
+    /// `maxmemory-clients`, if it is given as a percentage of `maxmemory`.
+    client_percent: Option<u64>,
     /// The users of the configuration file.
     pub users: ConfigUsers,
     /// Messages about settings and variables without effect.
@@ -92,6 +97,7 @@ impl Default for Values {
         };
         Values {
             values: SETTINGS.iter().map(default).collect(),
+            client_percent: None,
             users: ConfigUsers::default(),
             notes: Notes::default(),
         }
@@ -107,6 +113,11 @@ impl Values {
     /// Whether the value has another source than the default.
     pub fn is_given(&self, name: &str) -> bool {
         table::find(name).is_some_and(|(index, _)| self.values[index].1 != Origin::Default)
+    }
+
+    /// Whether `CONFIG SET` is the source of the value.
+    pub fn is_set_by_command(&self, name: &str) -> bool {
+        table::find(name).is_some_and(|(index, _)| self.values[index].1 == Origin::Command)
     }
 
     /// Every option with its value and the source of the value.
@@ -153,8 +164,37 @@ impl Values {
         if !is_settable {
             return Err("can't set immutable config".to_owned());
         }
-        self.values[index] = (setting.check(text)?, origin.clone());
+        let percent = text
+            .strip_suffix('%')
+            .and_then(|digits| digits.parse().ok());
+        let percent = percent.filter(|&percent| setting.name == CLIENT_MEMORY && percent <= 100);
+        let value = setting.check(if percent.is_some() { "0" } else { text })?;
+        self.values[index] = (value, origin.clone());
+        if setting.name == CLIENT_MEMORY {
+            self.client_percent = percent;
+        }
+        self.apply_percentage();
         Ok(())
+    }
+
+    /// Computes `maxmemory-clients` from the current `maxmemory`.
+    fn apply_percentage(&mut self) {
+        if let (Some(percent), Some((index, _))) = (self.client_percent, table::find(CLIENT_MEMORY))
+        {
+            let memory = table::parse_bytes(self.get("maxmemory")).unwrap_or(0);
+            self.values[index].0 = (memory / 100 * percent).to_string();
+        }
+    }
+
+    /// Adds a note if a percentage disables `maxmemory-clients`. It is called after the last change.
+    pub fn note_percentage(&mut self) {
+        if let (Some(1..), Some((index, _))) = (self.client_percent, table::find(CLIENT_MEMORY))
+            && self.get("maxmemory") == "0"
+        {
+            let text = "clients have no limit, because it is a percentage and maxmemory is 0";
+            let source = self.values[index].1.to_string();
+            self.notes.add(&source, CLIENT_MEMORY, Level::Warn, text);
+        }
     }
 
     /// Applies a setting of Redis; `None` if it is none, or if the source has no such settings.
@@ -171,6 +211,9 @@ impl Values {
                 .filter(|_| *origin == Origin::Command)
             {
                 return Err(reason.to_owned());
+            }
+            if *origin == Origin::Command {
+                redis::check_unused(name, text)?;
             }
             if let Some((option, value)) = effect.option {
                 self.set_option(option, &value, origin)?;
@@ -359,6 +402,7 @@ pub fn gather(
                 .add(&line.path, &line.name, Level::Warn, reason);
         }
     }
+    values.note_percentage();
     Ok(values)
 }
 

@@ -11,7 +11,7 @@ import subprocess
 from cluster import Cluster
 from deployment import Error, expect, transaction
 from harness import Skip, check, contains, equal, run, scenario
-from server import REDIS, Connection, Server, eventually, marline_binary, patience
+from server import REDIS, REDIS_8, VALKEY, Connection, Server, eventually, marline_binary, patience
 
 DEBIAN = pathlib.Path("/etc/redis/redis.conf")
 SECRET = "a-cluster-secret-of-32-characters"
@@ -181,13 +181,73 @@ def every_setting_of_redis_is_accepted_with_its_default(server):
 
 
 @scenario(only_marline=True)
+def a_file_that_a_peer_has_rewritten_starts_a_node(_server):
+    """Sentinel runs CONFIG REWRITE at each failover."""
+    for environment in (REDIS_8, VALKEY):
+        node = Configured("")
+        path = write(node.home, f"port {node.port}\nbind 127.0.0.1\nuser app on >secret ~a* +get (+set ~b*)\n")
+        with subprocess.Popen([environment["REDIS_SERVER"], path], cwd=node.home, stdout=subprocess.DEVNULL) as peer:
+            try:
+                eventually(lambda node=node: Server.answers(node), "the peer does not start")
+                equal(node.call("CONFIG", "REWRITE"), "OK")
+            finally:
+                peer.kill()
+        with node, Connection(node.port, login=["app", "secret"]) as client:
+            expect(client, ("GET a", None), ("SET b 1", "OK"), ("SET a 1", Error("NOPERM")))
+            equal(node.call("ACL", "SETUSER", "other", "db=0,1"), Error("restricted to databases"))
+
+
+@scenario(only_marline=True)
+def config_set_checks_the_values_of_settings_without_effect(server):
+    """It accepts the defaults of the peers, and rejects a text where they have a number or a truth value."""
+    checked = set()
+    for environment in (REDIS_8, VALKEY):
+        with Server(REDIS, environment=environment) as peer, peer.connect() as theirs, server.connect() as ours:
+            words = [word.decode() for word in theirs.call("CONFIG", "GET", "*")]
+            for name, value in zip(words[::2], words[1::2], strict=True):
+                # The second one is a list in Redis, and a truth value in Valkey.
+                if ours.call("CONFIG", "GET", name) or name in ("unixsocketperm", "cluster-slot-stats-enabled"):
+                    continue
+                check(ours.call("CONFIG", "SET", name, value) != Error("must be a number"), f"{name} {value}")
+                reply = theirs.call("CONFIG", "SET", name, "junk")
+                if reply in (Error("an integer"), Error("memory value"), Error("'yes' or 'no'")):
+                    equal(ours.call("CONFIG", "SET", name, "junk"), Error(), name)
+                    checked.add(name)
+    check("repl-backlog-size" in checked and len(checked) > 50, f"{len(checked)} settings")
+
+
+@scenario(only_marline=True)
+def a_percentage_of_maxmemory_uses_the_value_in_effect(server):
+    text = "maxmemory-clients 10%\nmaxmemory 5"
+    equal(printed(server.home, text, "--maxmemory", "1g")[0]["maxmemory-clients"], "100000000")
+    contains(printed(server.home, "maxmemory-clients 10%")[1], "clients have no limit")
+    with server.connect() as client:
+        for change, expected in (
+            ("maxmemory-clients 10% maxmemory 1g", b"100000000"),
+            ("maxmemory-clients 20%", b"200000000"),
+        ):
+            expect(client, (f"CONFIG SET {change}", "OK"))
+            equal(client.call("CONFIG", "GET", "maxmemory-clients")[1], expected)
+        expect(client, ("CONFIG SET maxmemory-clients 101%", Error("memory value")))
+
+
+@scenario(only_marline=True)
 def settings_of_redis_become_options(server):
     home, certificate = server.home, "tls-cert-file c\ntls-key-file k\ntls-ca-cert-file /a\n"
     (home / "dump.rdb").touch()
     os.chmod(write(home, "requirepass x", "public"), 0o644)
     write(home, "maxmemory 1gb\n", "a.inc")
     write(home, "maxmemory 100MB\nmaxmemory-clients 50%\n", "b.inc")
+    (home / "sub[1]").mkdir()
+    write(home, "maxclients 7\n", "sub[1]/inner.conf")
+    limits = "client-output-buffer-limit normal 64mb 0 0\nclient-output-buffer-limit normal 0 0 0"
     for text, expected, note in (
+        ("dir sub[1]\ninclude inner.conf", {"maxclients": "7"}, ""),
+        ("dir sub[1]\ninclude inn*.conf\ninclude a.inc", {"maxclients": "7", "maxmemory": "1073741824"}, ""),
+        ("include inn*.conf", {}, "no file matches inn*.conf"),
+        ("port 0\nsave ''", {"port": "0"}, "always listens on TCP"),
+        ("bind -192.0.2.1 127.0.0.1", {"bind": "127.0.0.1"}, "one address: 127.0.0.1"),
+        (f"client-output-limit 5mb\n{limits}", {"client-output-limit": "5242880"}, ""),
         ("include *.inc", {"maxmemory": "104857600", "maxmemory-clients": "52428800"}, ""),
         (
             "dir /srv\naclfile u\nunixsocket /s",
@@ -309,6 +369,8 @@ def config_set_accepts_the_settings_of_set_up_scripts(deployment):
     )
     equal(transaction(client, "CONFIG SET appendonly no"), ["OK"])
     expect(client, ("CONFIG GET client-output-limit", [b"client-output-limit", b"8388608"]))
+    expect(client, (("CONFIG", "SET", "client-output-buffer-limit", "normal 0 0 0"), "OK"))
+    check(int(client.call("CONFIG", "GET", "client-output-limit")[1]) > 8388608, "the limit remains")
     log = deployment.front.home / "log"
     eventually(lambda: "CONFIG SET: client-output-buffer-limit: " in log.read_text(), "the last note is missing")
     for name in ("save", "hash-max-listpack-entries", "set-max-intset-entries"):

@@ -16,6 +16,8 @@ use crate::wire::request::Args;
 
 use super::requirepass;
 
+const OUTPUT_LIMIT: &str = "client-output-limit";
+
 /// CONFIG GET pattern ...
 pub fn get(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     let key_events = it.node.listeners.key_events.text();
@@ -59,10 +61,11 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         Ok(password) => password,
         Err(reason) => return ctx.error(&failed(requirepass::NAME, reason)),
     };
-    let (mut own, options, shared) = match changed(&ctx.node.config.own, pairs) {
-        Ok(changed) => changed,
-        Err(text) => return ctx.error(&text),
-    };
+    let (mut own, options, shared) =
+        match changed(&ctx.node.config.own, &ctx.node.config.values, pairs) {
+            Ok(changed) => changed,
+            Err(text) => return ctx.error(&text),
+        };
     own.notes.log();
     ctx.node.apply_config(own, options);
     if let Some(password) = password {
@@ -76,8 +79,14 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 }
 
 /// The node's own values and options after the changes that concern it alone, and the changes of shared settings.
-fn changed(own: &Values, pairs: Args<'_>) -> Result<(Values, Options, Entries), String> {
-    let (mut own, mut all, mut shared) = (own.clone(), own.clone(), Entries::new());
+/// `current`: the values in effect.
+fn changed(
+    own: &Values,
+    current: &Values,
+    pairs: Args<'_>,
+) -> Result<(Values, Options, Entries), String> {
+    let (mut own, mut all, mut shared) = (own.clone(), current.clone(), Entries::new());
+    all.notes = own.notes.clone();
     let mut seen: Vec<String> = Vec::new();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     for (name, value) in pairs.iter().step_by(2).zip(pairs.iter().skip(1).step_by(2)) {
@@ -104,8 +113,19 @@ fn changed(own: &Values, pairs: Args<'_>) -> Result<(Values, Options, Entries), 
                 shared.insert(option.to_owned(), all.get(option).to_owned());
             }
         }
+        if redis::disables_output_limit(&name, &value) && current.is_set_by_command(OUTPUT_LIMIT) {
+            shared.insert(OUTPUT_LIMIT.to_owned(), settings::DEFAULT.to_owned());
+        }
         seen.push(name);
     }
+    // A percentage depends on a later pair, too.
+    for (option, value) in shared
+        .iter_mut()
+        .filter(|(_, value)| *value != settings::DEFAULT)
+    {
+        all.get(option).clone_into(value);
+    }
+    all.note_percentage();
     let read = |values| Options::read(values).map_err(|(name, reason)| failed(name, &reason));
     let options = read(&all).and_then(|_| read(&own))?;
     own.notes = all.notes;
