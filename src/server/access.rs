@@ -47,7 +47,11 @@ fn denial_in(
     }
     let login = &ctx.client().connection.login;
     if !login.is_authenticated {
-        let is_open = spec.is(flag::NO_AUTH) || sentinel::is_open(ctx.node, spec.id, args);
+        if spec.is(flag::NO_AUTH) {
+            return None;
+        }
+        let is_open = sentinel::is_open(ctx.node, spec.id, args);
+        ctx.client().modes.is_sentinel_client |= is_open;
         return (!is_open).then(|| NO_AUTH.to_owned());
     }
     let denial = login.check(spec, args).err()?;

@@ -583,8 +583,11 @@ impl Protocol<Node> for Session {
 /// Closes the connection of a new client unless it authenticates in time. Other nodes prove their identity instead.
 fn expect_authentication(cx: &mut Cx<'_, Node>) {
     let conn = cx.net.id();
-    let is_late =
-        move |client: &Client| !client.connection.login.is_authenticated && client.peer.is_none();
+    let is_late = move |client: &Client| {
+        !client.connection.login.is_authenticated
+            && client.peer.is_none()
+            && !client.modes.is_sentinel_client
+    };
     let is_expected = cx.app.clients.get(conn).is_some_and(is_late);
     let timeout = cx.app.config.options.auth_timeout;
     if let Some(timeout) = timeout.filter(|_| is_expected) {

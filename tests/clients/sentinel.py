@@ -145,6 +145,21 @@ def sentinel_auth_no_opens_discovery_and_nothing_else(server):
 
 
 @scenario(only_marline=True)
+def auth_timeout_spares_the_clients_of_sentinel_auth_no(server):
+    """A connection that has sent nothing is closed. go-redis subscribes to two channels."""
+    with server.connect() as admin:
+        expect(admin, ("CONFIG SET sentinel-auth no auth-timeout 3", "OK"), ("ACL SETUSER default >secret", "OK"))
+    with server.connect() as subscriber, server.connect() as asking:
+        equal(subscriber.call("SUBSCRIBE", "+switch-master", "+replica-reconf-done")[2], 1)
+        equal(subscriber.read_reply(), [b"subscribe", b"+replica-reconf-done", 2])
+        address = asking.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+        with server.connect() as silent:
+            equal(silent.read_reply(), Error("auth-timeout"))
+        expect(asking, ("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster", address), ("SUBSCRIBE +4912345", Error("NOAUTH")))
+        expect(subscriber, ("UNSUBSCRIBE +switch-master", [b"unsubscribe", b"+switch-master", 1]))
+
+
+@scenario(only_marline=True)
 def redis_py_follows_the_master(_server):
     with Cluster() as cluster:
         sentinel = redis.Sentinel([("127.0.0.1", port) for port in cluster.ports], socket_timeout=patience(5))

@@ -133,6 +133,8 @@ pub struct Modes {
     pub rdb_only: bool,
     /// REPLCONF VERSION: that file is in the format of Valkey 9.
     pub reads_valkey_dumps: bool,
+    /// It has sent a command that `sentinel-auth no` permits without a login, so `auth-timeout` does not apply.
+    pub is_sentinel_client: bool,
 }
 
 /// Replies that a client waits for.

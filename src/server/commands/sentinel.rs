@@ -11,6 +11,13 @@ use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
 const UNKNOWN_NAME: &str = "ERR No such master with that name";
+/// The channels of Sentinel. Clients subscribe to several of them in one command, although only the first has messages.
+const EVENTS: &str = "+switch-master +reset-master +slave +replica +sentinel -dup-sentinel +sdown -sdown +odown -odown \
+    +new-epoch +try-failover +elected-leader +vote-for-leader +selected-slave +promoted-slave +convert-to-slave \
+    +fix-slave-config +failover-detected +failover-state-select-slave +failover-state-send-slaveof-noone \
+    +failover-state-reconf-slaves +failover-end +failover-end-for-timeout +slave-reconf-sent +slave-reconf-inprog \
+    +slave-reconf-done +replica-reconf-done +config-update-from +role-change -role-change +reboot +monitor -monitor \
+    +tilt -tilt";
 
 /// A node as Sentinel reports it.
 struct Instance<'n> {
@@ -177,12 +184,13 @@ pub fn is_open(node: &Node, command: CommandId, args: Args<'_>) -> bool {
             | CommandId::SentinelSlaves
             | CommandId::Hello
             | CommandId::Ping
+            | CommandId::Unsubscribe
             | CommandId::ClientSetinfo
             | CommandId::ClientSetname
     );
-    let is_for_switches = command == CommandId::Subscribe
-        && args.skip(1).iter().all(|it| it == sentinel::SWITCH_CHANNEL);
-    (is_for_discovery || is_for_switches) && node.config.values.get("sentinel-auth") == "no"
+    let is_event = |channel: &[u8]| EVENTS.split_whitespace().any(|it| it.as_bytes() == channel);
+    let is_for_events = command == CommandId::Subscribe && args.skip(1).iter().all(is_event);
+    (is_for_discovery || is_for_events) && node.config.values.get("sentinel-auth") == "no"
 }
 
 /// SENTINEL GET-MASTER-ADDR-BY-NAME name: nil for an unknown name, and on a node without a majority.
