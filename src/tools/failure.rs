@@ -48,6 +48,8 @@ pub(super) enum ConnectionError {
     Rejected(&'static str, Vec<u8>),
     /// A reply that is not in the format of the command's replies: the command and the reason.
     Unexpected(&'static str, String),
+    /// The server has started again with less data, or with other data.
+    DataLost,
     /// Ctrl-C.
     Interrupted,
 }
@@ -61,7 +63,7 @@ impl From<Cause> for ConnectionError {
 impl ConnectionError {
     pub(super) fn exit_code(&self) -> i32 {
         match self {
-            ConnectionError::Rejected(..) => EXIT_ERROR,
+            ConnectionError::Rejected(..) | ConnectionError::DataLost => EXIT_ERROR,
             _ => EXIT_CONNECT,
         }
     }
@@ -72,7 +74,9 @@ impl ConnectionError {
         match self {
             ConnectionError::Cause(cause) => !matches!(cause, Cause::Protocol(_)),
             ConnectionError::Rejected(_, text) => CODES.iter().any(|code| text.starts_with(code)),
-            ConnectionError::Unexpected(..) | ConnectionError::Interrupted => false,
+            ConnectionError::Unexpected(..)
+            | ConnectionError::DataLost
+            | ConnectionError::Interrupted => false,
         }
     }
 
@@ -86,6 +90,11 @@ impl ConnectionError {
             }
             ConnectionError::Unexpected(command, reason) => {
                 format!("{address}: unexpected reply to {command}: {reason}")
+            }
+            ConnectionError::DataLost => {
+                format!(
+                    "{address} has restarted and has lost data; the target may have the only copy"
+                )
             }
             ConnectionError::Interrupted => "interrupted".to_owned(),
         }

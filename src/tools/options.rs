@@ -143,6 +143,10 @@ pub(super) struct Copying {
     pub(super) replace: bool,
     /// Existing keys are not overwritten.
     pub(super) keep_existing: bool,
+    /// The checks against a wrong address are skipped.
+    pub(super) force: bool,
+    /// Keys that the target loses, and a failover of Redis, cause only a warning.
+    pub(super) allows_loss: bool,
 }
 
 /// The files to read keys from.
@@ -152,7 +156,7 @@ pub(super) struct Import {
     pub(super) path: PathBuf,
     /// Keyring files.
     pub(super) keyrings: Vec<PathBuf>,
-    /// The directory may lack shards and the latest writes.
+    /// The directory or the base of an append-only file may lack the latest writes, and the directory shards.
     pub(super) is_incomplete: bool,
     /// Users and settings are imported even if the target has keys.
     pub(super) has_catalog: bool,
@@ -192,8 +196,8 @@ pub(super) struct Export {
 /// Where an export goes.
 #[derive(Debug)]
 pub(super) enum Destination {
-    /// An RDB file, and its dialect if one was chosen.
-    File(PathBuf, Option<Dialect>),
+    /// An RDB file, and its dialect.
+    File(PathBuf, Dialect),
     Server(Box<Options>),
 }
 
@@ -300,6 +304,8 @@ fn copying(matches: &Matches) -> Result<Copying, String> {
         verify: matches.opt_present("verify"),
         replace: matches.opt_present("replace"),
         keep_existing,
+        force: matches.opt_present("force"),
+        allows_loss: matches.opt_present("allow-loss"),
     })
 }
 
@@ -353,7 +359,7 @@ fn export_mode(matches: &Matches, path: Option<&String>, to: &str) -> Result<Mod
         None => reject(
             matches,
             "incomplete",
-            "requires a data directory as the source",
+            "requires a file or a data directory as the source",
         )?,
     }
     let destination = if url::is_server(to) {
@@ -367,17 +373,17 @@ fn export_mode(matches: &Matches, path: Option<&String>, to: &str) -> Result<Mod
         }
         Destination::Server(server(matches, to, "target")?)
     } else {
-        let names = "follow verify replace target-password-file target-tls-ca target-tls-cert target-tls-key";
+        let names = "follow verify replace force allow-loss target-password-file target-tls-ca target-tls-cert \
+            target-tls-key";
         reject(
             matches,
             names,
             "requires a running server as the destination: redis://HOST:PORT",
         )?;
         let dialect = match matches.opt_str("format").as_deref() {
-            None => None,
-            Some("redis") => Some(Dialect::Redis),
-            Some("redis7") => Some(Dialect::Redis7),
-            Some("valkey") => Some(Dialect::Valkey),
+            None | Some("redis") => Dialect::Redis,
+            Some("redis7") => Dialect::Redis7,
+            Some("valkey") => Dialect::Valkey,
             Some(other) => {
                 return Err(format!(
                     "--format: '{other}' is not redis, redis7 or valkey"

@@ -37,6 +37,11 @@ pub(super) fn print_error(tool: Tool, message: &str) {
     print_error_line(format!("marline {tool}: {message}").as_bytes());
 }
 
+/// Prints a warning to stderr.
+pub(super) fn print_warning(message: &str) {
+    print_error_line(format!("marline: warning: {message}").as_bytes());
+}
+
 /// Prints a line to stderr unchanged. A failure is ignored: there is no other place to report it.
 pub(super) fn print_error_line(line: &[u8]) {
     let mut stderr = io::stderr().lock();

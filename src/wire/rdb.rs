@@ -53,6 +53,8 @@ const LIBRARY: u8 = 245;
 const MARK_BYTES: usize = 40;
 /// The aux field with the database that is selected in the stream of commands after the dump.
 const STREAM_DB: &[u8] = b"repl-stream-db";
+/// The aux fields that are 1 in the dump with which an append-only file begins: since Redis 7.0, and before.
+const AOF_BASE: [&[u8]; 2] = [b"aof-base", b"aof-preamble"];
 /// The first version with a checksum.
 const VERSION_WITH_SUM: u32 = 5;
 
@@ -97,6 +99,7 @@ pub struct Rdb<R> {
     version: u32,
     db: u64,
     stream_db: u64,
+    is_aof_base: bool,
     is_ended: bool,
 }
 
@@ -127,6 +130,7 @@ impl<R: Read> Rdb<R> {
             version,
             db: 0,
             stream_db: 0,
+            is_aof_base: false,
             is_ended: false,
         })
     }
@@ -139,6 +143,11 @@ impl<R: Read> Rdb<R> {
     /// The database of the first commands that a server sends to a replica after the dump.
     pub fn stream_db(&self) -> u64 {
         self.stream_db
+    }
+
+    /// Whether the dump is the base of an append-only file. It is known after the first item.
+    pub fn is_aof_base(&self) -> bool {
+        self.is_aof_base
     }
 
     fn is_of_valkey(&self) -> bool {
@@ -169,6 +178,7 @@ impl<R: Read> Rdb<R> {
                 251 => self.lengths(2)?,
                 250 => {
                     let (name, value) = (self.input.string()?, self.input.string()?);
+                    self.is_aof_base |= AOF_BASE.contains(&name.as_slice()) && value == b"1";
                     if name == STREAM_DB {
                         self.stream_db = parse_u64(&value).unwrap_or_default();
                     }

@@ -500,12 +500,21 @@ fn import_sends_nothing_of_a_damaged_dump() {
 #[test]
 fn import_fails_if_the_node_does_not_reply() {
     let dump = Dump::new("import-hang", DUMP);
-    let closing = server(|_| None);
+    // The checks before the first write get a reply.
+    let failing = |reply: Option<Vec<u8>>| {
+        server(move |args| match args[0].as_str() {
+            "INFO" | "CLUSTER" | "DBSIZE" | "SENTINEL" => redis(args),
+            _ => reply.clone(),
+        })
+    };
+    dump.import(server(|_| None), &["--timeout", "0.2"])
+        .expect(4, "", "connection lost");
+    let closing = failing(None);
     let summary = "skipped 1: key of database 20\n\
                    imported: 0, expired: 1, existing: 0, failed: 0, skipped: 1\n";
     dump.import(closing, &["--timeout", "0.2"])
         .expect(4, summary, "connection lost");
-    let silent = server(|_| Some(Vec::new()));
+    let silent = failing(Some(Vec::new()));
     dump.import(silent, &["--timeout", "0.2"])
         .expect(4, summary, "within 0.2 s");
 }

@@ -11,7 +11,7 @@ import time
 
 from harness import equal
 from resp import ErrorReply
-from server import REDIS, Server, eventually, free_port, marline_binary, patience, wait_while
+from server import PEERS, REDIS, REDIS_8, Server, eventually, free_port, marline_binary, patience, wait_while
 
 CAUGHT_UP = "the target has all data"
 HOUR_MS, SHORT_MS = 3_600_000, 200
@@ -24,6 +24,35 @@ def peer(environment, *options):
     return Server(REDIS, ["--repl-diskless-sync-delay", 0, *options], environment=environment)
 
 
+@contextlib.contextmanager
+def redis_cluster():
+    """Two masters. The first one has the slot of {b}, the second one that of {a}."""
+    bus = [free_port(), free_port()]
+    first, second = (peer(REDIS_8, "--cluster-enabled", "yes", "--cluster-port", port) for port in bus)
+    with first, second:
+        for epoch, (master, slots) in enumerate(((first, (0, 8191)), (second, (8192, 16383))), 1):
+            equal(master.call("CLUSTER", "ADDSLOTSRANGE", *slots), "OK")
+            equal(master.call("CLUSTER", "SET-CONFIG-EPOCH", epoch), "OK")
+        equal(first.call("CLUSTER", "MEET", "127.0.0.1", second.port, bus[1]), "OK")
+        for master in (first, second):
+            eventually(lambda it=master: b"cluster_state:ok" in it.call("CLUSTER", "INFO"), "the cluster is down", 30)
+        yield first, second
+
+
+@contextlib.contextmanager
+def sentinel(master):
+    """A Sentinel that monitors the master as `mymaster`. Yields its port."""
+    port, config = free_port(), master.home / "sentinel.conf"
+    config.write_text(f"bind 127.0.0.1\nport {port}\nsentinel monitor mymaster 127.0.0.1 {master.port} 1\n")
+    command = [PEERS / "redis-server-8.8/bin/redis-sentinel", config]
+    with subprocess.Popen(command, cwd=master.home, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL) as running:
+        try:
+            eventually(lambda: "myid" in config.read_text(), "the sentinel does not start")
+            yield port
+        finally:
+            running.kill()
+
+
 def url(*servers):
     return "redis://" + ",".join(server.address for server in servers)
 
@@ -31,8 +60,8 @@ def url(*servers):
 class Tool:
     """`marline ARGUMENTS` in the background, until the end of a `with` block."""
 
-    def __init__(self, *arguments):
-        self.command = [marline_binary(), *map(str, arguments)]
+    def __init__(self, *arguments, prefix=()):
+        self.command = [*prefix, marline_binary(), *map(str, arguments)]
         self.start()
 
     def start(self):
@@ -68,6 +97,11 @@ class Tool:
 
         eventually(is_printed, f"the tool does not print {text!r}", 60)
 
+    def wait_for_again(self):
+        """Waits until the tool has started again, and has caught up."""
+        eventually(lambda: "Starting again" in self.output(), "the tool does not start again", 60)
+        self.wait_for()
+
     def finish(self, code=0):
         """Waits for the end, and returns the output."""
         equal(self.process.wait(patience(60)), code, "exit code")
@@ -92,6 +126,8 @@ class Tunnel:
         self.address, self.sockets, self.lock = f"127.0.0.1:{self.port}", [], threading.Lock()
         # If set, the next request that contains these bytes reaches the server, but no reply reaches the client.
         self.lose_reply_to = None
+        # If set: bytes, and a function that is called before a request that contains them is forwarded.
+        self.on_request = None
 
     def __enter__(self):
         listener = socket.create_server(("127.0.0.1", self.port))
@@ -137,6 +173,8 @@ class Tunnel:
                 if is_request and self.lose_reply_to and self.lose_reply_to in data:
                     self.lose_reply_to = None
                     is_cut.set()
+                if is_request and self.on_request and self.on_request[0] in data:
+                    self.on_request[1]()
                 target.sendall(data)
         with contextlib.suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)

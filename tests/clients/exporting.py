@@ -2,13 +2,17 @@
 
 import contextlib
 import os
+import pty
 import random
 import shutil
 import signal
+import subprocess
+import termios
 
 from balancing import Balancer
 from cluster import Cluster
 from copying import (
+    CAUGHT_UP,
     HOUR_MS,
     LIBRARY,
     Tool,
@@ -25,7 +29,7 @@ from copying import (
 )
 from deployment import Error, expect, pipeline
 from harness import check, contains, equal, run, scenario
-from server import PEERS, REDIS_8, VALKEY, Server
+from server import PEERS, REDIS_8, VALKEY, Server, patience
 
 # scripts/soak copy raises it.
 FAULTS = int(os.environ.get("MARLINE_COPY_FAULTS", "4"))
@@ -308,3 +312,24 @@ def cli_selects_a_database_and_lists_keys(server):
     equal(sorted(listed.splitlines()), sorted(expected.splitlines()))
     equal(len(listed.splitlines()), 50)
     equal(tool("cli", "-p", server.port, "--scan"), "")
+
+
+@scenario(only_marline=True)
+def import_and_export_show_their_progress_on_a_terminal(server):
+    with peer(REDIS_8) as redis:
+        equal(redis.call("SET", "key", 1), "OK")
+        for name, text in (("import", b"0 bytes behind"), ("export", b"1 key written")):
+            ours, terminal = pty.openpty()
+            termios.tcsetwinsize(terminal, (24, 200))
+            command = [server.binary, name, "--follow", "--replace", server.address, url(redis)]
+            environment, shown = {**os.environ, "TERM": "xterm"}, bytearray()
+            with subprocess.Popen(command, stdout=terminal, stderr=terminal, env=environment) as running:
+                os.close(terminal)
+                try:
+                    while text not in shown or CAUGHT_UP.encode() not in shown:
+                        shown += os.read(ours, 4096)
+                    running.send_signal(signal.SIGINT)
+                    equal(running.wait(patience(30)), 0, "exit code")
+                finally:
+                    running.kill()
+                    os.close(ours)

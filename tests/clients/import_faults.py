@@ -15,13 +15,14 @@ from copying import (
     compare,
     peer,
     random_write,
+    redis_cluster,
     tool,
     url,
     wait_for_short_expiries,
 )
 from deployment import expect, pipeline
 from harness import check, contains, equal, run, scenario
-from server import REDIS_8, VALKEY, eventually, free_port
+from server import REDIS_8, VALKEY, eventually
 
 # scripts/soak copy raises it.
 FAULTS = int(os.environ.get("MARLINE_COPY_FAULTS", "5"))
@@ -92,7 +93,7 @@ def import_waits_for_a_tunnel_and_fails_if_it_stays_away(server):
             tunnel.restart()
             running.finish()
         equal(server.call("GET", "counter"), b"1")
-        with follow(server, tunnel, "--timeout", 3) as running:
+        with follow(server, tunnel, "--replace", "--timeout", 3) as running:
             running.wait_for()
             tunnel.__exit__()
             contains(running.finish(4), "Its last writes may be missing")
@@ -190,21 +191,6 @@ def empty_collections_in_a_dump_are_left_out(server):
     dump.write_bytes(b"REDIS0009\x01\x01l\x00\x02\x01s\x00\x04\x01h\x00\x05\x01z\x00\x00\x01k\x01v\xff" + bytes(8))
     contains(tool("import", server.address, dump), "imported: 1, expired: 0, existing: 0, failed: 0, skipped: 0")
     equal(server.call("KEYS", "*"), [b"k"])
-
-
-@contextlib.contextmanager
-def redis_cluster():
-    """Two masters. The first one has the slot of {b}, the second one that of {a}."""
-    bus = [free_port(), free_port()]
-    first, second = (peer(REDIS_8, "--cluster-enabled", "yes", "--cluster-port", port) for port in bus)
-    with first, second:
-        for epoch, (master, slots) in enumerate(((first, (0, 8191)), (second, (8192, 16383))), 1):
-            equal(master.call("CLUSTER", "ADDSLOTSRANGE", *slots), "OK")
-            equal(master.call("CLUSTER", "SET-CONFIG-EPOCH", epoch), "OK")
-        equal(first.call("CLUSTER", "MEET", "127.0.0.1", second.port, bus[1]), "OK")
-        for master in (first, second):
-            eventually(lambda it=master: b"cluster_state:ok" in it.call("CLUSTER", "INFO"), "the cluster is down", 30)
-        yield first, second
 
 
 @scenario(only_marline=True)

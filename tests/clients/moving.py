@@ -5,9 +5,9 @@ import re
 import subprocess
 
 from cluster import Cluster
-from copying import Tool, peer
+from copying import Tool, peer, sentinel
 from harness import HERE, check, contains, equal, run, scenario
-from server import PEERS, REDIS_8, ROOT, eventually, free_port, patience
+from server import REDIS_8, ROOT, eventually, patience
 
 
 def documented(title, ports):
@@ -65,11 +65,7 @@ def bullmq_moves_from_redis_with_sentinel_to_three_nodes_and_back():
     """Only addresses change, and every job runs exactly once."""
     with peer(REDIS_8) as master, peer(REDIS_8) as replica, Cluster() as cluster, contextlib.ExitStack() as stack:
         equal(replica.call("REPLICAOF", "127.0.0.1", master.port), "OK")
-        port, config = free_port(), master.home / "sentinel.conf"
-        config.write_text(f"bind 127.0.0.1\nport {port}\nsentinel monitor mymaster 127.0.0.1 {master.port} 1\n")
-        sentinel = PEERS / "redis-server-8.8/bin/redis-sentinel"
-        stack.enter_context(process(sentinel, config, cwd=master.home, stdout=subprocess.DEVNULL))
-        eventually(lambda: "myid" in config.read_text(), "the sentinel does not start")
+        port = stack.enter_context(sentinel(master))
         ports = {26379: port, 6379: master.port, **dict(zip((8001, 8002, 8003), cluster.ports, strict=True))}
         find_master, move_in = documented("From Redis with Sentinel", ports)
         (move_back,) = documented("Back to Redis", ports)

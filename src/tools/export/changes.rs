@@ -4,6 +4,8 @@
 //! itself, so none is missing from its lines; a follower may skip entries with a snapshot. `REPL STATUS` on the same
 //! connection confirms the term, and with it the position. After a failure the thread continues from that position
 //! at the next leader. If that is impossible, or too many keys have changed, all keys count as changed.
+//!
+//! A source that has restarted without its data fails the export: a pass would delete the keys of the target.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -15,6 +17,7 @@ use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::members::{self, Replica};
+use crate::tools::transfer::data_id::DataId;
 use crate::tools::transfer::link::{REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
 use crate::tools::transfer::reader::Name;
 use crate::wire::decode::Value;
@@ -102,6 +105,8 @@ pub(super) struct Changes<'o> {
     pub(super) nodes: Vec<Target<'o>>,
     pub(super) shards: u16,
     is_cluster: bool,
+    /// `None`: the user may not read it.
+    pub(super) data_id: Option<DataId>,
     state: Mutex<State>,
 }
 
@@ -135,6 +140,7 @@ impl<'o> Changes<'o> {
             nodes,
             shards,
             is_cluster,
+            data_id: DataId::read(&mut connection)?,
             state: Mutex::new(state),
         })
     }
@@ -173,6 +179,7 @@ impl<'o> Changes<'o> {
             changes: self,
             shard,
             position: None,
+            reached: 0,
             confirmed_at: Instant::now(),
         };
         let (mut nodes, mut at) = (self.nodes.clone(), 0);
@@ -201,6 +208,8 @@ struct Tail<'c, 'o> {
     shard: u16,
     /// The changes of all entries up to this index are collected.
     position: Option<u64>,
+    /// The last position, also if it is no longer valid.
+    reached: u64,
     confirmed_at: Instant,
 }
 
@@ -213,14 +222,24 @@ impl<'o> Tail<'_, 'o> {
     ) -> Result<(), ConnectionError> {
         let connection = &mut Connection::open(&node.with_default_timeout(REPLY_TIMEOUT), None)?;
         connection.prepare_for_copying()?;
+        if let Some(id) = &self.changes.data_id {
+            id.confirm(connection)?;
+        }
         if self.changes.is_cluster {
             let members = members::map(connection)?.nodes.into_values();
             *nodes = members
                 .map(|member| node.with_address(member.address))
                 .collect();
+        } else {
+            // Fails until the node has loaded its log.
+            self.call(connection, "DBSIZE")?.checked("DBSIZE")?;
         }
         let leader = self.status(connection, None)?;
-        // A standalone node may have restarted with less data.
+        // In a cluster, a leader that was replaced has fewer entries, too.
+        if !self.changes.is_cluster && leader.index < self.reached {
+            return Err(ConnectionError::DataLost);
+        }
+        // A standalone node may have restarted with less data, and have written other entries since.
         let position = self
             .position
             .filter(|&index| self.changes.is_cluster && index <= leader.index);
@@ -260,6 +279,7 @@ impl<'o> Tail<'_, 'o> {
         // The lines of an entry precede the reply to every later request.
         self.status(connection, Some(term))?;
         (self.position, self.confirmed_at) = (Some(replica.applied), Instant::now());
+        self.reached = replica.applied;
         Ok(())
     }
 

@@ -16,7 +16,7 @@ use crate::tools::failure::Failure;
 use crate::tools::import::source::Source;
 use crate::tools::options::{Export, Import, Options};
 use crate::tools::output::{print_error, progress_bar};
-use crate::tools::transfer::writer::Tally;
+use crate::tools::transfer::writer::{REDUCED_STREAMS, Tally};
 use crate::tools::{Tool, interrupt_flag, unix_ms};
 use crate::wire::rdb::Event;
 use crate::wire::rdb::file::Encoder;
@@ -47,11 +47,12 @@ impl Drop for Temporary {
     }
 }
 
-/// The note about a value that not all servers load in the default format.
-fn version_note(value: &Value) -> Option<&'static str> {
-    match value {
-        Value::ExpiringHash(..) => Some(FIELD_EXPIRY),
-        Value::Stream(stream) if stream.needs_redis_8_8() => Some(NEW_STREAMS),
+/// The note about a value that not all servers load in this format, or that loses state in it.
+fn version_note(value: &Value, dialect: Dialect) -> Option<&'static str> {
+    match (value, dialect) {
+        (Value::ExpiringHash(..), Dialect::Redis | Dialect::Redis7) => Some(FIELD_EXPIRY),
+        (Value::Stream(stream), Dialect::Redis) if stream.needs_redis_8_8() => Some(NEW_STREAMS),
+        (Value::Stream(stream), _) if stream.needs_redis_8_8() => Some(REDUCED_STREAMS),
         _ => None,
     }
 }
@@ -61,7 +62,7 @@ pub(super) fn run(
     options: &Options,
     export: &Export,
     path: &Path,
-    dialect: Option<Dialect>,
+    dialect: Dialect,
 ) -> Result<bool, Failure> {
     fetch::require_absent(path)?;
     let failed =
@@ -90,10 +91,7 @@ pub(super) fn run(
             )?
         }
     };
-    let (mut encoder, mut tally) = (
-        Encoder::new(dialect.unwrap_or(Dialect::Redis)),
-        Tally::default(),
-    );
+    let (mut encoder, mut tally) = (Encoder::new(dialect), Tally::default());
     let (now_ms, mut notes) = (unix_ms(), BTreeSet::new());
     source.read(&bar, &mut |event| {
         match event {
@@ -102,7 +100,7 @@ pub(super) fn run(
             Event::Key(key) => match &key.value {
                 Value::Other(what) => tally.skip(what.to_string()),
                 value => {
-                    notes.extend(version_note(value));
+                    notes.extend(version_note(value, dialect));
                     encoder.key(&key);
                     tally.written += 1;
                 }
@@ -124,7 +122,7 @@ pub(super) fn run(
     // Another process may have created the file in the meantime.
     fetch::require_absent(path)?;
     publish(&temporary.0, path).map_err(failed)?;
-    for note in notes.into_iter().filter(|_| dialect.is_none()) {
+    for note in notes {
         print_error(Tool::Export, note);
     }
     tally.print("exported")?;

@@ -16,17 +16,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::changes::Changes;
+use super::witnesses::Witnesses;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::options::Copying;
 use crate::tools::output::{Progress, counted, progress_bar};
+use crate::tools::transfer::data_id::DataId;
+use crate::tools::transfer::guards;
 use crate::tools::transfer::link::{Link, info_field};
+use crate::tools::transfer::losses::Losses;
 use crate::tools::transfer::reader::{self, Name, Scan};
 use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::verify::Verifier;
 use crate::tools::transfer::writer::Writer;
 use crate::tools::{Tool, interrupt_flag};
-use crate::topology::map::Map;
 use crate::wire::rdb::write::libraries_payload;
 
 /// Pause between two rounds, in which further changes of a key need no further copy.
@@ -35,7 +38,10 @@ const ROUND_PAUSE: Duration = Duration::from_millis(50);
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 const CAUGHT_UP: &str = "the target has all data. To move the application: stop it, press Ctrl-C here, wait for the end of \
     the export, and start the application with the address of the target";
-const START_AGAIN: &str = "The export is incomplete. Start it again with --replace.";
+const START_AGAIN: &str =
+    "The export is incomplete. If the source is intact, start again with --replace.";
+const LOST_KEYS: &str =
+    "the target has restarted or has lost keys. Starting again with a copy of all keys";
 
 /// Exports to the server of `target`. Returns whether nothing was left out.
 pub(super) fn run(
@@ -46,19 +52,24 @@ pub(super) fn run(
     let changes = Changes::new(source)?;
     let mut link = Link::open(source)?;
     link.add_nodes(changes.nodes.iter().cloned());
-    let target_id = identity(&mut target)?;
+    link.require_data(changes.data_id.clone());
     // Old values would overwrite new ones.
-    if target_id.is_some() && target_id == identity(&mut link)? {
+    if is_same(&mut link, &mut target)? {
         return Err(Failure::error(
             "the target is the source itself, or a member of its cluster",
         ));
     }
+    if copying.replace && !copying.force && !Slots::All.has_keys(&mut link)? {
+        guards::refuse_emptying(&mut target, &Slots::All)?;
+    }
     let bar = progress_bar(None, "{spinner} {msg}");
     let mut mirror = Mirror {
         source: link,
+        losses: Losses::begin(&mut target, copying.allows_loss)?,
+        allows_loss: copying.allows_loss,
         writer: Writer::new(target, false, &bar),
         progress: Progress::new(Tool::Export, &bar),
-        target_id,
+        witnesses: Witnesses::default(),
         pass: None,
         libraries: None,
     };
@@ -73,28 +84,29 @@ pub(super) fn run(
         result
     });
     bar.suspend(|| mirror.writer.tally.print("exported"))?;
+    let result = result.and_then(|()| mirror.losses.finish(&mut mirror.writer.link));
     result.map_err(|failure| failure.followed_by(START_AGAIN))?;
     let mut is_complete = mirror.writer.tally.is_complete();
     if copying.verify {
         let mut verifier = Verifier::new(&mut mirror.writer.link, &bar);
-        verifier.compare_server(&mut mirror.source, &Slots::All)?;
+        verifier.compare_server(&mut mirror.source, &Slots::All, &interrupt)?;
         is_complete &= verifier.finish()?;
     }
     bar.finish_and_clear();
     Ok(is_complete)
 }
 
-/// The id of the cluster of a server, or else that of its process.
-fn identity(link: &mut Link<'_>) -> Result<Option<String>, Failure> {
-    let map = link.call(0, &[b"CLUSTER", b"MAP"])?;
-    if let Some(map) = map
-        .text()
-        .and_then(|text| Map::decode(text.as_bytes()).ok())
-    {
-        return Ok(Some(map.cluster.to_string()));
-    }
-    let info = link.call(0, &[b"INFO", b"server"])?;
-    Ok(info_field(info.text().unwrap_or_default(), "run_id").map(str::to_owned))
+/// Whether both are one node, or members of one cluster.
+fn is_same(source: &mut Link<'_>, target: &mut Link<'_>) -> Result<bool, Failure> {
+    let identity = |link: &mut Link<'_>| -> Result<_, Failure> {
+        let run = info_field(&link.info()?, "run_id").map(str::to_owned);
+        Ok((link.with_connection(DataId::read)?, run))
+    };
+    Ok(match (identity(source)?, identity(target)?) {
+        ((Some(DataId::Cluster(one)), _), (Some(DataId::Cluster(other)), _)) => one == other,
+        ((_, Some(one)), (_, Some(other))) => one == other,
+        ((one, _), (other, _)) => one.is_some() && one == other,
+    })
 }
 
 /// A pass over all keys: first those that only the target has, then those of the source.
@@ -108,8 +120,9 @@ struct Mirror<'s, 't> {
     source: Link<'s>,
     writer: Writer<'t>,
     progress: Progress,
-    /// The [`identity`] of the target.
-    target_id: Option<String>,
+    losses: Losses,
+    allows_loss: bool,
+    witnesses: Witnesses,
     pass: Option<Pass>,
     /// The function libraries that were copied last.
     libraries: Option<Vec<Vec<u8>>>,
@@ -124,31 +137,34 @@ impl Mirror<'_, '_> {
         follows: bool,
     ) -> Result<(), Failure> {
         let (mut has_started, mut has_caught_up, mut is_ending) = (false, false, false);
+        let mut is_announced = false;
         // When the unconfirmed request was made, and the last one that the target has reached.
         let (mut requested, mut reached) = (Some(Instant::now()), Instant::now());
         changes.request();
         loop {
             let (changed, is_confirmed) = changes.take()?;
             if changed.is_all {
-                self.pass = Some(Pass::default());
+                self.begin_pass();
             }
             // A pass is complete only if every shard is followed before it begins.
             has_started |= is_confirmed;
             let count = changed.keys.len() as u64;
-            self.copy(&changed.keys.into_iter().collect::<Vec<_>>())?;
+            self.copy_changed(&changed.keys.into_iter().collect::<Vec<_>>())?;
             let mut is_due = false;
             if has_started && self.pass.is_some() {
                 self.advance()?;
                 is_due = self.pass.is_none();
-            } else if is_confirmed && requested.is_some() && self.has_target_restarted()? {
-                (self.pass, self.libraries) = (Some(Pass::default()), None);
+            } else if is_confirmed && requested.is_some() && self.has_target_lost_keys()? {
+                is_announced = false;
+                self.begin_pass();
             } else if let Some(since) = requested.take_if(|_| is_confirmed) {
                 self.copy_libraries()?;
                 if is_ending || !follows {
                     return Ok(());
                 }
                 reached = since;
-                if self.writer.tally.is_complete() && !std::mem::replace(&mut has_caught_up, true) {
+                if self.writer.tally.is_complete() && !std::mem::replace(&mut is_announced, true) {
+                    has_caught_up = true;
                     self.progress.print(CAUGHT_UP);
                 }
             } else {
@@ -165,7 +181,7 @@ impl Mirror<'_, '_> {
                 changes.request();
             }
             let (copied, seconds) = (
-                counted(self.writer.tally.written, "key"),
+                counted(self.writer.tally.written + self.writer.tally.updated, "key"),
                 reached.elapsed().as_secs(),
             );
             self.progress.show(match self.pass {
@@ -178,10 +194,22 @@ impl Mirror<'_, '_> {
         }
     }
 
-    /// Whether the target may have lost data since the last call.
-    fn has_target_restarted(&mut self) -> Result<bool, Failure> {
-        let id = identity(&mut self.writer.link)?;
-        Ok(std::mem::replace(&mut self.target_id, id) != self.target_id)
+    /// Whether the target may lack keys that were copied.
+    fn has_target_lost_keys(&mut self) -> Result<bool, Failure> {
+        let link = &mut self.writer.link;
+        // A key that the target has rejected or may evict would be missing after each pass.
+        let has_all = self.writer.tally.is_complete() && !self.allows_loss;
+        let has_lost = self.losses.poll(link)? || has_all && self.witnesses.is_one_missing(link)?;
+        if has_lost {
+            self.progress.print(LOST_KEYS);
+        }
+        Ok(has_lost)
+    }
+
+    fn begin_pass(&mut self) {
+        (self.pass, self.libraries) = (Some(Pass::default()), None);
+        self.witnesses = Witnesses::default();
+        self.writer.tally.written = 0;
     }
 
     /// Copies the next keys of the pass.
@@ -199,10 +227,22 @@ impl Mirror<'_, '_> {
         self.copy(&keys.unwrap_or_default())
     }
 
+    /// Copies keys that have changed, and counts them apart from those of the pass.
+    fn copy_changed(&mut self, keys: &[Name]) -> Result<(), Failure> {
+        let before = self.writer.tally.written;
+        let result = self.copy(keys);
+        let tally = &mut self.writer.tally;
+        tally.updated += std::mem::replace(&mut tally.written, before) - before;
+        result
+    }
+
     fn copy(&mut self, keys: &[Name]) -> Result<(), Failure> {
         reader::read(&mut self.source, keys, &mut |keys, values| {
             let mut pairs = keys.iter().zip(&values);
-            pairs.try_for_each(|(name, stored)| self.writer.mirror(name, stored.as_ref()))
+            pairs.try_for_each(|(name, stored)| {
+                self.witnesses.on_write(name, stored.as_ref());
+                self.writer.mirror(name, stored.as_ref())
+            })
         })?;
         self.writer.flush()
     }

@@ -2,10 +2,12 @@
 //!
 //! - `file`: writes an RDB file.
 //! - `mirror`: keeps a server equal to a running node or cluster, whose changed keys `changes` collects.
+//! - `witnesses`: detects that another client has flushed that server.
 
 mod changes;
 mod file;
 mod mirror;
+mod witnesses;
 
 use super::connection::Target;
 use super::exit_code;
@@ -15,7 +17,7 @@ use super::import::source::Source;
 use super::options::{Copying, Destination, Export, Options};
 use super::output::progress_bar;
 use super::transfer::link::Link;
-use super::transfer::reader::Scan;
+use super::transfer::slots::Slots;
 
 /// Exports. The exit code is 1 if anything was left out.
 pub(super) fn run(options: &Options, export: &Export, copying: Copying) -> Result<i32, Failure> {
@@ -29,8 +31,9 @@ pub(super) fn run(options: &Options, export: &Export, copying: Copying) -> Resul
     let mut link =
         link.map_err(|error| Failure::Exit(error.exit_code(), error.message(&server)))?;
     link.fence()?;
-    if !copying.replace {
-        require_empty(&server, &mut link)?;
+    if !copying.replace && Slots::All.has_keys(&mut link)? {
+        let hint = "--replace overwrites them, and deletes those that the source does not have";
+        return Err(Failure::error(format!("{server} has keys; {hint}")));
     }
     let Some(stored) = &export.stored else {
         return mirror::run(&Target::new(options)?, link, copying).map(exit_code);
@@ -44,15 +47,4 @@ pub(super) fn run(options: &Options, export: &Export, copying: Copying) -> Resul
         &bar,
     )
     .map(exit_code)
-}
-
-fn require_empty(server: &Target<'_>, link: &mut Link<'_>) -> Result<(), Failure> {
-    let mut scan = Scan::default();
-    while let Some(keys) = scan.next(link)? {
-        if !keys.is_empty() {
-            let hint = "--replace overwrites them, and deletes those that the source does not have";
-            return Err(Failure::error(format!("{server} has keys; {hint}")));
-        }
-    }
-    Ok(())
 }

@@ -15,9 +15,11 @@ use crate::client::error::{ErrorClass, classify};
 use crate::command::resolve;
 use crate::command::spec::CommandSpec;
 use crate::config::DATABASES;
+use crate::tools::Tool;
 use crate::tools::failure::Failure;
-use crate::tools::output::{print, print_error_line};
+use crate::tools::output::{print, print_error, print_error_line};
 use crate::tools::transfer::link::{Batch, Outcome};
+use crate::tools::transfer::losses::Losses;
 use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::writer::Writer;
 use crate::wire::decode::Value;
@@ -77,6 +79,7 @@ pub(super) struct Applier<'o> {
     pub(super) expiries: Expiries,
     pub(super) slots: Slots,
     pub(super) marker: Marker,
+    pub(super) losses: Losses,
     pub(super) repair: Repair,
     pub(super) tally: Tally,
     /// Commands that are not sent yet, and their encoding.
@@ -85,12 +88,13 @@ pub(super) struct Applier<'o> {
 }
 
 impl<'o> Applier<'o> {
-    pub(super) fn new(writer: Writer<'o>, slots: Slots, marker: Marker) -> Self {
+    pub(super) fn new(writer: Writer<'o>, slots: Slots, marker: Marker, losses: Losses) -> Self {
         Applier {
             writer,
             expiries: Expiries::default(),
             slots,
             marker,
+            losses,
             repair: Repair::default(),
             tally: Tally::default(),
             commands: Vec::new(),
@@ -101,6 +105,12 @@ impl<'o> Applier<'o> {
     /// Whether no key and no command was left out.
     pub(super) fn is_complete(&self) -> bool {
         self.writer.tally.is_complete() && self.tally.failed.is_empty() && self.tally.skipped == 0
+    }
+
+    /// Fails if the target has lost keys.
+    pub(super) fn check_target(&mut self) -> Result<(), Failure> {
+        self.losses.check(&mut self.writer.link)?;
+        self.marker.check(&mut self.writer.link)
     }
 
     /// Deletes the keys of the source in the target, and forgets the commands since the last snapshot.
@@ -168,6 +178,12 @@ impl<'o> Applier<'o> {
             },
             b"swapdb" => self.swap(args)?,
             _ => {
+                let command = String::from_utf8_lossy(name).to_ascii_uppercase();
+                let message =
+                    format!("the source has executed {command}; the target does the same");
+                self.writer
+                    .bar
+                    .suspend(|| print_error(Tool::Import, &message));
                 self.slots.flush(link, (name == b"flushdb").then_some(db))?;
                 Value::Nil
             }

@@ -36,10 +36,25 @@ const INCOMPLETE: &str =
 /// How an import that follows one source is controlled.
 #[derive(Clone, Copy)]
 pub(super) struct Control<'c> {
-    /// Set by Ctrl-C.
+    /// Set by Ctrl-C, by the failure of another source, and with `terminated`.
     pub(super) interrupt: &'c AtomicBool,
+    /// Set by SIGTERM and SIGHUP.
+    pub(super) terminated: &'c AtomicBool,
     /// Number of sources whose data the target does not have yet.
     pub(super) behind: &'c AtomicUsize,
+}
+
+impl Control<'_> {
+    /// Whether Ctrl-C was pressed since the last call. Fails after SIGTERM: the application may still be writing.
+    fn take_interrupt(&self) -> Result<bool, Failure> {
+        let is_interrupted = self.interrupt.swap(false, Ordering::SeqCst);
+        match self.terminated.load(Ordering::SeqCst) {
+            true => Err(Failure::error(
+                "terminated by a signal before the last writes",
+            )),
+            false => Ok(is_interrupted),
+        }
+    }
 }
 
 /// How a complete import has ended.
@@ -53,7 +68,7 @@ pub(super) enum End {
 pub(super) struct Follower<'f, 'o> {
     source: &'f Target<'o>,
     replication: Replication<'o>,
-    status: Status<'o>,
+    status: &'f mut Status<'o>,
     applier: &'f mut Applier<'o>,
     control: Control<'f>,
     progress: Progress,
@@ -81,7 +96,7 @@ impl<'f, 'o> Follower<'f, 'o> {
     /// Prepares to follow the source from the end of its snapshot. `db` is the database of the first command.
     pub(super) fn new(
         source: &'f Target<'o>,
-        replication: Replication<'o>,
+        (replication, status): (Replication<'o>, &'f mut Status<'o>),
         applier: &'f mut Applier<'o>,
         control: Control<'f>,
         db: u64,
@@ -90,7 +105,7 @@ impl<'f, 'o> Follower<'f, 'o> {
         Follower {
             source,
             replication,
-            status: Status::new(source),
+            status,
             progress: Progress::new(Tool::Import, &applier.writer.bar),
             applier,
             control,
@@ -124,16 +139,15 @@ impl<'f, 'o> Follower<'f, 'o> {
             self.apply_received()?;
             if let Err(cause) = received {
                 if self.last_offset.is_some_and(|last| self.applied >= last) {
-                    self.progress.print("the source has stopped");
+                    self.progress
+                        .print(&format!("{}: the source has stopped", self.source));
                     return Ok(End::Shutdown);
                 }
                 interrupted_at = self
                     .resume(&cause, interrupted_at.is_some())?
                     .then(Instant::now);
             }
-            if self.control.interrupt.swap(false, Ordering::Relaxed)
-                && interrupted_at.replace(Instant::now()).is_some()
-            {
+            if self.control.take_interrupt()? && interrupted_at.replace(Instant::now()).is_some() {
                 return Err(interrupted().into());
             }
             if let Some(since) = interrupted_at.filter(|_| until.is_none()) {
@@ -143,6 +157,7 @@ impl<'f, 'o> Follower<'f, 'o> {
                     return Err(Failure::error(format!("{} {reason}", self.source)).into());
                 }
             } else if self.asked.elapsed() >= STATUS_INTERVAL {
+                self.applier.check_target()?;
                 self.measure();
             }
             if until.is_some_and(|until| self.applied >= until) && self.applier.repair.is_done() {
@@ -270,9 +285,7 @@ impl<'f, 'o> Follower<'f, 'o> {
                 let message = format!("{}\nIts last writes may be missing.", error.message(source));
                 return Err(Failure::Exit(error.exit_code(), message).into());
             }
-            if self.control.interrupt.swap(false, Ordering::Relaxed)
-                && std::mem::replace(&mut is_ending, true)
-            {
+            if self.control.take_interrupt()? && std::mem::replace(&mut is_ending, true) {
                 return Err(interrupted().into());
             }
             thread::sleep(RETRY_PAUSE);

@@ -13,8 +13,11 @@ use crate::tools::exit_code;
 use crate::tools::failure::Failure;
 use crate::tools::options::{Copying, Import, Options};
 use crate::tools::output::progress_bar;
+use crate::tools::transfer::guards;
 use crate::tools::transfer::link::Link;
+use crate::tools::transfer::losses::Losses;
 use crate::tools::transfer::reader::{BATCH_BYTES, BATCH_KEYS, Stored};
+use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::verify::Verifier;
 use crate::tools::transfer::writer::Writer;
 use crate::wire::rdb::Event;
@@ -29,6 +32,9 @@ pub(in crate::tools) fn run(
     let source = Source::open(import, &bar)?;
     let target = Target::new(options)?;
     let mut link = Link::open(&target)?;
+    if !copying.force && !copying.keep_existing {
+        guards::require_marline(&mut link)?;
+    }
     let catalog = CatalogImport::begin(&mut link, &source.catalog, import.has_catalog)?;
     let has_keys = copy(&source, link, copying, "imported", &bar)?;
     let has_catalog =
@@ -46,19 +52,31 @@ pub(in crate::tools) fn copy(
     bar: &ProgressBar,
 ) -> Result<bool, Failure> {
     let mut writer = Writer::new(link, copying.keep_existing, bar);
+    if copying.replace && !copying.force && !source.has_keys {
+        guards::refuse_emptying(&mut writer.link, &Slots::All)?;
+    }
+    let mut losses = Losses::begin(&mut writer.link, copying.allows_loss)?;
     if copying.replace {
         writer.link.execute(0, "FLUSHALL", &[])?;
+        writer.delete_libraries()?;
     }
     let read = source.read(bar, &mut |event| writer.handle(event));
     let result = read.and_then(|()| writer.flush());
     writer.tally.print(verb)?;
     result?;
-    let is_equal = !copying.verify || verify(source, &mut writer.link, bar)?;
+    losses.check(&mut writer.link)?;
+    losses.finish(&mut writer.link)?;
+    let is_equal = !copying.verify || verify(source, &mut writer.link, copying, bar)?;
     Ok(is_equal && writer.tally.is_complete())
 }
 
-/// Reads the source again. Returns whether the target has all of it.
-fn verify(source: &Source, target: &mut Link<'_>, bar: &ProgressBar) -> Result<bool, Failure> {
+/// Reads the source again. Returns whether the target has all of it; other keys of the target are not searched.
+fn verify(
+    source: &Source,
+    target: &mut Link<'_>,
+    copying: Copying,
+    bar: &ProgressBar,
+) -> Result<bool, Failure> {
     let mut verifier = Verifier::new(target, bar);
     let (mut keys, mut values, mut libraries) = (Vec::new(), Vec::new(), Vec::new());
     let mut bytes = 0;
@@ -80,8 +98,8 @@ fn verify(source: &Source, target: &mut Link<'_>, bar: &ProgressBar) -> Result<b
         Ok(())
     })?;
     verifier.compare(&keys, &values)?;
-    if !libraries.is_empty() {
-        verifier.compare_libraries(&libraries)?;
+    if copying.replace || !libraries.is_empty() {
+        verifier.compare_libraries(&libraries, copying.replace)?;
     }
     verifier.finish()
 }

@@ -1,33 +1,67 @@
 //! A key that marks the target while an import follows its source.
 //!
 //! After an interrupted import, the target may have keys that the source has deleted since. Another snapshot would not
-//! remove them, so the next import from the same address requires `--replace` if it finds the marker. A marker that
+//! remove them, so the next import requires `--replace` if it finds the marker. A marker that
 //! disappears shows that the target has lost data.
 //!
 //! The key is in the last database, which applications rarely use. A user without the permission for it gets no marker.
+
+use std::fmt::Display;
 
 use crate::config::DATABASES;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::transfer::link::Link;
+use crate::tools::transfer::losses;
+use crate::tools::transfer::reader::Scan;
 use crate::tools::transfer::slots::MARKER_PREFIX;
 use crate::wire::decode::Value;
 
 const DB: u8 = DATABASES - 1;
+
+/// The addresses of the sources that have a marker.
+pub(super) fn sources(target: &mut Link<'_>) -> Result<Vec<String>, Failure> {
+    let (mut scan, mut sources) = (Scan::of_prefix(DB, MARKER_PREFIX), Vec::new());
+    while let Some(keys) = scan.next(target)? {
+        let address =
+            |key: &[u8]| String::from_utf8_lossy(&key[MARKER_PREFIX.len()..]).into_owned();
+        sources.extend(keys.iter().map(|(_, key)| address(key)));
+    }
+    Ok(sources)
+}
+
+/// Removes the markers of all sources, including masters that a cluster no longer has.
+pub(super) fn remove_all(target: &mut Link<'_>) -> Result<(), Failure> {
+    // A user without the permission for the database has no markers.
+    for source in sources(target).unwrap_or_default() {
+        target.call(DB, &[b"DEL", format!("{MARKER_PREFIX}{source}").as_bytes()])?;
+    }
+    Ok(())
+}
+
+/// The failure of an import that finds the marker of `source`.
+pub(super) fn unfinished(source: &dyn Display) -> Failure {
+    Failure::error(format!(
+        "an earlier import from {source} has not ended, and the target may have keys that were deleted since.\n\
+         Start again with --replace, which deletes the keys of the target."
+    ))
+}
 
 /// The marker of one source.
 pub(super) struct Marker {
     /// `None`: the user may not select its database.
     key: Option<Vec<u8>>,
     is_set: bool,
+    allows_loss: bool,
 }
 
 impl Marker {
-    pub(super) fn new(source: &Target<'_>, target: &mut Link<'_>) -> Marker {
+    pub(super) fn new(source: &Target<'_>, target: &mut Link<'_>, allows_loss: bool) -> Marker {
         let key = format!("{MARKER_PREFIX}{source}").into_bytes();
         Marker {
             key: matches!(target.has_database(DB), Ok(true)).then_some(key),
             is_set: false,
+            allows_loss,
         }
     }
 
@@ -41,13 +75,14 @@ impl Marker {
     }
 
     /// Fails if the marker was set and has disappeared.
-    pub(super) fn check(&self, target: &mut Link<'_>) -> Result<(), Failure> {
-        match self.is_set && self.call(target, b"EXISTS", None)? == Value::Int(0) {
-            true => Err(Failure::error(
-                "the target has lost keys during the import: by a restart, a flush or eviction",
-            )),
-            false => Ok(()),
+    pub(super) fn check(&mut self, target: &mut Link<'_>) -> Result<(), Failure> {
+        if self.is_set && self.call(target, b"EXISTS", None)? == Value::Int(0) {
+            let message =
+                "the target has lost keys during the import: by a restart, a flush or eviction";
+            losses::report(self.allows_loss, message)?;
+            self.is_set = false;
         }
+        Ok(())
     }
 
     pub(super) fn remove(&self, target: &mut Link<'_>) -> Result<(), Failure> {

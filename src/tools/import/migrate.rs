@@ -4,31 +4,35 @@
 //! the commands that the source executes meanwhile and afterwards are applied, too. Each master of a cluster has a
 //! thread, and changes only the keys of its slots.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Instant;
 
 use indicatif::ProgressBar;
 
 use super::apply::{Applier, Stop};
+use super::checks;
 use super::expiries::Expiries;
 use super::follow::{Control, End, Follower, interrupted};
-use super::marker::Marker;
+use super::marker::{self, Marker};
 use super::masters::{self, SLOTS_MOVE};
-use super::replication::{self, BUFFER_HINT, Replication, Status};
+use super::replication::{self, BUFFER_HINT, Replication, Snapshot, Status};
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::options::{Copying, Migration, Options};
 use crate::tools::output::{Progress, counted, print_error, progress_bar};
 use crate::tools::transfer::link::{Link, REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
+use crate::tools::transfer::losses::{self, Losses};
 use crate::tools::transfer::slots::Slots;
 use crate::tools::transfer::verify::Verifier;
 use crate::tools::transfer::writer::Writer;
-use crate::tools::{Tool, exit_code, interrupt_flag};
+use crate::tools::{Tool, exit_code, interrupt_flag, set_on_termination};
 use crate::wire::rdb::error::{RdbError, UNREADABLE};
 use crate::wire::rdb::{Event, Rdb};
 
-const START_AGAIN: &str = "The import is incomplete. Start it again with --replace, which deletes the keys of the target.";
+const START_AGAIN: &str = "The import is incomplete. If the source is intact, start again with --replace, which \
+    deletes the keys of the target.";
 const ONE_MASTER: &str =
     "the source is in a cluster: only its own slots are imported; --source-cluster imports all";
 
@@ -42,15 +46,35 @@ pub(in crate::tools) fn run(
     let target = Target::new(options)?;
     let bar = progress_bar(None, "{spinner} {msg}");
     let sources = sources(source, migration.is_cluster, copying)?;
+    let slots = match sources.as_slice() {
+        [(_, slots)] if !migration.is_cluster => slots.clone(),
+        _ => Slots::All,
+    };
+    checks::before_import(&mut Link::open(&target)?, &sources, &slots, copying)?;
+    let terminated = Arc::new(AtomicBool::new(false));
     let flags: Vec<_> = sources.iter().map(|_| interrupt_flag()).collect();
+    if copying.follow {
+        [&terminated]
+            .into_iter()
+            .chain(&flags)
+            .for_each(set_on_termination);
+    }
     let behind = AtomicUsize::new(sources.len());
+    let shared = Shared {
+        running: AtomicUsize::new(sources.len()),
+        has_old_libraries: Mutex::new(migration.is_cluster),
+    };
     let copy = |(source, slots): &(Target<'_>, Slots), interrupt| {
         let control = Control {
             interrupt,
+            terminated: &terminated,
             behind: &behind,
         };
         let result = Migrator {
             source,
+            status: Status::new(source),
+            shared: &shared,
+            is_running: true,
             copying,
             control,
             bar: &bar,
@@ -75,6 +99,9 @@ pub(in crate::tools) fn run(
     });
     bar.finish_and_clear();
     let is_complete = results.iter().all(|result| matches!(result, Ok(true)));
+    if is_complete && copying.replace && migration.is_cluster {
+        marker::remove_all(&mut Link::open(&target)?)?;
+    }
     let failures = results.into_iter().filter_map(Result::err);
     let codes = failures.map(|failure| failure.report(Tool::Import, options));
     Ok(codes.max().unwrap_or(exit_code(is_complete)))
@@ -107,60 +134,127 @@ fn sources(
     Ok(vec![(source, slots)])
 }
 
+/// What the imports from the masters of a cluster share.
+struct Shared {
+    /// Number of sources that are still followed.
+    running: AtomicUsize,
+    /// Whether `--replace` has yet to delete the function libraries, before the first master loads its own.
+    has_old_libraries: Mutex<bool>,
+}
+
 /// The import from one server.
 struct Migrator<'m, 'o> {
     source: &'m Target<'o>,
+    status: Status<'o>,
+    shared: &'m Shared,
+    /// Whether it counts in [`Shared::running`].
+    is_running: bool,
     copying: Copying,
     control: Control<'m>,
     bar: &'m ProgressBar,
 }
 
+impl Drop for Migrator<'_, '_> {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
 impl<'o> Migrator<'_, 'o> {
     /// Returns whether nothing was left out.
-    fn run(&self, target: &Target<'o>, slots: &Slots) -> Result<bool, Failure> {
+    fn run(&mut self, target: &Target<'o>, slots: &Slots) -> Result<bool, Failure> {
         let mut link = Link::open(target)?;
         link.fence()?;
-        let marker = Marker::new(self.source, &mut link);
+        let marker = Marker::new(self.source, &mut link, self.copying.allows_loss);
         if !self.copying.replace && marker.exists(&mut link)? {
-            return Err(Failure::error(format!(
-                "an earlier import from {} has not ended, and the target may have keys that were deleted since.\n\
-                 {START_AGAIN}",
-                self.source
-            )));
+            return Err(marker::unfinished(self.source));
         }
+        let losses = Losses::begin(&mut link, self.copying.allows_loss)?;
         let writer = Writer::new(link, self.copying.keep_existing, self.bar);
-        let mut applier = Applier::new(writer, slots.clone(), marker);
+        let mut applier = Applier::new(writer, slots.clone(), marker, losses);
+        if self.copying.follow {
+            // Notes the replicas, because one may be promoted during the snapshot.
+            let report = self.status.report();
+            report.map_err(|error| replication::failure(self.source, &error))?;
+        }
         let replication = Replication::open(self.source)?;
         let copied = self.copy_until_complete(replication, &mut applier);
+        self.leave();
+        let copied = copied.and_then(|end| self.confirm_master(end, slots));
         // Also after a failure: the source does not delete expired keys from now on.
         self.bar.set_message("setting the expiry of keys");
+        let restored = applier.expiries.restore(&mut applier.writer.link, slots);
+        copied.map_err(|failure| failure.followed_by(START_AGAIN))?;
+        restored?;
+        let checked = applier.check_target();
+        let checked = checked.and_then(|()| applier.losses.finish(&mut applier.writer.link));
+        checked.map_err(|failure| failure.followed_by(START_AGAIN))?;
         let mut is_complete = applier.is_complete();
         let link = &mut applier.writer.link;
-        let restored = applier.expiries.restore(link, slots);
-        let end = copied.map_err(|failure| failure.followed_by(START_AGAIN))?;
-        restored?;
-        let checked = applier.marker.check(link);
-        checked.map_err(|failure| failure.followed_by(START_AGAIN))?;
-        if *slots != Slots::All
-            && end == End::Interrupt
-            && masters::slots(&mut open(self.source)?)? != *slots
-        {
-            return Err(Failure::error(format!("{SLOTS_MOVE}\n{START_AGAIN}")));
-        }
         if is_complete {
             applier.marker.remove(link)?;
         }
         if self.copying.verify {
             let mut verifier = Verifier::new(link, self.bar);
-            verifier.compare_server(&mut open(self.source)?, slots)?;
+            verifier.compare_server(&mut open(self.source)?, slots, self.control.interrupt)?;
             is_complete &= verifier.finish()?;
         }
         Ok(is_complete)
     }
 
+    fn leave(&mut self) {
+        if std::mem::take(&mut self.is_running) {
+            self.shared.running.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Fails if another server has accepted writes for the keys of the source, or may do so.
+    fn confirm_master(&mut self, end: End, slots: &Slots) -> Result<(), Failure> {
+        let (source, allows_loss) = (self.source, self.copying.allows_loss);
+        if end == End::Interrupt
+            && *slots != Slots::All
+            && masters::slots(&mut open(source)?)? != *slots
+        {
+            return Err(Failure::error(SLOTS_MOVE));
+        }
+        if let Some(master) = self.status.replicas.promoted(source) {
+            let message =
+                format!("{master} has replaced {source} as the master; its writes are missing");
+            return losses::report(allows_loss, &message);
+        }
+        if end == End::Interrupt {
+            return Ok(());
+        }
+        if let Some(replica) = self.status.replicas.connected() {
+            let message =
+                format!("{source} has stopped, but its replica {replica} may become the master");
+            return losses::report(allows_loss, &message);
+        }
+        // While other masters run, so may the application.
+        while self.shared.running.load(Ordering::Relaxed) > 0 {
+            thread::sleep(RETRY_PAUSE);
+            if self.status.report().is_ok() {
+                let message = format!("{source} has started again; its later writes are missing");
+                return losses::report(allows_loss, &message);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes what the target has of the source's data.
+    fn clear(&self, applier: &mut Applier<'o>) -> Result<(), Failure> {
+        applier.clear()?;
+        let has_old = self.shared.has_old_libraries.lock();
+        let mut has_old = has_old.unwrap_or_else(PoisonError::into_inner);
+        match std::mem::take(&mut *has_old) || applier.slots == Slots::All {
+            true => applier.writer.delete_libraries(),
+            false => Ok(()),
+        }
+    }
+
     /// With `--replace`, begins with another snapshot whenever that is necessary, unless the source has other data.
     fn copy_until_complete(
-        &self,
+        &mut self,
         mut replication: Replication<'o>,
         applier: &mut Applier<'o>,
     ) -> Result<End, Failure> {
@@ -200,18 +294,23 @@ impl<'o> Migrator<'_, 'o> {
 
     /// Imports a snapshot, and with `--follow` the commands after it.
     fn copy(
-        &self,
+        &mut self,
         mut replication: Replication<'o>,
         applier: &mut Applier<'o>,
     ) -> Result<End, Stop> {
+        let mut progress = Progress::new(Tool::Import, self.bar);
+        progress.show(format!("waiting for the snapshot of {}", self.source));
+        // The target is changed only when the source has begun to send its data.
+        let snapshot = replication.snapshot(self.control.interrupt)?;
+        let rdb = Rdb::new(snapshot).map_err(|error| self.unreadable(&error))?;
         if self.copying.replace {
-            applier.clear()?;
+            self.clear(applier)?;
         }
         if self.copying.follow {
             applier.marker.set(&mut applier.writer.link)?;
         }
         let postponed = self.copying.follow.then_some(&mut applier.expiries);
-        let read = self.read_snapshot(&mut replication, &mut applier.writer, postponed);
+        let read = self.read_snapshot(rdb, &mut applier.writer, postponed);
         let read = read.and_then(|db| Ok(applier.writer.flush().map(|()| db)?));
         self.bar
             .suspend(|| applier.writer.tally.print("imported"))?;
@@ -219,29 +318,31 @@ impl<'o> Migrator<'_, 'o> {
         if !self.copying.follow {
             return Ok(End::Interrupt);
         }
-        let result = Follower::new(self.source, replication, applier, self.control, db).run();
+        let connections = (replication, &mut self.status);
+        let result = Follower::new(self.source, connections, applier, self.control, db).run();
         self.bar.suspend(|| applier.tally.print())?;
         result
+    }
+
+    fn unreadable(&self, error: &RdbError) -> Stop {
+        let message = format!("{}: the snapshot {error}", self.source);
+        match error.reason.starts_with(UNREADABLE) {
+            _ if self.control.interrupt.load(Ordering::Relaxed) => interrupted().into(),
+            true => Stop::Diverged(format!("{message}\n{BUFFER_HINT}")),
+            false => Failure::error(message).into(),
+        }
     }
 
     /// Passes the keys of the snapshot to the writer. Returns the database of the first commands after it.
     fn read_snapshot(
         &self,
-        replication: &mut Replication<'_>,
+        mut rdb: Rdb<Snapshot<'_, '_>>,
         writer: &mut Writer<'_>,
         mut expiries: Option<&mut Expiries>,
     ) -> Result<u64, Stop> {
-        let (source, interrupt) = (self.source, self.control.interrupt);
-        let mut progress = Progress::new(Tool::Import, self.bar);
-        progress.show(format!("waiting for the snapshot of {source}"));
-        let failed = |error: RdbError| match error.reason.starts_with(UNREADABLE) {
-            _ if interrupt.load(Ordering::Relaxed) => interrupted().into(),
-            true => Stop::Diverged(format!("{source}: the snapshot {error}\n{BUFFER_HINT}")),
-            false => Failure::error(format!("{source}: the snapshot {error}")).into(),
-        };
-        let mut rdb = Rdb::new(replication.snapshot(interrupt)?).map_err(failed)?;
+        let (source, mut progress) = (self.source, Progress::new(Tool::Import, self.bar));
         let mut shown = 0;
-        while let Some(mut event) = rdb.next_event().map_err(failed)? {
+        while let Some(mut event) = rdb.next_event().map_err(|error| self.unreadable(&error))? {
             if let (Event::Key(key), Some(expiries)) = (&mut event, &mut expiries) {
                 expiries.postpone_all(&mut key.value, &mut key.expires_ms);
             }

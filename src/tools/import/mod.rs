@@ -4,6 +4,7 @@
 //! - `catalog`: imports its tables, users and settings.
 //! - `migrate`: imports from a running server of Redis or Valkey through `replication`, or from the `masters` of a
 //!   Redis Cluster.
+//! - `checks`: refuses such an import if it would destroy data, or could not become exact.
 //! - `follow`: receives the writes of such a server; `apply` executes them, after `rewrite` has adapted them.
 //! - `repair`: copies keys again if the outcome of a write is unknown.
 //! - `expiries`: postpones the expiry of keys meanwhile.
@@ -11,6 +12,7 @@
 
 mod apply;
 mod catalog;
+mod checks;
 mod expiries;
 mod follow;
 pub(super) mod importer;

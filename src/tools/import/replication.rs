@@ -27,6 +27,7 @@ use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::transfer::link::info_field;
+use crate::tools::transfer::replicas::Replicas;
 use crate::wire::encode::encode_request;
 use crate::wire::number::parse_u64;
 use crate::wire::request::{Limits, OwnedArgs, Parser, Progress};
@@ -436,6 +437,7 @@ fn acknowledge(mut stream: Stream, applied: &AtomicU64, woken: &Receiver<()>) {
 pub(super) struct Status<'o> {
     source: Target<'o>,
     connection: Option<Connection>,
+    pub(super) replicas: Replicas,
 }
 
 impl<'o> Status<'o> {
@@ -443,6 +445,7 @@ impl<'o> Status<'o> {
         Status {
             source: source.clone(),
             connection: None,
+            replicas: Replicas::default(),
         }
     }
 
@@ -455,10 +458,12 @@ impl<'o> Status<'o> {
         // The default sections, because servers before 7.0 accept only one name.
         let reply = connection.call_words(&["INFO"])?.checked("INFO")?;
         self.connection = Some(connection);
-        Ok(match &reply {
-            Reply::Value(value) => Report::parse(value.text().unwrap_or_default()),
-            Reply::Line(_) | Reply::Json(_) => Report::parse(""),
-        })
+        let info = match &reply {
+            Reply::Value(value) => value.text().unwrap_or_default(),
+            Reply::Line(_) | Reply::Json(_) => "",
+        };
+        self.replicas.observe(info);
+        Ok(Report::parse(info))
     }
 }
 
@@ -470,6 +475,8 @@ pub(super) struct Report {
     offset: Option<u64>,
     /// It is a master that accepts no more writes, and exits when its replicas have all of them.
     pub(super) is_stopping: bool,
+    /// It lists no database with keys.
+    is_empty: bool,
 }
 
 impl Report {
@@ -481,7 +488,18 @@ impl Report {
             offset: offset.filter(|_| field("master_link_status") != Some("down")),
             is_stopping: field("shutdown_in_milliseconds").is_some()
                 && field("role") == Some("master"),
+            is_empty: info.trim_end().ends_with("# Keyspace")
+                || info.contains("# Keyspace\r\n\r\n"),
         }
+    }
+
+    /// Whether its stream of commands has this id, as those of its master and its replicas.
+    pub(super) fn has_id(&self, id: &str) -> bool {
+        self.id.as_deref() == Some(id)
+    }
+
+    pub(super) fn may_have_keys(&self) -> bool {
+        !self.is_empty
     }
 
     /// The offset of its last write, if it is one of the stream with this id.

@@ -40,6 +40,8 @@ pub(in crate::tools) struct Source {
     /// How far the last write is ahead of the clock, in milliseconds. A node on these data would go on from that time,
     /// so the keys expire as much earlier by the clock.
     ahead_ms: u64,
+    /// Whether it has at least one key.
+    pub(super) has_keys: bool,
     /// Its catalog; that of a dump is empty.
     pub(super) catalog: Catalog,
 }
@@ -61,21 +63,20 @@ impl Source {
         let keyrings: Result<Vec<_>, String> = import.keyrings.iter().map(open).collect();
         let keyrings = keyrings.map_err(Failure::error)?;
         let path = import.path.clone();
+        refuse_append_only(import)?;
         if path.is_dir() {
             let (kind, at_ms, catalog) = load(import, &keyrings, bar)?;
             let ahead_ms = ahead_ms(at_ms);
+            let has_keys = |shard: &Recovery| !shard.store().is_empty();
             return Ok(Source {
                 path,
-                kind,
                 ahead_ms,
+                has_keys: matches!(&kind, Kind::Directory { shards, .. } if shards.iter().any(has_keys)),
+                kind,
                 catalog,
             });
         }
-        let mut magic = Vec::new();
-        let file = File::open(&path);
-        let read = file.and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut magic));
-        read.map_err(|error| Failure::error(format!("cannot read {}: {error}", path.display())))?;
-        let kind = match magic == MAGIC {
+        let kind = match is_backup(&path)? {
             true => Kind::Backup(keyrings),
             false => Kind::Dump,
         };
@@ -83,9 +84,15 @@ impl Source {
             path,
             kind,
             ahead_ms: 0,
+            has_keys: false,
             catalog: Catalog::default(),
         };
-        let (at_ms, catalog) = source.pass("verifying", bar, &mut |_| Ok(()))?;
+        let mut has_keys = false;
+        let (at_ms, catalog) = source.pass("verifying", bar, &mut |event| {
+            has_keys |= matches!(event, Event::Key(_));
+            Ok(())
+        })?;
+        source.has_keys = has_keys;
         (source.ahead_ms, source.catalog) = (ahead_ms(at_ms), catalog);
         Ok(source)
     }
@@ -126,6 +133,49 @@ impl Source {
         bar.finish_and_clear();
         result
     }
+}
+
+/// Fails if the source is an append-only file of Redis, or a part of one. `--incomplete` accepts its base.
+fn refuse_append_only(import: &Import) -> Result<(), Failure> {
+    const ADVICE: &str = "Import from the running server with redis://HOST:PORT, or run SAVE there and import dump.rdb";
+    let (path, shown) = (&import.path, import.path.display());
+    let ends_with = |path: &Path, end: &str| path.to_string_lossy().ends_with(end);
+    let is_manifest = |path: &Path| ends_with(path, ".aof.manifest");
+    let mut files = path.read_dir().into_iter().flatten().flatten();
+    let has_manifest = files.any(|file| is_manifest(&file.path()));
+    let dump = File::open(path).ok().and_then(|file| Rdb::new(file).ok());
+    let is_base = match dump {
+        // A replica may keep the snapshot of its master as the base, without the aux field.
+        Some(mut rdb) => {
+            ends_with(path, ".base.rdb") || rdb.next_event().is_ok() && rdb.is_aof_base()
+        }
+        None if has_manifest
+            || path.is_file()
+                && (is_manifest(path) || ends_with(path, ".aof"))
+                && !is_backup(path)? =>
+        {
+            return Err(Failure::error(format!(
+                "{shown} belongs to an append-only file of Redis, which cannot be imported. {ADVICE}"
+            )));
+        }
+        None => false,
+    };
+    match is_base && !import.is_incomplete {
+        true => Err(Failure::error(format!(
+            "{shown} is the base of an append-only file, and lacks the writes since its last rewrite. {ADVICE}. \
+             --incomplete imports the base alone"
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// Whether Marline has written a file.
+fn is_backup(path: &Path) -> Result<bool, Failure> {
+    let mut magic = Vec::new();
+    let file = File::open(path);
+    let read = file.and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut magic));
+    read.map_err(|error| Failure::error(format!("cannot read {}: {error}", path.display())))?;
+    Ok(magic == MAGIC)
 }
 
 /// How far a time is ahead of the clock.

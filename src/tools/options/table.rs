@@ -45,9 +45,11 @@ const OPTIONS: &[Row] = &[
 
     ("import export", "",  "follow",        "",        "also copy the writes of a running source, until Ctrl-C"),
     ("import export", "",  "verify",        "",        "compare the target with the source at the end"),
-    ("import export", "",  "replace",       "",        "delete the keys of the target that the source does not have"),
+    ("import export", "",  "replace",       "",        "delete the keys and function libraries that the source does not have"),
     ("import",        "",  "no-overwrite",  "",        "keep the values of existing keys"),
-    ("import export", "",  "incomplete",    "",        "copy what one member of a lost cluster has"),
+    ("import export", "",  "incomplete",    "",        "copy what one member of a lost cluster has, or the base of an append-only file"),
+    ("import export", "",  "force",         "",        "skip the checks that protect the keys of the target against a wrong address"),
+    ("import export", "",  "allow-loss",    "",        "only warn if the target evicts or loses keys, or if Redis has a failover"),
     ("import",        "",  "catalog",       "",        "import users and settings even if the target has keys"),
     ("import",        "",  "source-cluster",       "",     "import all masters of the source's Redis Cluster"),
     ("import",        "",  "source-password-file", "FILE", "file that contains the password of a running source"),

@@ -84,9 +84,12 @@ shuts down. Ctrl-C first waits for the writes before it. So an application moves
 stop it, press Ctrl-C, wait for the end of the import, and start it with the new address.
 
 --source-cluster imports every master of a Redis Cluster; without it, only the slots of the named node.
---replace deletes the keys of the target first. With it, --follow also starts again by itself if the
-server no longer has the writes after a lost connection. --verify compares all keys at the end; the
-source must have no writes meanwhile.
+--replace deletes the keys and function libraries of the target when the snapshot arrives. With it, --follow
+also starts again by itself if the server no longer has the writes after a lost connection. --verify
+compares all keys at the end; the source must have no writes meanwhile.
+
+The tool refuses --follow into a target with keys unless --replace is given, --replace from a source
+without keys, and a target with keys that is not Marline. --force skips these checks.
 
 The password of the server: --source-password-file FILE, with the user in the address if there is one:
 redis://USER@HOST:PORT. The address may contain it, too (redis://USER:PASSWORD@HOST:PORT), but every user
@@ -98,8 +101,8 @@ accepts the data directory of a member of a cluster, which may lack shards and t
 The users and shared settings of a backup or directory are imported if the target has no keys, or with --catalog.
 
 Exit codes: 0 every key was imported · 1 the source cannot be read or is damaged, keys were skipped,
-the node returned an error for a key or a command, or --verify found a difference · 2 usage ·
-4 cannot connect, or connection lost.
+the node returned an error for a key or a command or has evicted keys, the source had a failover, or
+--verify found a difference · 2 usage · 4 cannot connect, or connection lost.
 
 Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
@@ -125,18 +128,22 @@ needs a data directory on the nodes, and --encryption-keys if they encrypt it. R
 Valkey load the file. If hash fields expire, it needs Redis 7.4, or --format valkey and Valkey 9.
 If streams have idempotent producers or released entries, it needs Redis 8.8; other formats leave these out.
 
-A server must have no keys, unless --replace is given. Its function libraries are replaced. With --follow
-the tool then copies every key that changes, until Ctrl-C, which first waits for the writes before it. So
-an application moves without losing a write: stop it, press Ctrl-C, wait for the end of the export, and
-start it with the new address. The tool continues after lost connections and changes of leaders; if it was
+A server must have no keys, unless --replace is given. --replace from a source without keys also requires
+--force. The function libraries of the server are replaced.
+
+With --follow the tool then copies every key that changes, until Ctrl-C, which first waits for the writes
+before it. So an application moves without losing a write: stop it, press Ctrl-C, wait for the end of the
+export, and start it with the new address.
+
+The tool continues after lost connections and changes of leaders; if it was
 interrupted, run it again with --replace. For a Marline cluster, name several nodes:
 redis://HOST:PORT,HOST:PORT. --verify compares all keys at the end; the source must have no writes meanwhile.
 
 The password of the target: --target-password-file FILE, with the user in the address if there is one:
 redis://USER@HOST:PORT.
 
-Exit codes: 0 every key was exported · 1 the source cannot be read, the target has keys or returned an
-error, or --verify found a difference · 2 usage · 4 cannot connect, or connection lost.
+Exit codes: 0 every key was exported · 1 the source cannot be read or has lost data, the target has keys,
+returned an error or has evicted keys, or --verify found a difference · 2 usage · 4 cannot connect, or connection lost.
 
 Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.

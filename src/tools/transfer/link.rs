@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::data_id::DataId;
 use crate::client::error::{ErrorClass, classify};
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
@@ -73,6 +74,8 @@ pub(in crate::tools) struct Link<'o> {
     losses: u64,
     /// The name of the connections, if lost ones are closed on the server before the next command.
     name: Option<String>,
+    /// The data that the server of each new connection must have.
+    data_id: Option<DataId>,
     /// The latest error, and when the first one occurred after the last success.
     failing: Option<(ConnectionError, Instant)>,
 }
@@ -88,6 +91,7 @@ impl<'o> Link<'o> {
             databases: 1,
             losses: 0,
             name: None,
+            data_id: None,
             failing: None,
         };
         link.connection = Some(link.connect()?);
@@ -107,6 +111,52 @@ impl<'o> Link<'o> {
         self.name = Some(name.clone());
         self.call(0, &[b"CLIENT", b"SETNAME", name.as_bytes()])?;
         Ok(())
+    }
+
+    /// Fails all commands if the server of a later connection has other data.
+    pub(in crate::tools) fn require_data(&mut self, id: Option<DataId>) {
+        self.data_id = id;
+        self.connection = None;
+    }
+
+    /// The server that is connected, or is tried next.
+    pub(in crate::tools) fn target(&self) -> &Target<'o> {
+        &self.targets[0]
+    }
+
+    /// The default sections of `INFO`; empty if the server rejects the command.
+    pub(in crate::tools) fn info(&mut self) -> Result<String, Failure> {
+        Ok(match self.call(0, &[b"INFO"])? {
+            Value::Bulk(text) => String::from_utf8_lossy(&text).into_owned(),
+            _ => String::new(),
+        })
+    }
+
+    /// The value of a setting; `None` if the server does not have it, or rejects `CONFIG GET`.
+    pub(in crate::tools) fn setting(&mut self, name: &str) -> Result<Option<String>, Failure> {
+        Ok(match self.call(0, &[b"CONFIG", b"GET", name.as_bytes()])? {
+            Value::Array(pair) => pair.get(1).and_then(Value::text).map(str::to_owned),
+            _ => None,
+        })
+    }
+
+    /// Runs queries on the connection, and repeats them on another one after a temporary error.
+    pub(in crate::tools) fn with_connection<T>(
+        &mut self,
+        query: impl Fn(&mut Connection) -> Result<T, ConnectionError>,
+    ) -> Result<T, Failure> {
+        loop {
+            let result = self.take_connection().and_then(|mut connection| {
+                let result = query(&mut connection);
+                self.connection = Some(connection);
+                result
+            });
+            match result {
+                Ok(result) => return Ok(result),
+                Err(error) => self.on_error(error)?,
+            }
+            self.wait_to_retry()?;
+        }
     }
 
     /// Number of connections that were lost.
@@ -270,6 +320,9 @@ impl<'o> Link<'o> {
         let mut connection = Connection::open(&self.targets[0], None)?;
         connection.prepare_for_copying()?;
         self.db = 0;
+        if let Some(id) = &self.data_id {
+            id.confirm(&mut connection)?;
+        }
         if let Some(name) = &self.name {
             close_clients(&mut connection, name)?;
             connection.call_words(&["CLIENT", "SETNAME", name])?;

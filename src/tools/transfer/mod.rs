@@ -4,14 +4,20 @@
 //! - `writer`: writes keys; `parts` writes those that are too large for one command.
 //! - `reader`: lists and reads keys; `pages` reads those that are too large for one reply.
 //! - `slots`: the hash slots of one master of a Redis Cluster.
+//! - `guards`: checks before the first write; `losses`: detects keys that the target loses afterwards.
+//! - `data_id`, `replicas`: detect that a server has started again without its data, or was replaced by a replica.
 //! - `verify`: compares two servers.
 //!
 //! Memory is bounded by a batch of keys and by the largest value, not by the number of keys.
 
+pub(super) mod data_id;
+pub(super) mod guards;
 pub(super) mod link;
+pub(super) mod losses;
 mod pages;
 mod parts;
 pub(super) mod reader;
+pub(super) mod replicas;
 pub(super) mod slots;
 pub(super) mod verify;
 pub(super) mod writer;

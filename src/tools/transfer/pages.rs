@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 use super::link::Link;
 use crate::tools::failure::Failure;
+use crate::tools::output::print_warning;
 use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::{Group, Id, Pending, Producers, Stream, Value};
+use crate::wire::rdb::write::read_payload;
 use crate::wire::request::OwnedArgs;
 
 const PAGE_ELEMENTS: usize = 500;
@@ -131,7 +133,10 @@ impl Pages<'_, '_> {
                 let scores = scores.ok_or_else(|| Stop::Failed(self.link.unexpected("ZSCAN")))?;
                 Value::SortedSet(joined(pairs.keys()), scores)
             }
-            "stream" => Value::Stream(Box::new(self.stream()?)),
+            "stream" => match self.stream_with_messages()? {
+                Some(value) => value,
+                None => Value::Stream(Box::new(self.stream()?)),
+            },
             _ => Value::Other(kind.into()),
         })
     }
@@ -204,6 +209,28 @@ impl Pages<'_, '_> {
         Ok(Value::hash(all, times))
     }
 
+    /// Reads a stream in one reply if it has messages of idempotent producers, which only `DUMP` returns.
+    fn stream_with_messages(&mut self) -> Result<Option<Value>, Stop> {
+        let tracked = |info: Reply| Some(field(&info, "iids-tracked").and_then(number));
+        if self.call("XINFO STREAM", &[], tracked)?.unwrap_or(0) == 0 {
+            return Ok(None);
+        }
+        let reply = self.link.call(self.db, &[b"DUMP", self.key]);
+        match reply.map_err(Stop::Failed)? {
+            Reply::Bulk(payload) => read_payload(&payload)
+                .map(Some)
+                .map_err(|_| Stop::Failed(self.link.unexpected("DUMP"))),
+            Reply::Error(text) => {
+                let [key, text] = [self.key, &text].map(String::from_utf8_lossy);
+                print_warning(&format!(
+                    "the stream {key:?} is read without the messages of its idempotent producers: {text}"
+                ));
+                Ok(None)
+            }
+            _ => Err(Stop::Changed),
+        }
+    }
+
     fn stream(&mut self) -> Result<Stream, Stop> {
         let (mut entries, count) = (Vec::<(Id, OwnedArgs)>::new(), PAGE_ELEMENTS.to_string());
         let entry = |reply| {
@@ -235,7 +262,6 @@ impl Pages<'_, '_> {
         })?;
         groups.iter_mut().try_for_each(|group| self.fill(group))?;
         let stream = self.call("XINFO STREAM", &[], |info| {
-            // No command returns the messages of producers.
             let (setting, default) = (
                 |name| field(&info, name).and_then(number),
                 Producers::default(),

@@ -29,16 +29,25 @@ pub(in crate::tools) struct Scan {
     db: u8,
     /// The cursor, and the number of connections that were lost before it was returned.
     cursor: Option<(Vec<u8>, u64)>,
-    /// Only keys of this type.
-    kind: Option<&'static str>,
+    /// An option of `SCAN` that selects keys, and its value.
+    filter: Option<[String; 2]>,
 }
 
 impl Scan {
     /// A scan of the keys of one type.
     pub(in crate::tools) fn of_type(kind: &'static str) -> Scan {
         Scan {
-            kind: Some(kind),
+            filter: Some(["TYPE".to_owned(), kind.to_owned()]),
             ..Scan::default()
+        }
+    }
+
+    /// A scan of the keys with a prefix that has no wildcards, in `db` and the databases after it.
+    pub(in crate::tools) fn of_prefix(db: u8, prefix: &str) -> Scan {
+        Scan {
+            db,
+            cursor: None,
+            filter: Some(["MATCH".to_owned(), format!("{prefix}*")]),
         }
     }
 
@@ -55,11 +64,7 @@ impl Scan {
             .as_ref()
             .map_or(b"0".as_slice(), |(cursor, _)| cursor);
         let mut args = vec![cursor, b"COUNT", count.as_bytes()];
-        args.extend(
-            self.kind
-                .into_iter()
-                .flat_map(|kind| [b"TYPE", kind.as_bytes()]),
-        );
+        args.extend(self.filter.iter().flatten().map(String::as_bytes));
         let reply = link.execute(db, "SCAN", &args)?;
         let (cursor, keys) =
             pages::cursor_and_strings(reply).ok_or_else(|| link.unexpected("SCAN"))?;

@@ -45,6 +45,17 @@ impl Slots {
         Ok(keys)
     }
 
+    /// Whether a server has a key in these slots.
+    pub(in crate::tools) fn has_keys(&self, link: &mut Link<'_>) -> Result<bool, Failure> {
+        let mut scan = Scan::default();
+        while let Some(keys) = self.next_keys(&mut scan, link)? {
+            if !keys.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Deletes the keys in these slots, of one database or of all.
     pub(in crate::tools) fn flush(
         &self,

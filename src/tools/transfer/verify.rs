@@ -2,7 +2,10 @@
 //!
 //! Not compared, because replicas of Redis differ from their master in them as well: the delivery times and counts of
 //! pending stream entries, consumers without pending entries, the `entries-read` of consumer groups, and the cached
-//! estimate of a HyperLogLog. A key or field that expires within a second counts as absent.
+//! estimate of a HyperLogLog. Neither are idempotent producers, which most targets lack. A key or field that expires
+//! within a second counts as absent.
+
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use indicatif::ProgressBar;
 
@@ -38,14 +41,23 @@ impl<'v, 'o> Verifier<'v, 'o> {
         }
     }
 
-    /// Compares the function libraries of a server, and all keys in `slots` that it or the target has.
+    /// Compares the function libraries of a server, and all keys in `slots` that it or the target has. Fails as soon
+    /// as `interrupt` is set.
     pub(in crate::tools) fn compare_server(
         &mut self,
         source: &mut Link<'_>,
         slots: &Slots,
+        interrupt: &AtomicBool,
     ) -> Result<(), Failure> {
+        let proceed = || match interrupt.load(Ordering::Relaxed) {
+            true => Err(Failure::error(
+                "the keys are copied, but the verification was interrupted",
+            )),
+            false => Ok(()),
+        };
         let mut scan = Scan::default();
         while let Some(keys) = slots.next_keys(&mut scan, source)? {
+            proceed()?;
             reader::read(source, &keys, &mut |keys, values| {
                 self.compare(keys, &values)
             })?;
@@ -54,25 +66,34 @@ impl<'v, 'o> Verifier<'v, 'o> {
         }
         let mut scan = Scan::default();
         while let Some(keys) = slots.next_keys(&mut scan, self.target)? {
+            proceed()?;
             let keys = reader::absent(source, keys)?;
             self.compare(&keys, &vec![None; keys.len()])?;
         }
-        self.compare_libraries(&reader::libraries(source)?)
+        // Other masters of a cluster may have other libraries.
+        self.compare_libraries(&reader::libraries(source)?, *slots == Slots::All)
     }
 
-    /// Checks that the target has these function libraries.
+    /// Checks that the target has these function libraries, and with `are_all` no others.
     pub(in crate::tools) fn compare_libraries(
         &mut self,
         expected: &[Vec<u8>],
+        are_all: bool,
     ) -> Result<(), Failure> {
         let found = reader::libraries(self.target)?;
+        let first_line = |code: &[u8]| code.split(|&byte| byte == b'\n').next().map(<[u8]>::to_vec);
+        let mut add = |code: &[u8], text: &str| {
+            let label = first_line(code).unwrap_or_default();
+            self.differences.add(&self.bar, &label, text.as_bytes());
+        };
         for code in expected.iter().filter(|code| !found.contains(code)) {
-            let first_line = code.split(|&byte| byte == b'\n').next().unwrap_or_default();
-            self.differences.add(
-                &self.bar,
-                first_line,
-                b"the target lacks this function library",
-            );
+            add(code, "the target lacks this function library");
+        }
+        for code in found
+            .iter()
+            .filter(|code| are_all && !expected.contains(code))
+        {
+            add(code, "only the target has this function library");
         }
         Ok(())
     }

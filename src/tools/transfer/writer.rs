@@ -16,11 +16,11 @@ use indicatif::ProgressBar;
 
 use super::link::{Batch, Link, info_field};
 use super::parts;
-use super::reader::{Name, Stored};
+use super::reader::{self, Name, Stored};
 use crate::config::DATABASES;
 use crate::tools::failure::Failure;
-use crate::tools::output::{ErrorReplies, print};
-use crate::tools::unix_ms;
+use crate::tools::output::{ErrorReplies, print, print_warning};
+use crate::tools::{EXIT_ERROR, unix_ms};
 use crate::wire::decode::Value as Reply;
 use crate::wire::quote::double_quoted;
 use crate::wire::rdb::value::Value;
@@ -33,6 +33,9 @@ const SMALL_BYTES: usize = 256 * 1024;
 const WHOLE_BYTES_MAX: usize = 32 << 20;
 /// Age at which a batch is sent although it is not full, because the source is slow.
 const BATCH_AGE_MAX: Duration = Duration::from_millis(200);
+/// The warning about a target that is older than Redis 8.8, or is Valkey.
+pub(in crate::tools) const REDUCED_STREAMS: &str = "only Redis 8.8 has idempotent producers and released entries of \
+    streams: the producers are left out, and a consumer with an empty name gets those entries";
 
 /// Writes keys into the target.
 pub(in crate::tools) struct Writer<'o> {
@@ -48,6 +51,8 @@ pub(in crate::tools) struct Writer<'o> {
     /// Properties of the target, once they were needed.
     dialect: Option<Dialect>,
     whole_bytes_max: Option<usize>,
+    /// Whether [`REDUCED_STREAMS`] was printed.
+    has_reduced_streams: bool,
 }
 
 impl<'o> Writer<'o> {
@@ -62,6 +67,7 @@ impl<'o> Writer<'o> {
             begun: None,
             dialect: None,
             whole_bytes_max: None,
+            has_reduced_streams: false,
         }
     }
 
@@ -123,7 +129,7 @@ impl<'o> Writer<'o> {
                 return self.add(db, &words, key);
             }
             Value::ExpiringHash(..) => self.dialect()?,
-            Value::Stream(stream) if stream.needs_redis_8_8() => self.dialect()?,
+            Value::Stream(stream) if stream.needs_redis_8_8() => self.dialect_of_streams()?,
             _ => Dialect::Redis,
         };
         let bytes = value.bytes();
@@ -142,6 +148,30 @@ impl<'o> Writer<'o> {
         let mut words = vec![b"RESTORE", key, time.unwrap_or(b"0"), &payload, b"ABSTTL"];
         words.extend((!self.keep_existing).then_some(b"REPLACE".as_slice()));
         self.add(db, &words, key)
+    }
+
+    /// The dialect for a stream with state of Redis 8.8. Warns once if the target cannot store that.
+    fn dialect_of_streams(&mut self) -> Result<Dialect, Failure> {
+        let dialect = self.dialect()?;
+        if dialect != Dialect::Redis && !std::mem::replace(&mut self.has_reduced_streams, true) {
+            self.bar.suspend(|| print_warning(REDUCED_STREAMS));
+        }
+        Ok(dialect)
+    }
+
+    /// Deletes the function libraries of the target. A user without the permission gets a warning.
+    pub(in crate::tools) fn delete_libraries(&mut self) -> Result<(), Failure> {
+        match reader::libraries(&mut self.link) {
+            Ok(libraries) if libraries.is_empty() => Ok(()),
+            Ok(_) => self.link.execute(0, "FUNCTION FLUSH", &[]).map(drop),
+            Err(Failure::Exit(EXIT_ERROR, reason)) => {
+                print_warning(&format!(
+                    "the target keeps its function libraries: {reason}"
+                ));
+                Ok(())
+            }
+            Err(failure) => Err(failure),
+        }
     }
 
     fn dialect(&mut self) -> Result<Dialect, Failure> {
@@ -167,10 +197,7 @@ impl<'o> Writer<'o> {
         }
         let mut bytes = WHOLE_BYTES_MAX;
         for name in ["proto-max-bulk-len", "client-query-buffer-limit"] {
-            let reply = self.link.call(0, &[b"CONFIG", b"GET", name.as_bytes()])?;
-            if let Reply::Array(pair) = reply
-                && let Some(Ok(limit)) = pair.get(1).and_then(Reply::text).map(str::parse::<usize>)
-            {
+            if let Some(Ok(limit)) = self.link.setting(name)?.map(|it| it.parse::<usize>()) {
                 bytes = bytes.min(limit / 2);
             }
         }
@@ -194,7 +221,11 @@ impl<'o> Writer<'o> {
         let labels = std::mem::take(&mut self.labels);
         let replies = self.link.exchange(&std::mem::take(&mut self.batch))?;
         for (label, reply) in labels.iter().zip(&replies) {
-            self.count(label, reply);
+            match reply {
+                // Only UNLINK has such a reply.
+                Reply::Int(count) => self.tally.deleted += count.unsigned_abs(),
+                reply => self.count(label, reply),
+            }
         }
         Ok(())
     }
@@ -223,6 +254,10 @@ impl<'o> Writer<'o> {
 pub(in crate::tools) struct Tally {
     pub(in crate::tools) written: u64,
     pub(in crate::tools) expired: u64,
+    /// Copies of keys that have changed; they are not part of `written`.
+    pub(in crate::tools) updated: u64,
+    /// Keys that the source does not have.
+    deleted: u64,
     /// Keys that existed and were not overwritten.
     existing: u64,
     errors: ErrorReplies,
@@ -246,6 +281,12 @@ impl Tally {
         let mut text = String::new();
         for (what, count) in &self.skipped {
             text.push_str(&format!("skipped {count}: {what}\n"));
+        }
+        let (updated, deleted) = (self.updated, self.deleted);
+        if updated + deleted > 0 {
+            text.push_str(&format!(
+                "copied after changes: {updated}, deleted: {deleted}\n"
+            ));
         }
         let skipped: u64 = self.skipped.values().sum();
         text.push_str(&format!(

@@ -1,0 +1,54 @@
+//! Identifies the data of a Marline cluster or standalone node, to detect one that has started again without them.
+
+use crate::tools::connection::Connection;
+use crate::tools::failure::ConnectionError;
+use crate::tools::members;
+
+/// An id that lasts as long as the data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::tools) enum DataId {
+    Cluster(String),
+    Node(String),
+}
+
+impl DataId {
+    /// Queries the id. `None`: the server is not Marline, or the user lacks the permission.
+    pub(in crate::tools) fn read(
+        connection: &mut Connection,
+    ) -> Result<Option<DataId>, ConnectionError> {
+        if let Some(map) = optional(members::map(connection))? {
+            return Ok(Some(DataId::Cluster(map.cluster.to_string())));
+        }
+        // A node reports another id until it has loaded its data.
+        optional(connection.call_words(&["DBSIZE"])?.checked("DBSIZE"))?;
+        Ok(optional(members::text(connection, "SENTINEL MYID"))?.map(DataId::Node))
+    }
+
+    /// Fails if the server has another id.
+    pub(in crate::tools) fn confirm(
+        &self,
+        connection: &mut Connection,
+    ) -> Result<(), ConnectionError> {
+        match (self, DataId::read(connection)?) {
+            (own, Some(found)) if *own == found => Ok(()),
+            // A member that has lost its directory joins again.
+            (DataId::Cluster(_), None | Some(DataId::Node(_))) => Err(ConnectionError::Rejected(
+                "CLUSTER MAP",
+                b"TRYAGAIN it is not a member of the cluster".to_vec(),
+            )),
+            _ => Err(ConnectionError::DataLost),
+        }
+    }
+}
+
+/// `None` if the server does not support or permit the command.
+fn optional<T>(result: Result<T, ConnectionError>) -> Result<Option<T>, ConnectionError> {
+    match result {
+        Err(error @ (ConnectionError::Rejected(..) | ConnectionError::Unexpected(..)))
+            if !error.is_temporary() =>
+        {
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
