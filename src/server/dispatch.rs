@@ -286,7 +286,12 @@ fn is_paused(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Ar
         spec.id,
         CommandId::ClientUnpause | CommandId::ClientPause | CommandId::Quit | CommandId::Reset
     );
-    if is_exempt {
+    // A balancer would give up a node that leaves these unanswered.
+    let is_probe = matches!(spec.id, CommandId::ClusterSlots | CommandId::ReplAck)
+        || spec.id == CommandId::Info && args.iter().any(|word| parse::is(word, "NODES"));
+    // Replication continues. The commands that other nodes forward wait at their admission.
+    let is_of_node = ctx.client().peer.is_some() || spec.id == CommandId::ReplHello;
+    if is_exempt || is_probe || is_of_node {
         return false;
     }
     let Some(transaction) = ctx.client().transaction.take() else {

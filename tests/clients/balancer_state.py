@@ -95,3 +95,13 @@ def a_node_that_stops_refuses_a_script_before_it_begins(_server):
         node.process.terminate()
         eventually(lambda: "stopping: " in node.log_text(), "the node does not stop")
         expect(client, (script("redis.pcall('INCR', 'n') return 1"), Error("ERR the node is stopping")))
+
+
+@scenario(only_marline=True)
+def a_paused_node_keeps_its_clients_and_their_watches(_server):
+    with Deployment(True) as cluster, Balancer(cluster.nodes) as balancer, balancer.connect() as client:
+        expect(client, ("WATCH w", "OK"))
+        before, terms = client.call("CLIENT", "ID"), cluster.terms()
+        expect(client, ("CLIENT PAUSE 2000", "OK"), ("CLIENT ID", before))
+        equal(pipeline(client, "MULTI", "SET w 1", "EXEC")[-1], ["OK"])
+        equal(cluster.terms(), terms, "the terms after the pause")
