@@ -80,7 +80,8 @@ pub fn shebang(text: &[u8]) -> Result<Option<u8>, String> {
     };
     let end = memchr::memchr(b'\n', text).ok_or("ERR Invalid script shebang")?;
     let line = String::from_utf8_lossy(&text[..end]);
-    let mut words = line.split_whitespace();
+    let unquoted = line.replace(['"', '\''], "");
+    let mut words = unquoted.split_whitespace();
     if words.next() != Some("lua") {
         return Err(format!("ERR Unexpected engine in script shebang: #!{line}"));
     }

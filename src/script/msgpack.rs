@@ -16,7 +16,15 @@ const CUT: &str = "Missing bytes in input.";
 
 pub(super) fn library(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
     let library = lua.create_table()?;
+    library.set("_NAME", "cmsgpack")?;
+    library.set("_VERSION", "lua-cmsgpack 0.4.0")?;
     let pack = |lua: &Lua, budget: &Budget, values: MultiValue| {
+        if values.is_empty() {
+            return failed(
+                lua,
+                "bad argument #0 to 'pack' (MessagePack pack needs input.)",
+            );
+        }
         let mut out = Vec::new();
         for value in &values {
             write(budget, value, 0, &mut out)?;
@@ -52,7 +60,10 @@ pub(super) fn library(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
         move |lua: &Lua,
               budget: &Budget,
               (text, limit, from): (LuaString, usize, Option<usize>)| {
-            unpack_some(lua, budget, text, limit, from)
+            match limit == 0 && from.unwrap_or_default() == 0 {
+                true => unpack(lua, budget, text),
+                false => unpack_some(lua, budget, text, limit, from),
+            }
         };
     library.set("unpack_limit", budget.function(lua, unpack_limit)?)?;
     Ok(library)

@@ -163,7 +163,15 @@ function table.remove(t, position)
 end
 
 math.random, math.randomseed = native.random, native.seed
-coroutine.resume = function(...) return unless_stopped(resume(...)) end
+
+-- An error of a native function becomes a table or a text, as for the handler of xpcall.
+local function resumed(ok, ...)
+  if ok then return unless_stopped(ok, ...) end
+  local text, is_reply = native.text((...))
+  return unless_stopped(ok, is_reply and { err = text } or text or (...))
+end
+
+function coroutine.resume(...) return resumed(resume(...)) end
 globals.coroutine, globals.os = protect(coroutine), protect({ clock = os.clock })
 globals.math, globals.string, globals.table = protect(math), protect(string), protect(table)
 

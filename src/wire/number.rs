@@ -50,6 +50,9 @@ pub fn format_f64(value: f64) -> String {
     if value != 0.0 && magnitude <= (1_u64 << 62) as f64 && value.fract() == 0.0 {
         return (value as i64).to_string();
     }
+    if value.is_nan() {
+        return "nan".to_owned();
+    }
     if magnitude == 0.0 || (1e-3..1e4).contains(&magnitude) || !value.is_finite() {
         return value.to_string();
     }

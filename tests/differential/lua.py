@@ -72,4 +72,11 @@ SCRIPTS = [
     "#!lua flags=\nreturn 1",
     "#!lua flags=,\nreturn 1",
     "#!lua flags=no-writes",
+    "#!lua flags=\"no-writes\"\nreturn redis.pcall('set', 'k', 1)",
+    "local ok,e=coroutine.resume(coroutine.create(function() redis.call('incr') end)) return {type(e), e.err}",
+    "return {coroutine.resume(coroutine.create(function() error(7, 0) end))}",
+    "return {double=0/0}",
+    "return {cmsgpack._NAME, cmsgpack._VERSION, cmsgpack.unpack_limit(cmsgpack.pack(1,2,3),0,0)}",
+    "return cmsgpack.pack()",
+    "return struct.unpack('b','a',0)",
 ]
