@@ -127,7 +127,8 @@ UNMEASURED = {
     "only Marline has them": "backup cas help key repl sql table",
     "they administer the server": "acl bgsave client cluster command config debug flushall function latency memory "
     "bgrewriteaof commandlog failover hotkeys module monitor replconf save script sentinel shutdown slowlog sync",
-    "they need another configuration, or end the connection": "asking auth migrate object|freq quit readonly readwrite",
+    "they need another configuration, or end the connection": "asking auth clusterscan migrate object|freq quit "
+    "readonly readwrite",
 }
 
 

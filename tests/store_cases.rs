@@ -2,7 +2,7 @@
 //!
 //! The events of one command are in the order of [`Event::ALL`]; those of Redis were sorted accordingly.
 
-use marline::command::data::{Command, Time};
+use marline::command::data::{Command, Many, Time};
 use marline::command::op::{Action, Effect, Encoding, Event, Op};
 use marline::command::{parse, table};
 use marline::store::HashSeed;
@@ -157,6 +157,11 @@ fn run(store: &mut Store, command: &str, at_ms: u64) -> (String, Effect) {
     let mut reply = Reply::new(&mut out, ReplyFormat::Resp2);
     let effect = match parsed {
         Ok(Command::One(op)) => store.apply(&op, at_ms, &mut reply),
+        // SET with a time in the past, as earlier releases have logged it.
+        Ok(Command::Many(Many::If(set))) => {
+            let (db, key, action) = (0, set.key, set.action);
+            store.apply(&Op { db, key, action }, at_ms, &mut reply)
+        }
         Ok(Command::Many(_)) => panic!("{command} has several keys"),
         Err(fault) => {
             reply.error_bytes(&fault.text);

@@ -14,7 +14,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use marline::command::data::{Command, Time};
+use marline::command::data::{Command, Many, Time};
+use marline::command::op::Op;
 use marline::command::{parse, table};
 use marline::store::HashSeed;
 use marline::store::database::Store;
@@ -288,7 +289,17 @@ fn ours(store: &mut Store, args: &[Vec<u8>], at_ms: u64, events: &mut Events) ->
     }
     let mut out = Vec::new();
     let mut reply = Reply::new(&mut out, ReplyFormat::Resp2);
-    match parse::data(spec, owned.args(), Time::exact(at_ms), 0).expect("a data command") {
+    let parsed = parse::data(spec, owned.args(), Time::exact(at_ms), 0).expect("a data command");
+    // SET with a time in the past, as earlier releases have logged it and as Redis 7.0 executes it.
+    let parsed = parsed.map(|command| match command {
+        Command::Many(Many::If(set)) => Command::One(Op {
+            db: 0,
+            key: set.key,
+            action: set.action,
+        }),
+        command => command,
+    });
+    match parsed {
         Err(fault) => match fault.without_key {
             Some(answer) if store.lookup(args_key(args), at_ms).is_none() => {
                 answer.reply(&mut reply);

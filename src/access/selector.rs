@@ -352,6 +352,7 @@ fn equivalent(command: CommandId, args: Args<'_>) -> Option<CommandId> {
     };
     match command == CommandId::ConfigSet && sets_password() {
         true => Some(CommandId::AclSetuser),
+        false if command == CommandId::Clusterscan => Some(CommandId::Scan),
         false => (command == CommandId::Sync).then_some(CommandId::Backup),
     }
 }

@@ -39,8 +39,8 @@ const WAITED: Nanos = 1_000_000_000;
 /// How often a request is repeated because its leader was deposed. A script can return that error for ever.
 const UNDECIDED_MAX: u8 = 20;
 
-/// Sent in place of a CLIENT TRACKING that names another client: the node replies that there is none with this id.
-const REDIRECT_TO_NONE: &[u8] = b"CLIENT TRACKING ON REDIRECT -1\r\n";
+/// Sent in place of a CLIENT TRACKING that names another client: the node replies that the balancer rejects that.
+const REDIRECT_TO_NONE: &[u8] = b"CLIENT TRACKING ON REDIRECT balancer\r\n";
 /// The reply to PUBLISH if its node was lost: the message may have been delivered.
 const NO_RECEIVERS: &[u8] = b":0\r\n";
 /// The message that empties the cache of a client.
@@ -260,7 +260,9 @@ impl Conversation {
         self.is_queueing = matches!(kind, Kind::Multi | Kind::Queued(_));
         self.may_block |= kind == Kind::Blocking;
         let is_tracking = spec.is_some_and(|spec| spec.id == CommandId::ClientTracking);
-        let names_client = is_tracking && args.iter().any(|word| parse::is(word, "REDIRECT"));
+        let is_redirect =
+            |at| parse::is(args.at(at), "REDIRECT") && !parse::is(args.at(at - 1), "PREFIX");
+        let names_client = is_tracking && (3..args.len()).any(is_redirect);
         let bytes = if names_client {
             REDIRECT_TO_NONE
         } else {

@@ -131,7 +131,7 @@ fn is_repeatable(spec: &CommandSpec) -> bool {
     const CONTAINERS: &str = "command dbsize echo help info lastsave lolwut memory ping pubsub role script time wait waitaof";
     const SUBCOMMANDS: &str = "acl|cat acl|whoami client|getname client|getredir client|id client|info client|list \
         client|trackinginfo cluster|info cluster|keyslot cluster|myid cluster|nodes cluster|shards cluster|slots \
-        config|get function|dump function|list function|stats slowlog|get slowlog|len";
+        cluster|slot-stats config|get function|dump function|list function|stats slowlog|get slowlog|len";
     let container = spec.name.split('|').next().unwrap_or_default();
     spec.is(flag::READONLY)
         || CONTAINERS.split(' ').any(|name| name == container) && spec.id != CommandId::ScriptKill

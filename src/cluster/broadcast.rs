@@ -5,8 +5,8 @@
 //!   PUBLISH ─┬─▶ own subscribers ─────────────┐
 //!            └─▶ PUBLISH to each other node ──┴─▶ the number of receivers
 //!
-//!   node with subscribers for key events ── LISTEN classes ──▶ every other node
-//!   leader that applies a change         ── EVENT name key ──▶ nodes that listen for its class
+//!   node with subscribers for key events ── LISTEN classes ─────────────▶ every other node
+//!   leader that applies a change         ── EVENT name key [field ...] ─▶ nodes that listen for its class
 //!
 //!   node with clients that cache keys    ── LISTEN classes CACHES ──▶ every other node
 //!   leader that applies changes          ── INVALIDATE key ... ─────▶ nodes whose clients cache keys
@@ -279,7 +279,8 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             let mut events = Notification::all();
             let event = events.find(|event| event.name().as_bytes() == name);
             if let (Some(event), Some(key)) = (event, args.get(2)) {
-                notifications::publish_event(ctx, event, request.head.db, key);
+                let fields = Some(args.skip(3)).filter(|fields| !fields.is_empty());
+                notifications::publish_event(ctx, event, (request.head.db, key), fields);
             }
             return;
         }

@@ -16,6 +16,7 @@ use std::time::Duration;
 use crate::command::id::CommandId;
 use crate::command::table;
 use crate::config::Sync;
+use crate::exec::hold;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
@@ -144,9 +145,15 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, wanted: Wanted) -> Fl
     });
     let (command, is_alone, has_map) = (wanted.command(), peers.is_none(), map.is_some());
     if ctx.in_transaction {
-        // The writes of the transaction are not even logged.
-        let local = wanted.local.map(|_| false);
-        Copies { local, replicas: 0 }.reply(&mut ctx.reply);
+        // The writes of the transaction are not even logged, and those before it may have no reply yet.
+        let has_pending = match ctx.forwarded {
+            Some(forwarded) => forwarded.has_writes,
+            None => ctx.client().pending.has_writes,
+        };
+        let is_settled = !has_pending && !hold::has_written(ctx);
+        let mut copies = Copies::known(ctx.node, command, 0);
+        copies.local = copies.local.map(|is_synced| is_synced && is_settled);
+        copies.reply(&mut ctx.reply);
         return Flow::Continue;
     }
     // A balancer may have sent the writes of its client through other connections.

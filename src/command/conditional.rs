@@ -1,4 +1,5 @@
-//! Writes that depend on the value of their key: SET IFEQ and its relatives, DELEX, DELIFEQ, HSETEX with NX or XX.
+//! Writes that depend on the value of their key: SET IFEQ and its relatives, DELEX, DELIFEQ, HSETEX with NX or XX, and
+//! SET with a time in the past.
 //!
 //! The leader decides the condition, and logs the plain operation if it is met.
 
@@ -25,6 +26,8 @@ pub struct Conditional<'a> {
 /// What must be true of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition<'a> {
+    /// Nothing.
+    Always,
     /// Whether it exists.
     Exists(bool),
     /// Whether it is a string that equals a value, or has a digest.
@@ -57,6 +60,7 @@ impl<'a> Condition<'a> {
     /// A digest has another length.
     pub fn is_met(self, value: Option<&[u8]>) -> Result<bool, &'static str> {
         let (text, is_digest, is_wanted) = match self {
+            Condition::Always => return Ok(true),
             Condition::Exists(is_wanted) => return Ok(value.is_some() == is_wanted),
             Condition::Matches {
                 text,

@@ -139,12 +139,13 @@ pub enum Many<'a> {
     },
     /// KEYS.
     Keys { pattern: &'a [u8] },
-    /// SCAN; `count` is at least 1, `of_type` is the name of a type.
+    /// SCAN and CLUSTERSCAN; `count` is at least 1, `of_type` is the name of a type.
     Scan {
         cursor: u64,
         pattern: Option<&'a [u8]>,
         count: usize,
         of_type: Option<&'a [u8]>,
+        slot: Option<u16>,
     },
     /// RANDOMKEY.
     RandomKey,

@@ -23,6 +23,7 @@ pub fn tips(id: Id) -> &'static [&'static str] {
         | Id::FunctionList
         | Id::ModuleList => &[ANY_ORDER],
         Id::Scan
+        | Id::Clusterscan
         | Id::Randomkey
         | Id::Ttl
         | Id::Pttl
@@ -41,6 +42,7 @@ pub fn tips(id: Id) -> &'static [&'static str] {
         | Id::ClusterShards
         | Id::ClusterSlots
         | Id::ClusterGetkeysinslot => &[VARYING],
+        Id::ClusterSlotStats => &[VARYING, "request_policy:all_shards"],
         Id::ConfigSet
         | Id::ConfigResetstat
         | Id::SlowlogReset
@@ -99,7 +101,9 @@ pub fn complexity(spec: &CommandSpec) -> &'static str {
         Id::Keys | Id::Save | Id::ReplDigest => {
             "O(N) where N is the number of keys in the database"
         }
-        Id::Scan => "O(1) for every call, O(N) for a complete iteration over N keys",
+        Id::Scan | Id::Clusterscan => {
+            "O(1) for every call, O(N) for a complete iteration over N keys"
+        }
         Id::Exec | Id::Discard => "O(N) where N is the number of queued commands",
         Id::Subscribe
         | Id::Unsubscribe

@@ -4,10 +4,10 @@
 //! blanks, NaN, and numbers that are too large or so small that they become 0. The output is `%.17Lf` without trailing
 //! zeros. Both were compared with Redis 7.0.15 on x86-64, byte for byte.
 //!
-//! Not here: doubles. No other command computes with fractions.
+//! Not here: doubles, except for their hexadecimal form.
 
-use rustc_apfloat::ieee::X87DoubleExtended;
-use rustc_apfloat::{Float, Round, Status};
+use rustc_apfloat::ieee::{Double, X87DoubleExtended};
+use rustc_apfloat::{Float, FloatConvert, Round, Status};
 
 /// Longest text that is accepted: the size of Redis's buffer.
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
@@ -44,6 +44,15 @@ pub fn parse(text: &[u8]) -> Option<LongDouble> {
         digits => number(digits, "", b'e', u8::is_ascii_digit)?,
     };
     Some(sign(magnitude))
+}
+
+/// The double in a text such as `0x1.8p3`, unless it is too large or so small that it becomes 0.
+#[cold]
+pub fn hexadecimal(text: &[u8]) -> Option<f64> {
+    let long = parse(text).filter(|_| text.iter().any(|byte| matches!(byte, b'x' | b'X')))?;
+    let double: Double = long.convert(&mut false).value;
+    (double.is_finite() && double.is_zero() == long.is_zero())
+        .then(|| f64::from_bits(double.to_bits() as u64))
 }
 
 /// Parses `digits[.digits][exponent]`; `mark` begins the exponent.

@@ -7,7 +7,8 @@ use super::migrate::{self, Migrate};
 use super::op::{Action, ExpireCondition, TtlForm};
 use super::operands::Page;
 use super::parse::{
-    NOT_INTEGER, SYNTAX, as_c_string, cursor, database, integer, invalid_expire, is, pattern,
+    INVALID_SLOT, NOT_INTEGER, SYNTAX, as_c_string, cursor, database, integer, invalid_expire, is,
+    pattern,
 };
 use super::sort::{self, Pattern, Sort, SortOption};
 use crate::slot::SLOTS;
@@ -61,6 +62,9 @@ macro_rules! generic_commands {
         Scan(generic::scan) "scan" -2 [READONLY] NONE Keyspace "2.8.0"
             "cursor [MATCH pattern] [COUNT count] [TYPE type]"
             "Iterates over the keys in steps.",
+        Clusterscan(generic::scan) "clusterscan" -2 [READONLY] NONE Keyspace "9.1.0"
+            "cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]"
+            "The same as SCAN, whose permission it needs too; with SLOT, it returns the keys of one hash slot.",
         Dbsize(generic::db_size) "dbsize" 1 [READONLY FAST] NONE Keyspace "1.0.0"
             ""
             "Returns the number of keys in the database.",
@@ -363,6 +367,7 @@ pub(super) fn scan(call: Call<'_>) -> Parsed<'_> {
     let args = call.args;
     let cursor = cursor(args.at(1))?;
     let (mut matching, mut count, mut of_type) = (None, 10, None);
+    let mut only_slot = None;
     let mut options = args.skip(2).iter();
     while let (Some(word), Some(value)) = (options.next(), options.next()) {
         match () {
@@ -376,6 +381,17 @@ pub(super) fn scan(call: Call<'_>) -> Parsed<'_> {
                 matching = Some(pattern(value)?).filter(|&pattern| pattern != b"*");
             }
             () if is(word, "TYPE") => of_type = Some(value),
+            () if is(word, "SLOT") && call.name == "clusterscan" => {
+                let slot = slot(value)
+                    .ok()
+                    .flatten()
+                    .ok_or(ArgumentError::new(INVALID_SLOT))?;
+                if only_slot.replace(slot).is_some() {
+                    return Err(ArgumentError::new(
+                        "ERR SLOT option can only be specified once",
+                    ));
+                }
+            }
             () => return Err(SYNTAX),
         }
     }
@@ -385,6 +401,7 @@ pub(super) fn scan(call: Call<'_>) -> Parsed<'_> {
             pattern: matching,
             count,
             of_type,
+            slot: only_slot,
         })),
         false => Err(SYNTAX),
     }

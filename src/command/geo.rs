@@ -136,12 +136,12 @@ pub(super) fn add(call: Call<'_>) -> Parsed<'_> {
     }
     let hashed = |at: usize| {
         let position = position(places.at(at), places.at(at + 1))?;
-        Ok((position.hash(), places.at(at + 2)))
+        Ok((position.hash() as f64, places.at(at + 2)))
     };
     let members: Result<Vec<_>, ArgumentError> = (0..places.len()).step_by(3).map(hashed).collect();
     call.one(Action::ZAdd {
         options,
-        members: ScoredMembers::Hashes(members?),
+        members: ScoredMembers::Numbers(members?),
     })
 }
 

@@ -1,10 +1,17 @@
 //! Keyspace notifications: the [`Event`]s, which may be in the log, and two that only follow from the former value.
 
 use super::op::{Effect, Event};
+use crate::wire::request::OwnedArgs;
 
 /// The bits of an [`Effect`] above those of all events.
+const EXPIRE_FIRST: u128 = 1 << 123;
+const EMPTIED: u128 = 1 << 124;
+const HAS_FIELDS: u128 = 1 << 125;
 const OVERWRITTEN: u128 = 1 << 126;
 const TYPE_CHANGED: u128 = 1 << 127;
+
+/// The events of one operation on a hash, each with the names of its fields.
+pub type ChangedFields = Vec<(Event, OwnedArgs)>;
 
 /// What a keyspace notification reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +46,43 @@ impl Effect {
     #[inline]
     pub fn set_overwritten(&mut self, has_other_type: bool) {
         self.0 |= OVERWRITTEN | if has_other_type { TYPE_CHANGED } else { 0 };
+    }
+
+    /// Records that a hash was removed because all its fields had expired.
+    pub fn set_emptied(&mut self) {
+        self.0 |= EMPTIED;
+    }
+
+    /// Records that `expire` precedes `set`, as for MSETEX.
+    pub fn set_expire_first(&mut self) {
+        self.0 |= EXPIRE_FIRST;
+    }
+
+    /// Records that the operation has [`ChangedFields`].
+    pub fn set_has_fields(&mut self) {
+        self.0 |= HAS_FIELDS;
+    }
+
+    /// Whether the operation has [`ChangedFields`].
+    #[inline]
+    pub fn has_fields(self) -> bool {
+        self.0 & HAS_FIELDS != 0
+    }
+
+    /// The events in the order of [`Event::ALL`], but `hexpired` first and `del` last. If the hash was
+    /// [emptied](Self::set_emptied), another `del` follows `hexpired`.
+    pub fn events(self) -> impl Iterator<Item = Event> {
+        let is_between = |event: &Event| !matches!(event, Event::HExpired | Event::Del);
+        let between = Event::ALL.into_iter().filter(is_between);
+        let later = between.chain([Event::Del]).map(move |event| match event {
+            Event::Set if self.0 & EXPIRE_FIRST != 0 => Event::Expire,
+            Event::Expire if self.0 & EXPIRE_FIRST != 0 => Event::Set,
+            event => event,
+        });
+        let expired = self.has(Event::HExpired).then_some(Event::HExpired);
+        let emptied = (self.0 & EMPTIED != 0).then_some(Event::Del);
+        let first = expired.into_iter().chain(emptied);
+        first.chain(later.filter(move |&event| self.has(event)))
     }
 
     /// The notifications in Redis's order: `overwritten` and `type_changed` come first, but last after RENAME, COPY and

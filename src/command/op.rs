@@ -243,6 +243,14 @@ pub enum SetExpiry {
     At(u64),
 }
 
+impl SetExpiry {
+    /// Whether it is a time that is not after `now_ms`.
+    #[inline]
+    pub fn has_passed(self, now_ms: u64) -> bool {
+        matches!(self, SetExpiry::At(at_ms) if at_ms <= now_ms)
+    }
+}
+
 coded! {
     /// NX and XX of SET.
     enum SetCondition = "the condition of SET";
@@ -700,16 +708,5 @@ impl Effect {
     #[inline]
     pub fn has(self, event: Event) -> bool {
         self.0 & bit(event) != 0
-    }
-
-    /// The events in the order of [`Event::ALL`], but `hexpired` first and `del` last.
-    pub fn events(self) -> impl Iterator<Item = Event> {
-        let is_between = |event: &Event| !matches!(event, Event::HExpired | Event::Del);
-        let between = Event::ALL.into_iter().filter(is_between);
-        let all = [Event::HExpired]
-            .into_iter()
-            .chain(between)
-            .chain([Event::Del]);
-        all.filter(move |&event| self.has(event))
     }
 }

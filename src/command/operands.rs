@@ -283,21 +283,25 @@ impl Field<'_> for AddOptions {
 pub enum ScoredMembers<'a> {
     /// Scores and members alternate, as the client sent them.
     Pairs(Strings<'a>),
-    /// The members of GEOADD with the hashes of their positions.
-    Hashes(Vec<(u64, &'a [u8])>),
+    /// Members with computed scores, such as the hashes of GEOADD.
+    Numbers(Vec<(f64, &'a [u8])>),
 }
 
 impl<'a> ScoredMembers<'a> {
     /// The scores as text, each with its member.
     pub fn pairs(&self) -> impl Iterator<Item = (Cow<'a, [u8]>, &'a [u8])> {
-        let (pairs, hashes) = match self {
+        let (pairs, numbers) = match self {
             ScoredMembers::Pairs(pairs) => (Some(pairs.pairs()), &[][..]),
-            ScoredMembers::Hashes(hashes) => (None, &hashes[..]),
+            ScoredMembers::Numbers(numbers) => (None, &numbers[..]),
         };
         let pairs = pairs.into_iter().flatten();
         let pairs = pairs.map(|(score, member)| (Cow::Borrowed(score), member));
-        let hashes = hashes.iter();
-        pairs.chain(hashes.map(|(hash, member)| (hash.to_string().into_bytes().into(), *member)))
+        let text = |score| number::format_f64(score).into_bytes().into();
+        pairs.chain(
+            numbers
+                .iter()
+                .map(move |&(score, member)| (text(score), member)),
+        )
     }
 }
 
@@ -311,8 +315,8 @@ impl<'a> Field<'a> for ScoredMembers<'a> {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
             ScoredMembers::Pairs(pairs) => pairs.encode(out),
-            ScoredMembers::Hashes(hashes) => {
-                put_number(hashes.len() as u64 * 2, out);
+            ScoredMembers::Numbers(numbers) => {
+                put_number(numbers.len() as u64 * 2, out);
                 for (score, member) in self.pairs() {
                     put_string(&score, out);
                     put_string(member, out);

@@ -7,11 +7,14 @@
 //! become times of the store here, relative and absolute ones, based on the time that the caller gives.
 
 use super::data::{ArgumentError, Call, Parsed, Time};
+use super::float;
 use super::spec::{CommandSpec, Keys};
 use crate::config;
 use crate::wire::number;
 use crate::wire::request::Args;
 
+/// Redis's error for an argument that is no hash slot.
+pub const INVALID_SLOT: &str = "ERR Invalid or out of range slot";
 /// Redis's error for arguments that do not follow the syntax of the command.
 pub const SYNTAX: ArgumentError = ArgumentError::new("ERR syntax error");
 /// Redis's error for an argument that must be an integer.
@@ -56,6 +59,12 @@ pub fn integer(text: &[u8]) -> Result<i64, ArgumentError> {
 
 /// A score, as Redis reads it with `strtod`: not NaN, and infinite only if the text is.
 pub fn double(text: &[u8]) -> Option<f64> {
+    decimal(text).or_else(|| float::hexadecimal(text))
+}
+
+/// As [`double`], without hexadecimal numbers. The log has only such scores.
+#[inline]
+pub fn decimal(text: &[u8]) -> Option<f64> {
     if let Some(integer) = number::parse_i64(text) {
         return Some(integer as f64);
     }
@@ -74,13 +83,10 @@ pub(super) fn wrong_arity(name: &str) -> ArgumentError {
 
 /// A cursor of SCAN and the like, as C reads it.
 pub(super) fn cursor(text: &[u8]) -> Result<u64, ArgumentError> {
-    let text = std::str::from_utf8(text).unwrap_or("x");
-    match text {
-        "" => Ok(0),
-        text => text
-            .parse()
-            .map_err(|_| ArgumentError::new("ERR invalid cursor")),
-    }
+    let cursor = std::str::from_utf8(text)
+        .ok()
+        .and_then(|text| text.parse().ok());
+    cursor.ok_or(ArgumentError::new("ERR invalid cursor"))
 }
 
 /// A pattern of KEYS or SCAN.

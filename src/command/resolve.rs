@@ -204,14 +204,10 @@ pub fn is_only_in_redis(name: &str) -> bool {
 }
 
 /// Commands of Redis that Marline does not have, and what to know instead.
-const ABSENT: [(&str, &str); 3] = [
+const ABSENT: [(&str, &str); 2] = [
     (
         "replicaof slaveof psync",
         "nodes replicate as a cluster, see `marline --help`",
-    ),
-    (
-        "clusterscan",
-        "SCAN on any node returns the keys of the whole cluster",
     ),
     (
         "pfdebug pfselftest",

@@ -155,7 +155,7 @@ macro_rules! server_commands {
         ClientImportSource "client|import-source" 3 [NOSCRIPT LOADING] NONE Connection "8.1.0"
             "<OFF|ON>"
             "Accepts OFF: there is no import mode, because marline import postpones expiries itself.",
-        ClientCaching "client|caching" 3 [NO_MULTI NOSCRIPT LOADING] NONE Connection "6.0.0"
+        ClientCaching "client|caching" 3 [NOSCRIPT LOADING] NONE Connection "6.0.0"
             "<YES|NO>"
             "Chooses whether the keys that the next command reads are tracked, in the modes OPTIN and OPTOUT.",
         ClientGetname "client|getname" 2 [NOSCRIPT LOADING] NONE Connection "2.6.9"
@@ -191,7 +191,7 @@ macro_rules! server_commands {
             "Sets whether reads of this connection update the access time of keys.",
         ClientPause "client|pause" -3 [ADMIN NOSCRIPT LOADING] NONE Connection "3.0.0"
             "timeout [WRITE|ALL]"
-            "Suspends the commands of all clients for some milliseconds.",
+            "Suspends the commands of this node's clients for some milliseconds.",
         ClientReply "client|reply" 3 [NO_MULTI NOSCRIPT LOADING] NONE Connection "3.2.0"
             "<ON|OFF|SKIP>"
             "Sets whether this connection receives replies.",
@@ -201,7 +201,7 @@ macro_rules! server_commands {
         ClientSetname "client|setname" 3 [NOSCRIPT LOADING] NONE Connection "2.6.9"
             "connection-name"
             "Sets the name of this connection.",
-        ClientTracking "client|tracking" -3 [NO_MULTI NOSCRIPT LOADING] NONE Connection "6.0.0"
+        ClientTracking "client|tracking" -3 [NOSCRIPT LOADING] NONE Connection "6.0.0"
             "<ON|OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]"
             "Sets whether the server reports changes to keys that this connection has read, for client-side caching.",
         ClientTrackinginfo "client|trackinginfo" 2 [NOSCRIPT LOADING] NONE Connection "6.2.0"
@@ -213,10 +213,10 @@ macro_rules! server_commands {
         ClientUnpause "client|unpause" 2 [ADMIN NOSCRIPT LOADING] NONE Connection "6.2.0"
             ""
             "Ends CLIENT PAUSE.",
-        Wait "wait" 3 [] NONE Connection "3.0.0"
+        Wait "wait" 3 [WAITS] NONE Connection "3.0.0"
             "numreplicas timeout"
             "Waits until replicas have this connection's writes; returns how many do.",
-        Waitaof "waitaof" 4 [] NONE Connection "7.2.0"
+        Waitaof "waitaof" 4 [WAITS] NONE Connection "7.2.0"
             "numlocal numreplicas timeout"
             "Waits until this connection's writes are synced; returns on how many leaders and other replicas they are.",
         Readonly "readonly" 1 [LOADING FAST] NONE Connection "3.0.0"
@@ -636,6 +636,9 @@ macro_rules! server_commands {
         ClusterShards "cluster|shards" 2 [] NONE Cluster "7.0.0"
             ""
             "Returns the shards with their slots and replicas.",
+        ClusterSlotStats "cluster|slot-stats" -4 [] NONE Cluster "8.2.0"
+            "<SLOTSRANGE start-slot end-slot|ORDERBY metric [LIMIT limit] [ASC|DESC]>"
+            "Returns the number of keys and other statistics for slots of this node; scans their shards.",
         ClusterSlots "cluster|slots" 2 [] NONE Cluster "3.0.0"
             ""
             "Returns the ranges of slots with their leader and followers.",

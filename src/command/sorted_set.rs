@@ -7,7 +7,7 @@ use super::op::{Action, ValueType};
 use super::operands::{
     ADD_OPTIONS, AddOptions, Page, PopCount, ScoreBound, ScoredMembers, SortedRange,
 };
-use super::parse::{NOT_A_FLOAT, SYNTAX, as_c_string, double, integer, is, wrong_arity};
+use super::parse::{NOT_A_FLOAT, SYNTAX, as_c_string, decimal, double, integer, is, wrong_arity};
 use super::set::keys_and_limit;
 use crate::wire::request::Args;
 
@@ -325,22 +325,28 @@ pub(super) fn add(call: Call<'_>) -> Parsed<'_> {
             "ERR INCR option supports a single increment-element pair",
         ));
     }
-    if pairs.iter().step_by(2).any(|score| double(score).is_none()) {
-        return Err(NOT_A_FLOAT);
-    }
-    let members = ScoredMembers::Pairs(pairs.into());
+    let members = scored(pairs)?;
     call.one(Action::ZAdd { options, members })
 }
 
-pub(super) fn incr_by(call: Call<'_>) -> Parsed<'_> {
-    let options = AddOptions::INCREMENT;
-    match double(call.args.at(2)) {
-        Some(_) => call.one(Action::ZAdd {
-            options,
-            members: ScoredMembers::Pairs(call.args.skip(2).into()),
-        }),
-        None => Err(NOT_A_FLOAT),
+/// Checks scores and members. Hexadecimal scores are converted, because replicas read only decimal ones.
+#[inline]
+fn scored(pairs: Args<'_>) -> Result<ScoredMembers<'_>, ArgumentError> {
+    if pairs
+        .iter()
+        .step_by(2)
+        .all(|score| decimal(score).is_some())
+    {
+        return Ok(ScoredMembers::Pairs(pairs.into()));
     }
+    let converted = |at| Some((double(pairs.at(at))?, pairs.at(at + 1)));
+    let members: Option<Vec<_>> = (0..pairs.len()).step_by(2).map(converted).collect();
+    members.map(ScoredMembers::Numbers).ok_or(NOT_A_FLOAT)
+}
+
+pub(super) fn incr_by(call: Call<'_>) -> Parsed<'_> {
+    let (options, members) = (AddOptions::INCREMENT, scored(call.args.skip(2))?);
+    call.one(Action::ZAdd { options, members })
 }
 
 pub(super) fn remove(call: Call<'_>) -> Parsed<'_> {

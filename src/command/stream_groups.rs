@@ -226,7 +226,11 @@ pub(super) fn create_group(call: Call<'_>) -> Parsed<'_> {
 
 pub(super) fn set_group_id(call: Call<'_>) -> Parsed<'_> {
     let (create, read) = group_options(call)?;
-    let (group, id) = (call.args.at(3), group_id(call.args.at(4), create)?);
+    let id = match call.args.at(4) {
+        end @ (b"-" | b"+") => OptionalId(Some(bound(end, false)?)),
+        text => group_id(text, create)?,
+    };
+    let group = call.args.at(3);
     match create.0 {
         true => Err(unknown_options(call)),
         false => revised(call, Action::XGroupSetId { group, id, read }),

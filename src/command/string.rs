@@ -142,6 +142,9 @@ pub(super) fn set(call: Call<'_>) -> Parsed<'_> {
         return set_plain(call, None, SetAnswer::Ok);
     }
     match set_options(call, call.args.skip(3), true)? {
+        (set, None) if set.expiry.has_passed(call.time.at_ms) => {
+            only_if(call, Condition::Always, None, Action::Set(set))
+        }
         (set, None) => call.one(Action::Set(set)),
         (set, Some(condition)) => only_if(call, condition, None, Action::Set(set)),
     }
@@ -161,13 +164,13 @@ fn set_options<'a>(
         answer: SetAnswer::Ok,
     };
     let (mut time, mut on_value, mut options) = (None, None, options.iter());
-    // A condition may be repeated, but not be combined with another one.
+    // A condition may be repeated. NX or XX may follow one on the value; there are no other combinations.
     let mut first: Option<&[u8]> = None;
     let mut is_only = |word: &'a [u8]| first.get_or_insert(word).eq_ignore_ascii_case(word);
     while let Some(word) = options.next() {
-        if is(word, "NX") && is_only(word) {
+        if is(word, "NX") && set.condition != Some(SetCondition::Present) {
             set.condition = Some(SetCondition::Absent);
-        } else if is(word, "XX") && is_only(word) {
+        } else if is(word, "XX") && set.condition != Some(SetCondition::Absent) {
             set.condition = Some(SetCondition::Present);
         } else if is(word, "GET") && is_single {
             set.answer = SetAnswer::OldValue;
@@ -176,7 +179,9 @@ fn set_options<'a>(
         } else {
             let next = options.next();
             match next.and_then(|text| Condition::named(word, text)) {
-                Some(condition) if is_single && is_only(word) => on_value = Some(condition),
+                Some(condition) if is_single && set.condition.is_none() && is_only(word) => {
+                    on_value = Some(condition);
+                }
                 _ => {
                     time = Some(time_option(
                         word,

@@ -151,7 +151,7 @@ impl CommandSpec {
             (flag::ADMIN, "admin"),
             (flag::PUBSUB, "pubsub"),
             (flag::NOSCRIPT, "noscript"),
-            (flag::BLOCKING, "blocking"),
+            (flag::BLOCKING | flag::WAITS, "blocking"),
             (flag::LOADING, "loading"),
             (flag::LOADING, "stale"),
             (flag::SKIP_SLOWLOG, "skip_slowlog"),
@@ -159,7 +159,11 @@ impl CommandSpec {
             (flag::NO_AUTH, "no_auth"),
             (flag::NO_MULTI, "no_multi"),
         ];
-        let flags = self.flags;
+        let only_reads = matches!(
+            self.id,
+            CommandId::EvalRo | CommandId::EvalshaRo | CommandId::FcallRo
+        );
+        let flags = self.flags | if only_reads { flag::READONLY } else { 0 };
         let is_movable = self.keys.count > 0 || self.has_key_patterns();
         let movable_keys = is_movable.then_some("movablekeys");
         let allow_busy = (flags & flag::ALLOW_BUSY != 0).then_some("allow_busy");
@@ -167,6 +171,7 @@ impl CommandSpec {
             .into_iter()
             .filter(move |(bit, _)| flags & bit != 0)
             .map(|(_, name)| name)
+            .chain(self.is_script().then_some("no_mandatory_keys"))
             .chain(movable_keys)
             .chain(allow_busy)
     }
@@ -196,7 +201,7 @@ impl CommandSpec {
             } else {
                 "@slow"
             }),
-            self.is(flag::BLOCKING).then_some("@blocking"),
+            self.is(flag::BLOCKING | flag::WAITS).then_some("@blocking"),
             (admin || self.is(flag::DANGEROUS)).then_some("@dangerous"),
             group.filter(|_| late),
         ];

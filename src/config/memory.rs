@@ -47,6 +47,8 @@ pub struct Eviction {
 pub enum EvictionOrder {
     /// Those that were not used for the longest time.
     Lru,
+    /// Those that were not modified for the longest time.
+    Lrm,
     /// Those that are used least often.
     Lfu,
     /// Any.
@@ -75,6 +77,7 @@ fn eviction(policy: &str) -> Option<Eviction> {
         only_expiring: keys == "volatile",
         order: match order {
             "lru" => EvictionOrder::Lru,
+            "lrm" => EvictionOrder::Lrm,
             "lfu" => EvictionOrder::Lfu,
             "ttl" => EvictionOrder::Ttl,
             _ => EvictionOrder::Random,
@@ -121,9 +124,9 @@ mod tests {
             .iter()
             .filter_map(|policy| eviction(policy));
         let meanings: Vec<_> = meanings.map(|it| (it.only_expiring, it.order)).collect();
-        use EvictionOrder::{Lfu, Lru, Random, Ttl};
-        let all = [Lru, Lfu, Random].map(|order| (false, order));
-        let volatile = [Lru, Lfu, Random, Ttl].map(|order| (true, order));
+        use EvictionOrder::{Lfu, Lrm, Lru, Random, Ttl};
+        let all = [Lru, Lrm, Lfu, Random].map(|order| (false, order));
+        let volatile = [Lru, Lrm, Lfu, Random, Ttl].map(|order| (true, order));
         assert_eq!(meanings, [&all[..], &volatile[..]].concat());
     }
 }

@@ -51,7 +51,7 @@ const WITHOUT_EFFECT: [(&str, Level, &str); 15] = [
       cluster-allow-reads-when-down cluster-allow-pubsubshard-when-down cluster-allow-replica-migration \
       cluster-migration-barrier cluster-require-full-coverage cluster-replica-no-failover \
       cluster-replica-validity-factor cluster-link-sendbuf-limit cluster-preferred-endpoint-type cluster-blacklist-ttl \
-      cluster-compatibility-sample-ratio cluster-databases cluster-manual-failover-timeout cluster-slot-stats-enabled \
+      cluster-compatibility-sample-ratio cluster-databases cluster-manual-failover-timeout \
       cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-log-max-len \
       cluster-slot-migration-write-pause-timeout slot-migration-max-failover-repl-bytes availability-zone"),
     ("the option announce sets the address of a node", Warn,

@@ -34,6 +34,8 @@ pub enum ValueType {
     Events,
     /// One of these words.
     Choice(&'static [&'static str]),
+    /// Some of these words, separated by blanks.
+    Words(&'static [&'static str]),
     /// Any text.
     Text,
 }
@@ -68,18 +70,20 @@ const fn row(
 }
 
 use Mutability::{Fixed, Runtime, Shared, Startup};
-use ValueType::{Bytes, Choice, Events, Integer, OptionalInteger, Text, YesNo};
+use ValueType::{Bytes, Choice, Events, Integer, OptionalInteger, Text, Words, YesNo};
 
 /// The default of `data`.
 pub const DEFAULT_DATA: &str = "marline-data";
 
 /// The values of `maxmemory-policy`.
-pub const EVICTION_POLICIES: [&str; 8] = [
+pub const EVICTION_POLICIES: [&str; 10] = [
     "noeviction",
     "allkeys-lru",
+    "allkeys-lrm",
     "allkeys-lfu",
     "allkeys-random",
     "volatile-lru",
+    "volatile-lrm",
     "volatile-lfu",
     "volatile-random",
     "volatile-ttl",
@@ -87,7 +91,7 @@ pub const EVICTION_POLICIES: [&str; 8] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 96] = [
+pub static SETTINGS: [Setting; 97] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -135,11 +139,12 @@ pub static SETTINGS: [Setting; 96] = [
     row("client-output-limit", "1gb", Bytes(1 << 20, 1 << 40), Shared, "size of unread replies at which a client is disconnected; by default at most 1/8 of the available memory"),
     row("maxmemory-clients", "2gb", Bytes(0, 1 << 40), Shared, "memory of all clients at which the largest is disconnected, or a percentage of maxmemory; by default at most 1/4 of the available memory; 0 disables it"),
     row("maxmemory", "0", Bytes(0, 1 << 50), Shared, "memory of the node at which maxmemory-policy takes effect; 0: no limit"),
-    row("maxmemory-policy", "noeviction", Choice(&EVICTION_POLICIES), Shared, "keys to evict at maxmemory: of all (allkeys) or with an expiry (volatile), those unused for longest (lru), used least (lfu), expiring first (ttl), or any (random); noeviction rejects writes instead"),
+    row("maxmemory-policy", "noeviction", Choice(&EVICTION_POLICIES), Shared, "keys to evict at maxmemory: of all (allkeys) or with an expiry (volatile), those unused for longest (lru), unmodified for longest (lrm), used least (lfu), expiring first (ttl), or any (random); noeviction rejects writes instead"),
     row("maxmemory-samples", "5", Integer(1, 64), Shared, "keys that are examined for each evicted one: more find better ones, and take longer"),
     row("lfu-log-factor", "10", Integer(0, 1_000_000), Shared, "how slowly the access counter of a key grows (policies with lfu)"),
     row("lfu-decay-time", "1", Integer(0, 1_000_000), Shared, "minutes after which the counter of an unused key is decremented; 0: never"),
     row("tracking-table-max-keys", "1000000", Integer(0, i64::MAX), Shared, "keys that are remembered for client-side caching; beyond, clients remove keys from their caches; 0: no limit"),
+    row("cluster-slot-stats-enabled", "no", Words(&["no", "yes", "cpu", "net", "mem"]), Shared, "what CLUSTER SLOT-STATS reports besides key counts, separated by blanks: CPU time (cpu), traffic (net), memory (mem), or all (yes); with cpu or net, every command is timed"),
     row("notify-keyspace-events", "", Events, Shared, "keyspace events to publish, in Redis's letters"),
     row("unknown-outcome", "disconnect", Choice(&["disconnect", "error"]), Shared, "what a client gets if the node that ran its write was lost, so that it may have been executed: its connection is closed, as by a lost Redis server (disconnect), or the error UNKNOWN (error)"),
     row("redis-mode", "auto", Choice(&["auto", "cluster", "standalone"]), Shared, "the mode that a member of a cluster reports in INFO and HELLO; auto: standalone through the balancer if there is one shard, else cluster; cluster also limits PUBSUB to one node"),
@@ -243,15 +248,27 @@ impl Setting {
             },
             Events => match text
                 .bytes()
-                .all(|letter| b"KEg$lshzxetdmnocA".contains(&letter))
+                .all(|letter| b"Ag$lshzxeKEtmdnocaSTIV".contains(&letter))
             {
                 true => Ok(text.to_owned()),
-                false => Err("Invalid event class character. Use 'Ag$lszhxeKEtmdnoc'.".to_owned()),
+                false => {
+                    Err("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.".to_owned())
+                }
             },
             Choice(words) => match words.iter().find(|word| word.eq_ignore_ascii_case(text)) {
                 Some(word) => Ok((*word).to_owned()),
                 None => Err(format!("argument must be one of: {}", words.join(", "))),
             },
+            Words(words) => {
+                let text = text.to_ascii_lowercase();
+                match text.split(' ').all(|word| words.contains(&word)) {
+                    true => Ok(text),
+                    false => Err(format!(
+                        "argument(s) must be one of the following: {}",
+                        words.join(", ")
+                    )),
+                }
+            }
             Text => Ok(text.to_owned()),
         }
     }

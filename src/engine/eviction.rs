@@ -72,7 +72,7 @@ fn sources(keyspace: &Keyspace, only_expiring: bool) -> Vec<Source<'_>> {
 
 fn score(order: EvictionOrder, sample: &Sample<'_>) -> u64 {
     match order {
-        EvictionOrder::Lru | EvictionOrder::Lfu => sample.coldness.into(),
+        EvictionOrder::Lru | EvictionOrder::Lrm | EvictionOrder::Lfu => sample.coldness.into(),
         EvictionOrder::Ttl => u64::MAX - sample.expire_at_ms.unwrap_or(u64::MAX),
         EvictionOrder::Random => 0,
     }

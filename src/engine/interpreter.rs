@@ -112,6 +112,9 @@ impl Interpreter<'_> {
         {
             return self.operate_unrevised(op, *options, action, reply);
         }
+        if self.changes.records_fields {
+            return self.operate_with_fields(op, reply);
+        }
         let (at_ms, is_single) = (self.time.at_ms, self.scope.is_single);
         let effect = if op.action.is_write() {
             let (index, logged) = (self.keyspace.index_of_key(op.key), self.keyspace.logged());
@@ -130,6 +133,19 @@ impl Interpreter<'_> {
             self.keyspace.read(op, self.scope.view, at_ms, reply)
         };
         self.changes.add(op.db, op.key, effect);
+        effect
+    }
+
+    /// Executes an operation, and records the names of the hash fields that it changes.
+    #[cold]
+    fn operate_with_fields(&mut self, op: &Op<'_>, reply: &mut Reply<'_>) -> Effect {
+        let number = self.keyspace.shard_of(op.key);
+        let first = self.changes.begin_fields(self.keyspace.shard_mut(number));
+        self.changes.records_fields = false;
+        let effect = self.operate(op, reply);
+        self.changes.records_fields = true;
+        self.changes
+            .end_fields(self.keyspace.shard_mut(number), first);
         effect
     }
 
@@ -228,7 +244,7 @@ impl Interpreter<'_> {
         Many::ReadStreams { keys, ref after, count, timeout_ms: _ } => self.read_streams(keys, after, count, reply),
         Many::ReadGroup(ref read) => self.read_group(read, reply),
         Many::Keys { pattern } => self.keys(pattern, reply),
-        Many::Scan { cursor, pattern, count, of_type } => self.scan(cursor, (pattern, of_type), count, reply),
+        Many::Scan { cursor, pattern, count, of_type, slot } => self.scan(cursor, (pattern, of_type, slot), count, reply),
         Many::RandomKey => self.random_key(reply),
         Many::DbSize => reply.count(self.size()),
         Many::CountKeysInSlot { slot } => reply.count(self.keys_of_slot(slot, usize::MAX).len()),

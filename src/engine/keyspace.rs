@@ -7,6 +7,7 @@
 //! - [`memory`]: how much there is, and what another thread frees.
 //! - [`progress`]: from proposals over the shared log record to committed entries.
 //! - [`replicas`]: the shards as replicas of Raft groups.
+//! - [`slots`]: the number and the memory of the keys in each hash slot.
 //!
 //! A SCAN cursor is `position << 14 | shard`; 0 is both the beginning and the end.
 
@@ -14,11 +15,14 @@ pub mod keys;
 pub mod memory;
 pub mod progress;
 pub mod replicas;
+pub mod slots;
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use crate::command::encode::Change;
+use crate::command::notification::ChangedFields;
 use crate::command::op::{Effect, Event, Op};
 use crate::config::DATABASES;
 use crate::shard::Shard;
@@ -63,6 +67,10 @@ pub struct KeyChanges {
     pub recording: bool,
     /// Changed keys with the effect on each, in order.
     pub keys: Vec<(DbKey, Effect)>,
+    /// Whether `fields` is filled: only while notifications about hash fields are enabled.
+    pub records_fields: bool,
+    /// The fields of each effect in `keys` that [has some](Effect::has_fields), in order.
+    pub fields: VecDeque<ChangedFields>,
     /// Whether all keys may have changed since the caller last reset this.
     pub has_flushed: bool,
     /// Databases that were exchanged since the caller last took them.
@@ -92,6 +100,28 @@ impl KeyChanges {
         self.misses += u64::from(effect.has(Event::KeyMiss));
         if self.recording {
             self.keys.push(((db, key.into()), effect));
+        }
+    }
+
+    /// Lets a shard record the names of changed fields, if they are needed. Returns the argument for
+    /// [`end_fields`](Self::end_fields).
+    #[inline]
+    pub(super) fn begin_fields(&self, shard: &mut Shard) -> Option<usize> {
+        (self.records_fields && self.recording).then(|| {
+            shard.store_mut().record_fields(true);
+            self.keys.len()
+        })
+    }
+
+    /// Takes the fields of the effects since [`begin_fields`](Self::begin_fields) from the shard.
+    #[inline]
+    pub(super) fn end_fields(&mut self, shard: &mut Shard, first: Option<usize>) {
+        if let Some(first) = first {
+            let (store, effects) = (shard.store_mut(), self.keys[first..].iter());
+            let effects = effects.filter(|(_, effect)| effect.has_fields());
+            self.fields
+                .extend(effects.map(|((db, _), _)| store.take_fields(*db)));
+            store.record_fields(false);
         }
     }
 }
@@ -255,9 +285,11 @@ impl Keyspace {
         changes: &mut KeyChanges,
     ) {
         self.write(self.index_of(number), at_ms, |shard, at| {
+            let first = changes.begin_fields(shard);
             shard.execute_change(change, at, &mut |db, key, effect| {
                 changes.add(db, key, effect);
             });
+            changes.end_fields(shard, first);
         });
     }
 
@@ -573,9 +605,11 @@ impl Keyspace {
         // Only the leader reports expired keys: every replica finds the same ones.
         let is_reported = changes.recording && shard.is_leader();
         let recording = std::mem::replace(&mut changes.recording, is_reported);
+        let first = changes.begin_fields(shard);
         shard.sweep(at_ms, tables_max, &mut |db, key, effect| {
             changes.add(db, key, effect);
         });
+        changes.end_fields(shard, first);
         changes.recording = recording;
     }
 }

@@ -180,6 +180,16 @@ fn end_timing(
             );
         });
     }
+    let slots = &mut ctx.node.metrics.slots;
+    if slots.is_measuring() && is_counted_once {
+        shown.with(|args| {
+            slots.add(
+                spec,
+                args,
+                [nanos, encoded_len(args) as u64, reply_bytes as u64],
+            );
+        });
+    }
     ctx.node.record_command_latency(spec, took_us);
 }
 

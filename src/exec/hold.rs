@@ -76,6 +76,7 @@ pub fn abort(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, text: &str) {
     let (engine, notices) = (&mut ctx.node.engine, &mut ctx.node.listeners.notices);
     ctx.net.keep_alive_during(|| engine.keyspace.undo_unit());
     engine.changes.keys.clear();
+    engine.changes.fields.clear();
     engine.changes.swaps.clear();
     engine.changes.has_flushed = false;
     notices.clear();
@@ -222,6 +223,7 @@ fn notice_bytes(notice: &Notice) -> usize {
         + match notice {
             Notice::Published(_, args) => args.bytes(),
             Notice::Changed((_, key), ..) => key.len(),
+            Notice::Fields(fields) => fields.iter().map(|(_, names)| names.bytes()).sum(),
             Notice::AllChanged => 0,
         }
 }

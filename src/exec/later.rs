@@ -91,7 +91,7 @@ fn run_next_job(node: &mut Node, net: &mut Net<'_, Node>) {
 }
 
 /// Reserves the place of the reply among those of the client.
-pub(super) fn reserve_reply(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Ticket {
+pub fn reserve_reply(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Ticket {
     let mut ticket = ctx.ticket(spec.id, ctx.scope.only.unwrap_or(0));
     if ctx.is_in_session() {
         ctx.count(spec.id);

@@ -6,6 +6,9 @@
 //!
 //! Other clients continue meanwhile. A key that one of them has changed is not deleted, and the reply is an error. So a
 //! key may end up on both servers, but never on neither.
+//!
+//! The log records a migration only with its deletions. A request that is sent again after a failover therefore does
+//! not run: the first attempt may have reached the target, whose clients may have changed the keys since.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -29,13 +32,15 @@ use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::encode::encode_request;
 use crate::wire::reply::Reply;
 
-use super::{blocking, hold, later};
+use super::{blocking, hold, later, once};
 
 const NOT_CONNECTED: &str = "IOERR error or timeout connecting to the client";
 const NO_REPLY: &str = "IOERR error or timeout reading to target instance";
 const CHANGED: &str =
     "ERR a key has changed during MIGRATE: it remains here, and the target has its earlier value";
 const NOT_DELETED: &str = "TRYAGAIN the leader has changed during MIGRATE: the keys remain here, and the target may have them";
+const REPEATED: &str =
+    "UNKNOWN a node was lost during MIGRATE: the keys remain here, and the target may have them";
 
 struct Migration {
     ticket: Ticket,
@@ -55,6 +60,9 @@ struct Migration {
 
 /// Starts a migration, unless none of its keys exists.
 pub fn start(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, migrate: &Migrate<'_>) -> Flow {
+    if ctx.request.is_repeated {
+        return ctx.error(REPEATED);
+    }
     let (mut interpreter, _) = ctx.interpreter();
     interpreter.scope.view = View::Committed;
     let at_ms = interpreter.time.at_ms;
@@ -221,7 +229,16 @@ impl Migration {
             Some(text) => reply.error_bytes(&text),
             None => reply.ok(),
         };
-        if moved.peek().is_none() || !blocking::can_write(cx.app, ticket.shard) {
+        // A second attempt has answered meanwhile that the keys remain.
+        let is_decided = |node| {
+            ticket
+                .id
+                .is_some_and(|id| once::is_decided(node, ticket.shard, id))
+        };
+        if moved.peek().is_none()
+            || !blocking::can_write(cx.app, ticket.shard)
+            || is_decided(cx.app)
+        {
             let error = error.or(moved.next().map(|_| NOT_DELETED.into()));
             put(error, &mut Reply::new(&mut out, ticket.format));
             return answer::answer(cx.app, &mut cx.net, &ticket, 1, &out, Vec::new());

@@ -9,6 +9,7 @@ use crate::command::table;
 use crate::engine::keyspace::View;
 use crate::node::clients::held::{ACK_ON_LEADER, BLOCKING, CLOSES, READ, REPEATED};
 use crate::node::context::{Attempt, Context, Flow};
+use crate::node::pubsub::invalidation;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::admit::{self, Needs, OUT_OF_MEMORY, Space};
@@ -110,7 +111,16 @@ pub fn transaction(
         let (db, mut flow) = (ctx.db, Flow::Continue);
         ctx.reply.array(commands.len());
         ctx.in_transaction = true;
+        // The reads were noted for the cache of the client before EXEC, by the mode that it had then.
+        let mut has_new_mode = false;
         for &(spec, args) in &commands {
+            has_new_mode |= matches!(
+                spec.id,
+                CommandId::ClientTracking | CommandId::ClientCaching
+            );
+            if has_new_mode {
+                invalidation::on_request(ctx.node, ctx.conn, spec, args);
+            }
             flow = flow.or(command::execute_part(ctx, spec, args, handle));
             if ctx.abort.is_some() {
                 ctx.db = db;

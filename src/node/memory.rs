@@ -74,13 +74,15 @@ impl Node {
     /// Lets all shards record what the policy needs; also those that were received since the last call.
     pub fn set_tracking(&mut self) {
         let limit = &self.config.options.memory;
-        let is_lfu = (limit.eviction).is_some_and(|eviction| eviction.order == EvictionOrder::Lfu);
-        let tracking = match is_lfu {
-            true => Tracking::Frequency {
+        let tracking = match limit.eviction.map(|eviction| eviction.order) {
+            Some(EvictionOrder::Lfu) => Tracking::Frequency {
                 log_factor: limit.log_factor,
                 decay_minutes: limit.decay_minutes,
             },
-            false => Tracking::Recency,
+            Some(EvictionOrder::Lrm) => Tracking::Modification,
+            Some(EvictionOrder::Lru | EvictionOrder::Random | EvictionOrder::Ttl) | None => {
+                Tracking::Recency
+            }
         };
         self.engine.keyspace.set_tracking(tracking);
     }

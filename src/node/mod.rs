@@ -431,7 +431,10 @@ impl Node {
         self.listeners.key_events = EventClasses::parse(&options.notify_keyspace_events);
         let has_short_threshold = options.slowlog_threshold_us.is_some_and(|us| us < 1_000);
         self.metrics.command_logs.configure(&values);
-        self.metrics.times_each = has_short_threshold || options.latency_threshold_ms.is_some();
+        self.metrics.slots.configure(&values);
+        self.metrics.times_each = has_short_threshold
+            || options.latency_threshold_ms.is_some()
+            || self.metrics.slots.is_measuring();
         self.config.values = values;
         self.config.options = options;
         self.configure_memory();
@@ -519,6 +522,11 @@ impl Node {
                     .for_each(|batch| batch.held.notices.push(Notice::AllChanged));
             }
         }
+        let mut remote = peers
+            .into_iter()
+            .flat_map(|it| it.broadcast.listeners.values());
+        self.engine.changes.records_fields =
+            listeners.key_events.has_fields() || remote.any(|(_, it)| it.events.has_fields());
         self.engine.changes.recording = wants_changes
             || !listeners.watches.is_empty()
             || !self.waiting.blocked.queues.is_empty();

@@ -19,7 +19,8 @@ use crate::wire::request::Args;
 use super::commands::sync;
 use super::commands::{
     acl, backup, client, cluster, command, config, connection, function, help, hotkeys, info, key,
-    latency, pubsub, repl, script, sentinel, server, slowlog, sql, tracking, transaction,
+    latency, pubsub, repl, script, sentinel, server, slot_stats, slowlog, sql, tracking,
+    transaction,
 };
 
 /// The error of REPL ONCE with other arguments.
@@ -52,7 +53,8 @@ pub fn only_reports(spec: &CommandSpec) -> bool {
     match spec.id.server_command() {
         Some(ServerCommandId::ClientKill | ServerCommandId::ClientUnblock) => false,
         Some(command) => {
-            matches!(handler(command), Report(_) | Survey) || spec.id == CommandId::ReplDigest
+            matches!(handler(command), Report(_) | Survey)
+                || matches!(spec.id, CommandId::ReplDigest | CommandId::ClusterSlotStats)
         }
         None => !spec.is(flag::WRITE),
     }
@@ -68,6 +70,7 @@ pub fn handle(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: A
         CommandId::Ping
             | CommandId::Publish
             | CommandId::Spublish
+            | CommandId::ClusterSlotStats
             | CommandId::SlowlogReset
             | CommandId::Wait
             | CommandId::Waitaof
@@ -143,7 +146,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::AclUsers => Report(acl::names),
         Id::AclWhoami => Connection(acl::who_am_i),
         Id::ClientAck => Connection(client::ack),
-        Id::ClientCapa => Report(|_, _, reply| reply.ok()),
+        Id::ClientCapa => Connection(client::capabilities),
         Id::ClientImportSource => Report(client::import_source),
         Id::ClientCaching => Connection(tracking::caching),
         Id::ClientGetname => Connection(client::get_name),
@@ -239,6 +242,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ClusterMyid => Report(cluster::my_id),
         Id::ClusterNodes => Report(cluster::nodes),
         Id::ClusterShards => Report(cluster::shards),
+        Id::ClusterSlotStats => Admin(slot_stats::slot_stats),
         Id::ClusterSlots => Report(cluster::slots),
         Id::ReplDigest => Admin(repl::digest),
         Id::ReplStatus => Report(repl::status),

@@ -85,9 +85,7 @@ fn apply_to_hash(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Rep
             reply.ok();
         }
         Action::HSetNx { field, value } => hash::set_nx(visit, field, value, reply),
-        Action::HDel { fields } => {
-            set::remove(visit, ValueType::Hash, fields, Event::HDel, reply);
-        }
+        Action::HDel { fields } => hash::delete(visit, fields, reply),
         Action::HIncrBy { field, delta } => hash::incr_by(visit, field, delta, reply),
         Action::HIncrByFloat { field, delta } => hash::incr_by_float(visit, field, delta, reply),
         Action::HTtl { form, fields } => hash::ttl(visit, form, fields, reply),
@@ -339,7 +337,7 @@ fn usage(visit: &Visit<'_, '_>, action: &Action<'_>, reply: &mut Reply<'_>) {
         return reply.nil();
     };
     match (tracking, matches!(action, Action::Frequency)) {
-        (Tracking::Recency, true) => reply.error(NO_FREQUENCY),
+        (Tracking::Recency | Tracking::Modification, true) => reply.error(NO_FREQUENCY),
         (Tracking::Frequency { .. }, false) => reply.error(NO_IDLE_TIME),
         (_, true) => reply.int(tracking.counter(access, at_ms).into()),
         (_, false) => reply.int(idle_seconds(access, at_ms).into()),
@@ -414,10 +412,16 @@ fn get_ex(visit: &mut Visit<'_, '_>, expiry: GetExExpiry, reply: &mut Reply<'_>)
     match expiry {
         _ if !visit.exists() => {}
         GetExExpiry::At(at_ms) if at_ms <= visit.at_ms => visit.remove(Event::Del),
-        GetExExpiry::At(at_ms) => visit.set_expiry(Some(at_ms), Event::Expire),
-        GetExExpiry::Clear if visit.expiry().is_some() => visit.set_expiry(None, Event::Persist),
+        GetExExpiry::At(at_ms) => set_expiry(visit, Some(at_ms), Event::Expire),
+        GetExExpiry::Clear if visit.expiry().is_some() => set_expiry(visit, None, Event::Persist),
         GetExExpiry::Clear | GetExExpiry::Keep => {}
     }
+}
+
+/// Changes the expiry of a key that exists. The eviction by modification counts that as one.
+fn set_expiry(visit: &mut Visit<'_, '_>, expire_at_ms: Option<u64>, event: Event) {
+    visit.record_use(visit.tracking() == Tracking::Modification);
+    visit.set_expiry(expire_at_ms, event);
 }
 
 fn append(visit: &mut Visit<'_, '_>, tail: &[u8], reply: &mut Reply<'_>) {
@@ -528,9 +532,10 @@ fn expire(
     };
     let is_met = visit.entry().is_some_and(is_met);
     reply.int(i64::from(is_met));
+    visit.touch();
     match u64::try_from(at_ms) {
         _ if !is_met => {}
-        Ok(at_ms) if at_ms > visit.at_ms => visit.set_expiry(Some(at_ms), Event::Expire),
+        Ok(at_ms) if at_ms > visit.at_ms => set_expiry(visit, Some(at_ms), Event::Expire),
         _ => visit.remove(Event::Del),
     }
 }
@@ -538,8 +543,9 @@ fn expire(
 fn persist(visit: &mut Visit<'_, '_>, reply: &mut Reply<'_>) {
     let had_expiry = visit.expiry().is_some();
     reply.int(i64::from(had_expiry));
+    visit.touch();
     if had_expiry {
-        visit.set_expiry(None, Event::Persist);
+        set_expiry(visit, None, Event::Persist);
     }
 }
 

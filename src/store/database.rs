@@ -7,6 +7,7 @@ use fastrand::Rng;
 use siphasher::sip::SipHasher13;
 
 use crate::command::binary::{Coded, Reader};
+use crate::command::notification::ChangedFields;
 use crate::command::op::{Action, Effect, Event, Op};
 use crate::pulse;
 use crate::shared::Shared;
@@ -42,6 +43,8 @@ pub struct Store {
     deferred: Option<DeferredFree>,
     /// Dictionaries that uncommitted writes have cleared, with their marks, the oldest first.
     pub(super) replaced: VecDeque<(Mark, Dict)>,
+    /// While they are recorded: the fields of each effect that [has some](Effect::has_fields), in order.
+    pub(super) fields: Option<VecDeque<ChangedFields>>,
 }
 
 /// The content of a cleared store, or long values that were removed. Dropping it takes long and belongs on another
@@ -107,6 +110,7 @@ impl Store {
             cleared: None,
             deferred: None,
             replaced: VecDeque::new(),
+            fields: None,
         }
     }
 
@@ -121,9 +125,10 @@ impl Store {
     }
 
     pub(super) fn usage(&mut self, touching: bool) -> Usage {
-        let random = match self.tracking {
-            Tracking::Recency => 0,
-            Tracking::Frequency { .. } => self.random.u32(..),
+        let (touching, random) = match self.tracking {
+            Tracking::Recency => (touching, 0),
+            Tracking::Modification => (false, 0),
+            Tracking::Frequency { .. } => (touching, self.random.u32(..)),
         };
         Usage {
             tracking: self.tracking,
@@ -167,6 +172,7 @@ impl Store {
         let usage = self.usage(touching);
         let mut visit = Visit::new(&mut self.dict, op.key, hash.0, at.at_ms, usage);
         (visit.source, visit.mark) = (source, at.mark);
+        visit.fields = self.fields.as_mut();
         visit.expire(settled_ms);
         apply::apply(&mut visit, &op.action, reply);
         (visit.effect, visit.has_changed)
@@ -176,7 +182,7 @@ impl Store {
     pub(super) fn visit<'k>(&mut self, key: &'k [u8], at: Stamp) -> Visit<'_, 'k> {
         let (hash, usage) = (self.hash(key).0, self.usage(false));
         let mut visit = Visit::new(&mut self.dict, key, hash, at.at_ms, usage);
-        visit.mark = at.mark;
+        (visit.mark, visit.fields) = (at.mark, self.fields.as_mut());
         visit.expire(at.at_ms);
         visit
     }
@@ -338,6 +344,7 @@ impl Store {
         for key in due {
             let hash = self.hash(&key).0;
             let mut visit = Visit::new(&mut self.dict, &key, hash, at_ms, usage);
+            visit.fields = self.fields.as_mut();
             visit.expire_fields(SWEEP_FIELDS_MAX);
             removed(&key, visit.effect);
         }

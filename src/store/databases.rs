@@ -14,6 +14,7 @@
 use std::collections::VecDeque;
 
 use crate::command::encode::{Change, Transfer};
+use crate::command::notification::ChangedFields;
 use crate::command::op::{Action, Effect, Op};
 use crate::config::DATABASES;
 use crate::shared::Shared;
@@ -138,6 +139,7 @@ impl Databases {
             store.set_touching(self.touching);
             store.set_tracking(self.tracking);
             store.set_settled(self.settled_ms);
+            store.fields = self.stores[0].fields.as_ref().map(|_| VecDeque::new());
             self.stores.push(store);
             self.labels.push(label as u8);
         }
@@ -160,6 +162,18 @@ impl Databases {
         self.tracking = tracking;
         let stores = self.stores.iter_mut();
         stores.for_each(|store| store.set_tracking(tracking));
+    }
+
+    /// Begins or ends to record the names of changed hash fields. Those that were not taken are dropped.
+    pub fn record_fields(&mut self, is_recorded: bool) {
+        let stores = self.stores.iter_mut();
+        stores.for_each(|store| store.fields = is_recorded.then(VecDeque::new));
+    }
+
+    /// Takes the fields of the oldest effect in a database that [has some](Effect::has_fields).
+    pub fn take_fields(&mut self, db: u8) -> ChangedFields {
+        let all = self.get_mut(db).fields.as_mut();
+        all.and_then(VecDeque::pop_front).unwrap_or_default()
     }
 
     /// See [`Store::set_settled`].
@@ -463,8 +477,12 @@ impl Databases {
     /// Exchanges two databases.
     pub fn swap(&mut self, one: u8, other: u8) {
         self.get_mut(one.max(other));
-        let (one, other) = (one.into(), other.into());
+        let (one, other) = (usize::from(one), usize::from(other));
         self.stores.swap(one, other);
+        // Recorded fields stay with the number under which their effects were reported.
+        if let Ok([one, other]) = self.stores.get_disjoint_mut([one, other]) {
+            std::mem::swap(&mut one.fields, &mut other.fields);
+        }
         self.labels.swap(one, other);
     }
 

@@ -7,6 +7,7 @@
 //! Invariant: `at` is the address of the entry. A change may move entries, so that it ends the visit: `at` is `None`
 //! then, and the operation must not use the key again.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::is_expired;
@@ -21,9 +22,11 @@ use super::structures::table::{self, Item};
 use super::undo::save::Write;
 use super::undo::undo_log::{COMMITTED, Mark};
 use super::{Entry, Source};
+use crate::command::notification::ChangedFields;
 use crate::command::op::{Effect, Encoding, Event, ValueType};
 use crate::shared::{SHARED_BYTES_MIN, Shared, SharedSlice};
 use crate::wire::reply::Reply;
+use crate::wire::request::OwnedArgs;
 
 /// Whether a value that is stored with this event is independent of the former one.
 #[inline]
@@ -58,6 +61,8 @@ pub(super) struct Visit<'d, 'k> {
     pub(super) mark: Mark,
     /// Whether an operation that is not committed has changed anything, also if that is no event.
     pub(super) has_changed: bool,
+    /// Receives the names of changed fields, if they are recorded.
+    pub(super) fields: Option<&'d mut VecDeque<ChangedFields>>,
 }
 
 impl<'d, 'k> Visit<'d, 'k> {
@@ -83,6 +88,7 @@ impl<'d, 'k> Visit<'d, 'k> {
             source: None,
             mark: COMMITTED,
             has_changed: false,
+            fields: None,
         }
     }
 
@@ -127,9 +133,29 @@ impl<'d, 'k> Visit<'d, 'k> {
             }
         } else if entry.encoding.has_expiring_fields() && entry.has_expired(self.at_ms) {
             match entry.has_expired(settled_ms) {
-                true => self.remove(Event::HExpired),
+                true => self.remove_emptied(),
                 false => self.at = None,
             }
+        }
+    }
+
+    /// Removes a hash whose fields have all expired.
+    #[cold]
+    fn remove_emptied(&mut self) {
+        let entry = self.entry().filter(|_| self.fields.is_some());
+        let names = entry.map(|entry| View::of(entry).at(self.at_ms).expired_names(usize::MAX));
+        self.remove(Event::HExpired);
+        self.add_fields(Event::HExpired, names);
+        self.effect.set_emptied();
+    }
+
+    /// Removes the expired fields from the small hash that is being edited.
+    fn remove_expired(&mut self, hash: &mut Collection) {
+        let is_recorded = self.fields.is_some();
+        let names = is_recorded.then(|| hash.view().expired_names(usize::MAX));
+        if hash.remove_expired(usize::MAX) > 0 {
+            self.changed(Event::HExpired);
+            self.add_fields(Event::HExpired, names);
         }
     }
 
@@ -143,12 +169,14 @@ impl<'d, 'k> Visit<'d, 'k> {
     pub(super) fn expire_fields(&mut self, most: usize) {
         let access = self.last_access();
         self.expire(self.at_ms);
-        if !self.exists() {
-            return self.effect.add(Event::Del);
-        }
+        let Some(entry) = self.entry() else { return };
+        // A small hash loses its expired fields at the start of any edit.
+        let is_recorded = self.fields.is_some() && entry.encoding.is_tree();
+        let names = is_recorded.then(|| View::of(entry).at(self.at_ms).expired_names(most));
         let removed = self.edit_collection(ValueType::Hash, |hash| hash.remove_expired(most));
         if removed > 0 {
             self.changed(Event::HExpired);
+            self.add_fields(Event::HExpired, names);
         }
         let at = self.dict.find(self.place, self.key);
         if let (Some(at), Some(access)) = (at, access) {
@@ -195,9 +223,16 @@ impl<'d, 'k> Visit<'d, 'k> {
         self.inspect().map(|entry| entry.value)
     }
 
+    /// Records an access, unless reads are not recorded.
     #[inline]
-    fn touch(&mut self) {
-        if let Some(at) = self.at.filter(|_| self.usage.touching) {
+    pub(super) fn touch(&mut self) {
+        self.record_use(self.usage.touching);
+    }
+
+    /// Records a use of the key, if it `is_recorded`.
+    #[inline]
+    pub(super) fn record_use(&mut self, is_recorded: bool) {
+        if let Some(at) = self.at.filter(|_| is_recorded) {
             let access = self.access();
             entry::write_access(self.dict.bytes_mut(at), access);
         }
@@ -244,10 +279,8 @@ impl<'d, 'k> Visit<'d, 'k> {
             }
         };
         collection.at_ms = self.at_ms;
-        if collection.encoding == Encoding::HashFlatExpiring
-            && collection.remove_expired(usize::MAX) > 0
-        {
-            self.changed(Event::HExpired);
+        if collection.encoding == Encoding::HashFlatExpiring {
+            self.remove_expired(&mut collection);
         }
         let result = change(&mut collection);
         self.end_edit(collection, place, (expire_at_ms, access));
@@ -438,6 +471,30 @@ impl<'d, 'k> Visit<'d, 'k> {
     pub(super) fn changed(&mut self, event: Event) {
         self.effect.set_modified();
         self.effect.add(event);
+    }
+
+    /// As [`changed`](Self::changed), for an event on these fields of a hash.
+    #[inline]
+    pub(super) fn changed_fields<'n>(
+        &mut self,
+        event: Event,
+        names: impl IntoIterator<Item = &'n [u8]>,
+    ) {
+        self.changed(event);
+        if self.fields.is_some() {
+            self.add_fields(event, Some(names.into_iter().collect()));
+        }
+    }
+
+    /// Records the fields of an event. `names` is `None` unless fields are recorded.
+    pub(super) fn add_fields(&mut self, event: Event, names: Option<OwnedArgs>) {
+        if let (Some(all), Some(names)) = (&mut self.fields, names) {
+            match all.back_mut().filter(|_| self.effect.has_fields()) {
+                Some(own) => own.push((event, names)),
+                None => all.push_back(vec![(event, names)]),
+            }
+            self.effect.set_has_fields();
+        }
     }
 
     /// The record of the use of the key after this operation.

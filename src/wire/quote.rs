@@ -173,6 +173,20 @@ pub fn double_quoted(value: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
+/// Appends `value` in double quotes with the escapes of Redis, which leave only printable ASCII.
+pub fn ascii_quoted(value: &[u8], out: &mut Vec<u8>) {
+    out.push(b'"');
+    for &byte in value {
+        match byte {
+            0x07 => out.extend_from_slice(b"\\a"),
+            0x08 => out.extend_from_slice(b"\\b"),
+            b'\'' => out.push(byte),
+            _ => out.extend(byte.escape_ascii()),
+        }
+    }
+    out.push(b'"');
+}
+
 /// Appends `text` as one line that a terminal displays: line breaks become blanks, other control characters and bytes
 /// that are not UTF-8 become `\xHH`.
 pub fn printable(text: &[u8], out: &mut Vec<u8>) {

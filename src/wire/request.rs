@@ -220,6 +220,14 @@ pub struct OwnedArgs {
     ranges: Vec<Range<usize>>,
 }
 
+impl<'a> FromIterator<&'a [u8]> for OwnedArgs {
+    fn from_iter<I: IntoIterator<Item = &'a [u8]>>(arguments: I) -> Self {
+        let mut all = OwnedArgs::default();
+        arguments.into_iter().for_each(|it| all.push(it));
+        all
+    }
+}
+
 impl OwnedArgs {
     /// No arguments, with room for `count` that have this length together.
     pub fn with_capacity(count: usize, bytes: usize) -> Self {

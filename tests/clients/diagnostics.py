@@ -55,7 +55,6 @@ def absent_debugging_aids_name_the_reason(server):
             client,
             ("SCRIPT DEBUG YES", Error("no debugger")),
             ("PFSELFTEST", Error("debugging aid")),
-            ("CLUSTERSCAN 0", Error("SCAN on any node")),
             ("CLIENT IMPORT-SOURCE ON", Error("marline import")),
         )
         check(b"Redis ver. 8." in client.call("LOLWUT", "VERSION", 5), "no version")

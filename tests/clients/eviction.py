@@ -67,9 +67,25 @@ def keys_that_are_used_are_evicted_last(server):
             connection.call("CONFIG", "SET", "maxmemory", 0)
 
 
+@scenario(only_marline=True)
+def lrm_evicts_keys_that_are_only_read_before_modified_ones(server):
+    with server.connect() as connection:
+        limit(connection, "allkeys-lrm", 9 * MEBIBYTE // 2)
+        equal(fill(connection, "read", 1500) + fill(connection, "written", 250) + fill(connection, "expiring", 250), [])
+        # Modification times have a resolution of one second.
+        connection.call("BLPOP", "none", 1.1)
+        list(connection.pipeline([["SETRANGE", f"written{number}", 0, "y"] for number in range(250)]))
+        list(connection.pipeline([["EXPIRE", f"expiring{number}", 5000] for number in range(250)]))
+        list(connection.pipeline([[name, f"read{number}"] for number in range(1500) for name in ("GET", "TOUCH")]))
+        check(connection.call("OBJECT", "IDLETIME", "read1499") > 0, "a read counts as a modification")
+        equal(fill(connection, "new", 2500), [])
+        left = [count(connection, "written", 250), count(connection, "expiring", 250), count(connection, "read", 1500)]
+        check(min(left[:2]) > 225 and left[2] < 1400, f"{left} of 250, 250 and 1500 keys are left")
+
+
 @scenario()
 def volatile_policies_evict_only_keys_with_an_expiry(server):
-    for policy in ("volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"):
+    for policy in ("volatile-lru", "volatile-lrm", "volatile-lfu", "volatile-random", "volatile-ttl"):
         with server.connect() as connection:
             connection.call("FLUSHALL")
             limit(connection, policy, 3 * MEBIBYTE)

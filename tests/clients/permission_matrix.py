@@ -130,7 +130,8 @@ def cases(node):
             continue
         syntax = mapping(fields[b"arguments"][0])[b"name"].decode() if b"arguments" in fields else ""
         is_removed = any(rule == f"-{name}" or name.startswith(f"{rule[1:]}|") for rule in ROLE)
-        is_denied = (is_removed or name in restricted) and f"+{name}" not in ROLE
+        # CLUSTERSCAN needs the permission for SCAN too, which the role lacks.
+        is_denied = (is_removed or name in restricted or name == "clusterscan") and f"+{name}" not in ROLE
         for words, is_hidden in sorted(set(requests(name, fields[b"group"].decode(), syntax))):
             found.append((name, list(words), is_denied or is_hidden))
     # Nodes have a handshake of their own: see trust.py.

@@ -1,10 +1,12 @@
 """The commands of Redis 8 and Valkey that tests/differential cannot compare: they wait, or involve other servers."""
 
+import select
 import socket
 
 import redis
 
-from deployment import Error, expect, has_reply, info, pipeline, script, transaction
+from balancing import Balancer
+from deployment import Deployment, Error, expect, has_reply, info, pipeline, script, transaction
 from harness import HERE, check, equal, run, scenario
 from resp import encode
 from server import REDIS, REDIS_8, VALKEY, Server, eventually, free_port
@@ -98,6 +100,8 @@ def waitaof_counts_the_synced_copies(deployment):
     expect(client, ("SET k v", "OK"), (f"WAITAOF 1 {others} 0", [1, others]), ("WAITAOF 1 5 20", [1, others]))
     expect(client, ("WAITAOF 2 0 0", Error("between 0 and 1")), ("WAITAOF 0 0 -1", Error("negative")))
     equal(transaction(client, "SET k v", "WAITAOF 1 0 0"), ["OK", [0, 0]])
+    equal(transaction(client, "WAITAOF 1 0 0"), [[1, 0]])
+    expect(client, (script("return redis.call('WAITAOF', 1, 0, 0)"), [1, 0]))
 
 
 @scenario(only_marline=True)
@@ -154,6 +158,83 @@ def migrate_keeps_a_key_that_changes_or_is_not_accepted(deployment):
             equal(client.read_reply(), Error("has changed during MIGRATE"))
         expect(client, ([*migrate, 50, "KEYS", "k"], Error("IOERR")), ("MGET k same", [b"2", None]))
     check(all("secret" not in str(node.call("SLOWLOG", "GET", -1)) for node in deployment.nodes), "a password is shown")
+
+
+@scenario(only_marline=True)
+def migrate_is_not_repeated_after_the_loss_of_its_leader(_server):
+    for through_balancer in (False, True):
+        with (
+            Deployment(True) as nodes,
+            Balancer(nodes.nodes) as balancer,
+            socket.create_server((LOOPBACK, 0)) as listener,
+        ):
+            client = nodes.connect(balancer if through_balancer else None)
+            expect(client, ("SET k 1", "OK"))
+            client.send(encode(["MIGRATE", *listener.getsockname(), "k", 0, 600_000, "REPLACE"]))
+            with listener.accept()[0]:
+                nodes.leader.kill()
+                equal(client.read_reply(), Error("UNKNOWN a node was lost during MIGRATE"))
+            equal(select.select([listener], [], [], 0)[0], [], "further connections to the target")
+            expect(client, ("GET k", b"1"))
+
+
+def rare_cases(server):
+    """The replies to rare commands and options, and the state of clients."""
+    commands = (
+        "SET k b;SET k b IFEQ b XX;SET k c IFEQ b NX GET;SET k d IFNE z NX;SET n b IFNE c XX;SET n b IFNE c NX;"
+        "SET k b XX IFEQ b;SET k b IFEQ b XX NX;MGET k n;SET k x PXAT 1 NX;SET k x PXAT 1 GET;SET n x IFEQ b EXAT 1;"
+        "DBSIZE;MULTI;MONITOR;EXEC;XADD s 1 a b;XGROUP CREATE s g $;XGROUP SETID s g -;XINFO GROUPS s;"
+        "XGROUP SETID s g +;XINFO GROUPS s;ACL SETUSER u on nopass +@all -@blocking ~u*;ACL DRYRUN u WAIT 0 0;"
+        "ACL DRYRUN u WAITAOF 0 0 0;AUTH u x;GET k;GET n;BLPOP u 0;AUTH nobody x;WATCH u1 u2"
+    )
+    with server.connect() as client, server.connect() as blocked, server.connect() as subscriber:
+        replies = [client.call(*command.split()) for command in commands.split(";")]
+        replies += [client.call("SCAN", ""), client.call("ACL", "DRYRUN", "u", "GET", "a\0b")]
+        subscriber.call("SUBSCRIBE", "c")
+        blocked.send(encode(["BLPOP", "a", "b", "c", 0]))
+        eventually(lambda: info(server)["blocked_clients"] == "1", "the client is not blocked")
+        names = (
+            "acl_access_denied_",
+            "pubsub_clients",
+            "watching_clients",
+            "total_watched_keys",
+            "total_blocking_keys",
+        )
+        fields = {name: value for name, value in info(server).items() if name.startswith(names)}
+        for name in ("total_blocking_keys_on_nokey", "acl_access_denied_tls_cert"):
+            fields.pop(name, None)
+        rows = client.call("COMMAND", "INFO", "wait", "eval", "eval_ro", "fcall_ro")
+        flags = [{*row[2]} & {"blocking", "readonly", "no_mandatory_keys"} for row in rows]
+        return [*replies, fields, flags, b" watch=2 " in client.call("CLIENT", "INFO")]
+
+
+@scenario(only_marline=True)
+def rare_options_and_counters_equal_those_of_redis(server):
+    with Server(REDIS, environment=REDIS_8) as other:
+        for ours, theirs in zip(rare_cases(server), rare_cases(other), strict=True):
+            equal(ours, theirs)
+
+
+@scenario(only_marline=True)
+def client_list_selects_by_capability(server):
+    with server.connect() as client, server.connect() as other:
+        expect(client, ("CLIENT CAPA redirect", "OK"), ("CLIENT SETNAME w", "OK"))
+        check(b" name=w " in other.call("CLIENT", "LIST", "CAPA", "r"), "CAPA does not select the client")
+        check(b" name=w " not in other.call("CLIENT", "LIST", "NOT-CAPA", "r"), "NOT-CAPA selects the client")
+
+
+@scenario(only_marline=True)
+def hexadecimal_scores_are_logged_in_decimal(deployment):
+    client, tail = deployment.connect(), deployment.connect(deployment.leader)
+    tail.call("REPL", "TAIL")
+    expect(
+        client, ("ZADD z 0x1.8p1 a 1 b -0XA c", 3), ("ZINCRBY z 0x.8 b", b"1.5"), ("ZADD z 0x1p1024 d", Error("float"))
+    )
+    while "ZADD" not in (line := str(tail.read_reply())):
+        pass
+    check("ZADD z 3 a 1 b" in line, line)
+    deployment.restart()
+    expect(deployment.connect(), ("ZRANGE z -0x10 (0x3 BYSCORE WITHSCORES", [b"c", b"-10", b"b", b"1.5"]))
 
 
 @scenario(only_marline=True)

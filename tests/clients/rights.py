@@ -34,6 +34,7 @@ SIMILAR = {
     **{f"hotkeys|{name}": ["SLOWLOG", "LEN"] for name in ("get", "reset", "start", "stop")},
     **dict.fromkeys(("commandlog|help", "hotkeys|help"), ["MEMORY", "HELP"]),
     **dict.fromkeys(("client|capa", "client|import-source"), ["CLIENT", "ID"]),
+    "clusterscan": ["SCAN", "0"], "cluster|slot-stats": ["CLUSTER", "SLOTS"],
     "sql": ["INFO"], "table": ["INFO"],
     **dict.fromkeys(("hexpire", "hpexpire", "hexpireat", "hpexpireat", "hpersist", "hsetex"), ["HDEL", "KEY", "f"]),
     **dict.fromkeys(("httl", "hpttl", "hexpiretime", "hpexpiretime"), ["HGET", "KEY", "f"]),

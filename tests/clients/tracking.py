@@ -119,6 +119,16 @@ def expired_and_evicted_keys_and_flushed_databases_are_invalidated(server):
 
 
 @scenario()
+def tracking_that_a_transaction_enables_covers_its_later_reads(server):
+    with server.connect() as client, server.connect() as other:
+        client.call("HELLO", 3)
+        commands = [["MULTI"], ["GET", "before"], ["CLIENT", "TRACKING", "ON"], ["GET", "after"], ["EXEC"]]
+        equal(list(client.pipeline(commands))[-1], [None, "OK", None])
+        other.call("MSET", "before", 1, "after", 1)
+        expect_messages(client, [invalidated("after")])
+
+
+@scenario()
 def messages_follow_the_reply_of_a_transaction_or_script(server):
     with tracking(server) as client, server.connect() as other:
         equal(list(client.pipeline([["MULTI"], ["GET", "k"], ["SET", "k", 1], ["GET", "other"], ["EXEC"]]))[-1], [None, "OK", None])
@@ -155,6 +165,8 @@ def clients_choose_keys_with_optin_and_optout(server):
         equal([is_tracked(yes, ["PING"], get), is_tracked(yes, ["CLIENT", "ID"], get), is_tracked(yes, ["GET"], get)],
               [False, True, False])
         equal(is_tracked(yes, ["MULTI"], ["PING"], get, ["EXEC"]), True)
+        equal([is_tracked(["MULTI"], yes, get, ["EXEC"]), is_tracked(["MULTI"], get, yes, ["EXEC"]), is_tracked(get)],
+              [True, False, False])
         contains(error(client, *no), "CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.")
         equal([client.call("CLIENT", "TRACKING", "OFF"), client.call("CLIENT", "TRACKING", "ON", "OPTOUT")], ["OK", "OK"])
         equal([is_tracked(get), is_tracked(no, get), is_tracked(get)], [True, False, True])
@@ -472,9 +484,9 @@ def the_balancer_invalidates_the_caches_of_a_lost_node(_server):
             client.call("GET", "k")
             other.call("SET", "k", 1)
             expect_messages(client, [invalidated("k")])
-            text = "ERR The client ID you want redirect to does not exist"
+            text = "REDIRECT is not supported through the balancer"
             for number in range(1, 9):
-                equal(error(other, "CLIENT", "TRACKING", "ON", "REDIRECT", number), text)
+                contains(error(other, "CLIENT", "TRACKING", "ON", "REDIRECT", number), text)
                 other.close()
                 other = balancer.connect()
             [node] = [node for node in cluster.nodes if info(node, "clients") == [1]]

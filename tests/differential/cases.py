@@ -7,6 +7,7 @@ A step is plain data, so that a failing case can be repeated without some of its
   Scan(options)                                    a complete SCAN; the sets of keys are compared
   Blocked(waiters, writes)                         commands that wait on connections of their own, and what ends them
   Monitored(commands)                              a batch; the lines of MONITOR are compared as well
+  Notified(commands)                               a batch; its keyspace notifications are compared as well
   RawBytes(data)                                   sent on a new connection; compared until the server closes it
 """
 
@@ -54,6 +55,10 @@ class Monitored(NamedTuple):
     commands: list
 
 
+class Notified(NamedTuple):
+    commands: list
+
+
 class RawBytes(NamedTuple):
     data: bytes
 
@@ -70,7 +75,8 @@ class Case:
         return [(60, self.plain), (12, self.transactions), (8, self.watched), (6, self.pubsub),
                 (5, self.notifications), (4, self.short_lived), (4, self.scan), (5, self.malformed), (3, self.tracking),
                 (8, self.groups), (3, self.producers), (6, self.blocked), (2, self.lua), (2, self.invalidations),
-                (2, self.monitored), (1, self.silent), (1, self.paused), (1, self.login), (2, self.statistics)]
+                (2, self.monitored), (1, self.silent), (1, self.paused), (1, self.login), (2, self.statistics),
+                (2, self.integer_sets)]
 
     def steps(self):
         kinds = self.kinds()
@@ -127,6 +133,13 @@ class Case:
     def producers(self):
         start = [("DEL", "i"), ("XADD", "i", FUTURE_ID, "f", "v"), *[("XIDMPRECORD", "i", "p1", 0, FUTURE_ID)] * 2]
         return [Batch("a", self.commands([*start, *(self.source.producer(b"i") for _ in range(BATCH)), ("DEL", "i")]))]
+
+    def integer_sets(self):
+        """Small sets of integers are sorted. A script returns them, because other replies are compared in any order."""
+        fill = [("SADD", key, *(self.r.randrange(-20, 120) for _ in range(40))) for key in ("i1", "i2")]
+        reads = ("SMEMBERS i1", "SSCAN i1 0", "SRANDMEMBER i1 100", "SINTER i1 i2", "SUNION i1 i2", "SDIFF i1 i2")
+        scripts = [("EVAL", "return redis.call(unpack(ARGV))", 0, *line.split()) for line in reads]
+        return [Batch("a", self.commands(["DEL i1 i2", *fill, *scripts, "DEL i1 i2"]))]
 
     def lua(self):
         scripts = [("EVAL", text, 0) for text in self.r.sample(SCRIPTS, 20)]
@@ -222,13 +235,15 @@ class Case:
         return [Batch("s", [protocol]), Batch("s", start), Batch("b", sent), Batch("s", end)]
 
     def notifications(self):
-        """The keyspace notifications of a batch. Those of MSETEX and of XREADGROUP on several streams have another order."""
-        is_in_order = lambda args: b"MSETEX" not in map(bytes.upper, args) and b"STREAMS" not in args[:-3]  # noqa: E731
-        on = [self.command(b"CONFIG", b"SET", b"notify-keyspace-events", b"KEAnoc")]
-        off = [self.command(b"CONFIG", b"SET", b"notify-keyspace-events", b"")]
-        return [Batch("b", on), Batch("e", [self.command(b"PSUBSCRIBE", b"__key*__:*")]),
-                Batch("a", self.some(BATCH, is_in_order)), Batch("e", [self.command(b"PING")]),
-                Batch("e", [self.command(b"PUNSUBSCRIBE")]), Batch("b", off)]
+        """The keyspace notifications of a batch, a transaction and scripts. Those of XREADGROUP on several streams have
+        another order, and a key of MSETEX with a time in the past is removed at any moment."""
+        is_in_order = lambda args: b"STREAMS" not in args[:-3] and not (  # noqa: E731
+            b"MSETEX" in map(bytes.upper, args) and key_with_past_expiry(args))
+        is_part = lambda args: is_in_order(args) and self.is_queueable(args)  # noqa: E731
+        hashes = [self.source.hash() for _ in range(3)]
+        scripts = [("EVAL", "redis.pcall(unpack(ARGV))", 0, *args) for args in hashes]
+        transaction = [self.command("MULTI"), *self.some(5, is_part), self.command("EXEC")]
+        return [Notified(self.some(BATCH, is_in_order) + transaction + self.commands(scripts))]
 
     def short_lived(self):
         r = self.r
@@ -268,7 +283,7 @@ class DistantCase(Case):
 
     def kinds(self):
         return [(50, self.plain), (12, self.transactions), (8, self.watched), (4, self.scan), (8, self.groups),
-                (3, self.producers), (8, self.blocked), (3, self.lua)]
+                (3, self.producers), (8, self.blocked), (3, self.lua), (6, self.notifications)]
 
     def some(self, count, is_allowed=lambda args: True):
         is_on_keys = lambda args: args[0].upper() not in (b"CLIENT", b"HELLO", b"ACL", b"AUTH", b"FUNCTION", b"RESET")  # noqa: E731
@@ -285,7 +300,7 @@ class ValkeyCase(Case):
         r, source = self.r, self.source
         names = ["set", "delifeq", "msetex", "bitcount", "zscan", "geosearch", "geosearchstore", "hsetex"]
         source.documented = Documented(source, grammar, names)
-        fill = lambda: r.choice(([b"ZADD", b"z1", source.score(), source.field()], [b"GEOADD", b"g1", *source.new_places()],  # noqa: E731
+        fill = lambda: r.choice(([b"ZADD", b"z1", r.randrange(40) / 4, source.field()], [b"GEOADD", b"g1", *source.new_places()],  # noqa: E731
                                  [b"HGETALL", source.named(b"h")], [b"GET", source.key()], [b"DEL", b"h1"]))
         source.makers, source.weights, source.damage = [source.any_option, fill], [3, 1], lambda command: command
 

@@ -32,9 +32,7 @@ INTENDED = [
     (rb"xgroup", rb"-ERR unknown subcommand or wrong number of arguments for '", rb"-ERR unknown subcommand or wrong number of arguments for '",
      "Redis repeats the subcommand as it was typed"),
     (rb"(?i)object encoding", rb"\$8\r\nskiplist", rb"\$8\r\nlistpack", "SORT changes the value in Redis"),
-    (rb"(?i)sort", rb"[:*]", rb"-ERR One or more scores can't be converted", "Marline reads no hexadecimal numbers"),
     (rb"(?i)object encoding p", rb"\$3\r\nraw", rb"\$6\r\nembstr", "PFCOUNT changes the value in Redis"),
-    (rb"z", rb"[:*]", rb"-ERR min or max is not a float", "Marline reads no hexadecimal numbers"),
     (rb"(?i)(eval|fcall|fcall_ro) ", rb"-ERR This Redis command is not allowed", rb"-ERR Unknown Redis command", "Redis has more commands"),
     (rb".*", rb".*One or more scores can't be converted", rb"[^-]", "SORT of Redis reports the overflow of an earlier command"),
     (rb"((eval|fcall|fcall_ro) .*)?bitcount ", rb".*ERR syntax error", rb".*", "a start without an end, as in Valkey"),
@@ -118,10 +116,10 @@ def without_estimate(value):
     return value[:8] + value[16:] if isinstance(value, bytes) and value.startswith(b"HYLL") else value
 
 
-def number(text):
-    """A number for a text with many digits: those of Redis are not always the fewest, or the nearest."""
+def number(text, other):
+    """A number if the text or the other one has many digits: those of Redis are not always the fewest, or the nearest."""
     try:
-        value = float(text) if isinstance(text, (bytes, float)) and len(str(text)) > 18 else text
+        value = float(text) if isinstance(text, (bytes, float)) and max(len(str(text)), len(str(other))) > 18 else text
         return value if value == value else "nan"
     except ValueError:
         return text
@@ -136,7 +134,7 @@ def are_equal(expected, actual):
         return actual in (expected, printable(expected)) or expected.startswith(("WRONGTYPE", "NOGROUP", "ERR The specified keys must contain string", "ERR could not decode", "ERR member "))
     if isinstance(expected, bytes) and expected.startswith((b"WRONGTYPE", b"NOGROUP", b"ERR could not decode")):
         return isinstance(actual, bytes) and actual.startswith((b"WRONGTYPE", b"NOGROUP", b"ERR"))  # what redis.pcall has caught
-    return type(expected) is type(actual) and number(without_estimate(expected)) == number(without_estimate(actual))
+    return type(expected) is type(actual) and number(without_estimate(expected), actual) == number(without_estimate(actual), expected)
 
 
 def printable(error):

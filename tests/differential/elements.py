@@ -1,8 +1,9 @@
 """Random commands on lists, sets, sorted sets and hashes."""
 
 FIELDS = [b"f%d" % number for number in range(12)] + [b"", b"10", b"-3", b"007", b"a" * 64, b"b" * 65, b"\r\n"]
-SCORES = (0, 1, 1, 2, 2, 3, 5, 10, -1, -7, b"1.5", b"2.25", b"0.1", b"-0.5", b"1e10", b"3e20", b"1e-7", b"inf", b"-inf", b"+inf")
-NOT_SCORES = (b"nan", b"", b"x", b"1 ", b" 1", b"1e999", b"(1")
+SCORES = (0, 1, 1, 2, 2, 3, 5, 10, -1, -7, b"1.5", b"2.25", b"0.1", b"-0.5", b"1e10", b"3e20", b"1e-7", b"inf", b"-inf", b"+inf",
+          b"0x10", b"-0X1.8p1")
+NOT_SCORES = (b"nan", b"", b"x", b"1 ", b" 1", b"1e999", b"(1", b"0x", b"0x1p1024")
 # Their order is that of a hash table, or they choose at random.
 UNORDERED = {b"SMEMBERS", b"SINTER", b"SUNION", b"SDIFF", b"HGETALL", b"HKEYS", b"HVALS", b"HSCAN", b"SSCAN", b"ZSCAN", b"SPOP"}
 RANDOM = {b"SRANDMEMBER", b"HRANDFIELD", b"ZRANDMEMBER"}

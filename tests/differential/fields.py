@@ -1,6 +1,6 @@
 """Random commands on hashes whose fields expire."""
 
-from cases import BATCH, SHORT_SLEEP, Batch, Case, Sleep
+from cases import BATCH, SHORT_SLEEP, Batch, Case, DistantCase, Sleep
 from commands import Commands
 
 FAR_MS = 3_000_000_000_000
@@ -96,3 +96,14 @@ class FieldCase(Case):
         # HLEN counts expired fields in Redis until they are removed, so the case goes on without them.
         end = [self.command(b"FLUSHALL")]
         return [Batch("a", self.some(BATCH) + short), Sleep(SHORT_SLEEP), Batch("a", after + end)]
+
+
+class DistantFieldCase(DistantCase):
+    """The same commands for a follower or the balancer."""
+
+    def __init__(self, seed, number, grammar):
+        super().__init__(seed, number, grammar)
+        self.source = FieldCommands(self.r, grammar)
+
+    def kinds(self):
+        return [(2, self.plain), (1, self.notifications)]

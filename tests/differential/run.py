@@ -15,11 +15,11 @@ import time
 sys.path[1:1] = [str(pathlib.Path(__file__).resolve().parent.parent / name) for name in ("clients", "crash")]
 
 from balancing import Balancer  # noqa: E402
-from cases import Batch, Blocked, Case, Command, DistantCase, Monitored, RawBytes, Scan, Sleep, ValkeyCase  # noqa: E402
+from cases import Batch, Blocked, Case, Command, DistantCase, Monitored, Notified, RawBytes, Scan, Sleep, ValkeyCase  # noqa: E402
 from deployment import Deployment, has_reply, info  # noqa: E402
 from differences import are_equivalent, is_intended  # noqa: E402
 from documented import grammar  # noqa: E402
-from fields import FieldCase  # noqa: E402
+from fields import DistantFieldCase, FieldCase  # noqa: E402
 from harness import clip  # noqa: E402
 from resp import Incomplete, encode, encode_inline, split  # noqa: E402
 from server import REDIS, REDIS_8, VALKEY, Connection, Server, eventually  # noqa: E402
@@ -69,7 +69,7 @@ class Pair:
 
     def run(self, step):
         {Batch: self.batch, Sleep: lambda step: time.sleep(step.seconds), Scan: self.scan, RawBytes: self.raw_bytes,
-         Blocked: self.blocked, Monitored: self.monitored}[type(step)](step)
+         Blocked: self.blocked, Monitored: self.monitored, Notified: self.notified}[type(step)](step)
 
     def batch(self, step):
         self.send(step)()
@@ -99,9 +99,35 @@ class Pair:
                 connection.call("ECHO", "the end")
             # Without times and ports.
             texts = [re.sub(rb"(?m)^\+[0-9.]+ |:\d+(?=])", b"", read_until(it, b'"the end"\r\n')) for it in (redis, marline)]
-        # Marline does not escape UTF-8, and writes \a and \b in hexadecimal.
-        if texts[0].decode("unicode_escape") != texts[1].decode("unicode_escape"):
+        if texts[0] != texts[1]:
             raise Difference(f"MONITOR of\n{lines(step.commands)}", *texts)
+
+    def notified(self, step):
+        """Compares the keyspace notifications of the commands, up to that of a last write."""
+        controls = self.connect("notified")
+        # A cluster removes expired keys later than a single node.
+        classes = "KEg$lshztnocSTIV" + ("x" if len(self.nodes[1]) == 1 else "")
+        with self.servers[0].connect() as redis, self.servers[1].connect() as marline:
+            def events_until(name):
+                for control in controls:
+                    control.call("HSET", "marker", name, 1)
+                    control.call("DEL", "marker")
+                last = [b"pmessage", b"__*", b"__subkeyspaceevent@0__:hset|marker", b"%d:%s" % (len(name), name)]
+                return [list(iter(it.read_reply, last)) for it in (redis, marline)]
+
+            for control, subscriber in zip(controls, (redis, marline)):
+                control.call("CONFIG", "SET", "notify-keyspace-events", classes)
+                subscriber.call("PSUBSCRIBE", "__*")
+                # The leader learns of a subscriber on another node a moment later.
+                eventually(lambda: control.call("HINCRBY", "marker", "n", 1) and has_reply(subscriber, 0.01), "no event")
+            events_until(b"start")
+            self.batch(Batch("a", step.commands))
+            events = events_until(b"end")
+        for control in controls:
+            control.call("CONFIG", "SET", "notify-keyspace-events", "")
+        for pair in itertools.zip_longest(*events):
+            if pair[0] != pair[1]:
+                raise Difference(f"NOTIFICATIONS of\n{lines(step.commands)}", *(repr(it).encode() for it in pair))
 
     def send(self, step):
         """Sends a batch. Returns the function that compares the replies."""
@@ -215,7 +241,9 @@ def script(steps):
     """The steps as text, each command with the name of its connection."""
     text = []
     for step in steps:
-        if isinstance(step, Batch):
+        if isinstance(step, Notified):
+            text += [f"    notified> {show(command.args)}" for command in step.commands]
+        elif isinstance(step, Batch):
             text += [f"    {step.connection}> {show(command.args)}" for command in step.commands]
         else:
             text.append(f"    {step}")
@@ -239,13 +267,13 @@ def minimize(pair, steps):
     """Removes ever smaller parts while the difference remains; returns it with the remaining steps."""
     deadline = time.monotonic() + MINIMIZE_SECONDS
     units = [(number, at) for number, step in enumerate(steps)
-             for at in (range(len(step.commands)) if isinstance(step, Batch) else (None,))]
+             for at in (range(len(step.commands)) if isinstance(step, (Batch, Notified)) else (None,))]
 
     def build(chosen):
         kept = {}
         for number, at in chosen:
             kept.setdefault(number, []).append(at)
-        return [Batch(steps[n].connection, [steps[n].commands[at] for at in ats]) if isinstance(steps[n], Batch)
+        return [steps[n]._replace(commands=[steps[n].commands[at] for at in ats]) if ats != [None]
                 else steps[n] for n, ats in kept.items()]
 
     best = run_steps(pair, build(units))
@@ -288,7 +316,7 @@ def kind_of(options, number):
     if options.valkey:
         return ValkeyCase
     if options.through:
-        return DistantCase
+        return DistantFieldCase if number % 3 == 1 else DistantCase
     return FieldCase if number % 5 == 4 else Case
 
 

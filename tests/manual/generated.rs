@@ -82,7 +82,9 @@ fn options(mutability: Mutability) -> Vec<String> {
         };
         let values = match setting.value_type {
             _ if mutability == Mutability::Fixed => String::new(),
-            ValueType::Choice(words) => format!(". Values: {}", code_list(words)),
+            ValueType::Choice(words) | ValueType::Words(words) => {
+                format!(". Values: {}", code_list(words))
+            }
             ValueType::Integer(min, max) if max < i32::MAX.into() => {
                 format!(". Range: {min} to {max}")
             }

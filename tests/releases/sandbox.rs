@@ -186,9 +186,15 @@ impl Sandbox {
     pub(super) fn assert_has_all_data(&self, node: &Node) {
         let replies = exchange(&node.address, &self.recorded("reads.txt")).unwrap();
         let expected = fs::read(golden(self.release).join("replies.resp")).unwrap();
+        // Small sets of integers are now returned in ascending order, as in Redis.
+        let [recorded, sorted] = [[3, 1, 2], [1, 2, 3]]
+            .map(|[a, b, c]| format!(r"*3\r\n$1\r\n{a}\r\n$1\r\n{b}\r\n$1\r\n{c}\r\n"));
         assert_eq!(
             replies.escape_ascii().to_string(),
-            expected.escape_ascii().to_string(),
+            expected
+                .escape_ascii()
+                .to_string()
+                .replace(&recorded, &sorted),
             "{}",
             self.release
         );

@@ -4,6 +4,7 @@ use crate::command::data::Time;
 use crate::command::encode::Change;
 use crate::command::glob::Glob;
 use crate::engine::keyspace::{CURSOR_SHARD_BITS, cursor_shard, put_keys};
+use crate::slot;
 use crate::store::database::Store;
 use crate::wire::reply::Reply;
 
@@ -42,11 +43,11 @@ impl Interpreter<'_> {
         self.keyspace.keys_of_slot(slot, count, self.time.at_ms)
     }
 
-    /// `wanted`: a pattern and the name of a type; `count`: about how many keys.
+    /// Returns about `count` keys, less those without the pattern, the type or the slot.
     pub(super) fn scan(
         &mut self,
         cursor: u64,
-        (pattern, of_type): (Option<&[u8]>, Option<&[u8]>),
+        (pattern, of_type, slot): (Option<&[u8]>, Option<&[u8]>, Option<u16>),
         count: usize,
         reply: &mut Reply<'_>,
     ) {
@@ -57,8 +58,15 @@ impl Interpreter<'_> {
         let mut seen = 0;
         let mut shard = usize::from(cursor_shard(cursor));
         // A forwarded SCAN reads one shard; its next cursor names the shard after that one all the same.
-        let end = keyspace.range_of(self.scope.only).end;
+        let mut end = keyspace.range_of(self.scope.only).end;
         let mut position = cursor >> CURSOR_SHARD_BITS;
+        let mut all_end = usize::from(keyspace.count());
+        if let Some(own) = slot.map(|slot| usize::from(slot::shard_of(slot, keyspace.count()))) {
+            if shard < own {
+                (shard, position) = (own, 0);
+            }
+            (end, all_end) = (end.min(own + 1), own + 1);
+        }
         while shard < end && seen < count {
             let store = keyspace.shards()[shard].store().get(db);
             position = store.map_or(0, |store| {
@@ -69,6 +77,7 @@ impl Interpreter<'_> {
                         entry.is_some_and(|entry| entry.encoding.value_type().is_named(name))
                     };
                     if glob.as_ref().is_none_or(|glob| glob.matches(key))
+                        && slot.is_none_or(|slot| slot == slot::of_key(key))
                         && of_type.is_none_or(has_type)
                     {
                         found.push(key);
@@ -77,7 +86,7 @@ impl Interpreter<'_> {
             });
             shard += usize::from(position == 0);
         }
-        let next = match shard >= keyspace.count().into() {
+        let next = match shard >= all_end {
             true => 0,
             false => position << CURSOR_SHARD_BITS | shard as u64,
         };

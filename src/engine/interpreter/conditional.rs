@@ -2,7 +2,9 @@
 
 use crate::command::conditional::{Condition, Conditional};
 use crate::command::increment::{Amount, Increment};
-use crate::command::op::{Action, Encoding, Event, GetExExpiry, Op, SetAnswer, ValueType};
+use crate::command::op::{
+    Action, Encoding, Event, GetExExpiry, Op, Set, SetAnswer, SetCondition, ValueType,
+};
 use crate::store::WRONG_TYPE;
 use crate::wire::number;
 use crate::wire::reply::Reply;
@@ -18,17 +20,24 @@ impl Interpreter<'_> {
     ) -> Result<(), Failure> {
         let (db, key, action) = (self.db, conditional.key, conditional.action.clone());
         let expected = match conditional.condition {
-            Condition::Exists(_) => action.value_type(),
+            Condition::Always | Condition::Exists(_) => action.value_type(),
             Condition::Matches { .. } => Some(ValueType::String),
         };
         let entry = self.lookup(key);
-        if entry.is_some_and(|entry| Some(entry.encoding.value_type()) != expected) {
+        if entry
+            .zip(expected)
+            .is_some_and(|(entry, expected)| entry.encoding.value_type() != expected)
+        {
             return Err(conditional.wrong_type.unwrap_or(WRONG_TYPE));
         }
         let action = match (
             conditional.condition.is_met(entry.map(|it| it.value))?,
             action,
         ) {
+            (true, Action::Set(set)) if set.expiry.has_passed(self.time.at_ms) => {
+                self.set_expired(key, &set, reply);
+                return Ok(());
+            }
             (true, action) => action,
             (false, Action::Set(set)) if set.answer == SetAnswer::OldValue => Action::Get,
             (false, Action::Set(_)) => {
@@ -42,6 +51,23 @@ impl Interpreter<'_> {
         };
         self.operate(&Op { db, key, action }, reply);
         Ok(())
+    }
+
+    /// SET with a time in the past: deletes the key, if the condition is met.
+    fn set_expired(&mut self, key: &[u8], set: &Set<'_>, reply: &mut Reply<'_>) {
+        let exists = self.lookup(key).is_some();
+        let is_met = set
+            .condition
+            .is_none_or(|it| (it == SetCondition::Present) == exists);
+        let (db, action) = (self.db, Action::Get);
+        match (set.answer, is_met) {
+            (SetAnswer::OldValue, _) => drop(self.operate(&Op { db, key, action }, reply)),
+            (_, true) => reply.ok(),
+            (_, false) => reply.nil(),
+        }
+        if is_met {
+            self.change(key, Action::Del);
+        }
     }
 
     /// INCREX.

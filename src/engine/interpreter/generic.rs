@@ -55,6 +55,9 @@ impl Interpreter<'_> {
                 answer: SetAnswer::Silent,
             };
             self.change(key, Action::Set(set));
+            if let (SetExpiry::At(_), Some((_, effect))) = (expiry, self.changes.keys.last_mut()) {
+                effect.set_expire_first();
+            }
         }
         true
     }

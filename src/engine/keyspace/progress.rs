@@ -170,7 +170,9 @@ impl Keyspace {
         // Only the leader reports changes.
         let is_reported = changes.recording && shard.is_leader();
         let recording = std::mem::replace(&mut changes.recording, is_reported);
+        let first = changes.begin_fields(shard);
         shard.apply_entry(&mut |db, key, effect| changes.add(db, key, effect));
+        changes.end_fields(shard, first);
         changes.recording = recording;
     }
 

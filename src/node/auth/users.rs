@@ -1,6 +1,6 @@
 //! The users of the node, and the log of denied commands.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::access::failures::Failures;
 use crate::access::selector::Denial;
@@ -87,6 +87,8 @@ pub struct Access {
     pub token_keys: TokenKeys,
     /// `ACL LOG`, latest first.
     pub log: VecDeque<LogEntry>,
+    /// Denials since the start or CONFIG RESETSTAT, by their reason.
+    pub denials: BTreeMap<&'static str, u64>,
     /// The latest authentications.
     logins: VecDeque<RecentLogin>,
 }
@@ -109,6 +111,7 @@ impl Access {
             failures: Failures::default(),
             token_keys: TokenKeys::default(),
             log: VecDeque::new(),
+            denials: BTreeMap::new(),
             logins: VecDeque::new(),
         }
     }
@@ -132,6 +135,7 @@ impl Access {
 
     /// Adds a denial to the log, or counts it if there is an equal one. Returns how often it has occurred.
     pub fn note(&mut self, mut denied: Denied, at_ms: u64, mut client: String) -> u64 {
+        *self.denials.entry(denied.reason).or_default() += 1;
         denied.object.truncate(TEXT_BYTES_MAX);
         for text in [&mut denied.user, &mut client] {
             text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));

@@ -159,6 +159,11 @@ impl Queues {
         self.waiters.is_empty()
     }
 
+    /// Number of keys that clients wait for.
+    pub fn key_count(&self) -> usize {
+        self.by_key.len()
+    }
+
     /// Adds a client at the end of its queues, in place of its earlier attempt.
     pub fn add(&mut self, waiter: Waiter) {
         self.remove_attempts(waiter.client(), waiter.ticket.id);

@@ -108,6 +108,8 @@ pub struct Labels {
     pub library: Vec<u8>,
     /// CLIENT SETINFO LIB-VER.
     pub version: Vec<u8>,
+    /// CLIENT CAPA redirect.
+    pub can_redirect: bool,
 }
 
 /// Modes of a connection, which RESET restores.
@@ -449,9 +451,9 @@ impl Client {
         let transaction = self.transaction.as_ref();
         format!(
             "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={flags} db={} sub={channels} \
-             psub={patterns} ssub={shard_channels} multi={} qbuf={} qbuf-free=0 argv-mem=0 multi-mem={} rbs=0 rbp=0 \
-             obl=0 oll={} omem={out_bytes} tot-mem={} events=r cmd={} user={} redir={} resp={} lib-name={} \
-             lib-ver={}",
+             psub={patterns} ssub={shard_channels} multi={} watch={} qbuf={} qbuf-free=0 argv-mem=0 multi-mem={} \
+             rbs=0 rbp=0 obl=0 oll={} omem={out_bytes} omem-shared=0 omem-unshared={out_bytes} tot-mem={} events=r \
+             cmd={} user={} redir={} resp={} lib-name={} lib-ver={} io-thread=0",
             self.id,
             self.connection.peer,
             self.connection.local,
@@ -461,6 +463,7 @@ impl Client {
             seconds(self.connection.active),
             self.modes.db,
             transaction.map_or(-1, |transaction| transaction.len() as i64),
+            self.watched.keys.len(),
             self.connection.input_bytes,
             transaction.map_or(0, |transaction| transaction.bytes()),
             usize::from(out_bytes > 0),

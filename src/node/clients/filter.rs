@@ -16,7 +16,7 @@ use crate::node::Node;
 
 /// The flags that a filter may name: those of Marline's clients, and those that only clients of Redis or Valkey have.
 const FLAGS: &[u8] = b"ABEIMNOPRSTUabcdeirtux";
-/// The capabilities that a filter may name. No client has one.
+/// The capabilities that a filter may name.
 const CAPABILITIES: &[u8] = b"r";
 const INVALID_ID: &[u8] = b"ERR Invalid client ID";
 
@@ -176,7 +176,7 @@ impl<'a> Filter<'a> {
                 let flags = client.flags(node.waiting.blocked.commands.contains_key(&client.conn));
                 value.iter().all(|flag| flags.as_bytes().contains(flag))
             }
-            Attribute::Capa => value.is_empty(),
+            Attribute::Capa => value.is_empty() || labels.is_some_and(|it| it.can_redirect),
             Attribute::MaxAge => is_past(connection.since),
             Attribute::Idle => is_past(connection.active),
         }

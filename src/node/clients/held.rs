@@ -1,6 +1,7 @@
 //! Replies and messages that wait until the writes which they depend on are committed.
 
 use crate::command::id::CommandId;
+use crate::command::notification::ChangedFields;
 use crate::command::op::Effect;
 use crate::command::session::RequestId;
 use crate::engine::keyspace::DbKey;
@@ -100,6 +101,8 @@ pub enum Notice {
     Published(CommandId, OwnedArgs),
     /// A key was changed or missed.
     Changed(DbKey, Effect, Writer),
+    /// The fields of the hash in the preceding notice.
+    Fields(ChangedFields),
     /// Any key may have changed.
     AllChanged,
 }

@@ -97,6 +97,11 @@ impl Watches {
         self.keys.is_empty()
     }
 
+    /// Number of watched keys.
+    pub fn key_count(&self) -> usize {
+        self.keys.len()
+    }
+
     /// Breaks the watches on `key`: those of other nodes' clients here, those of own clients with `break_own`.
     pub fn on_change(&mut self, key: &DbKey, mut break_own: impl FnMut(ConnId)) {
         for watcher in self.keys.get(key).into_iter().flatten() {

@@ -6,41 +6,53 @@ use crate::command::op::Event;
 /// Classes of notifications.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EventClasses {
-    pub(super) bits: u16,
+    pub(super) bits: u32,
 }
 
-/// Letters in the order in which Redis writes them.
-const LETTERS: [(u8, u16); 13] = [
-    (b'K', 1),
-    (b'E', 1 << 1),
+/// Letters in the order in which Redis writes them. Marline has no events of `d` (modules) and `a` (arrays).
+const LETTERS: [(u8, u32); 21] = [
     (b'g', 1 << 2),
     (b'$', 1 << 3),
     (b'l', 1 << 4),
     (b's', 1 << 5),
-    (b'h', 1 << 6),
+    (b'h', HASH),
     (b'z', 1 << 7),
     (b'x', 1 << 8),
     (b'e', 1 << 9),
     (b't', 1 << 10),
     (b'd', 1 << 11),
+    (b'a', 1 << 16),
+    (b'n', NEW),
+    (b'o', OVERWRITTEN),
+    (b'c', TYPE_CHANGED),
+    (b'K', KEYSPACE),
+    (b'E', KEYEVENT),
     (b'm', 1 << 12),
+    (b'S', SUBKEYSPACE),
+    (b'T', SUBKEYEVENT),
+    (b'I', SUBKEYSPACEITEM),
+    (b'V', SUBKEYSPACEEVENT),
 ];
-pub(super) const KEYSPACE: u16 = 1;
-pub(super) const KEYEVENT: u16 = 1 << 1;
-const NEW: u16 = 1 << 13;
-const OVERWRITTEN: u16 = 1 << 14;
-const TYPE_CHANGED: u16 = 1 << 15;
+pub(super) const KEYSPACE: u32 = 1;
+pub(super) const KEYEVENT: u32 = 1 << 1;
+const HASH: u32 = 1 << 6;
+const NEW: u32 = 1 << 13;
+const OVERWRITTEN: u32 = 1 << 14;
+const TYPE_CHANGED: u32 = 1 << 15;
+pub(super) const SUBKEYSPACE: u32 = 1 << 17;
+pub(super) const SUBKEYEVENT: u32 = 1 << 18;
+pub(super) const SUBKEYSPACEITEM: u32 = 1 << 19;
+pub(super) const SUBKEYSPACEEVENT: u32 = 1 << 20;
+const KEY_CHANNELS: u32 = KEYSPACE | KEYEVENT;
+const FIELD_CHANNELS: u32 = SUBKEYSPACE | SUBKEYEVENT | SUBKEYSPACEITEM | SUBKEYSPACEEVENT;
 /// The letter `A`: all classes except key misses, and new, overwritten and retyped keys.
-const ALL: u16 = 0xffc;
+const ALL: u32 = 0x1_0ffc;
 
 impl EventClasses {
     /// Parses the option; unknown letters are ignored.
     pub fn parse(text: &str) -> EventClasses {
         let bit = |letter: u8| match letter {
             b'A' => ALL,
-            b'n' => NEW,
-            b'o' => OVERWRITTEN,
-            b'c' => TYPE_CHANGED,
             letter => {
                 let known = LETTERS.iter().find(|(known, _)| *known == letter);
                 known.map_or(0, |(_, bit)| *bit)
@@ -53,31 +65,24 @@ impl EventClasses {
 
     /// The option as CONFIG GET shows it, with Redis's order of letters.
     pub fn text(self) -> String {
-        let mut text = String::new();
-        if self.bits & ALL == ALL {
-            text.push('A');
-        } else {
-            let classes = LETTERS.iter().filter(|(_, bit)| bit & ALL & self.bits != 0);
-            text.extend(classes.map(|(letter, _)| char::from(*letter)));
-        }
-        for (letter, bit) in [
-            ('K', KEYSPACE),
-            ('E', KEYEVENT),
-            ('m', 1 << 12),
-            ('n', NEW),
-            ('o', OVERWRITTEN),
-            ('c', TYPE_CHANGED),
-        ] {
-            if self.bits & bit != 0 {
-                text.push(letter);
-            }
-        }
+        let (mut text, bits) = match self.bits & ALL {
+            ALL => (String::from("A"), self.bits & !ALL),
+            _ => (String::new(), self.bits),
+        };
+        let letters = LETTERS.iter().filter(|(_, bit)| bit & bits != 0);
+        text.extend(letters.map(|(letter, _)| char::from(*letter)));
         text
     }
 
     /// Whether any notification can be sent.
     pub fn is_enabled(self) -> bool {
-        self.bits & (KEYSPACE | KEYEVENT) != 0 && self.bits & !(KEYSPACE | KEYEVENT) != 0
+        let has_class = self.bits & !(KEY_CHANNELS | FIELD_CHANNELS) != 0;
+        self.bits & KEY_CHANNELS != 0 && has_class || self.has_fields()
+    }
+
+    /// Whether notifications with the names of hash fields can be sent.
+    pub fn has_fields(self) -> bool {
+        self.bits & FIELD_CHANNELS != 0 && self.bits & HASH != 0
     }
 
     /// Whether the class of this notification is selected.
@@ -90,7 +95,7 @@ impl EventClasses {
         self.bits & class != 0
     }
 
-    fn class_of(event: Event) -> u16 {
+    fn class_of(event: Event) -> u32 {
         match event {
             Event::Expired => 1 << 8,
             Event::Evicted => 1 << 9,
@@ -133,7 +138,7 @@ impl EventClasses {
             | Event::HIncrByFloat
             | Event::HExpire
             | Event::HPersist
-            | Event::HExpired => 1 << 6,
+            | Event::HExpired => HASH,
             Event::XAdd
             | Event::XTrim
             | Event::XDel
@@ -173,10 +178,13 @@ mod tests {
             ("Kg$", "g$K"),
             ("", ""),
             ("AKEm", "AKEm"),
+            ("VmcIong$lTSKEaxedt", "g$lxetdanocKEmSTIV"),
+            ("g$lshzxetda", "A"),
         ] {
             assert_eq!(EventClasses::parse(typed).text(), shown);
         }
         let is_enabled = |text| EventClasses::parse(text).is_enabled();
         assert!(!is_enabled("K") && !is_enabled("A") && is_enabled("Kx"));
+        assert!(is_enabled("Sh") && !is_enabled("STIV") && !is_enabled("Sx"));
     }
 }

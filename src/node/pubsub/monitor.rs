@@ -29,7 +29,7 @@ pub fn report(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>)
     let args = redacted.as_ref().map_or(args, OwnedArgs::args);
     for argument in args.iter() {
         line.push(b' ');
-        quote::double_quoted(argument, &mut line);
+        quote::ascii_quoted(argument, &mut line);
     }
     let line = String::from_utf8_lossy(&line).into_owned();
     for conn in ctx.node.listeners.monitors.clone() {

@@ -1,5 +1,5 @@
 //! Keyspace notifications: changes to keys as messages on `__keyspace@0__:key` and `__keyevent@0__:event`,
-//! where 0 is the database.
+//! where 0 is the database. Events on hashes also have channels that name the fields, which Redis calls subkeys.
 //!
 //! Redis's option `notify-keyspace-events` selects the classes, letter by letter. While it is empty and no client
 //! watches or caches keys, changes are not recorded and cost nothing. In a cluster, the leader of a shard reports
@@ -11,8 +11,11 @@ use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::wire::reply::Reply;
+use crate::wire::request::Args;
 
-use super::event_classes::{KEYEVENT, KEYSPACE};
+use super::event_classes::{
+    KEYEVENT, KEYSPACE, SUBKEYEVENT, SUBKEYSPACE, SUBKEYSPACEEVENT, SUBKEYSPACEITEM,
+};
 use super::invalidation;
 use super::tracking::Writer;
 use crate::node::Node;
@@ -32,7 +35,8 @@ pub fn collect(node: &mut Node, writer: Writer) {
         }
     }
     let (listeners, clients) = (&mut node.listeners, &mut node.clients);
-    for (key, effect) in node.engine.changes.keys.drain(..) {
+    let changes = &mut node.engine.changes;
+    for (key, effect) in changes.keys.drain(..) {
         node.waiting.blocked.queues.on_change(&key);
         // An expired key did not exist any more when it was found: EXEC checks for that itself.
         let has_existed = || {
@@ -49,8 +53,14 @@ pub fn collect(node: &mut Node, writer: Writer) {
             let has_writer = !effect.has(Event::Expired) && !effect.has(Event::Evicted);
             let writer = if has_writer { writer } else { Writer::NONE };
             listeners.notices.push(Notice::Changed(key, effect, writer));
+            if effect.has_fields() {
+                listeners
+                    .notices
+                    .extend(changes.fields.pop_front().map(Notice::Fields));
+            }
         }
     }
+    changes.fields.clear();
 }
 
 /// Invalidates the caches that committed notices concern. Precedes the replies to their commands.
@@ -61,7 +71,7 @@ pub fn invalidate(node: &mut Node, notices: &[Notice]) {
                 invalidation::on_change(node, key, *writer);
             }
             Notice::AllChanged => invalidation::on_all_changed(node),
-            Notice::Changed(..) | Notice::Published(..) => {}
+            Notice::Changed(..) | Notice::Fields(_) | Notice::Published(..) => {}
         }
     }
 }
@@ -85,26 +95,40 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, notices: &[Notice]) {
                     && let Some(Notice::Changed(destination, next, _)) = notices.get(at + 1)
                     && next.has(Event::New)
                 {
-                    send_event(ctx, Notification::Event(Event::New), destination);
+                    send_event(ctx, Notification::Event(Event::New), destination, None);
                     is_new_sent = true;
                 }
                 let events = effect
                     .notifications()
                     .filter(|&event| !skips_new || event != Notification::Event(Event::New));
-                events.for_each(|event| send_event(ctx, event, key));
+                let fields = match notices.get(at + 1) {
+                    Some(Notice::Fields(fields)) => &fields[..],
+                    _ => &[],
+                };
+                for event in events {
+                    let names = fields
+                        .iter()
+                        .find(|(of, _)| Notification::Event(*of) == event);
+                    send_event(ctx, event, key, names.map(|(_, names)| names.args()));
+                }
             }
-            Notice::AllChanged => {}
+            Notice::Fields(_) | Notice::AllChanged => {}
         }
     }
 }
 
 /// Sends an event to the subscribers of this node, and to the nodes that have asked for it.
-fn send_event(ctx: &mut Context<'_, '_, '_>, event: Notification, key: &DbKey) {
+fn send_event(
+    ctx: &mut Context<'_, '_, '_>,
+    event: Notification,
+    key: &DbKey,
+    fields: Option<Args<'_>>,
+) {
     if let Some(peers) = &mut ctx.node.peers {
-        peers.send_key_event(event, key);
+        peers.send_key_event(event, key, fields);
     }
     if ctx.node.listeners.key_events.is_enabled() {
-        publish_event(ctx, event, key.0, &key.1);
+        publish_event(ctx, event, (key.0, &key.1), fields);
     }
 }
 
@@ -157,8 +181,14 @@ fn on_swap(node: &mut Node, (one, other): (u8, u8)) {
     });
 }
 
-/// Publishes the notifications of one event on a key of the database `db` to subscribers on this node.
-pub fn publish_event(ctx: &mut Context<'_, '_, '_>, event: Notification, db: u8, key: &[u8]) {
+/// Publishes the notifications of one event on a key of the database `db` to subscribers on this node. `fields`: those
+/// that it concerns, if they are recorded.
+pub fn publish_event(
+    ctx: &mut Context<'_, '_, '_>,
+    event: Notification,
+    (db, key): (u8, &[u8]),
+    fields: Option<Args<'_>>,
+) {
     let classes = ctx.node.listeners.key_events;
     if !classes.includes(event) {
         return;
@@ -170,5 +200,39 @@ pub fn publish_event(ctx: &mut Context<'_, '_, '_>, event: Notification, db: u8,
     if classes.bits & KEYEVENT != 0 {
         let channel = format!("__keyevent@{db}__:{}", event.name());
         pubsub::publish(ctx, channel.as_bytes(), key);
+    }
+    if let Some(fields) = fields.filter(|_| classes.has_fields()) {
+        publish_fields(ctx, event.name().as_bytes(), (db, key), fields);
+    }
+}
+
+/// Publishes an event on the channels that name the fields of a hash.
+fn publish_fields(
+    ctx: &mut Context<'_, '_, '_>,
+    event: &[u8],
+    (db, key): (u8, &[u8]),
+    fields: Args<'_>,
+) {
+    let bits = ctx.node.listeners.key_events.bits;
+    let counted = |name: &[u8]| [format!("{}:", name.len()).as_bytes(), name].concat();
+    let list = &fields.iter().map(counted).collect::<Vec<_>>().join(&b',')[..];
+    let mut publish = |kind: &str, name: &[&[u8]], message: &[&[u8]]| {
+        let channel = [format!("__{kind}@{db}__:").into_bytes(), name.concat()].concat();
+        pubsub::publish(ctx, &channel, &message.concat());
+    };
+    if bits & SUBKEYSPACE != 0 {
+        publish("subkeyspace", &[key], &[event, b"|", list]);
+    }
+    if bits & SUBKEYEVENT != 0 {
+        publish("subkeyevent", &[event], &[&counted(key), b"|", list]);
+    }
+    // A line feed in the key would make the channel ambiguous.
+    if bits & SUBKEYSPACEITEM != 0 && !key.contains(&b'\n') {
+        for field in fields.iter() {
+            publish("subkeyspaceitem", &[key, b"\n", field], &[event]);
+        }
+    }
+    if bits & SUBKEYSPACEEVENT != 0 {
+        publish("subkeyspaceevent", &[event, b"|", key], &[list]);
     }
 }

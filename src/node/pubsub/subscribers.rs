@@ -80,10 +80,12 @@ impl PubSub {
 
     /// Whether a subscription may match keyspace notifications.
     pub fn may_receive_key_events(&self) -> bool {
-        const PREFIX: &[u8] = b"__key";
-        let from = (Bound::Included(PREFIX), Bound::Unbounded);
-        let first = self.channels.range::<[u8], _>(from).next();
-        !self.patterns.is_empty() || first.is_some_and(|(channel, _)| channel.starts_with(PREFIX))
+        let has_channel = |prefix: &[u8]| {
+            let from = (Bound::Included(prefix), Bound::Unbounded);
+            let first = self.channels.range::<[u8], _>(from).next();
+            first.is_some_and(|(channel, _)| channel.starts_with(prefix))
+        };
+        !self.patterns.is_empty() || has_channel(b"__key") || has_channel(b"__subkey")
     }
 
     /// The number of receivers of PUBLISH or SPUBLISH on this node.

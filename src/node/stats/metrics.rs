@@ -14,6 +14,7 @@ use crate::reactor::timer::Nanos;
 use super::history::History;
 use super::hot_keys::HotKeys;
 use super::latency::LatencyEvents;
+use super::slots::SlotStats;
 use super::slowlog::CommandLogs;
 
 /// Error codes that are counted individually.
@@ -147,9 +148,11 @@ pub struct Metrics {
     pub command_logs: CommandLogs,
     /// The current or last measurement of HOTKEYS.
     pub hot_keys: Option<Box<HotKeys>>,
+    /// The measurements of CLUSTER SLOT-STATS.
+    pub slots: SlotStats,
     /// Latency spikes.
     pub latency: LatencyEvents,
-    /// Whether every command is timed individually, because a threshold asks for short ones.
+    /// Whether every command is timed individually, because a threshold or the statistics of slots need that.
     pub times_each: bool,
     pub(super) run: Run,
 }

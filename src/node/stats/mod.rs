@@ -8,6 +8,7 @@ pub mod log_lines;
 pub mod metrics;
 pub mod overview;
 pub mod recording;
+pub mod slots;
 pub mod slowlog;
 pub mod status;
 pub mod stopwatch;

@@ -131,7 +131,6 @@ pub fn dry_run(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     };
     let begin = format!("User {} has no permissions to {verb} the '", user.name);
     let end = format!("' {kind}");
-    let object = parse::as_c_string(object);
     reply.bulk(&[begin.as_bytes(), object, end.as_bytes()].concat());
 }
 

@@ -15,6 +15,15 @@ pub fn is_label(text: &[u8]) -> bool {
     text.iter().all(u8::is_ascii_graphic)
 }
 
+/// CLIENT CAPA capability ...: as in Valkey, unknown ones are ignored.
+pub fn capabilities(client: &mut Client, args: Args<'_>, reply: &mut Reply<'_>) -> Flow {
+    if args.skip(2).iter().any(|word| parse::is(word, "REDIRECT")) {
+        client.labels_mut().can_redirect = true;
+    }
+    reply.ok();
+    Flow::Continue
+}
+
 /// CLIENT ID.
 pub fn id(client: &mut Client, _: Args<'_>, reply: &mut Reply<'_>) -> Flow {
     reply.int(client.id.cast_signed());

@@ -147,11 +147,13 @@ pub fn rewrite(_: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 /// CONFIG RESETSTAT.
 pub fn reset_stats(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     let used = ctx.node.used_bytes();
+    ctx.node.access.denials.clear();
     let engine = &mut ctx.node.engine;
     let metrics = &mut ctx.node.metrics;
     metrics.stats = Stats::default();
     metrics.stats.memory_peak = used;
     metrics.rates = Default::default();
+    metrics.slots.reset();
     metrics.reactor_base = *ctx.net.stats();
     let changes = &mut engine.changes;
     (changes.expired, changes.evicted) = (0, 0);

@@ -227,6 +227,9 @@ pub fn asking(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
 
 /// MONITOR.
 pub fn monitor(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
+    if ctx.in_transaction {
+        return ctx.error("ERR MONITOR isn't allowed for DENY BLOCKING client");
+    }
     if !std::mem::replace(&mut ctx.client().modes.is_monitor, true) {
         ctx.node.listeners.monitors.push(ctx.conn);
     }

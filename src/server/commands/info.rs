@@ -162,7 +162,18 @@ fn clients(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let paused = paused.filter(|&&conn| clients.get(conn).is_some()).count();
     out.add("blocked_clients", blocked.count() + waiting + paused);
     out.add("tracking_clients", it.node.listeners.tracking.clients.len());
+    let subscribed = clients.iter().filter(|client| client.is_subscribed());
+    out.add("pubsub_clients", subscribed.count());
+    let watching = clients
+        .iter()
+        .filter(|client| !client.watched.keys.is_empty());
+    out.add("watching_clients", watching.count());
     out.add("clients_in_timeout_table", 0);
+    out.add("total_watched_keys", it.node.listeners.watches.key_count());
+    out.add(
+        "total_blocking_keys",
+        it.node.waiting.blocked.queues.key_count(),
+    );
 }
 
 fn memory(it: &Observer<'_, '_>, out: &mut InfoWriter) {
@@ -284,6 +295,15 @@ fn stats(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("total_error_replies", stats.errors.values().sum::<u64>());
     out.add("total_reads_processed", reactor.reads - base.reads);
     out.add("total_writes_processed", reactor.writes - base.writes);
+    for (reason, name) in [
+        ("auth", "auth"),
+        ("command", "cmd"),
+        ("key", "key"),
+        ("channel", "channel"),
+    ] {
+        let count = it.node.access.denials.get(reason);
+        out.add(&format!("acl_access_denied_{name}"), count.unwrap_or(&0));
+    }
     out.add("marline_forwarded_commands", stats.forwarded);
     out.add("marline_loop_turns", reactor.turns - base.turns);
     out.add("marline_loop_turn_us_max", reactor.turn_ns_max / 1000);

@@ -20,6 +20,7 @@ pub mod requirepass;
 pub mod script;
 pub mod sentinel;
 pub mod server;
+pub mod slot_stats;
 pub mod slowlog;
 pub mod sql;
 pub mod sync;

@@ -22,6 +22,8 @@ const NOT_OPTOUT: &str =
     "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.";
 const SECOND_REDIRECT: &str = "ERR A client can only redirect to a single other client";
 const NO_RECEIVER: &str = "ERR The client ID you want redirect to does not exist";
+const THROUGH_BALANCER: &str = "ERR REDIRECT is not supported through the balancer, because the two connections may be on \
+    different nodes: use HELLO 3 without REDIRECT, or connect both to the same node";
 const PREFIX_WITHOUT_BCAST: &str = "ERR PREFIX option requires BCAST mode to be enabled";
 const OTHER_BCAST: &str = "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then \
     re-enabling it with a different mode.";
@@ -119,6 +121,8 @@ fn parse_options<'a>(
             Some(_) if is("REDIRECT") && options.redirect.is_some() => {
                 return failed(SECOND_REDIRECT);
             }
+            // The balancer sends this word in place of any id.
+            Some(b"balancer") if is("REDIRECT") => return failed(THROUGH_BALANCER),
             Some(id) if is("REDIRECT") => {
                 let id = number::parse_i64(id).ok_or_else(|| NOT_INTEGER.text.to_vec())?;
                 let id = id.cast_unsigned();

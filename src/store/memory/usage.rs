@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! recency      unix seconds of the last access, modulo 2^24
+//! modification the same of the last write
 //! frequency    unix minutes, modulo 2^16 | counter, 8 bits
 //! ```
 //!
@@ -18,6 +19,8 @@ pub enum Tracking {
     /// The time of the last access.
     #[default]
     Recency,
+    /// The time of the last write.
+    Modification,
     /// How often the key is used.
     Frequency {
         /// How slowly the counter grows.
@@ -49,7 +52,7 @@ impl Usage {
     #[inline]
     pub(in crate::store) fn next(self, old: impl FnOnce() -> Option<u32>, at_ms: u64) -> u32 {
         match self.tracking {
-            Tracking::Recency => second(at_ms),
+            Tracking::Recency | Tracking::Modification => second(at_ms),
             Tracking::Frequency { log_factor, .. } => {
                 let counter = match old() {
                     None => COUNTER_NEW,
@@ -82,7 +85,7 @@ impl Tracking {
     /// How well a key can be missed: the seconds since its last access, or 255 minus its counter.
     pub(in crate::store) fn coldness(self, record: u32, at_ms: u64) -> u32 {
         match self {
-            Tracking::Recency => idle_seconds(record, at_ms),
+            Tracking::Recency | Tracking::Modification => idle_seconds(record, at_ms),
             Tracking::Frequency { .. } => COUNTER_MAX - self.counter(record, at_ms),
         }
     }

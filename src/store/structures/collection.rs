@@ -45,7 +45,7 @@ const ELEMENTS_MAX: usize = 128;
 /// Redis's `hash-max-listpack-value` and the like.
 const ELEMENT_BYTES_MAX: usize = 64;
 /// Redis's `set-max-intset-entries`.
-const INTEGERS_MAX: usize = 512;
+pub(in crate::store) const INTEGERS_MAX: usize = 512;
 /// Bits of a cursor of HSCAN and the like. Some clients keep it in a double.
 const CURSOR_BITS: u32 = 52;
 /// A flat list becomes a tree when it gets longer.

@@ -13,6 +13,7 @@ use crate::store::structures::records::{self, Records, split_expiry};
 use crate::store::structures::sequence::{Items, Sequence};
 use crate::store::structures::tree::Tree;
 use crate::store::{Entry, is_expired};
+use crate::wire::request::OwnedArgs;
 
 const TIME_BYTES: usize = 8;
 
@@ -58,6 +59,40 @@ impl<'a> View<'a> {
                 all.filter(|record| self.has_expired(record)).count()
             }
         }
+    }
+
+    /// The names of the fields that [`Collection::remove_expired`] removes, the earliest first.
+    pub(in crate::store) fn expired_names(self, most: usize) -> OwnedArgs {
+        let name = |record| self.element(record).0;
+        let Some(times) = self.names else {
+            let mut due: Vec<_> = self.items.all().filter(|it| self.has_expired(it)).collect();
+            due.sort_by_key(|record| split_expiry(record).0);
+            return due.into_iter().map(name).collect();
+        };
+        let (mut last, mut repeats) = (&[][..], 0);
+        let due = Items::Tree(times).iter(0..self.expired().min(most));
+        let records = due.filter_map(|time| {
+            repeats = if std::mem::replace(&mut last, time) == time {
+                repeats + 1
+            } else {
+                0
+            };
+            self.items.get(self.positions_of(time).nth(repeats)?)
+        });
+        records.map(name).collect()
+    }
+
+    /// The positions of the fields that a record of the second tree may stand for: several may have the same hash.
+    fn positions_of(self, time: &[u8]) -> impl Iterator<Item = usize> {
+        let hash = &time[TIME_BYTES..];
+        let first = hash.first_chunk().map(|hash| u64::from_be_bytes(*hash));
+        let (begin, _) = self.items.seek(first, &|record| record < hash);
+        let same = (begin..).zip(self.items.iter(begin..self.items.len()));
+        let same = same.take_while(move |(_, record)| record.starts_with(hash));
+        same.filter(move |(_, record)| {
+            split_expiry(self.without_hash(record)).0 == Some(time_of(time))
+        })
+        .map(|(at, _)| at)
     }
 
     /// Whether there are fields, and all have expired.
@@ -167,18 +202,9 @@ impl Collection {
             .collect();
         self.names.remove(0..expired);
         for time in due {
-            let (at_ms, hash) = time.split_at(TIME_BYTES);
-            let first = hash.first_chunk().map(|hash| u64::from_be_bytes(*hash));
-            let view = self.view();
-            let (begin, _) = view.items.seek(first, &|record| record < hash);
-            // Other fields may have the same hash.
-            let mut same = view.items.iter(begin..view.items.len());
-            let is_due = |record: &[u8]| {
-                let (time, _) = split_expiry(view.without_hash(record));
-                time.is_some_and(|time| time.to_be_bytes() == *at_ms)
-            };
-            if let Some(nth) = same.position(is_due) {
-                self.items.remove(begin + nth..begin + nth + 1);
+            let at = self.view().positions_of(&time).next();
+            if let Some(at) = at {
+                self.items.remove(at..at + 1);
             }
         }
         expired

@@ -9,6 +9,7 @@ use crate::store::visit::Visit;
 use crate::store::{NOT_FINITE, WOULD_OVERFLOW};
 use crate::wire::number;
 use crate::wire::reply::Reply;
+use crate::wire::request::OwnedArgs;
 
 const HASH: ValueType = ValueType::Hash;
 
@@ -56,10 +57,10 @@ pub(in crate::store) fn value<R>(
 
 /// Sets fields and returns the number of new ones.
 pub(in crate::store) fn set(visit: &mut Visit<'_, '_>, pairs: Strings<'_>) -> usize {
-    let mut pairs = pairs.pairs();
+    let (names, mut pairs) = (pairs.iter().step_by(2), pairs.pairs());
     let mut is_overwritten = |&(field, value): &(&[u8], &[u8])| visit.overwrite_field(field, value);
     let Some(first) = pairs.find(|pair| !is_overwritten(pair)) else {
-        visit.changed(Event::HSet);
+        visit.changed_fields(Event::HSet, names);
         return 0;
     };
     let set = |hash: &mut Collection| {
@@ -69,7 +70,7 @@ pub(in crate::store) fn set(visit: &mut Visit<'_, '_>, pairs: Strings<'_>) -> us
             .count()
     };
     let added = visit.edit_collection(HASH, set);
-    visit.changed(Event::HSet);
+    visit.changed_fields(Event::HSet, names);
     added
 }
 
@@ -84,7 +85,7 @@ pub(in crate::store) fn set_nx(
     });
     reply.int(i64::from(is_new));
     if is_new {
-        visit.changed(Event::HSet);
+        visit.changed_fields(Event::HSet, [field]);
     }
 }
 
@@ -113,7 +114,7 @@ pub(in crate::store) fn incr_by(
         Err(text) => reply.error(text),
         Ok(sum) => {
             reply.int(sum);
-            visit.changed(Event::HIncrBy);
+            visit.changed_fields(Event::HIncrBy, [field]);
         }
     }
 }
@@ -138,7 +139,7 @@ pub(in crate::store) fn incr_by_float(
         Err(text) => reply.error(text),
         Ok(sum) => {
             reply.bulk(sum.as_bytes());
-            visit.changed(Event::HIncrByFloat);
+            visit.changed_fields(Event::HIncrByFloat, [field]);
         }
     }
 }
@@ -177,42 +178,79 @@ pub(in crate::store) fn ttl(
     }
 }
 
-/// What a command has done with fields.
-#[derive(Default)]
+/// What a command has done with fields: the same with each of them.
 struct Done {
-    is_expiry_set: bool,
-    is_expiry_removed: bool,
-    is_deleted: bool,
+    event: Option<Event>,
+    /// Their names, if those are recorded.
+    names: Option<OwnedArgs>,
 }
 
 impl Done {
+    /// Edits the hash, and reports what `change` has done.
+    fn edit(visit: &mut Visit<'_, '_>, change: impl FnOnce(&mut Collection, &mut Done)) {
+        let mut done = Done {
+            event: None,
+            names: visit.fields.is_some().then(OwnedArgs::default),
+        };
+        visit.edit_collection(HASH, |hash| change(hash, &mut done));
+        if let Some(event) = done.event {
+            visit.changed(event);
+            visit.add_fields(event, done.names);
+        }
+    }
+
+    #[inline]
+    fn add(&mut self, event: Event, field: &[u8]) {
+        self.event = Some(event);
+        if let Some(names) = &mut self.names {
+            names.push(field);
+        }
+    }
+
+    /// Deletes a field. Returns whether it existed.
+    #[inline]
+    fn delete(&mut self, hash: &mut Collection, field: &[u8]) -> bool {
+        let existed = hash.remove_name(field);
+        if existed {
+            self.add(Event::HDel, field);
+        }
+        existed
+    }
+
     /// Sets or removes the expiry of a field that exists. The field is deleted if the time has passed.
     fn set_expiry(&mut self, hash: &mut Collection, field: &[u8], expire_at_ms: Option<u64>) {
         let Some(found) = hash.view().get_timed(field) else {
             return;
         };
         if expire_at_ms.is_some_and(|at_ms| at_ms <= hash.at_ms) {
-            self.is_deleted |= hash.remove_name(field);
+            self.delete(hash, field);
         } else if found.expire_at_ms.is_some() || expire_at_ms.is_some() {
             // A command may name a long field many times: each change would be copied to the undo log.
             if found.expire_at_ms != expire_at_ms {
                 let value = found.value.to_vec();
                 hash.set_until(field, &value, expire_at_ms);
             }
-            self.is_expiry_set |= expire_at_ms.is_some();
-            self.is_expiry_removed |= expire_at_ms.is_none();
+            self.add(
+                expire_at_ms.map_or(Event::HPersist, |_| Event::HExpire),
+                field,
+            );
         }
     }
+}
 
-    fn report(self, visit: &mut Visit<'_, '_>) {
-        let events = [
-            (self.is_deleted, Event::HDel),
-            (self.is_expiry_set, Event::HExpire),
-            (self.is_expiry_removed, Event::HPersist),
-        ];
-        let done = events.into_iter().filter(|(is_done, _)| *is_done);
-        done.for_each(|(_, event)| visit.changed(event));
-    }
+pub(in crate::store) fn delete(
+    visit: &mut Visit<'_, '_>,
+    fields: Strings<'_>,
+    reply: &mut Reply<'_>,
+) {
+    Done::edit(visit, |hash, done| {
+        reply.count(
+            fields
+                .iter()
+                .filter(|field| done.delete(hash, field))
+                .count(),
+        );
+    });
 }
 
 /// HEXPIRE and the like.
@@ -224,8 +262,7 @@ pub(in crate::store) fn expire(
     reply: &mut Reply<'_>,
 ) {
     reply.array(fields.len());
-    let done = visit.edit_collection(HASH, |hash| {
-        let mut done = Done::default();
+    Done::edit(visit, |hash, done| {
         for field in fields.iter() {
             let found = hash.view().get_timed(field);
             let is_met = |now| condition.is_none_or(|it| it.is_met(at_ms.cast_signed(), now));
@@ -239,9 +276,7 @@ pub(in crate::store) fn expire(
                 done.set_expiry(hash, field, Some(at_ms));
             }
         }
-        done
     });
-    done.report(visit);
 }
 
 pub(in crate::store) fn persist(
@@ -250,8 +285,7 @@ pub(in crate::store) fn persist(
     reply: &mut Reply<'_>,
 ) {
     reply.array(fields.len());
-    let done = visit.edit_collection(HASH, |hash| {
-        let mut done = Done::default();
+    Done::edit(visit, |hash, done| {
         for field in fields.iter() {
             let found = hash.view().get_timed(field);
             reply.int(match found.map(|found| found.expire_at_ms) {
@@ -261,9 +295,7 @@ pub(in crate::store) fn persist(
             });
             done.set_expiry(hash, field, None);
         }
-        done
     });
-    done.report(visit);
 }
 
 pub(in crate::store) fn get_ex(
@@ -276,8 +308,7 @@ pub(in crate::store) fn get_ex(
         return get_many(visit, fields, reply);
     }
     reply.array(fields.len());
-    let done = visit.edit_collection(HASH, |hash| {
-        let mut done = Done::default();
+    Done::edit(visit, |hash, done| {
         for field in fields.iter() {
             reply.bulk_or_nil(hash.view().get(field));
             match expiry {
@@ -286,9 +317,7 @@ pub(in crate::store) fn get_ex(
                 GetExExpiry::At(at_ms) => done.set_expiry(hash, field, Some(at_ms)),
             }
         }
-        done
     });
-    done.report(visit);
 }
 
 pub(in crate::store) fn get_del(
@@ -297,17 +326,12 @@ pub(in crate::store) fn get_del(
     reply: &mut Reply<'_>,
 ) {
     reply.array(fields.len());
-    let is_deleted = visit.edit_collection(HASH, |hash| {
-        let mut is_deleted = false;
+    Done::edit(visit, |hash, done| {
         for field in fields.iter() {
             reply.bulk_or_nil(hash.view().get(field));
-            is_deleted |= hash.remove_name(field);
+            done.delete(hash, field);
         }
-        is_deleted
     });
-    if is_deleted {
-        visit.changed(Event::HDel);
-    }
 }
 
 pub(in crate::store) fn set_ex(
@@ -317,7 +341,8 @@ pub(in crate::store) fn set_ex(
     pairs: Strings<'_>,
     reply: &mut Reply<'_>,
 ) {
-    let done = visit.edit_collection(HASH, |hash| {
+    let (existed, now_ms) = (visit.exists(), visit.at_ms);
+    let is_empty = visit.edit_collection(HASH, |hash| {
         let mut exist = pairs
             .pairs()
             .map(|(field, _)| hash.view().get(field).is_some());
@@ -327,7 +352,6 @@ pub(in crate::store) fn set_ex(
             FieldCondition::AllExist => exist.all(|exists| exists),
         };
         is_met.then(|| {
-            let mut done = Done::default();
             for (field, value) in pairs.pairs() {
                 let now = hash.view().get_timed(field);
                 let now = now.and_then(|found| found.expire_at_ms);
@@ -336,23 +360,27 @@ pub(in crate::store) fn set_ex(
                     SetExpiry::Keep => drop(hash.set_until(field, value, now)),
                     SetExpiry::At(at_ms) if at_ms > hash.at_ms => {
                         hash.set_until(field, value, Some(at_ms));
-                        done.is_expiry_set = true;
                     }
-                    SetExpiry::At(_) => {
-                        hash.remove_name(field);
-                        done.is_deleted = true;
-                    }
+                    SetExpiry::At(_) => drop(hash.remove_name(field)),
                 }
             }
-            (done, hash.is_empty())
+            hash.is_empty()
         })
     });
-    reply.int(i64::from(done.is_some()));
-    if let Some((done, is_empty)) = done {
-        visit.changed(Event::HSet);
-        done.report(visit);
-        if is_empty {
-            visit.effect.add(Event::Del);
-        }
+    reply.int(i64::from(is_empty.is_some()));
+    let Some(is_empty) = is_empty else { return };
+    let names = || pairs.iter().step_by(2);
+    visit.changed_fields(Event::HSet, names());
+    match expiry {
+        SetExpiry::At(at_ms) if at_ms > now_ms => visit.changed_fields(Event::HExpire, names()),
+        SetExpiry::At(_) => visit.changed_fields(Event::HDel, names()),
+        SetExpiry::Clear | SetExpiry::Keep => {}
+    }
+    // With a time in the past, Redis creates the hash and deletes it again.
+    if !existed {
+        visit.effect.add(Event::New);
+    }
+    if is_empty {
+        visit.effect.add(Event::Del);
     }
 }

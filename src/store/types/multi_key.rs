@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::list;
 use super::sorted_set::{self, members};
+use super::{list, set};
 use crate::command::combine::{Aggregate, Combine, CombineAnswer, SetOperator};
 use crate::command::data::Pop;
 use crate::command::op::{Encoding, ValueType};
@@ -12,8 +12,9 @@ use crate::command::operands::{Page, SortedRange, score_bytes, score_of};
 use crate::pulse;
 use crate::store::Entry;
 use crate::store::WRONG_TYPE;
-use crate::store::structures::collection::{Collection, View, push_scored};
+use crate::store::structures::collection::{Collection, INTEGERS_MAX, View, push_scored};
 use crate::store::structures::records;
+use crate::wire::number;
 use crate::wire::reply::Reply;
 
 /// Members with their scores. Those of a set have the score 1.
@@ -112,7 +113,7 @@ pub fn combine<'e>(
 
 /// Replies with the combination of `entries` or its size.
 pub fn reply_combined(combine: &Combine<'_>, entries: &[Option<Entry<'_>>], reply: &mut Reply<'_>) {
-    let found = match self::combine(combine, entries) {
+    let mut found = match self::combine(combine, entries) {
         Ok(found) => found,
         Err(text) => return reply.error(text),
     };
@@ -121,6 +122,10 @@ pub fn reply_combined(combine: &Combine<'_>, entries: &[Option<Entry<'_>>], repl
             sorted_set::put_members(found.into_iter(), with_scores, reply);
         }
         CombineAnswer::Elements { .. } => {
+            let is_integer = |(member, _): &(&[u8], f64)| number::parse_i64(member).is_some();
+            if found.len() <= INTEGERS_MAX && found.iter().all(is_integer) {
+                set::sort_integers(&mut found);
+            }
             reply.set(found.len());
             found.iter().for_each(|(member, _)| reply.bulk(member));
         }

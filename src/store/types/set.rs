@@ -1,12 +1,13 @@
 //! The operations on sets, and those that several types have in common.
 
 use crate::command::glob::Glob;
-use crate::command::op::{Event, ValueType};
+use crate::command::op::{Encoding, Event, ValueType};
 use crate::command::operands::score_of;
 use crate::command::operands::{ElementScan, PopCount, RandomChoice};
 use crate::command::strings::Strings;
 use crate::store::structures::collection::{Element, View};
 use crate::store::visit::Visit;
+use crate::wire::number;
 use crate::wire::reply::{Reply, ReplyFormat};
 
 /// The longest reply of random elements that may repeat.
@@ -20,7 +21,7 @@ pub(in crate::store) fn count(visit: &mut Visit<'_, '_>, reply: &mut Reply<'_>) 
     reply.count(visit.collection().map_or(0, View::len));
 }
 
-/// Removes names of a set, a sorted set or a hash.
+/// Removes members of a set or a sorted set.
 pub(in crate::store) fn remove(
     visit: &mut Visit<'_, '_>,
     kind: ValueType,
@@ -51,10 +52,13 @@ pub(in crate::store) fn scan(
     scan: ElementScan<'_>,
     reply: &mut Reply<'_>,
 ) {
-    let found = visit
-        .collection()
-        .map(|all| all.scan(scan.cursor, scan.count));
-    let (mut found, next) = found.unwrap_or_default();
+    let all = visit.collection();
+    let (mut found, next) = all
+        .map(|all| all.scan(scan.cursor, scan.count))
+        .unwrap_or_default();
+    if all.is_some_and(|all| all.encoding == Encoding::Integers) {
+        sort_integers(&mut found);
+    }
     if let Some(pattern) = scan.pattern {
         let glob = Glob::new(pattern);
         found.retain(|(name, _)| glob.matches(name));
@@ -68,7 +72,7 @@ pub(in crate::store) fn scan(
             _ if !scan.with_values => {}
             // A score is a string here, also in RESP3.
             ValueType::SortedSet => {
-                reply.bulk(crate::wire::number::format_f64(score_of(value)).as_bytes());
+                reply.bulk(number::format_f64(score_of(value)).as_bytes());
             }
             _ => reply.bulk(value),
         }
@@ -121,7 +125,7 @@ pub(in crate::store) fn random_elements(
             begin(all.len(), reply);
             return match kind {
                 ValueType::Hash => all.fields().for_each(|(element, _)| put(element, reply)),
-                _ => all.all().for_each(|element| put(element, reply)),
+                _ => for_each_in_order(all, |element| put(element, reply)),
             };
         }
         Ok(count) => all.unexpired(different(all.items.len(), count, &mut random)),
@@ -183,10 +187,27 @@ pub(in crate::store) fn are_members(
 }
 
 pub(in crate::store) fn members(visit: &mut Visit<'_, '_>, reply: &mut Reply<'_>) {
-    let set = visit.collection();
-    reply.set(set.map_or(0, View::len));
-    let all = set.into_iter().flat_map(View::all);
-    all.for_each(|(member, _)| reply.bulk(member));
+    let Some(set) = visit.collection() else {
+        return reply.set(0);
+    };
+    reply.set(set.len());
+    for_each_in_order(set, |(member, _)| reply.bulk(member));
+}
+
+/// Passes all elements to `f`; those of a small set of integers in ascending order, as in Redis.
+#[inline]
+fn for_each_in_order<'a>(all: View<'a>, f: impl FnMut(Element<'a>)) {
+    if all.encoding != Encoding::Integers {
+        return all.all().for_each(f);
+    }
+    let mut members: Vec<_> = all.all().collect();
+    sort_integers(&mut members);
+    members.into_iter().for_each(f);
+}
+
+/// Sorts members that are integers by their values.
+pub(in crate::store) fn sort_integers<T>(members: &mut [(&[u8], T)]) {
+    members.sort_by_cached_key(|(member, _)| number::parse_i64(member));
 }
 
 pub(in crate::store) fn add(

@@ -211,7 +211,7 @@ pub(in crate::store) fn add(
     let result = visit.edit_collection(SORTED_SET, |all| {
         let mut result = Added::default();
         for (score, member) in members.pairs() {
-            let score = parse::double(&score).unwrap_or(0.0);
+            let score = parse::decimal(&score).unwrap_or(0.0);
             add_one(all, options, score, member, &mut result)?;
         }
         Ok(result)

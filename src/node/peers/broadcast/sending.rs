@@ -10,7 +10,7 @@ use crate::node::peers::{Peers, frames};
 use crate::node::pubsub::tracking::Writer;
 use crate::reactor::id::ConnId;
 use crate::topology::map::NodeId;
-use crate::wire::request::OwnedArgs;
+use crate::wire::request::{Args, OwnedArgs};
 
 use super::CACHES;
 
@@ -29,16 +29,26 @@ fn invalidation(keys: &BTreeMap<Box<[u8]>, Writer>, link: ConnId) -> OwnedArgs {
 }
 
 impl Peers {
-    /// Sends an event on a key to the nodes that listen for its class.
-    pub fn send_key_event(&mut self, event: Notification, (db, key): &DbKey) {
+    /// Sends an event on a key to the nodes that listen for its class, with its `fields` if they listen for those.
+    pub fn send_key_event(
+        &mut self,
+        event: Notification,
+        (db, key): &DbKey,
+        fields: Option<Args<'_>>,
+    ) {
         let listeners = self.broadcast.listeners.values();
         let listeners = listeners.filter(|(_, listening)| listening.events.includes(event));
-        let nodes: Vec<NodeId> = listeners.map(|&(node, _)| node).collect();
-        for node in nodes {
+        let nodes: Vec<_> = listeners
+            .map(|(node, it)| (*node, it.events.has_fields()))
+            .collect();
+        for (node, has_fields) in nodes {
             // A node that does not keep up misses events.
             let link = self.link_to(node);
             if let Some(link) = link.filter(|link| link.requests.len() < LINK_BYTES_MAX) {
-                let args = frames::command(&[b"EVENT", event.name().as_bytes(), key]);
+                let mut args = frames::command(&[b"EVENT", event.name().as_bytes(), key]);
+                if let Some(fields) = fields.filter(|_| has_fields) {
+                    fields.iter().for_each(|field| args.push(field));
+                }
                 let head = Head {
                     db: *db,
                     ..Head::of_node(0)
