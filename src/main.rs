@@ -22,13 +22,13 @@
 //! marline token [options]      creates a token with which clients authenticate
 //! ```
 
-use std::alloc::System;
 use std::process::exit;
 
 use cap::Cap;
 use marline::balance;
 use marline::config::environment;
 use marline::jobs;
+use marline::node::process::{Allocator, register_allocator};
 use marline::process::log_output;
 use marline::process::manual;
 use marline::process::{self, EXIT_USAGE};
@@ -36,10 +36,10 @@ use marline::tools::{self, Tool};
 
 /// Counts the bytes that are allocated.
 #[global_allocator]
-static ALLOCATOR: Cap<System> = Cap::new(System, usize::MAX);
+static ALLOCATOR: Cap<Allocator> = Cap::new(Allocator {}, usize::MAX);
 
 fn main() {
-    marline::node::process::register_allocator(&ALLOCATOR);
+    register_allocator(&ALLOCATOR);
     let args: Vec<String> = std::env::args().skip(1).collect();
     let (command, rest) = match args.split_first() {
         Some((first, rest)) if !first.starts_with('-') => (first.as_str(), rest),

@@ -1,7 +1,6 @@
 //! Memory and CPU time of this process, from /proc; 0 where that does not exist. The memory that it may use. Free space
 //! of a disk.
 
-use std::alloc::System;
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -9,11 +8,24 @@ use cap::Cap;
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::{TimeVal, TimeValLike};
 
-static ALLOCATOR: OnceLock<&'static Cap<System>> = OnceLock::new();
+/// The allocator of the binary.
+#[cfg(feature = "jemalloc")]
+pub type Allocator = tikv_jemallocator::Jemalloc;
+/// The allocator of the binary.
+#[cfg(not(feature = "jemalloc"))]
+pub type Allocator = std::alloc::System;
+
+/// Its name in `INFO`.
+pub const ALLOCATOR_NAME: &str = match cfg!(feature = "jemalloc") {
+    true => "jemalloc",
+    false => "system",
+};
+
+static ALLOCATOR: OnceLock<&'static Cap<Allocator>> = OnceLock::new();
 
 /// Registers the global allocator, which counts the bytes for `maxmemory`. The binary declares it: a library that did
 /// would force it on every program that only wants the client.
-pub fn register_allocator(allocator: &'static Cap<System>) {
+pub fn register_allocator(allocator: &'static Cap<Allocator>) {
     ALLOCATOR.get_or_init(|| allocator);
 }
 

@@ -4,7 +4,7 @@ import concurrent.futures
 
 from deployment import OOM, expect, info, pipeline, script
 from harness import check, equal, scenario
-from server import eventually, is_redis
+from server import Server, eventually, is_redis
 
 MEBIBYTE = 1 << 20
 SMALL_MACHINE = ("prlimit", f"--as={700 * MEBIBYTE}")
@@ -115,3 +115,17 @@ def log_for_a_stopped_follower_evicts_no_key(deployment):
     check_nothing_is_evicted(deployment, client)
     for node in stopped:
         node.start()
+
+
+@scenario(only_marline=True)
+def an_idle_node_returns_the_memory_of_deleted_keys(_server):
+    keys, value = [f"key:{number}" for number in range(100_000)], "x" * 1000
+    with Server() as flushed, Server() as deleted:
+        for node, removal in ((flushed, ("FLUSHALL",)), (deleted, ("DEL", *keys))):
+            client = node.connect()
+            for at in range(100):
+                client.call("MSET", *(word for key in keys[at::100] for word in (key, value)))
+            check(node.memory() > 100 * MEBIBYTE, "the keys take less memory than their values")
+            client.call(*removal)
+        for node in (flushed, deleted):
+            eventually(lambda node=node: node.memory() < 50 * MEBIBYTE, "the memory is not returned", 120, 0.5)

@@ -206,7 +206,7 @@ fn memory(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         it.node.config.values.get("maxmemory-policy"),
     );
     out.add("mem_fragmentation_ratio", format!("{ratio:.2}"));
-    out.add("mem_allocator", "system");
+    out.add("mem_allocator", process::ALLOCATOR_NAME);
     out.add("lazyfree_pending_objects", it.net.stats().jobs_pending);
     out.add("marline_value_bytes_max", VALUE_BYTES_MAX);
 }

@@ -51,7 +51,7 @@ pub fn memory_doctor(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) 
 
 /// MEMORY MALLOC-STATS.
 pub fn memory_malloc_stats(_: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    reply.verbatim("The system's allocator keeps no statistics of its own; see MEMORY STATS.\n");
+    reply.verbatim("The allocator keeps no statistics of its own; see MEMORY STATS.\n");
 }
 
 /// MEMORY STATS, with Redis's fields. Those about memory that Marline does not have are 0.

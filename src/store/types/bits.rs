@@ -34,61 +34,9 @@ pub(in crate::store) fn count_range(bytes: &[u8], range: Option<Range>) -> usize
     count(window.bytes) - outside as usize
 }
 
-/// Independent sums in [`count`], which the compiler turns into vector instructions.
-const LANES: usize = 32;
-
-/// Adds `a` and `b` to `sum`, each bit position by itself, and returns the carries.
-#[inline]
-fn add_bits(sum: &mut u64, a: u64, b: u64) -> u64 {
-    let partial = *sum ^ a;
-    let carries = *sum & a | partial & b;
-    *sum = partial ^ b;
-    carries
-}
-
-/// Number of set bits. Carry-save adders leave one word in 16 to be counted, which is slow without an instruction that
-/// not every x86-64 processor has (Harley and Seal's method).
+/// Number of set bits.
 fn count(bytes: &[u8]) -> usize {
-    let (blocks, rest) = bytes.as_chunks::<{ 16 * LANES * 8 }>();
-    if blocks.is_empty() {
-        return count_words(rest);
-    }
-    let (mut sums, mut carries) = ([[0; LANES]; 4], 0);
-    for block in blocks {
-        let (words, _) = block.as_chunks::<8>();
-        for lane in 0..LANES {
-            let mut words: [u64; 16] =
-                std::array::from_fn(|at| u64::from_ne_bytes(words[at * LANES + lane]));
-            for (level, sum) in sums.iter_mut().enumerate() {
-                for at in 0..8 >> level {
-                    words[at] = add_bits(&mut sum[lane], words[2 * at], words[2 * at + 1]);
-                }
-            }
-            carries += words[0].count_ones() as usize;
-        }
-    }
-    let ones = |sum: &[u64; LANES]| {
-        sum.iter()
-            .map(|word| word.count_ones() as usize)
-            .sum::<usize>()
-    };
-    sums.iter()
-        .rfold(carries, |higher, sum| 2 * higher + ones(sum))
-        + count_words(rest)
-}
-
-/// As [`count`], word by word.
-fn count_words(bytes: &[u8]) -> usize {
-    let (chunks, rest) = bytes.as_chunks::<8>();
-    let whole: u64 = chunks
-        .iter()
-        .map(|&chunk| u64::from(u64::from_ne_bytes(chunk).count_ones()))
-        .sum();
-    whole as usize
-        + rest
-            .iter()
-            .map(|byte| byte.count_ones() as usize)
-            .sum::<usize>()
+    simd_popcnt::popcnt(bytes) as usize
 }
 
 /// The bytes of a range, and masks for the bits of its first and last byte.
@@ -223,12 +171,12 @@ mod tests {
     }
 
     #[test]
-    fn long_strings_are_counted_as_word_by_word() {
-        let mut bytes = vec![0xFF; 20_000];
-        assert_eq!(count(&bytes), 160_000);
+    fn long_strings_are_counted_as_byte_by_byte() {
+        let mut bytes = vec![0; 20_000];
         fastrand::Rng::with_seed(5).fill(&mut bytes);
         for len in (0..bytes.len()).step_by(733).chain([4096, 8192]) {
-            assert_eq!(count(&bytes[..len]), count_words(&bytes[..len]), "{len}");
+            let each = bytes[..len].iter().map(|byte| byte.count_ones() as usize);
+            assert_eq!(count(&bytes[..len]), each.sum::<usize>(), "{len}");
         }
     }
 
