@@ -207,16 +207,49 @@ fn dense_register(value: &[u8], register: usize) -> u8 {
     (u16::from_le_bytes([value[at], next]) >> shift) as u8 & 0x3F
 }
 
-/// The registers of a dense value, four at a time.
-fn dense_registers(value: &[u8]) -> impl Iterator<Item = [u8; 4]> {
-    value[HEADER_BYTES..]
-        .as_chunks()
-        .0
-        .iter()
-        .map(|&[low, middle, high]| {
-            let bits = u32::from_le_bytes([low, middle, high, 0]);
-            [0, 1, 2, 3].map(|at| (bits >> (at * DENSE_BITS)) as u8 & 0x3F)
-        })
+/// The steps from eight registers in 48 bits to a byte for each. Each step halves the groups of registers: how far the
+/// upper halves move, and the mask of the lower ones.
+const SPREADING: [(u32, u64); 3] = [
+    (8, 0x0000_0000_00FF_FFFF),
+    (4, 0x0000_0FFF_0000_0FFF),
+    (2, 0x003F_003F_003F_003F),
+];
+
+/// The registers of a dense value, eight at a time.
+fn dense_registers(value: &[u8]) -> impl Iterator<Item = [u8; 8]> {
+    let (groups, _) = value[HEADER_BYTES..].as_chunks();
+    groups.iter().map(|&[a, b, c, d, e, f]| {
+        let bits = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+        let spread =
+            |bits: u64, (shift, lower): (u32, u64)| bits & lower | (bits & !lower) << shift;
+        SPREADING.into_iter().fold(bits, spread).to_le_bytes()
+    })
+}
+
+/// Gives a value the dense encoding, and these registers.
+pub(in crate::store) fn write_dense(value: &mut Vec<u8>, registers: &Registers) {
+    value[ENCODING_AT] = DENSE;
+    value.resize(DENSE_BYTES, 0);
+    let (groups, _) = value[HEADER_BYTES..].as_chunks_mut::<DENSE_BITS>();
+    for (group, eight) in groups.iter_mut().zip(registers.as_chunks().0) {
+        let gather =
+            |bits: u64, (shift, lower): (u32, u64)| bits & lower | (bits & !lower) >> shift;
+        let bits = SPREADING
+            .into_iter()
+            .rfold(u64::from_le_bytes(*eight), gather);
+        group.copy_from_slice(&bits.to_le_bytes()[..DENSE_BITS]);
+    }
+}
+
+/// How many registers have each value. Separate counts let the processor count equal neighbours at the same time.
+fn histogram(registers: impl Iterator<Item = [u8; 8]>) -> [u32; 1 << DENSE_BITS] {
+    let mut lanes = [[0; 1 << DENSE_BITS]; 8];
+    for eight in registers {
+        for (counts, register) in lanes.iter_mut().zip(eight) {
+            counts[usize::from(register & 0x3F)] += 1;
+        }
+    }
+    std::array::from_fn(|value| lanes.iter().map(|counts| counts[value]).sum())
 }
 
 /// Raises a register of a dense value. Returns whether it was lower.
@@ -307,18 +340,13 @@ fn merge_runs(value: &mut Vec<u8>, mut at: usize) {
 ///
 /// # Errors
 /// The registers are malformed.
-pub(in crate::store) fn make_dense(value: &mut Vec<u8>) -> Result<(), &'static str> {
+fn make_dense(value: &mut Vec<u8>) -> Result<(), &'static str> {
     if is_dense(value) {
         return Ok(());
     }
     let mut registers = [0; REGISTERS];
     merge(value, &mut registers)?;
-    value.truncate(HEADER_BYTES);
-    value[ENCODING_AT] = DENSE;
-    value.resize(DENSE_BYTES, 0);
-    for rank in ranks(&registers) {
-        raise_dense(value, rank);
-    }
+    write_dense(value, &registers);
     Ok(())
 }
 
@@ -335,13 +363,13 @@ pub(in crate::store) fn ranks(registers: &Registers) -> impl Iterator<Item = Ran
 /// The registers of the value are malformed.
 pub(in crate::store) fn merge(value: &[u8], registers: &mut Registers) -> Result<(), &'static str> {
     if is_dense(value) {
-        for (highest, four) in registers
-            .as_chunks_mut::<4>()
+        for (highest, eight) in registers
+            .as_chunks_mut::<8>()
             .0
             .iter_mut()
             .zip(dense_registers(value))
         {
-            *highest = std::array::from_fn(|at| highest[at].max(four[at]));
+            *highest = std::array::from_fn(|at| highest[at].max(eight[at]));
         }
         return Ok(());
     }
@@ -370,13 +398,10 @@ pub(in crate::store) fn count(value: &[u8]) -> Result<u64, &'static str> {
     if stored >> 63 == 0 {
         return Ok(stored);
     }
-    let mut counts = [0; 1 << DENSE_BITS];
     if is_dense(value) {
-        dense_registers(value)
-            .flatten()
-            .for_each(|register| counts[usize::from(register)] += 1);
-        return Ok(estimate_from(&counts));
+        return Ok(estimate_from(&histogram(dense_registers(value))));
     }
+    let mut counts = [0; 1 << DENSE_BITS];
     let (mut registers, mut end) = (0, HEADER_BYTES);
     for run in runs(value) {
         (registers, end) = (registers + run.len, end + run.bytes);
@@ -412,11 +437,7 @@ pub(in crate::store) fn count_of_key(key: &[u8], value: &[u8]) -> Result<u64, &'
 
 /// The estimated number of different elements.
 pub(in crate::store) fn estimate(registers: &Registers) -> u64 {
-    let mut counts = [0; 1 << DENSE_BITS];
-    for &value in registers {
-        counts[usize::from(value)] += 1;
-    }
-    estimate_from(&counts)
+    estimate_from(&histogram(registers.as_chunks().0.iter().copied()))
 }
 
 /// The estimate, given how many registers have each value: algorithm 6 of Ertl's article.

@@ -113,10 +113,11 @@ pub fn merged(entries: &[Option<Entry<'_>>]) -> Result<Vec<u8>, &'static str> {
     let first = entries.first().copied().flatten();
     let mut value = first.map_or_else(hyperloglog::empty, |entry| entry.value.to_vec());
     if is_dense {
-        hyperloglog::make_dense(&mut value)?;
-    }
-    for rank in hyperloglog::ranks(&registers) {
-        hyperloglog::raise(&mut value, rank)?;
+        hyperloglog::write_dense(&mut value, &registers);
+    } else {
+        for rank in hyperloglog::ranks(&registers) {
+            hyperloglog::raise(&mut value, rank)?;
+        }
     }
     hyperloglog::invalidate_estimate(&mut value);
     Ok(value)
