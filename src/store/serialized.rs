@@ -1,8 +1,10 @@
 //! Entries of the store as values of a Redis dump, for DUMP, RESTORE and imports.
 
 use super::Entry;
-use super::structures::collection::{Collection, View};
+use super::memory::entry::write_varint;
+use super::structures::collection::{Collection, INTEGERS_MAX, View, push_scored};
 use super::structures::large::{Large, stored_len};
+use super::structures::records;
 use super::types::stream::{Header, Stream, StreamMut};
 use super::types::stream_groups::{Group, Pending};
 use crate::command::op::{Encoding, ValueType};
@@ -134,6 +136,9 @@ pub fn restored(
     if let (Value::Stream(stream), true) = (&mut value, has_earlier_replicas) {
         stream.downgrade();
     }
+    if let Some(large) = large_flat(&value) {
+        return Ok(Some(large));
+    }
     let all = match value {
         Value::String(text) => return Ok(Some((Encoding::Plain, text))),
         Value::Other(_) => return Err(VALUE),
@@ -150,6 +155,36 @@ pub fn restored(
     let state = view.names.filter(|_| view.encoding == Encoding::Stream);
     view.flatten(0..view.len() + state.map_or(0, stored_len), &mut flat);
     Ok(Some((view.encoding, flat)))
+}
+
+/// The encoding and the flat value of a set, hash or sorted set that has too many elements to stay flat. It may repeat
+/// names.
+fn large_flat(value: &Value) -> Option<(Encoding, Vec<u8>)> {
+    let mut flat = Vec::new();
+    let kind = match value {
+        Value::Set(members) if members.args().len() > INTEGERS_MAX => {
+            members
+                .args()
+                .iter()
+                .for_each(|member| records::push(&mut flat, &[member]));
+            ValueType::Set
+        }
+        Value::Hash(words) if words.args().len() > INTEGERS_MAX => {
+            let (words, mut len) = (words.args(), [0; 10]);
+            for (field, value) in words.iter().zip(words.skip(1).iter()).step_by(2) {
+                let end = write_varint(&mut len, 0, field.len());
+                records::push(&mut flat, &[&len[..end], field, value]);
+            }
+            ValueType::Hash
+        }
+        Value::SortedSet(members, scores) if scores.len() > INTEGERS_MAX => {
+            let scored = members.args().iter().zip(scores);
+            scored.for_each(|(member, &score)| push_scored(&mut flat, score, member));
+            ValueType::SortedSet
+        }
+        _ => return None,
+    };
+    Some((kind.empty().large(), flat))
 }
 
 fn collection_of(value: &Value, at_ms: u64, ahead_ms: u64) -> Collection {

@@ -52,17 +52,6 @@ const CURSOR_BITS: u32 = 52;
 const LIST_BYTES_MAX: usize = 2048;
 pub(in crate::store) const HASH_BYTES: usize = 8;
 
-impl Large {
-    /// A collection with the elements that a flat one has, if this encoding is that of a large one.
-    pub(in crate::store) fn from_flat(encoding: Encoding, flat: &[u8]) -> Option<Large> {
-        let mut all = Collection::large(encoding, Large::default());
-        if encoding.is_tree() {
-            all.extend(flat);
-        }
-        all.into_large()
-    }
-}
-
 impl<'a> Entry<'a> {
     /// The value as bytes; a large collection is copied.
     pub fn flat(&self) -> Cow<'a, [u8]> {
@@ -108,13 +97,14 @@ fn has_second_tree(encoding: Encoding) -> bool {
     )
 }
 
-fn hash_of(name: &[u8]) -> [u8; HASH_BYTES] {
+/// The hash by which a name is sorted.
+pub(in crate::store) fn hash_of(name: &[u8]) -> [u8; HASH_BYTES] {
     SipHasher13::new_with_keys(0, 0).hash(name).to_be_bytes()
 }
 
 /// Splits a record of a flat collection.
 #[inline]
-fn split_flat(kind: ValueType, record: &[u8]) -> Element<'_> {
+pub(super) fn split_flat(kind: ValueType, record: &[u8]) -> Element<'_> {
     match (kind, record) {
         (ValueType::SortedSet, [len, rest @ ..]) => {
             let (score, member) = rest.split_at(usize::from(*len));
@@ -151,6 +141,26 @@ fn split(kind: ValueType, record: &[u8]) -> Element<'_> {
             (member, score)
         }
         _ => (record, &[]),
+    }
+}
+
+/// The position of a name in a tree that is sorted by hashes and its record without the hash, or the position at which
+/// it would be inserted.
+fn find_hashed<'a>(
+    tree: &'a Tree,
+    kind: ValueType,
+    name: &[u8],
+) -> Result<(usize, &'a [u8]), usize> {
+    let hash = hash_of(name);
+    let before = |record: &[u8]| {
+        let (other, rest) = record.split_first_chunk().unwrap_or((&hash, &[]));
+        u64::from_be_bytes(*other) < u64::from_be_bytes(hash)
+            || *other == hash && split(kind, rest).0 < name
+    };
+    let (at, record) = tree.seek(Some(u64::from_be_bytes(hash)), &before);
+    match record.and_then(|record| record.strip_prefix(&hash)) {
+        Some(rest) if split(kind, rest).0 == name => Ok((at, rest)),
+        _ => Err(at),
     }
 }
 
@@ -255,20 +265,8 @@ impl<'a> View<'a> {
                 }
                 Err(count)
             }
-            Items::Tree(tree) => {
-                let hash = hash_of(name);
-                let before = |record: &[u8]| {
-                    let (other, rest) = record.split_first_chunk().unwrap_or((&hash, &[]));
-                    u64::from_be_bytes(*other) < u64::from_be_bytes(hash)
-                        || *other == hash && split(kind, rest).0 < name
-                };
-                let (at, record) = tree.seek(Some(u64::from_be_bytes(hash)), &before);
-                let rest = record.and_then(|record| record.strip_prefix(&hash));
-                match rest.map(|rest| (split(kind, rest), rest)) {
-                    Some(((other, value), rest)) if other == name => Ok(found(at, value, rest)),
-                    _ => Err(at),
-                }
-            }
+            Items::Tree(tree) => find_hashed(tree, kind, name)
+                .map(|(at, record)| found(at, split(kind, record).1, record)),
         }
     }
 
@@ -443,7 +441,7 @@ impl Collection {
 
     pub(in crate::store) fn is_empty(&self) -> bool {
         match self.encoding {
-            Encoding::HashTreeExpiring => self.view().len() == 0,
+            Encoding::HashTreeExpiring => self.items.is_empty() || self.view().has_only_expired(),
             Encoding::Stream => self.items.is_empty() && self.names.len() == 0,
             _ => self.items.is_empty(),
         }
@@ -545,10 +543,13 @@ impl Collection {
         else {
             return false;
         };
-        let at = match self.encoding {
-            Encoding::SortedSetTree => self.view().rank(value, name),
-            _ => at,
-        };
+        if self.encoding == Encoding::SortedSetTree {
+            let rank = self.view().rank(value, name);
+            self.items.remove(rank..rank + 1);
+            self.names.remove(at..at + 1);
+            self.is_changed = true;
+            return true;
+        }
         if self.encoding == Encoding::HashTreeExpiring {
             self.move_time(hash_of(name), expire_at_ms, None);
         }
@@ -609,11 +610,9 @@ impl Collection {
         }
         self.is_changed = true;
         if self.encoding == Encoding::SortedSetTree {
-            let removed: Vec<Box<[u8]>> = (self.view().elements(range.clone()))
-                .map(|(member, _)| member.into())
-                .collect();
-            for member in removed {
-                if let Ok((at, _)) = self.view().find(&member) {
+            for record in self.items.items().iter(range.clone()) {
+                let member = &record[SCORE_BYTES..];
+                if let Ok((at, _)) = find_hashed(&self.names, ValueType::SortedSet, member) {
                     self.names.remove(at..at + 1);
                 }
             }

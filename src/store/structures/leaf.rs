@@ -8,11 +8,15 @@
 
 use std::ops::Range;
 
+use prefetch_index::prefetch_index;
+
 use super::records::{self, Parts, Records};
 
 /// A leaf with more than one record splits when it gets longer.
 pub(super) const LEAF_BYTES_MAX: usize = 2048;
 const SHORTCUTS: usize = 8;
+/// Size of a line of the processor's cache.
+const LINE_BYTES: usize = 64;
 
 /// Records with shortcuts.
 #[derive(Clone, Default)]
@@ -23,6 +27,14 @@ pub(super) struct Leaf {
 }
 
 impl Leaf {
+    /// A leaf with these records. Its shortcuts have to be [spread](Self::spread).
+    pub(super) fn new(bytes: Vec<u8>) -> Leaf {
+        Leaf {
+            bytes,
+            ..Leaf::default()
+        }
+    }
+
     /// All records.
     #[inline]
     pub(super) fn bytes(&self) -> &[u8] {
@@ -54,7 +66,12 @@ impl Leaf {
     #[inline]
     pub(super) fn seek(&self, is_before: impl Fn(&[u8]) -> bool) -> (usize, Option<&[u8]>) {
         let from = |at: usize| Records(&self.bytes[usize::from(self.offsets[at])..]);
+        // The cache misses of the search overlap, and then those of the walk.
+        let prefetch = |offset: usize| prefetch_index(&self.bytes, offset);
+        self.offsets.into_iter().map(usize::from).for_each(prefetch);
         let at = self.last_shortcut(|at| from(at).next().is_some_and(&is_before));
+        (1..=LEAF_BYTES_MAX / SHORTCUTS / LINE_BYTES)
+            .for_each(|line| prefetch(usize::from(self.offsets[at]) + line * LINE_BYTES));
         let mut count = usize::from(self.indices[at]);
         for record in from(at) {
             if !is_before(record) {
@@ -169,9 +186,6 @@ impl Leaf {
         let right = bytes[cut..].to_vec();
         bytes.truncate(cut);
         bytes.shrink_to_fit();
-        Leaf {
-            bytes: right,
-            ..Leaf::default()
-        }
+        Leaf::new(right)
     }
 }

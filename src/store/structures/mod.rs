@@ -1,5 +1,6 @@
 //! The dictionary, and the containers of collections.
 
+pub(super) mod bulk;
 pub mod collection;
 pub(super) mod dict;
 pub mod large;

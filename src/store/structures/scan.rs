@@ -34,6 +34,7 @@ impl Dict {
         let mut left = count.max(1);
         for _ in 0..SCAN_TABLES_MAX {
             let table = self.table_of(cursor << (64 - CURSOR_BITS));
+            table.addresses().for_each(|at| self.heap().prefetch(at));
             let span = CURSOR_BITS - u32::from(table.depth());
             let begin = cursor >> span << span;
             let end = begin + (1 << span);

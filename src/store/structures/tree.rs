@@ -206,6 +206,8 @@ impl Tree {
                     return (count + at, record.or_else(|| next.map(Child::first_record)));
                 }
                 Node::Inner(children) => {
+                    // Two children are shorter than a line of the cache.
+                    (0..children.len().div_ceil(2)).for_each(|at| prefetch_index(children, 2 * at));
                     let at = children.partition_point(is_before).saturating_sub(1);
                     let len =
                         |children: &[Child]| children.iter().map(|child| child.len).sum::<usize>();
@@ -304,6 +306,53 @@ impl Tree {
     }
 }
 
+/// Builds a tree of records that arrive in their order, several times faster than insertions.
+#[derive(Default)]
+pub(in crate::store) struct TreeBuilder {
+    leaves: Vec<Child>,
+    /// The records of the next leaf.
+    records: Vec<u8>,
+    bytes: usize,
+}
+
+impl TreeBuilder {
+    /// Appends a record.
+    pub(in crate::store) fn push(&mut self, record: Parts<'_>) {
+        let added = records::len(record);
+        pulse::tick_bytes(added);
+        if self.records.len() + added > LEAF_BYTES_MAX {
+            self.end_leaf();
+        }
+        records::push(&mut self.records, record);
+        self.bytes += added;
+    }
+
+    fn end_leaf(&mut self) {
+        let bytes = match self.records.len() {
+            0 => return,
+            1..=LEAF_BYTES_MAX => self.records.clone(),
+            _ => std::mem::take(&mut self.records),
+        };
+        self.leaves.push(Child::new(Node::Leaf(Leaf::new(bytes))));
+        self.records.clear();
+    }
+
+    /// The tree with all records.
+    pub(in crate::store) fn finish(mut self) -> Tree {
+        self.end_leaf();
+        let mut level = self.leaves;
+        while level.len() > 1 {
+            let parent = |children: &[Child]| Child::new(Node::Inner(children.to_vec()));
+            level = level.chunks(CHILDREN_MAX).map(parent).collect();
+        }
+        Tree {
+            root: level.pop(),
+            bytes: self.bytes,
+            edits: None,
+        }
+    }
+}
+
 /// The child that has record number `index` of `len`, or the last one, and the number of the records before it.
 #[inline]
 fn child_with(children: &[Child], len: usize, index: usize) -> (usize, usize) {
@@ -358,6 +407,21 @@ impl Child {
         noted: &mut Noted<'_>,
     ) -> (Option<Child>, usize) {
         let (len, is_first) = (self.len, old.start == 0);
+        // A full leaf at an end of a queue stays as it is: the next removal may take the new one away again.
+        if let Node::Leaf(leaf) = &*self.node
+            && old.is_empty()
+            && len > 0
+            && (is_first || old.start == len)
+            && leaf.bytes().len() + records::len(record) > LEAF_BYTES_MAX
+        {
+            let mut bytes = Vec::new();
+            records::push(&mut bytes, record);
+            let mut right = Child::new(Node::Leaf(Leaf::new(bytes)));
+            if is_first {
+                std::mem::swap(self, &mut right);
+            }
+            return (Some(right), 0);
+        }
         self.len = len + 1 - old.len();
         let node = Arc::make_mut(&mut self.node);
         let (right, removed) = match node {
@@ -505,84 +569,4 @@ impl Child {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn records(tree: &Tree) -> Vec<Vec<u8>> {
-        let (mut all, mut index) = (Vec::new(), 0);
-        while index < tree.len() {
-            let (begin, leaf) = tree.leaf(index);
-            assert_eq!(begin, index);
-            all.extend(leaf.map(<[u8]>::to_vec));
-            index = all.len();
-        }
-        all
-    }
-
-    #[test]
-    fn a_tree_is_a_sequence() {
-        let mut random = fastrand::Rng::with_seed(7);
-        for _ in 0..20 {
-            let (mut tree, mut model) = (Tree::default(), Vec::new());
-            for step in 0..3_000_usize {
-                let len = model.len();
-                if random.u8(..4) == 0 && len > 0 {
-                    let index = random.usize(..len);
-                    let record = vec![random.u8(..); random.usize(..300)];
-                    tree.replace(index, &[&record]);
-                    model[index] = record;
-                } else if random.usize(..10) < if step < 2_000 { 8 } else { 2 } || len == 0 {
-                    let index = [0, len, random.usize(..=len)][random.usize(..3)];
-                    let bytes = if random.u8(..) == 0 {
-                        [5_000, 70_000][random.usize(..2)]
-                    } else {
-                        random.usize(..60)
-                    };
-                    let record = vec![random.u8(..); bytes];
-                    tree.insert(index, &[&record[..bytes / 2], &record[bytes / 2..]]);
-                    model.insert(index, record);
-                } else {
-                    let begin = random.usize(..len);
-                    let most = if random.u8(..) == 0 {
-                        len - begin
-                    } else {
-                        3.min(len - begin)
-                    };
-                    let range = begin..begin + random.usize(..=most);
-                    tree.remove(range.clone());
-                    model.drain(range);
-                }
-                if let Some(index) = step.checked_rem(model.len()) {
-                    let (begin, mut leaf) = tree.leaf(index);
-                    assert_eq!(leaf.nth(index - begin), Some(&model[index][..]));
-                }
-            }
-            assert_eq!(records(&tree), model);
-            assert_eq!(tree.bytes, tree.root.as_ref().map_or(0, Child::bytes));
-            let copy = tree.clone();
-            tree.remove(0..tree.len() / 2);
-            assert_eq!(records(&copy), model);
-        }
-    }
-
-    #[test]
-    fn sorted_records_are_found() {
-        let mut random = fastrand::Rng::with_seed(8);
-        let (mut tree, mut model) = (Tree::default(), Vec::<[u8; 8]>::new());
-        for _ in 0..5_000 {
-            let key = random.u64(..3_000).to_be_bytes();
-            let before = |record: &[u8]| record < &key[..];
-            let (at, found) = tree.seek(Some(u64::from_be_bytes(key)), &before);
-            assert_eq!(at, model.partition_point(|other| *other < key));
-            assert_eq!(tree.seek(None, &before).0, at);
-            assert_eq!(found, model.get(at).map(|key| &key[..]));
-            if at < model.len() && random.u8(..3) == 0 {
-                tree.remove(at..at + 1);
-                model.remove(at);
-            } else {
-                tree.insert(at, &[&key]);
-                model.insert(at, key);
-            }
-        }
-    }
-}
+mod tests;

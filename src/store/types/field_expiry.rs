@@ -99,7 +99,10 @@ impl<'a> View<'a> {
     pub(in crate::store) fn has_only_expired(self) -> bool {
         match self.items {
             Items::Flat(bytes) => !bytes.is_empty() && self.fields().next().is_none(),
-            Items::Tree(tree) => tree.len() > 0 && self.len() == 0,
+            Items::Tree(tree) => {
+                let may_all_expire = self.names.is_some_and(|times| times.len() == tree.len());
+                may_all_expire && tree.len() > 0 && self.len() == 0
+            }
         }
     }
 
@@ -170,8 +173,8 @@ impl Collection {
         new_ms: Option<u64>,
     ) {
         let seek = |times: &Tree, at_ms: u64| {
-            let record = [at_ms.to_be_bytes(), hash].concat();
-            let (at, _) = times.seek(Some(at_ms), &|other| other < &record[..]);
+            let record = [at_ms.to_be_bytes(), hash];
+            let (at, _) = times.seek(Some(at_ms), &|other| other < record.as_flattened());
             (at, record)
         };
         if let Some(old_ms) = old_ms {
@@ -180,7 +183,7 @@ impl Collection {
         }
         if let Some(new_ms) = new_ms {
             let (at, record) = seek(&self.names, new_ms);
-            self.names.insert(at, &[&record]);
+            self.names.insert(at, &[record.as_flattened()]);
         }
     }
 

@@ -1,7 +1,5 @@
 //! What commands on several collections read: the engine looks up the keys.
 
-use std::collections::BTreeMap;
-
 use super::sorted_set::{self, members};
 use super::{list, set};
 use crate::command::combine::{Aggregate, Combine, CombineAnswer, SetOperator};
@@ -12,6 +10,7 @@ use crate::command::operands::{Page, SortedRange, score_bytes, score_of};
 use crate::pulse;
 use crate::store::Entry;
 use crate::store::WRONG_TYPE;
+use crate::store::structures::bulk::{hash_order, sort_by_key};
 use crate::store::structures::collection::{Collection, INTEGERS_MAX, View, push_scored};
 use crate::store::structures::records;
 use crate::wire::number;
@@ -69,18 +68,7 @@ pub fn combine<'e>(
     let mut order: Vec<usize> = (0..entries.len()).collect();
     order.sort_by_key(len);
     let mut found: Members<'e> = match combine.operator {
-        SetOperator::Union => {
-            let mut found = BTreeMap::new();
-            for (member, score) in order.iter().copied().flat_map(all) {
-                pulse::tick(1);
-                let sum = found.entry(member).or_insert(None::<f64>);
-                *sum = Some(sum.map_or(score, |sum| combine.aggregate.of(sum, score)));
-            }
-            found
-                .into_iter()
-                .map(|(member, score)| (member, score.unwrap_or(0.0)))
-                .collect()
-        }
+        SetOperator::Union => union(order.iter().copied().flat_map(all), combine.aggregate),
         SetOperator::Difference => {
             let is_only_first =
                 |(member, _): &(&[u8], f64)| (1..entries.len()).all(|at| has(at, member).is_none());
@@ -109,6 +97,27 @@ pub fn combine<'e>(
         });
     }
     Ok(found)
+}
+
+/// Each member once, with its scores aggregated in the order in which they come. A small result is sorted.
+fn union<'e>(members: impl Iterator<Item = (&'e [u8], f64)>, aggregate: Aggregate) -> Members<'e> {
+    // Large sets are in the order of the hashes already.
+    let hashed = members.map(|(member, score)| (hash_order(member), member, score));
+    let mut all: Vec<(u64, &[u8], f64)> = hashed.collect();
+    sort_by_key(&mut all, |&(hash, member, _)| (hash, member));
+    all.dedup_by(|(hash, member, score), (kept_hash, kept, sum)| {
+        let is_repeated = hash == kept_hash && member == kept;
+        if is_repeated {
+            *sum = aggregate.of(*sum, *score);
+        }
+        is_repeated
+    });
+    if all.len() <= INTEGERS_MAX {
+        all.sort_unstable_by_key(|&(_, member, _)| member);
+    }
+    all.into_iter()
+        .map(|(_, member, score)| (member, score))
+        .collect()
 }
 
 /// Replies with the combination of `entries` or its size.

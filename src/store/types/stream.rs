@@ -66,6 +66,12 @@ pub(super) fn key_with_id(kind: u8, names: &[&[u8]], id: StreamId) -> Vec<u8> {
     key
 }
 
+/// The first eight bytes of a key, for a search in the second tree, in which no record is shorter.
+fn padded(key: &[u8], fill: u8) -> Option<u64> {
+    let bytes = std::array::from_fn(|at| key.get(at).copied().unwrap_or(fill));
+    Some(u64::from_be_bytes(bytes))
+}
+
 /// The name at the beginning of `bytes`, and the rest.
 pub(super) fn split_name(bytes: &[u8]) -> (&[u8], &[u8]) {
     let (len, rest) = bytes.split_at(4.min(bytes.len()));
@@ -124,7 +130,7 @@ impl<'a> Stream<'a> {
 
     /// The position and the value of a record in the second tree, or the position at which it would be inserted.
     pub(super) fn find(self, key: &[u8]) -> Result<(usize, &'a [u8]), usize> {
-        let (at, found) = self.state.seek(None, &|record| record < key);
+        let (at, found) = self.state.seek(padded(key, 0), &|record| record < key);
         match found.and_then(|record| record.strip_prefix(key)) {
             Some(value) => Ok((at, value)),
             None => Err(at),
@@ -133,9 +139,9 @@ impl<'a> Stream<'a> {
 
     /// The positions of the records that begin with `prefix`, from the key `first` on.
     pub(super) fn span(self, prefix: &[u8], first: &[u8]) -> Range<usize> {
-        let (begin, _) = self.state.seek(None, &|record| record < first);
+        let (begin, _) = self.state.seek(padded(first, 0), &|record| record < first);
         let is_before_end = |record: &[u8]| record < prefix || record.starts_with(prefix);
-        begin..self.state.seek(None, &is_before_end).0
+        begin..self.state.seek(padded(prefix, u8::MAX), &is_before_end).0
     }
 
     /// The records at these positions, without their first `skipped` bytes.
@@ -244,8 +250,14 @@ pub(super) fn edit<R>(
 /// Writes an id.
 pub(super) fn put_id(id: StreamId, reply: &mut Reply<'_>) {
     let (mut ms, mut number) = (itoa::Buffer::new(), itoa::Buffer::new());
-    let parts = [ms.format(id.ms), "-", number.format(id.number)];
-    reply.bulk(parts.concat().as_bytes());
+    let (ms, number) = (
+        ms.format(id.ms).as_bytes(),
+        number.format(id.number).as_bytes(),
+    );
+    let (mut text, len) = ([b'-'; 41], ms.len() + 1 + number.len());
+    text[..ms.len()].copy_from_slice(ms);
+    text[ms.len() + 1..len].copy_from_slice(number);
+    reply.bulk(&text[..len]);
 }
 
 /// Writes an entry: its id, its fields and values.

@@ -6,7 +6,9 @@ use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
 use super::error::{RdbError, UNREADABLE};
 
-const BUFFER_BYTES: usize = 256 * 1024;
+/// The buffer grows with what was read: most payloads of RESTORE are short.
+const BUFFER_BYTES_MIN: u64 = 512;
+const BUFFER_BYTES_MAX: u64 = 256 * 1024;
 /// Minimum length of a match in LZF.
 const LZF_MATCH_MIN: usize = 2;
 
@@ -80,7 +82,8 @@ impl<R: Read> Input<R> {
         self.update_digest();
         self.begin += self.at as u64;
         (self.at, self.summed) = (0, 0);
-        self.buffer.resize(BUFFER_BYTES, 0);
+        let len = self.begin.clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX);
+        self.buffer.resize(len as usize, 0);
         let read = loop {
             match self.source.read(&mut self.buffer) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}

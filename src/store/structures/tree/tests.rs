@@ -1,0 +1,102 @@
+//! Trees against a vector with the same records.
+
+use super::*;
+
+fn records(tree: &Tree) -> Vec<Vec<u8>> {
+    let (mut all, mut index) = (Vec::new(), 0);
+    while index < tree.len() {
+        let (begin, leaf) = tree.leaf(index);
+        assert_eq!(begin, index);
+        all.extend(leaf.map(<[u8]>::to_vec));
+        index = all.len();
+    }
+    all
+}
+
+#[test]
+fn a_tree_is_a_sequence() {
+    let mut random = fastrand::Rng::with_seed(7);
+    for _ in 0..20 {
+        let (mut tree, mut model) = (Tree::default(), Vec::new());
+        for step in 0..3_000_usize {
+            let len = model.len();
+            if random.u8(..4) == 0 && len > 0 {
+                let index = random.usize(..len);
+                let record = vec![random.u8(..); random.usize(..300)];
+                tree.replace(index, &[&record]);
+                model[index] = record;
+            } else if random.usize(..10) < if step < 2_000 { 8 } else { 2 } || len == 0 {
+                let index = [0, len, random.usize(..=len)][random.usize(..3)];
+                let bytes = if random.u8(..) == 0 {
+                    [5_000, 70_000][random.usize(..2)]
+                } else {
+                    random.usize(..60)
+                };
+                let record = vec![random.u8(..); bytes];
+                tree.insert(index, &[&record[..bytes / 2], &record[bytes / 2..]]);
+                model.insert(index, record);
+            } else {
+                let begin = random.usize(..len);
+                let most = if random.u8(..) == 0 {
+                    len - begin
+                } else {
+                    3.min(len - begin)
+                };
+                let range = begin..begin + random.usize(..=most);
+                tree.remove(range.clone());
+                model.drain(range);
+            }
+            if let Some(index) = step.checked_rem(model.len()) {
+                let (begin, mut leaf) = tree.leaf(index);
+                assert_eq!(leaf.nth(index - begin), Some(&model[index][..]));
+            }
+        }
+        assert_eq!(records(&tree), model);
+        assert_eq!(tree.bytes, tree.root.as_ref().map_or(0, Child::bytes));
+        let copy = tree.clone();
+        tree.remove(0..tree.len() / 2);
+        assert_eq!(records(&copy), model);
+    }
+}
+
+#[test]
+fn sorted_records_are_found() {
+    let mut random = fastrand::Rng::with_seed(8);
+    let (mut tree, mut model) = (Tree::default(), Vec::<[u8; 8]>::new());
+    for _ in 0..5_000 {
+        let key = random.u64(..3_000).to_be_bytes();
+        let before = |record: &[u8]| record < &key[..];
+        let (at, found) = tree.seek(Some(u64::from_be_bytes(key)), &before);
+        assert_eq!(at, model.partition_point(|other| *other < key));
+        assert_eq!(tree.seek(None, &before).0, at);
+        assert_eq!(found, model.get(at).map(|key| &key[..]));
+        if at < model.len() && random.u8(..3) == 0 {
+            tree.remove(at..at + 1);
+            model.remove(at);
+        } else {
+            tree.insert(at, &[&key]);
+            model.insert(at, key);
+        }
+    }
+}
+
+#[test]
+fn a_built_tree_can_be_changed_like_any_other() {
+    let mut random = fastrand::Rng::with_seed(9);
+    for len in [0, 1, 70, 30_000] {
+        let mut record = || vec![random.u8(..); [0, 9, 30, 300, 3_000][random.usize(..5)]];
+        let mut model: Vec<Vec<u8>> = (0..len).map(|_| record()).collect();
+        let mut builder = TreeBuilder::default();
+        model.iter().for_each(|record| builder.push(&[record]));
+        let mut tree = builder.finish();
+        assert_eq!(records(&tree), model);
+        for index in [0, len / 2, len + 2] {
+            model.insert(index, record());
+            tree.insert(index, &[&model[index]]);
+        }
+        tree.remove(1..len / 2 + 1);
+        model.drain(1..len / 2 + 1);
+        assert_eq!(records(&tree), model);
+        assert_eq!(tree.bytes, tree.root.as_ref().map_or(0, Child::bytes));
+    }
+}
