@@ -23,6 +23,35 @@ pub(super) const VALUE_INSTRUCTIONS: usize = 10;
 /// Bytes of a copied string that count as one instruction.
 pub(super) const INSTRUCTION_BYTES: usize = 16;
 
+/// Memory of all scripts and their values.
+pub(super) const MEMORY_BYTES_MAX: usize = 256 << 20;
+/// Longest text that is decoded [`without_limit`]: its values take a few megabytes at most.
+const UNGUARDED_BYTES_MAX: usize = 64 << 10;
+
+/// Creates values while the memory of scripts is not limited. With a limit, each creation is guarded against a failure,
+/// which takes longer than the creation itself.
+pub(super) fn without_limit<R>(
+    lua: &Lua,
+    create: impl FnOnce() -> mlua::Result<R>,
+) -> mlua::Result<R> {
+    lua.set_memory_limit(0)?;
+    let created = create();
+    lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+    created
+}
+
+/// Creates the values that are encoded in a text of `len` bytes.
+pub(super) fn decoding<R>(
+    lua: &Lua,
+    len: usize,
+    create: impl FnOnce() -> mlua::Result<R>,
+) -> mlua::Result<R> {
+    match len <= UNGUARDED_BYTES_MAX && lua.used_memory() < MEMORY_BYTES_MAX {
+        true => without_limit(lua, create),
+        false => create(),
+    }
+}
+
 /// See the module.
 #[derive(Default)]
 pub(super) struct Budget {

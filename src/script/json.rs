@@ -6,12 +6,15 @@ use std::rc::Rc;
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::budget::Budget;
+use super::budget::{Budget, decoding};
 use super::error::failed;
 use super::json_decode::{ARRAY_MARK, decode};
 use super::json_settings::{Setting, Settings, bad_argument};
 use super::number::general;
 use super::value::count_pairs;
+
+/// Levels of objects that are read with the faster `for_each`. Each takes one of the 200 nested calls that Lua allows.
+const NESTED_CALLS_MAX: usize = 16;
 
 /// An instance of the library with the default settings.
 pub(super) fn library(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
@@ -23,16 +26,19 @@ pub(super) fn library(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
             lua,
             budget,
             settings: &shared,
-            out: Vec::new(),
+            out: Vec::with_capacity(256),
         };
         encoder.value(&only_argument(lua, "encode", values)?, 1)?;
-        lua.create_string(&encoder.out)
+        decoding(lua, encoder.out.len(), || lua.create_string(&encoder.out))
     };
     let decode = move |lua: &Lua, budget: &Budget, values: MultiValue| {
         let value = only_argument(lua, "decode", values)?;
         let kind = value.type_name();
         match lua.coerce_string(value)? {
-            Some(text) => decode(lua, budget, &settings, &text.as_bytes()),
+            Some(text) => {
+                let text = text.as_bytes();
+                decoding(lua, text.len(), || decode(lua, budget, &settings, &text))
+            }
             None => bad_argument(lua, "decode", 0, &format!("string expected, got {kind}")),
         }
     };
@@ -72,8 +78,14 @@ impl Encoder<'_> {
         match value {
             Value::Nil => self.out.extend_from_slice(b"null"),
             Value::LightUserData(it) if it.0.is_null() => self.out.extend_from_slice(b"null"),
-            Value::Boolean(value) => self.out.extend_from_slice(value.to_string().as_bytes()),
-            Value::Integer(number) => self.number(*number as f64)?,
+            Value::Boolean(true) => self.out.extend_from_slice(b"true"),
+            Value::Boolean(false) => self.out.extend_from_slice(b"false"),
+            Value::Integer(number) => match itoa::Buffer::new().format(*number) {
+                text if text.len() <= self.settings.get(Setting::Precision) => {
+                    self.out.extend_from_slice(text.as_bytes());
+                }
+                _ => self.number(*number as f64)?,
+            },
             Value::Number(number) => self.number(*number)?,
             Value::String(text) => self.text(&text.as_bytes())?,
             Value::Table(_) if depth > self.settings.depth_max(Setting::EncodeDepth) => {
@@ -160,9 +172,10 @@ impl Encoder<'_> {
 
     fn object(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
         self.out.push(b'{');
-        for (nth, pair) in table.pairs::<Value, Value>().enumerate() {
-            let (name, value) = pair?;
-            self.out.extend((nth > 0).then_some(b','));
+        let mut is_first = true;
+        let mut field = |name: Value, value: Value| {
+            self.out
+                .extend((!std::mem::take(&mut is_first)).then_some(b','));
             match name {
                 Value::String(name) => self.text(&name.as_bytes())?,
                 Value::Integer(_) | Value::Number(_) => {
@@ -173,7 +186,12 @@ impl Encoder<'_> {
                 _ => return self.reject(name.type_name(), "table key must be a number or string"),
             }
             self.out.push(b':');
-            self.value(&value, depth + 1)?;
+            self.value(&value, depth + 1)
+        };
+        match depth <= NESTED_CALLS_MAX {
+            true => table.for_each(field)?,
+            false => (table.pairs())
+                .try_for_each(|pair| pair.and_then(|(name, value)| field(name, value)))?,
         }
         self.out.push(b'}');
         Ok(())

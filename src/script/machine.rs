@@ -13,7 +13,7 @@ use crate::wire::number::format_f64;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::budget::{Budget, INSTRUCTIONS_CHECKED};
+use super::budget::{Budget, INSTRUCTIONS_CHECKED, MEMORY_BYTES_MAX, without_limit};
 use super::commands::{COMMANDS, Stop};
 use super::error::{ErrorReply, failed, place, text};
 use super::{bits, json, library, msgpack, pack, pattern, value};
@@ -23,9 +23,6 @@ const COMMAND_INSTRUCTIONS: usize = 100;
 
 /// Buffers of a command and its reply that are longer are not kept for the next one.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-
-/// Memory of all scripts and their values.
-const MEMORY_BYTES_MAX: usize = 256 << 20;
 
 /// The state of `drand48` at the start, as in Redis.
 const RANDOM_SEED: u64 = 0x1234_abcd_330e;
@@ -179,18 +176,6 @@ impl Machine {
             self.run.call((callback, keys, arguments))
         })
     }
-}
-
-/// Creates values while the memory of scripts is not limited. With a limit, each creation is guarded against a failure,
-/// which takes longer than the creation itself.
-pub(super) fn without_limit<R>(
-    lua: &Lua,
-    create: impl FnOnce() -> mlua::Result<R>,
-) -> mlua::Result<R> {
-    lua.set_memory_limit(0)?;
-    let created = create();
-    lua.set_memory_limit(MEMORY_BYTES_MAX)?;
-    created
 }
 
 /// Appends the command that a script has passed as arguments.

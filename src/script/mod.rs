@@ -35,9 +35,10 @@ use mlua::{RegistryKey, Value};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
+use budget::without_limit;
 use commands::{COMMANDS, Commands, Stop};
 use functions::Functions;
-use machine::{Machine, Purpose, Run, describe, hash, without_limit};
+use machine::{Machine, Purpose, Run, describe, hash};
 
 /// Scripts that were sent with EVAL and are kept for EVALSHA.
 const EVALUATED_MAX: usize = 500;

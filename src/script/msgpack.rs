@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
-use super::budget::Budget;
+use super::budget::{Budget, decoding};
 use super::error::failed;
 use super::value::{count_pairs, stable};
 
@@ -25,11 +25,11 @@ pub(super) fn library(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
                 "bad argument #0 to 'pack' (MessagePack pack needs input.)",
             );
         }
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(256);
         for value in &values {
             write(budget, value, 0, &mut out)?;
         }
-        lua.create_string(&out)
+        decoding(lua, out.len(), || lua.create_string(&out))
     };
     library.set("pack", budget.function(lua, pack)?)?;
     let unpack = |lua: &Lua, budget: &Budget, text: LuaString| {
@@ -168,7 +168,7 @@ fn read_all(
 ) -> mlua::Result<(usize, Vec<Value>)> {
     let (mut rest, mut values) = (text, Vec::new());
     while !rest.is_empty() && values.len() < limit {
-        match read(lua, budget, &mut rest, 0)? {
+        match decoding(lua, rest.len(), || read(lua, budget, &mut rest, 0))? {
             Ok(value) => values.push(value),
             Err(reason) => return failed(lua, reason),
         }
@@ -251,7 +251,7 @@ fn read(
         Read::Array(len) => {
             let table = lua.create_table()?;
             for at in 1..=len {
-                table.raw_set(at, valid!(read(lua, budget, text, depth + 1)?))?;
+                table.raw_seti(at, valid!(read(lua, budget, text, depth + 1)?))?;
             }
             Value::Table(table)
         }
