@@ -29,7 +29,7 @@ use crate::topology::map::NodeId;
 
 /// How long a request may wait for a leader.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// How long a sent request may remain unanswered.
+/// How long a sent request may remain unanswered, after those before it were answered.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// For how many ticks a former leader may leave requests unanswered.
 const SILENT_TICKS_MAX: u32 = 5;
@@ -85,6 +85,8 @@ struct Route {
     waiting: VecDeque<(u64, usize)>,
     /// The leader according to the last node that rejected a request.
     hint: Option<NodeId>,
+    /// The latest position that was answered: now, and at the last check of the timeouts.
+    answered: [u64; 2],
 }
 
 impl Route {
@@ -260,6 +262,9 @@ impl<T> Routes<T> {
         route.sent -= 1;
         route.rejections = 0;
         let entry = self.all.remove(key);
+        if let Some(route) = self.routes.get_mut(&entry.shard) {
+            route.answered[0] = route.answered[0].max(entry.position);
+        }
         Some((entry.shard, entry.request))
     }
 
@@ -369,14 +374,21 @@ impl<T> Routes<T> {
                 stays
             });
         }
-        for (_, entry) in &mut self.all {
-            if entry.node != 0 && is_older(entry.added, ANSWER_MAX) {
+        for (_, entry) in self.all.iter_mut().filter(|(_, entry)| entry.node != 0) {
+            let [answered, before] = self.routes[&entry.shard].answered;
+            if before < answered && answered < entry.position {
+                // Its node is working through the requests before it.
+                entry.added = now;
+            } else if is_older(entry.added, ANSWER_MAX) {
                 let expired = match entry.kind {
                     Kind::Write | Kind::Repeatable => &mut unknown,
                     Kind::Read => &mut undone,
                 };
                 expired.extend(entry.request.take());
             }
+        }
+        for route in self.routes.values_mut() {
+            route.answered[1] = route.answered[0];
         }
         Expired { unknown, undone }
     }

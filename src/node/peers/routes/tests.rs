@@ -277,3 +277,19 @@ fn requests_to_a_busy_node_do_not_time_out() {
     assert_eq!(routes.expire(2 * limit).unknown, [2]);
     assert_eq!(routes.expire(2 * limit + 1).unknown, [1]);
 }
+
+#[test]
+fn a_request_does_not_time_out_while_those_before_it_are_answered() {
+    let (mut routes, mut ids) = (Routes::default(), Vec::new());
+    for request in ["skipped", "first", "second", "last"] {
+        routes.add(0, Kind::Write, 0, request);
+    }
+    routes.send(0, 1, false, |id, _, _| ids.push(id));
+    let limit = ANSWER_MAX.as_nanos() as Nanos;
+    assert_eq!(routes.on_reply(ids[1]), Some((0, Some("first"))));
+    assert!(routes.expire(limit).unknown.is_empty());
+    assert_eq!(routes.expire(2 * limit).unknown, ["skipped"]);
+    assert_eq!(routes.on_reply(ids[2]), Some((0, Some("second"))));
+    assert!(routes.expire(3 * limit).unknown.is_empty());
+    assert_eq!(routes.expire(4 * limit + 1).unknown, ["last"]);
+}
