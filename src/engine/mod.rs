@@ -470,7 +470,11 @@ impl<T: Default + 'static> Engine<T> {
         let has_proposed = self.propose_batches();
         let has_processed = self.process_ready();
         let has_written = self.write_record();
-        let committed = self.keyspace.take_committed();
+        // A follower applies entries while the disk syncs the next ones: the leader waits only for the sync.
+        let committed = match has_written {
+            true => Vec::new(),
+            false => self.keyspace.take_committed(),
+        };
         committed.iter().for_each(|&shard| self.apply_shard(shard));
         let has_progress = has_proposed || has_processed || has_written || !committed.is_empty();
         if has_progress {
