@@ -28,11 +28,11 @@ const TARGET: &str = "audit";
 /// Whether a command has the category `admin` or `dangerous`.
 #[inline]
 pub fn is_audited(spec: &CommandSpec) -> bool {
-    // RESTORE is in @dangerous as in Redis, but writes one key like SET.
+    // RESTORE and SORT are in @dangerous as in Redis, but applications send them like SET. A balancer sends REPL ACK
+    // ten times a second, and its argument is a secret.
+    use CommandId::{ReplAck, Restore, RestoreAsking, Sort};
     spec.is(flag::ADMIN | flag::ADMIN_ONLY_IN_ACL | flag::DANGEROUS)
-        && spec.id != CommandId::Restore
-// A balancer sends it ten times a second, and its argument is a secret.
-&& spec.id != CommandId::ReplAck
+        && !matches!(spec.id, Restore | RestoreAsking | Sort | ReplAck)
 }
 
 /// Logs an [audited](is_audited) command of a client, which runs or is queued by MULTI.
@@ -127,6 +127,16 @@ mod tests {
         let spec = resolve::command(args.args()).expect("a known command");
         assert!(is_audited(spec), "{}", spec.name);
         text(spec, args.args())
+    }
+
+    #[test]
+    fn commands_that_applications_send_all_the_time_are_not_audited() {
+        for name in ["sort", "restore", "restore-asking"] {
+            assert!(
+                !is_audited(crate::command::table::find(name.as_bytes()).unwrap()),
+                "{name}"
+            );
+        }
     }
 
     #[test]

@@ -111,19 +111,21 @@ fn refusal_while_loading(node: &Node, spec: &CommandSpec) -> Option<String> {
     }
 }
 
-/// Whether a command may run before the pending replies of its client are sent: it is on keys, or part of a
-/// transaction.
+/// Whether a command may run before the pending replies of its client are sent: it is on keys, part of a
+/// transaction, or independent of all others.
 fn may_follow(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bool {
     let (maxmemory, client) = (ctx.node.config.options.memory.bytes_max, ctx.client());
     let is_on_keys =
         spec.is(flag::WRITE | flag::READONLY) && spec.group != Group::Scripting || spec.is_script();
-    let is_part = match spec.id {
-        CommandId::Multi | CommandId::ReplOnce => true,
+    let is_allowed = match spec.id {
+        CommandId::Multi | CommandId::ReplOnce | CommandId::Ping | CommandId::Echo => true,
         CommandId::Quit | CommandId::Reset => false,
         _ => client.transaction.is_some(),
     };
     // MIGRATE sends the committed state of its keys.
-    (is_on_keys || is_part) && spec.id != CommandId::Migrate && !client.pending.is_full(maxmemory)
+    (is_on_keys || is_allowed)
+        && spec.id != CommandId::Migrate
+        && !client.pending.is_full(maxmemory)
 }
 
 /// The error of an invalid request, and its command if that is known.
