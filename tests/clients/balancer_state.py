@@ -94,6 +94,8 @@ def a_node_that_stops_refuses_a_script_before_it_begins(_server):
         eventually(lambda: "cmdstat_set" in info(node), "the write has not begun")
         node.process.terminate()
         eventually(lambda: "stopping: " in node.log_text(), "the node does not stop")
+        # It refuses writes from the end of that turn on.
+        expect(client, ("PING", "PONG"))
         expect(client, (script("redis.pcall('INCR', 'n') return 1"), Error("ERR the node is stopping")))
 
 
