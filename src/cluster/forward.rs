@@ -74,10 +74,14 @@ pub fn deliver(cx: &mut Cx<'_, Node>, pending: &PendingReply, reply: &[u8]) {
     answer::deliver(cx, pending.conn, pending.number, reply);
 }
 
+/// A flag if it is set.
+fn set(flag: u8, is_set: bool) -> u8 {
+    if is_set { flag } else { 0 }
+}
+
 /// The flags of requests for the present client.
 pub fn flags(ctx: &mut Context<'_, '_, '_>) -> u8 {
     let (is_repeated, client) = (ctx.request.is_repeated, ctx.client());
-    let set = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
     set(REPEATED, is_repeated)
         | set(NO_TOUCH, client.modes.no_touch)
         | set(ACK_ON_LEADER, client.modes.ack_on_leader)
@@ -168,7 +172,6 @@ pub fn send_blocked(node: &mut Node, now: Nanos, conn: ConnId, random: u64) {
         command.args.clone(),
     );
     args.push(&[ids.as_flattened(), &[command.is_ending.into()]].concat());
-    let set = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
     let flags = WAITS | set(REPEATABLE, is_repeatable) | set(REPEATED, command.is_repeated);
     let (reply, db) = (command.reply, command.db);
     let mut request =
@@ -364,7 +367,6 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
     let (clients, gatherings) = (&node.clients, &peers.gatherings);
     let broadcast = &mut peers.broadcast;
     let put = |id, [is_fresh, is_repeated]: [bool; 2], request: &ForwardedRequest| {
-        let set = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
         failpoint::reach(Point::CommandForwarded);
         if has_caches && let Some(conn) = request.reply_to.client(gatherings) {
             let tracking = clients.get(conn).and_then(|it| it.tracking.as_ref());

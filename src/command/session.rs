@@ -42,6 +42,11 @@ impl RequestId {
         self.owner != 0
     }
 
+    /// Whether a balancer has numbered it: it sends the request again if its connection is closed.
+    pub fn is_of_balancer(self) -> bool {
+        self.is_of_client() && self.number > 0
+    }
+
     /// The id in one number, with which a blocked command is recognized.
     pub fn token(self) -> u64 {
         self.session.wrapping_add(self.number)

@@ -147,7 +147,7 @@ impl Request {
     /// still arrive, and a later write may reach the next leader although the balancer has not got this reply.
     #[inline]
     pub fn is_of_balancer(&self) -> bool {
-        self.id.is_some_and(|id| id.is_of_client() && id.number > 0)
+        self.id.is_some_and(RequestId::is_of_balancer)
     }
 }
 

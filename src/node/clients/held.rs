@@ -70,7 +70,7 @@ impl Ticket {
 
     /// Whether that id has a number, so that the command is repeated if the connection is closed.
     pub fn is_of_balancer(&self) -> bool {
-        self.id.is_some_and(|id| id.is_of_client() && id.number > 0)
+        self.id.is_some_and(RequestId::is_of_balancer)
     }
 }
 
