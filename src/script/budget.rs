@@ -97,14 +97,23 @@ impl Budget {
     }
 
     /// Counts instructions. Returns an error if there were too many, or if they took too long.
+    #[inline]
     pub(super) fn count(&self, instructions: usize) -> mlua::Result<()> {
         let instructions = instructions as u64;
         let count = self.instructions.get() + instructions;
         self.instructions.set(count);
-        let is_checked =
-            count % u64::from(INSTRUCTIONS_CHECKED) < instructions && COMMANDS.is_set();
-        if count > self.limit.get() || is_checked && COMMANDS.with(|commands| commands.is_overdue())
-        {
+        let is_due = count % u64::from(INSTRUCTIONS_CHECKED) < instructions;
+        match is_due || count > self.limit.get() || self.stop.get().is_some() {
+            true => self.check(is_due),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns an error if the script must stop. The caller is asked if that `is_due`.
+    #[cold]
+    fn check(&self, is_due: bool) -> mlua::Result<()> {
+        let is_overdue = || COMMANDS.is_set() && COMMANDS.with(|commands| commands.is_overdue());
+        if self.instructions.get() > self.limit.get() || is_due && is_overdue() {
             self.stop.set(self.stop.get().or(Some(Stop::TooLong)));
         }
         match self.stop.get() {
@@ -114,11 +123,13 @@ impl Budget {
     }
 
     /// Counts the conversion of a value, without the contents of a table.
+    #[inline]
     pub(super) fn count_value(&self, value: &Value) -> mlua::Result<()> {
         self.count_text(value.as_string().map_or(0, |text| text.as_bytes().len()))
     }
 
     /// Counts the conversion of a string of this length.
+    #[inline]
     pub(super) fn count_text(&self, bytes: usize) -> mlua::Result<()> {
         self.count(VALUE_INSTRUCTIONS + bytes / INSTRUCTION_BYTES)
     }

@@ -87,7 +87,12 @@ pub(in crate::store) fn len(record: Parts<'_>) -> usize {
 
 /// Appends a record.
 pub(in crate::store) fn push(bytes: &mut Vec<u8>, record: Parts<'_>) {
-    replace(bytes, bytes.len(), 0, record);
+    let payload = record.iter().map(|part| part.len()).sum();
+    let (at, head) = (bytes.len(), varint_len(payload));
+    bytes.reserve(head + payload);
+    bytes.resize(at + head, 0);
+    write_varint(bytes, at, payload);
+    record.iter().for_each(|part| bytes.extend_from_slice(part));
 }
 
 /// Writes a record at the position `at`, in place of `old` bytes. Returns the number of its bytes.

@@ -348,7 +348,7 @@ impl StreamMut<'_> {
         id: StreamId,
         fields: impl Iterator<Item = &'f [u8]>,
     ) {
-        let mut flat = Vec::new();
+        let mut flat = Vec::with_capacity(256);
         fields.for_each(|field| records::push(&mut flat, &[field]));
         self.0.items.insert(usize::MAX, &[&id.to_bytes(), &flat]);
         let header = self.view().header();
