@@ -37,8 +37,8 @@ const _: () = assert!(
         <= PAYLOAD_BYTES_MAX
         && VALUE_BYTES_MAX + 2 * KEY_BYTES_MAX < CHANGES_BYTES_MAX
 );
-/// How long the commands of one session, or those of other nodes, run in one turn before the next ones wait.
-pub const SLICE_NANOS: Nanos = 10_000_000;
+/// How long the commands of other nodes run in one turn before the next ones wait.
+const SLICE_NANOS: Nanos = 10_000_000;
 
 /// The error of a write that finds no space.
 pub const NO_SPACE_LEFT: &str =

@@ -24,7 +24,6 @@ use std::time::Duration;
 
 use crate::cluster::links::INBOUND_TIMEOUT;
 use crate::cluster::{self, handshake};
-use crate::exec::admit::SLICE_NANOS;
 use crate::exec::blocking;
 use crate::node::auth::login::Login;
 use crate::node::clients::blocked::Location;
@@ -39,7 +38,7 @@ use crate::node::{Node, Scratch, prefetch};
 use crate::reactor::app::Cx;
 use crate::reactor::limits::OutputLimits;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
-use crate::reactor::timer::TimerId;
+use crate::reactor::timer::{Nanos, TimerId};
 use crate::testing::buggify::{self, Size};
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::{self, Limits, Parser, Progress, ProtocolError};
@@ -47,6 +46,9 @@ use crate::wire::request::{self, Limits, Parser, Progress, ProtocolError};
 use super::dispatch;
 use super::input::Input;
 
+/// How long the commands of one session run in one turn. The first ones of a slow pipeline are then synced and
+/// answered while the later ones run.
+const SLICE_NANOS: Nanos = 1_000_000;
 /// Replies that are gathered before they are handed to the connection, in bytes.
 const BATCH_REPLY_BYTES_MAX: usize = 256 << 10;
 /// Unread replies at which a session stops running commands, in bytes.
