@@ -21,7 +21,7 @@ use crate::node::Node;
 use crate::node::auth::login::Login;
 use crate::node::context::Context;
 use crate::node::peers::{TRANSFERS_VERSION, frames};
-use crate::script::library::{NO_CLUSTER, NO_WRITES};
+use crate::script::library::NO_WRITES;
 use crate::script::{Program, Scripts, shebang};
 use crate::wire::number;
 use crate::wire::request::{Args, OwnedArgs};
@@ -104,26 +104,20 @@ impl Call<'_> {
 /// The call in the present command.
 ///
 /// # Errors
-/// It is invalid or unknown, or its flags exclude this cluster.
+/// It is invalid or unknown.
 pub fn parse<'c>(
     ctx: &mut Context<'_, '_, '_>,
     spec: &'static CommandSpec,
     args: Args<'c>,
 ) -> Result<Call<'c>, String> {
     let node = &mut *ctx.node;
-    let call = match node
+    match node
         .clients
         .get(ctx.conn)
         .filter(|_| ctx.forwarded.is_none())
     {
         Some(client) => of_client(&mut node.scripts, &client.connection.login, spec, args),
         None => of_node(&mut node.scripts, spec, args),
-    }?;
-    // With one shard, a script can use all keys, as on a standalone node.
-    let is_sharded = || node.peers.is_some() && node.engine.keyspace.count() > 1;
-    match call.flags.is_some_and(|flags| flags & NO_CLUSTER != 0) && is_sharded() {
-        true => Err("ERR Can not run script on cluster, 'no-cluster' flag is set.".to_owned()),
-        false => Ok(call),
     }
 }
 

@@ -31,8 +31,6 @@ const FLAGS: [&str; 5] = [
 pub const NO_WRITES: u8 = 1;
 /// The bit of `allow-oom`.
 pub const ALLOW_OOM: u8 = 1 << 1;
-/// The bit of `no-cluster`.
-pub const NO_CLUSTER: u8 = 1 << 3;
 
 /// The bit of a flag.
 pub(super) fn flag(name: &str) -> Option<u8> {

@@ -179,13 +179,7 @@ fn unpack(
 ) -> mlua::Result<MultiValue> {
     let fields = fields(lua, budget, &format.as_bytes())?;
     let text = text.as_bytes();
-    if from == Some(0) {
-        return failed(
-            lua,
-            "bad argument #3 to 'unpack' (offset must be 1 or greater)",
-        );
-    }
-    let (mut at, mut values) = (from.unwrap_or(1) - 1, Vec::new());
+    let (mut at, mut values) = (from.unwrap_or(1).max(1) - 1, Vec::new());
     for (field, is_big_endian, align) in fields {
         at = at.next_multiple_of(align);
         let rest = text.get(at..).unwrap_or_default();

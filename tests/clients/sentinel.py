@@ -148,7 +148,7 @@ def sentinel_auth_no_opens_discovery_and_nothing_else(server):
 def auth_timeout_spares_the_clients_of_sentinel_auth_no(server):
     """A connection that has sent nothing is closed. go-redis subscribes to two channels."""
     with server.connect() as admin:
-        expect(admin, ("CONFIG SET sentinel-auth no auth-timeout 3", "OK"), ("ACL SETUSER default >secret", "OK"))
+        expect(admin, ("CONFIG SET sentinel-auth no auth-timeout 10", "OK"), ("ACL SETUSER default >secret", "OK"))
     with server.connect() as subscriber, server.connect() as asking:
         equal(subscriber.call("SUBSCRIBE", "+switch-master", "+replica-reconf-done")[2], 1)
         equal(subscriber.read_reply(), [b"subscribe", b"+replica-reconf-done", 2])

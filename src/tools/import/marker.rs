@@ -43,7 +43,8 @@ pub(super) fn remove_all(target: &mut Link<'_>) -> Result<(), Failure> {
 pub(super) fn unfinished(source: &dyn Display) -> Failure {
     Failure::error(format!(
         "an earlier import from {source} has not ended, and the target may have keys that were deleted since.\n\
-         Start again with --replace, which deletes the keys of the target."
+         Start again with --replace, which deletes the keys of the target. If that import is still running, --force \
+         adds this one to it."
     ))
 }
 

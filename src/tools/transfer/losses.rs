@@ -88,7 +88,10 @@ impl Losses {
                 field("master_replid2").is_some_and(|id| id.contains(|c| c != '0'));
             return Ok(has_changed("run_id") || has_changed("master_replid2") && has_former_master);
         }
-        if !has_changed("run_id") {
+        // Without the id of its cluster, another member cannot be told from a node that has lost its data.
+        let is_unknown_cluster = field("cluster_enabled") == Some("1")
+            && !matches!(self.data_id, Some(DataId::Cluster(_)));
+        if !has_changed("run_id") || is_unknown_cluster {
             return Ok(false);
         }
         let id = target.with_connection(DataId::read)?;
