@@ -407,7 +407,8 @@ impl Child {
         noted: &mut Noted<'_>,
     ) -> (Option<Child>, usize) {
         let (len, is_first) = (self.len, old.start == 0);
-        // A full leaf at an end of a queue stays as it is: the next removal may take the new one away again.
+        // A full leaf stays as it is if the record goes to one of its ends: in a queue, the next removal may take the
+        // new leaf away again.
         if let Node::Leaf(leaf) = &*self.node
             && old.is_empty()
             && len > 0

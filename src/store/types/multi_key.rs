@@ -16,6 +16,9 @@ use crate::store::structures::records;
 use crate::wire::number;
 use crate::wire::reply::Reply;
 
+/// Members that a union gathers before it first removes the repeated ones.
+const UNMERGED_MIN: usize = 1 << 16;
+
 /// Members with their scores. Those of a set have the score 1.
 pub type Members<'e> = Vec<(&'e [u8], f64)>;
 
@@ -102,16 +105,26 @@ pub fn combine<'e>(
 /// Each member once, with its scores aggregated in the order in which they come. A small result is sorted.
 fn union<'e>(members: impl Iterator<Item = (&'e [u8], f64)>, aggregate: Aggregate) -> Members<'e> {
     // Large sets are in the order of the hashes already.
-    let hashed = members.map(|(member, score)| (hash_order(member), member, score));
-    let mut all: Vec<(u64, &[u8], f64)> = hashed.collect();
-    sort_by_key(&mut all, |&(hash, member, _)| (hash, member));
-    all.dedup_by(|(hash, member, score), (kept_hash, kept, sum)| {
-        let is_repeated = hash == kept_hash && member == kept;
-        if is_repeated {
-            *sum = aggregate.of(*sum, *score);
+    let merge = |all: &mut Vec<(u64, &[u8], f64)>| {
+        sort_by_key(all, |&(hash, member, _)| (hash, member));
+        all.dedup_by(|(hash, member, score), (kept_hash, kept, sum)| {
+            let is_repeated = hash == kept_hash && member == kept;
+            if is_repeated {
+                *sum = aggregate.of(*sum, *score);
+            }
+            is_repeated
+        });
+    };
+    let (mut all, mut merged) = (Vec::new(), 0);
+    for (member, score) in members {
+        // Memory is bounded by the result, however much the sources overlap.
+        if all.len() >= 2 * merged + UNMERGED_MIN {
+            merge(&mut all);
+            merged = all.len();
         }
-        is_repeated
-    });
+        all.push((hash_order(member), member, score));
+    }
+    merge(&mut all);
     if all.len() <= INTEGERS_MAX {
         all.sort_unstable_by_key(|&(_, member, _)| member);
     }
@@ -223,4 +236,18 @@ pub fn element_at(entry: Entry<'_>, end: End) -> Option<&[u8]> {
 /// Whether a set or a sorted set has a member.
 pub fn has_member(entry: Entry<'_>, member: &[u8]) -> bool {
     View::of(entry).get(member).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_union_of_many_equal_sources_aggregates_each_member() {
+        let names: Vec<String> = (0..1_000).map(|number| number.to_string()).collect();
+        let members = (0..200).flat_map(|_| names.iter().map(|name| (name.as_bytes(), 0.5)));
+        let found = union(members, Aggregate::Sum);
+        assert_eq!(found.len(), names.len());
+        assert!(found.iter().all(|&(_, score)| score == 100.0));
+    }
 }
