@@ -260,9 +260,7 @@ impl Conversation {
         self.is_queueing = matches!(kind, Kind::Multi | Kind::Queued(_));
         self.may_block |= kind == Kind::Blocking;
         let is_tracking = spec.is_some_and(|spec| spec.id == CommandId::ClientTracking);
-        let is_redirect =
-            |at| parse::is(args.at(at), "REDIRECT") && !parse::is(args.at(at - 1), "PREFIX");
-        let names_client = is_tracking && (3..args.len()).any(is_redirect);
+        let names_client = is_tracking && has_redirect(args);
         let bytes = if names_client {
             REDIRECT_TO_NONE
         } else {
@@ -601,6 +599,19 @@ impl Conversation {
             .count();
         (count + usize::from(self.is_raw), is_whole)
     }
+}
+
+/// Whether CLIENT TRACKING has the option REDIRECT.
+fn has_redirect(args: Args<'_>) -> bool {
+    let mut options = args.iter().skip(3);
+    while let Some(option) = options.next() {
+        if parse::is(option, "REDIRECT") {
+            return true;
+        } else if parse::is(option, "PREFIX") {
+            options.next();
+        }
+    }
+    false
 }
 
 #[cfg(test)]
