@@ -83,10 +83,13 @@ pub(super) fn wrong_arity(name: &str) -> ArgumentError {
 
 /// A cursor of SCAN and the like, as C reads it.
 pub(super) fn cursor(text: &[u8]) -> Result<u64, ArgumentError> {
-    let cursor = std::str::from_utf8(text)
-        .ok()
-        .and_then(|text| text.parse().ok());
-    cursor.ok_or(ArgumentError::new("ERR invalid cursor"))
+    let text = std::str::from_utf8(text).unwrap_or("x");
+    match text {
+        "" => Ok(0),
+        text => text
+            .parse()
+            .map_err(|_| ArgumentError::new("ERR invalid cursor")),
+    }
 }
 
 /// A pattern of KEYS or SCAN.

@@ -344,6 +344,6 @@ pub mod flag {
     pub const DANGEROUS: u32 = 1 << 12;
     /// Only an ACL category.
     pub const ADMIN_ONLY_IN_ACL: u32 = 1 << 13;
-    /// It waits for replicas: `blocking` for COMMAND and ACL rules, but it waits for no key.
+    /// It waits for replicas: `blocking` for COMMAND, but it waits for no key.
     pub const WAITS: u32 = 1 << 15;
 }

@@ -201,7 +201,7 @@ impl CommandSpec {
             } else {
                 "@slow"
             }),
-            self.is(flag::BLOCKING | flag::WAITS).then_some("@blocking"),
+            self.is(flag::BLOCKING).then_some("@blocking"),
             (admin || self.is(flag::DANGEROUS)).then_some("@dangerous"),
             group.filter(|_| late),
         ];

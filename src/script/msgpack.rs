@@ -19,12 +19,6 @@ pub(super) fn library(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
     library.set("_NAME", "cmsgpack")?;
     library.set("_VERSION", "lua-cmsgpack 0.4.0")?;
     let pack = |lua: &Lua, budget: &Budget, values: MultiValue| {
-        if values.is_empty() {
-            return failed(
-                lua,
-                "bad argument #0 to 'pack' (MessagePack pack needs input.)",
-            );
-        }
         let mut out = Vec::with_capacity(256);
         for value in &values {
             write(budget, value, 0, &mut out)?;

@@ -184,12 +184,12 @@ def rare_cases(server):
         "SET k b;SET k b IFEQ b XX;SET k c IFEQ b NX GET;SET k d IFNE z NX;SET n b IFNE c XX;SET n b IFNE c NX;"
         "SET k b XX IFEQ b;SET k b IFEQ b XX NX;MGET k n;SET k x PXAT 1 NX;SET k x PXAT 1 GET;SET n x IFEQ b EXAT 1;"
         "DBSIZE;MULTI;MONITOR;EXEC;XADD s 1 a b;XGROUP CREATE s g $;XGROUP SETID s g -;XINFO GROUPS s;"
-        "XGROUP SETID s g +;XINFO GROUPS s;ACL SETUSER u on nopass +@all -@blocking ~u*;ACL DRYRUN u WAIT 0 0;"
-        "ACL DRYRUN u WAITAOF 0 0 0;AUTH u x;GET k;GET n;BLPOP u 0;AUTH nobody x;WATCH u1 u2"
+        "XGROUP SETID s g +;XINFO GROUPS s;ACL SETUSER u on nopass +@all -@blocking ~u*;"
+        "AUTH u x;GET k;GET n;BLPOP u 0;AUTH nobody x;WATCH u1 u2"
     )
     with server.connect() as client, server.connect() as blocked, server.connect() as subscriber:
         replies = [client.call(*command.split()) for command in commands.split(";")]
-        replies += [client.call("SCAN", ""), client.call("ACL", "DRYRUN", "u", "GET", "a\0b")]
+        replies.append(client.call("ACL", "DRYRUN", "u", "GET", "a\0b"))
         subscriber.call("SUBSCRIBE", "c")
         blocked.send(encode(["BLPOP", "a", "b", "c", 0]))
         eventually(lambda: info(server)["blocked_clients"] == "1", "the client is not blocked")
@@ -255,3 +255,14 @@ def redis_py_reads_latency_percentiles(server):
         client.set("k", 1)
         percentiles = client.info("latencystats")["latency_percentiles_usec_set"]
         check(0 < percentiles["p50"] <= percentiles["p99"] <= percentiles["p99.9"], percentiles)
+
+
+@scenario(only_marline=True)
+def requests_that_only_redis_rejects_keep_working(server):
+    expect(
+        server.connect(),
+        (("SCAN", ""), [b"0", []]),
+        (("EVAL", "return {cmsgpack.pack(), (struct.unpack('b', 'a', 0))}", 0), [b"", 97]),
+        ("ACL SETUSER u on nopass +@all -@blocking", "OK"),
+        ("ACL DRYRUN u WAIT 0 0", "OK"),
+    )

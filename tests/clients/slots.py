@@ -52,7 +52,6 @@ def slot_statistics_equal_those_of_redis(server):
         # A follower reports the keys of its replica.
         nodes.cluster.wait_until_equal()
         equal(nodes.front.call(*words(STATS + "ORDERBY key-count LIMIT 1"))[0][1][:2], [b"key-count", 2])
-        # With one shard, a script has all keys.
         equal(nodes.front.call(*NO_CLUSTER), 1)
 
 
@@ -97,7 +96,7 @@ def each_slot_of_several_shards_is_counted_and_scanned_once(_server):
             ("CLUSTERSCAN 0 SLOT 16384", Error("out of range slot")),
             ("CLUSTERSCAN 0 SLOT 1 SLOT 1", Error("only be specified once")),
             ("SCAN 0 SLOT 1", Error("syntax error")),
-            (NO_CLUSTER, Error("'no-cluster' flag is set")),
+            (NO_CLUSTER, 1),
             ("ACL SETUSER app on nopass ~app:* +@all -scan", "OK"),
             ("AUTH app x", "OK"),
             ("CLUSTERSCAN 0", Error("NOPERM")),

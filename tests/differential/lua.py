@@ -77,6 +77,4 @@ SCRIPTS = [
     "return {coroutine.resume(coroutine.create(function() error(7, 0) end))}",
     "return {double=0/0}",
     "return {cmsgpack._NAME, cmsgpack._VERSION, cmsgpack.unpack_limit(cmsgpack.pack(1,2,3),0,0)}",
-    "return cmsgpack.pack()",
-    "return struct.unpack('b','a',0)",
 ]
