@@ -487,7 +487,7 @@ def the_balancer_invalidates_the_caches_of_a_lost_node(_server):
             text = "REDIRECT is not supported through the balancer"
             for number in range(1, 9):
                 contains(error(other, "CLIENT", "TRACKING", "ON", "REDIRECT", number), text)
-            contains(error(other, "CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "prefix", "REDIRECT", 7), text)
+                contains(error(other, *f"CLIENT TRACKING ON BCAST PREFIX prefix REDIRECT {number}".split()), text)
                 other.close()
                 other = balancer.connect()
             [node] = [node for node in cluster.nodes if info(node, "clients") == [1]]
