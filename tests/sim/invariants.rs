@@ -32,7 +32,8 @@ const CHECK_NS: u64 = 250_000_000;
 /// Limits of pending commands of each kind, of unsent bytes, and of timers and jobs. Clients send some dozens of small
 /// commands at once, and four of them wait for elements.
 const UNDERWAY_MAX: usize = 500;
-const UNSENT_BYTES_MAX: usize = 256 << 10;
+/// A link takes appends until it has more than 256 KiB. A follower whose disk has hung asks for that much at once.
+const UNSENT_BYTES_MAX: usize = 1 << 20;
 const TIMERS_MAX: usize = 20;
 /// Interval of the checks for readers and for new processes, in nanoseconds.
 const FREQUENT_CHECK_NS: u64 = 40_000_000;

@@ -150,8 +150,8 @@ struct Machine {
     /// Where its process can be reached.
     address: SocketAddr,
     is_paused: bool,
-    /// Whether its wall clock was set during its pause, so that neither clock may show how long that has lasted.
-    is_pause_hidden: bool,
+    /// Until then it may serve stale reads: its wall clock was set during its pause, which neither clock may show.
+    hidden_until: Nanos,
     /// The version of the protocol between nodes that its program speaks.
     version: u32,
     /// Whether the node joins a cluster when it starts without data.
@@ -273,7 +273,7 @@ impl World {
             at: net.node().node(),
             address: first_address(number + 1, plan.has_containers),
             is_paused: false,
-            is_pause_hidden: false,
+            hidden_until: 0,
             version: VERSION,
             joins: number >= plan.nodes,
             incarnation: 0,
@@ -559,7 +559,7 @@ impl World {
         let net = self.net.clone();
         let machine = self.machine(node);
         machine.process = None;
-        (machine.is_paused, machine.is_pause_hidden, machine.may_fail) = (false, false, false);
+        (machine.is_paused, machine.hidden_until, machine.may_fail) = (false, 0, false);
         leave(&net, machine.at);
         machine.disk.crash(how);
         self.request_clients.remove(&node);
@@ -576,8 +576,10 @@ impl World {
 
     pub fn resume(&mut self, node: usize) {
         self.log_node(node, "resume");
+        // A lease lasts less than a second.
+        let lease_end = self.net.now() + 1_000_000_000;
         let machine = self.machine(node);
-        (machine.is_paused, machine.is_pause_hidden) = (false, false);
+        (machine.is_paused, machine.hidden_until) = (false, machine.hidden_until.min(lease_end));
         let at = machine.at;
         self.net.resume(at);
     }

@@ -313,7 +313,9 @@ impl World {
     pub fn set_clock(&mut self, node: usize, skew_ms: i64) {
         self.log_node(node, &format!("clock: {skew_ms} ms off"));
         let machine = &mut self.machines[node - 1];
-        machine.is_pause_hidden = machine.is_paused;
+        if machine.is_paused {
+            machine.hidden_until = u64::MAX;
+        }
         self.net.set_wall_skew_ms(machine.at, skew_ms);
     }
 }

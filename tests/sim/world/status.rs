@@ -72,7 +72,7 @@ impl World {
             let shards = self.node(node).map(|it| it.readable_shards(clocks));
             shards.into_iter().flatten().map(move |shard| (node, shard))
         };
-        let has_clocks = |node: &usize| !self.machines[node - 1].is_pause_hidden;
+        let has_clocks = |node: &usize| self.machines[node - 1].hidden_until <= self.net.now();
         self.nodes().filter(has_clocks).flat_map(of_node)
     }
 
