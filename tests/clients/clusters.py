@@ -275,7 +275,8 @@ def a_node_of_another_cluster_is_named_in_the_log(_server):
         first, _, victim = cluster.nodes
         victim.kill()
         with Server(port=victim.port, options=["--cluster", victim.address]) as foreign:
-            eventually(lambda: "cannot be reached: a node of another cluster" in first.log_text(), "no line in the log")
+            eventually(lambda: f"{foreign.address}: a node of another cluster" in first.log_text().replace(" cannot be reached", ""),
+                       "no line in the log")
             info = first.call("INFO", "cluster").decode()
             check(re.search(r"marline_unreachable_nodes:\d\r", info), info)
             contains(info, "marline_shards_without_majority:0\r")

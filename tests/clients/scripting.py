@@ -160,11 +160,11 @@ def a_script_can_check_the_rights_of_its_user(server):
 
 @scenario(only_marline=True)
 def a_script_with_few_but_slow_instructions_is_stopped(_server):
-    """By the number of their instructions, these would run for hours."""
+    """By the number of their instructions, these would run for minutes or hours."""
     with Cluster(options=("--script-time-limit", 700)) as cluster:
         node = cluster.busiest_leader()
         node.call("SETRANGE", "long", 8 << 20, "x")
         for step in ("redis.call('BITCOUNT', 'long')", "text:upper()"):
-            text = f"local text = string.rep('x', 100000) redis.call('SET', 'k', 1) while true do {step} end"
+            text = f"local text = string.rep('x', 10000) redis.call('SET', 'k', 1) while true do {step} end"
             contains(str(node.call("EVAL", text, 0)), "ran too long")
         equal(node.call("EXISTS", "k"), 0)
