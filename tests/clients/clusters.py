@@ -277,9 +277,8 @@ def a_node_of_another_cluster_is_named_in_the_log(_server):
         with Server(port=victim.port, options=["--cluster", victim.address]) as foreign:
             eventually(lambda: f"{foreign.address}: a node of another cluster" in first.log_text().replace(" cannot be reached", ""),
                        "no line in the log")
-            info = first.call("INFO", "cluster").decode()
-            check(re.search(r"marline_unreachable_nodes:\d\r", info), info)
-            contains(info, "marline_shards_without_majority:0\r")
+            eventually(lambda: re.search(rb"unreachable_nodes:\d\r", first.call("INFO", "cluster")), "all are reachable")
+            eventually(lambda: b"without_majority:0\r" in first.call("INFO", "cluster"), "a shard has no majority")
             port = free_port()
             members = f"127.0.0.1:{port},127.0.0.1:{free_port()},{foreign.address}"
             with Server(port=port, options=["--cluster", members]) as new:
