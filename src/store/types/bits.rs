@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn long_strings_are_counted_as_byte_by_byte() {
-        let mut bytes = vec![0; 20_000];
+        let mut bytes = vec![0xFF; 20_000];
+        assert_eq!(count(&bytes), 160_000);
         fastrand::Rng::with_seed(5).fill(&mut bytes);
         for len in (0..bytes.len()).step_by(733).chain([4096, 8192]) {
             let each = bytes[..len].iter().map(|byte| byte.count_ones() as usize);
