@@ -88,7 +88,7 @@ impl Losses {
                 field("master_replid2").is_some_and(|id| id.contains(|c| c != '0'));
             return Ok(has_changed("run_id") || has_changed("master_replid2") && has_former_master);
         }
-        // Without the id of its cluster, another member cannot be told from a node that has lost its data.
+        // Without the id of the cluster, a new `run_id` may be that of another member, and proves no loss.
         let is_unknown_cluster = field("cluster_enabled") == Some("1")
             && !matches!(self.data_id, Some(DataId::Cluster(_)));
         if !has_changed("run_id") || is_unknown_cluster {
