@@ -75,7 +75,7 @@ def pytest_pycollect_makeitem(collector, name, obj):
         item.add_marker(pytest.mark.skipif(only_marline and is_redis(), reason="only for Marline"))
         if module in CORE and name not in CORE[module]:
             item.add_marker("core")
-        if module in ("sql", "sql_files"):
+        if module in ("sql", "sql_files") or "sql_cluster" in obj.__code__.co_names:
             item.add_marker("sql")
         items.append(item)
     return items
