@@ -1,6 +1,7 @@
 """Marline clusters on this machine, for tests and benchmarks."""
 
 import binascii
+import contextlib
 import shutil
 import ssl
 import subprocess
@@ -9,6 +10,7 @@ from resp import ErrorReply
 from server import LOG_CHARS, Connection, Server, Timeout, free_ports, wait_while
 
 START_SECONDS = 20
+SETTLE_SECONDS = 10
 CATCH_UP_SECONDS = 60
 EQUAL_SECONDS = 30
 
@@ -113,6 +115,9 @@ class Cluster:
             for node in self.nodes:
                 node.launch()
             self.wait_until_ready()
+            # A node whose disk is slow does not get the leadership back.
+            with contextlib.suppress(Timeout):
+                wait_while(lambda: None if self.has_preferred_leaders() else "a leader will change", SETTLE_SECONDS)
         except BaseException:
             self.close()
             raise
@@ -151,6 +156,13 @@ class Cluster:
         except Timeout as timeout:
             logs = "\n".join(f"{node}: {node.log_text()[-LOG_CHARS // 3:]}" for node in self.nodes)
             raise Timeout(f"{timeout}\n{logs}") from None
+
+    def has_preferred_leaders(self):
+        """Whether all nodes know the preferred replicas as leaders. Other ones would hand over during a scenario."""
+        lines = [line.split() for line in self.nodes[0].call("CLUSTER", "MAP").decode().splitlines()]
+        preferred = {words[1]: words[2].split(".")[0] for words in lines if words[:1] == ["shard"] and words[1].isdigit()}
+        replicas = [item for node in self.nodes for item in node.shards().items() if item[0] in preferred]
+        return bool(replicas) and all(line["leader"] == preferred[shard] for shard, line in replicas)
 
     def shard_of(self, key):
         """The shard of a key, by Redis Cluster's slots: CRC16 (XMODEM) of the key or of its {tag}."""

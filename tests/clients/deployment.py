@@ -106,17 +106,11 @@ class Deployment:
             node.launch()
         if self.cluster:
             self.cluster.wait_until_ready()
-            eventually(self.has_preferred_leader, "the preferred replica does not lead", 30)
+            eventually(self.cluster.has_preferred_leaders, "the preferred replica does not lead", 30)
             self.leader = self.cluster.busiest_leader()
             self.front = next(node for node in self.nodes if node is not self.leader)
         else:
             self.front.wait_until_ready()
-
-    def has_preferred_leader(self):
-        """Another leader would transfer its leadership during the scenario."""
-        lines = self.nodes[0].call("CLUSTER", "MAP").decode().splitlines()
-        preferred = next(line.split()[2] for line in lines if line.startswith("shard 0 ")).split(".")[0]
-        return all(node.shards().get("0", {}).get("leader") == preferred for node in self.nodes)
 
     def connect(self, node=None):
         return self.cleanup.enter_context((node or self.front).connect())
