@@ -138,9 +138,12 @@ pub const NO_SUCH_DATABASE: &str = "ERR DB index is out of range";
 /// Whether a command names a database that exists only with a higher value of the option `databases` than `count`.
 #[inline]
 pub fn exceeds_databases(spec: &CommandSpec, args: Args<'_>, count: u8) -> bool {
-    if count == config::DATABASES {
-        return false;
-    }
+    count != config::DATABASES && names_database_from(spec, args, count)
+}
+
+/// Whether a command names a database from the number `count` on.
+#[cold]
+fn names_database_from(spec: &CommandSpec, args: Args<'_>, count: u8) -> bool {
     let first = match spec.name {
         "select" | "swapdb" => 1,
         "move" => 2,

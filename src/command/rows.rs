@@ -19,6 +19,18 @@ use super::{
     stream_groups, string,
 };
 
+/// The flags that follow from the name of a command.
+const fn flags_of_name(name: &str) -> u32 {
+    let mut rest = name.as_bytes();
+    while let [first, others @ ..] = rest {
+        if *first == b'|' {
+            return flag::SUBCOMMAND;
+        }
+        rest = others;
+    }
+    0
+}
+
 macro_rules! parser {
     () => {
         None
@@ -36,7 +48,7 @@ macro_rules! define_rows {
             id: CommandId::$id,
             name: $name,
             arity: $arity,
-            flags: 0 $(| flag::$flag)*,
+            flags: flags_of_name($name) $(| flag::$flag)*,
             keys: Keys::$keys,
             group: Group::$group,
             since: $since,

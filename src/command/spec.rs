@@ -1,5 +1,7 @@
 //! One row of the command table: name, arity, flags, keys and help of a command.
 
+use std::ops::Range;
+
 use super::data::Parser;
 use super::id::CommandId;
 use super::{migrate, sort};
@@ -165,53 +167,84 @@ impl Keys {
     }
 
     /// Positions of the keys in a request.
+    #[inline]
     pub fn positions(self, args: Args<'_>) -> impl Iterator<Item = usize> {
-        let (len, mut count) = (args.len(), usize::from(self.count));
-        let is_store = |word: &[u8]| {
-            word.eq_ignore_ascii_case(b"STORE") || word.eq_ignore_ascii_case(b"STOREDIST")
-        };
-        let stored_from = if self == Keys::STORED {
-            count = 0;
-            OPTIONS_OF_SEARCH + 1
-        } else {
-            len
-        };
-        let mut sorted = None;
-        if self == Keys::SORTED {
-            (count, sorted) = (0, sort::destination(args));
-        }
-        // A key that is named like the option is not the option.
-        let mut is_key = false;
-        let stored = (stored_from..len).filter(move |&at| {
-            is_key = !is_key && is_store(args.at(at - 1));
-            is_key
-        });
-        if self == Keys::STREAMS {
-            count = streams_position(args);
-        } else if self == Keys::MIGRATED {
-            count = 0;
-        }
-        let number = args
-            .get(count)
-            .filter(|_| count > 0)
-            .and_then(number::parse_u64);
-        let number = match self == Keys::STREAMS {
-            true => len.saturating_sub(count + 1) / 2,
-            false => usize::try_from(number.unwrap_or(0)).unwrap_or(usize::MAX),
-        };
-        let step = usize::from(self.step.max(1).unsigned_abs());
-        let counted = (count + 1..len).step_by(step).take(number);
         let last = match self.last {
-            last if last < 0 => len.saturating_sub(usize::from(last.unsigned_abs())),
+            last if last < 0 => args.len().saturating_sub(last.unsigned_abs().into()),
             last => last.unsigned_abs().into(),
         };
         let first = usize::from(self.first.unsigned_abs());
-        let end = if first == 0 { 0 } else { (last + 1).min(len) };
-        let in_steps = match self == Keys::MIGRATED {
-            true => migrate::key_positions(args).step_by(step),
-            false => (first..end).step_by(step),
+        let mut positions = Positions {
+            fixed: first..if first == 0 {
+                0
+            } else {
+                args.len().min(last + 1)
+            },
+            counted: 0..0,
+            step: usize::from(self.step.max(1).unsigned_abs()),
+            named: Vec::new().into_iter(),
         };
-        in_steps.chain(counted).chain(stored).chain(sorted)
+        if self.count > 0 {
+            self.add_movable(args, &mut positions);
+        }
+        positions
+    }
+
+    /// Adds the keys whose positions depend on other arguments.
+    fn add_movable(self, args: Args<'_>, positions: &mut Positions) {
+        let len = args.len();
+        match self {
+            Keys::STORED => {
+                let is_store = |word: &[u8]| {
+                    word.eq_ignore_ascii_case(b"STORE") || word.eq_ignore_ascii_case(b"STOREDIST")
+                };
+                // A key that is named like the option is not the option.
+                let mut is_key = false;
+                let stored = (OPTIONS_OF_SEARCH + 1..len).filter(|&at| {
+                    is_key = !is_key && is_store(args.at(at - 1));
+                    is_key
+                });
+                positions.named = Vec::from_iter(stored).into_iter();
+            }
+            Keys::SORTED => positions.named = Vec::from_iter(sort::destination(args)).into_iter(),
+            Keys::MIGRATED => positions.fixed = migrate::key_positions(args),
+            Keys::STREAMS => {
+                let first = streams_position(args) + 1;
+                positions.counted = first..first + len.saturating_sub(first) / 2;
+            }
+            _ => {
+                let first = usize::from(self.count) + 1;
+                let count = args.get(first - 1).and_then(number::parse_u64);
+                let count = usize::try_from(count.unwrap_or(0)).unwrap_or(usize::MAX);
+                positions.counted = first..len.min(first + count.min(len) * positions.step);
+            }
+        }
+    }
+}
+
+/// See [`Keys::positions`].
+struct Positions {
+    fixed: Range<usize>,
+    /// The keys that follow their number, or the word `STREAMS`.
+    counted: Range<usize>,
+    /// The distance between the keys in both ranges.
+    step: usize,
+    /// The keys that follow an option.
+    named: std::vec::IntoIter<usize>,
+}
+
+impl Iterator for Positions {
+    type Item = usize;
+
+    #[inline]
+    fn next(&mut self) -> Option<usize> {
+        let range = match (self.fixed.is_empty(), self.counted.is_empty()) {
+            (false, _) => &mut self.fixed,
+            (_, false) => &mut self.counted,
+            _ => return self.named.next(),
+        };
+        range.start += self.step;
+        Some(range.start - self.step)
     }
 }
 
@@ -346,4 +379,6 @@ pub mod flag {
     pub const ADMIN_ONLY_IN_ACL: u32 = 1 << 13;
     /// It waits for replicas: `blocking` for COMMAND, but it waits for no key.
     pub const WAITS: u32 = 1 << 15;
+    /// Its name is `container|name`.
+    pub const SUBCOMMAND: u32 = 1 << 16;
 }

@@ -39,6 +39,12 @@ fn hash(len: usize, letter: impl Fn(usize) -> u8) -> usize {
     }
 }
 
+#[inline]
+fn is_lower_case_of(known: &[u8], name: &[u8]) -> bool {
+    let is_equal = |(known, letter): (&u8, &u8)| *known == letter.to_ascii_lowercase();
+    known.len() == name.len() && known.iter().zip(name).all(is_equal)
+}
+
 fn look_up(hash: usize, matches: impl Fn(&str) -> bool) -> Option<&'static CommandSpec> {
     let index = &*INDEX;
     let mut at = hash;
@@ -56,7 +62,7 @@ fn look_up(hash: usize, matches: impl Fn(&str) -> bool) -> Option<&'static Comma
 /// QUIT.
 pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
     let found = look_up(hash(name.len(), |at| name[at]), |known| {
-        known.as_bytes().eq_ignore_ascii_case(name)
+        is_lower_case_of(known.as_bytes(), name)
     });
     found.or_else(|| match name {
         b"?" => Some(spec(CommandId::Help)),
@@ -76,7 +82,7 @@ pub fn find_sub(container: &CommandSpec, name: &[u8]) -> Option<&'static Command
     look_up(hash(prefix.len() + 1 + name.len(), letter), |known| {
         let rest = known.as_bytes().strip_prefix(prefix);
         let rest = rest.and_then(|rest| rest.strip_prefix(b"|"));
-        rest.is_some_and(|rest| rest.eq_ignore_ascii_case(name))
+        rest.is_some_and(|rest| is_lower_case_of(rest, name))
     })
 }
 
@@ -114,7 +120,7 @@ impl CommandSpec {
 
     /// Whether the command is a subcommand, `container|name`.
     pub fn is_subcommand(&self) -> bool {
-        self.name.contains('|')
+        self.is(flag::SUBCOMMAND)
     }
 
     /// Whether only nodes use the command: a subcommand of REPL that the slow log skips.

@@ -137,7 +137,7 @@ pub enum View {
 }
 
 /// Where a key is stored.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Location {
     shard: usize,
     db: u8,
@@ -246,6 +246,7 @@ impl Keyspace {
 
     /// Prefetches memory that an operation on the key at `location` will need; see
     /// [`Databases::prefetch`](crate::store::databases::Databases::prefetch).
+    #[inline]
     pub fn prefetch(&self, location: Location, step: Step) -> bool {
         let store = self.shards[location.shard].store();
         store.prefetch(location.db, location.hash, step)

@@ -48,7 +48,7 @@ impl<'a> Step<'a> {
     }
 
     /// What it needs in order to begin.
-    #[inline]
+    #[inline(always)]
     pub fn needs(&self, spec: &CommandSpec, args: Args<'_>) -> Needs {
         let latest = Needs {
             sees_latest: true,

@@ -143,7 +143,7 @@ pub fn keep_reply(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, must_commit
 }
 
 fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
-    if ctx.node.engine.hold(shard, 0, 0).is_none() {
+    if !has_written(ctx) && ctx.node.engine.hold(shard, 0, 0).is_none() {
         return;
     }
     let mut ticket = ctx.ticket(unit.command, shard);

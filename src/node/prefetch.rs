@@ -10,7 +10,7 @@ use crate::config::KEY_BYTES_MAX;
 use crate::engine::keyspace::{Keyspace, Location};
 use crate::store::memory::prefetch::Step;
 use crate::wire::reply::ReplyFormat;
-use crate::wire::request::{Limits, Parser, Progress};
+use crate::wire::request::{Limits, Parser, Progress, parse_short};
 
 use super::Node;
 use super::context::Context;
@@ -21,11 +21,11 @@ const KEYS_IN_CACHE: usize = 10_000;
 /// Keys that are prefetched together.
 const KEYS_MAX: usize = 16;
 
-/// Prefetches for the requests at the start of `input`, if the client's last command had keys. Returns the number of
-/// bytes after which to call it again.
+/// Prefetches for the requests at the start of `input`, if the client's last command was on keys. Returns the number
+/// of bytes after which to call it again.
 pub fn prefetch_requests(ctx: &mut Context<'_, '_, '_>, input: &[u8]) -> usize {
     let last = ctx.client().connection.last_command.map(table::spec);
-    let Some(spec) = last.filter(|spec| spec.keys != Keys::NONE) else {
+    let Some(spec) = last.filter(|spec| spec.keys != Keys::NONE && !spec.is_script()) else {
         return input.len();
     };
     let db = ctx.client().modes.db;
@@ -36,21 +36,33 @@ pub fn prefetch_requests(ctx: &mut Context<'_, '_, '_>, input: &[u8]) -> usize {
     let limits = Limits::trusted(ctx.node.config.options.argument_bytes_max);
     let is_lenient = matches!(ctx.reply.format(), ReplyFormat::Line | ReplyFormat::Json);
     let mut parser = Parser::default();
-    let mut locations = [None; KEYS_MAX];
-    let (mut count, mut seen) = (0, 0);
-    while count < KEYS_MAX
-        && let Ok(Progress::Request { consumed }) = parser.next(&input[seen..], &limits, is_lenient)
-    {
-        let args = parser.args(&input[seen..]);
-        let keys = spec.keys.positions(args).map(|at| args.at(at));
-        let keys = keys.filter(|key| key.len() <= KEY_BYTES_MAX);
-        for key in keys.take(KEYS_MAX - count) {
-            locations[count] = Some(keyspace.locate(db, key));
-            count += 1;
+    let (mut keys, mut seen) = (Gathered::new(keyspace), 0);
+    for _ in 0..KEYS_MAX {
+        let (rest, mut key) = (&input[seen..], 0..0);
+        let keep_key = |number, range| {
+            if number == 1 {
+                key = range;
+            }
+        };
+        if spec.keys == Keys::ONE
+            && let Some(consumed) = parse_short(rest, &limits, keep_key)
+        {
+            keys.add(db, &rest[key]);
+            seen += consumed;
+        } else if keys.count < KEYS_MAX
+            && let Ok(Progress::Request { consumed }) = parser.next(rest, &limits, is_lenient)
+        {
+            let args = parser.args(rest);
+            spec.keys
+                .positions(args)
+                .take(KEYS_MAX)
+                .for_each(|at| keys.add(db, args.at(at)));
+            seen += consumed;
+        } else {
+            break;
         }
-        seen += consumed;
     }
-    prefetch(keyspace, &locations);
+    keys.prefetch();
     seen
 }
 
@@ -61,25 +73,51 @@ pub fn prefetch_forwarded(node: &Node, frame: &[u8]) -> usize {
     if keyspace.len() < KEYS_IN_CACHE {
         return 0;
     }
-
-    let mut locations = [None; KEYS_MAX];
-    let mut rest = frame;
-    for location in &mut locations {
+    let (mut keys, mut rest) = (Gathered::new(keyspace), frame);
+    for _ in 0..KEYS_MAX {
         match frames::skim(&mut rest) {
-            Ok(Some((db, [_, key]))) if key.len() <= KEY_BYTES_MAX => {
-                *location = Some(keyspace.locate(db, key));
-            }
-            Ok(_) => {}
+            Ok(Some((db, [_, key]))) => keys.add(db, key),
+            Ok(None) => {}
             // The end of the frame, or a malformed one.
             Err(_) => break,
         }
     }
-    prefetch(keyspace, &locations);
+    keys.prefetch();
     rest.len()
 }
 
-fn prefetch(keyspace: &Keyspace, locations: &[Option<Location>]) {
-    Step::take_all(&locations.iter().flatten(), |&location, step| {
-        keyspace.prefetch(location, step)
-    });
+/// The keys that are prefetched together.
+struct Gathered<'k> {
+    keyspace: &'k Keyspace,
+    locations: [Option<Location>; KEYS_MAX],
+    count: usize,
+}
+
+impl<'k> Gathered<'k> {
+    fn new(keyspace: &'k Keyspace) -> Self {
+        Gathered {
+            keyspace,
+            locations: [None; KEYS_MAX],
+            count: 0,
+        }
+    }
+
+    /// Adds a key if there is space, unless it is the previous one: pipelines often concern one collection.
+    #[inline]
+    fn add(&mut self, db: u8, key: &[u8]) {
+        if self.count < KEYS_MAX && key.len() <= KEY_BYTES_MAX {
+            let location = Some(self.keyspace.locate(db, key));
+            if self.locations[..self.count].last() != Some(&location) {
+                self.locations[self.count] = location;
+                self.count += 1;
+            }
+        }
+    }
+
+    fn prefetch(&self) {
+        let locations = self.locations[..self.count].iter().flatten();
+        Step::take_all(&locations, |&location, step| {
+            self.keyspace.prefetch(location, step)
+        });
+    }
 }

@@ -194,7 +194,7 @@ impl<'d, 'k> Visit<'d, 'k> {
     }
 
     /// The type of the value, if the key exists.
-    #[inline]
+    #[inline(always)]
     pub(super) fn value_type(&self) -> Option<ValueType> {
         let bytes = self.dict.heap().get(self.at?);
         Some(entry::encoding(bytes).value_type())

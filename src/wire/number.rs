@@ -44,12 +44,19 @@ pub fn parse_u64(text: &[u8]) -> Option<u64> {
     })
 }
 
+/// The integer whose digits [`format_f64`] returns for a number, if there is one.
+pub fn as_integer(value: f64) -> Option<i64> {
+    let integer = value as i64;
+    let is_same = (integer as f64).to_bits() == value.to_bits();
+    (is_same && integer.unsigned_abs() <= 1 << 62).then_some(integer)
+}
+
 /// A floating-point number with the fewest digits that identify it, laid out as in Redis 8: `1.5`, `1e+20`, `inf`.
 pub fn format_f64(value: f64) -> String {
-    let magnitude = value.abs();
-    if value != 0.0 && magnitude <= (1_u64 << 62) as f64 && value.fract() == 0.0 {
-        return (value as i64).to_string();
+    if let Some(integer) = as_integer(value) {
+        return integer.to_string();
     }
+    let magnitude = value.abs();
     if value.is_nan() {
         return "nan".to_owned();
     }

@@ -150,8 +150,10 @@ impl<'o> Reply<'o> {
     }
 
     /// If a string was omitted, replaces everything after the first `len` bytes by an error.
+    #[inline]
     pub fn fail_if_over_limit(&mut self, len: usize) {
-        if std::mem::take(&mut self.is_over_limit) {
+        if self.is_over_limit {
+            self.is_over_limit = false;
             self.truncate(len);
             self.error(REPLY_TOO_LONG);
         }
@@ -257,6 +259,7 @@ impl<'o> Reply<'o> {
     }
 
     /// The status `OK`.
+    #[inline]
     pub fn ok(&mut self) {
         match self.format {
             ReplyFormat::Resp2 | ReplyFormat::Resp3 => self.out.extend_from_slice(b"+OK\r\n"),
@@ -403,7 +406,10 @@ impl<'o> Reply<'o> {
 
     /// A floating-point number; a string in RESP2.
     pub fn double(&mut self, value: f64) {
-        self.decimal(&number::format_f64(value));
+        match number::as_integer(value) {
+            Some(integer) => self.decimal(itoa::Buffer::new().format(integer)),
+            None => self.decimal(&number::format_f64(value)),
+        }
     }
 
     /// A floating-point number with these digits, or `inf`; a string in RESP2.
@@ -571,15 +577,19 @@ impl<'o> Reply<'o> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn length(&mut self, mark: u8, len: usize) {
         let digit = |number: usize| b'0' + number as u8;
         match len {
-            0..10 => self.out.extend([mark, digit(len)]),
-            10..100 => self.out.extend([mark, digit(len / 10), digit(len % 10)]),
-            _ => self.mark_and_number(mark, len),
+            0..10 => self.out.extend([mark, digit(len), b'\r', b'\n']),
+            10..100 => self
+                .out
+                .extend([mark, digit(len / 10), digit(len % 10), b'\r', b'\n']),
+            _ => {
+                self.mark_and_number(mark, len);
+                self.end_line();
+            }
         }
-        self.end_line();
     }
 
     fn mark_and_number(&mut self, mark: u8, number: usize) {

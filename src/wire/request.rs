@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The parser is *resumable*: the caller passes the same bytes again with more appended, and parsing continues where it
-//! stopped. No byte is scanned twice. Arguments are ranges of the caller's buffer; only an inline line with quotes is
+//! stopped. Arguments are ranges of the caller's buffer; only an inline line with quotes is
 //! copied.
 //!
 //! Limits are checked against the announced counts and lengths, before the data arrives. The caller's buffer grows only
@@ -311,7 +311,24 @@ impl Parser {
     ///
     /// # Errors
     /// The input is malformed or exceeds a limit. The next call starts a new request.
+    #[inline]
     pub fn next(
+        &mut self,
+        bytes: &[u8],
+        limits: &Limits,
+        comments: bool,
+    ) -> Result<Progress, ProtocolError> {
+        if self.is_at_start() {
+            self.ranges.clear();
+            self.is_unquoted = false;
+            if let Some(consumed) = parse_short(bytes, limits, |_, range| self.ranges.push(range)) {
+                return Ok(Progress::Request { consumed });
+            }
+        }
+        self.resume(bytes, limits, comments)
+    }
+
+    fn resume(
         &mut self,
         bytes: &[u8],
         limits: &Limits,
@@ -358,15 +375,6 @@ impl Parser {
         if self.state == State::Start {
             match bytes {
                 [] => return Ok(Progress::Incomplete),
-                // Fast path: nearly every count has one digit.
-                [b'*', count @ b'1'..=b'9', b'\r', b'\n', ..]
-                    if usize::from(count - b'0') <= limits.arguments_max =>
-                {
-                    let left = usize::from(count - b'0');
-                    self.state = State::Length { at: 4, left };
-                    self.ranges.clear();
-                    self.is_unquoted = false;
-                }
                 [b'*', ..] => {
                     self.state = State::Count;
                     self.ranges.clear();
@@ -555,24 +563,56 @@ fn telnet(bytes: &[u8]) -> Progress {
     Progress::Telnet { consumed, refusal }
 }
 
+/// Parses what nearly every request is: a complete one with up to nine arguments of less than 1,000 bytes. Passes the
+/// number and the range of each argument to `found`, and returns the length of the request.
+#[inline]
+pub fn parse_short(
+    bytes: &[u8],
+    limits: &Limits,
+    mut found: impl FnMut(usize, Range<usize>),
+) -> Option<usize> {
+    let [b'*', count @ b'1'..=b'9', b'\r', b'\n', ref rest @ ..] = *bytes else {
+        return None;
+    };
+    let (count, mut rest) = (usize::from(count - b'0'), rest);
+    if count > limits.arguments_max {
+        return None;
+    }
+    for number in 0..count {
+        let (len, text) = short_length(rest, limits)?;
+        let at = bytes.len() - text.len();
+        rest = text.get(len..)?.strip_prefix(b"\r\n")?;
+        found(number, at..at + len);
+    }
+    Some(bytes.len() - rest.len())
+}
+
+/// The length in the `$` line that begins `bytes`, if it is valid and has up to three digits, and the bytes after it.
+#[inline(always)]
+fn short_length<'b>(bytes: &'b [u8], limits: &Limits) -> Option<(usize, &'b [u8])> {
+    let value = |digit: u8| usize::from(digit - b'0');
+    let (len, rest) = match *bytes {
+        [b'$', a @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => (value(a), rest),
+        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', ref rest @ ..] => match *rest {
+            [b'\r', b'\n', ref rest @ ..] => (value(a) * 10 + value(b), rest),
+            [c @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => {
+                (value(a) * 100 + value(b) * 10 + value(c), rest)
+            }
+            _ => return None,
+        },
+        _ => return None,
+    };
+    (len <= limits.argument_bytes_max).then_some((len, rest))
+}
+
 /// The length in the `$` line at `at`, and the offset of the next line.
 fn parse_length(
     bytes: &[u8],
     at: usize,
     limits: &Limits,
 ) -> Result<Option<(usize, usize)>, ProtocolError> {
-    // Fast path: nearly every length has one or two digits.
-    let short = match *bytes.get(at..).unwrap_or_default() {
-        [b'$', units, b'\r', b'\n', ..] if units.is_ascii_digit() => Some((units - b'0', at + 4)),
-        [b'$', tens @ b'1'..=b'9', units, b'\r', b'\n', ..] if units.is_ascii_digit() => {
-            Some(((tens - b'0') * 10 + units - b'0', at + 5))
-        }
-        _ => None,
-    };
-    if let Some((length, end)) = short
-        && usize::from(length) <= limits.argument_bytes_max
-    {
-        return Ok(Some((length.into(), end)));
+    if let Some((len, rest)) = short_length(bytes.get(at..).unwrap_or_default(), limits) {
+        return Ok(Some((len, bytes.len() - rest.len())));
     }
     let Some((line, end)) = header(bytes, at, limits, ProtocolError::LengthTooLong)? else {
         return Ok(None);

@@ -79,7 +79,7 @@ impl Body<'_> {
 
 impl Head {
     /// Decodes the header of the entry at the start of `bytes`.
-    #[inline]
+    #[inline(always)]
     pub(in crate::store) fn read(bytes: &[u8]) -> Head {
         let flags = bytes[0];
         let (key_len, next) = varint(bytes, KEY_LEN_AT);
@@ -152,13 +152,8 @@ impl Head {
         if self.flags & EXPIRY == 0 {
             return None;
         }
-        let field = &bytes[self.key_at - EXPIRY_BYTES..self.key_at];
-        Some(
-            field
-                .iter()
-                .rev()
-                .fold(0, |sum, &byte| sum << 8 | u64::from(byte)),
-        )
+        let field = bytes[..self.key_at].last_chunk();
+        field.map(|field| u64::from_le_bytes(*field))
     }
 
     /// Writes the expiry field, which must exist.
