@@ -1,5 +1,14 @@
 //! Input of a connection that has not been processed yet.
 
+/// What may arrive together with the end of a request, in bytes.
+const FOLLOWING_BYTES: usize = 64 << 10;
+
+/// The capacity for `len` bytes of a request that has `announced` bytes or more. It has space for some of them, so that
+/// a long value is not copied again as it arrives; an announcement alone allocates nothing.
+fn capacity(len: usize, announced: usize) -> usize {
+    (announced + announced.min(FOLLOWING_BYTES)).clamp(len, 4 * len)
+}
+
 /// Input that has not been processed, and its parser.
 #[derive(Default)]
 pub(super) struct Input<P> {
@@ -9,16 +18,25 @@ pub(super) struct Input<P> {
 }
 
 impl<P> Input<P> {
-    /// The start of a request that has `announced` bytes or more. Its memory has space for some of them, so that a long
-    /// value is not copied again as it arrives; an announcement alone allocates nothing.
+    /// The start of a request that has `announced` bytes or more.
     pub(super) fn new(start: &[u8], announced: usize, parser: P) -> Input<P> {
-        let mut bytes = Vec::with_capacity(announced.clamp(start.len(), 4 * start.len()));
+        let mut bytes = Vec::with_capacity(capacity(start.len(), announced));
         bytes.extend_from_slice(start);
         Input {
             bytes,
             used: 0,
             parser,
         }
+    }
+
+    /// Adds input to a request that has `announced` bytes or more.
+    pub(super) fn extend(&mut self, data: &[u8], announced: usize) {
+        let len = self.bytes.len() + data.len();
+        if len > self.bytes.capacity() {
+            let capacity = self.used + capacity(len - self.used, announced);
+            self.bytes.reserve(capacity - self.bytes.len());
+        }
+        self.bytes.extend_from_slice(data);
     }
 
     pub(super) fn len(&self) -> usize {

@@ -48,7 +48,7 @@ use super::input::Input;
 
 /// How long the commands of one session run in one turn. The first ones of a slow pipeline are then synced and
 /// answered while the later ones run.
-const SLICE_NANOS: Nanos = 1_000_000;
+const SLICE_NANOS: Nanos = 250_000;
 /// Replies that are gathered before they are handed to the connection, in bytes.
 const BATCH_REPLY_BYTES_MAX: usize = 256 << 10;
 /// Unread replies at which a session stops running commands, in bytes.
@@ -107,6 +107,8 @@ pub struct Session {
     waits_forever: bool,
     /// Whether the present run has a reply that must not wait for a later write: one to a read, for example.
     has_read: bool,
+    /// Bytes of the kept input whose keys are prefetched.
+    prefetched: usize,
     interjection: Option<Interjection>,
     stopwatch: Stopwatch,
     /// Why only another node may use this connection, if so: the error of a client.
@@ -137,14 +139,14 @@ impl Session {
         ctx.end_run();
         let slice_ends = ctx.node.metrics.clock() + SLICE_NANOS;
         // The first request is most often the only one: the others are prefetched after it.
-        let (mut used, mut prefetched) = (0, 1);
+        let (mut used, mut prefetched) = (0, std::mem::take(&mut self.prefetched).max(1));
         while self.phase == Phase::Open && used < input.len() {
             // Other clients and the heartbeats of Raft do not wait for a pipeline of slow commands.
             if ctx.node.metrics.clock() > slice_ends
                 && ctx.client().peer.is_none()
                 && ctx.node.waiting.script.is_none()
             {
-                self.phase = Phase::Held;
+                (self.phase, self.prefetched) = (Phase::Held, prefetched.saturating_sub(used));
                 ctx.net.post(conn, Message::Resume);
                 break;
             }
@@ -364,7 +366,7 @@ impl Session {
     /// Adds input that cannot be processed yet.
     fn keep(&mut self, cx: &mut Cx<'_, Node>, data: &[u8]) {
         let input = self.input.get_or_insert_with(Default::default);
-        input.bytes.extend_from_slice(data);
+        input.extend(data, input.parser.announced_bytes());
         let len = input.len();
         self.report_input(cx);
         let client = cx.app.clients.get(cx.net.id());
@@ -687,6 +689,7 @@ impl SessionFactory {
             timer: None,
             waits_forever: false,
             has_read: false,
+            prefetched: 0,
             interjection: None,
             stopwatch: Stopwatch::default(),
             nodes_only,
