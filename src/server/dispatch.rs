@@ -17,7 +17,7 @@ use crate::exec::admit::OUT_OF_MEMORY;
 use crate::exec::command::Step;
 use crate::exec::unit::{self, Place};
 use crate::node::Node;
-use crate::node::clients::client::ReplyMode;
+use crate::node::clients::client::{Client, ReplyMode};
 use crate::node::context::{Attempt, Context, DelayedReply, Flow, Request, Wait};
 use crate::node::peers::OWN_IDS_VERSION;
 use crate::node::pubsub::{invalidation, monitor};
@@ -38,7 +38,11 @@ const NO_SESSIONS: &str =
 /// Runs one request of `request_bytes` bytes.
 pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usize) -> Flow {
     let found = find(ctx, args);
-    if ctx.client().pending.count > 0 && !found.as_ref().is_ok_and(|spec| may_follow(ctx, spec)) {
+    let (maxmemory, client) = (ctx.node.config.options.memory.bytes_max, ctx.client());
+    let is_unlimited = client.connection.login.is_unlimited;
+    let may_run =
+        |spec: &&CommandSpec| may_follow(client, spec) && !client.pending.is_full(maxmemory);
+    if client.pending.count > 0 && !found.as_ref().is_ok_and(may_run) {
         return Flow::Drain;
     }
     let spec = match found {
@@ -57,9 +61,7 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
             return flow;
         }
     };
-    if !ctx.client().connection.login.is_unlimited
-        && let Some(text) = access::denial(ctx, spec, args)
-    {
+    if !is_unlimited && let Some(text) = access::denial(ctx, spec, args) {
         return match ctx.client().pending.count {
             0 => reject(ctx, Some(spec), text.as_bytes()),
             _ => Flow::Drain,
@@ -113,19 +115,18 @@ fn refusal_while_loading(node: &Node, spec: &CommandSpec) -> Option<String> {
 
 /// Whether a command may run before the pending replies of its client are sent: it is on keys, part of a
 /// transaction, or independent of all others.
-fn may_follow(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bool {
-    let (maxmemory, client) = (ctx.node.config.options.memory.bytes_max, ctx.client());
+fn may_follow(client: &Client, spec: &CommandSpec) -> bool {
     let is_on_keys =
         spec.is(flag::WRITE | flag::READONLY) && spec.group != Group::Scripting || spec.is_script();
     let is_allowed = match spec.id {
         CommandId::Multi | CommandId::ReplOnce | CommandId::Ping | CommandId::Echo => true,
+        // Pending commands carry their database.
+        CommandId::Select => true,
         CommandId::Quit | CommandId::Reset => false,
         _ => client.transaction.is_some(),
     };
     // MIGRATE sends the committed state of its keys.
-    (is_on_keys || is_allowed)
-        && spec.id != CommandId::Migrate
-        && !client.pending.is_full(maxmemory)
+    (is_on_keys || is_allowed) && spec.id != CommandId::Migrate
 }
 
 /// The error of an invalid request, and its command if that is known.
@@ -133,8 +134,8 @@ type Invalid = (Option<&'static CommandSpec>, Vec<u8>);
 
 /// The command of a request.
 #[inline]
-fn find(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<&'static CommandSpec, Invalid> {
-    match look_up(ctx, args.at(0)) {
+fn find(ctx: &Context<'_, '_, '_>, args: Args<'_>) -> Result<&'static CommandSpec, Invalid> {
+    match table::find(args.at(0)).filter(|spec| !spec.is_subcommand()) {
         Some(spec) if resolve::has_subcommand(spec, args) => {
             resolve::subcommand(spec, args).map_err(|text| (Some(spec), text))
         }
@@ -201,13 +202,6 @@ fn run_once(
     let flow = request(ctx, command, request_bytes);
     ctx.request = before;
     flow
-}
-
-/// The command with this name. In a pipeline it is most likely the previous one.
-fn look_up(ctx: &mut Context<'_, '_, '_>, name: &[u8]) -> Option<&'static CommandSpec> {
-    let last = ctx.client().connection.last_command.map(table::spec);
-    last.filter(|spec| !spec.is_subcommand() && spec.name.as_bytes().eq_ignore_ascii_case(name))
-        .or_else(|| table::find(name).filter(|spec| !spec.is_subcommand()))
 }
 
 /// Whether a request is HTTP: another site's page may be using the client's browser to send commands. Browsers end

@@ -183,3 +183,13 @@ def the_option_databases_limits_every_command_that_names_one(server):
         for command in (["SELECT", 2], ["MOVE", "6", 2], ["COPY", "6", "7", "DB", 2], ["SWAPDB", 0, 2],
                         ["EVAL", "return redis.call('SELECT', 2)", 0]):
             contains(error(client, *command), "DB index is out of range")
+
+
+@scenario()
+def select_in_a_pipeline_changes_only_the_later_commands(deployment):
+    client, commands, replies = deployment.connect(), [], []
+    for count in range(1, 101):
+        for db in (1, 2):
+            commands += [("SELECT", db), ("INCRBY", "n", db), ("SELECT", 16), ("GET", "n")]
+            replies += ["OK", count * db, "ERR DB index is out of range", b"%d" % (count * db)]
+    equal([str(it) if isinstance(it, ErrorReply) else it for it in client.pipeline(commands)], replies)
