@@ -10,12 +10,14 @@
 //!
 //! If `answered` commands return while `waiting` others are in the open batch, one sync for both is faster than one
 //! for each if all return within a sync: the answered ones within their share of it. That time is the *window*. The
-//! next batch is delayed until as many commands have arrived as were answered, at most for the window. In a cluster,
-//! the window begins when the followers have synced too; the next batch waits for that for at most one more sync.
+//! next batch is delayed until as many commands have arrived as were answered, at most for the window.
 //!
 //! A delay in vain leaves the disk idle, and timers of the kernel add up to a millisecond to it. Each window is
 //! therefore observed, also without a delay, and a batch is delayed only if most recent windows were met. Clients that
 //! compute between their writes, and writes that do not follow replies, cause no delay.
+//!
+//! In a cluster, the next batch also waits for the commit of the last one, at most for one more sync; the window begins
+//! then. Otherwise it would reach followers that are still syncing, and from then on each batch would take two syncs.
 
 use crate::reactor::timer::Nanos;
 
@@ -105,10 +107,11 @@ impl Delay {
 
     /// Until when the next batch has to wait at most, if it has to.
     pub(super) fn until(&self) -> Option<Nanos> {
-        let window = self.window.as_ref().map(|window| window.until);
-        window
-            .max(self.commit_until)
-            .filter(|_| self.score >= DELAYING_SCORE)
+        let window = self
+            .window
+            .as_ref()
+            .filter(|_| self.score >= DELAYING_SCORE);
+        window.map(|window| window.until).max(self.commit_until)
     }
 
     /// As [`until`](Self::until), each time once: the caller sets a timer.

@@ -107,8 +107,6 @@ impl Group {
             max_inflight_msgs: buggify::size(Size::Inflight, INFLIGHT_MAX),
             check_quorum: true,
             pre_vote: true,
-            // Followers serve reads too, so they are sent each new commit index at once.
-            skip_bcast_commit: is_alone,
             max_committed_size_per_ready: buggify::size(Size::Committed, COMMITTED_BYTES_MAX)
                 as u64,
             ..Config::default()
@@ -250,8 +248,6 @@ impl Group {
                 let term = self.raft.raft.term;
                 self.raft.raft.become_follower(term, 0);
             }
-            let is_alone = self.is_alone();
-            self.raft.skip_bcast_commit(is_alone);
         }
     }
 
@@ -563,6 +559,11 @@ impl Group {
                 allocated: entry.data.len(),
             });
         }
+    }
+
+    /// Followers serve reads too, so they are sent each new commit index at once, unless the next entries carry it.
+    pub(super) fn expect_entries(&mut self, will_follow: bool) {
+        self.raft.skip_bcast_commit(will_follow || self.is_alone());
     }
 
     /// Reports that all records up to this one are persisted.

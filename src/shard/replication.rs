@@ -162,6 +162,7 @@ impl Shard {
         ) {
             self.catch_up.on_message(message.commit, self.applied.index);
         }
+        self.group.expect_entries(self.has_open_entry());
         self.group.step(message);
         self.undo_if_deposed();
         Ok(())
