@@ -142,7 +142,7 @@ impl Leaf {
         let added = records::replace(&mut self.bytes, bytes.start, bytes.len(), record);
         self.shift(old.start, &bytes, added, 1 - old.len() as u16);
         let is_full = self.bytes.len() > LEAF_BYTES_MAX && added < self.bytes.len();
-        is_full.then(|| self.split(bytes.start..bytes.start + added))
+        is_full.then(|| self.split())
     }
 
     /// Removes records, which [`locate`](Self::locate) has found at `bytes`.
@@ -161,28 +161,14 @@ impl Leaf {
         self.spread(len);
     }
 
-    /// Splits a leaf that is too long. After a record at one of its ends was inserted, that one alone goes to the other
-    /// leaf: records that arrive in order fill the leaves.
+    /// Splits a leaf of several records in the middle, or before its last record.
     #[cold]
-    fn split(&mut self, new: Range<usize>) -> Leaf {
+    fn split(&mut self) -> Leaf {
         let bytes = &mut self.bytes;
-        let cut = if new.end == bytes.len() {
-            new.start
-        } else if new.start == 0 {
-            new.end
-        } else {
-            let (mut rest, mut cut) = (Records(bytes), 0);
-            while cut < bytes.len() / 2 {
-                let begin = cut;
-                rest.next();
-                cut = bytes.len() - rest.0.len();
-                if rest.0.is_empty() {
-                    cut = begin;
-                    break;
-                }
-            }
-            cut
-        };
+        let (mut rest, mut cut) = (Records(bytes), 0);
+        while cut < bytes.len() / 2 && rest.next().is_some() && !rest.0.is_empty() {
+            cut = bytes.len() - rest.0.len();
+        }
         let right = bytes[cut..].to_vec();
         bytes.truncate(cut);
         bytes.shrink_to_fit();

@@ -62,7 +62,7 @@ impl<'a> Items<'a> {
     pub(in crate::store) fn seek(
         self,
         first: Option<u64>,
-        before: &dyn Fn(&[u8]) -> bool,
+        before: &impl Fn(&[u8]) -> bool,
     ) -> (usize, Option<&'a [u8]>) {
         match self {
             Items::Tree(tree) => tree.seek(first, before),

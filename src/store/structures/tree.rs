@@ -185,7 +185,7 @@ impl Tree {
     pub(in crate::store) fn seek(
         &self,
         first: Option<u64>,
-        before: &dyn Fn(&[u8]) -> bool,
+        before: &impl Fn(&[u8]) -> bool,
     ) -> (usize, Option<&[u8]>) {
         pulse::tick(1);
         let is_before = |child: &Child| match first {
@@ -239,7 +239,8 @@ impl Tree {
             .root
             .get_or_insert_with(|| Child::new(Node::Leaf(Leaf::default())));
         let (start, mut noted) = (old.start, noted(&mut self.edits));
-        let (right, removed) = root.put(old, record, &mut noted);
+        let is_at_end = old.is_empty() && (start == 0 || start == root.len);
+        let (right, removed) = root.put((old, is_at_end), record, &mut noted);
         end_edit(noted, [removed, start, 1]);
         self.bytes = self.bytes + added - removed;
         if let Some(right) = right {
@@ -399,20 +400,19 @@ impl Child {
     }
 
     /// Replaces one record or none. Returns a new node to the right if this one was split, and the number of bytes that
-    /// were replaced.
+    /// were replaced. `is_at_end`: whether the record is added at one end of the tree.
     fn put(
         &mut self,
-        old: Range<usize>,
+        (old, is_at_end): (Range<usize>, bool),
         record: Parts<'_>,
         noted: &mut Noted<'_>,
     ) -> (Option<Child>, usize) {
         let (len, is_first) = (self.len, old.start == 0);
-        // A full leaf stays as it is if the record goes to one of its ends: in a queue, the next removal may take the
-        // new leaf away again.
+        // At the ends of the tree, a full leaf stays as it is: records that arrive in order fill the leaves, and in a
+        // queue the next removal may take the new leaf away again.
         if let Node::Leaf(leaf) = &*self.node
-            && old.is_empty()
+            && is_at_end
             && len > 0
-            && (is_first || old.start == len)
             && leaf.bytes().len() + records::len(record) > LEAF_BYTES_MAX
         {
             let mut bytes = Vec::new();
@@ -436,7 +436,7 @@ impl Child {
                 // A new record follows the one before it in the same leaf.
                 let (at, begin) = child_with(children, len, old.end.saturating_sub(1));
                 let old = old.start - begin..old.end - begin;
-                let (right, removed) = children[at].put(old, record, noted);
+                let (right, removed) = children[at].put((old, is_at_end), record, noted);
                 if let Some(right) = right {
                     children.insert(at + 1, right);
                 }

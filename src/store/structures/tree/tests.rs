@@ -100,3 +100,19 @@ fn a_built_tree_can_be_changed_like_any_other() {
         assert_eq!(tree.bytes, tree.root.as_ref().map_or(0, Child::bytes));
     }
 }
+
+#[test]
+fn records_in_falling_order_after_a_full_leaf_share_leaves() {
+    fn leaves(child: &Child) -> usize {
+        match &*child.node {
+            Node::Leaf(_) => 1,
+            Node::Inner(children) => children.iter().map(leaves).sum(),
+        }
+    }
+    let (mut tree, record) = (Tree::default(), [7; 31]);
+    let full = LEAF_BYTES_MAX / 32;
+    for index in (0..=full).chain([full; 1_000]) {
+        tree.insert(index, &[&record]);
+    }
+    assert!(leaves(tree.root.as_ref().unwrap()) <= 2 * tree.len() / full + 2);
+}
