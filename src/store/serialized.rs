@@ -25,7 +25,12 @@ pub fn value_of(entry: Entry<'_>, at_ms: u64, ahead_ms: u64) -> Value {
         large: entry.large.or(large.as_ref()),
         ..entry
     });
-    let mut names = OwnedArgs::default();
+    let flat_len = if entry.string().is_some() {
+        0
+    } else {
+        entry.value.len()
+    };
+    let mut names = OwnedArgs::with_capacity(flat_len / 8, flat_len);
     match entry.encoding.value_type() {
         ValueType::String => Value::String(entry.value.to_vec()),
         ValueType::Hash => {
@@ -151,7 +156,7 @@ pub fn restored(
     if all.is_empty() && view.encoding != Encoding::Stream {
         return Err(VALUE);
     }
-    let mut flat = Vec::new();
+    let mut flat = Vec::with_capacity(payload.len());
     let state = view.names.filter(|_| view.encoding == Encoding::Stream);
     view.flatten(0..view.len() + state.map_or(0, stored_len), &mut flat);
     Ok(Some((view.encoding, flat)))

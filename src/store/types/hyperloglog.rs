@@ -227,7 +227,7 @@ fn dense_registers(value: &[u8]) -> impl Iterator<Item = [u8; 8]> {
 }
 
 /// Gives a value the dense encoding, and these registers.
-pub(in crate::store) fn write_dense(value: &mut Vec<u8>, registers: &Registers) {
+fn write_dense(value: &mut Vec<u8>, registers: &Registers) {
     value[ENCODING_AT] = DENSE;
     value.resize(DENSE_BYTES, 0);
     let (groups, _) = value[HEADER_BYTES..].as_chunks_mut::<DENSE_BITS>();
@@ -245,6 +245,10 @@ pub(in crate::store) fn write_dense(value: &mut Vec<u8>, registers: &Registers) 
 fn histogram(registers: impl Iterator<Item = [u8; 8]>) -> [u32; 1 << DENSE_BITS] {
     let mut lanes = [[0; 1 << DENSE_BITS]; 8];
     for eight in registers {
+        if eight == [0; 8] {
+            lanes[0][0] += 8;
+            continue;
+        }
         for (counts, register) in lanes.iter_mut().zip(eight) {
             counts[usize::from(register & 0x3F)] += 1;
         }
@@ -352,7 +356,9 @@ fn make_dense(value: &mut Vec<u8>) -> Result<(), &'static str> {
 
 /// The registers that are not 0.
 pub(in crate::store) fn ranks(registers: &Registers) -> impl Iterator<Item = Rank> {
-    let all = registers.iter().enumerate();
+    let groups = registers.as_chunks::<8>().0.iter().enumerate();
+    let groups = groups.filter(|(_, eight)| **eight != [0; 8]);
+    let all = groups.flat_map(|(group, eight)| (8 * group..).zip(eight));
     let all = all.map(|(register, &value)| Rank { register, value });
     all.filter(|rank| rank.value > 0)
 }
@@ -363,13 +369,8 @@ pub(in crate::store) fn ranks(registers: &Registers) -> impl Iterator<Item = Ran
 /// The registers of the value are malformed.
 pub(in crate::store) fn merge(value: &[u8], registers: &mut Registers) -> Result<(), &'static str> {
     if is_dense(value) {
-        for (highest, eight) in registers
-            .as_chunks_mut::<8>()
-            .0
-            .iter_mut()
-            .zip(dense_registers(value))
-        {
-            *highest = std::array::from_fn(|at| highest[at].max(eight[at]));
+        for (highest, register) in registers.iter_mut().zip(dense_registers(value).flatten()) {
+            *highest = register.max(*highest);
         }
         return Ok(());
     }
@@ -386,6 +387,27 @@ pub(in crate::store) fn merge(value: &[u8], registers: &mut Registers) -> Result
     }
     let is_complete = first == REGISTERS && end == value.len();
     is_complete.then_some(()).ok_or(CORRUPTED)
+}
+
+/// Raises each register of a dense value to that of another one. Eight registers are compared at a time, as they are
+/// packed (Warren, Hacker's Delight, 2-18).
+pub(in crate::store) fn merge_dense(value: &mut [u8], other: &[u8]) {
+    const HIGH: u64 = 0x8208_2082_0820;
+    let bits = |[a, b, c, d, e, f]: [u8; DENSE_BITS]| u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+    let (groups, _) = value[HEADER_BYTES..].as_chunks_mut();
+    for (group, other) in groups.iter_mut().zip(other[HEADER_BYTES..].as_chunks().0) {
+        let (own, other) = (bits(*group), bits(*other));
+        let (by_low_bits, different) = ((own | HIGH) - (other & !HIGH), own ^ other);
+        // The highest bit of each register is set if the own one is not lower.
+        let is_kept = (own & different | by_low_bits & !different) & HIGH;
+        let mask = (is_kept << 1) - (is_kept >> (DENSE_BITS - 1));
+        group.copy_from_slice(&(other ^ different & mask).to_le_bytes()[..DENSE_BITS]);
+    }
+}
+
+/// Gives a dense value the header of another one, except for the encoding.
+pub(in crate::store) fn copy_header(value: &mut [u8], other: &[u8]) {
+    value[ENCODING_AT + 1..HEADER_BYTES].copy_from_slice(&other[ENCODING_AT + 1..HEADER_BYTES]);
 }
 
 /// The number of different elements of a valid value.
@@ -508,6 +530,21 @@ mod tests {
                 Err(CORRUPTED)
             );
         }
+    }
+
+    #[test]
+    fn packed_registers_are_merged_like_unpacked_ones() {
+        let mut random = fastrand::Rng::with_seed(6);
+        let [one, other]: [Registers; 2] =
+            [(); 2].map(|()| std::array::from_fn(|_| random.u8(..64)));
+        let highest = std::array::from_fn(|at| one[at].max(other[at]));
+        let [mut merged, other, expected] = [one, other, highest].map(|registers| {
+            let mut value = empty();
+            write_dense(&mut value, &registers);
+            value
+        });
+        merge_dense(&mut merged, &other);
+        assert!(merged == expected);
     }
 
     #[test]

@@ -84,23 +84,45 @@ fn put_count(count: Result<u64, &'static str>, reply: &mut Reply<'_>) {
     }
 }
 
-/// The registers of all entries together, and whether one of them is dense.
-fn union(
-    entries: &[Option<Entry<'_>>],
-) -> Result<(Box<hyperloglog::Registers>, bool), &'static str> {
-    let (mut registers, mut is_dense) = (hyperloglog::no_elements(), false);
+/// The elements of several values together.
+enum Union {
+    /// The registers, if all values are sparse.
+    Sparse(Box<hyperloglog::Registers>),
+    /// A dense value without an estimate.
+    Dense(Vec<u8>),
+}
+
+fn union(entries: &[Option<Entry<'_>>]) -> Result<Union, &'static str> {
+    let (mut sparse, mut dense) = (None, None::<Vec<u8>>);
     for entry in entries.iter().flatten() {
         let value = entry.string().ok_or(WRONG_TYPE)?;
         hyperloglog::check(value)?;
-        hyperloglog::merge(value, &mut registers)?;
-        is_dense |= hyperloglog::is_dense(value);
+        match &mut dense {
+            _ if !hyperloglog::is_dense(value) => {
+                hyperloglog::merge(value, sparse.get_or_insert_with(hyperloglog::no_elements))?;
+            }
+            Some(dense) => hyperloglog::merge_dense(dense, value),
+            None => dense = Some(value.to_vec()),
+        }
     }
-    Ok((registers, is_dense))
+    let Some(mut dense) = dense else {
+        return Ok(Union::Sparse(
+            sparse.unwrap_or_else(hyperloglog::no_elements),
+        ));
+    };
+    for rank in sparse.iter().flat_map(|it| hyperloglog::ranks(it)) {
+        hyperloglog::raise_dense(&mut dense, rank);
+    }
+    hyperloglog::invalidate_estimate(&mut dense);
+    Ok(Union::Dense(dense))
 }
 
 /// Replies with the number of different elements that the entries have together.
 pub fn reply_to_count(entries: &[Option<Entry<'_>>], reply: &mut Reply<'_>) {
-    let count = union(entries).map(|(registers, _)| hyperloglog::estimate(&registers));
+    let count = union(entries).and_then(|union| match union {
+        Union::Sparse(registers) => Ok(hyperloglog::estimate(&registers)),
+        Union::Dense(value) => hyperloglog::count(&value),
+    });
     put_count(count, reply);
 }
 
@@ -109,16 +131,22 @@ pub fn reply_to_count(entries: &[Option<Entry<'_>>], reply: &mut Reply<'_>) {
 /// # Errors
 /// An entry is no HyperLogLog.
 pub fn merged(entries: &[Option<Entry<'_>>]) -> Result<Vec<u8>, &'static str> {
-    let (registers, is_dense) = union(entries)?;
+    let (union, empty) = (union(entries)?, hyperloglog::empty());
     let first = entries.first().copied().flatten();
-    let mut value = first.map_or_else(hyperloglog::empty, |entry| entry.value.to_vec());
-    if is_dense {
-        hyperloglog::write_dense(&mut value, &registers);
-    } else {
-        for rank in hyperloglog::ranks(&registers) {
-            hyperloglog::raise(&mut value, rank)?;
+    let first = first.map_or(&empty[..], |entry| entry.value);
+    let mut value = match union {
+        Union::Dense(mut value) => {
+            hyperloglog::copy_header(&mut value, first);
+            value
         }
-    }
+        Union::Sparse(registers) => {
+            let mut value = first.to_vec();
+            for rank in hyperloglog::ranks(&registers) {
+                hyperloglog::raise(&mut value, rank)?;
+            }
+            value
+        }
+    };
     hyperloglog::invalidate_estimate(&mut value);
     Ok(value)
 }

@@ -67,9 +67,23 @@ pub(super) fn key_with_id(kind: u8, names: &[&[u8]], id: StreamId) -> Vec<u8> {
 }
 
 /// The first eight bytes of a key, for a search in the second tree, in which no record is shorter.
-fn padded(key: &[u8], fill: u8) -> Option<u64> {
-    let bytes = std::array::from_fn(|at| key.get(at).copied().unwrap_or(fill));
-    Some(u64::from_be_bytes(bytes))
+fn padded(key: &[u8], fill: u8) -> u64 {
+    let short = || std::array::from_fn(|at| key.get(at).copied().unwrap_or(fill));
+    u64::from_be_bytes(key.first_chunk().copied().unwrap_or_else(short))
+}
+
+/// Whether a record sorts before a key. Most differ within a few words, for which a call of `memcmp` is too slow.
+#[inline]
+fn is_before(mut record: &[u8], mut key: &[u8]) -> bool {
+    while let (Some((one, rest)), Some((other, key_rest))) =
+        (record.split_first_chunk(), key.split_first_chunk())
+    {
+        if one != other {
+            return u64::from_be_bytes(*one) < u64::from_be_bytes(*other);
+        }
+        (record, key) = (rest, key_rest);
+    }
+    record.iter().lt(key)
 }
 
 /// The name at the beginning of `bytes`, and the rest.
@@ -128,9 +142,15 @@ impl<'a> Stream<'a> {
         stream.filter(|_| is_stream).ok_or(WRONG_TYPE)
     }
 
+    /// The first record in the second tree that does not sort before a key, and its position.
+    fn seek(self, key: &[u8]) -> (usize, Option<&'a [u8]>) {
+        let first = Some(padded(key, 0));
+        self.state.seek(first, &|record| is_before(record, key))
+    }
+
     /// The position and the value of a record in the second tree, or the position at which it would be inserted.
     pub(super) fn find(self, key: &[u8]) -> Result<(usize, &'a [u8]), usize> {
-        let (at, found) = self.state.seek(padded(key, 0), &|record| record < key);
+        let (at, found) = self.seek(key);
         match found.and_then(|record| record.strip_prefix(key)) {
             Some(value) => Ok((at, value)),
             None => Err(at),
@@ -139,9 +159,14 @@ impl<'a> Stream<'a> {
 
     /// The positions of the records that begin with `prefix`, from the key `first` on.
     pub(super) fn span(self, prefix: &[u8], first: &[u8]) -> Range<usize> {
-        let (begin, _) = self.state.seek(padded(first, 0), &|record| record < first);
-        let is_before_end = |record: &[u8]| record < prefix || record.starts_with(prefix);
-        begin..self.state.seek(padded(prefix, u8::MAX), &is_before_end).0
+        let (begin, found) = self.seek(first);
+        if !found.is_some_and(|record| record.starts_with(prefix)) {
+            return begin..begin;
+        }
+        let is_before_end =
+            |record: &[u8]| !is_before(prefix, record.get(..prefix.len()).unwrap_or(record));
+        let last = Some(padded(prefix, u8::MAX));
+        begin..self.state.seek(last, &is_before_end).0
     }
 
     /// The records at these positions, without their first `skipped` bytes.
@@ -187,15 +212,18 @@ impl<'a> Stream<'a> {
 
     /// Number of entries before an id.
     pub(super) fn position(self, id: StreamId) -> usize {
-        let bytes = id.to_bytes();
+        self.seek_entry(id).0
+    }
+
+    /// The first entry from an id on, and its position.
+    fn seek_entry(self, id: StreamId) -> (usize, Option<&'a [u8]>) {
         self.entries
-            .seek(Some(id.ms), &|record| record[..ID_BYTES] < bytes[..])
-            .0
+            .seek(Some(id.ms), &|record| id_at(record, 0) < id)
     }
 
     /// The fields and values of an entry.
     pub(super) fn entry(self, id: StreamId) -> Option<&'a [u8]> {
-        let record = self.entries.get(self.position(id))?;
+        let record = self.seek_entry(id).1?;
         (id_at(record, 0) == id).then(|| &record[ID_BYTES..])
     }
 
