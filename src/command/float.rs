@@ -41,7 +41,7 @@ pub fn parse(text: &[u8]) -> Option<LongDouble> {
     }
     let magnitude = match rest {
         [b'0', b'x' | b'X', digits @ ..] => number(digits, "0x", b'p', u8::is_ascii_hexdigit)?,
-        digits => number(digits, "", b'e', u8::is_ascii_digit)?,
+        digits => short_decimal(digits).or_else(|| number(digits, "", b'e', u8::is_ascii_digit))?,
     };
     Some(sign(magnitude))
 }
@@ -53,6 +53,27 @@ pub fn hexadecimal(text: &[u8]) -> Option<f64> {
     let double: Double = long.convert(&mut false).value;
     (double.is_finite() && double.is_zero() == long.is_zero())
         .then(|| f64::from_bits(double.to_bits() as u64))
+}
+
+/// Parses `digits[.digits]` of up to 19 characters. Its digits and the power of ten are exact in 64 bits, so their
+/// quotient is rounded correctly (Clinger, *How to read floating point numbers accurately*, 1990).
+fn short_decimal(text: &[u8]) -> Option<LongDouble> {
+    let point = memchr::memchr(b'.', text).unwrap_or(text.len());
+    let (whole, decimals) = (&text[..point], text.get(point + 1..).unwrap_or_default());
+    if whole.is_empty() || text.len() > 19 {
+        return None;
+    }
+    let append = |value: u64, digit: &u8| {
+        digit
+            .is_ascii_digit()
+            .then(|| value * 10 + u64::from(digit - b'0'))
+    };
+    let exact = |value: u64| LongDouble::from_u128(value.into()).value;
+    let digits = exact(whole.iter().chain(decimals).try_fold(0, append)?);
+    Some(match decimals.len() as u32 {
+        0 => digits,
+        places => (digits / exact(10_u64.pow(places))).value,
+    })
 }
 
 /// Parses `digits[.digits][exponent]`; `mark` begins the exponent.
@@ -299,6 +320,31 @@ mod tests {
             assert!(
                 sum(value, parse(b"1").expect("a float")).is_none(),
                 "{text}"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_decimals_are_rounded_like_all_other_numbers() {
+        let mut random = fastrand::Rng::with_seed(2);
+        for _ in 0..5_000 {
+            let mut text: Vec<u8> = (0..random.usize(1..=19))
+                .map(|_| random.u8(b'0'..=b'9'))
+                .collect();
+            if let Some(byte) = text.get_mut(random.usize(1..25)) {
+                *byte = b'.';
+            }
+            let general = number(&text, "", b'e', u8::is_ascii_digit).unwrap();
+            assert_eq!(
+                short_decimal(&text).unwrap().to_bits(),
+                general.to_bits(),
+                "{}",
+                text.escape_ascii()
             );
         }
     }
