@@ -156,6 +156,11 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, wanted: Wanted) -> Fl
         copies.reply(&mut ctx.reply);
         return Flow::Continue;
     }
+    let known = Copies::known(ctx.node, command, 0);
+    if is_alone && wanted.replicas == 0 && known.local >= wanted.local {
+        known.reply(&mut ctx.reply);
+        return Flow::Continue;
+    }
     // A balancer may have sent the writes of its client through other connections.
     let may_have_written = is_alone || has_map && ctx.client().connection.is_proxied;
     let has_one_shard = is_alone || ctx.node.engine.keyspace.count() == 1;

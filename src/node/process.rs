@@ -1,6 +1,8 @@
 //! Memory and CPU time of this process, from /proc; 0 where that does not exist. The memory that it may use. Free space
 //! of a disk.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 use std::sync::OnceLock;
 
@@ -47,7 +49,8 @@ pub fn memory_bytes_max() -> usize {
     let resources = [Resource::RLIMIT_AS, Resource::RLIMIT_DATA].map(getrlimit);
     let resources = resources.into_iter().flatten();
     let resources = resources.filter_map(|(soft, _)| usize::try_from(soft).ok());
-    let physical = Some(kib_in("/proc/meminfo", "MemTotal:") * 1024).filter(|&bytes| bytes > 0);
+    let physical =
+        Some(kib_in("/proc/meminfo", ["MemTotal:"])[0] * 1024).filter(|&bytes| bytes > 0);
     let limits = resources.chain(physical).chain(cgroup_bytes_max(&read));
     limits.min().unwrap_or(usize::MAX)
 }
@@ -76,18 +79,19 @@ fn cgroup_bytes_max(read: &dyn Fn(&Path) -> Option<String>) -> Option<usize> {
     limits.min()
 }
 
-/// Resident memory in bytes.
-pub fn resident_bytes() -> usize {
-    kib_in("/proc/self/status", "VmRSS:") * 1024
+/// Resident memory in bytes, and the largest one so far.
+pub fn resident_bytes() -> [usize; 2] {
+    kib_in("/proc/self/status", ["VmRSS:", "VmHWM:"]).map(|kib| kib * 1024)
 }
 
-/// Largest resident memory so far, in bytes.
-pub fn resident_peak_bytes() -> usize {
-    kib_in("/proc/self/status", "VmHWM:") * 1024
+fn kib_in<const N: usize>(file: &str, fields: [&str; N]) -> [usize; N] {
+    // Files in /proc report no length: a small buffer would take many reads.
+    let mut status = String::with_capacity(4 << 10);
+    let _ = File::open(file).and_then(|mut file| file.read_to_string(&mut status));
+    fields.map(|field| kib_of(&status, field))
 }
 
-fn kib_in(file: &str, field: &str) -> usize {
-    let status = std::fs::read_to_string(file).unwrap_or_default();
+fn kib_of(status: &str, field: &str) -> usize {
     let line = status.lines().find_map(|line| line.strip_prefix(field));
     let kib = line.and_then(|rest| rest.split_whitespace().next());
     kib.and_then(|kib| kib.parse().ok()).unwrap_or(0)

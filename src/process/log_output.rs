@@ -14,6 +14,8 @@ use crate::node::stats::log_lines;
 
 /// Bytes of lines that wait for the thread.
 const QUEUED_BYTES_MAX: usize = 1 << 20;
+/// The pause after a write, in which further lines do not wake the thread.
+const PAUSE: Duration = Duration::from_millis(1);
 /// How long the end of the process waits until all lines are written.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
@@ -40,13 +42,17 @@ struct Output;
 
 impl Write for Output {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        log_lines::add(plain(line));
         let mut queue = queue();
+        let was_empty = queue.lines.is_empty();
         match queue.lines.len() + line.len() <= QUEUED_BYTES_MAX {
             true => queue.lines.extend_from_slice(line),
             false => queue.dropped += 1,
         }
-        log_lines::add(plain(line));
-        CHANGED.notify_all();
+        drop(queue);
+        if was_empty {
+            CHANGED.notify_all();
+        }
         Ok(line.len())
     }
 
@@ -124,6 +130,8 @@ fn write_lines() {
         let _ = io::stderr().write_all(&lines);
         queue().is_writing = false;
         CHANGED.notify_all();
+        #[expect(clippy::disallowed_methods, reason = "this thread only writes the log")]
+        std::thread::sleep(PAUSE);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Fields that Redis has keep its names, so that dashboards work; Marline's own begin with `marline_`.
 
-use std::fmt::Display;
+use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering;
 
 use crate::cluster::forward;
@@ -69,7 +69,8 @@ struct InfoWriter {
 impl InfoWriter {
     fn add(&mut self, name: &str, value: impl Display) {
         for name in renamed::field_names(name) {
-            self.text.push_str(&format!("{name}:{value}\r\n"));
+            self.text.extend([name, ":"]);
+            let _ = write!(self.text, "{value}\r\n");
         }
     }
 
@@ -106,7 +107,7 @@ pub fn info(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
         }
     };
     let mut writer = InfoWriter {
-        text: String::new(),
+        text: String::with_capacity(8 << 10),
     };
     for (name, shown, write) in SECTIONS {
         if is_wanted(name, shown) {
@@ -179,13 +180,13 @@ fn clients(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 fn memory(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let keyspace = &it.node.engine.keyspace;
     let (used, reserved) = (it.node.used_bytes(), keyspace.reserved());
-    let resident = process::resident_bytes();
+    let [resident, resident_peak] = process::resident_bytes();
     let ratio = resident as f64 / used.max(1) as f64;
     let peak = it.node.metrics.stats.memory_peak.max(used);
     out.add_bytes("used_memory", used);
     out.add_bytes("used_memory_rss", resident);
     out.add_bytes("used_memory_peak", peak);
-    out.add("used_memory_rss_peak", process::resident_peak_bytes());
+    out.add("used_memory_rss_peak", resident_peak);
     out.add(
         "used_memory_dataset",
         keyspace.memory_bytes().saturating_sub(reserved.free),
@@ -457,16 +458,17 @@ fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
                 .cloned()
                 .unwrap_or_default(),
         };
-        let busy = match peers.busy.contains_key(&id) {
-            true if state.is_empty() => "is_busy=1",
-            true => ",is_busy=1",
-            false => "",
+        let comma = if state.is_empty() { "" } else { "," };
+        let busy = if peers.busy.contains_key(&id) {
+            ",is_busy=1"
+        } else {
+            ""
         };
         let leads = leaders.iter().filter(|&&leader| leader == id).count();
         out.add(
             &format!("node{id}"),
             format_args!(
-                "address={},is_reachable={},is_this_node={},leads={leads},{state}{busy}",
+                "address={},is_reachable={},is_this_node={},leads={leads}{comma}{state}{busy}",
                 member.address,
                 u8::from(is_reachable),
                 u8::from(is_own)

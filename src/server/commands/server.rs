@@ -40,7 +40,7 @@ pub fn lolwut(_: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 pub fn memory_doctor(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     let keyspace = &it.node.engine.keyspace;
     let (keys, data) = (keyspace.len(), keyspace.memory_bytes());
-    let resident = process::resident_bytes();
+    let [resident, _] = process::resident_bytes();
     reply.verbatim(&match data.checked_div(keys) {
         None => "There are no keys; nothing to say about memory.\n".to_owned(),
         Some(each) => format!(
@@ -59,7 +59,7 @@ pub fn memory_stats(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     let keyspace = &it.node.engine.keyspace;
     let (keys, data) = (keyspace.len(), keyspace.memory_bytes());
     let clients = client_memory::total(it.node, it.net);
-    let (total, resident) = (process::allocated_bytes(), process::resident_bytes());
+    let (total, [resident, _]) = (process::allocated_bytes(), process::resident_bytes());
     let (_, scripts) = it.node.scripts.usage();
     let peak = it.node.metrics.stats.memory_peak.max(total);
     let unused = resident.saturating_sub(total);
