@@ -116,3 +116,10 @@ def http_on_the_main_port_follows_the_options(server):
             del balancer.command[6:8]
         with balancer:
             equal(first_bytes(balancer.port, request), expected, options)
+
+
+@scenario(only_marline=True, options=("--announce", "db1:8001"))
+def a_standalone_node_answers_to_its_announced_name(server):
+    equal(server.call("SET", "k", "v"), "OK")
+    for host, status in ((b"db1", 200), (b"db2", 421)):
+        contains(exchange(server, b"GET /v1/kv/k HTTP/1.1\r\nHost: %s\r\n\r\n" % host), b"HTTP/1.1 %d " % status)

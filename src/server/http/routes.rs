@@ -57,7 +57,10 @@ pub fn check_site(request: &Request, node: &Node) -> Result<(), Response> {
     let name = host_name(host);
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     let is_known = |known: &str| known == "*" || known.eq_ignore_ascii_case(name);
-    let own = node.peers.as_ref().map(|peers| peers.own.address.host());
+    let own = node.peers.as_ref().map(|peers| &peers.own.address);
+    let own = own
+        .or(node.config.options.announce.as_ref())
+        .map(|address| address.host());
     let listed = node.config.options.http_hosts.iter().map(String::as_str);
     if !is_address && !listed.chain(["localhost"]).chain(own).any(is_known) {
         let reason = format!("this node is not called '{name}': see --http-hosts");
