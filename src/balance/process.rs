@@ -30,10 +30,10 @@ const USAGE: &str = "\
 Usage: marline balance --nodes HOST:PORT,HOST:PORT,… [options]
 
 One address for a cluster: sends each command to the node that leads its key. If a node is lost, another one continues:
-reads are repeated; a write without a reply returns an error, because it may have been executed.
+commands without a reply are repeated, and each write is executed once.
 
 Some nodes suffice for --nodes: the others are found. With users, --user NAME and --password-file FILE let the balancer
-ask who leads; the rights +info +cluster|slots are enough. Clients authenticate with their own passwords.
+find the leaders; the permissions +info +cluster|slots are enough. Clients use their own passwords.
 
 Clients are encrypted with --tls-cert and --tls-key, nodes with --tls-ca. SIGHUP reads certificates and the
 password again.

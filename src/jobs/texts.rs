@@ -5,7 +5,7 @@ use super::arguments::Help;
 #[rustfmt::skip]
 pub(super) const WORK: Help = Help {
     options: &[
-        ("slots", "N", "programs that run at the same time (default: processors)"),
+        ("slots", "N", "programs that run at the same time (default: CPUs; for a stream without --window, 1)"),
         ("stall-limit", "SECONDS", "end a program without progress after this time (default 600; 0: never)"),
         ("memory", "BYTES", "memory that each process of the program may use, such as 512mb"),
         ("ok-exit", "CODES", "exit codes that mean success, such as 0,1 for grep (default 0)"),
