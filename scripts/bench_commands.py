@@ -7,14 +7,17 @@
 A ratio is the CPU time of the better peer divided by Marline's: above 1, Marline is better. Commands that take more
 than a millisecond, and long values, run with P=1. A case is flagged if ten times the size costs Marline more than
 twice the factor that it costs the better peer. A command without a case in scripts/command_cases.py is an error.
+The rounds are short, so that all servers are measured at the same speed of a shared machine.
 
-    scripts/bench commands table --only 'ZADD|LMOVE' --rounds 1 --seconds 0.05
+    scripts/bench commands table --only 'ZADD|LMOVE'
 """
 
 import argparse
 import contextlib
 import dataclasses
 import functools
+import itertools
+import os
 import random
 import re
 import shlex
@@ -24,7 +27,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 
 from bench_applications import ONE_NODE, add_peers_option, peers, send
-from benchmark import SERVER_CORE, Benchmark, main, running
+from benchmark import CONNECTIONS, LOAD_CORE, SERVER_CORE, Benchmark, main, running
 from command_cases import JSON, PLAIN, SIZED, UNMEASURED, VALUE_BYTES, Command, fill_commands, lines, member
 
 # isort: split
@@ -32,10 +35,12 @@ from harness import check
 from resp import ErrorReply, encode
 from server import Connection, Server
 
-SMALL, PIPELINE, CONNECTIONS, SUBSCRIBERS = 10, 16, 8, 1000
+SMALL, PIPELINE, SUBSCRIBERS = 10, 16, 1000
 # Different pipelines of a case, which are sent in turn.
 PIPELINES = 256
 SLOW_SECONDS, LONG_BYTES, GROWTH_MAX = 0.001, 10_000, 2
+# A case has fewer connections if one pipeline of each would take longer.
+TURN_SECONDS = 0.04
 # Ends each pipeline, so that its replies need not be parsed.
 LAST, LAST_REPLY = encode(("ECHO", "end-of-pipeline")), b"end-of-pipeline\r\n"
 
@@ -66,11 +71,12 @@ MISSING: list[str] = []
 def add_options(parser: argparse.ArgumentParser) -> None:
     add_peers_option(parser)
     parser.add_argument("--only", default="", metavar="REGEX", help="only cases whose commands or type match")
-    parser.set_defaults(rounds=3, seconds=0.1)
+    parser.set_defaults(rounds=5, seconds=0.01)
 
 
 @contextlib.contextmanager
 def all_servers(benchmark: Benchmark) -> Iterator[dict[str, Server]]:
+    os.sched_setaffinity(0, {int(LOAD_CORE)})
     prefix = ["taskset", "-c", SERVER_CORE]
     with running({**peers(benchmark, prefix=prefix), ONE_NODE: Server(prefix=prefix)}) as servers:
         yield servers
@@ -96,25 +102,33 @@ def commands_of(case: str, size: int, fixed: Mapping[str, object], rng: random.R
 def read_to_end(connection: Connection) -> None:
     tail = b""
     while not tail.endswith(LAST_REPLY):
-        received = connection.socket.recv(1 << 20)
+        received = connection.socket.recv(1 << 16)
         check(received, "a server has closed the connection")
         tail = tail[-len(LAST_REPLY) :] + received[-len(LAST_REPLY) :]
 
 
-def run_pipelines(server: Server, pipelines: Sequence[bytes], depth: int, seconds: float) -> list[float]:
+def run_pipelines(
+    server: Server, connections: Sequence[Connection], pipelines: Iterator[bytes], depth: int, seconds: float
+) -> list[float]:
     """Nanoseconds of CPU time for each of the `depth` runs in a pipeline."""
-    with contextlib.ExitStack() as stack:
-        connections = [stack.enter_context(server.connect(120)) for _ in range(CONNECTIONS if depth > 1 else 1)]
+    count, cpu, end = 0, server.cpu_ns(), time.monotonic() + seconds
+    while not count or time.monotonic() < end:
         for connection in connections:
-            connection.call("PING")
-        count, cpu, end = 0, server.cpu_ns(), time.monotonic() + seconds
-        while not count or time.monotonic() < end:
-            for connection in connections:
-                connection.send(pipelines[count % len(pipelines)])
-                count += 1
-            for connection in connections:
-                read_to_end(connection)
-        return [(server.cpu_ns() - cpu) / (count * depth)]
+            connection.send(next(pipelines))
+        for connection in connections:
+            read_to_end(connection)
+        count += len(connections)
+    return [(server.cpu_ns() - cpu) / (count * depth)]
+
+
+@functools.lru_cache(maxsize=1)
+def pipelines_of(case: str, size: int, depth: int, dump: bytes, value: bytes) -> list[bytes]:
+    rng, pipelines = random.Random(1), list[bytes]()
+    fixed = {"{dump}": dump, "{json}": JSON, "{value}": value}
+    while len(pipelines) < min(PIPELINES, size) and all(len(it) <= LONG_BYTES * PIPELINE for it in pipelines[:1]):
+        runs = [commands_of(case, size, fixed, rng) for _ in range(depth)]
+        pipelines.append(b"".join(encode(command) for run in runs for command in run) + LAST)
+    return pipelines
 
 
 def try_once(server: Server, commands: Sequence[Command]) -> tuple[list[object], float]:
@@ -131,26 +145,28 @@ def measure(
     benchmark: Benchmark, servers: Mapping[str, Server], case: str, size: int, value: bytes = b""
 ) -> dict[str, float]:
     """CPU time by server. A peer that lacks a command is left out."""
-    fixed, trials = {}, {}
+    dumps, trials = {}, {}
     for name, server in servers.items():
-        dump = server.call("DUMP", "hash") if "{dump}" in case else b""
-        fixed[name] = {"{dump}": dump, "{json}": JSON, "{value}": value}
-        errors, seconds = try_once(server, commands_of(case, size, fixed[name], random.Random(0)))
+        dumps[name] = server.call("DUMP", "hash") if "{dump}" in case else b""
+        fixed = {"{dump}": dumps[name], "{json}": JSON, "{value}": value}
+        errors, seconds = try_once(server, commands_of(case, size, fixed, random.Random(0)))
         check(not errors or name != ONE_NODE, f"{case}: {errors}")
         if not errors:
             trials[name] = seconds
     check(len(trials) > 1, f"no peer can run {case}")
-    is_slow = max(trials.values()) > SLOW_SECONDS or len(value) > LONG_BYTES
-    depth, count, functions = 1 if is_slow else PIPELINE, min(PIPELINES, size), {}
-    for name in trials:
-        rng, pipelines = random.Random(1), []
-        for _ in range(count):
-            runs = [commands_of(case, size, fixed[name], rng) for _ in range(depth)]
-            pipelines.append(b"".join(encode(command) for run in runs for command in run) + LAST)
-            if len(pipelines[-1]) > LONG_BYTES * PIPELINE:
-                break
-        functions[name] = functools.partial(run_pipelines, servers[name], pipelines, depth, benchmark.options.seconds)
-    return {name: nanos for name, (nanos,) in benchmark.alternate(functions).items()}
+    slowest = max(trials.values())
+    depth = 1 if slowest > SLOW_SECONDS or len(value) > LONG_BYTES else PIPELINE
+    count = int(TURN_SECONDS / max(depth * slowest, TURN_SECONDS / CONNECTIONS)) if depth > 1 else 1
+    with contextlib.ExitStack() as stack:
+        functions = {}
+        for name in trials:
+            connections = [stack.enter_context(servers[name].connect(120)) for _ in range(count)]
+            for connection in connections:
+                connection.call("PING")
+            pipelines = itertools.cycle(pipelines_of(case, size, depth, dumps[name], value))
+            arguments = (servers[name], connections, pipelines, depth, benchmark.options.seconds)
+            functions[name] = functools.partial(run_pipelines, *arguments)
+        return {name: nanos for name, (nanos,) in benchmark.alternate(functions).items()}
 
 
 def add(result: Result) -> None:

@@ -110,6 +110,39 @@ def tpch(benchmark):
                           f"{duckdb_seconds / seconds:.2f}x")
 
 
+def write_rows(path, blocks):
+    """So many times 100,000 rows, as CSV or as one array of JSON."""
+    rows = [{"id": n, "city": f"city {n % 100}", "day": f"2026-01-{n % 28 + 1:02}", "price": n % 997 + 0.5}
+            for n in range(100_000)]
+    with open(path, "w") as file:
+        if path.suffix == ".csv":
+            block = "".join(",".join(map(str, row.values())) + "\n" for row in rows)
+            file.writelines([",".join(rows[0]) + "\n", *[block] * blocks])
+        else:
+            block = json.dumps(rows)[1:-1]
+            file.writelines(["[", *[block, ","] * (blocks - 1), block, "]"])
+
+
+def growth(benchmark):
+    """The same query on 1 and 10 million rows, with little memory."""
+    with tempfile.TemporaryDirectory() as directory:
+        for kind in ("csv", "json"):
+            for blocks in (10, 100):
+                write_rows(pathlib.Path(directory, f"rows{blocks}.{kind}"), blocks)
+            for nodes in (1, 3):
+                with sql_cluster(pathlib.Path(directory), nodes, options=["--sql-memory", "128mb"]) as cluster:
+                    def seconds(blocks):
+                        query = f"SELECT city, count(*), sum(price), max(day) FROM 'rows{blocks}.{kind}' GROUP BY city"
+                        start = time.monotonic()
+                        reply = cluster.nodes[0].call("SQL", query, timeout=600)
+                        equal([row[1] for row in reply[1:]], [1000 * blocks] * 100, "rows of each city")
+                        return [time.monotonic() - start]
+                    (small,), (large,) = benchmark.alternate({1: lambda: seconds(10), 10: lambda: seconds(100)}).values()
+                    memory = max(map(peak, engines(cluster)))
+                benchmark.row(f"1 and 10 million rows, {kind}, nodes: {nodes}", "-",
+                              f"{small:.2f} s and {large:.2f} s, {memory:,.0f} MiB per node", f"{large / small:.1f}x")
+
+
 def delays(port, seconds):
     """The 99th percentile of the time of a GET, in microseconds. Runs in a process of its own."""
     code = """
@@ -152,4 +185,5 @@ if __name__ == "__main__":
     if sys.argv[1:2] == ["duckdb"]:
         duckdb_queries(*sys.argv[2:])
     else:
-        main("scripts/bench sql", __doc__, {"tpch": tpch, "keys": keys}, "DuckDB", programs=(), add_options=add_options)
+        main("scripts/bench sql", __doc__, {"tpch": tpch, "growth": growth, "keys": keys}, "DuckDB", programs=(),
+             add_options=add_options)
