@@ -323,11 +323,6 @@ mod tests {
             );
         }
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
 
     #[test]
     fn short_decimals_are_rounded_like_all_other_numbers() {
