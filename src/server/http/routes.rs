@@ -21,6 +21,7 @@ use serde_json::value::RawValue;
 
 use crate::command::id::CommandId;
 use crate::command::resolve;
+use crate::config::address::Address;
 use crate::node::Node;
 use crate::text::to_utf8;
 use crate::wire::decode::Value;
@@ -57,10 +58,9 @@ pub fn check_site(request: &Request, node: &Node) -> Result<(), Response> {
     let name = host_name(host);
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     let is_known = |known: &str| known == "*" || known.eq_ignore_ascii_case(name);
+    let announced = node.config.options.announce.as_ref();
     let own = node.peers.as_ref().map(|peers| &peers.own.address);
-    let own = own
-        .or(node.config.options.announce.as_ref())
-        .map(|address| address.host());
+    let own = own.or(announced).map(Address::host);
     let listed = node.config.options.http_hosts.iter().map(String::as_str);
     if !is_address && !listed.chain(["localhost"]).chain(own).any(is_known) {
         let reason = format!("this node is not called '{name}': see --http-hosts");
