@@ -59,6 +59,8 @@ struct Lane<T> {
 pub struct Batches<T> {
     /// The time from the proposal of each batch to its commit.
     pub commits: Histogram,
+    /// The last of these times.
+    pub(super) last_commit_ns: Nanos,
     is_split: bool,
     lanes: Vec<Lane<T>>,
     /// Number of commands in open batches.
@@ -192,7 +194,8 @@ impl<T: Default> Batches<T> {
                 if !batch.entries.is_empty() {
                     return;
                 }
-                self.commits.add(now.saturating_sub(batch.proposed_at), 1);
+                self.last_commit_ns = now.saturating_sub(batch.proposed_at);
+                self.commits.add(self.last_commit_ns, 1);
                 Outcome::Committed
             } else if batch.is_partial {
                 Outcome::Unknown

@@ -25,6 +25,8 @@ use crate::reactor::timer::Nanos;
 const SLOW_SYNC_NANOS: Nanos = 1_000_000;
 /// Longest window, and longest wait for a commit.
 const WINDOW_NANOS_MAX: Nanos = 10_000_000;
+/// If a commit takes longer than so many syncs, the followers are too far away to wait for them.
+const NEAR_SYNCS_MAX: Nanos = 3;
 /// What a window that is met adds to the score if it is for all pending commands. One for a part of them weighs less:
 /// it may be shorter than a round trip.
 const FULL_WEIGHT: usize = 64;
@@ -56,11 +58,12 @@ pub(super) struct Delay {
 }
 
 impl Delay {
-    /// A sync that took `sync_ns` has persisted a batch.
-    pub(super) fn on_synced(&mut self, now: Nanos, sync_ns: Nanos) {
+    /// A sync that took `sync_ns` has persisted a batch. The last commit took `commit_ns` from its proposal.
+    pub(super) fn on_synced(&mut self, now: Nanos, sync_ns: Nanos, commit_ns: Nanos) {
         let is_slow = sync_ns >= SLOW_SYNC_NANOS;
         self.sync_ns = if is_slow { sync_ns } else { 0 };
-        self.commit_until = is_slow.then(|| now + sync_ns.min(WINDOW_NANOS_MAX));
+        let is_awaited = is_slow && commit_ns <= NEAR_SYNCS_MAX * sync_ns;
+        self.commit_until = is_awaited.then(|| now + sync_ns.min(WINDOW_NANOS_MAX));
     }
 
     /// A commit has answered commands, while `waiting` others are pending.
@@ -119,5 +122,23 @@ impl Delay {
         let until = self.until().filter(|&until| until != self.timer)?;
         self.timer = until;
         Some(until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Nanos = 1_000_000;
+
+    #[test]
+    fn the_next_batch_waits_for_the_commit_of_near_followers_only() {
+        let mut delay = Delay::default();
+        delay.on_synced(10 * MS, 2 * MS, 4 * MS);
+        assert_eq!(delay.until(), Some(12 * MS));
+        delay.on_committed(11 * MS, 1, 1);
+        assert_eq!(delay.until(), None);
+        delay.on_synced(20 * MS, 2 * MS, 50 * MS);
+        assert_eq!(delay.until(), None);
     }
 }

@@ -145,8 +145,10 @@ struct InflightRecord {
     writing: Option<u64>,
     /// When its write started.
     since: Nanos,
-    /// Whether commands wait for it.
+    /// Whether it has a batch for which commands wait.
     has_commands: bool,
+    /// Whether the open record has a batch.
+    has_open_batch: bool,
 }
 
 impl InflightRecord {
@@ -198,6 +200,7 @@ impl<T: Default + 'static> Engine<T> {
                 writing: None,
                 since: 0,
                 has_commands: false,
+                has_open_batch: false,
             },
 
             events: VecDeque::new(),
@@ -527,6 +530,7 @@ impl<T: Default + 'static> Engine<T> {
                 Some(entries) => {
                     failpoint::reach(Point::BatchProposed);
                     self.batches.propose(self.clock.now, of_lane[0], entries);
+                    self.record.has_open_batch = true;
                 }
                 // Raft accepts nothing while the leadership is being transferred.
                 None => self.discard_open(of_lane[0], Outcome::NotLeader),
@@ -584,7 +588,8 @@ impl<T: Default + 'static> Engine<T> {
             return false;
         }
         (self.record.writing, self.record.since) = (Some(number), self.clock.now);
-        self.record.has_commands = self.batches.proposed_commands() > 0;
+        self.record.has_commands =
+            std::mem::take(&mut self.record.has_open_batch) && self.batches.proposed_commands() > 0;
         let last_indices = self.keyspace.begin_write();
         let is_vote = self.keyspace.take_has_vote();
         failpoint::reach(Point::RecordSubmitted);
@@ -601,7 +606,8 @@ impl<T: Default + 'static> Engine<T> {
         self.keyspace.on_persisted(number);
         failpoint::reach(Point::RaftNotified);
         if let Some(sync_ns) = self.log.sync_ns().filter(|_| self.record.has_commands) {
-            self.delay.on_synced(self.clock.now, sync_ns);
+            self.delay
+                .on_synced(self.clock.now, sync_ns, self.batches.last_commit_ns);
         }
     }
 

@@ -563,7 +563,7 @@ impl Group {
 
     /// Followers serve reads too, so they are sent each new commit index at once, unless the next entries carry it.
     pub(super) fn expect_entries(&mut self, will_follow: bool) {
-        self.raft.skip_bcast_commit(will_follow || self.is_alone());
+        self.raft.skip_bcast_commit(will_follow);
     }
 
     /// Reports that all records up to this one are persisted.
