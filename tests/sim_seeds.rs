@@ -13,13 +13,13 @@ fn check(seeds: RangeInclusive<u64>) {
 
 #[test]
 fn the_first_seeds_pass() {
-    check(1..=50);
+    check(1..=12);
 }
 
 #[test]
 #[ignore = "takes minutes; .ci/run runs it"]
 fn the_other_seeds_up_to_500_pass() {
-    check(51..=500);
+    check(13..=500);
 }
 
 #[test]
