@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator as Operator, CastKind, Distinct, Expr, Function, FunctionArgumentClause,
-    FunctionArguments, GroupByExpr, NamedWindowExpr, ObjectName, OrderByExpr, OrderByKind, Query,
-    Select, SelectItem, SetExpr, Statement, TableAlias, TableFactor, UnaryOperator, Visit, Visitor,
-    WindowType, visit_relations,
+    BinaryOperator as Operator, CaseWhen, CastKind, DataType, Distinct, Expr, Function,
+    FunctionArgumentClause, FunctionArguments, GroupByExpr, NamedWindowExpr, ObjectName,
+    OrderByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, Statement, TableAlias,
+    TableFactor, UnaryOperator, Visit, Visitor, WindowType, visit_relations,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
 
@@ -123,6 +123,17 @@ fn bounded_by(bound: &Expr) -> Role {
         Some(text) if text.contains(|it: char| it.is_ascii_digit()) => Role::Bounded,
         Some(_) => Role::Text,
         None => Role::Compared,
+    }
+}
+
+/// The role of a column that is cast to a type.
+fn cast_to(kind: &CastKind, data_type: &DataType) -> Role {
+    let is_text = ["VARCHAR", "TEXT", "STRING", "CHAR"]
+        .iter()
+        .any(|it| data_type.to_string().starts_with(it));
+    match (is_text, kind) {
+        (true, CastKind::Cast | CastKind::DoubleColon) => Role::Text,
+        _ => Role::Cast,
     }
 }
 
@@ -316,6 +327,15 @@ impl Collector {
             _ if tree::is_equality(operator) => self.add_equality(one, other),
             _ if tree::is_range(operator) => self.compare(one, bounded_by(other)),
             _ => {}
+        }
+    }
+
+    fn add_case(&mut self, operand: Option<&Expr>, cases: &[CaseWhen]) {
+        for case in cases {
+            match operand {
+                Some(operand) => self.add_label(operand, &case.condition, false),
+                None => self.add(&case.condition, Role::Condition),
+            }
         }
     }
 
@@ -582,28 +602,13 @@ impl Visitor for Collector {
                 operand,
                 conditions,
                 ..
-            } => {
-                for case in conditions {
-                    match operand {
-                        Some(operand) => self.add_label(operand, &case.condition, false),
-                        None => self.add(&case.condition, Role::Condition),
-                    }
-                }
-            }
+            } => self.add_case(operand.as_deref(), conditions),
             Expr::Cast {
                 expr,
                 kind,
                 data_type,
                 ..
-            } => {
-                let is_text = ["VARCHAR", "TEXT", "STRING", "CHAR"]
-                    .iter()
-                    .any(|it| data_type.to_string().starts_with(it));
-                match (is_text, kind) {
-                    (true, CastKind::Cast | CastKind::DoubleColon) => self.add(expr, Role::Text),
-                    _ => self.add(expr, Role::Cast),
-                }
-            }
+            } => self.add(expr, cast_to(kind, data_type)),
             Expr::BinaryOp { left, op, right } => {
                 self.add_operand(left, op, right);
                 self.add_operand(right, op, left);
