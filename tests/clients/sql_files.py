@@ -319,6 +319,8 @@ ORDERS = [
             "SELECT count(*) FROM F WHERE d > '14/01/2026'": [[2]],
             "SELECT count(*) FROM F WHERE x = 'NA' OR x > 9": [[2]],
             "SELECT year(d) FROM F WHERE x = 9": [[2026]],
+            "SELECT sum(CASE x WHEN 'NA' THEN 1 ELSE 0 END) FROM F": [[1]],
+            "SELECT count(*) FROM F WHERE x IS DISTINCT FROM 'NA'": [[2]],
         },
     ),
     ("stamps.csv", "t\n2026-01-01 10:00:00\n", {"SELECT count(*) FROM F WHERE t > '2026-01-01 09:00'": [[1]]}),

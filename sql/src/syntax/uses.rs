@@ -333,7 +333,7 @@ impl Collector {
     fn add_case(&mut self, operand: Option<&Expr>, cases: &[CaseWhen]) {
         for case in cases {
             match operand {
-                Some(operand) => self.add_label(operand, &case.condition, false),
+                Some(operand) => self.add_equality(operand, &case.condition),
                 None => self.add(&case.condition, Role::Condition),
             }
         }
@@ -590,7 +590,7 @@ impl Visitor for Collector {
                 list.iter().for_each(|it| self.add_equality(expr, it))
             }
             Expr::IsDistinctFrom(column, other) | Expr::IsNotDistinctFrom(column, other) => {
-                self.add_label(column, other, false);
+                self.add_equality(column, other);
             }
             Expr::Between { expr, low, .. } => self.compare(expr, bounded_by(low)),
             Expr::Extract { expr, .. } => self.compare(expr, Role::Compared),
