@@ -315,6 +315,7 @@ ORDERS = [
         "both.csv",
         "d,x\n15/01/2026,9\n31/12/2025,NA\n02/01/2027,10\n",
         {
+            "SELECT x, count(*) AS n FROM F WHERE x <> 'NA' GROUP BY ROLLUP(x) ORDER BY n DESC LIMIT 1": [[None, 2]],
             "SELECT d FROM F WHERE d LIKE '%/01/%' ORDER BY d": [["15/01/2026"], ["02/01/2027"]],
             "SELECT count(*) FROM F WHERE d > '14/01/2026'": [[2]],
             "SELECT count(*) FROM F WHERE x = 'NA' OR x > 9": [[2]],

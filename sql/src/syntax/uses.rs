@@ -343,6 +343,18 @@ impl Collector {
         order.iter().for_each(|it| self.add(&it.expr, Role::Sorted));
     }
 
+    /// Adds an expression of `GROUP BY`.
+    fn group(&mut self, expr: &Expr) {
+        match expr {
+            Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets) => {
+                for member in sets.iter().flatten() {
+                    self.add(member, Role::Neutral);
+                }
+            }
+            _ => self.add(expr, Role::Neutral),
+        }
+    }
+
     fn add_call(&mut self, call: &Function) {
         let (at, role) = match tree::function_name(call).as_str() {
             "starts_with" | "contains" | "regexp_like" => {
@@ -351,7 +363,7 @@ impl Collector {
                 }
                 (0, Role::Text)
             }
-            "count" => (0, Role::Neutral),
+            "count" | "grouping" => (0, Role::Neutral),
             "min" | "max" => (0, Role::Sorted),
             "date_part" => (1, Role::Compared),
             name if TEXT_FUNCTIONS.contains(&name) => (0, Role::Text),
@@ -533,7 +545,7 @@ impl Visitor for Collector {
             }
         }
         if let GroupByExpr::Expressions(all, _) = &select.group_by {
-            all.iter().for_each(|expr| self.add(expr, Role::Neutral));
+            all.iter().for_each(|expr| self.group(expr));
         }
         for window in &select.named_window {
             if let NamedWindowExpr::WindowSpec(window) = &window.1 {
