@@ -291,6 +291,7 @@ ORDERS = [
             "SELECT t FROM F WHERE t BETWEEN '2026-01-01 09:00' AND '2026-01-01 11:00'": [["2026-01-01T10:00:00Z"]],
             "SELECT count(*) FROM F WHERE t = '2026-01-01 10:00:00' OR t IN ('2026-01-01 08:00')": [[2]],
             "SELECT count(*) FROM F WHERE e.at < '2026-01-01 11:00'": [[1]],
+            "SELECT count(*) FROM F a, (SELECT y FROM (SELECT 1 AS y) a) b WHERE a.t < '2026-01-01 09:00'": [[1]],
             "SELECT substr(max(t), 1, 13) FROM F WHERE t >= '2026-01' AND t LIKE '%Z'": [["2026-01-01T10"]],
             "SELECT max(t) FROM F HAVING max(t) < '2026-01-01 11:00'": [["2026-01-01T10:00:00Z"]],
             "SELECT count(*) FROM (SELECT min(t) AS first FROM F) WHERE first < '2026-01-01 09:00'": [[1]],

@@ -236,13 +236,32 @@ struct Collector {
     uses: Uses,
     /// The table, and the common table expressions that read it.
     sources: BTreeSet<String>,
-    /// The qualifiers of tables, each with whether it reads the table.
+    /// The qualifiers of the tables in scope, each with whether it reads the table.
     qualifiers: Vec<(String, bool)>,
-    /// For each enclosing query and `SELECT`, whether it reads the table.
-    scopes: Vec<bool>,
+    /// The enclosing queries and `SELECT`s.
+    scopes: Vec<Scope>,
+}
+
+/// A query or a `SELECT`.
+struct Scope {
+    /// Whether it reads the table.
+    is_own: bool,
+    /// The number of qualifiers outside of it.
+    qualifiers: usize,
 }
 
 impl Collector {
+    fn enter(&mut self, is_own: bool) {
+        let qualifiers = self.qualifiers.len();
+        self.scopes.push(Scope { is_own, qualifiers });
+    }
+
+    fn leave(&mut self) {
+        if let Some(scope) = self.scopes.pop() {
+            self.qualifiers.truncate(scope.qualifiers);
+        }
+    }
+
     fn reads(&self, part: &impl Visit) -> bool {
         let check = |name: &ObjectName| match self.sources.contains(&table_name(name)) {
             true => ControlFlow::Break(()),
@@ -259,7 +278,7 @@ impl Collector {
         let mut tables = self.qualifiers.iter().rev();
         match tables.find(|it| it.0 == qualifier) {
             Some((_, is_own)) => *is_own,
-            None => self.scopes.last() != Some(&false),
+            None => self.scopes.last().is_none_or(|it| it.is_own),
         }
     }
 
@@ -504,10 +523,11 @@ impl Visitor for Collector {
                 self.rename(&table.alias, Some(&table.query));
             }
         }
-        self.scopes.push(match query.body.as_select() {
+        let is_own = match query.body.as_select() {
             Some(select) => self.reads(&select.from),
             None => self.reads(&query.body),
-        });
+        };
+        self.enter(is_own);
         if let (Some(order), Some(select)) = (&query.order_by, first_select(&query.body)) {
             self.add_tables(select);
             match &order.kind {
@@ -524,12 +544,13 @@ impl Visitor for Collector {
     }
 
     fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
-        self.scopes.pop();
+        self.leave();
         ControlFlow::Continue(())
     }
 
     fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<()> {
-        self.scopes.push(self.reads(&select.from));
+        let is_own = self.reads(&select.from);
+        self.enter(is_own);
         self.add_tables(select);
         self.uses.has_wildcard |= select.projection.is_empty();
         for item in &select.projection {
@@ -560,7 +581,7 @@ impl Visitor for Collector {
     }
 
     fn post_visit_select(&mut self, _: &Select) -> ControlFlow<()> {
-        self.scopes.pop();
+        self.leave();
         ControlFlow::Continue(())
     }
 
