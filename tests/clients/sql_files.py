@@ -409,6 +409,15 @@ DOUBTS = [
         'n,x\na,"1,500"\n',
         {"SELECT sum(x) FROM 'lands/*.csv'": Error("separately"), "SELECT count(*) FROM 'lands/*.csv'": [[2]]},
     ),
+    (
+        "replaced.csv",
+        "d;x;y\n01/02/2026;1,250;1,5\n03/01/2026;2,500;2\n",
+        {
+            "SELECT sum(x::DOUBLE) FROM (SELECT replace(x, ',', '.') AS x FROM F)": [[3.75]],
+            "WITH c AS (SELECT replace(y, ',', '.') AS y FROM F) SELECT sum(y::DOUBLE) FROM c": [[3.5]],
+            "WITH c AS (SELECT to_date(d, '%d/%m/%Y') AS d FROM F) SELECT max(d) FROM c": [["2026-02-01"]],
+        },
+    ),
     ("five.csv", "id\n5\n", {}),
     (
         "codes.csv",

@@ -149,6 +149,7 @@ impl Uses {
             uses: Uses::default(),
             sources: BTreeSet::from([fold(table)]),
             qualifiers: Vec::new(),
+            rewritten: HashMap::new(),
             scopes: Vec::new(),
         };
         let _ = statement.visit(&mut collector);
@@ -238,6 +239,8 @@ struct Collector {
     sources: BTreeSet<String>,
     /// The qualifiers of the tables in scope, each with whether it reads the table.
     qualifiers: Vec<(String, bool)>,
+    /// The [rewritten](rewritten_names) names of each common table expression.
+    rewritten: HashMap<String, BTreeSet<String>>,
     /// The enclosing queries and `SELECT`s.
     scopes: Vec<Scope>,
 }
@@ -248,12 +251,26 @@ struct Scope {
     is_own: bool,
     /// The number of qualifiers outside of it.
     qualifiers: usize,
+    /// The [rewritten](rewritten_names) names of its only table.
+    rewritten: BTreeSet<String>,
 }
 
 impl Collector {
-    fn enter(&mut self, is_own: bool) {
-        let qualifiers = self.qualifiers.len();
-        self.scopes.push(Scope { is_own, qualifiers });
+    fn enter(&mut self, is_own: bool, select: Option<&Select>) {
+        let only = match select.map(|it| it.from.as_slice()) {
+            Some([table]) if table.joins.is_empty() => Some(&table.relation),
+            _ => None,
+        };
+        let rewritten = match only {
+            Some(TableFactor::Table { name, .. }) => self.rewritten.get(&table_name(name)).cloned(),
+            Some(TableFactor::Derived { subquery, .. }) => Some(rewritten_names(subquery)),
+            _ => None,
+        };
+        self.scopes.push(Scope {
+            is_own,
+            qualifiers: self.qualifiers.len(),
+            rewritten: rewritten.unwrap_or_default(),
+        });
     }
 
     fn leave(&mut self) {
@@ -294,7 +311,13 @@ impl Collector {
         let Some(name) = tree::name(column) else {
             return;
         };
+        let is_rewritten = matches!(column, Expr::Identifier(_))
+            && self
+                .scopes
+                .last()
+                .is_some_and(|it| it.rewritten.contains(&fold(&name.value)));
         let role = match role {
+            _ if is_rewritten => Role::Neutral,
             _ if self.is_own(column) => role,
             Role::Neutral | Role::Text => Role::Neutral,
             _ => Role::Foreign,
@@ -504,6 +527,39 @@ fn expression(item: &SelectItem) -> Option<&Expr> {
     }
 }
 
+/// Whether an expression changes a text, beyond removing blanks and missing values.
+fn rewrites_text(expr: &Expr) -> bool {
+    match expr {
+        Expr::Nested(expr) | Expr::Cast { expr, .. } | Expr::Trim { expr, .. } => {
+            rewrites_text(expr)
+        }
+        Expr::Substring { .. } => true,
+        Expr::Function(call) => match tree::function_name(call).as_str() {
+            "btrim" | "coalesce" | "ltrim" | "nullif" | "rtrim" => {
+                tree::arguments(call).any(rewrites_text)
+            }
+            name => TEXT_FUNCTIONS.contains(&name),
+        },
+        _ => false,
+    }
+}
+
+/// The folded aliases of such expressions in a query. After `replace(x, ',', '.') AS x`, `x` is not the file's column.
+fn rewritten_names(query: &Query) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for item in first_select(&query.body)
+        .into_iter()
+        .flat_map(|it| &it.projection)
+    {
+        if let SelectItem::ExprWithAlias { expr, alias } = item
+            && rewrites_text(expr)
+        {
+            names.insert(fold(&alias.value));
+        }
+    }
+    names
+}
+
 /// The `SELECT` that names the columns of a query.
 fn first_select(body: &SetExpr) -> Option<&Select> {
     match body {
@@ -521,13 +577,15 @@ impl Visitor for Collector {
             if self.reads(&table.query) {
                 self.sources.insert(fold(&table.alias.name.value));
                 self.rename(&table.alias, Some(&table.query));
+                let name = fold(&table.alias.name.value);
+                self.rewritten.insert(name, rewritten_names(&table.query));
             }
         }
         let is_own = match query.body.as_select() {
             Some(select) => self.reads(&select.from),
             None => self.reads(&query.body),
         };
-        self.enter(is_own);
+        self.enter(is_own, query.body.as_select());
         if let (Some(order), Some(select)) = (&query.order_by, first_select(&query.body)) {
             self.add_tables(select);
             match &order.kind {
@@ -550,7 +608,7 @@ impl Visitor for Collector {
 
     fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<()> {
         let is_own = self.reads(&select.from);
-        self.enter(is_own);
+        self.enter(is_own, Some(select));
         self.add_tables(select);
         self.uses.has_wildcard |= select.projection.is_empty();
         for item in &select.projection {
