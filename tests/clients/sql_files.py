@@ -441,6 +441,7 @@ DOUBTS = [
     ("loss.csv", "n,x\na,(500)\nb,100\nc,7\n", {"SELECT count(*) FROM F": [[3]]}),
     ("unnamed.csv", "land,note,\nNorth,late,5\nEast,ok,6\n", {"SELECT sum(column2) FROM F": [[11]]}),
     ("comments.csv", "# a\nn,x\na,1\n# b\nb,2\n", SUM),
+    ("remarks.csv", "# a\nn,x\na,1\n# b, 7\n#f00,2\nc,0\n", SUM),
     ("words.csv", "word\n" + "a\n" * 300 + "total\nzoo\n", {"SELECT count(*) FROM F": [[302]]}),
     ("pivot.csv", "name,age\n(blank),(blank)\na,1\nb,2\n", {"SELECT count(*) FROM F": [[3]]}),
     ("unknown.csv", "name,age\n,unknown\nBob,30\nCy,40\n", {"SELECT count(*) FROM F": Error("units='keep'")}),

@@ -175,10 +175,10 @@ impl Records {
                         || is_line
                             && [FENCE.as_bytes(), END_OF_FILE]
                                 .contains(&splitter.text.trim_ascii_end())
-                        || is_line
-                            && table.has_comments
+                        || table.has_comments
                             && table.width > 1
                             && splitter.text[0] == b'#'
+                            && (is_line || splitter.text.starts_with(b"# "))
                         || *has_end && skips_totals(splitter, table, options)?;
                     if !is_skipped {
                         return Ok(Some(splitter.text.len()));
