@@ -438,6 +438,7 @@ DOUBTS = [
         },
     ),
     ("sku.csv", "sku,note\nTBD,\n1001,a\n1002,b\n", {"SELECT count(*) FROM F": [[3]]}),
+    ("losses.csv", "x\n(500)\n100\n7\n", {"SELECT count(*) FROM F": [[3]]}),
     ("loss.csv", "n,x\na,(500)\nb,100\nc,7\n", {"SELECT count(*) FROM F": [[3]]}),
     ("unnamed.csv", "land,note,\nNorth,late,5\nEast,ok,6\n", {"SELECT sum(column2) FROM F": [[11]]}),
     ("comments.csv", "# a\nn,x\na,1\n# b\nb,2\n", SUM),

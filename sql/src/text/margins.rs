@@ -28,11 +28,14 @@ const PLACEHOLDERS: [&str; 7] = [
     "blank", "none", "empty", "unknown", "other", "not set", "leer",
 ];
 
-/// Whether a cell is a unit such as `kg`, `m/s` or `EUR`, or anything but a placeholder in brackets.
+/// Whether a cell is a unit such as `kg`, `m/s` or `EUR`, or anything in brackets but a placeholder or an amount.
 pub fn is_unit(text: &str) -> bool {
     let text = text.trim().to_lowercase();
     if text.starts_with(['(', '[']) {
-        return !PLACEHOLDERS.contains(&text.trim_matches(['(', ')', '[', ']']));
+        let inner = text.trim_matches(['(', ')', '[', ']']);
+        // Accountants write (500) for a loss. (000) stands for thousands.
+        let is_amount = text.starts_with('(') && inner.parse::<u64>().is_ok_and(|it| it > 0);
+        return !is_amount && !PLACEHOLDERS.contains(&inner);
     }
     let is_listed = |word: &str| UNITS.split(' ').any(|it| it == word);
     let is_simple = |word: &str| {
