@@ -503,6 +503,11 @@ DOUBTS = [
         {"SELECT x FROM read_csv(F, types={'x': 'DECIMAL(10, 2)'})": [[2], [-0.13]]},
     ),
     (
+        "exact.csv",
+        "x\n-17\n0.5\n1.25\n",
+        {"SELECT x FROM read_csv(F, types={'x': 'DECIMAL(4, 2)'})": [[-17], [0.5], [1.25]]},
+    ),
+    (
         "nines.csv",
         "g,x\n" + f"a,{'9' * 38}\n" * 2,
         {
