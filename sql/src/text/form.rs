@@ -35,7 +35,13 @@ impl Form {
         if text.len() > BYTES_MAX || text.starts_with('#') || !text.bytes().any(is_digit) {
             return Form::Word;
         }
-        number(text).or_else(|| date(text)).unwrap_or(Form::Code)
+        // A date of ISO 8601 is no number, and the attempt to parse it as one allocates.
+        let as_number = if values::is_iso(text) {
+            None
+        } else {
+            number(text)
+        };
+        as_number.or_else(|| date(text)).unwrap_or(Form::Code)
     }
 
     /// Whether it is a number or a date that is out of order among values with this pattern.
