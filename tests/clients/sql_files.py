@@ -383,6 +383,7 @@ ORDERS = [
         "x\n9\n10\n007\n",
         {
             "SELECT x FROM F ORDER BY x": [["007"], ["9"], ["10"]],
+            "SELECT min(x) FROM F": [[7]],
             "SELECT count(*) FROM (SELECT DISTINCT ON (x) x FROM F ORDER BY x)": [[3]],
             "SELECT cardinality(array_agg(DISTINCT x ORDER BY x)) FROM F": [[3]],
         },
