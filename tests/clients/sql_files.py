@@ -420,6 +420,7 @@ DOUBTS = [
         },
     ),
     ("five.csv", "id\n5\n", {}),
+    ("seasons.csv", "season,x\nWinter,1\nSpring,2\nSummer,3\n", {"SELECT sum(x) FROM F": [[6]]}),
     (
         "codes.csv",
         "id,code\n007,12E3\n7,1E10\n",

@@ -60,7 +60,9 @@ pub fn is_totals_label(text: &str) -> bool {
 /// Whether a text is empty or has a word for totals.
 pub fn may_name_totals(text: &str) -> bool {
     let text = text.to_lowercase();
-    text.is_empty() || TOTALS.iter().any(|it| text.contains(it))
+    let is_total =
+        |word: &str| word.starts_with("gesamt") || TOTALS.iter().any(|it| word.ends_with(it));
+    text.is_empty() || text.split(|it: char| !it.is_alphabetic()).any(is_total)
 }
 
 /// Whether bytes are only blanks, line ends and delimiters.
