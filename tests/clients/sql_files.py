@@ -420,6 +420,11 @@ DOUBTS = [
         },
     ),
     ("five.csv", "id\n5\n", {}),
+    (
+        "unlabelled.csv",
+        "n,x\na,1\nb,2\n,3\n",
+        {"SELECT sum(x) FROM F WHERE x IS NOT NULL": TOTALS, "SELECT sum(x) FROM F WHERE n IS NOT NULL": [[3]]},
+    ),
     ("seasons.csv", "season,x\nWinter,1\nSpring,2\nSummer,3\n", {"SELECT sum(x) FROM F": [[6]]}),
     (
         "codes.csv",

@@ -109,6 +109,8 @@ pub struct Uses {
     hides_names: bool,
     /// The texts with which columns are compared.
     pub labels: BTreeSet<Label>,
+    /// The folded names that are tested for NULL.
+    pub null_tests: BTreeSet<String>,
 }
 
 /// Whether an expression is a literal that is neither a plain number nor a date of ISO 8601.
@@ -654,7 +656,8 @@ impl Visitor for Collector {
             }
             Expr::IsNull(column) | Expr::IsNotNull(column) => {
                 self.add(column, Role::Neutral);
-                self.uses.labels.insert(Label::default());
+                let name = tree::subject(column).and_then(tree::name);
+                self.uses.null_tests.extend(name.map(|it| fold(&it.value)));
             }
             Expr::Like {
                 expr: column,

@@ -12,7 +12,7 @@ use super::conversion::Conversions;
 use super::decoder::{Decoder, TextFile};
 use super::kind::Kind;
 use super::margins;
-use super::options::Format;
+use super::options::{Format, Label};
 use super::profile::Profile;
 use super::records::Structure;
 use super::scan::TextTable;
@@ -77,6 +77,11 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
         .iter()
         .filter(|it| margins::may_name_totals(&it.text));
     options.labels = labels.filter(|_| format == Format::Csv).cloned().collect();
+    // A test for NULL may exclude totals without a label. Only the survey shows whether it concerns the first column.
+    let mut lenient = options.clone();
+    if format == Format::Csv && !uses.null_tests.is_empty() {
+        lenient.labels.push(Label::default());
+    }
     loop {
         let rows = match (format, is_exact || options.ignores_errors) {
             (Format::Lines, _) => SAMPLE_ROWS,
@@ -86,7 +91,7 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
         let mut surveys = Vec::new();
         for Found { file, .. } in files {
             surveys.push(
-                survey(file, format, &options, rows)
+                survey(file, format, &lenient, rows)
                     .await
                     .map_err(|cause| files::error(&file.path, cause))?,
             );
@@ -94,6 +99,12 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
         is_exact = format == Format::Lines || surveys.iter().all(|it| it.is_complete);
         let columns = Columns::join(inputs, &surveys)?;
         let names: Vec<_> = columns.all.iter().map(|it| it.0.as_str()).collect();
+        if names
+            .first()
+            .is_some_and(|it| uses.null_tests.contains(&fold(it)))
+        {
+            options.labels.clone_from(&lenient.labels);
+        }
         let uses = &uses.with_columns(&names);
         let circumstances = circumstances(inputs, &surveys, is_exact);
         let mut chooser = Chooser::new(&options, uses, circumstances, &columns.all);
