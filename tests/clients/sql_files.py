@@ -421,6 +421,11 @@ DOUBTS = [
     ),
     ("five.csv", "id\n5\n", {}),
     (
+        "strings.json",
+        '{"a":"9","b":"10","x":"9.50"}\n{"a":"8","b":"20","x":"8.25"}\n',
+        {"SELECT count(*) FROM F WHERE a < b": [[2]], "SELECT count(*) FROM F WHERE x > 9": [[1]]},
+    ),
+    (
         "unlabelled.csv",
         "n,x\na,1\nb,2\n,3\n",
         {"SELECT sum(x) FROM F WHERE x IS NOT NULL": TOTALS, "SELECT sum(x) FROM F WHERE n IS NOT NULL": [[3]]},

@@ -240,8 +240,8 @@ impl<'a> Chooser<'a> {
             let is_number = matches!(kind, Kind::Number { .. });
             self.convert(name, kind, true, |role| match role {
                 Role::Sorted => is_unsorted,
-                Role::Bounded | Role::Compared => is_unsorted || !is_number,
-                Role::Number | Role::Condition => true,
+                Role::Bounded => is_unsorted || !is_number,
+                Role::Compared | Role::Number | Role::Condition => true,
                 _ => false,
             });
             return (text, notes.concat());
