@@ -140,8 +140,17 @@ fn attempt(
     } = request.head;
     let link = lane.0;
     let peers = node.peers.as_ref();
+    let sender = node
+        .clients
+        .get(link)
+        .and_then(|client| client.peer.as_ref());
+    let is_own = sender
+        .zip(peers)
+        .is_some_and(|(sender, peers)| sender.name == peers.own.name);
+    // A leader that stops without a successor leaves the commands of other nodes to the next one.
+    let is_leaving = !is_own && !node.lifecycle.stopping.accepts_writes();
     let is_rejecting = peers.is_some_and(|peers| peers.forwarded.is_rejecting(lane));
-    if is_rejecting || !node.engine.keyspace.is_leader(shard) {
+    if is_rejecting || is_leaving || !node.engine.keyspace.is_leader(shard) {
         answer::reject_forwarded(node, link, shard, id);
         return true;
     }
@@ -150,13 +159,6 @@ fn attempt(
     if is_congested || node.is_transferring(shard) {
         return false;
     }
-    let sender = node
-        .clients
-        .get(link)
-        .and_then(|client| client.peer.as_ref());
-    let is_own = sender
-        .zip(peers)
-        .is_some_and(|(sender, peers)| sender.name == peers.own.name);
     let mut out = std::mem::take(&mut node.scratch.forwarded);
     let reply = Reply::new(&mut out, format).with_bytes_max(node.config.options.output_bytes_max);
     let mut ctx = Context::new(node, net, reply, link);

@@ -10,7 +10,7 @@ import time
 import partition
 from balancing import Balancer
 from cluster import Cluster
-from deployment import Error, expect, has_reply, info
+from deployment import Deployment, Error, expect, has_reply, info
 from harness import check, check_time, contains, equal, scenario
 from resp import ErrorReply, Push, encode
 from server import Connection, Server, eventually
@@ -181,6 +181,21 @@ def clients_of_every_kind_notice_only_a_pause(request):
         pauses = [(fault, round(fail_leader(cluster, balancer, fault), 2)) for fault in faults]
         cluster.wait_until_equal()
         return f"longest pauses in seconds: {pauses}"
+
+
+@scenario(only_marline=True, seconds=240)
+def a_leader_that_stops_without_a_successor_causes_only_a_pause(_server):
+    """Followers whose disks were slow recently are not given the leadership."""
+    with Deployment(is_cluster=True) as deployment:
+        eventually(lambda: all(map(has_sessions, deployment.nodes)), "the nodes have no sessions")
+        for slow_ms in (1800, 20):
+            for node, disk in zip(deployment.nodes, deployment.disks, strict=True):
+                disk.ignore_syncs, disk.slow_sync_ms = 0, 50 if node is deployment.leader else slow_ms
+            equal(deployment.front.call("SET", "k", slow_ms), "OK")
+        with Load([deployment.front]) as load:
+            load.wait_for_progress()
+            deployment.leader.terminate()
+            load.wait_for_progress()
 
 
 def partition_leaders(count):
