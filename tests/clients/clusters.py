@@ -232,6 +232,8 @@ def cli_cluster_shows_unreachable_nodes(_server):
         contains(cluster_table(first, fails=True)[1], "no leader")
         second.start()
         eventually(lambda: first.is_ready() and "meta" in cluster.leaders(), "no new leaders")
+        # A read waits until the new leader has applied its log.
+        equal(first.call("DBSIZE"), KEYS)
         table = json.loads(run(marline_binary(), "cli", "--cluster", "--json", "-p", first.port))
         equal(sorted(node["state"] for node in table["nodes"]), ["unreachable", "up", "up"], "states")
         equal(sum(node["leads"] or 0 for node in table["nodes"]), 2, "shards with a leader")
