@@ -64,6 +64,8 @@ struct Record {
     payload: RecordData,
     /// Length of the payload, which is dropped when it is written.
     bytes: usize,
+    /// The most memory that it takes until it is written.
+    memory_bytes: usize,
     /// The last log index of each shard with data in it.
     last_indices: Vec<(u16, u64)>,
     /// Whether a batch waits for it.
@@ -78,6 +80,7 @@ impl Record {
         Record {
             payload: RecordData::default(),
             bytes: 0,
+            memory_bytes: 0,
             last_indices: Vec::new(),
             is_awaited: false,
             is_vote: false,
@@ -124,6 +127,8 @@ struct Queue {
     records: VecDeque<Record>,
     /// Their bytes, including records that a job is writing.
     bytes: usize,
+    /// Their memory.
+    memory_bytes: usize,
 }
 
 /// Syncs that run beside writes.
@@ -276,6 +281,11 @@ impl LogWriter {
     pub fn sync_ns(&self) -> Option<Nanos> {
         let log = self.log.as_ref()?;
         (log.sync == Sync::Always).then_some(self.stats.last_ns)
+    }
+
+    /// Bytes of memory of the records that wait to be written.
+    pub(super) fn queued_memory_bytes(&self) -> usize {
+        self.log.as_ref().map_or(0, |log| log.queue.memory_bytes)
     }
 
     /// Bytes that wait to be written.

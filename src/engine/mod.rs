@@ -319,6 +319,11 @@ impl<T: Default + 'static> Engine<T> {
         self.keyspace.uncommitted_bytes() + self.batches.bytes()
     }
 
+    /// Bytes of memory of the records that are not on the disk yet.
+    pub fn unwritten_bytes(&self) -> usize {
+        self.record.open.memory_bytes() + self.log.queued_memory_bytes()
+    }
+
     /// What the next batch holds that waits for this node's log only, if that has its entries.
     pub fn next_persisted(&mut self) -> Option<&mut T> {
         let shards = self.keyspace.shards();

@@ -23,16 +23,18 @@ impl Node {
         used.max(keyspace.dataset_bytes())
     }
 
-    /// Bytes that eviction cannot free: the log that is kept for other nodes or waits for the disk, uncommitted work,
-    /// the replies of client sessions, and Lua's memory.
+    /// Bytes that eviction cannot free: the log that is kept for other nodes or waits for the disk or a link,
+    /// uncommitted work, the replies of client sessions, and Lua's memory.
     pub fn uncounted_bytes(&self) -> usize {
         let lua = self.scripts.usage().1 + self.scripts.functions.usage().1;
-        let log = self.engine.keyspace.reserved().log + self.engine.log.queued_bytes();
+        let log = self.engine.keyspace.reserved().log + self.engine.unwritten_bytes();
         let replicas = self.engine.keyspace.replicas();
         let sessions: usize = replicas
             .map(|it| it.store().sessions().memory_bytes())
             .sum();
-        log + self.engine.uncommitted_bytes() + lua + sessions
+        let links = self.peers.iter().flat_map(|peers| peers.links.iter());
+        let unsent: usize = links.map(|(_, link)| link.waiting_log_bytes()).sum();
+        log + unsent + self.engine.uncommitted_bytes() + lua + sessions
     }
 
     /// Measures the memory that keys and values do not take. Once a turn, because it takes longer than a command.

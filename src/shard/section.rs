@@ -145,6 +145,11 @@ impl RecordData {
         self.bytes.len() + self.inserted_bytes
     }
 
+    /// Bytes of its memory, without the long data.
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes.capacity()
+    }
+
     /// Whether it has no section.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

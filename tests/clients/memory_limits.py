@@ -64,6 +64,14 @@ def pipelined_sets_with_eviction_stay_within_5_percent_of_maxmemory(deployment):
     equal(set(overfill(deployment, 32 * MEBIBYTE)), {"OK"})
 
 
+@scenario(options=("--maxmemory", "32mb", *LRU))
+def entries_that_wait_for_the_slow_disk_of_a_follower_do_not_count_as_its_memory(deployment):
+    for node, disk in zip(deployment.nodes, deployment.disks, strict=True):
+        if node not in (deployment.leader, deployment.front):
+            disk.slow_sync_ms, disk.ignore_syncs = 200, 0
+    equal(set(overfill(deployment, 32 * MEBIBYTE)), {"OK"})
+
+
 @scenario(options=("--maxmemory", "32mb"))
 def pipelined_sets_without_eviction_stay_within_5_percent_of_maxmemory(deployment):
     replies = overfill(deployment, 32 * MEBIBYTE)

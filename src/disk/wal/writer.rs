@@ -136,11 +136,16 @@ impl Wal {
             let bytes = record::record_bytes(payload.len(), current.codec.cipher.is_some());
             self.end + bytes <= current.bytes
         });
-        match fits {
-            true => self.append_to_current(payload, sync)?,
-            false => self.start_segment(payload)?,
-        }
-        Ok(self.newest())
+        // Room for the framing too, which would otherwise double a long buffer.
+        let framed = segment_bytes_for(payload.len(), self.key.is_some()) as usize;
+        self.buffer.reserve_exact(framed + ALIGN_BYTES);
+        let appended = match fits {
+            true => self.append_to_current(payload, sync),
+            false => self.start_segment(payload),
+        };
+        self.buffer.clear();
+        self.buffer.shrink_to(BUFFER_BYTES_KEPT);
+        appended.map(|()| self.newest())
     }
 
     /// Makes all appended records durable.
@@ -314,7 +319,6 @@ impl Wal {
         let current = self.current.as_ref().expect("it has enough space");
         let head = Head::new(Kind::Data, self.chain, self.sequence, self.synced);
         self.buffer.clear();
-        self.buffer.shrink_to(BUFFER_BYTES_KEPT);
         let chain = current.codec.encode(head, payload, &mut self.buffer);
         let next = self.end + self.buffer.len() as u64;
         terminate(&mut self.buffer, current.bytes - self.end);
@@ -425,7 +429,6 @@ impl Wal {
             bytes: file.bytes,
         };
         self.buffer.clear();
-        self.buffer.shrink_to(BUFFER_BYTES_KEPT);
         self.buffer.extend_from_slice(&header);
         let (first, synced) = (self.sequence, self.sequence);
         let head = Head::new(Kind::Open, self.chain, first, synced);

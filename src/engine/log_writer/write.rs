@@ -126,10 +126,14 @@ impl<T: Default + 'static> Engine<T> {
     ) {
         if let Some(log) = &mut self.log.log {
             let bytes = payload.len();
+            // The payload is joined, and copied once more for its framing.
+            let memory_bytes = payload.memory_bytes().max(bytes) + bytes;
             log.queue.bytes += bytes;
+            log.queue.memory_bytes += memory_bytes;
             log.queue.records.push_back(Record {
                 payload,
                 bytes,
+                memory_bytes,
                 last_indices,
                 is_awaited: true,
                 is_vote,
@@ -268,6 +272,7 @@ impl<T: Default + 'static> Engine<T> {
             writer.stats.bytes += bytes as u64;
             writer.stats.bytes_since_snapshot += bytes as u64;
             log.queue.bytes -= bytes;
+            log.queue.memory_bytes -= record.memory_bytes;
             log.is_unconfirmed = bytes > 0;
             is_persisted |= record.is_awaited;
             writer.segments.note(segment, &record.last_indices);

@@ -214,6 +214,11 @@ impl Link {
         true
     }
 
+    /// Bytes of memory of the log entries that wait to be sent.
+    pub fn waiting_log_bytes(&self) -> usize {
+        self.outbox.appends.iter().map(Vec::capacity).sum()
+    }
+
     /// Sends the messages and requests of this turn; without a connection they are dropped.
     pub fn flush(&mut self, net: &mut Net<'_, impl App>) {
         let Some(conn) = self.conn else {
