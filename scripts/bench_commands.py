@@ -18,6 +18,7 @@ import dataclasses
 import functools
 import itertools
 import os
+import pathlib
 import random
 import re
 import shlex
@@ -29,6 +30,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from bench_applications import ONE_NODE, add_peers_option, peers, send
 from benchmark import CONNECTIONS, LOAD_CORE, SERVER_CORE, Benchmark, main, running
 from command_cases import JSON, PLAIN, SIZED, UNMEASURED, VALUE_BYTES, Command, fill_commands, lines, member
+from ratio_chart import chart
 
 # isort: split
 from harness import check
@@ -49,6 +51,7 @@ LAST, LAST_REPLY = encode(("ECHO", "end-of-pipeline")), b"end-of-pipeline\r\n"
 class Result:
     """Nanoseconds of CPU time for one run of a case, by server."""
 
+    group: str
     case: str
     size: str
     times: Mapping[str, float]
@@ -71,6 +74,7 @@ MISSING: list[str] = []
 def add_options(parser: argparse.ArgumentParser) -> None:
     add_peers_option(parser)
     parser.add_argument("--only", default="", metavar="REGEX", help="only cases whose commands or type match")
+    parser.add_argument("--chart", type=pathlib.Path, metavar="FILE", help="also draw all ratios, as SVG")
     parser.set_defaults(rounds=5, seconds=0.01)
 
 
@@ -175,7 +179,7 @@ def add(result: Result) -> None:
 
 
 def commands_without_case(server: Server) -> list[str]:
-    cases = [case for text in (*SIZED.values(), PLAIN) for case in lines(text)]
+    cases = [case for text in (*SIZED.values(), *PLAIN.values()) for case in lines(text)]
     words = [words for case in cases for words in words_of(case.lower())]
     known = {name for command in words for name in (command[0], "|".join(command[:2]))}
     exempt = {name for names in UNMEASURED.values() for name in names.split()}
@@ -185,16 +189,19 @@ def commands_without_case(server: Server) -> list[str]:
 
 
 def table(benchmark: Benchmark) -> None:
-    sized = [case for kind, text in SIZED.items() for case in lines(text) if is_selected(benchmark, f"{case} {kind}")]
-    plain = [case for case in lines(PLAIN) if is_selected(benchmark, case)]
+    def selected(texts: Mapping[str, str]) -> list[tuple[str, str]]:
+        cases = [(group, case) for group, text in texts.items() for case in lines(text)]
+        return [(group, case) for group, case in cases if is_selected(benchmark, f"{case} {group}")]
+
+    sized, plain = selected(SIZED), selected(PLAIN)
     large, before = max(benchmark.options.keys // 10, SMALL), dict[str, Result]()
     with all_servers(benchmark) as servers:
         MISSING.extend(commands_without_case(servers[ONE_NODE]))
         for size, cases in ((SMALL, sized + plain), (large, sized), (10 * large, sized)):
             for server in servers.values() if cases else ():
                 send(server, [("FLUSHALL",), *fill_commands(size)])
-            for case in cases:
-                result = Result(case, f"{size:,}", measure(benchmark, servers, case, size))
+            for group, case in cases:
+                result = Result(group, case, f"{size:,}", measure(benchmark, servers, case, size))
                 if size > large:
                     own, best = result.times[ONE_NODE] / before[case].times[ONE_NODE], result.best / before[case].best
                     if own > GROWTH_MAX * max(best, 1):
@@ -210,7 +217,8 @@ def values(benchmark: Benchmark) -> None:
                 if is_selected(benchmark, case):
                     for server in servers.values():
                         send(server, [("SET", f"key:{number:012}", b"v" * length) for number in range(SMALL)])
-                    add(Result(case, f"{length:,} bytes", measure(benchmark, servers, case, SMALL, b"v" * length)))
+                    times = measure(benchmark, servers, case, SMALL, b"v" * length)
+                    add(Result("lengths of values", case, f"{length:,} bytes", times))
 
 
 def publish(server: Server, seconds: float) -> list[float]:
@@ -235,7 +243,7 @@ def pubsub(benchmark: Benchmark) -> None:
         with all_servers(benchmark) as servers:
             functions = {it: functools.partial(publish, one, benchmark.options.seconds) for it, one in servers.items()}
             times = {name: nanos for name, (nanos,) in benchmark.alternate(functions).items()}
-            add(Result("PUBLISH", f"{SUBSCRIBERS:,} subscribers", times))
+            add(Result("others", "PUBLISH", f"{SUBSCRIBERS:,} subscribers", times))
 
 
 def print_results() -> None:
@@ -254,7 +262,10 @@ def print_results() -> None:
 
 if __name__ == "__main__":
     parts = {"table": table, "values": values, "pubsub": pubsub}
-    main("scripts/bench commands", __doc__, parts, keys=200_000, add_options=add_options)
+    options = main("scripts/bench commands", __doc__, parts, keys=200_000, add_options=add_options)
     print_results()
+    if options.chart:
+        groups = {it.group: [other.ratio for other in RESULTS if other.group == it.group] for it in RESULTS}
+        options.chart.write_text(chart("CPU time of the better peer, divided by Marline's", groups))
     if MISSING:
         sys.exit(f"commands without a case in scripts/command_cases.py: {' '.join(MISSING)}")

@@ -193,7 +193,7 @@ def interrupt(*_):
 
 
 def main(program, description, cases, peer="Redis", keys=10_000_000, programs=("redis-server",), add_options=None):
-    """Runs the chosen cases and prints their table. `keys`: default of --keys; `programs`: the peers."""
+    """Runs the chosen cases, prints their table, returns the options. `keys`: default of --keys; `programs`: peers."""
     parser = argparse.ArgumentParser(prog=program, description=description,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("cases", nargs="*", choices=[*cases, []], metavar="CASE", help="without one, all cases run")
@@ -228,3 +228,4 @@ def main(program, description, cases, peer="Redis", keys=10_000_000, programs=("
     for title, rows in benchmark.tables.items():
         print(f"\n### {title}")
         print_table(*rows)
+    return options

@@ -104,23 +104,27 @@ SIZED = {
 }
 
 # Cases that run at the smallest size only.
-PLAIN = f"""
-    INCR n | DECR n | INCRBY n 5 | DECRBY n 5 | INCRBYFLOAT float 0.5 | LCS {{k}} {{k}} | INCREX n BYINT 2
-    WAITAOF 0 0 0 | LOLWUT VERSION 1 | RESTORE-ASKING copy 0 {{dump}} REPLACE
-    PING | ECHO {{m}} | TIME | INFO | ROLE | LASTSAVE | SELECT 0 | HELLO 2 | RESET | WAIT 0 0
-    MULTI ; INCR n ; EXPIRE n 1000 ; EXEC | MULTI ; DISCARD | WATCH {{k}} ; UNWATCH
-    SELECT 1 ; SET k v ; FLUSHDB ; SELECT 0
-    SUBSCRIBE c ; UNSUBSCRIBE c | PSUBSCRIBE c* ; PUNSUBSCRIBE c* | SSUBSCRIBE c ; SUNSUBSCRIBE c
-    PUBLISH c {{m}} | SPUBLISH c {{m}} | PUBSUB NUMSUB c | PUBSUB SHARDNUMSUB c | PUBSUB NUMPAT | PUBSUB CHANNELS
-    PUBSUB SHARDCHANNELS | CLIENT ID | CLIENT SETNAME name | CLIENT GETNAME | CLIENT SETINFO LIB-NAME name
-    EVAL "return 1" 0 | EVAL_RO "{SCRIPT}" 1 {{k}} | EVALSHA {SHA} 1 {{k}} | EVALSHA_RO {SHA} 1 {{k}}
-    SCRIPT EXISTS {SHA} | SCRIPT LOAD "{SCRIPT}" | FCALL read 1 {{k}} | FCALL_RO read 1 {{k}}
-    EVAL "local n = redis.call('INCR', KEYS[1]) redis.call('PEXPIRE', KEYS[1], 60000) return n" 1 n
-    EVAL "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end" 1 {{k}} other
-    EVAL "return string.match(ARGV[1], '^(%w+):(%d+)$')" 0 {{m}}
-    EVAL "return cjson.encode(cjson.decode(ARGV[1]))" 0 {{json}}
-    EVAL "return cmsgpack.unpack(cmsgpack.pack(ARGV))" 0 {{m}} {{m}}
-"""
+PLAIN = {
+    "others": """
+        INCR n | DECR n | INCRBY n 5 | DECRBY n 5 | INCRBYFLOAT float 0.5 | LCS {k} {k} | INCREX n BYINT 2
+        WAITAOF 0 0 0 | LOLWUT VERSION 1 | RESTORE-ASKING copy 0 {dump} REPLACE
+        PING | ECHO {m} | TIME | INFO | ROLE | LASTSAVE | SELECT 0 | HELLO 2 | RESET | WAIT 0 0
+        MULTI ; INCR n ; EXPIRE n 1000 ; EXEC | MULTI ; DISCARD | WATCH {k} ; UNWATCH
+        SELECT 1 ; SET k v ; FLUSHDB ; SELECT 0
+        SUBSCRIBE c ; UNSUBSCRIBE c | PSUBSCRIBE c* ; PUNSUBSCRIBE c* | SSUBSCRIBE c ; SUNSUBSCRIBE c
+        PUBLISH c {m} | SPUBLISH c {m} | PUBSUB NUMSUB c | PUBSUB SHARDNUMSUB c | PUBSUB NUMPAT | PUBSUB CHANNELS
+        PUBSUB SHARDCHANNELS | CLIENT ID | CLIENT SETNAME name | CLIENT GETNAME | CLIENT SETINFO LIB-NAME name
+    """,
+    "scripts": f"""
+        EVAL "return 1" 0 | EVAL_RO "{SCRIPT}" 1 {{k}} | EVALSHA {SHA} 1 {{k}} | EVALSHA_RO {SHA} 1 {{k}}
+        SCRIPT EXISTS {SHA} | SCRIPT LOAD "{SCRIPT}" | FCALL read 1 {{k}} | FCALL_RO read 1 {{k}}
+        EVAL "local n = redis.call('INCR', KEYS[1]) redis.call('PEXPIRE', KEYS[1], 60000) return n" 1 n
+        EVAL "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end" 1 {{k}} other
+        EVAL "return string.match(ARGV[1], '^(%w+):(%d+)$')" 0 {{m}}
+        EVAL "return cjson.encode(cjson.decode(ARGV[1]))" 0 {{json}}
+        EVAL "return cmsgpack.unpack(cmsgpack.pack(ARGV))" 0 {{m}} {{m}}
+    """,
+}
 
 # Commands without a case, with all their subcommands that have none.
 UNMEASURED = {
