@@ -23,6 +23,16 @@ use super::records::{Problem, excerpt};
 use super::values::{self, DIGITS_MAX, Notation, Precision, Width};
 use crate::schema::fold;
 
+/// All that fit into 64 bits.
+const POWERS_OF_TEN: [i64; 19] = {
+    let (mut powers, mut at) = ([1; 19], 1);
+    while at < powers.len() {
+        powers[at] = 10 * powers[at - 1];
+        at += 1;
+    }
+    powers
+};
+
 /// The values of a column so far.
 enum Values {
     Text(StringBuilder),
@@ -208,6 +218,9 @@ impl Column {
             }
             return Ok(());
         }
+        if self.convert_common(options, text).is_some() {
+            return Ok(());
+        }
         let trimmed = text.trim();
         match self.convert(options, trimmed, None) {
             Some(()) => {}
@@ -254,6 +267,45 @@ impl Column {
             self.name,
             self.data_type
         ))
+    }
+
+    /// As [`convert`](Self::convert), but faster and only for short numbers and dates of ISO 8601.
+    fn convert_common(&mut self, options: &Options, text: &str) -> Option<()> {
+        let (notation, width) = match (&self.kind, &mut self.values) {
+            (
+                &Kind::Number {
+                    notation, width, ..
+                },
+                _,
+            ) => (notation, width),
+            (&Kind::Moment(order, _), Values::Date(values))
+                if text.len() == 10 && values::is_iso(text) && options.date_formats.is_empty() =>
+            {
+                values.append_value(values::date(text, order)?.to_epoch_days());
+                return Some(());
+            }
+            _ => return None,
+        };
+        let (digits, places) = values::short_number(text)?;
+        match &mut self.values {
+            _ if places > 0 && notation == Notation::Comma => return None,
+            Values::Integer(values) if places == 0 && fits(&self.data_type, digits) => {
+                values.append_value(digits)
+            }
+            Values::Decimal(values, precision, scale) if width == Width::Float => {
+                let zeros = usize::try_from(*scale).ok()?.checked_sub(places)?;
+                let value = digits.checked_mul(*POWERS_OF_TEN.get(zeros)?)?;
+                let limit = POWERS_OF_TEN.get(usize::from(*precision));
+                let fits = limit.is_none_or(|it| value.unsigned_abs() < it.unsigned_abs());
+                values.append_value(fits.then_some(value.into())?);
+            }
+            // Both are exact, so the quotient is rounded correctly.
+            Values::Float(values) => {
+                values.append_value(digits as f64 / POWERS_OF_TEN[places] as f64)
+            }
+            _ => return None,
+        }
+        Some(())
     }
 
     /// Appends a number, date or boolean. `notation`: if it is not that of the column.
@@ -423,6 +475,7 @@ fn decimal(text: &str, precision: u8, scale: i8) -> Option<i128> {
 }
 
 /// Whether a type of integers has a value.
+#[inline]
 fn fits(data_type: &DataType, value: i64) -> bool {
     match data_type {
         DataType::Int8 => i8::try_from(value).is_ok(),

@@ -103,7 +103,7 @@ impl<R: BufRead> Splitter<R> {
                 Some(end) => break end,
             }
         };
-        let mut at = 0;
+        let mut at = if is_padded { 0 } else { self.split_plain(end) };
         loop {
             while is_padded && at < end && self.text[at] == b' ' {
                 at += 1;
@@ -134,6 +134,22 @@ impl<R: BufRead> Splitter<R> {
             }
             at += 1;
         }
+    }
+
+    /// Adds the cells that end with a delimiter before the first quote and before `end`. Returns the next position.
+    fn split_plain(&mut self, end: usize) -> usize {
+        let line = &self.text[..end];
+        let quote = self.dialect.quote.and_then(|it| memchr::memchr(it, line));
+        let mut start = 0;
+        for (number, block) in line[..quote.unwrap_or(end)].chunks(64).enumerate() {
+            let mut found = positions(block, self.dialect.delimiter);
+            while found != 0 {
+                let at = 64 * number + found.trailing_zeros() as usize;
+                self.cells.push(start..at);
+                (start, found) = (at + 1, found & (found - 1));
+            }
+        }
+        start
     }
 
     /// Writes a cell in quotes again, as in `"Weird Al" Yankovic`. `end`: the position after its closing quote.
@@ -222,6 +238,20 @@ impl<R: BufRead> Splitter<R> {
         self.bytes += (self.text.len() - start) as u64;
         Ok(Some(end))
     }
+}
+
+/// A bit for each of up to 64 bytes that equals `byte`. A branch for each byte would be mispredicted in each cell.
+fn positions(block: &[u8], byte: u8) -> u64 {
+    // Moves the lowest bits of eight bytes into the highest byte.
+    const GATHER: u64 = 0x0102_0408_1020_4080;
+    let mut flags = [0; 64];
+    for (flag, it) in flags.iter_mut().zip(block) {
+        *flag = u8::from(*it == byte);
+    }
+    let words = flags.as_chunks().0.iter().rev();
+    words.fold(0, |bits, word| {
+        bits << 8 | u64::from_le_bytes(*word).wrapping_mul(GATHER) >> 56
+    })
 }
 
 /// Whether each line of a file with double quotes is a complete row. Faster than a [`Splitter`].

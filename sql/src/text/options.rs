@@ -97,10 +97,8 @@ pub struct Options {
 impl Options {
     /// Whether the query has specified that a value is NULL.
     pub fn is_null(&self, text: &str) -> bool {
-        self.missing
-            .iter()
-            .flatten()
-            .any(|mark| mark == text.trim())
+        let marks = self.missing.as_deref().unwrap_or_default();
+        marks.iter().any(|mark| mark == text.trim())
     }
 
     /// Whether a value is NULL in a column of numbers, dates or booleans.

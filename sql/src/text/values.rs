@@ -118,6 +118,30 @@ pub fn number(text: &str, notation: Notation) -> Option<Number<'_>> {
     })
 }
 
+/// Parses the most common numbers, such as `-12.50`, which every type holds exactly. Returns their digits as an integer,
+/// and how many of them follow the point. [`number`] parses all others.
+pub fn short_number(text: &str) -> Option<(i64, usize)> {
+    let (sign, digits) = match text.as_bytes() {
+        [b'-', rest @ ..] => (-1, rest),
+        all => (1, all),
+    };
+    if digits.len() > EXACT_DIGITS || matches!(digits, [] | [b'0', b'0'..=b'9', ..]) {
+        return None;
+    }
+    let (mut value, mut places) = (0, 0);
+    for (at, &byte) in digits.iter().enumerate() {
+        match byte {
+            b'0'..=b'9' => value = value * 10 + i64::from(byte - b'0'),
+            b'.' if places == 0 && at > 0 && at + 1 < digits.len() => {
+                places = digits.len() - at - 1
+            }
+            _ => return None,
+        }
+    }
+    // An integer has no negative zero.
+    (sign > 0 || value > 0).then_some((sign * value, places))
+}
+
 fn plain_number(text: &str) -> Option<Number<'_>> {
     let digits = match text.as_bytes() {
         [b'+' | b'-', rest @ ..] => rest,
@@ -274,7 +298,9 @@ fn digits(text: &str, len_max: usize) -> Option<u32> {
         .then(|| text.bytes().try_fold(0, add))?
 }
 
-fn date(text: &str, order: Order) -> Option<NaiveDate> {
+/// Parses a date without a time.
+#[inline]
+pub fn date(text: &str, order: Order) -> Option<NaiveDate> {
     let (year, month, day) = match is_iso(text) && text.len() == 10 {
         true => (text.get(..4)?, digits(text.get(5..7)?, 2)?, text.get(8..)?),
         false => date_parts(text, order)?,
