@@ -36,7 +36,7 @@ def chart(title: str, groups: Mapping[str, Sequence[float]]) -> str:
     ]
     for tick in TICKS:
         parts += [line(x_of(tick), TOP, bottom, "#555" if tick == 1 else "#ddd")]
-        parts += [text(x_of(tick), bottom + 18, f"{tick:g}" + " or more" * (tick == TICKS[-1]))]
+        parts += [text(x_of(tick), bottom + 18, f"{tick:g}" + "+" * (tick == TICKS[-1]))]
     for number, (name, ratios) in enumerate(groups.items()):
         y = TOP + ROW * number + ROW // 2
         parts.append(text(LEFT - 12, y + 4, name, "end"))
