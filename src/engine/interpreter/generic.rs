@@ -252,17 +252,10 @@ fn combine(operator: BitOperator, values: &[&[u8]]) -> Vec<u8> {
 
 /// Combines values byte by byte from the first to the last, each padded to `len` bytes.
 fn fold(values: &[&[u8]], len: usize, operate: impl Fn(u8, u8) -> u8) -> Vec<u8> {
-    let (mut combined, mut others) = (Vec::with_capacity(len), &values[1..]);
-    match others.split_first() {
-        // One pass less.
-        Some((second, rest)) if second.len() == len && values[0].len() == len => {
-            combined.extend(values[0].iter().zip(*second).map(|(a, b)| operate(*a, *b)));
-            others = rest;
-        }
-        _ => combined.extend_from_slice(values[0]),
-    }
+    let mut combined = Vec::with_capacity(len);
+    combined.extend_from_slice(values[0]);
     combined.resize(len, 0);
-    for value in others {
+    for value in &values[1..] {
         let (overlap, rest) = combined.split_at_mut(value.len());
         let pairs = overlap.iter_mut().zip(*value);
         pairs.for_each(|(byte, other)| *byte = operate(*byte, *other));
