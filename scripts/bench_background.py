@@ -5,6 +5,8 @@ Marline keeps a log (--sync 1s); the other servers write only what BGSAVE saves.
 """
 
 import argparse
+import collections
+import statistics
 import subprocess
 import time
 from collections.abc import Callable
@@ -85,13 +87,16 @@ def measure(benchmark: Benchmark, server: Server) -> dict[str, float]:
 
 
 def latency(benchmark: Benchmark) -> None:
-    figures = {}
-    for name, server in {**peers(benchmark, "off"), ONE_NODE: Server(options=["--sync", "1s"], data="data")}.items():
-        with running({name: server}):
-            figures[name] = measure(benchmark, server)
+    rounds = collections.defaultdict(list)
+    for _ in range(benchmark.options.rounds):
+        servers = {**peers(benchmark, "off"), ONE_NODE: Server(options=["--sync", "1s"], data="data")}
+        for name, server in servers.items():
+            with running({name: server}):
+                rounds[name].append(measure(benchmark, server))
     title = f"p99.9 of `GET` in ms, {benchmark.options.keys:,} keys"
-    for work in figures[ONE_NODE]:
-        add_row(benchmark, title, work, {name: [of[work]] for name, of in figures.items()}, "{:.1f}".format, True)
+    for work in rounds[ONE_NODE][0]:
+        medians = {name: [statistics.median(it[work] for it in figures)] for name, figures in rounds.items()}
+        add_row(benchmark, title, work, medians, "{:.1f}".format, True)
 
 
 if __name__ == "__main__":
