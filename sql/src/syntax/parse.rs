@@ -13,7 +13,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::dialect::Marline;
 use super::uses::Uses;
-use super::{paths, tree};
+use super::{collector, paths, tree};
 use crate::source::Source;
 use crate::text::values::DIGITS_MAX;
 
@@ -35,7 +35,7 @@ impl Query {
     /// What the query does with the columns of a table.
     pub fn uses(&self, table: &str) -> Uses {
         match &self.statement {
-            Statement::Statement(tree) => Uses::collect(tree, table),
+            Statement::Statement(tree) => collector::collect(tree, table),
             _ => Uses::default(),
         }
     }

@@ -2,10 +2,41 @@
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator as Operator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, Ident, ObjectName,
+    FunctionArguments, Ident, ObjectName, Select, SelectItem, SetExpr, TableFactor,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
 
+use crate::schema::fold;
+
+/// Functions whose first argument is a text.
+pub const TEXT_FUNCTIONS: [&str; 26] = [
+    "btrim",
+    "char_length",
+    "concat",
+    "ends_with",
+    "instr",
+    "left",
+    "length",
+    "lower",
+    "lpad",
+    "ltrim",
+    "nullif",
+    "regexp_match",
+    "regexp_replace",
+    "replace",
+    "right",
+    "rpad",
+    "rtrim",
+    "split_part",
+    "string_agg",
+    "string_to_array",
+    "strpos",
+    "to_date",
+    "to_timestamp",
+    "to_unixtime",
+    "translate",
+    "upper",
+];
 /// Functions that return one of the values of their first argument.
 const SELECTING_FUNCTIONS: [&str; 6] = ["first_value", "lag", "last_value", "lead", "max", "min"];
 
@@ -39,6 +70,49 @@ pub fn place(expr: &Expr) -> Option<Span> {
         _ => name(expr)?.span,
     };
     (span != Span::empty()).then_some(span)
+}
+
+/// The expression of a result's column; `None` for a wildcard.
+pub fn expression(item: &SelectItem) -> Option<&Expr> {
+    match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+        _ => None,
+    }
+}
+
+/// The alias of a result's column, or the name that it returns.
+pub fn result_name(item: &SelectItem) -> Option<&Ident> {
+    match item {
+        SelectItem::ExprWithAlias { alias, .. } => Some(alias),
+        _ => name(expression(item)?),
+    }
+}
+
+/// The `SELECT`s of a query: several in a union. The first names the columns.
+pub fn selects(body: &SetExpr) -> Vec<&Select> {
+    let (mut found, mut rest) = (Vec::new(), vec![body]);
+    while let Some(part) = rest.pop() {
+        match part {
+            SetExpr::SetOperation { left, right, .. } => rest.extend([&**right, &**left]),
+            SetExpr::Query(query) => rest.push(&query.body),
+            _ => found.extend(part.as_select()),
+        }
+    }
+    found
+}
+
+/// The tables and subqueries in the `FROM` of a `SELECT`.
+pub fn tables(select: &Select) -> impl Iterator<Item = &TableFactor> {
+    select.from.iter().flat_map(|table| {
+        let joined = table.joins.iter().map(|it| &it.relation);
+        [&table.relation].into_iter().chain(joined)
+    })
+}
+
+/// The folded name of a table, without its schema.
+pub fn table_name(name: &ObjectName) -> String {
+    let last = name.0.last().and_then(|it| it.as_ident());
+    last.map(|it| fold(&it.value)).unwrap_or_default()
 }
 
 /// Whether an operator is `<`, `<=`, `>` or `>=`.

@@ -1,0 +1,550 @@
+//! Finds the [`Uses`] of a table in a statement.
+//!
+//! Names are not resolved, because that needs the types. An occurrence belongs to the table unless its qualifier is
+//! another table, or its `SELECT` reads only other tables.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator as Operator, CaseWhen, CastKind, DataType, Distinct, Expr, Function,
+    FunctionArgumentClause, FunctionArguments, GroupByExpr, NamedWindowExpr, ObjectName,
+    OrderByExpr, OrderByKind, Query, Select, SelectItem, Statement, TableAlias, TableFactor,
+    UnaryOperator, Visit, Visitor, WindowType, visit_relations,
+};
+use datafusion::sql::sqlparser::tokenizer::Span;
+
+use super::rewritten::{Names, Rewritten};
+use super::tree::{self, TEXT_FUNCTIONS, expression, table_name};
+use super::uses::{Role, Uses};
+use crate::schema::fold;
+use crate::source;
+use crate::text::options::Label;
+use crate::text::values::{self, Notation};
+
+/// Functions whose first argument is a number.
+const NUMBER_FUNCTIONS: [&str; 10] = [
+    "abs", "avg", "ceil", "floor", "mean", "median", "round", "stddev", "sum", "var",
+];
+
+/// The uses of the table with this name.
+pub fn collect(statement: &Statement, table: &str) -> Uses {
+    let mut collector = Collector {
+        uses: Uses::default(),
+        table: fold(table),
+        sources: BTreeSet::from([fold(table)]),
+        qualifiers: Vec::new(),
+        rewritten: Rewritten::default(),
+        scopes: Vec::new(),
+    };
+    let _ = statement.visit(&mut collector);
+    collector.uses
+}
+
+/// Whether an expression is a literal that is neither a plain number nor a date of ISO 8601.
+fn is_plain_text(expr: &Expr) -> bool {
+    source::text(expr)
+        .is_some_and(|it| !values::is_iso(&it) && values::number(&it, Notation::Plain).is_none())
+}
+
+/// The role of a column that is compared with `bound` by `<` or its kin.
+fn bounded_by(bound: &Expr) -> Role {
+    match source::text(bound) {
+        Some(text) if text.contains(|it: char| it.is_ascii_digit()) => Role::Bounded,
+        Some(_) => Role::Text,
+        None => Role::Compared,
+    }
+}
+
+/// The role of a column that is cast to a type.
+fn cast_to(kind: &CastKind, data_type: &DataType) -> Role {
+    let is_text = ["VARCHAR", "TEXT", "STRING", "CHAR"]
+        .iter()
+        .any(|it| data_type.to_string().starts_with(it));
+    match (is_text, kind) {
+        (true, CastKind::Cast | CastKind::DoubleColon) => Role::Text,
+        _ => Role::Cast,
+    }
+}
+
+/// Visits an expression before its operands: the first role of an occurrence counts.
+struct Collector {
+    uses: Uses,
+    /// The folded name of the table.
+    table: String,
+    /// The table, and the common table expressions that read it.
+    sources: BTreeSet<String>,
+    /// The tables in scope.
+    qualifiers: Vec<Qualifier>,
+    rewritten: Rewritten,
+    /// The enclosing queries and `SELECT`s.
+    scopes: Vec<Scope>,
+}
+
+/// A table in the `FROM` of a `SELECT`.
+struct Qualifier {
+    /// Its alias or its name.
+    name: Option<String>,
+    /// Whether it reads the table.
+    is_own: bool,
+    rewritten: Names,
+}
+
+/// A query or a `SELECT`.
+struct Scope {
+    /// Whether it reads the table.
+    is_own: bool,
+    /// The number of qualifiers outside of it.
+    qualifiers: usize,
+}
+
+impl Collector {
+    fn enter(&mut self, is_own: bool) {
+        self.scopes.push(Scope {
+            is_own,
+            qualifiers: self.qualifiers.len(),
+        });
+    }
+
+    fn leave(&mut self) {
+        if let Some(scope) = self.scopes.pop() {
+            self.qualifiers.truncate(scope.qualifiers);
+        }
+    }
+
+    fn reads(&self, part: &impl Visit) -> bool {
+        let check = |name: &ObjectName| match self.sources.contains(&table_name(name)) {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        };
+        visit_relations(part, check).is_break()
+    }
+
+    fn qualifier(&self, column: &Expr) -> Option<&Qualifier> {
+        let Expr::CompoundIdentifier(parts) = column else {
+            return None;
+        };
+        let name = Some(fold(&parts[0].value));
+        self.qualifiers.iter().rfind(|it| it.name == name)
+    }
+
+    fn is_own(&self, column: &Expr) -> bool {
+        match self.qualifier(column) {
+            Some(table) => table.is_own,
+            None => self.scopes.last().is_none_or(|it| it.is_own),
+        }
+    }
+
+    /// Whether a column with this folded name is the result of a subquery that has changed its text.
+    fn is_rewritten(&self, column: &Expr, name: &str) -> bool {
+        let has = |table: &Qualifier| table.rewritten.contains(name);
+        match (column, self.scopes.last()) {
+            (Expr::Identifier(_), Some(scope)) => {
+                self.qualifiers[scope.qualifiers..].iter().any(has)
+            }
+            _ => self.qualifier(column).is_some_and(has),
+        }
+    }
+
+    /// Adds an occurrence if `expr` is a name.
+    fn add(&mut self, expr: &Expr, role: Role) {
+        if let Some(column) = tree::name(expr).and(tree::subject(expr)) {
+            self.add_at(column, column, role);
+        }
+    }
+
+    /// Adds an occurrence of `column` at the place of `written`.
+    fn add_at(&mut self, written: &Expr, column: &Expr, role: Role) {
+        let Some(name) = tree::name(column) else {
+            return;
+        };
+        let role = match role {
+            _ if self.is_rewritten(column, &fold(&name.value)) => Role::Neutral,
+            _ if self.is_own(column) => role,
+            Role::Neutral | Role::Text => Role::Neutral,
+            _ => Role::Foreign,
+        };
+        let all = self.uses.occurrences.entry(fold(&name.value)).or_default();
+        all.entry(tree::place(written).unwrap_or(Span::empty()))
+            .or_insert_with(|| (role, column.clone()));
+    }
+
+    /// Adds a comparison, also one of a function such as `max(t)`.
+    fn compare(&mut self, expr: &Expr, role: Role) {
+        match tree::subject(expr).filter(|_| role != Role::Text) {
+            Some(column) => self.add(column, role),
+            None => self.add(expr, role),
+        }
+    }
+
+    fn add_label(&mut self, column: &Expr, text: &Expr, ignores_case: bool) {
+        self.uses
+            .labels
+            .extend(source::text(text).map(|text| Label {
+                text,
+                is_loose: ignores_case || tree::name(column).is_none(),
+            }));
+    }
+
+    fn add_equality(&mut self, column: &Expr, other: &Expr) {
+        self.add_label(column, other, false);
+        if is_plain_text(other) {
+            self.add(column, Role::Text);
+        } else if source::text(other).is_some_and(|it| values::is_iso(&it)) {
+            self.compare(column, Role::Compared);
+        }
+    }
+
+    fn add_operand(&mut self, one: &Expr, operator: &Operator, other: &Expr) {
+        match operator {
+            Operator::Plus
+            | Operator::Minus
+            | Operator::Multiply
+            | Operator::Divide
+            | Operator::Modulo => self.add(one, Role::Number),
+            Operator::And | Operator::Or => self.add(one, Role::Condition),
+            Operator::StringConcat => self.add(one, Role::Text),
+            Operator::PGRegexMatch | Operator::PGRegexIMatch | Operator::PGRegexNotMatch => {
+                self.add_label(one, other, true);
+                self.add(one, Role::Text);
+            }
+            _ if tree::is_equality(operator) => self.add_equality(one, other),
+            _ if tree::is_range(operator) => self.compare(one, bounded_by(other)),
+            _ => {}
+        }
+    }
+
+    fn add_case(&mut self, operand: Option<&Expr>, cases: &[CaseWhen]) {
+        for case in cases {
+            match operand {
+                Some(operand) => self.add_equality(operand, &case.condition),
+                None => self.add(&case.condition, Role::Condition),
+            }
+        }
+    }
+
+    fn sort(&mut self, order: &[OrderByExpr]) {
+        order.iter().for_each(|it| self.add(&it.expr, Role::Sorted));
+    }
+
+    /// Adds an expression of `GROUP BY`.
+    fn group(&mut self, expr: &Expr) {
+        match expr {
+            Expr::Rollup(sets) | Expr::Cube(sets) | Expr::GroupingSets(sets) => {
+                for member in sets.iter().flatten() {
+                    self.add(member, Role::Neutral);
+                }
+            }
+            _ => self.add(expr, Role::Neutral),
+        }
+    }
+
+    fn add_call(&mut self, call: &Function) {
+        let (at, role) = match tree::function_name(call).as_str() {
+            "starts_with" | "contains" | "regexp_like" => {
+                if let [column, text, ..] = tree::arguments(call).collect::<Vec<_>>()[..] {
+                    self.add_label(column, text, true);
+                }
+                (0, Role::Text)
+            }
+            "count" | "grouping" => (0, Role::Neutral),
+            "min" | "max" => (0, Role::Sorted),
+            "date_part" => (1, Role::Compared),
+            name if TEXT_FUNCTIONS.contains(&name) => (0, Role::Text),
+            name if NUMBER_FUNCTIONS.contains(&name) => (0, Role::Number),
+            _ => (0, Role::Other),
+        };
+        if let Some(argument) = tree::arguments(call).nth(at) {
+            self.add(argument, role);
+        }
+        // DataFusion requires the same expression in `DISTINCT` and `ORDER BY`.
+        if let FunctionArguments::List(list) = &call.args
+            && list.duplicate_treatment.is_none()
+        {
+            for clause in &list.clauses {
+                if let FunctionArgumentClause::OrderBy(order) = clause {
+                    self.sort(order);
+                }
+            }
+        }
+        if let Some(WindowType::WindowSpec(window)) = &call.over {
+            self.sort(&window.order_by);
+        }
+        self.sort(&call.within_group);
+        call.filter
+            .iter()
+            .for_each(|it| self.add(it, Role::Condition));
+    }
+
+    /// Adds the qualifiers of a `SELECT`, and its lists of aliases.
+    fn add_tables(&mut self, select: &Select) {
+        for factor in tree::tables(select) {
+            let (name, alias, query) = match factor {
+                TableFactor::Table { name, alias, .. } => (Some(table_name(name)), alias, None),
+                TableFactor::Derived {
+                    subquery, alias, ..
+                } => (None, alias, Some(&**subquery)),
+                _ => continue,
+            };
+            let is_own = self.reads(factor);
+            self.qualifiers.push(Qualifier {
+                name: alias.as_ref().map(|it| fold(&it.name.value)).or(name),
+                is_own,
+                rewritten: self.rewritten.of_table(factor),
+            });
+            if let Some(alias) = alias.as_ref().filter(|_| is_own) {
+                self.rename(alias, query);
+            }
+        }
+    }
+
+    /// Adds an expression of a query's `ORDER BY`. `selects`: those of the query, at least one.
+    fn add_order(&mut self, selects: &[&Select], expr: &Expr) {
+        let is_result = |item: &SelectItem| match (item, expr) {
+            (SelectItem::ExprWithAlias { expr, alias }, Expr::Identifier(name)) => {
+                fold(&alias.value) == fold(&name.value) && tree::subject(expr).is_none()
+            }
+            _ => false,
+        };
+        let first = selects[0];
+        match expr.to_string().parse::<usize>() {
+            Ok(position) => {
+                let written = (selects.len() == 1).then_some(expr);
+                selects
+                    .iter()
+                    .for_each(|it| self.sort_result(it, position.wrapping_sub(1), written));
+            }
+            Err(_) if first.projection.iter().any(is_result) => self.add(expr, Role::Neutral),
+            Err(_) if matches!(&first.distinct, Some(Distinct::On(all)) if all.contains(expr)) => {}
+            Err(_) => self.add(expr, Role::Sorted),
+        }
+    }
+
+    /// Adds a sort by the result's column at `position`, from 0. `written`: that position in the query.
+    fn sort_result(&mut self, select: &Select, position: usize, written: Option<&Expr>) {
+        let items = select.projection.iter().take(position.saturating_add(1));
+        match items.map(expression).collect::<Option<Vec<_>>>() {
+            Some(all) if !all.is_empty() => match (all.get(position), written) {
+                (Some(column), Some(written)) => self.add_at(written, column, Role::Sorted),
+                (Some(column), None) if self.reads(&select.from) => tree::name(column)
+                    .into_iter()
+                    .for_each(|it| self.uses.sort_by_position(&it.value, Span::empty())),
+                _ => {}
+            },
+            _ => {
+                self.uses.hides_names = true;
+                if select.projection.len() <= 1 && self.reads(&select.from) {
+                    let place = written
+                        .filter(|_| self.is_whole(select))
+                        .and_then(tree::place);
+                    self.uses
+                        .sorted
+                        .push((position, place.unwrap_or(Span::empty())));
+                }
+            }
+        }
+    }
+
+    /// Whether a `SELECT` returns the columns of the table, in their order and with their names.
+    fn is_whole(&self, select: &Select) -> bool {
+        let factors: Vec<_> = tree::tables(select).collect();
+        let is_table = matches!(factors[..], [TableFactor::Table { name, alias, .. }]
+            if table_name(name) == self.table && alias.iter().all(|it| it.columns.is_empty()));
+        is_table && select.projection.iter().all(|it| it.to_string() == "*")
+    }
+
+    /// Gives the columns of a later `SELECT` of a union the names that the first one has for those of other tables.
+    fn unite(&mut self, first: &Select, later: &Select) {
+        self.uses.has_union = true;
+        if self.reads(&first.from) || !self.reads(&later.from) {
+            return;
+        }
+        let names = first
+            .projection
+            .iter()
+            .take_while(|it| expression(it).is_some());
+        for (position, item) in names.enumerate() {
+            match (
+                tree::result_name(item),
+                later.projection.get(position).and_then(expression),
+            ) {
+                (Some(name), Some(expr)) => self.add_alias(expr, &name.value),
+                (Some(name), None) if self.is_whole(later) => {
+                    self.uses.renamed.push((position, name.value.clone()))
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Adds a list of aliases as in `t(a, b)`, for the columns of a query or else of the table.
+    fn rename(&mut self, alias: &TableAlias, query: Option<&Query>) {
+        let items = query.and_then(|it| tree::selects(&it.body).first().copied());
+        let items = items.map_or(&[][..], |it| &it.projection);
+        for (position, column) in alias.columns.iter().enumerate() {
+            match items.get(position).and_then(expression) {
+                Some(expr) => self.add_alias(expr, &column.name.value),
+                None => {
+                    self.uses.hides_names |= items.len() > 1;
+                    let name = column.name.value.clone();
+                    self.uses.renamed.push((position, name));
+                }
+            }
+        }
+    }
+
+    fn add_alias(&mut self, expr: &Expr, alias: &str) {
+        if let Some(name) = tree::subject(expr).and_then(tree::name) {
+            self.uses.add_alias(&name.value, alias);
+        }
+    }
+}
+
+impl Visitor for Collector {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
+        for table in query.with.iter().flat_map(|it| &it.cte_tables) {
+            if self.reads(&table.query) {
+                self.sources.insert(fold(&table.alias.name.value));
+                self.rename(&table.alias, Some(&table.query));
+                self.rewritten.define(table);
+            }
+        }
+        let is_own = match query.body.as_select() {
+            Some(select) => self.reads(&select.from),
+            None => self.reads(&query.body),
+        };
+        self.enter(is_own);
+        let selects = tree::selects(&query.body);
+        selects
+            .iter()
+            .skip(1)
+            .for_each(|it| self.unite(selects[0], it));
+        if let (Some(order), Some(select)) = (&query.order_by, selects.first()) {
+            self.add_tables(select);
+            match &order.kind {
+                OrderByKind::All(_) => {
+                    for select in selects {
+                        (0..select.projection.len())
+                            .for_each(|at| self.sort_result(select, at, None));
+                    }
+                }
+                OrderByKind::Expressions(all) => {
+                    all.iter().for_each(|it| self.add_order(&selects, &it.expr))
+                }
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+        self.leave();
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<()> {
+        let is_own = self.reads(&select.from);
+        self.enter(is_own);
+        self.add_tables(select);
+        self.uses.has_wildcard |= select.projection.is_empty();
+        for item in &select.projection {
+            match item {
+                SelectItem::UnnamedExpr(expr) => self.add(expr, Role::Neutral),
+                SelectItem::ExprWithAlias { expr, alias } => {
+                    self.add(expr, Role::Neutral);
+                    if tree::subject(expr).is_some_and(|it| self.is_own(it)) {
+                        self.add_alias(expr, &alias.value);
+                    }
+                }
+                _ => self.uses.has_wildcard = true,
+            }
+        }
+        if let GroupByExpr::Expressions(all, _) = &select.group_by {
+            all.iter().for_each(|expr| self.group(expr));
+        }
+        for window in &select.named_window {
+            if let NamedWindowExpr::WindowSpec(window) = &window.1 {
+                self.sort(&window.order_by);
+            }
+        }
+        select
+            .selection
+            .iter()
+            .for_each(|it| self.add(it, Role::Condition));
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_select(&mut self, _: &Select) -> ControlFlow<()> {
+        self.leave();
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+        match expr {
+            Expr::Identifier(_) => self.add(expr, Role::Other),
+            Expr::CompoundIdentifier(parts) => {
+                self.add(expr, Role::Other);
+                for part in &parts[..parts.len() - 1] {
+                    self.uses.occurrences.entry(fold(&part.value)).or_default();
+                }
+            }
+            Expr::IsNull(column) | Expr::IsNotNull(column) => {
+                self.add(column, Role::Neutral);
+                let name = tree::subject(column).and_then(tree::name);
+                self.uses.null_tests.extend(name.map(|it| fold(&it.value)));
+            }
+            Expr::Like {
+                expr: column,
+                pattern,
+                ..
+            }
+            | Expr::ILike {
+                expr: column,
+                pattern,
+                ..
+            }
+            | Expr::SimilarTo {
+                expr: column,
+                pattern,
+                ..
+            } => {
+                self.add_label(column, pattern, matches!(expr, Expr::ILike { .. }));
+                self.add(column, Role::Text);
+            }
+            Expr::Substring { expr, .. }
+            | Expr::Trim { expr, .. }
+            | Expr::Position { r#in: expr, .. } => self.add(expr, Role::Text),
+            Expr::InList { expr, list, .. } => {
+                list.iter().for_each(|it| self.add_equality(expr, it))
+            }
+            Expr::IsDistinctFrom(column, other) | Expr::IsNotDistinctFrom(column, other) => {
+                self.add_equality(column, other);
+            }
+            Expr::Between { expr, low, .. } => self.compare(expr, bounded_by(low)),
+            Expr::Extract { expr, .. } => self.compare(expr, Role::Compared),
+            Expr::UnaryOp {
+                op: UnaryOperator::Not,
+                expr,
+            } => self.add(expr, Role::Condition),
+            Expr::Case {
+                operand,
+                conditions,
+                ..
+            } => self.add_case(operand.as_deref(), conditions),
+            Expr::Cast {
+                expr,
+                kind,
+                data_type,
+                ..
+            } => self.add(expr, cast_to(kind, data_type)),
+            Expr::BinaryOp { left, op, right } => {
+                self.add_operand(left, op, right);
+                self.add_operand(right, op, left);
+            }
+            Expr::Function(call) => self.add_call(call),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    }
+}
