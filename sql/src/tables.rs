@@ -20,6 +20,7 @@ use crate::request::Request;
 use crate::session::Session;
 use crate::source::Source;
 use crate::syntax::parse::{self, Query};
+use crate::text::form::Patterns;
 use crate::text::options::Format;
 use crate::text::table::{Detection, Inputs};
 use crate::{parquet, text};
@@ -47,6 +48,30 @@ pub async fn find(
     session: &Session,
     request: &Request,
     query: &Query,
+) -> Result<Vec<Table>> {
+    let tables = find_with(config, session, request, query, &Patterns::new()).await?;
+    // The texts of each table may be in order, and those of their union not.
+    let all = || {
+        tables
+            .iter()
+            .map(|it| &it.detection.patterns)
+            .filter(|it| !it.is_empty())
+    };
+    let is_mixed = |pattern: &_| !all().all(|it| it.contains(pattern));
+    let mixed: Patterns = all().flatten().copied().filter(is_mixed).collect();
+    match mixed.is_empty() {
+        true => Ok(tables),
+        false => find_with(config, session, request, query, &mixed).await,
+    }
+}
+
+/// `mixed`: the patterns that only some of the tables have.
+async fn find_with(
+    config: &Config,
+    session: &Session,
+    request: &Request,
+    query: &Query,
+    mixed: &Patterns,
 ) -> Result<Vec<Table>> {
     let state = session.context.state();
     let mut all = Vec::new();
@@ -91,7 +116,16 @@ pub async fn find(
             None => {
                 let source = source(request, query, reference)?;
                 all.push(
-                    of_files(config, session, query, name, &source, misfit::table(index)).await?,
+                    of_files(
+                        config,
+                        session,
+                        query,
+                        name,
+                        &source,
+                        misfit::table(index),
+                        mixed,
+                    )
+                    .await?,
                 );
             }
         }
@@ -128,6 +162,7 @@ async fn of_files(
     name: &str,
     source: &Source,
     id: Tables,
+    mixed: &Patterns,
 ) -> Result<Table> {
     let mut files = Vec::new();
     for pattern in &source.patterns {
@@ -157,6 +192,7 @@ async fn of_files(
                 columns,
                 types,
                 uses,
+                mixed,
                 id,
             };
             let (table, detection) =

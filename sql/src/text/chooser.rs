@@ -5,13 +5,18 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field};
 
 use super::conversion::{Conversions, Reading};
+use super::form::Patterns;
 use super::kind::Kind;
+use super::naming;
 use super::options::{Format, Options};
 use super::profile::Profile;
 use super::values::{Notation, Order, Precision, Width};
 use crate::misfit::Tables;
 use crate::schema::fold;
 use crate::syntax::uses::{Role, Usage, Uses};
+
+/// Digits from which integers of equal length may be codes, such as postal ones.
+const CODE_DIGITS_MIN: usize = 4;
 
 /// What is known about the files of a table, besides their values.
 pub struct Circumstances {
@@ -20,6 +25,8 @@ pub struct Circumstances {
     pub delimiters: Vec<u8>,
     /// The table if the profiles are those of a sample.
     pub sampled: Tables,
+    /// The patterns that only some tables of a union have.
+    pub mixed: Patterns,
 }
 
 /// Decides the kinds of the columns of a table.
@@ -35,6 +42,8 @@ pub struct Chooser<'a> {
     /// Why columns with which the query computes are text.
     pub obstacles: Vec<String>,
     pub conversions: Conversions,
+    /// Those of the texts that the query sorts after a union.
+    pub patterns: Patterns,
 }
 
 /// Where a column is converted to its kind.
@@ -64,6 +73,12 @@ fn evidence<T: PartialEq>(mut readings: impl Iterator<Item = T>) -> Option<T> {
     readings.all(|it| it == first).then_some(first)
 }
 
+/// Whether the name of a column indicates that its numbers with a point are versions.
+fn has_versions(name: &str, profile: &Profile) -> bool {
+    let are_numbers = profile.numbers[Notation::Plain as usize].is_some();
+    are_numbers && profile.fractions != 0 && !profile.has_literals && naming::has_versions(name)
+}
+
 impl<'a> Chooser<'a> {
     /// A chooser for a table with these columns.
     pub fn new(
@@ -91,6 +106,7 @@ impl<'a> Chooser<'a> {
             ambiguity: None,
             obstacles: Vec::new(),
             conversions: Conversions::default(),
+            patterns: Patterns::new(),
         }
     }
 
@@ -122,6 +138,9 @@ impl<'a> Chooser<'a> {
                     doubt("read the files with semicolons separately, or use")
                 }
                 ([_, false, true], _) => Ok(Notation::Comma),
+                ([true, ..], Some(Notation::Comma)) if naming::has_coordinates(name) => {
+                    Ok(Notation::Plain)
+                }
                 ([is_plain, ..], Some(Notation::Comma)) if profile.is_doubtful() => {
                     match is_plain && self.has_lists() {
                         true => doubt("use"),
@@ -221,6 +240,7 @@ impl<'a> Chooser<'a> {
             return (kind, "no values".to_owned());
         }
         let text = self.text(usage, profile);
+        self.check_versions(name, profile);
         let (kind, extent, note) = match self.candidate(name, profile, usage) {
             Ok(candidate) => candidate,
             Err(Reason::Ambiguity(reason)) => {
@@ -232,36 +252,104 @@ impl<'a> Chooser<'a> {
             Err(Reason::Text(reason)) => return (text, self.explain_text(name, profile, reason)),
         };
         let mut notes = Vec::from_iter(note.map(str::to_owned));
-        let is_unsorted = profile.tally.is_unsorted();
         if extent == Extent::InComparisons {
-            if is_unsorted && !usage.is_text && self.uses.has_role(name, &[Role::Position]) {
-                return (kind, notes.concat());
-            }
-            let is_number = matches!(kind, Kind::Number { .. });
-            self.convert(name, kind, true, |role| match role {
-                Role::Sorted => is_unsorted,
-                Role::Bounded => is_unsorted || !is_number,
-                Role::Compared | Role::Number | Role::Condition => true,
-                _ => false,
-            });
-            return (text, notes.concat());
+            return (
+                self.compare(name, profile, kind).unwrap_or(text),
+                notes.concat(),
+            );
         }
         notes.extend(profile.mark.iter().map(|mark| format!("{mark} is NULL")));
         if extent == Extent::IfComputed && !usage.is_computed {
             return (text, format!("in computations: {}", notes.join("; ")));
         }
         // A query that takes such values apart itself gets them as they are written.
-        if !notes.is_empty() && usage.is_text && !self.uses.has_role(name, &[Role::Position]) {
-            self.convert(name, kind, true, |role| {
+        if !notes.is_empty() && usage.is_text {
+            self.check_position(name);
+            self.convert(self.reading(name, kind), true, |role| {
                 !matches!(role, Role::Neutral | Role::Text | Role::Foreign)
             });
             return (text, String::new());
         }
         if matches!(kind, Kind::Moment(..)) {
             let is_compared = |role| matches!(role, Role::Bounded | Role::Compared);
-            self.convert(name, kind.clone(), false, is_compared);
+            self.convert(self.reading(name, kind.clone()), false, is_compared);
         }
         (kind, notes.join("; "))
+    }
+
+    /// Converts a column of text where the query compares it. Returns its kind if all of it must be converted.
+    fn compare(&mut self, name: &str, profile: &Profile, mut kind: Kind) -> Option<Kind> {
+        let is_unsorted = self.is_unsorted(name, profile);
+        // The values of other tables pass the same conversions.
+        if self.files.mixed.contains(&profile.tally.pattern()) {
+            match &mut kind {
+                Kind::Moment(_, precision) => *precision = Precision::Microsecond.max(*precision),
+                Kind::Number { width, .. }
+                    if profile.numbers.iter().flatten().all(|it| !it.is_rounded) =>
+                {
+                    *width = Width::Float
+                }
+                _ => {}
+            }
+        }
+        if is_unsorted && self.uses.has_role(name, &[Role::Position]) {
+            if !self.uses.of(name).is_text {
+                return Some(kind);
+            }
+            self.check_position(name);
+        }
+        let len = profile
+            .first
+            .as_deref()
+            .unwrap_or_default()
+            .trim_matches('\'')
+            .len();
+        let are_codes = !is_unsorted && profile.separated.is_none() && len >= CODE_DIGITS_MIN;
+        let reading = Reading {
+            code_len: if are_codes { len } else { 0 },
+            ..self.reading(name, kind)
+        };
+        self.convert(reading, true, |role| match role {
+            Role::Sorted | Role::Position => is_unsorted,
+            Role::Bounded | Role::Compared | Role::Number | Role::Condition => true,
+            _ => false,
+        });
+        None
+    }
+
+    /// Whether the order of a column's texts may differ from that of its values, also together with other tables.
+    fn is_unsorted(&mut self, name: &str, profile: &Profile) -> bool {
+        let pattern = profile.tally.pattern();
+        if self.uses.has_union && self.uses.of(name).is_sorted && profile.tally.has_quantities() {
+            self.patterns.insert(pattern);
+        }
+        profile.tally.is_unsorted() || self.files.mixed.contains(&pattern)
+    }
+
+    /// Reports a column that stays text, and is sorted at a place where it cannot be converted.
+    fn check_position(&mut self, name: &str) {
+        if self.uses.has_fixed_position(name) {
+            self.ambiguity.get_or_insert(format!(
+                "the column {name} is used as text, and would be sorted as text: name it in ORDER BY, instead of its \
+                 position"
+            ));
+        }
+    }
+
+    /// Reports versions whose order differs from that of numbers. A sample cannot show that there are none.
+    fn check_versions(&mut self, name: &str, profile: &Profile) {
+        let is_used = self.uses.has_wildcard || self.uses.is_named(name);
+        let is_ordered =
+            self.uses.of(name).is_sorted || self.uses.has_role(name, &[Role::Compared]);
+        let is_doubtful =
+            is_ordered && profile.fractions.count_ones() > 1 || is_used && self.files.sampled != 0;
+        if is_doubtful && has_versions(name, profile) {
+            self.ambiguity.get_or_insert(format!(
+                "the column {name} may have versions, among which 1.10 follows 1.9: compare \
+                 string_to_array({name}, '.')::INT[], or use the option types={{'{name}': 'DOUBLE'}} of read_csv or \
+                 read_json"
+            ));
+        }
     }
 
     /// The kind of a column that stays text.
@@ -282,7 +370,7 @@ impl<'a> Chooser<'a> {
             self.obstacles
                 .push(format!("the column {name} is text: it has {reason}"));
         }
-        if usage.is_sorted && tally.has_quantities() && tally.is_unsorted() {
+        if usage.is_sorted && tally.has_quantities() && self.is_unsorted(name, profile) {
             let (values, option) = match tally.has_dates() {
                 true => ("dates or times", "dateformat"),
                 false => ("numbers", "decimal_separator"),
@@ -316,21 +404,24 @@ impl<'a> Chooser<'a> {
         }
     }
 
-    /// Gives a reading to the occurrences of a column with some roles. `is_text`: it does not have that kind already.
-    fn convert(
-        &mut self,
-        name: &str,
-        kind: Kind,
-        is_text: bool,
-        is_selected: impl Fn(Role) -> bool,
-    ) {
-        let reading = Arc::new(Reading {
+    fn reading(&self, name: &str, kind: Kind) -> Reading {
+        Reading {
             column: name.to_owned(),
             kind,
             options: self.options.clone(),
             sampled: self.files.sampled,
-        });
-        for (span, _, column) in self.uses.occurrences(name).filter(|it| is_selected(it.1)) {
+            code_len: 0,
+        }
+    }
+
+    /// Gives a reading to the occurrences of its column with some roles. `is_text`: it does not have that kind already.
+    fn convert(&mut self, reading: Reading, is_text: bool, is_selected: impl Fn(Role) -> bool) {
+        let reading = Arc::new(reading);
+        for (span, _, column) in self
+            .uses
+            .occurrences(&reading.column)
+            .filter(|it| is_selected(it.1))
+        {
             let conversion = (Arc::clone(&reading), is_text.then(|| column.clone()));
             self.conversions.all.insert(span, conversion);
         }
@@ -388,7 +479,9 @@ impl<'a> Chooser<'a> {
         let numbers = profile.numbers[notation as usize].expect("the notation fits");
         let width = numbers.width;
         let is_changed = match width {
-            Width::Float => numbers.is_rounded,
+            Width::Float => {
+                numbers.is_rounded || profile.has_padded_fraction && has_versions(name, profile)
+            }
             _ => numbers.is_code,
         };
         let kind = |is_loose| Kind::Number {

@@ -457,16 +457,6 @@ impl Column {
 /// Parses a decimal number, and rounds halves away from zero. Arrow drops the further digits.
 fn decimal(text: &str, precision: u8, scale: i8) -> Option<i128> {
     let parse = |precision, scale| parse_decimal::<Decimal128Type>(text, precision, scale).ok();
-    // Most values need no rounding, and so no division of 128 bits.
-    let digits = text.bytes().rev().take_while(u8::is_ascii_digit).count();
-    let is_exact = match &text.as_bytes()[..text.len() - digits] {
-        [] | [b'-'] => scale >= 0,
-        [.., b'.'] => usize::try_from(scale).is_ok_and(|it| digits <= it),
-        _ => false,
-    };
-    if is_exact {
-        return parse(precision, scale);
-    }
     let finer = (scale < DIGITS_MAX.cast_signed()).then(|| parse(DIGITS_MAX, scale + 1));
     let Some(finer) = finer.flatten() else {
         return parse(precision, scale);

@@ -23,7 +23,7 @@ use super::column::{Column, NewKeys};
 use super::kind::Kind;
 use super::options::Options;
 use super::records::Problem;
-use super::values::{self, Precision};
+use super::values::{self, Notation, Precision, Width};
 use crate::misfit::{self, Tables};
 use crate::source;
 use crate::syntax::tree;
@@ -40,21 +40,30 @@ pub struct Reading {
     pub options: Options,
     /// The table if the kind follows from a sample.
     pub sampled: Tables,
+    /// A shorter text with which the column is compared is a prefix of codes, as in `zip < '1'`.
+    #[serde(skip)]
+    pub code_len: usize,
 }
 
 impl Reading {
-    /// A date or time as DataFusion parses it; `None`: the column's reading does not accept it.
-    fn literal(&self, text: &str) -> Option<String> {
+    /// A value as DataFusion parses it; `None`: the column's reading does not accept it.
+    fn literal(&self, text: &str) -> Option<Value> {
         match self.kind {
             Kind::Moment(order, _) => {
                 let (moment, precision) = values::moment(text, order, &self.options.date_formats)?;
-                Some(match precision {
+                Some(Value::SingleQuotedString(match precision {
                     Precision::Day => moment.date().to_string(),
                     _ => moment.to_string(),
-                })
+                }))
             }
-            Kind::Time => values::time_of_day(text).map(|_| text.to_owned()),
-            _ => values::number(text, values::Notation::Plain).map(|_| text.to_owned()),
+            Kind::Time => {
+                values::time_of_day(text).map(|_| Value::SingleQuotedString(text.to_owned()))
+            }
+            _ => match values::number(text, Notation::Plain)?.width {
+                Width::Float => Some(Value::Number(text.to_owned(), false)),
+                _ => (text.len() >= self.code_len)
+                    .then(|| Value::SingleQuotedString(text.to_owned())),
+            },
         }
     }
 }
@@ -87,7 +96,7 @@ impl Conversions {
         match literals {
             Some(all) => all
                 .into_iter()
-                .for_each(|(text, it)| *it = Expr::value(Value::SingleQuotedString(text))),
+                .for_each(|(value, it)| *it = Expr::value(value)),
             None => drop(self.all.remove(&span)),
         }
     }

@@ -1,5 +1,7 @@
 //! Whether the values of a column of text resemble numbers or dates, and whether they are in order as text.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::records::excerpt;
@@ -15,8 +17,11 @@ const AFFIXES: [char; 13] = [
 ];
 
 /// Values with equal patterns are in order as text. A value without one is not.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Pattern(u64);
+
+/// The patterns of some columns. `None`: one has several.
+pub type Patterns = BTreeSet<Option<Pattern>>;
 
 /// What a value resembles.
 pub enum Form {

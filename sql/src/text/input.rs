@@ -11,11 +11,10 @@ use datafusion::datasource::file_format::file_compression_type::FileCompressionT
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 
+use super::buffer::{BUFFER_BYTES, Input};
 use super::options::Format;
 use crate::files::{self, InputFile};
 
-/// Bytes that are read at a time.
-pub const BUFFER_BYTES: usize = 64 << 10;
 /// The longest line, row of CSV, or value of JSON.
 pub const ROW_BYTES_MAX: usize = 32 << 20;
 /// Bytes that decide whether a file is text.
@@ -56,9 +55,6 @@ const BINARY_FORMATS: [(usize, &[u8], &str); 15] = [
     (0, b"\x89PNG", "a PNG image"),
     (0, b"\xff\xd8\xff", "a JPEG image"),
 ];
-
-/// Uncompressed bytes of a file.
-pub type Input = Box<dyn BufRead + Send>;
 
 /// The extension of a file before that of its compression, in lower case.
 pub fn extension(path: &Path) -> String {
@@ -125,11 +121,15 @@ pub fn open(
                 .build(bytes),
         );
     }
-    let mut input = BufReader::with_capacity(BUFFER_BYTES, bytes);
-    if start == 0 && input.fill_buf()?.starts_with(BYTE_ORDER_MARK) {
+    let mut input = Input::new(bytes);
+    if start == 0
+        && input
+            .peek(BYTE_ORDER_MARK.len())?
+            .starts_with(BYTE_ORDER_MARK)
+    {
         input.consume(BYTE_ORDER_MARK.len());
     }
-    Ok((Box::new(input), end >= file.bytes))
+    Ok((input, end >= file.bytes))
 }
 
 /// The encoding of a file, according to its first `bytes` bytes. A file of lines is UTF-8 or UTF-16.

@@ -1,9 +1,5 @@
-//! Recognises the cells around the data of a CSV file: units below the header, totals and notes at the end.
+//! Recognises the cells around the data of a CSV file: units below the header, totals at the end.
 
-use super::csv::{Dialect, Splitter};
-
-/// Bytes of the notes after a row of totals.
-pub const NOTES_BYTES_MAX: usize = 2048;
 /// The first cell of a row of totals, in any letter case.
 const TOTALS: [&str; 7] = [
     "totals",
@@ -14,6 +10,9 @@ const TOTALS: [&str; 7] = [
     "gesamt",
     "totaal",
 ];
+/// Other words in such a cell, in lower case. They are also the names of ordinary rows.
+const SUMMARIES: &str = "all overall alle insgesamt totale totalt totaux totales suma somme yhteensä razem celkem toplam \
+    итого всего 合計 合计 总计 総計 합계";
 /// Units in lower case, without a prefix.
 const UNITS: &str = "% ‰ ° °c °f degc degf deg c f k $ € £ ¥ usd eur gbp chf jpy cny inr cad aud g t lb lbs oz m in ft \
     yd mi ha l gal s sec min h hr hrs d yr a v w wh j n pa bar psi atm hz b byte mol ppm ppb rpm mph kph kmh db cal ohm \
@@ -60,8 +59,11 @@ pub fn is_totals_label(text: &str) -> bool {
 /// Whether a text is empty or has a word for totals.
 pub fn may_name_totals(text: &str) -> bool {
     let text = text.to_lowercase();
-    let is_total =
-        |word: &str| word.starts_with("gesamt") || TOTALS.iter().any(|it| word.ends_with(it));
+    let is_total = |word: &str| {
+        word.starts_with("gesamt")
+            || TOTALS.iter().any(|it| word.ends_with(it))
+            || SUMMARIES.split(' ').any(|it| it == word)
+    };
     text.is_empty() || text.split(|it: char| !it.is_alphabetic()).any(is_total)
 }
 
@@ -70,21 +72,4 @@ pub fn is_filler(bytes: &[u8], delimiter: u8) -> bool {
     bytes
         .iter()
         .all(|it| it.is_ascii_whitespace() || *it == delimiter)
-}
-
-/// Whether each row of a text has at most one value, as `Source: ONS,` does.
-pub fn are_notes(text: &[u8], dialect: Dialect) -> bool {
-    let mut rows = Splitter::new(text, dialect);
-    while rows.advance().unwrap_or(false) {
-        let filled = rows
-            .cells
-            .iter()
-            .filter(|it| !rows.text[(*it).clone()].trim_ascii().is_empty());
-        // The text may be a buffer that ends within a row of data.
-        let is_whole = rows.text.ends_with(b"\n") || rows.text.contains(&b':');
-        if filled.count() > usize::from(is_whole) {
-            return false;
-        }
-    }
-    true
 }

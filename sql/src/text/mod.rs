@@ -11,16 +11,18 @@
 //! The scan is not DataFusion's, because that one loses the compression on its way to another engine (its issue
 //! 24180), has no estimate of the rows for the order of joins, and reports malformed rows without their file.
 
+mod buffer;
 mod chooser;
 mod column;
 pub mod conversion;
 mod csv;
 mod decoder;
-mod form;
+pub mod form;
 pub mod input;
 mod json;
 mod kind;
 mod margins;
+mod naming;
 pub mod options;
 mod profile;
 mod records;
@@ -28,4 +30,5 @@ pub mod scan;
 mod sniff;
 mod survey;
 pub mod table;
+mod totals;
 pub mod values;

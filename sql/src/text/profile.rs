@@ -84,6 +84,10 @@ pub struct Profile {
     pub first: Option<String>,
     /// The first number with a point or a comma.
     pub separated: Option<String>,
+    /// A bit for each number of digits that follow a point.
+    pub fractions: u32,
+    /// Whether such digits end with a zero, as in `1.10`.
+    pub has_padded_fraction: bool,
     /// The first value that is not a number, or not one like those before it, with its line.
     pub obstacle: Option<String>,
     /// The first mark for a missing value.
@@ -143,6 +147,8 @@ impl Default for Profile {
             has_local_times: false,
             first: None,
             separated: None,
+            fractions: 0,
+            has_padded_fraction: false,
             obstacle: None,
             mark: None,
             has_local_dates: false,
@@ -236,6 +242,10 @@ impl Profile {
         }
         if is_separated {
             self.separated.get_or_insert_with(|| excerpt(text));
+            if let Some((_, fraction)) = text.split_once('.') {
+                self.fractions |= 1 << fraction.len().min(31);
+                self.has_padded_fraction |= fraction.len() > 1 && fraction.ends_with('0');
+            }
         }
         if self.numbers.iter().all(Option::is_none) {
             self.obstacle = Some(format!("{} in line {line}", excerpt(text)));
@@ -315,6 +325,8 @@ impl Profile {
         self.is_answer &= other.is_answer;
         self.tally.merge(&other.tally);
         self.count += other.count;
+        self.fractions |= other.fractions;
+        self.has_padded_fraction |= other.has_padded_fraction;
         self.has_doubtful_file |= other.has_doubtful_file || other.is_doubtful();
         self.add_short_dates(other.short_dates);
         self.has_rare_dates |= other.has_rare_dates;

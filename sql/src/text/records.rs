@@ -7,10 +7,10 @@ use std::ops::Range;
 use encoding_rs::{Encoding, UTF_8};
 use serde::{Deserialize, Serialize};
 
-use super::input::{self, BUFFER_BYTES, Input};
-use super::options::{Format, Options, Shape, Treatment};
+use super::buffer::{BUFFER_BYTES, Input};
+use super::options::{Format, Options, Shape};
 use super::sniff::{self, FENCE};
-use super::{csv, json, margins};
+use super::{csv, input, json, totals};
 use crate::files::InputFile;
 
 /// The last line of files from DOS and mainframes.
@@ -132,8 +132,8 @@ impl From<String> for Problem {
 
 /// Reads the rows in a part of a file.
 pub enum Records {
-    /// With the structure of the file, and whether the part has the last line.
-    Csv(csv::Splitter<Input>, sniff::Table, bool),
+    /// With the structure of the file, and its end if the part has that.
+    Csv(csv::Splitter<Input>, sniff::Table, Option<totals::End>),
     Json(json::Splitter<Input>),
     /// With the current line and its number.
     Lines(Input, Vec<u8>, u64),
@@ -154,7 +154,8 @@ impl Records {
                 } else {
                     0
                 })?;
-                Records::Csv(splitter, table.clone(), has_end)
+                let end = has_end.then(|| totals::End(file.clone(), layout.encoding()));
+                Records::Csv(splitter, table.clone(), end)
             }
             Structure::Json(shape) => Records::Json(json::Splitter::new(input, *shape)),
             Structure::Lines => Records::Lines(input, Vec::new(), 0),
@@ -167,7 +168,7 @@ impl Records {
     /// The file cannot be read, a row is too long, or the last row has totals.
     pub fn advance(&mut self, options: &Options) -> io::Result<Option<usize>> {
         match self {
-            Records::Csv(splitter, table, has_end) => {
+            Records::Csv(splitter, table, end) => {
                 while splitter.advance()? {
                     let is_line = splitter.cells.len() == 1;
                     let is_skipped = splitter.is_empty()
@@ -179,7 +180,9 @@ impl Records {
                             && table.width > 1
                             && splitter.text[0] == b'#'
                             && (is_line || splitter.text.starts_with(b"# "))
-                        || *has_end && skips_totals(splitter, table, options)?;
+                        || end
+                            .as_ref()
+                            .map_or(Ok(false), |end| totals::skip(splitter, table, options, end))?;
                     if !is_skipped {
                         return Ok(Some(splitter.text.len()));
                     }
@@ -253,41 +256,6 @@ impl Records {
                 ))
             }
         }
-    }
-}
-
-/// Whether the current row has totals and is skipped, with the notes that are the rest of the file.
-fn skips_totals(
-    splitter: &mut csv::Splitter<Input>,
-    table: &sniff::Table,
-    options: &Options,
-) -> io::Result<bool> {
-    if table.totals == Treatment::Keep || table.width == 1 && options.totals.is_none() {
-        return Ok(false);
-    }
-    let rest = splitter.input.fill_buf()?;
-    if rest.len() > margins::NOTES_BYTES_MAX && !margins::is_filler(rest, table.dialect.delimiter) {
-        return Ok(false);
-    }
-    let first = splitter.cells.iter().find(|cell| !cell.is_empty());
-    let first = String::from_utf8_lossy(first.map_or(&[], |it| &splitter.text[it.clone()]));
-    let is_totals = table.totals_line == Some(splitter.line)
-        || margins::is_totals_label(&first) && margins::are_notes(rest, table.dialect);
-    let label = || {
-        if margins::may_name_totals(&first) {
-            &*first
-        } else {
-            ""
-        }
-    };
-    match table.totals {
-        _ if !is_totals => Ok(false),
-        Treatment::Skip => splitter.skip(u64::MAX).map(|()| true),
-        _ if options.labels.iter().any(|it| it.matches(label())) => Ok(false),
-        _ => Err(io::Error::other(
-            "the last row has totals, which would count twice: use the option totals='skip' or \
-             totals='keep' of read_csv",
-        )),
     }
 }
 

@@ -8,11 +8,11 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
+use super::buffer::Input;
 use super::csv::{Dialect, Splitter};
-use super::input::Input;
-use super::margins;
 use super::options::{Options, Treatment};
 use super::values::{self, Notation, Order};
+use super::{margins, totals};
 
 /// Lines and bytes that are examined; at least [`LINES_MIN`] lines.
 const LINES_MAX: usize = 200;
@@ -35,11 +35,8 @@ pub struct Table {
     pub header: Option<u64>,
     /// Cells in a row.
     pub width: usize,
-    /// A last row that is labelled as totals.
+    /// A last row of totals.
     pub totals: Treatment,
-    /// The line of such a row in a short file, which its sums reveal.
-    #[serde(default)]
-    pub totals_line: Option<u64>,
     /// Whether lines that begin with `#` precede the header. Those between the rows are then skipped as well.
     #[serde(default)]
     pub has_comments: bool,
@@ -154,16 +151,16 @@ pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, 
         .take(usize::from(has_header))
         .flat_map(|row| row.cells.clone())
         .collect();
-    let (totals, totals_line) = totals(&rows[body..], is_complete);
     let table = Table {
         dialect,
         skipped_lines: start.0 + end.0,
         skipped_bytes: start.1 + end.1,
         header: has_header.then(|| start.0 + rows[0].line),
         width: align(&mut names, &rows[body..]),
-        totals: options.totals.unwrap_or(totals),
+        totals: options
+            .totals
+            .unwrap_or_else(|| treat_totals(&rows[body..], is_complete)),
         has_comments: titles.iter().any(|it| it.cells[0].starts_with('#')),
-        totals_line: totals_line.map(|it| start.0 + it),
     };
     Ok((table, names))
 }
@@ -558,45 +555,28 @@ fn align(names: &mut Vec<String>, body: &[Row]) -> usize {
     names.len()
 }
 
-/// Whether a last row with the label of totals is rejected, and the line of a last row that has the sums of the others.
-/// `is_complete`: the sample has all rows.
-fn totals(body: &[Row], is_complete: bool) -> (Treatment, Option<u64>) {
+/// Whether a last row of totals is rejected. `is_complete`: the sample has all rows.
+fn treat_totals(body: &[Row], is_complete: bool) -> Treatment {
     let end = body
         .iter()
         .rposition(|row| row.filled() > 1 || row.typed() > 0);
     let Some((last, above)) = end.map(|at| (&body[at], &body[..at])) else {
-        return (Treatment::Keep, None);
+        return Treatment::Keep;
     };
-    let is_sum = |column: &usize| {
-        [Notation::Point, Notation::Comma]
-            .into_iter()
-            .any(|notation| {
-                let value = |row: &Row| {
-                    values::number(row.cells.get(*column)?.trim(), notation)?
-                        .text
-                        .parse::<f64>()
-                        .ok()
-                };
-                let sum: f64 = above.iter().filter_map(value).sum();
-                value(last).is_some_and(|total| (total - sum).abs() <= sum.abs() / 1000.0)
-            })
+    let is_sum = |(column, cell): (usize, &String)| {
+        totals::is_sum(
+            cell,
+            above
+                .iter()
+                .filter_map(|row| Some(row.cells.get(column)?.as_str())),
+        )
     };
     let is_labelled = |row: &Row| row.cells.iter().any(|it| margins::is_totals_label(it));
-    let columns = || 0..last.cells.len();
-    if above.iter().any(is_labelled) || is_complete && !columns().any(|it| is_sum(&it)) {
-        return (Treatment::Keep, None);
+    match above.iter().any(is_labelled) || is_complete && !last.cells.iter().enumerate().any(is_sum)
+    {
+        true => Treatment::Keep,
+        false => Treatment::Reject,
     }
-    let is_named = |row: &Row| !row.cells[0].trim().is_empty();
-    let has_label = margins::may_name_totals(last.cells[0].trim());
-    let mut filled = columns().skip(1).filter(|it| last.is_typed[*it].is_some());
-    let is_nonzero = |it: &String| it.contains(|digit| ('1'..='9').contains(&digit));
-    let has_sums = is_complete
-        && has_label
-        && above.len() > 1
-        && above.iter().all(is_named)
-        && last.cells.iter().any(is_nonzero)
-        && filled.all(|it| is_sum(&it));
-    (Treatment::Reject, has_sums.then_some(last.line))
 }
 
 /// Checks that the first row of the table has only one meaning. `lines`: those before the sample.

@@ -10,13 +10,14 @@ use super::chooser::{Chooser, Circumstances};
 use super::column::NewKeys;
 use super::conversion::Conversions;
 use super::decoder::{Decoder, TextFile};
+use super::form::Patterns;
 use super::kind::Kind;
-use super::margins;
 use super::options::{Format, Label};
 use super::profile::Profile;
 use super::records::Structure;
 use super::scan::TextTable;
 use super::survey::{Survey, survey};
+use super::{margins, naming};
 use crate::files::{self, Found};
 use crate::misfit::Tables;
 use crate::partitions::Constants;
@@ -37,6 +38,8 @@ pub struct Inputs<'a> {
     /// Types of some columns.
     pub types: Option<SchemaRef>,
     pub uses: &'a Uses,
+    /// The patterns that only some tables of a union have.
+    pub mixed: &'a Patterns,
     /// The table, as a set.
     pub id: Tables,
 }
@@ -51,6 +54,8 @@ pub struct Detection {
     /// Why columns with which the query computes are text.
     pub obstacles: Vec<String>,
     pub conversions: Conversions,
+    /// Those of the texts that the query sorts after a union.
+    pub patterns: Patterns,
     /// The table if its types follow from a sample.
     pub sampled: Tables,
     /// Whether later rows could add a column.
@@ -134,6 +139,7 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
             notes,
             obstacles: chooser.obstacles,
             conversions: chooser.conversions,
+            patterns: chooser.patterns,
             sampled: if is_detected { inputs.id } else { 0 },
             may_lack_columns: format == Format::Json,
             lacks_types: fields.iter().zip(&kinds).any(is_needed),
@@ -169,6 +175,7 @@ fn circumstances(inputs: &Inputs, surveys: &[Arc<Survey>], is_exact: bool) -> Ci
         format: inputs.format,
         delimiters: surveys.iter().filter_map(delimiter).collect(),
         sampled: if is_exact { 0 } else { inputs.id },
+        mixed: inputs.mixed.clone(),
     }
 }
 
@@ -317,10 +324,14 @@ impl Columns {
             .map(|at| &self.all[at].0);
         let may_rename = inputs.columns.is_some() || !has_header;
         let is_in_order = own.len() == cells.len()
-            && cells
-                .iter()
-                .enumerate()
-                .all(|(at, cell)| cell.is_none_or(|it| it == at));
+            && cells.iter().enumerate().all(|(at, cell)| match cell {
+                Some(cell) => *cell == at,
+                None => {
+                    let is_similar =
+                        |it: &(String, Profile)| naming::are_similar(&it.0, &self.all[at].0);
+                    !has_header || is_similar(&own[at]) || !own.iter().any(is_similar)
+                }
+            });
         match missing.filter(|_| is_csv) {
             Some(_) if may_rename && is_in_order => cells = (0..own.len()).map(Some).collect(),
             Some(name) if inputs.columns.is_some() => {
@@ -368,14 +379,13 @@ impl Columns {
 
     /// The error if a declared column is in no row of JSON, and probably misspelt.
     fn misspelling(&self) -> Option<String> {
-        let letters = |name: &str| fold(name).replace(['_', '-', ' '], "");
         let is_absent = |it: &&(String, Profile)| it.1.count == 0;
         let has_none = self.all.iter().all(|it| is_absent(&it));
         self.all.iter().filter(is_absent).find_map(|(name, _)| {
             let similar = self
                 .undeclared
                 .iter()
-                .find(|it| letters(it) == letters(name));
+                .find(|it| naming::are_spellings(it, name));
             let field = similar.or(self.undeclared.first().filter(|_| has_none))?;
             Some(format!(
                 "the declared column {name} is in no row, but the field {field} is"

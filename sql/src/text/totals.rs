@@ -1,0 +1,150 @@
+//! Recognises a last row of totals in a CSV file: by its label, or else by its sums.
+
+use std::io;
+
+use encoding_rs::Encoding;
+
+use super::buffer::Input;
+use super::csv::{Dialect, Splitter};
+use super::options::{Options, Treatment};
+use super::sniff::Table;
+use super::values::{self, Notation};
+use super::{input, margins};
+use crate::files::InputFile;
+
+/// Bytes of the notes after a row of totals.
+const NOTES_BYTES_MAX: usize = 2048;
+const NOTATIONS: [Notation; 2] = [Notation::Point, Notation::Comma];
+
+/// The file of a part that has its last line.
+pub struct End(pub InputFile, pub &'static Encoding);
+
+/// Whether the current row has totals and is skipped, with the notes that are the rest of the file.
+///
+/// # Errors
+/// It has totals and the query does not say what to do with them, or the file cannot be read.
+pub fn skip(
+    rows: &mut Splitter<Input>,
+    table: &Table,
+    options: &Options,
+    end: &End,
+) -> io::Result<bool> {
+    if table.totals == Treatment::Keep || table.width == 1 && options.totals.is_none() {
+        return Ok(false);
+    }
+    let rest = rows.input.peek(NOTES_BYTES_MAX + 1)?;
+    if rest.len() > NOTES_BYTES_MAX && !margins::is_filler(rest, table.dialect.delimiter) {
+        return Ok(false);
+    }
+    let cell = |at: usize| String::from_utf8_lossy(rows.text[rows.cells[at].clone()].trim_ascii());
+    let cells: Vec<String> = (0..rows.cells.len()).map(|at| cell(at).into()).collect();
+    let first = cells
+        .iter()
+        .find(|it| !it.is_empty())
+        .map_or("", String::as_str);
+    let is_totals = match margins::is_totals_label(first) {
+        true => are_notes(rest, table.dialect, |_| true),
+        false => {
+            margins::may_name_totals(&cells[0])
+                && cells[1..]
+                    .iter()
+                    .any(|it| it.contains(|digit| ('1'..='9').contains(&digit)))
+                && are_notes(rest, table.dialect, |note| values(note) == [None; 2])
+                && tokio::task::block_in_place(|| has_sums(&cells, table, end))?
+        }
+    };
+    let label = if margins::may_name_totals(first) {
+        first
+    } else {
+        ""
+    };
+    match table.totals {
+        _ if !is_totals => Ok(false),
+        Treatment::Skip => rows.skip(u64::MAX).map(|()| true),
+        _ if options.labels.iter().any(|it| it.matches(label)) => Ok(false),
+        _ => Err(io::Error::other(
+            "the last row has totals, which would count twice: use the option totals='skip' or \
+             totals='keep' of read_csv",
+        )),
+    }
+}
+
+/// Whether a cell has the sum of some others, apart from rounding.
+pub fn is_sum<'a>(cell: &str, others: impl Iterator<Item = &'a str>) -> bool {
+    let mut sum = Sum::default();
+    others.for_each(|it| sum.add(it));
+    sum.equals(cell)
+}
+
+/// The value of a cell in each of the [`NOTATIONS`].
+fn values(cell: &str) -> [Option<f64>; 2] {
+    NOTATIONS.map(|notation| values::number(cell.trim(), notation)?.text.parse().ok())
+}
+
+/// The sum of a column in each of the [`NOTATIONS`].
+#[derive(Default, Clone)]
+struct Sum([f64; 2]);
+
+impl Sum {
+    fn add(&mut self, cell: &str) {
+        for (sum, value) in self.0.iter_mut().zip(values(cell)) {
+            *sum += value.unwrap_or(0.0);
+        }
+    }
+
+    fn equals(&self, cell: &str) -> bool {
+        let mut pairs = self.0.iter().zip(values(cell));
+        pairs.any(|(sum, total)| total.is_some_and(|it| (it - sum).abs() <= sum.abs() / 1000.0))
+    }
+}
+
+/// Whether each row of a text has at most one value, as `Source: ONS,` does, and `is_note` accepts these.
+fn are_notes(text: &[u8], dialect: Dialect, is_note: impl Fn(&str) -> bool) -> bool {
+    let mut rows = Splitter::new(text, dialect);
+    while rows.advance().unwrap_or(false) {
+        let cells = rows
+            .cells
+            .iter()
+            .map(|it| rows.text[it.clone()].trim_ascii());
+        let mut filled = cells.filter(|it| !it.is_empty());
+        if filled
+            .next()
+            .is_some_and(|it| !is_note(&String::from_utf8_lossy(it)))
+            || filled.next().is_some()
+        {
+            return false;
+        }
+    }
+    true
+}
+
+/// Whether the last row of a file has the sums of at least two others, which all have a name. Reads the file again.
+fn has_sums(last: &[String], table: &Table, End(file, encoding): &End) -> io::Result<bool> {
+    let mut rows = Splitter::new(input::open(file, encoding, 0..file.bytes)?.0, table.dialect);
+    rows.skip(table.skipped_lines)?;
+    let (mut sums, mut count) = (vec![Sum::default(); last.len()], 0);
+    while rows.advance()? {
+        let cells = rows
+            .cells
+            .iter()
+            .map(|it| String::from_utf8_lossy(rows.text[it.clone()].trim_ascii()));
+        if rows.is_empty() {
+            continue;
+        } else if cells.clone().eq(last.iter().map(String::as_str)) {
+            break;
+        } else if cells.clone().take(1).all(|it| it.is_empty()) {
+            return Ok(false);
+        }
+        sums.iter_mut()
+            .zip(cells)
+            .skip(1)
+            .for_each(|(sum, cell)| sum.add(&cell));
+        count += 1;
+    }
+    let mut filled = sums
+        .iter()
+        .zip(last)
+        .skip(1)
+        .filter(|it| !values::is_missing(it.1));
+    Ok(count > 1 && filled.all(|(sum, cell)| sum.equals(cell)))
+}

@@ -1,0 +1,195 @@
+"""Values that have another meaning than they seem to: the right result, or an error that names the cause."""
+
+import gzip
+
+from harness import scenario
+from sql import fails, sql_cluster
+from sql_files import AS_TEXT, TOTALS, Error, check_cases, late
+
+BUFFER_BYTES = 64 << 10
+VERSIONS = Error("may have versions")
+POSITION = Error("name it in ORDER BY")
+NAMES = [
+    (
+        "places.csv",
+        "city;Lat;pickup_longitude;people;area\nBerlin;52.520;13.405;3.645;891,7\nBonn;50.737;7.098;1.330;141,1\n",
+        {
+            "SELECT max(lat), max(pickup_longitude), max(people), max(area) FROM F": [
+                [52.52, 13.405, 3645, 891.7]
+            ]
+        },
+    ),
+    (
+        "versions.csv",
+        "appVersion,conversion,release\n1.1,0.1,22.04\n1.10,0.10,22.10\n1.9,0.9,9.10\n",
+        {
+            "SELECT * FROM F WHERE appVersion = '1.10'": [["1.10", 0.1, "22.10"]],
+            "SELECT count(DISTINCT appVersion), count(DISTINCT conversion) FROM F": [
+                [3, 2]
+            ],
+            "SELECT max(appVersion) FROM F": VERSIONS,
+            "SELECT count(*) FROM F WHERE appVersion > 1.9": VERSIONS,
+            "SELECT appVersion FROM F ORDER BY string_to_array(appVersion, '.')::INT[] DESC LIMIT 1": [
+                ["1.10"]
+            ],
+            "SELECT max(appVersion) FROM read_csv(F, types={'appVersion': 'DOUBLE'})": [
+                [1.9]
+            ],
+            "SELECT release FROM F ORDER BY release": [["9.10"], ["22.04"], ["22.10"]],
+        },
+    ),
+    ("few.csv", "version\n1.5\n2.0\n", {"SELECT max(version) FROM F": [[2]]}),
+    late(
+        "late.csv",
+        "version,p\n",
+        "1.1,P\n",
+        "1.10,\n",
+        {"SELECT count(DISTINCT version) FROM F": [[2]]},
+    ),
+    (
+        "orders.csv",
+        "Unit Price,Quantity\n100,2\n",
+        {
+            "SELECT price FROM read_csv(F, columns={'qty': 'INT', 'price': 'INT'})": Error(
+                "is not among its columns"
+            ),
+            "SELECT n FROM read_csv(F, columns={'n': 'INT', 'unitprice': 'INT'})": Error(
+                "is not among its columns"
+            ),
+            "SELECT price FROM read_csv(F, columns={'price': 'INT', 'qty': 'INT'})": [
+                [100]
+            ],
+        },
+    ),
+]
+
+
+def with_totals(name, count, end, pack=bytes):
+    queries = {
+        "SELECT sum(x) FROM F": TOTALS,
+        "SELECT count(*) FROM read_csv(F, totals='skip')": [[count]],
+    }
+    return (
+        name,
+        pack(("n,x\n" + "a,1\n" * count + end.replace("N", str(count))).encode()),
+        queries,
+    )
+
+
+ENDS = [
+    *(
+        with_totals(f"end-{number}.csv", 300, end)
+        for number, end in enumerate(
+            [
+                ",N\n",
+                "Total,N\nFigures of 2025,",
+                "Total sales,N\n\nby us,\n",
+                "合計,N",
+                "All,N",
+            ]
+        )
+    ),
+    with_totals("long.csv", 300_000, ",N\n"),
+    with_totals("long.csv.gz", 2000, ",N\n", gzip.compress),
+    *(
+        with_totals(
+            f"edge-{rows}.csv",
+            BUFFER_BYTES // 4 - rows,
+            "Total,N\nFigures of the year 2025,\n",
+        )
+        for rows in range(2, 12)
+    ),
+    ("other.csv", "n,x\n" + "a,1\n" * 300 + ",7\n", {"SELECT sum(x) FROM F": [[307]]}),
+    (
+        "unnamed.csv",
+        "n,x\n" + "a,1\n,0\n" * 300 + ",300\n",
+        {"SELECT sum(x) FROM F": [[600]]},
+    ),
+]
+UNION = "SELECT x, t FROM 'east.jsonl' UNION ALL"
+ORDERS = [
+    (
+        "digits.jsonl",
+        '{"a":"9","zip":"02134","n":"5000"}\n{"a":"8","zip":"94103","n":"7000"}\n',
+        {
+            "SELECT count(*) FROM F WHERE a < '10'": [[2]],
+            "SELECT a FROM F WHERE a BETWEEN '8.5' AND '10'": [["9"]],
+            "SELECT count(*) FROM F WHERE n < '10000'": [[2]],
+            "SELECT zip FROM F WHERE zip >= '9'": [["94103"]],
+        },
+    ),
+    (
+        "days.csv",
+        "d,x\n02/01/2027,007\n15/01/2026,10\n31/12/2025,9\n",
+        {
+            "SELECT * FROM F WHERE d LIKE '%/01/%' ORDER BY 1": [
+                ["15/01/2026", "10"],
+                ["02/01/2027", "007"],
+            ],
+            "SELECT * FROM F WHERE x NOT LIKE '0%' ORDER BY 2": [
+                ["2025-12-31", "9"],
+                ["2026-01-15", "10"],
+            ],
+            "SELECT * FROM (SELECT * FROM F WHERE x NOT LIKE '0%') ORDER BY 2": POSITION,
+            "SELECT d FROM F WHERE d LIKE '%/01/%' UNION SELECT NULL ORDER BY 1": POSITION,
+        },
+    ),
+    ("east.jsonl", '{"x":1,"t":"2026-01-01T01:00:00+02:00"}\n', {}),
+    ("later.jsonl", '{"x":3,"t":"2026-01-01T03:00:00+02:00"}\n', {}),
+    ("cheap.csv", "n,price\na,$9.50\n", {}),
+    (
+        "dear.csv",
+        "n,price\nb,$10.00\n",
+        {"SELECT max(price) FROM (FROM F UNION ALL FROM 'cheap.csv')": AS_TEXT},
+    ),
+    (
+        "utc.jsonl",
+        '{"x":2,"t":"2025-12-31T23:30:00.5Z","seen":"2025-12-31T23:30:00Z"}\n',
+        {
+            f"SELECT x FROM ({UNION} SELECT x, t FROM F) ORDER BY t DESC LIMIT 1": [
+                [2]
+            ],
+            f"{UNION} SELECT x, seen FROM F ORDER BY t LIMIT 1": [
+                [1, "2026-01-01T01:00:00+02:00"]
+            ],
+            f"{UNION} SELECT x, seen FROM F ORDER BY 2 LIMIT 1": [
+                [1, "2025-12-31T23:00:00"]
+            ],
+            f"SELECT max(t) FROM ({UNION} SELECT x, t FROM F)": [
+                ["2025-12-31T23:30:00.500"]
+            ],
+            f"SELECT max(t) FROM ({UNION} FROM 'later.jsonl')": [
+                ["2026-01-01T03:00:00+02:00"]
+            ],
+        },
+    ),
+]
+REPLACED = "SELECT replace(x, ',', '.') AS x FROM F"
+CONVERSIONS = [
+    (
+        "replaced.csv",
+        "x;y\n1,250;1,5\n2,500;2\n",
+        {
+            query: [[3.75]]
+            for query in (
+                f"SELECT sum(c.x::DOUBLE) FROM ({REPLACED}) c",
+                f"WITH c AS ({REPLACED}) SELECT sum(x::DOUBLE) FROM c, (SELECT 1) o",
+                f"WITH a AS ({REPLACED}), b AS (FROM a), c AS (SELECT x AS z FROM b) SELECT sum(c.z::DOUBLE) FROM c",
+                "SELECT sum(x::DOUBLE) FROM (SELECT * REPLACE (replace(x, ',', '.') AS x) FROM F)",
+                "SELECT sum(x::DOUBLE) FROM (SELECT CASE WHEN x LIKE '%,%' THEN replace(x, ',', '.') END AS x FROM F)",
+                f"SELECT sum(f.x) FROM F f JOIN ({REPLACED}) c ON c.x = '1.250'",
+            )
+        },
+    ),
+]
+
+
+@scenario(only_marline=True, seconds=240)
+def names_totals_and_unions_reveal_what_values_mean(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        check_cases(cluster.nodes[0], tmp_path, NAMES + ENDS + ORDERS + CONVERSIONS)
+        fails(
+            cluster.nodes[0],
+            "TABLE ADD t 'orders.csv' (amount INT, price INT)",
+            "is not among its columns",
+        )
