@@ -3,8 +3,9 @@
 import gzip
 
 from harness import scenario
-from sql import fails, sql_cluster
 from sql_files import AS_TEXT, TOTALS, Error, check_cases, late
+
+from sql import fails, sql_cluster
 
 BUFFER_BYTES = 64 << 10
 VERSIONS = Error("may have versions")
