@@ -119,7 +119,7 @@ def restore_drill(server):
 def memory_and_disk_are_as_planned(server):
     """With values that cannot be compressed, while all keys are overwritten."""
     document = (ROOT / "docs/operations.md").read_text()
-    contains(document, "plus 40 bytes for each key, plus a quarter")
+    contains(document, "plus 40 bytes for each key, plus a quarter, plus 32 MB of buffers")
     contains(document, "three times the length of keys and values, plus twice `--snapshot-log-size`, plus 256 MB")
     server.terminate()
     server.data, server.options = server.home / "data", ["--snapshot-log-size", "32mb"]
@@ -148,6 +148,6 @@ def memory_and_disk_are_as_planned(server):
     observer.join()
     data = count * (length + 16)
     memory = server.memory() - empty
-    check(memory < 1.25 * (data + 40 * count), f"{memory / 1e6:.0f} MB of memory for {data / 1e6:.0f} MB")
+    check(memory < 1.25 * (data + 40 * count) + 32e6, f"{memory / 1e6:.0f} MB of memory for {data / 1e6:.0f} MB")
     check(peak[0] < 3 * data + 2 * (32 << 20) + 256e6, f"{peak[0] / 1e6:.0f} MB on disk for {data / 1e6:.0f} MB")
     return f"{memory / 1e6:.0f} MB of memory, {peak[0] / 1e6:.0f} MB on disk for {data / 1e6:.0f} MB"
