@@ -9,13 +9,14 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator as Operator, CaseWhen, CastKind, DataType, Distinct, Expr, Function,
     FunctionArgumentClause, FunctionArguments, GroupByExpr, NamedWindowExpr, ObjectName,
-    OrderByExpr, OrderByKind, Query, Select, SelectItem, Statement, TableAlias, TableFactor,
-    UnaryOperator, Visit, Visitor, WindowType, visit_relations,
+    OrderByExpr, OrderByKind, Query, Select, SelectItem, Statement, TableAlias, UnaryOperator,
+    Value, Visit, Visitor, WindowType, visit_relations,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
 
+use super::positions::{self, Positions};
 use super::rewritten::{Names, Rewritten};
-use super::tree::{self, TEXT_FUNCTIONS, expression, table_name};
+use super::tree::{self, TEXT_FUNCTIONS, table_name};
 use super::uses::{Role, Uses};
 use crate::schema::fold;
 use crate::source;
@@ -27,11 +28,11 @@ const NUMBER_FUNCTIONS: [&str; 10] = [
     "abs", "avg", "ceil", "floor", "mean", "median", "round", "stddev", "sum", "var",
 ];
 
-/// The uses of the table with this name.
-pub fn collect(statement: &Statement, table: &str) -> Uses {
+/// The uses of the table with this name and these columns.
+pub fn collect(statement: &Statement, table: &str, columns: &[&str]) -> Uses {
     let mut collector = Collector {
         uses: Uses::default(),
-        table: fold(table),
+        positions: Positions::new(table, columns),
         sources: BTreeSet::from([fold(table)]),
         qualifiers: Vec::new(),
         rewritten: Rewritten::default(),
@@ -70,8 +71,7 @@ fn cast_to(kind: &CastKind, data_type: &DataType) -> Role {
 /// Visits an expression before its operands: the first role of an occurrence counts.
 struct Collector {
     uses: Uses,
-    /// The folded name of the table.
-    table: String,
+    positions: Positions,
     /// The table, and the common table expressions that read it.
     sources: BTreeSet<String>,
     /// The tables in scope.
@@ -192,6 +192,8 @@ impl Collector {
             self.add(column, Role::Text);
         } else if source::text(other).is_some_and(|it| values::is_iso(&it)) {
             self.compare(column, Role::Compared);
+        } else if matches!(other, Expr::Value(it) if matches!(it.value, Value::Number(..))) {
+            self.add(column, Role::Equal);
         }
     }
 
@@ -279,21 +281,14 @@ impl Collector {
     /// Adds the qualifiers of a `SELECT`, and its lists of aliases.
     fn add_tables(&mut self, select: &Select) {
         for factor in tree::tables(select) {
-            let (name, alias, query) = match factor {
-                TableFactor::Table { name, alias, .. } => (Some(table_name(name)), alias, None),
-                TableFactor::Derived {
-                    subquery, alias, ..
-                } => (None, alias, Some(&**subquery)),
-                _ => continue,
-            };
             let is_own = self.reads(factor);
             self.qualifiers.push(Qualifier {
-                name: alias.as_ref().map(|it| fold(&it.name.value)).or(name),
+                name: tree::qualifier(factor).map(|it| fold(&it.value)),
                 is_own,
                 rewritten: self.rewritten.of_table(factor),
             });
-            if let Some(alias) = alias.as_ref().filter(|_| is_own) {
-                self.rename(alias, query);
+            if let Some(alias) = tree::alias(factor).filter(|it| is_own && !it.columns.is_empty()) {
+                self.rename(alias, self.positions.of_table(factor));
             }
         }
     }
@@ -308,12 +303,7 @@ impl Collector {
         };
         let first = selects[0];
         match expr.to_string().parse::<usize>() {
-            Ok(position) => {
-                let written = (selects.len() == 1).then_some(expr);
-                selects
-                    .iter()
-                    .for_each(|it| self.sort_result(it, position.wrapping_sub(1), written));
-            }
+            Ok(position) => self.sort_result(selects, position.wrapping_sub(1), expr),
             Err(_) if first.projection.iter().any(is_result) => self.add(expr, Role::Neutral),
             Err(_) if matches!(&first.distinct, Some(Distinct::On(all)) if all.contains(expr)) => {}
             Err(_) => self.add(expr, Role::Sorted),
@@ -321,75 +311,48 @@ impl Collector {
     }
 
     /// Adds a sort by the result's column at `position`, from 0. `written`: that position in the query.
-    fn sort_result(&mut self, select: &Select, position: usize, written: Option<&Expr>) {
-        let items = select.projection.iter().take(position.saturating_add(1));
-        match items.map(expression).collect::<Option<Vec<_>>>() {
-            Some(all) if !all.is_empty() => match (all.get(position), written) {
-                (Some(column), Some(written)) => self.add_at(written, column, Role::Sorted),
-                (Some(column), None) if self.reads(&select.from) => tree::name(column)
-                    .into_iter()
-                    .for_each(|it| self.uses.sort_by_position(&it.value, Span::empty())),
-                _ => {}
-            },
-            _ => {
-                self.uses.hides_names = true;
-                if select.projection.len() <= 1 && self.reads(&select.from) {
-                    let place = written
-                        .filter(|_| self.is_whole(select))
-                        .and_then(tree::place);
-                    self.uses
-                        .sorted
-                        .push((position, place.unwrap_or(Span::empty())));
-                }
-            }
+    fn sort_result(&mut self, selects: &[&Select], position: usize, written: &Expr) {
+        let is_own = |select: &&&Select| self.reads(&select.from);
+        let select = selects.iter().find(is_own).unwrap_or(&selects[0]);
+        let Some(column) = self.positions.columns(select).into_iter().nth(position) else {
+            self.uses.hides_names |= self.reads(&select.from);
+            return;
+        };
+        if selects.len() == 1 {
+            return self.add_at(written, &column, Role::Sorted);
         }
-    }
-
-    /// Whether a `SELECT` returns the columns of the table, in their order and with their names.
-    fn is_whole(&self, select: &Select) -> bool {
-        let factors: Vec<_> = tree::tables(select).collect();
-        let is_table = matches!(factors[..], [TableFactor::Table { name, alias, .. }]
-            if table_name(name) == self.table && alias.iter().all(|it| it.columns.is_empty()));
-        is_table && select.projection.iter().all(|it| it.to_string() == "*")
+        // A union has the names of its first `SELECT`, without qualifiers. That one's columns may be unknown.
+        let name = |select| self.positions.of_select(select).into_iter().nth(position);
+        match name(selects[0]) {
+            Some(Some(name)) if tree::subject(&column).is_some() => {
+                self.add_at(written, &Expr::Identifier(name), Role::Sorted)
+            }
+            Some(_) => {}
+            None => self.add_at(&Expr::Tuple(Vec::new()), &column, Role::Sorted),
+        }
     }
 
     /// Gives the columns of a later `SELECT` of a union the names that the first one has for those of other tables.
     fn unite(&mut self, first: &Select, later: &Select) {
         self.uses.has_union = true;
-        if self.reads(&first.from) || !self.reads(&later.from) {
-            return;
-        }
-        let names = first
-            .projection
-            .iter()
-            .take_while(|it| expression(it).is_some());
-        for (position, item) in names.enumerate() {
-            match (
-                tree::result_name(item),
-                later.projection.get(position).and_then(expression),
-            ) {
-                (Some(name), Some(expr)) => self.add_alias(expr, &name.value),
-                (Some(name), None) if self.is_whole(later) => {
-                    self.uses.renamed.push((position, name.value.clone()))
-                }
-                _ => {}
+        if !self.reads(&first.from) && self.reads(&later.from) {
+            for (column, name) in self
+                .positions
+                .columns(later)
+                .iter()
+                .zip(self.positions.of_select(first))
+            {
+                name.iter().for_each(|it| self.add_alias(column, &it.value));
             }
         }
     }
 
-    /// Adds a list of aliases as in `t(a, b)`, for the columns of a query or else of the table.
-    fn rename(&mut self, alias: &TableAlias, query: Option<&Query>) {
-        let items = query.and_then(|it| tree::selects(&it.body).first().copied());
-        let items = items.map_or(&[][..], |it| &it.projection);
-        for (position, column) in alias.columns.iter().enumerate() {
-            match items.get(position).and_then(expression) {
-                Some(expr) => self.add_alias(expr, &column.name.value),
-                None => {
-                    self.uses.hides_names |= items.len() > 1;
-                    let name = column.name.value.clone();
-                    self.uses.renamed.push((position, name));
-                }
-            }
+    /// Adds a list of aliases as in `t(a, b)`, for columns with these names.
+    fn rename(&mut self, alias: &TableAlias, names: positions::Names) {
+        self.uses.hides_names |= names.len() < alias.columns.len();
+        for (name, column) in names.iter().zip(&alias.columns) {
+            name.iter()
+                .for_each(|it| self.uses.add_alias(&it.value, &column.name.value));
         }
     }
 
@@ -407,9 +370,10 @@ impl Visitor for Collector {
         for table in query.with.iter().flat_map(|it| &it.cte_tables) {
             if self.reads(&table.query) {
                 self.sources.insert(fold(&table.alias.name.value));
-                self.rename(&table.alias, Some(&table.query));
+                self.rename(&table.alias, self.positions.of_query(&table.query));
                 self.rewritten.define(table);
             }
+            self.positions.define(table);
         }
         let is_own = match query.body.as_select() {
             Some(select) => self.reads(&select.from),
@@ -421,19 +385,11 @@ impl Visitor for Collector {
             .iter()
             .skip(1)
             .for_each(|it| self.unite(selects[0], it));
-        if let (Some(order), Some(select)) = (&query.order_by, selects.first()) {
+        if let (Some(OrderByKind::Expressions(all)), Some(select)) =
+            (query.order_by.as_ref().map(|it| &it.kind), selects.first())
+        {
             self.add_tables(select);
-            match &order.kind {
-                OrderByKind::All(_) => {
-                    for select in selects {
-                        (0..select.projection.len())
-                            .for_each(|at| self.sort_result(select, at, None));
-                    }
-                }
-                OrderByKind::Expressions(all) => {
-                    all.iter().for_each(|it| self.add_order(&selects, &it.expr))
-                }
-            }
+            all.iter().for_each(|it| self.add_order(&selects, &it.expr));
         }
         ControlFlow::Continue(())
     }

@@ -1,10 +1,13 @@
 //! The generic dialect of `sqlparser`, except that the operators of JSON bind more tightly than all binary others.
 //!
-//! The generic dialect reads `value->>'city' = 'Oslo'` as `value->>('city' = 'Oslo')`.
+//! The generic dialect reads `value->>'city' = 'Oslo'` as `value->>('city' = 'Oslo')`. It also takes the name `user`
+//! for a function.
 
 use std::any::TypeId;
 
+use datafusion::sql::sqlparser::ast::Expr;
 use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, Precedence};
+use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
@@ -24,6 +27,11 @@ macro_rules! as_generic {
 impl Dialect for Marline {
     fn dialect(&self) -> TypeId {
         GenericDialect.dialect()
+    }
+
+    fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        let is_user = matches!(&parser.peek_token_ref().token, Token::Word(it) if it.keyword == Keyword::USER);
+        is_user.then(|| parser.parse_identifier().map(Expr::Identifier))
     }
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {

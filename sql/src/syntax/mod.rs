@@ -5,6 +5,7 @@ mod dialect;
 pub mod names;
 pub mod parse;
 mod paths;
+mod positions;
 mod rewritten;
 pub mod tree;
 pub mod uses;

@@ -32,10 +32,10 @@ pub struct Query {
 }
 
 impl Query {
-    /// What the query does with the columns of a table.
-    pub fn uses(&self, table: &str) -> Uses {
+    /// What the query does with the columns of a table. Positions count among `columns`.
+    pub fn uses(&self, table: &str, columns: &[&str]) -> Uses {
         match &self.statement {
-            Statement::Statement(tree) => collector::collect(tree, table),
+            Statement::Statement(tree) => collector::collect(tree, table, columns),
             _ => Uses::default(),
         }
     }

@@ -1,8 +1,9 @@
 //! Examines and builds expressions of the syntax tree.
 
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator as Operator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
-    FunctionArguments, Ident, ObjectName, Select, SelectItem, SetExpr, TableFactor,
+    BinaryOperator as Operator, ExcludeSelectItem, Expr, Function, FunctionArg, FunctionArgExpr,
+    FunctionArgumentList, FunctionArguments, Ident, JoinConstraint, JoinOperator, ObjectName,
+    Select, SelectItem, SetExpr, TableAlias, TableFactor, WildcardAdditionalOptions,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
 
@@ -107,6 +108,60 @@ pub fn tables(select: &Select) -> impl Iterator<Item = &TableFactor> {
         let joined = table.joins.iter().map(|it| &it.relation);
         [&table.relation].into_iter().chain(joined)
     })
+}
+
+/// Whether a `SELECT` may have a join with `USING` or `NATURAL`.
+pub fn merges_columns(select: &Select) -> bool {
+    use JoinOperator as J;
+    let mut joins = select.from.iter().flat_map(|it| &it.joins);
+    !joins.all(|join| match &join.join_operator {
+        J::Join(on)
+        | J::Inner(on)
+        | J::Left(on)
+        | J::LeftOuter(on)
+        | J::Right(on)
+        | J::RightOuter(on)
+        | J::FullOuter(on)
+        | J::CrossJoin(on) => {
+            matches!(on, JoinConstraint::On(_) | JoinConstraint::None)
+        }
+        _ => false,
+    })
+}
+
+/// The alias of a table or a subquery.
+pub fn alias(factor: &TableFactor) -> Option<&TableAlias> {
+    match factor {
+        TableFactor::Table { alias, .. } | TableFactor::Derived { alias, .. } => alias.as_ref(),
+        _ => None,
+    }
+}
+
+/// The name that qualifies the columns of a table or a subquery.
+pub fn qualifier(factor: &TableFactor) -> Option<&Ident> {
+    match (alias(factor), factor) {
+        (Some(alias), _) => Some(&alias.name),
+        (None, TableFactor::Table { name, .. }) => name.0.last()?.as_ident(),
+        _ => None,
+    }
+}
+
+/// The folded names after `EXCEPT` or `EXCLUDE`.
+pub fn excluded(options: &WildcardAdditionalOptions) -> Vec<String> {
+    let excluded = match &options.opt_exclude {
+        Some(ExcludeSelectItem::Single(name)) => std::slice::from_ref(name),
+        Some(ExcludeSelectItem::Multiple(names)) => names,
+        None => &[],
+    };
+    let except = options.opt_except.iter().flat_map(|it| {
+        [&it.first_element]
+            .into_iter()
+            .chain(&it.additional_elements)
+    });
+    except
+        .map(|it| fold(&it.value))
+        .chain(excluded.iter().map(table_name))
+        .collect()
 }
 
 /// The folded name of a table, without its schema.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use datafusion::sql::sqlparser::ast::{Expr, Ident};
+use datafusion::sql::sqlparser::ast::Expr;
 use datafusion::sql::sqlparser::tokenizer::Span;
 
 use super::tree;
@@ -24,12 +24,12 @@ pub enum Role {
     Condition,
     /// As in `ORDER BY` and `max`.
     Sorted,
-    /// It sorts the column without naming it, as in `SELECT * … ORDER BY 1`.
-    Position,
     /// As in `> '10'`.
     Bounded,
     /// As in `> now()`, `= '2026-01-01'` and `extract`.
     Compared,
+    /// As in `= 10`.
+    Equal,
     /// Any other use that depends on the type.
     Other,
     /// The same where the name is probably that of another table's column.
@@ -56,15 +56,11 @@ pub struct Uses {
     pub(super) occurrences: HashMap<String, BTreeMap<Span, (Role, Expr)>>,
     /// The aliases under which each name is returned.
     aliases: HashMap<String, Vec<String>>,
-    /// Positions of columns, from 0, with their name in a list of aliases.
-    pub(super) renamed: Vec<(usize, String)>,
-    /// Positions that are sorted, each with its place in the query. That is empty if a name cannot replace it.
-    pub(super) sorted: Vec<(usize, Span)>,
     /// Whether the rows of several tables may be combined, as by `UNION`.
     pub has_union: bool,
     /// Whether a query returns `*`.
     pub has_wildcard: bool,
-    /// Whether such a query is ordered by position or renames its columns, and so may compute with any of them.
+    /// Whether a column is sorted or renamed by a position with an unknown name, and so may be any of them.
     pub(super) hides_names: bool,
     /// The texts with which columns are compared.
     pub labels: BTreeSet<Label>,
@@ -73,18 +69,6 @@ pub struct Uses {
 }
 
 impl Uses {
-    /// The same with the uses of positions added to the names of these columns.
-    pub fn with_columns(&self, names: &[&str]) -> Uses {
-        let mut uses = self.clone();
-        for (position, alias) in self.renamed.iter().filter(|it| it.0 < names.len()) {
-            uses.add_alias(names[*position], alias);
-        }
-        for (position, place) in self.sorted.iter().filter(|it| it.0 < names.len()) {
-            uses.sort_by_position(names[*position], *place);
-        }
-        uses
-    }
-
     /// The occurrences of a name and of its aliases: place, role and expression.
     pub fn occurrences(&self, name: &str) -> impl Iterator<Item = (Span, Role, &Expr)> {
         let (mut names, mut next) = (vec![fold(name)], 0);
@@ -105,12 +89,6 @@ impl Uses {
         self.occurrences(name).any(|it| roles.contains(&it.1))
     }
 
-    /// Whether a name is sorted by its position, where no conversion can replace that.
-    pub fn has_fixed_position(&self, name: &str) -> bool {
-        self.occurrences(name)
-            .any(|it| it.1 == Role::Position && it.0 == Span::empty())
-    }
-
     /// The uses of a name.
     pub fn of(&self, name: &str) -> Usage {
         let is_text = self.has_role(name, &[Role::Text]);
@@ -122,7 +100,7 @@ impl Uses {
         Usage {
             is_text,
             is_number: self.has_role(name, &[Role::Number]),
-            is_sorted: self.has_role(name, &[Role::Sorted, Role::Position, Role::Bounded]),
+            is_sorted: self.has_role(name, &[Role::Sorted, Role::Bounded]),
             is_computed: self.hides_names || self.occurrences(name).any(|it| computes(it.1)),
         }
     }
@@ -145,14 +123,5 @@ impl Uses {
             .entry(fold(name))
             .or_default()
             .push(fold(alias));
-    }
-
-    pub(super) fn sort_by_position(&mut self, name: &str, place: Span) {
-        let occurrence = (
-            Role::Position,
-            Expr::Identifier(Ident::with_quote('"', name)),
-        );
-        let all = self.occurrences.entry(fold(name)).or_default();
-        all.insert(place, occurrence);
     }
 }
