@@ -169,7 +169,7 @@ async fn of_files(
         files.extend(block_in_place(|| files::find(config, pattern))?);
     }
     let format = choose_format(source, &mut files)?;
-    let (context, uses) = (&session.context, &query.uses(name));
+    let (context, uses) = (&session.context, &query.uses(name, &[]));
     let columns = parse_columns(context, source.columns.as_deref()).await?;
     let (provider, detection) = match format {
         None => {
@@ -191,7 +191,8 @@ async fn of_files(
                 source,
                 columns,
                 types,
-                uses,
+                query,
+                name,
                 mixed,
                 id,
             };

@@ -306,7 +306,7 @@ ORDERS = [
             "SELECT x FROM F ORDER BY t": [[1], [2], [3]],
             "SELECT max(t) FROM F": [["2025-12-31T23:30:00.500"]],
             "SELECT DISTINCT t FROM F ORDER BY 1 LIMIT 1": [["2026-01-01T01:00:00+02:00"]],
-            "SELECT * FROM F ORDER BY 1 LIMIT 1": [["2025-12-31T23:00:00", 1]],
+            "SELECT * FROM F ORDER BY 1 LIMIT 1": [["2026-01-01T01:00:00+02:00", 1]],
             "SELECT row_number() OVER (ORDER BY t) FROM F ORDER BY x": [[1], [2], [3]],
             "SELECT substr(t, 12, 2) AS t FROM F ORDER BY t LIMIT 1": [["01"]],
             "WITH a(u, y) AS (FROM F) SELECT y FROM a ORDER BY u LIMIT 1": [[1]],
@@ -621,7 +621,7 @@ def a_late_row_widens_the_type_of_its_column(tmp_path):
         ("latin.csv", late("", "x,p\n", "a,P\n", "é,\n", {})[1].encode("cp1252"), {"SELECT max(x) FROM F": [["é"]]}),
         late("hours.csv", "t,p\n", "10:00,P\n", "9:30,\n", {"SELECT min(t) FROM F": [["09:30:00"]]}),
         late("comma.csv", "x,y,p\n", "1.234,1,P\n", '2.000,"1,5",\n', {"SELECT max(x) FROM F": Error("decimal_sep")}),
-        late("header.csv", "x,p\n", "9,P\n", "x,p\n10,\n", {"SELECT max(x) FROM F": AS_TEXT}),
+        late("header.csv", "x,p\n", "9,P\n", "x,p\n10,\n", {"SELECT max(x) FROM F": [[10]]}),
         late(
             "dates.jsonl",
             "",

@@ -15,9 +15,6 @@ use crate::misfit::Tables;
 use crate::schema::fold;
 use crate::syntax::uses::{Role, Usage, Uses};
 
-/// Digits from which integers of equal length may be codes, such as postal ones.
-const CODE_DIGITS_MIN: usize = 4;
-
 /// What is known about the files of a table, besides their values.
 pub struct Circumstances {
     pub format: Format,
@@ -76,7 +73,7 @@ fn evidence<T: PartialEq>(mut readings: impl Iterator<Item = T>) -> Option<T> {
 /// Whether the name of a column indicates that its numbers with a point are versions.
 fn has_versions(name: &str, profile: &Profile) -> bool {
     let are_numbers = profile.numbers[Notation::Plain as usize].is_some();
-    are_numbers && profile.fractions != 0 && !profile.has_literals && naming::has_versions(name)
+    are_numbers && profile.fractions > 1 && !profile.has_literals && naming::has_versions(name)
 }
 
 impl<'a> Chooser<'a> {
@@ -138,8 +135,16 @@ impl<'a> Chooser<'a> {
                     doubt("read the files with semicolons separately, or use")
                 }
                 ([_, false, true], _) => Ok(Notation::Comma),
-                ([true, ..], Some(Notation::Comma)) if naming::has_coordinates(name) => {
-                    Ok(Notation::Plain)
+                ([is_plain, ..], _)
+                    if profile.is_doubtful()
+                        && profile.fractions & 1 == 0
+                        && naming::has_coordinates(name) =>
+                {
+                    Ok(if is_plain {
+                        Notation::Plain
+                    } else {
+                        Notation::Comma
+                    })
                 }
                 ([is_plain, ..], Some(Notation::Comma)) if profile.is_doubtful() => {
                     match is_plain && self.has_lists() {
@@ -253,18 +258,16 @@ impl<'a> Chooser<'a> {
         };
         let mut notes = Vec::from_iter(note.map(str::to_owned));
         if extent == Extent::InComparisons {
-            return (
-                self.compare(name, profile, kind).unwrap_or(text),
-                notes.concat(),
-            );
+            self.compare(name, profile, kind);
+            return (text, notes.concat());
         }
         notes.extend(profile.mark.iter().map(|mark| format!("{mark} is NULL")));
         if extent == Extent::IfComputed && !usage.is_computed {
             return (text, format!("in computations: {}", notes.join("; ")));
         }
         // A query that takes such values apart itself gets them as they are written.
-        if !notes.is_empty() && usage.is_text {
-            self.check_position(name);
+        let excludes_header = self.uses.labels.iter().any(|it| it.text == name);
+        if (!notes.is_empty() || excludes_header) && usage.is_text {
             self.convert(self.reading(name, kind), true, |role| {
                 !matches!(role, Role::Neutral | Role::Text | Role::Foreign)
             });
@@ -277,8 +280,8 @@ impl<'a> Chooser<'a> {
         (kind, notes.join("; "))
     }
 
-    /// Converts a column of text where the query compares it. Returns its kind if all of it must be converted.
-    fn compare(&mut self, name: &str, profile: &Profile, mut kind: Kind) -> Option<Kind> {
+    /// Converts a column of text where the query compares it.
+    fn compare(&mut self, name: &str, profile: &Profile, mut kind: Kind) {
         let is_unsorted = self.is_unsorted(name, profile);
         // The values of other tables pass the same conversions.
         if self.files.mixed.contains(&profile.tally.pattern()) {
@@ -292,48 +295,32 @@ impl<'a> Chooser<'a> {
                 _ => {}
             }
         }
-        if is_unsorted && self.uses.has_role(name, &[Role::Position]) {
-            if !self.uses.of(name).is_text {
-                return Some(kind);
-            }
-            self.check_position(name);
-        }
-        let len = profile
-            .first
-            .as_deref()
-            .unwrap_or_default()
-            .trim_matches('\'')
-            .len();
-        let are_codes = !is_unsorted && profile.separated.is_none() && len >= CODE_DIGITS_MIN;
+        let are_codes =
+            !is_unsorted && profile.fractions == 1 && matches!(kind, Kind::Number { .. });
+        let code = profile.first.as_deref().filter(|_| are_codes);
         let reading = Reading {
-            code_len: if are_codes { len } else { 0 },
+            code_len: code.map_or(0, |it| it.trim_matches('\'').len()),
             ..self.reading(name, kind)
         };
         self.convert(reading, true, |role| match role {
-            Role::Sorted | Role::Position => is_unsorted,
-            Role::Bounded | Role::Compared | Role::Number | Role::Condition => true,
+            Role::Sorted => is_unsorted,
+            Role::Bounded | Role::Compared | Role::Equal | Role::Number | Role::Condition => true,
             _ => false,
         });
-        None
     }
 
     /// Whether the order of a column's texts may differ from that of its values, also together with other tables.
     fn is_unsorted(&mut self, name: &str, profile: &Profile) -> bool {
         let pattern = profile.tally.pattern();
-        if self.uses.has_union && self.uses.of(name).is_sorted && profile.tally.has_quantities() {
+        let are_codes = profile.numbers.iter().flatten().any(|it| it.is_code);
+        if self.uses.has_union
+            && self.uses.of(name).is_sorted
+            && profile.tally.has_quantities()
+            && !are_codes
+        {
             self.patterns.insert(pattern);
         }
         profile.tally.is_unsorted() || self.files.mixed.contains(&pattern)
-    }
-
-    /// Reports a column that stays text, and is sorted at a place where it cannot be converted.
-    fn check_position(&mut self, name: &str) {
-        if self.uses.has_fixed_position(name) {
-            self.ambiguity.get_or_insert(format!(
-                "the column {name} is used as text, and would be sorted as text: name it in ORDER BY, instead of its \
-                 position"
-            ));
-        }
     }
 
     /// Reports versions whose order differs from that of numbers. A sample cannot show that there are none.
@@ -342,7 +329,7 @@ impl<'a> Chooser<'a> {
         let is_ordered =
             self.uses.of(name).is_sorted || self.uses.has_role(name, &[Role::Compared]);
         let is_doubtful =
-            is_ordered && profile.fractions.count_ones() > 1 || is_used && self.files.sampled != 0;
+            is_ordered && profile.has_uneven_fractions() || is_used && self.files.sampled != 0;
         if is_doubtful && has_versions(name, profile) {
             self.ambiguity.get_or_insert(format!(
                 "the column {name} may have versions, among which 1.10 follows 1.9: compare \
@@ -389,7 +376,7 @@ impl<'a> Chooser<'a> {
             let example = examples.into_iter().flatten().next().unwrap_or(&reason);
             self.ambiguity.get_or_insert(format!(
                 "the {values} of the column {name} would be compared as text, because it has {example}: convert \
-                 them in the query, use the option {option}, or cast to VARCHAR for the order of text"
+                 them to {values} in the query, use the option {option}, or cast to VARCHAR for the order of text"
             ));
         }
         let is_first = |(obstacle, first): (&String, &String)| obstacle.starts_with(first);
@@ -480,7 +467,10 @@ impl<'a> Chooser<'a> {
         let width = numbers.width;
         let is_changed = match width {
             Width::Float => {
-                numbers.is_rounded || profile.has_padded_fraction && has_versions(name, profile)
+                numbers.is_rounded
+                    || profile.has_padded_fraction
+                        && profile.has_uneven_fractions()
+                        && has_versions(name, profile)
             }
             _ => numbers.is_code,
         };

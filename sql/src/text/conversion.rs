@@ -40,7 +40,7 @@ pub struct Reading {
     pub options: Options,
     /// The table if the kind follows from a sample.
     pub sampled: Tables,
-    /// A shorter text with which the column is compared is a prefix of codes, as in `zip < '1'`.
+    /// The length of all values if they may be codes. A text that is not longer is a prefix, as in `zip < '1'`.
     #[serde(skip)]
     pub code_len: usize,
 }
@@ -61,8 +61,7 @@ impl Reading {
             }
             _ => match values::number(text, Notation::Plain)?.width {
                 Width::Float => Some(Value::Number(text.to_owned(), false)),
-                _ => (text.len() >= self.code_len)
-                    .then(|| Value::SingleQuotedString(text.to_owned())),
+                _ => Some(Value::SingleQuotedString(text.to_owned())),
             },
         }
     }
@@ -93,7 +92,8 @@ impl Conversions {
             .into_iter()
             .filter_map(|it| Some((reading.literal(&source::text(it)?), it)));
         let literals: Option<Vec<_>> = literals.map(|(text, it)| Some((text?, it))).collect();
-        match literals {
+        let is_prefix = |it: &Value| matches!(it, Value::SingleQuotedString(text) if text.len() <= reading.code_len);
+        match literals.filter(|all| all.is_empty() || !all.iter().all(|it| is_prefix(&it.0))) {
             Some(all) => all
                 .into_iter()
                 .for_each(|(value, it)| *it = Expr::value(value)),

@@ -16,6 +16,12 @@ const AFFIXES: [char; 13] = [
     '$', '€', '£', '¥', '₹', '%', '°', '<', '>', '~', '*', ' ', '\u{a0}',
 ];
 
+/// Words before or after an amount.
+const UNITS: [&str; 22] = [
+    "R$", "US$", "A$", "C$", "USD", "EUR", "GBP", "CHF", "JPY", "CAD", "AUD", "INR", "Rs.", "Rs",
+    "kr", "zł", "Kč", "kg", "km", "KB", "MB", "GB",
+];
+
 /// Values with equal patterns are in order as text. A value without one is not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Pattern(u64);
@@ -74,7 +80,22 @@ fn pattern(text: &str, masked: usize) -> Pattern {
 
 fn number(text: &str) -> Option<Form> {
     let unsigned = text.trim_start_matches(['-', '\u{2212}', '(']);
-    let amount = unsigned.trim_matches(AFFIXES).trim_end_matches(')');
+    let without = |unit: &str| {
+        unsigned
+            .strip_prefix(unit)
+            .filter(|it| unit.ends_with('$') || it.starts_with(' '))
+            .or(unsigned.strip_suffix(unit))
+    };
+    let amount = UNITS.into_iter().find_map(without).unwrap_or(unsigned);
+    let amount = amount.trim_matches(AFFIXES).trim_end_matches(')');
+    // India groups digits in pairs before the last three.
+    let groups = || amount.split('.').take(1).flat_map(|it| it.rsplit(','));
+    if groups().take(2).map(str::len).eq([3, 2])
+        && groups().nth(2).is_some()
+        && groups().all(|it| it.bytes().all(is_digit))
+    {
+        return Some(Form::Number(Some(pattern(text, text.len()))));
+    }
     let number = values::number(amount, Notation::Point)
         .or_else(|| values::number(amount, Notation::Comma))?;
     // Telephone numbers.
@@ -115,6 +136,13 @@ fn date(text: &str) -> Option<Form> {
         let colons = clock.matches(':').count();
         let own = Pattern((hours.len() * 8 + colons) as u64);
         return (is_clock && colons < 2).then(|| Form::Date((clock == rest).then_some(own)));
+    }
+    // A duration of pandas or PostgreSQL.
+    if text
+        .split_once(" day")
+        .is_some_and(|it| it.0.parse::<i64>().is_ok())
+    {
+        return Some(Form::Date(Some(pattern(text, text.len()))));
     }
     // A time follows the date after a blank, or after a colon as in the logs of web servers.
     let start = text.split(':').next()?;

@@ -21,7 +21,8 @@ pub const ROW_BYTES_MAX: usize = 32 << 20;
 const HEAD_BYTES: u64 = 4096;
 /// Bytes outside of ASCII from which a guessed encoding is trusted.
 const EVIDENCE_BYTES_MIN: usize = 32;
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+/// That of UTF-8.
+pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Extension, first bytes and codec.
 const COMPRESSIONS: [(&str, &[u8], FileCompressionType); 4] = [
     ("gz", b"\x1f\x8b", FileCompressionType::GZIP),

@@ -84,7 +84,7 @@ pub struct Profile {
     pub first: Option<String>,
     /// The first number with a point or a comma.
     pub separated: Option<String>,
-    /// A bit for each number of digits that follow a point.
+    /// A bit for each number of digits that follow a point. The lowest: a number has no separator.
     pub fractions: u32,
     /// Whether such digits end with a zero, as in `1.10`.
     pub has_padded_fraction: bool,
@@ -216,6 +216,11 @@ impl Profile {
         })
     }
 
+    /// Whether the numbers have different counts of digits after their points.
+    pub fn has_uneven_fractions(&self) -> bool {
+        (self.fractions >> 1).count_ones() > 1
+    }
+
     /// Whether the numbers have two readings, as `1.234` does.
     pub fn is_doubtful(&self) -> bool {
         matches!(self.numbers, [_, Some(_), Some(_)]) && self.separated.is_some()
@@ -246,6 +251,8 @@ impl Profile {
                 self.fractions |= 1 << fraction.len().min(31);
                 self.has_padded_fraction |= fraction.len() > 1 && fraction.ends_with('0');
             }
+        } else {
+            self.fractions |= 1;
         }
         if self.numbers.iter().all(Option::is_none) {
             self.obstacle = Some(format!("{} in line {line}", excerpt(text)));

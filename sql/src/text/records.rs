@@ -180,6 +180,7 @@ impl Records {
                             && table.width > 1
                             && splitter.text[0] == b'#'
                             && (is_line || splitter.text.starts_with(b"# "))
+                        || table.is_header(splitter)
                         || end
                             .as_ref()
                             .map_or(Ok(false), |end| totals::skip(splitter, table, options, end))?;

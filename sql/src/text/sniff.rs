@@ -5,11 +5,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
 use super::buffer::Input;
 use super::csv::{Dialect, Splitter};
+use super::input::BYTE_ORDER_MARK;
 use super::options::{Options, Treatment};
 use super::values::{self, Notation, Order};
 use super::{margins, totals};
@@ -40,6 +42,22 @@ pub struct Table {
     /// Whether lines that begin with `#` precede the header. Those between the rows are then skipped as well.
     #[serde(default)]
     pub has_comments: bool,
+    /// The cells of the header. Files that were concatenated repeat them.
+    #[serde(default)]
+    names: Vec<String>,
+}
+
+impl Table {
+    /// Whether the current row repeats a header of several cells, possibly after a byte order mark.
+    pub fn is_header<R>(&self, row: &Splitter<R>) -> bool {
+        let is_name = |(name, cell): (&String, &Range<usize>)| {
+            let cell = &row.text[cell.clone()];
+            cell.strip_prefix(BYTE_ORDER_MARK).unwrap_or(cell) == name.as_bytes()
+        };
+        self.names.len() > 1
+            && self.names.len() == row.cells.len()
+            && self.names.iter().zip(&row.cells).all(is_name)
+    }
 }
 
 /// A row of the sample.
@@ -160,6 +178,7 @@ pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, 
         totals: options
             .totals
             .unwrap_or_else(|| treat_totals(&rows[body..], is_complete)),
+        names: names.clone(),
         has_comments: titles.iter().any(|it| it.cells[0].starts_with('#')),
     };
     Ok((table, names))

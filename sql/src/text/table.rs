@@ -23,7 +23,7 @@ use crate::misfit::Tables;
 use crate::partitions::Constants;
 use crate::schema::fold;
 use crate::source::Source;
-use crate::syntax::uses::Uses;
+use crate::syntax::parse::Query;
 
 /// Rows of each file that decide the types at first.
 const SAMPLE_ROWS: u64 = 1000;
@@ -37,7 +37,9 @@ pub struct Inputs<'a> {
     pub columns: Option<SchemaRef>,
     /// Types of some columns.
     pub types: Option<SchemaRef>,
-    pub uses: &'a Uses,
+    /// The query, and its name for the table.
+    pub query: &'a Query,
+    pub name: &'a str,
     /// The patterns that only some tables of a union have.
     pub mixed: &'a Patterns,
     /// The table, as a set.
@@ -73,9 +75,11 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
         files,
         format,
         source,
-        uses,
+        query,
+        name,
         ..
     } = *inputs;
+    let uses = query.uses(name, &[]);
     let mut options = source.options.clone();
     let labels = uses
         .labels
@@ -110,7 +114,7 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
         {
             options.labels.clone_from(&lenient.labels);
         }
-        let uses = &uses.with_columns(&names);
+        let uses = &query.uses(name, &names);
         let circumstances = circumstances(inputs, &surveys, is_exact);
         let mut chooser = Chooser::new(&options, uses, circumstances, &columns.all);
         let (fields, kinds, notes) = choose_types(inputs, &columns, &mut chooser)?;
@@ -324,16 +328,22 @@ impl Columns {
             .map(|at| &self.all[at].0);
         let may_rename = inputs.columns.is_some() || !has_header;
         let is_in_order = own.len() == cells.len()
-            && cells.iter().enumerate().all(|(at, cell)| match cell {
-                Some(cell) => *cell == at,
-                None => {
-                    let is_similar =
-                        |it: &(String, Profile)| naming::are_similar(&it.0, &self.all[at].0);
-                    !has_header || is_similar(&own[at]) || !own.iter().any(is_similar)
-                }
-            });
+            && cells
+                .iter()
+                .enumerate()
+                .all(|(at, cell)| cell.is_none_or(|it| it == at));
         match missing.filter(|_| is_csv) {
-            Some(_) if may_rename && is_in_order => cells = (0..own.len()).map(Some).collect(),
+            Some(_) if may_rename && is_in_order => {
+                if has_header {
+                    naming::check_renaming(
+                        own.iter()
+                            .zip(&self.all)
+                            .map(|(old, new)| [&*old.0, &*new.0])
+                            .collect(),
+                    )?;
+                }
+                cells = (0..own.len()).map(Some).collect();
+            }
             Some(name) if inputs.columns.is_some() => {
                 return Err(format!(
                     "the declared column {name} is not among its columns: {}",

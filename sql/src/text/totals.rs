@@ -42,21 +42,22 @@ pub fn skip(
         .iter()
         .find(|it| !it.is_empty())
         .map_or("", String::as_str);
+    let label = cells
+        .iter()
+        .find(|it| margins::is_totals_label(it))
+        .unwrap_or(&cells[0]);
     let is_totals = match margins::is_totals_label(first) {
         true => are_notes(rest, table.dialect, |_| true),
         false => {
-            margins::may_name_totals(&cells[0])
-                && cells[1..]
+            margins::may_name_totals(label)
+                && cells
                     .iter()
-                    .any(|it| it.contains(|digit| ('1'..='9').contains(&digit)))
+                    .flat_map(|it| values(it))
+                    .flatten()
+                    .any(|it| it != 0.0)
                 && are_notes(rest, table.dialect, |note| values(note) == [None; 2])
                 && tokio::task::block_in_place(|| has_sums(&cells, table, end))?
         }
-    };
-    let label = if margins::may_name_totals(first) {
-        first
-    } else {
-        ""
     };
     match table.totals {
         _ if !is_totals => Ok(false),
@@ -83,17 +84,21 @@ fn values(cell: &str) -> [Option<f64>; 2] {
 
 /// The sum of a column in each of the [`NOTATIONS`].
 #[derive(Default, Clone)]
-struct Sum([f64; 2]);
+struct Sum {
+    totals: [f64; 2],
+    /// The cells that are not zero.
+    terms: u64,
+}
 
 impl Sum {
     fn add(&mut self, cell: &str) {
-        for (sum, value) in self.0.iter_mut().zip(values(cell)) {
-            *sum += value.unwrap_or(0.0);
-        }
+        let values = values(cell).map(Option::unwrap_or_default);
+        self.totals = [0, 1].map(|at| self.totals[at] + values[at]);
+        self.terms += u64::from(values != [0.0; 2]);
     }
 
     fn equals(&self, cell: &str) -> bool {
-        let mut pairs = self.0.iter().zip(values(cell));
+        let mut pairs = self.totals.iter().zip(values(cell));
         pairs.any(|(sum, total)| total.is_some_and(|it| (it - sum).abs() <= sum.abs() / 1000.0))
     }
 }
@@ -118,33 +123,29 @@ fn are_notes(text: &[u8], dialect: Dialect, is_note: impl Fn(&str) -> bool) -> b
     true
 }
 
-/// Whether the last row of a file has the sums of at least two others, which all have a name. Reads the file again.
+/// Whether the last row of a file has the sum of several cells, and the other rows have names. Reads the file again.
 fn has_sums(last: &[String], table: &Table, End(file, encoding): &End) -> io::Result<bool> {
     let mut rows = Splitter::new(input::open(file, encoding, 0..file.bytes)?.0, table.dialect);
     rows.skip(table.skipped_lines)?;
-    let (mut sums, mut count) = (vec![Sum::default(); last.len()], 0);
+    let mut sums = vec![Sum::default(); last.len()];
     while rows.advance()? {
         let cells = rows
             .cells
             .iter()
             .map(|it| String::from_utf8_lossy(rows.text[it.clone()].trim_ascii()));
-        if rows.is_empty() {
+        if rows.is_empty() || table.is_header(&rows) {
             continue;
         } else if cells.clone().eq(last.iter().map(String::as_str)) {
             break;
-        } else if cells.clone().take(1).all(|it| it.is_empty()) {
+        } else if last[0].is_empty() && cells.clone().take(1).all(|it| it.is_empty()) {
             return Ok(false);
         }
         sums.iter_mut()
             .zip(cells)
-            .skip(1)
             .for_each(|(sum, cell)| sum.add(&cell));
-        count += 1;
     }
-    let mut filled = sums
+    Ok(sums
         .iter()
         .zip(last)
-        .skip(1)
-        .filter(|it| !values::is_missing(it.1));
-    Ok(count > 1 && filled.all(|(sum, cell)| sum.equals(cell)))
+        .any(|(sum, cell)| sum.terms > 1 && sum.equals(cell)))
 }
