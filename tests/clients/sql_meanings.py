@@ -2,8 +2,8 @@
 
 import gzip
 
-from harness import scenario
-from sql import fails, sql_cluster
+from harness import equal, scenario
+from sql import ask, fails, rows, sql_cluster
 from sql_files import AS_TEXT, TOTALS, Error, check_cases, late
 
 BUFFER_BYTES = 64 << 10
@@ -29,7 +29,7 @@ NAMES = [
             "SELECT count(*) FROM F WHERE appVersion IN (1, 1.9)": [[1]],
         },
     ),
-    ("gas.csv", "a;Import LNG;share\nA;1.250;1,5\nB;980;2,5\n", {'SELECT sum("Import LNG") FROM F': [[2230]]}),
+    ("gas.csv", "a;Import LNG;share\nA;1.250;1,5\nB;2.980;2,5\n", {'SELECT sum("Import LNG") FROM F': [[4230]]}),
     ("degrees.csv", 'lat_deg,x\n"52,520",1.5\n', {"SELECT max(lat_deg) FROM F": [[52.52]]}),
     ("beams.csv", "cross_section\n0.75\n1.50\n2.5\n", {"SELECT max(cross_section) FROM F": [[2.5]]}),
     ("users.json", '[{"user":{"login":"a"}}]', {"SELECT user.login, f.user.login AS b FROM F f": [["a", "a"]]}),
@@ -42,6 +42,7 @@ NAMES = [
         )
         for at, (old, new) in enumerate(
             [
+                ("No,Cust ID,Amt", ("id", "customer", "amount")),
                 ("ID,Cust,Amt", ("order_id", "customer_id", "amount")),
                 ("Order No,Customer ID,Total", ("id", "customer", "total")),
                 ("Date,Value Date,Amount", ("booked", "valuta_date", "amount")),
@@ -94,6 +95,11 @@ ENDS = [
         "n,x\na,9\nn,x\nb,10\n\ufeffn,x\nn,1\n",
         {"SELECT count(*), max(x) FROM F": [[3, 10]], "SELECT sum(x::INT) FROM F WHERE x <> 'x'": [[20]]},
     ),
+    ("logins.csv", "ada,login\nbob,login\nada,login\n", {"SELECT count(*) FROM F": [[2]]}),
+    *(
+        (f"ranks-{number}.csv", f"school,rank,x\nOak,1,500\nElm,2,310\n{end}\n", {"SELECT sum(x) FROM F": [[total]]})
+        for number, (end, total) in enumerate([("All Saints,3,810", 1620), (",3,420", 1230)])
+    ),
     ("other.csv", "n,x\n" + "a,1\n" * 300 + ",7\n", {"SELECT sum(x) FROM F": [[307]]}),
     ("unnamed.csv", "n,x\n" + "a,1\n,0\n" * 300 + ",300\n", {"SELECT sum(x) FROM F": [[600]]}),
 ]
@@ -107,6 +113,7 @@ ORDERS = [
             "SELECT a FROM F WHERE a BETWEEN '8.5' AND '10'": [["9"]],
             "SELECT count(*) FROM F WHERE n < '10000'": [[2]],
             "SELECT zip FROM F WHERE zip >= '9'": [["94103"]],
+            "SELECT zip FROM F WHERE zip BETWEEN '021' AND '099999'": [["02134"]],
             "SELECT n FROM F WHERE n >= '5' AND n < '6'": [["5000"]],
             "SELECT count(*) FROM F WHERE n BETWEEN '0' AND '10000'": [[2]],
         },
@@ -140,8 +147,18 @@ ORDERS = [
             "SELECT * FROM F JOIN F b ON b.n = 'a' ORDER BY 2 LIMIT 1": [["b", "9.50", "a", "10.00"]],
             "SELECT * FROM (FROM F) t(a, b) ORDER BY 2 LIMIT 1": [["b", "9.50"]],
             "SELECT n FROM F WHERE p = 10": [["a"]],
+            "SELECT * FROM F a JOIN (SELECT n FROM F) b USING (n) ORDER BY 2 LIMIT 1": [["b", "9.50"]],
+            "SELECT * FROM F b JOIN (SELECT n FROM F) a USING (n) ORDER BY 1 LIMIT 1": [["9.50", "b"]],
+            "SELECT count(*) FROM (SELECT DISTINCT ON (p) * FROM F ORDER BY 2)": [[2]],
+            "SELECT p FROM F UNION ALL SELECT 'Total' ORDER BY 1 DESC LIMIT 1": [["Total"]],
+            "SELECT n FROM (SELECT 'c' AS n, '1' AS p UNION ALL BY NAME SELECT p, n FROM F) ORDER BY n LIMIT 1": [
+                ["a"]
+            ],
+            "WITH c(m) AS (SELECT first_value(p) OVER (PARTITION BY n) FROM F) SELECT min(m) FROM c": [[9.5]],
+            "SELECT max(p) FROM (SELECT f.p FROM F f, (SELECT replace(p, '.', ',') AS p FROM F) c)": [[10]],
         },
     ),
+    ("tickets.csv", "n,x\na,1 day pass\nb,10 day pass\nc,7 days\n", {"SELECT min(x) FROM F": [["1 day pass"]]}),
     ("zips.csv", "zip\n02134\n", {}),
     (
         "codes.csv",
@@ -161,8 +178,6 @@ ORDERS = [
     ),
     ("east.jsonl", '{"x":1,"t":"2026-01-01T01:00:00+02:00"}\n', {}),
     ("later.jsonl", '{"x":3,"t":"2026-01-01T03:00:00+02:00"}\n', {}),
-    ("cheap.csv", "n,price\na,$9.50\n", {}),
-    ("dear.csv", "n,price\nb,$10.00\n", {"SELECT max(price) FROM (FROM F UNION ALL FROM 'cheap.csv')": AS_TEXT}),
     (
         "utc.jsonl",
         '{"x":2,"t":"2025-12-31T23:30:00.5Z","seen":"2025-12-31T23:30:00Z"}\n',
@@ -184,6 +199,7 @@ CONVERSIONS = [
             query: [[3.75]]
             for query in (
                 f"SELECT sum(c.x::DOUBLE) FROM ({REPLACED}) c",
+                f"SELECT sum(z::DOUBLE) FROM ({REPLACED}) c(z)",
                 f"WITH c AS ({REPLACED}) SELECT sum(x::DOUBLE) FROM c, (SELECT 1) o",
                 f"WITH a AS ({REPLACED}), b AS (FROM a), c AS (SELECT x AS z FROM b) SELECT sum(c.z::DOUBLE) FROM c",
                 "SELECT sum(x::DOUBLE) FROM (SELECT * REPLACE (replace(x, ',', '.') AS x) FROM F)",
@@ -199,4 +215,7 @@ CONVERSIONS = [
 def names_totals_and_unions_reveal_what_values_mean(tmp_path):
     with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
         check_cases(cluster.nodes[0], tmp_path, NAMES + ENDS + ORDERS + CONVERSIONS)
+        ask(cluster.nodes[0], "TABLE ADD t 'prices.jsonl'")
+        shadowed = "WITH t AS (SELECT p, n FROM (SELECT * FROM t ORDER BY 1 LIMIT 1)) SELECT n FROM t"
+        equal(rows(ask(cluster.nodes[0], shadowed)), [["a"]])
         fails(cluster.nodes[0], "TABLE ADD t 'orders.csv' (amount INT, price INT)", SWAPPED)

@@ -9,8 +9,8 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator as Operator, CaseWhen, CastKind, DataType, Distinct, Expr, Function,
     FunctionArgumentClause, FunctionArguments, GroupByExpr, NamedWindowExpr, ObjectName,
-    OrderByExpr, OrderByKind, Query, Select, SelectItem, Statement, TableAlias, UnaryOperator,
-    Value, Visit, Visitor, WindowType, visit_relations,
+    OrderByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, SetQuantifier, Statement,
+    TableAlias, TableFactor, UnaryOperator, Value, Visit, Visitor, WindowType, visit_relations,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
 
@@ -32,6 +32,7 @@ const NUMBER_FUNCTIONS: [&str; 10] = [
 pub fn collect(statement: &Statement, table: &str, columns: &[&str]) -> Uses {
     let mut collector = Collector {
         uses: Uses::default(),
+        table: fold(table),
         positions: Positions::new(table, columns),
         sources: BTreeSet::from([fold(table)]),
         qualifiers: Vec::new(),
@@ -71,6 +72,8 @@ fn cast_to(kind: &CastKind, data_type: &DataType) -> Role {
 /// Visits an expression before its operands: the first role of an occurrence counts.
 struct Collector {
     uses: Uses,
+    /// The folded name of the table.
+    table: String,
     positions: Positions,
     /// The table, and the common table expressions that read it.
     sources: BTreeSet<String>,
@@ -94,14 +97,18 @@ struct Qualifier {
 struct Scope {
     /// Whether it reads the table.
     is_own: bool,
+    /// Whether it does so itself, and not through a subquery or a union.
+    is_direct: bool,
     /// The number of qualifiers outside of it.
     qualifiers: usize,
 }
 
 impl Collector {
-    fn enter(&mut self, is_own: bool) {
+    fn enter(&mut self, is_own: bool, select: Option<&Select>) {
+        let is_table = |it: &TableFactor| matches!(it, TableFactor::Table { name, .. } if table_name(name) == self.table);
         self.scopes.push(Scope {
             is_own,
+            is_direct: select.into_iter().flat_map(tree::tables).any(is_table),
             qualifiers: self.qualifiers.len(),
         });
     }
@@ -164,9 +171,12 @@ impl Collector {
             Role::Neutral | Role::Text => Role::Neutral,
             _ => Role::Foreign,
         };
+        let place = tree::place(written).unwrap_or(Span::empty());
+        if self.scopes.last().is_some_and(|it| it.is_direct) {
+            self.uses.direct.insert(place);
+        }
         let all = self.uses.occurrences.entry(fold(&name.value)).or_default();
-        all.entry(tree::place(written).unwrap_or(Span::empty()))
-            .or_insert_with(|| (role, column.clone()));
+        all.entry(place).or_insert_with(|| (role, column.clone()));
     }
 
     /// Adds a comparison, also one of a function such as `max(t)`.
@@ -288,7 +298,16 @@ impl Collector {
                 rewritten: self.rewritten.of_table(factor),
             });
             if let Some(alias) = tree::alias(factor).filter(|it| is_own && !it.columns.is_empty()) {
-                self.rename(alias, self.positions.of_table(factor));
+                let query = match factor {
+                    TableFactor::Derived { subquery, .. } => Some(&**subquery),
+                    _ => None,
+                };
+                self.rename(
+                    alias,
+                    &self.positions.of_table(factor),
+                    &self.rewritten.of_table(factor),
+                    query,
+                );
             }
         }
     }
@@ -318,7 +337,20 @@ impl Collector {
             self.uses.hides_names |= self.reads(&select.from);
             return;
         };
-        if selects.len() == 1 {
+        // DataFusion requires the same expression in `DISTINCT ON` and `ORDER BY`.
+        let name = |expr: &Expr| tree::name(expr).map(|it| fold(&it.value));
+        let is_distinct = matches!(&select.distinct, Some(Distinct::On(all)) if all.iter().any(|it| name(it) == name(&column)));
+        // A row such as `SELECT 'Total'` has no place among values.
+        let is_label = |select: &&Select| {
+            select
+                .projection
+                .get(position)
+                .and_then(tree::expression)
+                .is_some_and(is_plain_text)
+        };
+        if is_distinct || selects.iter().any(is_label) {
+            return;
+        } else if selects.len() == 1 {
             return self.add_at(written, &column, Role::Sorted);
         }
         // A union has the names of its first `SELECT`, without qualifiers. That one's columns may be unknown.
@@ -334,7 +366,6 @@ impl Collector {
 
     /// Gives the columns of a later `SELECT` of a union the names that the first one has for those of other tables.
     fn unite(&mut self, first: &Select, later: &Select) {
-        self.uses.has_union = true;
         if !self.reads(&first.from) && self.reads(&later.from) {
             for (column, name) in self
                 .positions
@@ -347,12 +378,29 @@ impl Collector {
         }
     }
 
-    /// Adds a list of aliases as in `t(a, b)`, for columns with these names.
-    fn rename(&mut self, alias: &TableAlias, names: positions::Names) {
+    /// Adds a list of aliases as in `t(a, b)`, for columns with these names, and those of `query` if there is one.
+    fn rename(
+        &mut self,
+        alias: &TableAlias,
+        names: &positions::Names,
+        rewritten: &Names,
+        query: Option<&Query>,
+    ) {
         self.uses.hides_names |= names.len() < alias.columns.len();
-        for (name, column) in names.iter().zip(&alias.columns) {
-            name.iter()
-                .for_each(|it| self.uses.add_alias(&it.value, &column.name.value));
+        let select = query.and_then(|it| tree::selects(&it.body).first().copied());
+        let items: Vec<_> = select
+            .iter()
+            .flat_map(|it| &it.projection)
+            .map_while(tree::expression)
+            .collect();
+        for (at, (name, column)) in names.iter().zip(&alias.columns).enumerate() {
+            match (name, items.get(at)) {
+                (Some(name), _) if rewritten.contains(&fold(&name.value)) => {}
+                (Some(name), _) => self.uses.add_alias(&name.value, &column.name.value),
+                (None, item) => item
+                    .into_iter()
+                    .for_each(|it| self.add_alias(it, &column.name.value)),
+            }
         }
     }
 
@@ -370,7 +418,11 @@ impl Visitor for Collector {
         for table in query.with.iter().flat_map(|it| &it.cte_tables) {
             if self.reads(&table.query) {
                 self.sources.insert(fold(&table.alias.name.value));
-                self.rename(&table.alias, self.positions.of_query(&table.query));
+                let (names, rewritten) = (
+                    self.positions.of_query(&table.query),
+                    self.rewritten.of_query(&table.query),
+                );
+                self.rename(&table.alias, &names, &rewritten, Some(&table.query));
                 self.rewritten.define(table);
             }
             self.positions.define(table);
@@ -379,12 +431,21 @@ impl Visitor for Collector {
             Some(select) => self.reads(&select.from),
             None => self.reads(&query.body),
         };
-        self.enter(is_own);
         let selects = tree::selects(&query.body);
-        selects
-            .iter()
-            .skip(1)
-            .for_each(|it| self.unite(selects[0], it));
+        self.enter(is_own, query.body.as_select());
+        self.uses.has_union |= selects.len() > 1;
+        let is_by_name = matches!(
+            *query.body,
+            SetExpr::SetOperation {
+                set_quantifier: SetQuantifier::ByName
+                    | SetQuantifier::AllByName
+                    | SetQuantifier::DistinctByName,
+                ..
+            }
+        );
+        for later in selects.iter().skip(1).filter(|_| !is_by_name) {
+            self.unite(selects[0], later);
+        }
         if let (Some(OrderByKind::Expressions(all)), Some(select)) =
             (query.order_by.as_ref().map(|it| &it.kind), selects.first())
         {
@@ -401,7 +462,7 @@ impl Visitor for Collector {
 
     fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<()> {
         let is_own = self.reads(&select.from);
-        self.enter(is_own);
+        self.enter(is_own, Some(select));
         self.add_tables(select);
         self.uses.has_wildcard |= select.projection.is_empty();
         for item in &select.projection {

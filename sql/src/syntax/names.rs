@@ -13,6 +13,7 @@ use datafusion::sql::sqlparser::ast::{
     VisitMut, VisitorMut, WildcardAdditionalOptions,
 };
 
+use super::tree::normalized;
 use crate::partitions::FILENAME;
 use crate::schema::fold;
 
@@ -28,14 +29,6 @@ pub struct Spellings {
     used: HashSet<String>,
     /// Whether `filename` is a column only because the query names it.
     pub has_implied_filename: bool,
-}
-
-/// A name as DataFusion reads it.
-fn normalized(name: &Ident) -> String {
-    match name.quote_style {
-        Some(_) => name.value.clone(),
-        None => name.value.to_ascii_lowercase(),
-    }
 }
 
 impl Spellings {

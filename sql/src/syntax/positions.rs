@@ -5,7 +5,8 @@
 use std::collections::HashMap;
 
 use datafusion::sql::sqlparser::ast::{
-    Cte, Expr, Ident, Query, Select, SelectItem, TableAlias, TableFactor, WildcardAdditionalOptions,
+    Cte, Expr, Ident, JoinConstraint, JoinOperator, Query, Select, SelectItem, TableAlias,
+    TableFactor, WildcardAdditionalOptions,
 };
 
 use super::tree;
@@ -25,10 +26,13 @@ impl Positions {
         Positions(HashMap::from([(fold(table), names.collect())]))
     }
 
-    /// Adds a common table expression.
+    /// Adds a common table expression. Scopes are not tracked, so a name with two meanings has no columns.
     pub fn define(&mut self, table: &Cte) {
         let names = renamed(self.of_query(&table.query), Some(&table.alias));
-        self.0.insert(fold(&table.alias.name.value), names);
+        self.0
+            .entry(fold(&table.alias.name.value))
+            .and_modify(Vec::clear)
+            .or_insert(names);
     }
 
     /// The names in a table or a subquery, before its alias renames them.
@@ -76,29 +80,36 @@ impl Positions {
             .map_while(tree::expression)
             .cloned()
             .collect();
-        let (factor, options) = match select.projection.get(all.len()) {
-            // A join may move the columns that it merges.
-            Some(SelectItem::Wildcard(options)) => (
-                tree::tables(select)
-                    .next()
-                    .filter(|_| !tree::merges_columns(select)),
-                options,
-            ),
+        let (factor, options, moved) = match select.projection.get(all.len()) {
+            Some(SelectItem::Wildcard(options)) => {
+                (tree::tables(select).next(), options, moved(select))
+            }
             Some(SelectItem::QualifiedWildcard(table, options)) => {
                 let is_named = |it: &&TableFactor| {
                     tree::qualifier(it)
                         .is_some_and(|name| fold(&format!("{name}.*")) == fold(&table.to_string()))
                 };
-                (tree::tables(select).find(is_named), options)
+                (
+                    tree::tables(select).find(is_named),
+                    options,
+                    Some(Vec::new()),
+                )
             }
             _ => return all,
         };
-        all.extend(factor.into_iter().flat_map(|it| self.expand(it, options)));
+        if let (Some(factor), Some(moved)) = (factor, moved) {
+            all.extend(self.expand(factor, options, &[moved, tree::excluded(options)].concat()));
+        }
         all
     }
 
-    /// The columns of a wildcard.
-    fn expand(&self, factor: &TableFactor, options: &WildcardAdditionalOptions) -> Vec<Expr> {
+    /// The columns of a wildcard, without those with some folded names.
+    fn expand(
+        &self,
+        factor: &TableFactor,
+        options: &WildcardAdditionalOptions,
+        excluded: &[String],
+    ) -> Vec<Expr> {
         let column = |name: Option<Ident>| {
             let mut replaced = options.opt_replace.iter().flat_map(|it| &it.items);
             let name = name.filter(|name| {
@@ -110,7 +121,6 @@ impl Positions {
                 (_, None) => Expr::Tuple(Vec::new()),
             }
         };
-        let excluded = tree::excluded(options);
         let names = renamed(self.of_table(factor), tree::alias(factor)).into_iter();
         // An expression without a name may be among the excluded columns.
         let names = names.take_while(|it| it.is_some() || excluded.is_empty());
@@ -119,6 +129,37 @@ impl Positions {
             .map(column)
             .collect()
     }
+}
+
+/// The folded columns of the first table that `*` returns among those of another. `None`: they are unknown.
+///
+/// Of the two columns of `USING`, DataFusion keeps the one whose qualifier comes first in the alphabet.
+fn moved(select: &Select) -> Option<Vec<String>> {
+    use JoinOperator as J;
+    let (first, mut names) = (select.from.first()?, Vec::new());
+    for (at, join) in first.joins.iter().enumerate() {
+        let (J::Join(on)
+        | J::Inner(on)
+        | J::Left(on)
+        | J::LeftOuter(on)
+        | J::Right(on)
+        | J::RightOuter(on)
+        | J::FullOuter(on)
+        | J::CrossJoin(on)) = &join.join_operator
+        else {
+            return None;
+        };
+        let qualifier = |factor| tree::qualifier(factor).map(tree::normalized);
+        match on {
+            JoinConstraint::On(_) | JoinConstraint::None => {}
+            _ if qualifier(&first.relation)? < qualifier(&join.relation)? => {}
+            JoinConstraint::Using(merged) if at == 0 => {
+                names.extend(merged.iter().map(tree::table_name))
+            }
+            _ => return None,
+        }
+    }
+    Some(names)
 }
 
 /// The names after an alias such as `t(a, b)`.

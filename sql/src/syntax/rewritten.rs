@@ -4,7 +4,9 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Cte, Expr, Query, SelectItem, TableFactor};
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Cte, Expr, Query, SelectItem, SelectItemQualifiedWildcardKind, TableFactor,
+};
 
 use super::tree::{self, TEXT_FUNCTIONS};
 use crate::schema::fold;
@@ -36,7 +38,8 @@ impl Rewritten {
         }
     }
 
-    fn of_query(&self, query: &Query) -> Names {
+    /// The names in the result of a query.
+    pub fn of_query(&self, query: &Query) -> Names {
         let (mut known, mut names) = (self.clone(), Names::new());
         query
             .with
@@ -46,29 +49,54 @@ impl Rewritten {
         let Some(select) = tree::selects(&query.body).first().copied() else {
             return names;
         };
-        let inner: Names = tree::tables(select)
-            .flat_map(|it| known.of_table(it))
+        let tables: Vec<_> = tree::tables(select)
+            .map(|it| {
+                (
+                    tree::qualifier(it).map(|it| fold(&it.value)),
+                    known.of_table(it),
+                )
+            })
             .collect();
+        // Those of the table with a qualifier, or of all.
+        let inner = |qualifier: Option<String>| -> Names {
+            let selected = tables
+                .iter()
+                .filter(|it| qualifier.is_none() || it.0 == qualifier);
+            selected.flat_map(|it| it.1.clone()).collect()
+        };
         for item in &select.projection {
-            if let SelectItem::Wildcard(options) | SelectItem::QualifiedWildcard(_, options) = item
-            {
-                let replaced = options.opt_replace.iter().flat_map(|it| &it.items);
-                let changed = replaced.filter(|it| is_changed(&it.expr, &inner));
-                names.extend(
-                    changed
-                        .map(|it| fold(&it.column_name.value))
-                        .chain(inner.clone()),
-                );
-            } else if tree::expression(item).is_some_and(|it| is_changed(it, &inner)) {
-                names.extend(tree::result_name(item).map(|it| fold(&it.value)));
-            }
+            let (qualifier, options) = match item {
+                SelectItem::Wildcard(options) => (None, options),
+                SelectItem::QualifiedWildcard(
+                    SelectItemQualifiedWildcardKind::ObjectName(name),
+                    options,
+                ) => (Some(tree::table_name(name)), options),
+                _ => {
+                    let is_rewritten =
+                        tree::expression(item).is_some_and(|it| is_changed(it, &inner));
+                    names.extend(
+                        tree::result_name(item)
+                            .filter(|_| is_rewritten)
+                            .map(|it| fold(&it.value)),
+                    );
+                    continue;
+                }
+            };
+            let replaced = options.opt_replace.iter().flat_map(|it| &it.items);
+            let changed = replaced.filter(|it| is_changed(&it.expr, &inner));
+            names.extend(
+                changed
+                    .map(|it| fold(&it.column_name.value))
+                    .chain(inner(qualifier)),
+            );
         }
         names
     }
 }
 
-/// Whether an expression changes a text, beyond removing blanks and missing values, or returns one of `changed`.
-fn is_changed(expr: &Expr, changed: &Names) -> bool {
+/// Whether an expression changes a text, beyond removing blanks and missing values, or returns a column that is
+/// among the `changed` ones of its qualifier.
+fn is_changed(expr: &Expr, changed: &dyn Fn(Option<String>) -> Names) -> bool {
     let check = |it: &Expr| is_changed(it, changed);
     match expr {
         Expr::Nested(expr) | Expr::Cast { expr, .. } | Expr::Trim { expr, .. } => check(expr),
@@ -88,6 +116,10 @@ fn is_changed(expr: &Expr, changed: &Names) -> bool {
             _ if tree::subject(expr).is_some() => tree::arguments(call).take(1).any(check),
             name => TEXT_FUNCTIONS.contains(&name),
         },
-        _ => tree::name(expr).is_some_and(|it| changed.contains(&fold(&it.value))),
+        Expr::Identifier(name) => changed(None).contains(&fold(&name.value)),
+        Expr::CompoundIdentifier(parts) => {
+            matches!(&parts[..], [table, name] if changed(Some(fold(&table.value))).contains(&fold(&name.value)))
+        }
+        _ => false,
     }
 }

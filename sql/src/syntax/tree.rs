@@ -2,8 +2,8 @@
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator as Operator, ExcludeSelectItem, Expr, Function, FunctionArg, FunctionArgExpr,
-    FunctionArgumentList, FunctionArguments, Ident, JoinConstraint, JoinOperator, ObjectName,
-    Select, SelectItem, SetExpr, TableAlias, TableFactor, WildcardAdditionalOptions,
+    FunctionArgumentList, FunctionArguments, Ident, ObjectName, Select, SelectItem, SetExpr,
+    TableAlias, TableFactor, WildcardAdditionalOptions,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
 
@@ -110,23 +110,12 @@ pub fn tables(select: &Select) -> impl Iterator<Item = &TableFactor> {
     })
 }
 
-/// Whether a `SELECT` may have a join with `USING` or `NATURAL`.
-pub fn merges_columns(select: &Select) -> bool {
-    use JoinOperator as J;
-    let mut joins = select.from.iter().flat_map(|it| &it.joins);
-    !joins.all(|join| match &join.join_operator {
-        J::Join(on)
-        | J::Inner(on)
-        | J::Left(on)
-        | J::LeftOuter(on)
-        | J::Right(on)
-        | J::RightOuter(on)
-        | J::FullOuter(on)
-        | J::CrossJoin(on) => {
-            matches!(on, JoinConstraint::On(_) | JoinConstraint::None)
-        }
-        _ => false,
-    })
+/// A name as DataFusion reads it.
+pub fn normalized(name: &Ident) -> String {
+    match name.quote_style {
+        Some(_) => name.value.clone(),
+        None => name.value.to_ascii_lowercase(),
+    }
 }
 
 /// The alias of a table or a subquery.

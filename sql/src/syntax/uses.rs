@@ -57,7 +57,9 @@ pub struct Uses {
     /// The aliases under which each name is returned.
     aliases: HashMap<String, Vec<String>>,
     /// Whether the rows of several tables may be combined, as by `UNION`.
-    pub has_union: bool,
+    pub(super) has_union: bool,
+    /// The places of occurrences in a `SELECT` that reads the table itself.
+    pub(super) direct: BTreeSet<Span>,
     /// Whether a query returns `*`.
     pub has_wildcard: bool,
     /// Whether a column is sorted or renamed by a position with an unknown name, and so may be any of them.
@@ -87,6 +89,14 @@ impl Uses {
     /// Whether a name has one of these roles.
     pub fn has_role(&self, name: &str, roles: &[Role]) -> bool {
         self.occurrences(name).any(|it| roles.contains(&it.1))
+    }
+
+    /// Whether a name may be sorted together with the rows of other tables.
+    pub fn is_sorted_in_union(&self, name: &str) -> bool {
+        self.has_union
+            && self
+                .occurrences(name)
+                .any(|it| it.1 == Role::Sorted && !self.direct.contains(&it.0))
     }
 
     /// The uses of a name.

@@ -34,12 +34,14 @@ pub struct Chooser<'a> {
     /// The notation and the order that other columns reveal.
     notation: Option<Notation>,
     order: Option<Order>,
+    /// Whether a column is named as latitudes are.
+    has_latitudes: bool,
     /// The error if the result would depend on a guess. Only all rows can confirm it.
     pub ambiguity: Option<String>,
     /// Why columns with which the query computes are text.
     pub obstacles: Vec<String>,
     pub conversions: Conversions,
-    /// Those of the texts that the query sorts after a union.
+    /// Those of the dates that the query sorts as texts after a union.
     pub patterns: Patterns,
 }
 
@@ -100,6 +102,7 @@ impl<'a> Chooser<'a> {
             files,
             notation: evidence(notations),
             order: evidence(orders),
+            has_latitudes: columns.iter().any(|it| naming::has_latitudes(&it.0)),
             ambiguity: None,
             obstacles: Vec::new(),
             conversions: Conversions::default(),
@@ -138,7 +141,7 @@ impl<'a> Chooser<'a> {
                 ([is_plain, ..], _)
                     if profile.is_doubtful()
                         && profile.fractions & 1 == 0
-                        && naming::has_coordinates(name) =>
+                        && naming::has_coordinates(name, self.has_latitudes) =>
                 {
                     Ok(if is_plain {
                         Notation::Plain
@@ -284,22 +287,27 @@ impl<'a> Chooser<'a> {
     fn compare(&mut self, name: &str, profile: &Profile, mut kind: Kind) {
         let is_unsorted = self.is_unsorted(name, profile);
         // The values of other tables pass the same conversions.
-        if self.files.mixed.contains(&profile.tally.pattern()) {
-            match &mut kind {
-                Kind::Moment(_, precision) => *precision = Precision::Microsecond.max(*precision),
-                Kind::Number { width, .. }
-                    if profile.numbers.iter().flatten().all(|it| !it.is_rounded) =>
-                {
-                    *width = Width::Float
-                }
-                _ => {}
-            }
+        if let Kind::Moment(_, precision) = &mut kind
+            && self.files.mixed.contains(&profile.tally.pattern())
+        {
+            *precision = Precision::Microsecond.max(*precision);
         }
-        let are_codes =
-            !is_unsorted && profile.fractions == 1 && matches!(kind, Kind::Number { .. });
-        let code = profile.first.as_deref().filter(|_| are_codes);
+        let first = profile
+            .first
+            .as_deref()
+            .unwrap_or_default()
+            .trim_matches('\'');
+        // Any text may be a bound for codes such as 02134 and dates such as 20260102.
+        let are_codes = profile.numbers.iter().flatten().any(|it| it.is_code)
+            || first.len() >= 4 && (first.starts_with("19") || first.starts_with("20"));
+        let prefix_len = match kind {
+            Kind::Number { .. } if is_unsorted || profile.fractions > 1 => 0,
+            Kind::Number { .. } if are_codes => usize::MAX,
+            Kind::Number { .. } => first.len(),
+            _ => 0,
+        };
         let reading = Reading {
-            code_len: code.map_or(0, |it| it.trim_matches('\'').len()),
+            prefix_len,
             ..self.reading(name, kind)
         };
         self.convert(reading, true, |role| match role {
@@ -312,15 +320,11 @@ impl<'a> Chooser<'a> {
     /// Whether the order of a column's texts may differ from that of its values, also together with other tables.
     fn is_unsorted(&mut self, name: &str, profile: &Profile) -> bool {
         let pattern = profile.tally.pattern();
-        let are_codes = profile.numbers.iter().flatten().any(|it| it.is_code);
-        if self.uses.has_union
-            && self.uses.of(name).is_sorted
-            && profile.tally.has_quantities()
-            && !are_codes
-        {
+        let is_united = profile.tally.has_dates() && self.uses.is_sorted_in_union(name);
+        if is_united {
             self.patterns.insert(pattern);
         }
-        profile.tally.is_unsorted() || self.files.mixed.contains(&pattern)
+        profile.tally.is_unsorted() || is_united && self.files.mixed.contains(&pattern)
     }
 
     /// Reports versions whose order differs from that of numbers. A sample cannot show that there are none.
@@ -397,7 +401,7 @@ impl<'a> Chooser<'a> {
             kind,
             options: self.options.clone(),
             sampled: self.files.sampled,
-            code_len: 0,
+            prefix_len: 0,
         }
     }
 

@@ -40,9 +40,9 @@ pub struct Reading {
     pub options: Options,
     /// The table if the kind follows from a sample.
     pub sampled: Tables,
-    /// The length of all values if they may be codes. A text that is not longer is a prefix, as in `zip < '1'`.
+    /// Texts up to this length are compared with the column as texts: they may be prefixes, as in `zip < '1'`.
     #[serde(skip)]
-    pub code_len: usize,
+    pub prefix_len: usize,
 }
 
 impl Reading {
@@ -92,7 +92,7 @@ impl Conversions {
             .into_iter()
             .filter_map(|it| Some((reading.literal(&source::text(it)?), it)));
         let literals: Option<Vec<_>> = literals.map(|(text, it)| Some((text?, it))).collect();
-        let is_prefix = |it: &Value| matches!(it, Value::SingleQuotedString(text) if text.len() <= reading.code_len);
+        let is_prefix = |it: &Value| matches!(it, Value::SingleQuotedString(text) if text.len() <= reading.prefix_len);
         match literals.filter(|all| all.is_empty() || !all.iter().all(|it| is_prefix(&it.0))) {
             Some(all) => all
                 .into_iter()

@@ -138,9 +138,12 @@ fn date(text: &str) -> Option<Form> {
         return (is_clock && colons < 2).then(|| Form::Date((clock == rest).then_some(own)));
     }
     // A duration of pandas or PostgreSQL.
-    if text
-        .split_once(" day")
-        .is_some_and(|it| it.0.parse::<i64>().is_ok())
+    if let Some((days, time)) = text.split_once(" day")
+        && days.parse::<i64>().is_ok()
+        && time
+            .trim_start_matches('s')
+            .bytes()
+            .all(|it| is_digit(it) || b" ,:.+".contains(&it))
     {
         return Some(Form::Date(Some(pattern(text, text.len()))));
     }

@@ -10,7 +10,7 @@ const TOTALS: [&str; 7] = [
     "gesamt",
     "totaal",
 ];
-/// Other words in such a cell, in lower case. They are also the names of ordinary rows.
+/// Other such cells, in lower case. They are also the names of ordinary rows.
 const SUMMARIES: &str = "all overall alle insgesamt totale totalt totaux totales suma somme yhteensä razem celkem toplam \
     итого всего 合計 合计 总计 総計 합계";
 /// Units in lower case, without a prefix.
@@ -59,12 +59,13 @@ pub fn is_totals_label(text: &str) -> bool {
 /// Whether a text is empty or has a word for totals.
 pub fn may_name_totals(text: &str) -> bool {
     let text = text.to_lowercase();
-    let is_total = |word: &str| {
-        word.starts_with("gesamt")
-            || TOTALS.iter().any(|it| word.ends_with(it))
-            || SUMMARIES.split(' ').any(|it| it == word)
-    };
-    text.is_empty() || text.split(|it: char| !it.is_alphabetic()).any(is_total)
+    let is_total =
+        |word: &str| word.starts_with("gesamt") || TOTALS.iter().any(|it| word.ends_with(it));
+    text.is_empty()
+        || SUMMARIES
+            .split(' ')
+            .any(|it| it == text.trim_end_matches(':'))
+        || text.split(|it: char| !it.is_alphabetic()).any(is_total)
 }
 
 /// Whether bytes are only blanks, line ends and delimiters.

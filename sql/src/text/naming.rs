@@ -1,14 +1,7 @@
 //! What the name of a column says about it.
 
-const COORDINATES: [&str; 7] = [
-    "lat",
-    "lon",
-    "lng",
-    "latitude",
-    "longitude",
-    "breitengrad",
-    "längengrad",
-];
+/// Renamed columns that are compared with each other. Longer lists come from programs.
+const COMPARED_MAX: usize = 100;
 /// Names of versions, unless they have other words, as `cross_section` does.
 const NUMBERINGS: [&str; 6] = [
     "ver", "firmware", "release", "revision", "section", "chapter",
@@ -29,10 +22,23 @@ fn words(name: &str) -> Vec<String> {
         .collect()
 }
 
-/// Whether it has degrees, which are never thousands.
-pub fn has_coordinates(name: &str) -> bool {
+/// Whether it has degrees of latitude.
+pub fn has_latitudes(name: &str) -> bool {
+    words(name)
+        .iter()
+        .any(|it| matches!(&**it, "lat" | "latitude" | "breitengrad"))
+}
+
+/// Whether it has degrees, which are never thousands. `is_pair`: another column has latitudes.
+pub fn has_coordinates(name: &str, is_pair: bool) -> bool {
     let words = words(name);
-    words == ["long"] || words.iter().any(|it| COORDINATES.contains(&it.as_str()))
+    let is_longitude = |word: &String| match &**word {
+        "longitude" | "längengrad" => true,
+        "lon" | "lng" => is_pair,
+        "long" => is_pair && words.len() == 1,
+        _ => false,
+    };
+    has_latitudes(name) || words.iter().any(is_longitude)
 }
 
 /// Whether it has versions or numbers of sections, among which `1.10` follows `1.9`.
@@ -51,19 +57,30 @@ pub fn are_spellings(one: &str, other: &str) -> bool {
 /// # Errors
 /// A declared name is that of another column, with more or fewer words, and neither column keeps a word of its name.
 pub fn check_renaming(pairs: Vec<[&str; 2]>) -> Result<(), String> {
-    let is_part = |part: &str, all: &str| {
-        let (part, all) = (words(part), words(all));
-        !part.is_empty() && part.iter().all(|it| all.contains(it))
+    let is_part = |part: &[String], all: &[String]| {
+        !part.is_empty()
+            && (part.iter().all(|it| all.contains(it)) || part.concat() == all.concat())
     };
-    let is_kept = |[old, new]: &[&str; 2]| {
-        are_spellings(old, new) || words(old).iter().any(|it| is_part(it, new))
+    let is_stem = |short: &String, long: &String| {
+        short == long || short.len() >= 3 && long.starts_with(short)
     };
-    let changed: Vec<_> = pairs.into_iter().filter(|it| !is_kept(it)).collect();
-    for [own, new] in &changed {
-        let is_similar = |it: &&[&str; 2]| {
-            are_spellings(it[0], new) || is_part(it[0], new) || is_part(new, it[0])
-        };
-        if let Some([other, _]) = changed.iter().find(is_similar) {
+    let is_kept = |[old, new]: &[Vec<String>; 2]| {
+        is_part(old, new)
+            || old.iter().any(|one| {
+                new.iter()
+                    .any(|other| is_stem(one, other) || is_stem(other, one))
+            })
+    };
+    let all = pairs
+        .into_iter()
+        .take(COMPARED_MAX)
+        .map(|it| (it, it.map(words)));
+    let changed: Vec<_> = all.filter(|it| !is_kept(&it.1)).collect();
+    for ([own, new], [_, declared]) in &changed {
+        let similar = changed
+            .iter()
+            .find(|(_, [old, _])| is_part(old, declared) || is_part(declared, old));
+        if let Some(([other, _], _)) = similar {
             return Err(format!(
                 "the declared column {new} resembles its column {other}, but is in the place of {own}: declare the \
                  columns in their order, or use the option names of read_csv"

@@ -76,7 +76,7 @@ pub struct Options {
     pub names: Vec<String>,
     /// A row without numbers and dates below the header.
     pub units: Option<Treatment>,
-    /// A last row that is labelled as totals.
+    /// A last row of totals.
     pub totals: Option<Treatment>,
     /// Labels of totals with which the query compares a column. It handles such a row itself.
     #[serde(default)]

@@ -42,7 +42,7 @@ pub struct Table {
     /// Whether lines that begin with `#` precede the header. Those between the rows are then skipped as well.
     #[serde(default)]
     pub has_comments: bool,
-    /// The cells of the header. Files that were concatenated repeat them.
+    /// The cells of the header, unless a row of data could have them. Files that were concatenated repeat them.
     #[serde(default)]
     names: Vec<String>,
 }
@@ -178,7 +178,11 @@ pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, 
         totals: options
             .totals
             .unwrap_or_else(|| treat_totals(&rows[body..], is_complete)),
-        names: names.clone(),
+        names: if has_header && is_evident_header(rows) {
+            names.clone()
+        } else {
+            Vec::new()
+        },
         has_comments: titles.iter().any(|it| it.cells[0].starts_with('#')),
     };
     Ok((table, names))

@@ -56,7 +56,7 @@ pub struct Detection {
     /// Why columns with which the query computes are text.
     pub obstacles: Vec<String>,
     pub conversions: Conversions,
-    /// Those of the texts that the query sorts after a union.
+    /// Those of the dates that the query sorts as texts after a union.
     pub patterns: Patterns,
     /// The table if its types follow from a sample.
     pub sampled: Tables,

@@ -1,5 +1,6 @@
 //! Recognises a last row of totals in a CSV file: by its label, or else by its sums.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use encoding_rs::Encoding;
@@ -14,6 +15,8 @@ use crate::files::InputFile;
 
 /// Bytes of the notes after a row of totals.
 const NOTES_BYTES_MAX: usize = 2048;
+/// A sum that reveals totals, whatever the other cells are. Smaller ones are often chance: 1, 2, 3.
+const EVIDENT_MIN: f64 = 10.0;
 const NOTATIONS: [Notation; 2] = [Notation::Point, Notation::Comma];
 
 /// The file of a part that has its last line.
@@ -127,6 +130,9 @@ fn are_notes(text: &[u8], dialect: Dialect, is_note: impl Fn(&str) -> bool) -> b
 fn has_sums(last: &[String], table: &Table, End(file, encoding): &End) -> io::Result<bool> {
     let mut rows = Splitter::new(input::open(file, encoding, 0..file.bytes)?.0, table.dialect);
     rows.skip(table.skipped_lines)?;
+    let numeric: BTreeSet<_> = (0..last.len())
+        .filter(|at| values(&last[*at]) != [None; 2])
+        .collect();
     let mut sums = vec![Sum::default(); last.len()];
     while rows.advance()? {
         let cells = rows
@@ -140,12 +146,13 @@ fn has_sums(last: &[String], table: &Table, End(file, encoding): &End) -> io::Re
         } else if last[0].is_empty() && cells.clone().take(1).all(|it| it.is_empty()) {
             return Ok(false);
         }
-        sums.iter_mut()
-            .zip(cells)
-            .for_each(|(sum, cell)| sum.add(&cell));
+        for (at, cell) in cells.enumerate().filter(|it| numeric.contains(&it.0)) {
+            sums[at].add(&cell);
+        }
     }
-    Ok(sums
-        .iter()
-        .zip(last)
-        .any(|(sum, cell)| sum.terms > 1 && sum.equals(cell)))
+    let is_sum = |at: &usize| sums[*at].terms > 1 && sums[*at].equals(&last[*at]);
+    let is_evident =
+        |at: &usize| is_sum(at) && sums[*at].totals.iter().any(|it| it.abs() >= EVIDENT_MIN);
+    Ok(numeric.iter().any(is_evident)
+        || numeric.iter().any(is_sum) && numeric.iter().all(|at| sums[*at].equals(&last[*at])))
 }
