@@ -114,10 +114,11 @@ fn next(node: &Node, map: &Map, lag_max: u64) -> Option<(u16, u64)> {
     })
 }
 
-/// Announces to the other nodes whether this one's disk is impaired, or it stops, if that has changed.
+/// Announces to the other nodes whether this one's disk is impaired, or it stops, if that has changed. An
+/// impairment is repeated: a node that has no map yet cannot tell from whom it hears.
 fn announce_disk_state(peers: &mut Peers, is_impaired: bool) {
     for (_, link) in peers.other_links() {
-        if link.announced.is_impaired != is_impaired {
+        if is_impaired || link.announced.is_impaired {
             link.announced.is_impaired = is_impaired;
             let state: &[u8] = if is_impaired { IMPAIRED } else { b"ok" };
             let args = frames::command(&[b"DISK", state]);

@@ -72,8 +72,8 @@ class Deployment:
     """Nodes with data directories on faulty disks. Clients connect to `front`; `leader` executes their commands. On a
     standalone node, both are that node. Use it with `with`, which also closes the connections of `connect`."""
 
-    def __init__(self, is_cluster, options=(), prefix=()):
-        self.cluster = Cluster(options, places=[("127.0.0.1", prefix)] * 3) if is_cluster else None
+    def __init__(self, is_cluster, options=(), prefix=(), shards=1):
+        self.cluster = Cluster(options, places=[("127.0.0.1", prefix)] * 3, shards=shards) if is_cluster else None
         self.nodes = self.cluster.nodes if is_cluster else [Server(options=options, data="data", prefix=prefix)]
         self.disks = [FaultyDisk(node.data, node.home / "faults") for node in self.nodes]
         if not is_redis():
@@ -106,7 +106,8 @@ class Deployment:
             node.launch()
         if self.cluster:
             self.cluster.wait_until_ready()
-            eventually(self.cluster.has_preferred_leaders, "the preferred replica does not lead", 30)
+            # A node whose disk has stalled leads nothing for 30 seconds.
+            eventually(self.cluster.has_preferred_leaders, "the preferred replica does not lead", 60)
             self.leader = self.cluster.busiest_leader()
             self.front = next(node for node in self.nodes if node is not self.leader)
         else:

@@ -198,6 +198,28 @@ def a_leader_that_stops_without_a_successor_causes_only_a_pause(_server):
             load.wait_for_progress()
 
 
+@scenario(only_marline=True, seconds=120)
+def leaders_do_not_return_to_a_disk_that_was_slow_while_the_cluster_formed(_server):
+    """The other nodes hear of it before they have a map."""
+    deployment = Deployment(is_cluster=True, shards=3)
+    with contextlib.ExitStack() as cleanup:
+        cleanup.push(deployment)
+        deployment.delay_syncs(1200)
+        for node in deployment.nodes:
+            node.launch()
+        eventually(lambda: any("bootstrapped" in it.log_text() for it in deployment.nodes), "no first node", 60)
+        others = [it for it in deployment.nodes if "bootstrapped" not in it.log_text()]
+        for node, disk in zip(deployment.nodes, deployment.disks, strict=True):
+            if node in others:
+                disk.ignore_syncs, disk.slow_sync_ms = 3, 0
+        eventually(lambda: all("this is node" in it.log_text() for it in others), "no cluster", 60)
+        deployment.delay_syncs(0)
+        deployment.cluster.wait_until_ready()
+        time.sleep(3)
+        returns = sum(it.log_text().count("transferring the leadership") for it in others)
+        check(returns <= 3, f"the leadership has returned {returns} times")
+
+
 def partition_leaders(count):
     with partition.Network(3) as network:
         options = {"options": ["--insecure"], "places": network.places(), "secret": "partition" * 4}
