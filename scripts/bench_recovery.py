@@ -63,7 +63,7 @@ def fill(node, keys, value_bytes, limit=None):
 
 def cluster_with_disks():
     """A cluster whose disks can be made slow or full, and the disk of each node."""
-    cluster = Cluster()
+    cluster = Cluster(["--slow-disk-time", 1000])
     disks = {node: FaultyDisk(node.data, tempfile.mkdtemp(dir=node.home)) for node in cluster.nodes}
     for node, disk in disks.items():
         node.environment.update(disk.environment())

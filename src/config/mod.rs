@@ -127,6 +127,8 @@ pub struct Options {
     pub snapshot_interval: Option<Duration>,
     /// Size of the log, in bytes, at which changed shards are snapshotted.
     pub snapshot_log_bytes: u64,
+    /// Milliseconds of a write or sync after which other nodes should lead; 0: never.
+    pub slow_disk_ms: u64,
     /// Number of shards.
     pub shards: u16,
     /// Addresses of all nodes that bootstrap a cluster together; empty: no cluster is bootstrapped.
@@ -297,6 +299,7 @@ impl Options {
             encryption_keys: path("encryption-keys").map(PathBuf::from),
             snapshot_interval: seconds("snapshot-interval"),
             snapshot_log_bytes: size("snapshot-log-size") as u64,
+            slow_disk_ms: unsigned("slow-disk-time"),
             shards: unsigned("shards") as u16,
             cluster,
             join,

@@ -91,7 +91,7 @@ pub const EVICTION_POLICIES: [&str; 10] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 97] = [
+pub static SETTINGS: [Setting; 98] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -151,6 +151,7 @@ pub static SETTINGS: [Setting; 97] = [
     row("busy-reply-threshold", "5000", Integer(0, i64::MAX), Shared, "milliseconds after which other clients get the error BUSY instead of waiting for a script; 0: never"),
     row("script-time-limit", "60000", Integer(1, 86_400_000), Shared, "milliseconds after which a script is stopped and undone; in a cluster, keep it below keepalive-limit"),
     row("keepalive-limit", "120000", Integer(0, 86_400_000), Shared, "milliseconds for which a node that is busy with long commands keeps its place in the cluster; afterwards the others elect new leaders"),
+    row("slow-disk-time", "1000", Integer(0, 86_400_000), Runtime, "milliseconds of a write or sync after which the shards of this node get other leaders; 0: never"),
     row("election-timeout", "1000", Integer(300, 5_000), Shared, "milliseconds without a message of its leader after which a shard elects another one"),
     row("slowlog-log-slower-than", "10000", Integer(-1, i64::MAX), Runtime, "microseconds from which a command enters the slow log; -1 disables it"),
     row("commandlog-request-larger-than", "1048576", Integer(-1, i64::MAX), Runtime, "bytes from which a request enters the log of large requests; -1 disables it"),

@@ -50,11 +50,9 @@ const INLINE_NANOS_MAX: Nanos = 1_000_000;
 const SYNC_NANOS_MAX: Nanos = 50_000_000;
 /// How long the disk thread does all writing after a slow write.
 const OFFLOAD_NANOS: Nanos = 1_000_000_000;
-/// A write or sync that takes longer delays clients more than a change of leader does.
-const IMPAIRED_NANOS_MIN: Nanos = SECOND_NANOS;
 /// If the ticks pause for longer, the node was busy and could not take the result of a write.
 const TICK_GAP_NANOS_MAX: Nanos = SECOND_NANOS / 2;
-/// What a long record may take in addition, for each byte: 50 ms for a MiB.
+/// What a long record may take beyond `slow-disk-time`, for each byte: 50 ms for a MiB.
 const IMPAIRED_NANOS_PER_BYTE: Nanos = 50;
 /// How long a disk counts as impaired after it was last full or slow, so that leaders do not move to and fro.
 const RECOVERY_NANOS: Nanos = 30 * SECOND_NANOS;

@@ -173,6 +173,8 @@ pub struct Engine<T> {
     pub changes: KeyChanges,
     /// Whether applied entries are reported as [`Event::Applied`].
     pub reports_entries: bool,
+    /// Milliseconds of a write or sync after which the disk counts as impaired; 0: never.
+    pub slow_disk_ms: u64,
     startup: Startup,
     record: InflightRecord,
     events: VecDeque<Event<T>>,
@@ -193,6 +195,7 @@ impl<T: Default + 'static> Engine<T> {
             snapshots: Snapshots::none(),
             changes: KeyChanges::default(),
             reports_entries: false,
+            slow_disk_ms: 0,
             startup: Startup::default(),
             record: InflightRecord {
                 open: RecordData::default(),

@@ -435,6 +435,7 @@ impl Node {
         self.metrics.times_each = has_short_threshold
             || options.latency_threshold_ms.is_some()
             || self.metrics.slots.is_measuring();
+        self.engine.slow_disk_ms = options.slow_disk_ms;
         self.config.values = values;
         self.config.options = options;
         self.configure_memory();

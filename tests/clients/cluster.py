@@ -39,7 +39,9 @@ class Node(Server):
     reply_seconds = 40
 
     def __init__(self, number, options, **server):
-        super().__init__(options=options, data="data", environment={"RUST_BACKTRACE": "1"}, **server)
+        # The machine's disk stalls at times, which would move the leaders. An option overrides the variable.
+        environment = {"RUST_BACKTRACE": "1", "MARLINE_SLOW_DISK_TIME": "0"}
+        super().__init__(options=options, data="data", environment=environment, **server)
         self.number = number
 
     def __str__(self):

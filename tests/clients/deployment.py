@@ -79,7 +79,7 @@ class Deployment:
         if not is_redis():
             for node, disk in zip(self.nodes, self.disks, strict=True):
                 node.environment.update(disk.environment())
-                # A sync that a busy machine delays would move the leadership.
+                # Syncs that a busy machine delays would slow down every step.
                 disk.ignore_syncs = 3
         self.leader = self.front = self.nodes[0]
         self.cleanup = contextlib.ExitStack()
@@ -106,8 +106,7 @@ class Deployment:
             node.launch()
         if self.cluster:
             self.cluster.wait_until_ready()
-            # A node whose disk has stalled leads nothing for 30 seconds.
-            eventually(self.cluster.has_preferred_leaders, "the preferred replica does not lead", 60)
+            eventually(self.cluster.has_preferred_leaders, "the preferred replica does not lead", 30)
             self.leader = self.cluster.busiest_leader()
             self.front = next(node for node in self.nodes if node is not self.leader)
         else:

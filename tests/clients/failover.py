@@ -17,6 +17,7 @@ from server import Connection, Server, eventually
 
 TAGS = itertools.count()
 LONG = b"x" * 300_000
+SLOW_DISKS = ("--slow-disk-time", 1000)
 SCRIPT = "redis.call('PUBLISH', KEYS[1], 'x') return redis.call('INCR', KEYS[1])"
 
 
@@ -186,7 +187,7 @@ def clients_of_every_kind_notice_only_a_pause(request):
 @scenario(only_marline=True, seconds=240)
 def a_leader_that_stops_without_a_successor_causes_only_a_pause(_server):
     """Followers whose disks were slow recently are not given the leadership."""
-    with Deployment(is_cluster=True) as deployment:
+    with Deployment(is_cluster=True, options=SLOW_DISKS) as deployment:
         eventually(lambda: all(map(has_sessions, deployment.nodes)), "the nodes have no sessions")
         for slow_ms in (1800, 20):
             for node, disk in zip(deployment.nodes, deployment.disks, strict=True):
@@ -201,7 +202,7 @@ def a_leader_that_stops_without_a_successor_causes_only_a_pause(_server):
 @scenario(only_marline=True, seconds=120)
 def leaders_do_not_return_to_a_disk_that_was_slow_while_the_cluster_formed(_server):
     """The other nodes hear of it before they have a map."""
-    deployment = Deployment(is_cluster=True, shards=3)
+    deployment = Deployment(is_cluster=True, options=SLOW_DISKS, shards=3)
     with contextlib.ExitStack() as cleanup:
         cleanup.push(deployment)
         deployment.delay_syncs(1200)
@@ -218,6 +219,24 @@ def leaders_do_not_return_to_a_disk_that_was_slow_while_the_cluster_formed(_serv
         time.sleep(3)
         returns = sum(it.log_text().count("transferring the leadership") for it in others)
         check(returns <= 3, f"the leadership has returned {returns} times")
+
+
+@scenario(only_marline=True, seconds=120)
+def a_slow_disk_loses_the_leadership_only_after_its_limit(_server):
+    with Deployment(is_cluster=True) as deployment:
+        leader, terms = deployment.leader, deployment.terms()
+        disk = deployment.disks[deployment.nodes.index(leader)]
+        disk.ignore_syncs, disk.slow_sync_ms = 0, 1500
+        equal(leader.call("SET", "k", "first"), "OK")
+        equal(leader.call("SET", "k", "second"), "OK")
+        equal(deployment.terms(), terms, "terms without a limit")
+        equal(leader.call("CONFIG", "SET", "slow-disk-time", 300), "OK")
+
+        def has_moved():
+            equal(leader.call("SET", "k", "later"), "OK")
+            return deployment.cluster.busiest_leader() is not leader
+
+        eventually(has_moved, "the slow node still leads", 60)
 
 
 def partition_leaders(count):

@@ -13,8 +13,8 @@ use crate::shard::section::RecordData;
 use crate::testing::failpoint::{self, Point};
 
 use super::{
-    BackgroundSync, IMPAIRED_NANOS_MIN, IMPAIRED_NANOS_PER_BYTE, INLINE_BYTES_MAX,
-    INLINE_NANOS_MAX, OFFLOAD_NANOS, RECOVERY_NANOS, Record, SECOND_NANOS, TICK_GAP_NANOS_MAX,
+    BackgroundSync, IMPAIRED_NANOS_PER_BYTE, INLINE_BYTES_MAX, INLINE_NANOS_MAX, OFFLOAD_NANOS,
+    RECOVERY_NANOS, Record, SECOND_NANOS, TICK_GAP_NANOS_MAX,
 };
 
 /// A job that writes records.
@@ -242,7 +242,10 @@ impl<T: Default + 'static> Engine<T> {
         let writing = self.record.writing.map(|_| self.record.since);
         let syncing = (self.log.log.as_ref()).and_then(|log| log.background_sync.running_since);
         let queued_bytes = self.log.queued_bytes() as Nanos;
-        let allowed = IMPAIRED_NANOS_MIN + queued_bytes * IMPAIRED_NANOS_PER_BYTE;
+        let allowed = match self.slow_disk_ms {
+            0 => Nanos::MAX,
+            ms => ms * 1_000_000 + queued_bytes * IMPAIRED_NANOS_PER_BYTE,
+        };
         let (last, mut steady_since) = self.log.checked;
         if now.saturating_sub(last) > TICK_GAP_NANOS_MAX {
             steady_since = now;
