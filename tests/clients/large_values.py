@@ -71,12 +71,12 @@ def call_while_others_are_served(server, *command):
 
 @scenario(only_marline=True)
 def long_commands_do_not_stop_other_clients(server):
-    """BITOP and LCS compute on other threads, KEYS searches in slices."""
+    """LCS computes on another thread, KEYS searches in slices. BITOP is a write, and runs at once."""
     with server.connect() as client:
         ones, pattern = b"\xff" * (64 * MIB), bytes(range(256)) * (64 * MIB // 256)
         equal(client.call("SET", "ones", ones), "OK")
         equal(client.call("SET", "pattern", pattern), "OK")
-        equal(call_while_others_are_served(server, "BITOP", "XOR", "result", "ones", "pattern", "missing"), len(ones))
+        equal(client.call("BITOP", "XOR", "result", "ones", "pattern", "missing"), len(ones))
         equal(client.call("GETRANGE", "result", 256, 511), bytes(range(255, -1, -1)))
         equal(client.call("STRLEN", "result"), len(ones))
 
