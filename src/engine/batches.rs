@@ -181,22 +181,27 @@ impl<T: Default> Batches<T> {
         mut end: impl FnMut(T, Outcome),
     ) {
         let lane = self.lane(shard);
-        while let Some(batch) = self.lanes[lane].proposed.front_mut() {
+        // In a shared lane, a shard may apply its entries of several batches before another one applies any.
+        for batch in &mut self.lanes[lane].proposed {
             let Some(at) = batch.entries.iter().position(|(of, _)| *of == shard) else {
-                return;
+                continue;
             };
             let (_, awaited) = batch.entries[at];
-            let outcome = if (term, index) < (awaited.term, awaited.last) {
+            if (term, index) < (awaited.term, awaited.last) {
                 batch.is_partial |= term == awaited.term && index >= awaited.first;
-                return;
+                break;
             } else if term == awaited.term {
                 batch.entries.swap_remove(at);
-                if !batch.entries.is_empty() {
-                    return;
-                }
+            }
+        }
+        while let Some(batch) = self.lanes[lane].proposed.front() {
+            let is_lost = |(of, it): &(usize, ProposedEntries)| *of == shard && it.term < term;
+            let outcome = if batch.entries.is_empty() {
                 self.last_commit_ns = now.saturating_sub(batch.proposed_at);
                 self.commits.add(self.last_commit_ns, 1);
                 Outcome::Committed
+            } else if !batch.entries.iter().any(is_lost) {
+                return;
             } else if batch.is_partial {
                 Outcome::Unknown
             } else {
@@ -330,6 +335,28 @@ mod tests {
             [(1, Outcome::Unknown), (2, Outcome::NotLeader)]
         );
         assert!(batches.is_empty() && batches.bytes() == 0);
+    }
+
+    #[test]
+    fn batches_of_several_shards_end_although_one_shard_applies_its_entries_of_all_first() {
+        let (mut batches, mut ended) = (Batches::<u64>::default(), Vec::new());
+        batches.set_shards(2);
+        for index in [1, 2] {
+            let entries = ProposedEntries {
+                first: index,
+                last: index,
+                term: 1,
+            };
+            batches.add(0, true, 1, 10).unwrap().held = index;
+            batches.propose(0, 0, vec![(0, entries), (1, entries)]);
+        }
+        for (shard, index) in [(0, 1), (0, 2), (1, 1), (1, 2)] {
+            batches.on_applied(0, shard, (1, index), |held, outcome| {
+                ended.push((held, outcome))
+            });
+        }
+        assert_eq!(ended, [(1, Outcome::Committed), (2, Outcome::Committed)]);
+        assert!(batches.is_empty());
     }
 
     #[test]
