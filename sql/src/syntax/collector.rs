@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator as Operator, CaseWhen, CastKind, DataType, Distinct, Expr, Function,
     FunctionArgumentClause, FunctionArguments, GroupByExpr, NamedWindowExpr, ObjectName,
     OrderByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, SetQuantifier, Statement,
-    TableAlias, TableFactor, UnaryOperator, Value, Visit, Visitor, WindowType, visit_relations,
+    TableAlias, TableFactor, UnaryOperator, Value, Visit, Visitor, WindowType,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
 
@@ -18,6 +18,7 @@ use super::positions::{self, Positions};
 use super::rewritten::{Names, Rewritten};
 use super::tree::{self, TEXT_FUNCTIONS, table_name};
 use super::uses::{Role, Uses};
+use super::walk;
 use crate::schema::fold;
 use crate::source;
 use crate::text::options::Label;
@@ -39,7 +40,7 @@ pub fn collect(statement: &Statement, table: &str, columns: &[&str]) -> Uses {
         rewritten: Rewritten::default(),
         scopes: Vec::new(),
     };
-    let _ = statement.visit(&mut collector);
+    walk::read(statement, &mut collector);
     collector.uses
 }
 
@@ -84,6 +85,20 @@ struct Collector {
     scopes: Vec<Scope>,
 }
 
+/// Ends a walk at a table with one of these folded names.
+struct Finder<'a>(&'a BTreeSet<String>);
+
+impl Visitor for Finder<'_> {
+    type Break = ();
+
+    fn pre_visit_relation(&mut self, name: &ObjectName) -> ControlFlow<()> {
+        match self.0.contains(&table_name(name)) {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    }
+}
+
 /// A table in the `FROM` of a `SELECT`.
 struct Qualifier {
     /// Its alias or its name.
@@ -120,11 +135,7 @@ impl Collector {
     }
 
     fn reads(&self, part: &impl Visit) -> bool {
-        let check = |name: &ObjectName| match self.sources.contains(&table_name(name)) {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
-        };
-        visit_relations(part, check).is_break()
+        walk::read(part, &mut Finder(&self.sources))
     }
 
     fn qualifier(&self, column: &Expr) -> Option<&Qualifier> {

@@ -9,3 +9,4 @@ mod positions;
 mod rewritten;
 pub mod tree;
 pub mod uses;
+pub mod walk;

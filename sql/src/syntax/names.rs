@@ -10,10 +10,11 @@ use datafusion::arrow::datatypes::{DataType, Fields, SchemaRef};
 use datafusion::sql::sqlparser::ast::{
     ExceptSelectItem, ExcludeSelectItem, Expr, Ident, JoinConstraint, JoinOperator, ObjectName,
     ObjectNamePart, Query, Select, SelectItem, SetExpr, Statement, TableFactor, TableWithJoins,
-    VisitMut, VisitorMut, WildcardAdditionalOptions,
+    VisitorMut, WildcardAdditionalOptions,
 };
 
 use super::tree::normalized;
+use super::walk;
 use crate::partitions::FILENAME;
 use crate::schema::fold;
 
@@ -78,7 +79,7 @@ impl Spellings {
     /// Replaces the names in a statement. Returns the aliases of its result that have changed: new and old.
     pub fn apply(&mut self, statement: &mut Statement) -> Vec<(String, String)> {
         let before = aliases(statement);
-        let _ = statement.visit(self);
+        walk::change(statement, self);
         aliases(statement)
             .into_iter()
             .zip(before)

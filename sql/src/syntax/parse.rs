@@ -8,12 +8,12 @@ use datafusion::common::{DataFusionError, Result, plan_err};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::{
     CastKind, DataType, ExactNumberInfo, Expr, Ident, ObjectName, Select, SelectFlavor, SelectItem,
-    TableFactor, Value, VisitMut, VisitorMut, WildcardAdditionalOptions,
+    TableFactor, Value, VisitorMut, WildcardAdditionalOptions,
 };
 
 use super::dialect::Marline;
 use super::uses::Uses;
-use super::{collector, paths, tree};
+use super::{collector, paths, tree, walk};
 use crate::source::Source;
 use crate::text::values::DIGITS_MAX;
 
@@ -54,9 +54,10 @@ pub fn parse(sql: &str) -> Result<Query> {
         return plan_err!("SQL takes exactly one statement");
     };
     let mut rewriter = Rewriter::default();
-    if let Statement::Statement(tree) = &mut statement
-        && let ControlFlow::Break(error) = tree.visit(&mut rewriter)
-    {
+    if let Statement::Statement(tree) = &mut statement {
+        walk::change(tree, &mut rewriter);
+    }
+    if let Some(error) = rewriter.error {
         return Err(error);
     }
     Ok(Query {
@@ -70,16 +71,22 @@ pub fn parse(sql: &str) -> Result<Query> {
 struct Rewriter {
     calls: BTreeMap<String, Source>,
     quoted: BTreeSet<String>,
+    error: Option<DataFusionError>,
 }
 
-fn flow<T>(result: Result<T>) -> ControlFlow<DataFusionError, T> {
-    result.map_or_else(ControlFlow::Break, ControlFlow::Continue)
+impl Rewriter {
+    /// Ends the walk at an error.
+    fn flow<T>(&mut self, result: Result<T>) -> ControlFlow<(), T> {
+        result
+            .map_err(|it| self.error = Some(it))
+            .map_or(ControlFlow::Break(()), ControlFlow::Continue)
+    }
 }
 
 impl VisitorMut for Rewriter {
-    type Break = DataFusionError;
+    type Break = ();
 
-    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<DataFusionError> {
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         // `FROM 'a.csv'` alone returns all columns, as in DuckDB.
         if select.flavor == SelectFlavor::FromFirstNoSelect {
             select.flavor = SelectFlavor::FromFirst;
@@ -89,7 +96,7 @@ impl VisitorMut for Rewriter {
     }
 
     /// DataFusion rejects two columns with the same expression.
-    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<DataFusionError> {
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         for item in &mut select.projection {
             let SelectItem::UnnamedExpr(expr) = item else {
@@ -110,7 +117,7 @@ impl VisitorMut for Rewriter {
         ControlFlow::Continue(())
     }
 
-    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<DataFusionError> {
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
         let TableFactor::Table { name, args, .. } = factor else {
             return ControlFlow::Continue(());
         };
@@ -122,7 +129,7 @@ impl VisitorMut for Rewriter {
             .filter(|it| it.quote_style == Some('\''));
         self.quoted.extend(quoted.map(|it| it.value.clone()));
         if let Some(arguments) = args
-            && let Some(source) = flow(Source::of_call(&function, &arguments.args))?
+            && let Some(source) = self.flow(Source::of_call(&function, &arguments.args))?
         {
             let table = format!("{function}({})", self.calls.len() + 1);
             (*name, *args) = (ObjectName::from(vec![Ident::with_quote('"', &table)]), None);
@@ -131,7 +138,7 @@ impl VisitorMut for Rewriter {
         ControlFlow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<DataFusionError> {
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         // DataFusion would round such an integer to a floating-point number.
         if let Expr::Value(literal) = expr
             && let Value::Number(digits, _) = &literal.value
@@ -157,6 +164,6 @@ impl VisitorMut for Rewriter {
             let part = Expr::value(Value::SingleQuotedString(part));
             *expr = tree::call("date_part", [part, date.clone()]);
         }
-        flow(paths::rewrite(expr))
+        self.flow(paths::rewrite(expr))
     }
 }

@@ -15,7 +15,7 @@ use datafusion::logical_expr::{
     self, ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility,
 };
-use datafusion::sql::sqlparser::ast::{Expr, Statement, Value, VisitMut, VisitorMut};
+use datafusion::sql::sqlparser::ast::{Expr, Statement, Value, VisitorMut};
 use datafusion::sql::sqlparser::tokenizer::Span;
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ use super::records::Problem;
 use super::values::{self, Notation, Precision, Width};
 use crate::misfit::{self, Tables};
 use crate::source;
-use crate::syntax::tree;
+use crate::syntax::{tree, walk};
 
 const FUNCTION: &str = "convert_text";
 /// Follows the name of a converted column in a plan, which needs different names for `max(t)` with and without it.
@@ -77,7 +77,7 @@ pub struct Conversions {
 impl Conversions {
     /// Converts the columns in a statement, and the dates with which they are compared.
     pub fn apply(mut self, statement: &mut Statement) {
-        let _ = statement.visit(&mut self);
+        walk::change(statement, &mut self);
     }
 
     /// A comparison with a text that has no such reading, such as `t >= '2026-01'`, remains one of texts.
