@@ -10,7 +10,8 @@
 //! - [`node`]: the connection to the node. [`query`]: from the text of a query to its result.
 //! - [`tables`]: what the names in a query stand for. [`files`], [`text`], [`parquet`], [`keys`], [`shards`]: reading
 //!   them. [`shares`]: the replicas of a shard divide its keys.
-//! - [`syntax`], [`plan`]: what happens to a query before and after DataFusion plans it. [`errors`]: its messages.
+//! - [`syntax`], [`plan`], [`sift`]: what happens to a query before and after DataFusion plans it.
+//!   [`errors`]: its messages.
 //! - [`session`]: how DataFusion is set up for an attempt. [`functions`]: where the engine computes differently.
 //! - [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`limits`]: of this process.
 
@@ -35,6 +36,7 @@ mod schema;
 mod session;
 mod shards;
 mod shares;
+mod sift;
 mod source;
 mod spreadsheet;
 mod statement;

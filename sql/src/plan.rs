@@ -6,6 +6,7 @@ use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray};
 use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::common::{Column, DataFusionError, Result, TableReference, plan_datafusion_err};
 use datafusion::execution::context::SQLOptions;
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion::prelude::{DataFrame, Expr, SessionContext, ident};
 use datafusion::sql::parser::Statement;
 use datafusion_functions_json::JSON_UNION_DATA_TYPE;
@@ -18,6 +19,7 @@ use crate::keys::TABLES;
 use crate::misfit::{self, Tables};
 use crate::request::Request;
 use crate::session::Session;
+use crate::sift;
 use crate::statement::split_word;
 use crate::syntax::names::Spellings;
 use crate::syntax::parse;
@@ -193,6 +195,14 @@ impl Plan {
             sampled: tables.iter().fold(0, |all, it| all | it.detection.sampled),
         };
         Ok((plan, tables))
+    }
+
+    /// The steps that compute the result.
+    ///
+    /// # Errors
+    /// DataFusion cannot plan them.
+    pub async fn steps(&self) -> Result<Arc<dyn ExecutionPlan>> {
+        sift::apply(self.rows.clone().create_physical_plan().await?)
     }
 
     /// The columns of the result. `is_unique`: a repeated name gets `_1` and so on, as objects and hashes need it.

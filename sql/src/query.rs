@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::{Result, exec_datafusion_err, exec_err, plan_err};
+use datafusion::physical_plan::execute_stream;
 use datafusion_distributed::display_plan_ascii;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
@@ -302,7 +303,7 @@ async fn execute(
     let check_files = || plan.files.iter().try_for_each(InputFile::check);
     let sent = |_| exec_datafusion_err!("the client has left");
     if is_explained {
-        let plan = plan.rows.create_physical_plan().await?;
+        let plan = plan.steps().await?;
         let text = display_plan_ascii(plan.as_ref(), false);
         return steps
             .send(Step::Rows(output::text_reply(request.connection, &text)))
@@ -388,7 +389,7 @@ async fn start(
     schema: &SchemaRef,
     is_final: bool,
 ) -> Result<BoxStream<'static, Result<RecordBatch>>> {
-    let batches = plan.rows.clone().execute_stream().await?;
+    let batches = execute_stream(plan.steps().await?, Arc::new(plan.rows.task_ctx()))?;
     let own = batches.schema();
     let fields = own.fields().iter().zip(schema.fields());
     let fields: Vec<_> = fields

@@ -38,6 +38,12 @@ const SORTED_BATCH_ROWS: usize = 1024;
 /// Bytes that each sort reserves for that merge.
 const MERGE_BYTES: usize = 1 << 20;
 
+/// A join builds one table for all threads if that takes less than the memory divided by this and by their number.
+/// The other side then need not be partitioned.
+const SHARED_TABLE_DIVISOR: usize = 8;
+/// The limit with much memory: one thread builds that table, and each node gets a copy.
+const SHARED_TABLE_BYTES_MAX: usize = 64 << 20;
+
 /// Keys from which the replicas of a single shard share a scan.
 const SHARED_KEYS_MIN: u64 = 10_000;
 
@@ -209,6 +215,11 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
         .with_target_partitions(processors.max(2))
         .with_information_schema(true)
         .with_extension(Arc::new(local));
+    let shared_bytes = engine.config.memory / SHARED_TABLE_DIVISOR / config.target_partitions();
+    config
+        .options_mut()
+        .optimizer
+        .hash_join_single_partition_threshold = shared_bytes.min(SHARED_TABLE_BYTES_MAX);
     if strategy.sorts_joins {
         config = config
             .with_batch_size(SORTED_BATCH_ROWS)
