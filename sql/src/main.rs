@@ -10,7 +10,7 @@
 //! - [`node`]: the connection to the node. [`query`]: from the text of a query to its result.
 //! - [`tables`]: what the names in a query stand for. [`files`], [`text`], [`parquet`], [`keys`], [`shards`]: reading
 //!   them. [`shares`]: the replicas of a shard divide its keys.
-//! - [`syntax`], [`plan`], [`sift`]: what happens to a query before and after DataFusion plans it.
+//! - [`syntax`], [`plan`], [`misled`], [`sift`]: what happens to a query before and after DataFusion plans it.
 //!   [`errors`]: its messages.
 //! - [`session`]: how DataFusion is set up for an attempt. [`functions`]: where the engine computes differently.
 //! - [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`limits`]: of this process.
@@ -25,6 +25,7 @@ mod gathered;
 mod keys;
 mod limits;
 mod misfit;
+mod misled;
 mod node;
 mod output;
 mod parquet;

@@ -23,6 +23,7 @@ use crate::functions::{self, casts};
 use crate::gathered::Gathered;
 use crate::keys::{self, Keys};
 use crate::misfit::{self, Tables};
+use crate::misled::RemoveMisledFilters;
 use crate::node;
 use crate::shards::{Local, Scans};
 use crate::shares;
@@ -240,6 +241,7 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
         .with_config(config)
         .with_optimizer_rules(casts::optimizer_rules())
         .with_runtime_env(Arc::clone(&engine.runtime))
+        .with_physical_optimizer_rule(Arc::new(RemoveMisledFilters))
         .with_physical_optimizer_rule(Arc::new(CancellableJoins))
 }
 

@@ -4,7 +4,6 @@
 //! the scans below the join, but only to skip whole groups of rows. Here it is applied to each row. So a small table at
 //! the end of `FROM` reduces the work of all joins before it, although DataFusion never reorders joins.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use datafusion::catalog::memory::DataSourceExec;
@@ -13,6 +12,7 @@ use datafusion::common::{JoinType, NullEquality, Result};
 use datafusion::datasource::physical_plan::FileScanConfig;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::utils::{conjunction_opt, split_conjunction};
+use datafusion::physical_expr_common::physical_expr::is_volatile;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
@@ -54,11 +54,6 @@ fn walk(plan: Plan, filters: &[u64]) -> Result<Transformed<Plan>> {
 /// Whether a filter of a step's result may as well be applied to its input.
 fn is_transparent(plan: &Plan) -> bool {
     use JoinType::{Inner, LeftSemi, RightSemi};
-    // DataFusion finds the columns of a filter in the inputs by their names.
-    let has_unique_names = |plan: &Plan| {
-        let (schema, mut names) = (plan.schema(), HashSet::new());
-        schema.fields().iter().all(|it| names.insert(it.name()))
-    };
     let is_known = plan.is::<DataSourceExec>()
         || plan.is::<FilterExec>()
         || plan.is::<ProjectionExec>()
@@ -71,7 +66,7 @@ fn is_transparent(plan: &Plan) -> bool {
         || plan
             .downcast_ref::<AggregateExec>()
             .is_some_and(|it| it.group_expr().is_single() && it.limit_options().is_none());
-    is_known && plan.fetch().is_none() && has_unique_names(plan)
+    is_known && plan.fetch().is_none()
 }
 
 /// The ids of a join's dynamic filters, unless they may differ from its condition: for NULL, NaN and negative zero.
@@ -104,7 +99,7 @@ fn condition(plan: &Plan, filters: &[u64]) -> Option<Arc<dyn PhysicalExpr>> {
             .iter()
             .enumerate()
             .find(|it| *it.1.expr == **key)?;
-        Some(Arc::new(Column::new(&column.alias, at)) as _)
+        (!is_volatile(key)).then(|| Arc::new(Column::new(&column.alias, at)) as _)
     };
     let own = split_conjunction(&predicate)
         .into_iter()

@@ -7,7 +7,7 @@ from harness import check, equal, scenario
 from sql import ask, rows, sql_cluster, typed
 
 KINDS = ("JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN")
-# Tables with the columns id and k. A, B and C are files.
+# Tables with the columns id and k. A to D are files; the ids of D begin at 1000.
 SIDES = (
     "B",
     "(SELECT k AS id, id AS k FROM B)",
@@ -34,6 +34,15 @@ QUERIES = [
             "b.id < (SELECT avg(id) FROM B x WHERE x.k = c.id)",
         )
     ),
+    *(
+        f"SELECT b.id FROM A a JOIN (SELECT id FROM B x WHERE EXISTS (SELECT 1 FROM {other} c WHERE c.k = x.id AND "
+        "c.id <> x.k)) b ON a.k = b.id"
+        for other in "CD"
+    ),
+    "SELECT g.x, g.n FROM A a JOIN (SELECT v::BOOLEAN::BIGINT AS x, count(*) AS n FROM (SELECT id AS v FROM D) "
+    "GROUP BY 1) g ON a.k % 2 = g.x",
+    "SELECT d.id, b.id, b.k FROM D d JOIN B b ON d.k = b.k JOIN A a ON a.k = b.id",
+    "SELECT d.id, b.id, b.k FROM B b JOIN D d ON d.k = b.k JOIN A a ON a.k + 1000 = d.id",
     "SELECT id FROM A INTERSECT SELECT id FROM B",
     "SELECT a.k, b.k FROM A a JOIN B b ON a.id IS NOT DISTINCT FROM b.id",
     "SELECT a.id, b.k FROM A a JOIN B b ON a.id = b.id AND a.k % 2 = b.k % 2",
@@ -47,14 +56,14 @@ def joins_of_parquet_have_the_results_of_csv(tmp_path):
     draw = random.Random(1)
     with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
         node = cluster.nodes[0]
-        for name, count in (("a", 12), ("b", 900), ("c", 150)):
-            cells = [(draw.randrange(200) if at % 11 else "", draw.randrange(200)) for at in range(count)]
+        for name, count, first in (("a", 12, 0), ("b", 900, 0), ("c", 150, 0), ("d", 300, 1000)):
+            cells = [(first + draw.randrange(200) if at % 11 else "", draw.randrange(200)) for at in range(count)]
             (tmp_path / f"{name}.csv").write_text("id,k\n" + "".join(f"{one},{other}\n" for one, other in cells))
             equal(ask(node, f"SELECT * FROM '{name}.csv' INTO '{name}.parquet'"), count)
 
         def of_files(query, kind):
             words = (
-                f"'{it[0].lower()}.{kind}'{it[1:]}" if it.rstrip(")") in tuple("ABC") else it for it in query.split()
+                f"'{it[0].lower()}.{kind}'{it[1:]}" if it.rstrip(")") in tuple("ABCD") else it for it in query.split()
             )
             return " ".join(words)
 

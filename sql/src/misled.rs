@@ -1,0 +1,99 @@
+//! Removes the dynamic filters that DataFusion may have applied to the wrong column.
+//!
+//! It takes the filter of a join or of `ORDER BY … LIMIT` down to the scans, and at each step finds the columns by their
+//! names. Where a name has another meaning below, a scan of Parquet would skip rows of the result.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use datafusion::catalog::memory::DataSourceExec;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::{JoinType, Result};
+use datafusion::config::ConfigOptions;
+use datafusion::datasource::physical_plan::{FileScanConfig, FileScanConfigBuilder, ParquetSource};
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_expr::utils::{conjunction, split_conjunction};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::aggregates::AggregateExec;
+use datafusion::physical_plan::expressions::Column;
+use datafusion::physical_plan::joins::HashJoinExec;
+
+type Plan = Arc<dyn ExecutionPlan>;
+
+/// See the module.
+#[derive(Debug)]
+pub struct RemoveMisledFilters;
+
+impl PhysicalOptimizerRule for RemoveMisledFilters {
+    fn optimize(&self, plan: Plan, _: &ConfigOptions) -> Result<Plan> {
+        walk(plan, &[], 0).data()
+    }
+
+    fn name(&self) -> &str {
+        "RemoveMisledFilters"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+}
+
+/// `filters`: the ids of those from the steps above, from the top. `misled`: how many have passed a misleading step.
+fn walk(plan: Plan, filters: &[u64], misled: usize) -> Result<Transformed<Plan>> {
+    let misled = if is_misleading(&plan) {
+        filters.len()
+    } else {
+        misled
+    };
+    if let Some(scan) = without(&plan, &filters[..misled]) {
+        return Ok(Transformed::yes(scan));
+    }
+    let own = plan.dynamic_expressions_produced();
+    let own = own.iter().filter_map(|it| it.expression_id());
+    let filters: Vec<_> = filters.iter().copied().chain(own).collect();
+    plan.map_children(|child| walk(child, &filters, misled))
+}
+
+/// Whether a name in the result of a step may be that of another column, there or in an input.
+fn is_misleading(plan: &Plan) -> bool {
+    let name =
+        |expr: &Arc<dyn PhysicalExpr>| expr.downcast_ref::<Column>().map(|it| it.name().to_owned());
+    // The filter of a key also goes to the side that is not returned.
+    let is_other_key = |join: &HashJoinExec| {
+        matches!(join.join_type(), JoinType::LeftSemi | JoinType::RightSemi)
+            && join
+                .on()
+                .iter()
+                .any(|(left, right)| name(left) != name(right))
+    };
+    // A cast has the name of its operand.
+    let is_other_group = |groups: &AggregateExec| {
+        let (input, mut all) = (groups.input().schema(), groups.group_expr().expr().iter());
+        all.any(|(expr, alias)| name(expr).as_ref() != Some(alias) && input.index_of(alias).is_ok())
+    };
+    let (schema, mut names) = (plan.schema(), HashSet::new());
+    !schema.fields().iter().all(|it| names.insert(it.name()))
+        || plan.downcast_ref().is_some_and(is_other_key)
+        || plan.downcast_ref().is_some_and(is_other_group)
+}
+
+/// A scan without these filters; `None`: it is another step, or has none of them.
+fn without(plan: &Plan, filters: &[u64]) -> Option<Plan> {
+    let scan: &FileScanConfig = plan
+        .downcast_ref::<DataSourceExec>()?
+        .data_source()
+        .downcast_ref()?;
+    let predicate = scan.file_source.filter()?;
+    let (removed, kept): (Vec<_>, Vec<_>) = split_conjunction(&predicate)
+        .into_iter()
+        .cloned()
+        .partition(|it| it.expression_id().is_some_and(|id| filters.contains(&id)));
+    let source = scan
+        .file_source
+        .downcast_ref::<ParquetSource>()
+        .filter(|_| !removed.is_empty())?;
+    let scan = FileScanConfigBuilder::from(scan.clone())
+        .with_source(Arc::new(source.with_predicate(conjunction(kept))));
+    Some(DataSourceExec::from_data_source(scan.build()))
+}
