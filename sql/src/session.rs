@@ -45,6 +45,9 @@ const SHARED_TABLE_DIVISOR: usize = 8;
 /// The limit with much memory: one thread builds that table, and each node gets a copy.
 const SHARED_TABLE_BYTES_MAX: usize = 64 << 20;
 
+/// The share of a range that integer keys must fill for a join to look them up in an array: up to 200 bytes for a row.
+const ARRAY_DENSITY_MIN: f64 = 0.02;
+
 /// Keys from which the replicas of a single shard share a scan.
 const SHARED_KEYS_MIN: u64 = 10_000;
 
@@ -120,6 +123,8 @@ pub struct Strategy {
     is_local: bool,
     /// Whether only leaders read keys.
     avoids_followers: bool,
+    /// Whether joins avoid sparse arrays, and copies of large tables on each node.
+    saves_memory: bool,
     /// Whether joins sort and merge their inputs, which can use the disk. Hash tables cannot.
     sorts_joins: bool,
     /// The tables whose types follow from all rows instead of a sample.
@@ -137,7 +142,8 @@ impl Strategy {
             },
             _ if exact != self.exact => Strategy { exact, ..self },
             DataFusionError::ResourcesExhausted(_) => Strategy {
-                sorts_joins: true,
+                saves_memory: true,
+                sorts_joins: self.saves_memory,
                 is_local: self.is_local || self.sorts_joins,
                 ..self
             },
@@ -216,11 +222,13 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
         .with_target_partitions(processors.max(2))
         .with_information_schema(true)
         .with_extension(Arc::new(local));
-    let shared_bytes = engine.config.memory / SHARED_TABLE_DIVISOR / config.target_partitions();
-    config
-        .options_mut()
-        .optimizer
-        .hash_join_single_partition_threshold = shared_bytes.min(SHARED_TABLE_BYTES_MAX);
+    if !strategy.saves_memory {
+        let shared_bytes = engine.config.memory / SHARED_TABLE_DIVISOR / config.target_partitions();
+        let options = config.options_mut();
+        options.optimizer.hash_join_single_partition_threshold =
+            shared_bytes.min(SHARED_TABLE_BYTES_MAX);
+        options.execution.perfect_hash_join_min_key_density = ARRAY_DENSITY_MIN;
+    }
     if strategy.sorts_joins {
         config = config
             .with_batch_size(SORTED_BATCH_ROWS)
