@@ -352,7 +352,7 @@ mod tests {
         }
         for (shard, index) in [(0, 1), (0, 2), (1, 1), (1, 2)] {
             batches.on_applied(0, shard, (1, index), |held, outcome| {
-                ended.push((held, outcome))
+                ended.push((held, outcome));
             });
         }
         assert_eq!(ended, [(1, Outcome::Committed), (2, Outcome::Committed)]);
