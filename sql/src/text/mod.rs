@@ -28,6 +28,7 @@ mod profile;
 mod records;
 pub mod scan;
 mod sniff;
+mod sums;
 mod survey;
 pub mod table;
 mod totals;

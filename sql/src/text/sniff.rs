@@ -14,7 +14,7 @@ use super::csv::{Dialect, Splitter};
 use super::input::BYTE_ORDER_MARK;
 use super::options::{Options, Treatment};
 use super::values::{self, Notation, Order};
-use super::{margins, totals};
+use super::{margins, sums};
 
 /// Lines and bytes that are examined; at least [`LINES_MIN`] lines.
 const LINES_MAX: usize = 200;
@@ -587,7 +587,7 @@ fn treat_totals(body: &[Row], is_complete: bool) -> Treatment {
         return Treatment::Keep;
     };
     let is_sum = |(column, cell): (usize, &String)| {
-        totals::is_sum(
+        sums::is_sum(
             cell,
             above
                 .iter()

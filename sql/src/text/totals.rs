@@ -9,7 +9,7 @@ use super::buffer::Input;
 use super::csv::{Dialect, Splitter};
 use super::options::{Options, Treatment};
 use super::sniff::Table;
-use super::values::{self, Notation};
+use super::sums::{Sum, values};
 use super::{input, margins};
 use crate::files::InputFile;
 
@@ -17,7 +17,6 @@ use crate::files::InputFile;
 const NOTES_BYTES_MAX: usize = 2048;
 /// A sum that reveals totals, whatever the other cells are. Smaller ones are often chance: 1, 2, 3.
 const EVIDENT_MIN: f64 = 10.0;
-const NOTATIONS: [Notation; 2] = [Notation::Point, Notation::Comma];
 
 /// The file of a part that has its last line.
 pub struct End(pub InputFile, pub &'static Encoding);
@@ -70,39 +69,6 @@ pub fn skip(
             "the last row has totals, which would count twice: use the option totals='skip' or \
              totals='keep' of read_csv",
         )),
-    }
-}
-
-/// Whether a cell has the sum of some others, apart from rounding.
-pub fn is_sum<'a>(cell: &str, others: impl Iterator<Item = &'a str>) -> bool {
-    let mut sum = Sum::default();
-    others.for_each(|it| sum.add(it));
-    sum.equals(cell)
-}
-
-/// The value of a cell in each of the [`NOTATIONS`].
-fn values(cell: &str) -> [Option<f64>; 2] {
-    NOTATIONS.map(|notation| values::number(cell.trim(), notation)?.text.parse().ok())
-}
-
-/// The sum of a column in each of the [`NOTATIONS`].
-#[derive(Default, Clone)]
-struct Sum {
-    totals: [f64; 2],
-    /// The cells that are not zero.
-    terms: u64,
-}
-
-impl Sum {
-    fn add(&mut self, cell: &str) {
-        let values = values(cell).map(Option::unwrap_or_default);
-        self.totals = [0, 1].map(|at| self.totals[at] + values[at]);
-        self.terms += u64::from(values != [0.0; 2]);
-    }
-
-    fn equals(&self, cell: &str) -> bool {
-        let mut pairs = self.totals.iter().zip(values(cell));
-        pairs.any(|(sum, total)| total.is_some_and(|it| (it - sum).abs() <= sum.abs() / 1000.0))
     }
 }
 
