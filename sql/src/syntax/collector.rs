@@ -14,8 +14,8 @@ use datafusion::sql::sqlparser::ast::{
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
 
-use super::positions::{self, Positions};
-use super::rewritten::{Names, Rewritten};
+use super::results::{Columns, Results};
+use super::rewritten::Names;
 use super::tree::{self, TEXT_FUNCTIONS, table_name};
 use super::uses::{Role, Uses};
 use super::walk;
@@ -34,10 +34,9 @@ pub fn collect(statement: &Statement, table: &str, columns: &[&str]) -> Uses {
     let mut collector = Collector {
         uses: Uses::default(),
         table: fold(table),
-        positions: Positions::new(table, columns),
+        results: Results::new(table, columns),
         sources: BTreeSet::from([fold(table)]),
         qualifiers: Vec::new(),
-        rewritten: Rewritten::default(),
         scopes: Vec::new(),
     };
     walk::read(statement, &mut collector);
@@ -75,12 +74,11 @@ struct Collector {
     uses: Uses,
     /// The folded name of the table.
     table: String,
-    positions: Positions,
+    results: Results,
     /// The table, and the common table expressions that read it.
     sources: BTreeSet<String>,
     /// The tables in scope.
     qualifiers: Vec<Qualifier>,
-    rewritten: Rewritten,
     /// The enclosing queries and `SELECT`s.
     scopes: Vec<Scope>,
 }
@@ -158,7 +156,8 @@ impl Collector {
         let has = |table: &Qualifier| table.rewritten.contains(name);
         match (column, self.scopes.last()) {
             (Expr::Identifier(_), Some(scope)) => {
-                self.qualifiers[scope.qualifiers..].iter().any(has)
+                let mut tables = self.qualifiers[scope.qualifiers..].iter();
+                tables.any(|it| it.is_own && has(it))
             }
             _ => self.qualifier(column).is_some_and(has),
         }
@@ -167,12 +166,12 @@ impl Collector {
     /// Adds an occurrence if `expr` is a name.
     fn add(&mut self, expr: &Expr, role: Role) {
         if let Some(column) = tree::name(expr).and(tree::subject(expr)) {
-            self.add_at(column, column, role);
+            self.add_at(tree::place(column), column, role);
         }
     }
 
-    /// Adds an occurrence of `column` at the place of `written`.
-    fn add_at(&mut self, written: &Expr, column: &Expr, role: Role) {
+    /// Adds an occurrence of `column` at a place in the query, if it has one.
+    fn add_at(&mut self, place: Option<Span>, column: &Expr, role: Role) {
         let Some(name) = tree::name(column) else {
             return;
         };
@@ -182,7 +181,7 @@ impl Collector {
             Role::Neutral | Role::Text => Role::Neutral,
             _ => Role::Foreign,
         };
-        let place = tree::place(written).unwrap_or(Span::empty());
+        let place = place.unwrap_or(Span::empty());
         if self.scopes.last().is_some_and(|it| it.is_direct) {
             self.uses.direct.insert(place);
         }
@@ -302,24 +301,19 @@ impl Collector {
     /// Adds the qualifiers of a `SELECT`, and its lists of aliases.
     fn add_tables(&mut self, select: &Select) {
         for factor in tree::tables(select) {
-            let is_own = self.reads(factor);
-            self.qualifiers.push(Qualifier {
-                name: tree::qualifier(factor).map(|it| fold(&it.value)),
-                is_own,
-                rewritten: self.rewritten.of_table(factor),
-            });
+            let (is_own, columns) = (self.reads(factor), self.results.of_table(factor));
             if let Some(alias) = tree::alias(factor).filter(|it| is_own && !it.columns.is_empty()) {
                 let query = match factor {
                     TableFactor::Derived { subquery, .. } => Some(&**subquery),
                     _ => None,
                 };
-                self.rename(
-                    alias,
-                    &self.positions.of_table(factor),
-                    &self.rewritten.of_table(factor),
-                    query,
-                );
+                self.rename(alias, &columns, query);
             }
+            self.qualifiers.push(Qualifier {
+                name: tree::qualifier(factor).map(|it| fold(&it.value)),
+                is_own,
+                rewritten: columns.rewritten,
+            });
         }
     }
 
@@ -333,19 +327,20 @@ impl Collector {
         };
         let first = selects[0];
         match expr.to_string().parse::<usize>() {
-            Ok(position) => self.sort_result(selects, position.wrapping_sub(1), expr),
+            Ok(position) => self.sort_result(selects, position.wrapping_sub(1), tree::place(expr)),
             Err(_) if first.projection.iter().any(is_result) => self.add(expr, Role::Neutral),
             Err(_) if matches!(&first.distinct, Some(Distinct::On(all)) if all.contains(expr)) => {}
             Err(_) => self.add(expr, Role::Sorted),
         }
     }
 
-    /// Adds a sort by the result's column at `position`, from 0. `written`: that position in the query.
-    fn sort_result(&mut self, selects: &[&Select], position: usize, written: &Expr) {
+    /// Adds a sort by the result's column at `position`, from 0. `place`: where the query has that position.
+    fn sort_result(&mut self, selects: &[&Select], position: usize, place: Option<Span>) {
         let is_own = |select: &&&Select| self.reads(&select.from);
         let select = selects.iter().find(is_own).unwrap_or(&selects[0]);
-        let Some(column) = self.positions.columns(select).into_iter().nth(position) else {
-            self.uses.hides_names |= self.reads(&select.from);
+        let column = self.results.expressions(select).into_iter().nth(position);
+        self.uses.hides_names |= column.is_none() && self.reads(&select.from);
+        let Some(Some(column)) = column else {
             return;
         };
         // DataFusion requires the same expression in `DISTINCT ON` and `ORDER BY`.
@@ -362,41 +357,33 @@ impl Collector {
         if is_distinct || selects.iter().any(is_label) {
             return;
         } else if selects.len() == 1 {
-            return self.add_at(written, &column, Role::Sorted);
+            return self.add_at(place, &column, Role::Sorted);
         }
         // A union has the names of its first `SELECT`, without qualifiers. That one's columns may be unknown.
-        let name = |select| self.positions.of_select(select).into_iter().nth(position);
-        match name(selects[0]) {
+        let names = self.results.of_select(selects[0]).first;
+        match names.into_iter().nth(position) {
             Some(Some(name)) if tree::subject(&column).is_some() => {
-                self.add_at(written, &Expr::Identifier(name), Role::Sorted)
+                self.add_at(place, &Expr::Identifier(name), Role::Sorted)
             }
             Some(_) => {}
-            None => self.add_at(&Expr::Tuple(Vec::new()), &column, Role::Sorted),
+            None => self.add_at(None, &column, Role::Sorted),
         }
     }
 
     /// Gives the columns of a later `SELECT` of a union the names that the first one has for those of other tables.
     fn unite(&mut self, first: &Select, later: &Select) {
         if !self.reads(&first.from) && self.reads(&later.from) {
-            for (column, name) in self
-                .positions
-                .columns(later)
-                .iter()
-                .zip(self.positions.of_select(first))
-            {
-                name.iter().for_each(|it| self.add_alias(column, &it.value));
+            let columns = self.results.expressions(later).into_iter();
+            let pairs = columns.zip(self.results.of_select(first).first);
+            for (column, name) in pairs.filter_map(|it| it.0.zip(it.1)) {
+                self.add_alias(&column, &name.value);
             }
         }
     }
 
-    /// Adds a list of aliases as in `t(a, b)`, for columns with these names, and those of `query` if there is one.
-    fn rename(
-        &mut self,
-        alias: &TableAlias,
-        names: &positions::Names,
-        rewritten: &Names,
-        query: Option<&Query>,
-    ) {
+    /// Adds a list of aliases as in `t(a, b)`, for these columns, which are those of `query` if there is one.
+    fn rename(&mut self, alias: &TableAlias, columns: &Columns, query: Option<&Query>) {
+        let (names, rewritten) = (&columns.first, &columns.rewritten);
         self.uses.hides_names |= names.len() < alias.columns.len();
         let select = query.and_then(|it| tree::selects(&it.body).first().copied());
         let items: Vec<_> = select
@@ -429,14 +416,10 @@ impl Visitor for Collector {
         for table in query.with.iter().flat_map(|it| &it.cte_tables) {
             if self.reads(&table.query) {
                 self.sources.insert(fold(&table.alias.name.value));
-                let (names, rewritten) = (
-                    self.positions.of_query(&table.query),
-                    self.rewritten.of_query(&table.query),
-                );
-                self.rename(&table.alias, &names, &rewritten, Some(&table.query));
-                self.rewritten.define(table);
+                let columns = self.results.of_query(&table.query);
+                self.rename(&table.alias, &columns, Some(&table.query));
             }
-            self.positions.define(table);
+            self.results.define(table);
         }
         let is_own = match query.body.as_select() {
             Some(select) => self.reads(&select.from),

@@ -6,6 +6,7 @@ pub mod names;
 pub mod parse;
 mod paths;
 mod positions;
+mod results;
 mod rewritten;
 pub mod tree;
 pub mod uses;

@@ -9,11 +9,11 @@ use std::ops::ControlFlow;
 use datafusion::arrow::datatypes::{DataType, Fields, SchemaRef};
 use datafusion::sql::sqlparser::ast::{
     ExceptSelectItem, ExcludeSelectItem, Expr, Ident, JoinConstraint, JoinOperator, ObjectName,
-    ObjectNamePart, Query, Select, SelectItem, SetExpr, Statement, TableFactor, TableWithJoins,
-    VisitorMut, WildcardAdditionalOptions,
+    ObjectNamePart, Query, Select, SelectItem, Statement, TableFactor, TableWithJoins, VisitorMut,
+    WildcardAdditionalOptions,
 };
 
-use super::tree::normalized;
+use super::tree::{self, normalized};
 use super::walk;
 use crate::partitions::FILENAME;
 use crate::schema::fold;
@@ -178,20 +178,13 @@ fn aliases(statement: &Statement) -> Vec<String> {
     let Statement::Query(query) = statement else {
         return Vec::new();
     };
-    let mut body = &*query.body;
-    loop {
-        body = match body {
-            SetExpr::SetOperation { left, .. } => left,
-            SetExpr::Query(query) => &query.body,
-            _ => break,
-        };
-    }
     let alias = |item: &SelectItem| match item {
         SelectItem::ExprWithAlias { alias, .. } => Some(normalized(alias)),
         _ => None,
     };
-    body.as_select()
+    tree::selects(&query.body)
         .iter()
+        .take(1)
         .flat_map(|it| &it.projection)
         .filter_map(alias)
         .collect()
