@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +40,9 @@ pub struct Table {
     pub width: usize,
     /// A last row of totals.
     pub totals: Treatment,
+    /// Whether the last row has the sums of the others, once a query has checked that. Its survey keeps the answer.
+    #[serde(skip)]
+    pub has_sums: Arc<OnceLock<bool>>,
     /// Whether lines that begin with `#` precede the header. Those between the rows are then skipped as well.
     #[serde(default)]
     pub has_comments: bool,
@@ -178,6 +182,7 @@ pub fn detect(input: Input, usual: u8, options: &Options) -> io::Result<(Table, 
         totals: options
             .totals
             .unwrap_or_else(|| treat_totals(&rows[body..], is_complete)),
+        has_sums: Arc::default(),
         names: if has_header && is_evident_header(rows) {
             names.clone()
         } else {

@@ -58,7 +58,7 @@ pub fn skip(
                     .flatten()
                     .any(|it| it != 0.0)
                 && are_notes(rest, table.dialect, |note| values(note) == [None; 2])
-                && tokio::task::block_in_place(|| has_sums(&cells, table, end))?
+                && has_sums(&cells, table, end)?
         }
     };
     match table.totals {
@@ -92,8 +92,17 @@ fn are_notes(text: &[u8], dialect: Dialect, is_note: impl Fn(&str) -> bool) -> b
     true
 }
 
-/// Whether the last row of a file has the sum of several cells, and the other rows have names. Reads the file again.
-fn has_sums(last: &[String], table: &Table, End(file, encoding): &End) -> io::Result<bool> {
+/// Whether the last row of a file has the sum of several cells, and the other rows have names.
+fn has_sums(last: &[String], table: &Table, end: &End) -> io::Result<bool> {
+    if let Some(known) = table.has_sums.get() {
+        return Ok(*known);
+    }
+    let found = tokio::task::block_in_place(|| compare_sums(last, table, end))?;
+    Ok(*table.has_sums.get_or_init(|| found))
+}
+
+/// Reads the file again for [`has_sums`].
+fn compare_sums(last: &[String], table: &Table, End(file, encoding): &End) -> io::Result<bool> {
     let mut rows = Splitter::new(input::open(file, encoding, 0..file.bytes)?.0, table.dialect);
     rows.skip(table.skipped_lines)?;
     let numeric: BTreeSet<_> = (0..last.len())
