@@ -10,7 +10,7 @@ use datafusion::catalog::memory::DataSourceExec;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{JoinType, Result};
 use datafusion::config::ConfigOptions;
-use datafusion::datasource::physical_plan::{FileScanConfig, FileScanConfigBuilder, ParquetSource};
+use datafusion::datasource::physical_plan::{FileScanConfigBuilder, ParquetSource};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::utils::{conjunction, split_conjunction};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
@@ -18,6 +18,8 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::expressions::Column;
 use datafusion::physical_plan::joins::HashJoinExec;
+
+use crate::parquet;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -80,10 +82,7 @@ fn is_misleading(plan: &Plan) -> bool {
 
 /// A scan without these filters; `None`: it is another step, or has none of them.
 fn without(plan: &Plan, filters: &[u64]) -> Option<Plan> {
-    let scan: &FileScanConfig = plan
-        .downcast_ref::<DataSourceExec>()?
-        .data_source()
-        .downcast_ref()?;
+    let scan = parquet::scan(plan)?;
     let predicate = scan.file_source.filter()?;
     let (removed, kept): (Vec<_>, Vec<_>) = split_conjunction(&predicate)
         .into_iter()

@@ -155,19 +155,23 @@ fn join(files: &[Found], schemas: &[SchemaRef], source: &Source) -> Result<Vec<F
         .collect())
 }
 
+/// What a step reads, if it is a scan of Parquet files.
+pub fn scan(plan: &Arc<dyn ExecutionPlan>) -> Option<&FileScanConfig> {
+    let source = plan.downcast_ref::<DataSourceExec>()?.data_source();
+    source.downcast_ref()
+}
+
 /// If `plan` reads Parquet files, checks that this node has them and may read them.
 ///
 /// # Errors
 /// One is missing, has another length than where the query was planned, or is outside of the allowed directories.
 pub fn check_files(config: &Config, plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
-    let source = plan.downcast_ref::<DataSourceExec>();
-    let scan = source.and_then(|source| source.data_source().downcast_ref::<FileScanConfig>());
     let check = |path: &Path, bytes| match files::resolve(config, path)?.metadata()?.len() == bytes
     {
         true => Ok(()),
         false => Err(io::Error::other(files::CHANGED)),
     };
-    for file in scan
+    for file in scan(plan)
         .into_iter()
         .flat_map(|scan| &scan.file_groups)
         .flat_map(FileGroup::iter)

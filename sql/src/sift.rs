@@ -9,7 +9,6 @@ use std::sync::Arc;
 use datafusion::catalog::memory::DataSourceExec;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{JoinType, NullEquality, Result};
-use datafusion::datasource::physical_plan::FileScanConfig;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::utils::{conjunction_opt, split_conjunction};
 use datafusion::physical_expr_common::physical_expr::is_volatile;
@@ -24,6 +23,8 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::recursive_query::RecursiveQueryExec;
 use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion_distributed::DistributedExec;
+
+use crate::parquet;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -90,8 +91,7 @@ fn published(plan: &Plan) -> Vec<u64> {
 
 /// Those of the filters that DataFusion has taken to a scan, as a condition for its result.
 fn condition(plan: &Plan, filters: &[u64]) -> Option<Arc<dyn PhysicalExpr>> {
-    let scan = plan.downcast_ref::<DataSourceExec>()?.data_source();
-    let source = &scan.downcast_ref::<FileScanConfig>()?.file_source;
+    let source = &parquet::scan(plan)?.file_source;
     let (predicate, projection) = (source.filter()?, source.projection()?);
     // The predicate has the columns of the file, which the scan may rename and compute with.
     let in_result = |key: &Arc<dyn PhysicalExpr>| {

@@ -169,7 +169,7 @@ async fn of_files(
         files.extend(block_in_place(|| files::find(config, pattern))?);
     }
     let format = choose_format(source, &mut files)?;
-    let (context, uses) = (&session.context, &query.uses(name, &[]));
+    let context = &session.context;
     let columns = parse_columns(context, source.columns.as_deref()).await?;
     let (provider, detection) = match format {
         None => {
@@ -178,7 +178,7 @@ async fn of_files(
                 ..Detection::default()
             };
             (
-                parquet::table(context, &files, source, uses, columns).await?,
+                parquet::table(context, &files, source, &query.uses(name, &[]), columns).await?,
                 detection,
             )
         }
