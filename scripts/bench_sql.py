@@ -11,7 +11,7 @@ import time
 from benchmark import ROOT, fill, main
 
 from harness import check, equal
-from resp import ErrorReply, encode
+from resp import ErrorReply
 from sql import engines, sql_cluster
 
 GROUPED = "SELECT right(value, 3) AS part, count(*), avg(CAST(value AS DOUBLE)) FROM keys GROUP BY part"
@@ -77,15 +77,6 @@ def peak(process):
     return next(int(line.split()[1]) / 1024 for line in status.splitlines() if line.startswith("VmHWM"))
 
 
-def ask(node, query):
-    """The reply to a query, parsed once: `call` begins again with each part that arrives, which is slow for long ones."""
-    with node.connect(timeout=600) as client:
-        client.send(encode(["SQL", query]) + encode(["PING"]))
-        while not client.buffer.endswith(b"+PONG\r\n"):
-            client.receive()
-        return client.read_reply()
-
-
 def tpch(benchmark):
     """All 22 queries on three nodes, from CSV and from Parquet."""
     with tempfile.TemporaryDirectory() as directory:
@@ -104,7 +95,7 @@ def tpch(benchmark):
                 seconds, right = 0, 0
                 for number, (query, duckdb_seconds, expected) in enumerate(answers, 1):
                     start = time.monotonic()
-                    reply = ask(node, query)
+                    reply = node.call("SQL", query, timeout=600)
                     took = time.monotonic() - start
                     seconds += took
                     is_right = not isinstance(reply, ErrorReply) and same(reply[1:], expected)

@@ -18,18 +18,6 @@ def wait_for_unread_replies(client, count):
     eventually(lambda: unread() >= count, "the replies were not written")
 
 
-def read_value(client):
-    """Reads a long string; `read_reply` copies what has arrived with every read."""
-    while b"\r\n" not in client.buffer:
-        client.receive()
-    head, _, rest = client.buffer.partition(b"\r\n")
-    value = bytearray(rest)
-    while len(value) < int(head[1:]) + 2:
-        value += client.socket.recv(MIB)
-    client.buffer = b""
-    return bytes(value[:-2])
-
-
 @scenario()
 def a_large_value_is_in_memory_once_however_many_clients_read_it(server):
     """The replies that 20 clients do not read take no memory of their own; they hold the value as it was."""
@@ -48,7 +36,7 @@ def a_large_value_is_in_memory_once_however_many_clients_read_it(server):
         equal(client.call("APPEND", "a", "x"), len(value) + 1)
         equal(client.call("SET", "a", "new"), "OK")
         for reader in readers:
-            check(read_value(reader) == value, "the value has changed while it was read")
+            check(reader.read_reply() == value, "the value has changed while it was read")
             equal(reader.call("GET", "a"), b"new")
             reader.close()
 

@@ -339,7 +339,7 @@ class OldServer(threading.Thread):
 
     def run(self):
         client = Connection.__new__(Connection)
-        client.socket, client.buffer = self.listener.accept()[0], b""
+        client.socket, client.buffer = self.listener.accept()[0], bytearray()
         with client:
             while True:
                 try:

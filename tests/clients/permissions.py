@@ -112,7 +112,7 @@ def weak_tables_are_returned_as_whole_replies(server):
                 while not client.buffer.endswith(b"$3\r\nend\r\n"):
                     client.receive()
                 equal(len(split(client.buffer)), 2, "replies")
-                client.buffer = b""
+                client.buffer.clear()
 
 
 @scenario(only_marline=True)

@@ -30,7 +30,7 @@ class Remote(Connection):
 
     def __init__(self, source, port, host="127.0.0.1"):
         self.socket = socket.create_connection((host, port), timeout=30, source_address=(source, 0))
-        self.buffer = b""
+        self.buffer = bytearray()
 
 
 def call(source, port, *command, host="127.0.0.1"):

@@ -52,11 +52,16 @@ def as_bytes(arg):
     return str(arg).encode()
 
 
-def parse(data, start=0):
-    """Returns (value, position after it). A map becomes a list of pairs, because its keys may be unhashable."""
-    end = data.find(b"\r\n", start)
-    if end < 0:
-        raise Incomplete
+def _incomplete():
+    raise Incomplete
+
+
+def parse(data, start=0, extend=_incomplete):
+    """Returns (value, position after it). A map becomes a list of pairs, because its keys may be unhashable.
+
+    `extend` is called when `data` ends before the reply does, and appends to it."""
+    while (end := data.find(b"\r\n", start)) < 0:
+        extend()
     kind, head, after = data[start:start + 1], data[start + 1:end], end + 2
     if kind == b"+":
         return Status(head.decode("latin-1")), after
@@ -74,23 +79,23 @@ def parse(data, start=0):
         size = int(head)
         if size < 0:
             return None, after
-        if after + size + 2 > len(data):
-            raise Incomplete
-        return data[after:after + size], after + size + 2
+        while after + size + 2 > len(data):
+            extend()
+        return bytes(data[after:after + size]), after + size + 2
     if kind in (b"*", b"~", b">"):
         count = int(head)
         if count < 0:
             return None, after
         items = Push() if kind == b">" else []
         for _ in range(count):
-            item, after = parse(data, after)
+            item, after = parse(data, after, extend)
             items.append(item)
         return items, after
     if kind == b"%":
         items = []
         for _ in range(int(head)):
-            key, after = parse(data, after)
-            value, after = parse(data, after)
+            key, after = parse(data, after, extend)
+            value, after = parse(data, after, extend)
             items.append((key, value))
         return items, after
     raise ValueError("not a reply: %r" % data[start:start + 60])

@@ -17,7 +17,7 @@ import subprocess
 import tempfile
 import time
 
-from resp import Incomplete, encode, parse
+from resp import encode, parse
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 REDIS = str(ROOT / "tests/clients/redis-wrapper")
@@ -237,7 +237,7 @@ class Connection:
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls:
             self.socket = tls.wrap_socket(self.socket, server_hostname=host)
-        self.buffer = b""
+        self.buffer = bytearray()
         if login and self.call("AUTH", *login) != "OK":
             raise ConnectionRefusedError("the password is not accepted")
 
@@ -260,34 +260,29 @@ class Connection:
         return (self.read_reply() for _ in commands)
 
     def read_reply(self):
-        while True:
-            try:
-                value, after = parse(self.buffer)
-            except Incomplete:
-                self.receive()
-                continue
-            self.buffer = self.buffer[after:]
-            return value
+        value, after = parse(self.buffer, 0, self.receive)
+        del self.buffer[:after]
+        return value
 
     def receive(self):
         """Reads once from the socket into the buffer."""
         data = self.socket.recv(1 << 20)
         if not data:
-            raise ConnectionResetError(f"closed by the server; unread: {self.buffer[:200]!r}")
+            raise ConnectionResetError(f"closed by the server; unread: {bytes(self.buffer[:200])!r}")
         self.buffer += data
 
     def read_bytes(self, count):
         while len(self.buffer) < count:
             self.receive()
-        data, self.buffer = self.buffer[:count], self.buffer[count:]
+        data = bytes(self.buffer[:count])
+        del self.buffer[:count]
         return data
 
     def read_line(self):
         """One line of HELLO LINE or HELLO JSON, which ends in a bare newline."""
         while b"\n" not in self.buffer:
             self.receive()
-        line, _, self.buffer = self.buffer.partition(b"\n")
-        return line.decode()
+        return self.read_bytes(self.buffer.index(b"\n") + 1)[:-1].decode()
 
     def shutdown_write(self):
         self.socket.shutdown(socket.SHUT_WR)
@@ -298,8 +293,7 @@ class Connection:
             while True:
                 self.receive()
         except ConnectionResetError:
-            data, self.buffer = self.buffer, b""
-            return data
+            return self.read_bytes(len(self.buffer))
 
     def close(self):
         self.socket.close()

@@ -178,7 +178,7 @@ class Pair:
 def read_until(connection, marker):
     """Everything up to the marker. If there is none before a timeout or the end, the reason is appended."""
     data = bytearray(connection.buffer)
-    connection.buffer = b""
+    connection.buffer.clear()
     try:
         while not data.endswith(marker):
             part = connection.socket.recv(1 << 20)
