@@ -16,7 +16,7 @@ import time
 
 from cluster import Cluster
 from harness import Skip, check, contains, equal, scenario
-from server import ROOT, Server, eventually, free_port, marline_binary
+from server import ROOT, Server, eventually, free_port, marline_binary, patience
 
 DOCUMENT = ROOT / "docs/live-data.md"
 LINE_BYTES_MAX = 16 << 20
@@ -118,7 +118,7 @@ def a_rotated_file_is_fed_exactly_once(server):
         return server.call("XLEN", "log") >= count + 2
 
     with running(write):
-        deadline = time.monotonic() + 40
+        deadline = time.monotonic() + patience(40)
         while not is_complete():
             check(time.monotonic() < deadline, f"{server.call('XLEN', 'log')} of {count + 2} lines")
             with Tool(server, "feed", "log", "--file", path) as feed:

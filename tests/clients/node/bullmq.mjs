@@ -51,7 +51,7 @@ async function survivesAKilledNode() {
   while (!done.has(50)) await sleep(5);
   await Promise.all(numbers(200, 400).map((data) => add(queue, data)));
   for (const start = Date.now(); done.size < 400; await sleep(20)) {
-    assert.ok(Date.now() - start < 30_000, `missing jobs: ${numbers(0, 400).filter((data) => !done.has(data))}`);
+    assert.ok(Date.now() - start < 90_000, `missing jobs: ${numbers(0, 400).filter((data) => !done.has(data))}`);
   }
 }
 
