@@ -45,7 +45,7 @@ fn directories_are_checked_imported_and_opened() {
 fn clusters_are_checked_and_opened() {
     for sandbox in RELEASES.map(Sandbox::of) {
         sandbox.run("check node-2", 0, "\nok\n");
-        let has_users = sandbox.path("single/users").exists();
+        let has_users = sandbox.recorded("names.txt").contains("acl|setuser");
         for node in &sandbox.cluster("") {
             sandbox.assert_has_all_data(node);
             assert_eq!(node.call("AUTH app golden") == "+OK\r\n", has_users);

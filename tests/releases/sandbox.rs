@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-pub(super) const RELEASES: [&str; 2] = ["4606e55", "1480b58"];
+pub(super) const RELEASES: [&str; 4] = ["4606e55", "1480b58", "9b8fac1", "604173a"];
 /// Only a test that fails waits so long.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
