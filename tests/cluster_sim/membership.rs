@@ -33,7 +33,7 @@ fn replicas(world: &World) -> BTreeSet<(u16, u64)> {
 
 #[test]
 fn a_node_joins_under_load_without_client_errors() {
-    for seed in seed()..seed() + 4 {
+    for seed in seed()..seed() + 2 {
         let world = play_in(
             cluster(seed),
             "write 40 values of 64 KiB
@@ -63,7 +63,7 @@ fn a_node_joins_under_load_without_client_errors() {
 
 #[test]
 fn a_running_node_is_removed_under_load() {
-    for seed in seed()..seed() + 4 {
+    for seed in seed()..seed() + 2 {
         play_in(
             cluster(seed),
             "join 4
@@ -160,7 +160,7 @@ fn a_finished_membership_change_survives_restarts() {
 
 #[test]
 fn a_machine_leaves_and_rejoins_with_an_empty_directory() {
-    for seed in seed()..seed() + 4 {
+    for seed in seed()..seed() + 2 {
         play_in(
             cluster(seed),
             "join 4

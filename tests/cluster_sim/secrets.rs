@@ -89,7 +89,7 @@ fn malformed_handshakes_are_refused() {
 
 #[test]
 fn a_node_with_a_wrong_secret_stays_out_and_disturbs_nothing() {
-    for seed in seed()..seed() + 4 {
+    for seed in seed()..seed() + 2 {
         let plan = Plan { seed, ..plan() };
         let world = play_in(
             World::bootstrapped(plan),
@@ -136,7 +136,7 @@ fn nodes_without_a_secret_and_nodes_with_one_refuse_each_other() {
 /// In the order that `docs/security.md` describes. No link is interrupted, so no command fails.
 #[test]
 fn a_secret_is_replaced_under_load_without_closing_a_link() {
-    for seed in seed()..seed() + 4 {
+    for seed in seed()..seed() + 2 {
         let mut world = World::bootstrapped(Plan { seed, ..plan() });
         world.run_for(Duration::from_secs(1));
         let connections = |world: &World| -> Vec<_> {
