@@ -418,30 +418,11 @@ fn transcripts_of_all_pages_match_the_server() {
 }
 
 /// The constant beginnings of the error texts in a source file, without its tests.
-fn error_texts(source: &str) -> Vec<String> {
-    const CODES: [&str; 13] = [
-        "CLUSTERDOWN ",
-        "CROSSSLOT ",
-        "ERR ",
-        "EXECABORT ",
-        "LOADING ",
-        "NOAUTH ",
-        "NOPERM ",
-        "NOPROTO ",
-        "NOSPACE ",
-        "TRYAGAIN ",
-        "UNKNOWN ",
-        "WRONGPASS ",
-        "WRONGTYPE ",
-    ];
+fn error_texts(source: &str, codes: &[&str]) -> Vec<String> {
     let code = source.split("#[cfg(test)]").next().unwrap_or_default();
     code.split('"')
         .map(|text| text.trim_start_matches('-'))
-        .filter(|text| {
-            CODES
-                .iter()
-                .any(|word| text.starts_with(word) && text.len() > word.len())
-        })
+        .filter(|text| text.split_once(' ').is_some_and(|it| codes.contains(&it.0)))
         .map(|text| {
             text.split(['{', '\\', '\n'])
                 .next()
@@ -457,12 +438,21 @@ fn error_texts(source: &str) -> Vec<String> {
 fn every_error_is_documented() {
     // Bars are escaped in table cells.
     let page = document("docs/errors.md").replace("\\|", "|");
+    let section = page.split("\n## ").find(|it| it.starts_with("Codes"));
+    let first_cells = section
+        .unwrap()
+        .lines()
+        .filter_map(|line| line.split(" | ").next());
+    let codes: Vec<&str> = first_cells
+        .flat_map(|it| it.split('`').skip(1).step_by(2))
+        .collect();
     let mut texts: Vec<String> = [
-        "server", "cluster", "exec", "node", "engine", "command", "store",
+        "server", "cluster", "exec", "node", "engine", "command", "store", "script",
     ]
     .iter()
     .flat_map(|module| files(&format!("src/{module}")))
-    .flat_map(|name| error_texts(&document(&name)))
+    .filter(|name| !name.ends_with("/tests.rs"))
+    .flat_map(|name| error_texts(&document(&name), &codes))
     .collect();
     texts.sort();
     texts.dedup();

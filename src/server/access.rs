@@ -80,8 +80,8 @@ pub fn denial_of_queued(
         spec.is_some_and(|spec| denial_in(ctx, spec, args, true).is_some())
     });
     is_denied.then_some(
-        "EXECABORT Transaction discarded because of: the rights of the user have changed since its commands were \
-         queued",
+        "EXECABORT Transaction discarded because of: the permissions of the user have changed since its commands \
+         were queued",
     )
 }
 
