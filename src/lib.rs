@@ -12,14 +12,14 @@
 //!  L11  server/                      sessions of clients, command handlers, the main loop
 //!  L10  cluster/                     the cluster protocol: forwarding, membership, snapshots for replicas
 //!  L9   exec/                        how a command, a transaction or a script runs on the node that leads its keys
-//!  L8   node/  jobs/                 the state of a node; programs that share the work
+//!  L8   node/  jobs/                 the state of a node; jobs and their workers
 //!  L7   engine/  tools/  balance/    shards, log and snapshots without the network; command-line tools; one address
 //!                                    for a cluster
 //!  L6   data/                        the data directory: its files and its identity
 //!  L5   shard/                       one Raft group
 //!  L4   topology/                    the cluster map and its changes
 //!  L3   store/  client/  access/     deterministic apply(operation, time) -> reply; the Rust client library; users and
-//!       catalog/                     their rights; users, functions, tables and settings as stored text
+//!       catalog/                     their permissions; users, functions, tables and settings as stored text
 //!  L2   command/  script/  tls/      the command table; arguments <-> commands <-> log records; Lua; certificates
 //!  L1   reactor/  wire/  disk/  slot the event loop; the text protocol; files; key -> slot -> shard
 //!  L0   named  shared  config       enums with names; long values without copies; options, defaults and limits;

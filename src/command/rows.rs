@@ -9,7 +9,7 @@
 //! The rows stand in `string.rs`, `bitmap.rs` and `generic.rs`, beside the parsers that they name, and in `server.rs`
 //! for commands that have none. [`CommandId`] is generated from the same rows.
 //!
-//! Arity, flags, key positions and versions are those of Redis 7, which clients read through `COMMAND`; syntax and
+//! Arity, flags, key positions and versions are those of Redis, which clients read through `COMMAND`; syntax and
 //! summary are shown by `HELP`.
 
 use super::id::CommandId;

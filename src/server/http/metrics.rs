@@ -71,7 +71,7 @@ const FIELDS: [Field; 44] = [
     ("marline_snapshot_queue", "marline_snapshot_queue", Gauge, 1.0, "Shards that wait for a snapshot."),
     ("marline_shards_without_majority", "marline_shards_without_majority", Gauge, 1.0, "Shards that cannot accept writes."),
     ("marline_leader_acked_writes_lost", "marline_leader_acked_writes_lost", Counter, 1.0, "Writes that only their leader had acknowledged (CLIENT ACK LEADER) and that may be lost."),
-    ("marline_certificate_days_left", "marline_certificate_days_left", Gauge, 1.0, "Days until the certificate ends."),
+    ("marline_certificate_days_left", "marline_certificate_days_left", Gauge, 1.0, "Days until the certificate expires."),
     ("marline_clients_overflowed", "marline_clients_overflowed", Counter, 1.0, "Clients that were closed because they did not read."),
 ];
 
