@@ -75,6 +75,11 @@ ENDS = [
             [",N\n", "Total,N\nFigures of 2025,", "Total sales,N\n\nby us,\n", "合計,N", "All,N"]
         )
     ),
+    (
+        "gap.csv",
+        "n,x\n" + "a,1\n" * 300 + ",7\n" + "\n" * 70_000 + "a,1\n" * 300 + "All,607\n",
+        {"SELECT sum(x) FROM F": TOTALS},
+    ),
     with_totals("long.csv", 300_000, ",N\n"),
     with_totals("long.csv.gz", 2000, ",N\n", gzip.compress),
     *(
@@ -104,6 +109,7 @@ ENDS = [
     ("unnamed.csv", "n,x\n" + "a,1\n,0\n" * 300 + ",300\n", {"SELECT sum(x) FROM F": [[600]]}),
 ]
 UNION = "SELECT x, t FROM 'east.jsonl' UNION ALL"
+OTHER_PRICES = "SELECT replace(p, ',', '.') AS p FROM './prices.jsonl'"
 ORDERS = [
     (
         "digits.jsonl",
@@ -156,6 +162,8 @@ ORDERS = [
             ],
             "WITH c(m) AS (SELECT first_value(p) OVER (PARTITION BY n) FROM F) SELECT min(m) FROM c": [[9.5]],
             "SELECT max(p) FROM (SELECT f.p FROM F f, (SELECT replace(p, '.', ',') AS p FROM F) c)": [[10]],
+            f"WITH o AS ({OTHER_PRICES}), j AS (SELECT p FROM F JOIN o USING (p)) SELECT max(p) FROM j": [[10]],
+            f"SELECT max(p) FROM F f JOIN ({OTHER_PRICES}) o USING (p)": [[10]],
         },
     ),
     ("tickets.csv", "n,x\na,1 day pass\nb,10 day pass\nc,7 days\n", {"SELECT min(x) FROM F": [["1 day pass"]]}),
@@ -205,6 +213,8 @@ CONVERSIONS = [
                 "SELECT sum(x::DOUBLE) FROM (SELECT * REPLACE (replace(x, ',', '.') AS x) FROM F)",
                 "SELECT sum(x::DOUBLE) FROM (SELECT CASE WHEN x LIKE '%,%' THEN replace(x, ',', '.') END AS x FROM F)",
                 f"SELECT sum(f.x) FROM F f JOIN ({REPLACED}) c ON c.x = '1.250'",
+                f"SELECT sum(x::DOUBLE) FROM ({REPLACED}) c, (SELECT count(*) FROM './replaced.csv' WHERE x LIKE '1%')",
+                f"WITH b AS (WITH a AS (SELECT 1) FROM a), a AS ({REPLACED}) SELECT sum(x::DOUBLE) FROM a",
             )
         },
     )

@@ -157,7 +157,7 @@ impl Collector {
         match (column, self.scopes.last()) {
             (Expr::Identifier(_), Some(scope)) => {
                 let mut tables = self.qualifiers[scope.qualifiers..].iter();
-                tables.any(|it| it.is_own && has(it))
+                tables.any(|it| has(it) && (it.is_own || !scope.is_direct))
             }
             _ => self.qualifier(column).is_some_and(has),
         }
@@ -414,12 +414,13 @@ impl Visitor for Collector {
 
     fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<()> {
         for table in query.with.iter().flat_map(|it| &it.cte_tables) {
-            if self.reads(&table.query) {
+            let is_own = self.reads(&table.query);
+            if is_own {
                 self.sources.insert(fold(&table.alias.name.value));
                 let columns = self.results.of_query(&table.query);
                 self.rename(&table.alias, &columns, Some(&table.query));
             }
-            self.results.define(table);
+            self.results.define(table, is_own);
         }
         let is_own = match query.body.as_select() {
             Some(select) => self.reads(&select.from),

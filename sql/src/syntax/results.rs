@@ -30,13 +30,19 @@ impl Results {
     }
 
     /// Adds a common table expression. Scopes are not tracked, so a name with two meanings has no positions.
-    pub fn define(&mut self, table: &Cte) {
-        let (name, mut columns) = (fold(&table.alias.name.value), self.of_query(&table.query));
-        columns.first = match self.0.contains_key(&name) {
-            true => Vec::new(),
-            false => positions::renamed(columns.first, Some(&table.alias)),
-        };
-        self.0.insert(name, columns);
+    ///
+    /// `is_own`: whether it may read the table. Otherwise what it rewrites are not that table's columns.
+    pub fn define(&mut self, table: &Cte, is_own: bool) {
+        let (name, columns) = (fold(&table.alias.name.value), self.of_query(&table.query));
+        let first = positions::renamed(columns.first, Some(&table.alias));
+        let entry = self.0.entry(name).and_modify(|it| it.first.clear());
+        let known = entry.or_insert(Columns {
+            first,
+            ..Columns::default()
+        });
+        if is_own {
+            known.rewritten = columns.rewritten;
+        }
     }
 
     /// The columns of a table or a subquery, before its alias renames them.
@@ -59,7 +65,7 @@ impl Results {
             .with
             .iter()
             .flat_map(|it| &it.cte_tables)
-            .for_each(|it| known.define(it));
+            .for_each(|it| known.define(it, true));
         let first = tree::selects(&query.body).first().copied();
         first.map(|it| known.of_select(it)).unwrap_or_default()
     }

@@ -40,9 +40,9 @@ pub struct Table {
     pub width: usize,
     /// A last row of totals.
     pub totals: Treatment,
-    /// Whether the last row has the sums of the others, once a query has checked that. Its survey keeps the answer.
+    /// A row that a query has checked, and whether it has the sums of the others. The survey keeps this.
     #[serde(skip)]
-    pub has_sums: Arc<OnceLock<bool>>,
+    pub has_sums: Arc<OnceLock<(Vec<String>, bool)>>,
     /// Whether lines that begin with `#` precede the header. Those between the rows are then skipped as well.
     #[serde(default)]
     pub has_comments: bool,

@@ -94,11 +94,12 @@ fn are_notes(text: &[u8], dialect: Dialect, is_note: impl Fn(&str) -> bool) -> b
 
 /// Whether the last row of a file has the sum of several cells, and the other rows have names.
 fn has_sums(last: &[String], table: &Table, end: &End) -> io::Result<bool> {
-    if let Some(known) = table.has_sums.get() {
+    if let Some((_, known)) = table.has_sums.get().filter(|it| it.0 == last) {
         return Ok(*known);
     }
     let found = tokio::task::block_in_place(|| compare_sums(last, table, end))?;
-    Ok(*table.has_sums.get_or_init(|| found))
+    table.has_sums.get_or_init(|| (last.to_vec(), found));
+    Ok(found)
 }
 
 /// Reads the file again for [`has_sums`].
