@@ -20,7 +20,6 @@ use std::sync::Arc;
 
 use crate::catalog::{Catalog, settings};
 use crate::disk::encryption::Keyring;
-use crate::disk::header::FIRST_VERSION;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{Damage, Disk};
@@ -61,7 +60,7 @@ impl CatalogBlock {
     }
 }
 
-/// Begins a section with the shards in `meta`.
+/// Begins a section with the shards in `meta`, whose entries may need the format `version`.
 ///
 /// # Errors
 /// The disk's.
@@ -70,13 +69,14 @@ pub fn create(
     name: &str,
     meta: &Meta,
     catalog: Option<&CatalogBlock>,
+    version: u16,
 ) -> io::Result<SnapshotWriter> {
     let (disk, key) = (Arc::clone(&files.backups), files.active_key());
     let number = (meta.parts.len() as u64) << 32 | u64::from(meta.shards);
     let entropy = &mut (files.entropy)();
     let format = match catalog {
-        Some(CatalogBlock { tag: CATALOG, .. }) => catalog_file::FORMAT,
-        _ => FIRST_VERSION,
+        Some(CatalogBlock { tag: CATALOG, .. }) => version.max(catalog_file::FORMAT),
+        _ => version,
     };
     let mut writer =
         SnapshotWriter::create_with(disk, name, key, entropy, &meta.encode(), (format, number))?;

@@ -78,6 +78,21 @@ fn a_newer_backup_or_keyring_is_reported() {
     );
 }
 
+#[test]
+fn a_backup_without_a_catalog_has_the_format_of_its_entries() {
+    let sandbox = Sandbox::of("1480b58");
+    let node = sandbox.node("--data new");
+    // 1480b58 would drop a pending entry that has no consumer.
+    node.call("XADD x 1-1 a 1\nXGROUP CREATE x g 0\nXREADGROUP GROUP g c STREAMS x >");
+    assert_eq!(node.call("XNACK x g FAIL IDS 1 1-1"), ":1\r\n");
+    sandbox.run(&format!("backup {} new.backup", node.address), 0, "");
+    let file = fs::read(sandbox.path("new.backup")).unwrap();
+    assert_eq!(file[8..12], VERSION.to_le_bytes().repeat(2));
+    sandbox.run("restore new.backup --data restored", 0, "restored");
+    let pending = sandbox.node("--data restored").call("XPENDING x g");
+    assert!(pending.starts_with("*4\r\n:1\r\n"), "{pending}");
+}
+
 /// A checksum of what a decoder accepts among all inputs that differ from a sample in one byte. A new tag, code, flag
 /// or field changes it. Ones follow the sample, as the fields that a new flag may announce.
 fn fingerprint(

@@ -20,23 +20,20 @@ use super::{
     split_block,
 };
 
-/// The job that begins the file.
+/// The job that begins a file of the format `version`.
 fn create_file(
     files: Files,
     target: Target,
     meta: Meta,
-    has_sessions: bool,
+    version: u16,
 ) -> impl FnOnce() -> io::Result<SnapshotWriter> {
     move || match target {
-        Target::Backup(name, catalog) => backup::create(&files, &name, &meta, catalog.as_ref()),
+        Target::Backup(name, catalog) => {
+            backup::create(&files, &name, &meta, catalog.as_ref(), version)
+        }
         Target::Snapshot(shard, index) => {
             let name = files::snapshot_name(shard, index);
             let (key, mut entropy) = (files.active_key(), (files.entropy)());
-            let version = if has_sessions {
-                SESSIONS_FORMAT
-            } else {
-                FIRST_VERSION
-            };
             SnapshotWriter::create_with(
                 files.disk,
                 &name,
@@ -137,15 +134,19 @@ impl<T: Default + 'static> Engine<T> {
             .iter()
             .map(|&shard| self.keyspace.begin_snapshot(shard));
         let parts: Vec<_> = parts.collect();
-        let has_sessions =
-            matches!(target, Target::Snapshot(shard, _) if self.snapshot_sessions(shard));
+        let version = match target {
+            Target::Snapshot(shard, _) if self.snapshot_sessions(shard) => SESSIONS_FORMAT,
+            // No log accompanies a backup. A log of format 2 needs no later format of entries.
+            Target::Backup(..) if self.log.version() > 2 => self.log.version(),
+            _ => FIRST_VERSION,
+        };
         let keys = parts.iter().map(|part| part.keys).sum();
         let shard_count = self.keyspace.count();
         let meta = Meta {
             shards: shard_count,
             parts,
         };
-        let create = create_file(files, target.clone(), meta, has_sessions);
+        let create = create_file(files, target.clone(), meta, version);
         self.snapshots.active = Some(Active {
             target,
             shards,
