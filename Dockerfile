@@ -4,7 +4,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY Cargo.toml Cargo.lock ./
-COPY tests/simulation tests/simulation
+COPY tests/sim/devices tests/sim/devices
 COPY src src
 RUN cargo build --locked --profile dist --bin marline && install -s target/dist/marline /marline
 

@@ -4,7 +4,7 @@
 //! only for the binary and the tests: they are hidden here, and change without notice.
 //!
 //! The modules are declared from the lowest layer to the highest. A module imports only from lower layers, never from
-//! another module of its own layer; `tests/layers.rs` reads this file and fails on any other import.
+//! another module of its own layer; `tests/rust/layers.rs` reads this file and fails on any other import.
 //!
 //! ```text
 //!       main.rs                      the roles of the binary: node, cli, backup, check, import, leave
@@ -24,6 +24,7 @@
 //!  L1   reactor/  wire/  disk/  slot the event loop; the text protocol; files; key -> slot -> shard
 //!  L0   named  shared  config       enums with names; long values without copies; options, defaults and limits;
 //!       pulse  testing/  text        a callback from within long computations; failpoints for tests; users' text files
+//!       machine/                     the memory, CPU time and disk space of this process
 //! ```
 
 // L0
@@ -32,6 +33,8 @@
 pub mod named;
 #[doc(hidden)]
 pub mod config;
+#[doc(hidden)]
+pub mod machine;
 #[doc(hidden)]
 pub mod pulse;
 #[doc(hidden)]
@@ -43,6 +46,8 @@ pub mod text;
 // L1
 #[doc(hidden)]
 pub mod disk;
+#[doc(hidden)]
+pub mod order;
 pub mod reactor;
 #[doc(hidden)]
 pub mod slot;

@@ -28,7 +28,7 @@ use cap::Cap;
 use marline::balance;
 use marline::config::environment;
 use marline::jobs;
-use marline::node::process::{Allocator, register_allocator};
+use marline::machine::allocator::{self, Allocator};
 use marline::process::log_output;
 use marline::process::manual;
 use marline::process::{self, EXIT_USAGE};
@@ -39,7 +39,7 @@ use marline::tools::{self, Tool};
 static ALLOCATOR: Cap<Allocator> = Cap::new(Allocator {}, usize::MAX);
 
 fn main() {
-    register_allocator(&ALLOCATOR);
+    allocator::register(&ALLOCATOR);
     let args: Vec<String> = std::env::args().skip(1).collect();
     let (command, rest) = match args.split_first() {
         Some((first, rest)) if !first.starts_with('-') => (first.as_str(), rest),

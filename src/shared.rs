@@ -49,11 +49,15 @@ impl Shared {
         self.0.allocated / Arc::strong_count(&self.0)
     }
 
-    /// The value as a vector; a copy if there are other references.
+    /// The value as a vector; a copy with the same capacity if there are other references.
     pub fn into_vec(self) -> Vec<u8> {
         match Arc::try_unwrap(self.0) {
             Ok(value) => value.bytes.into(),
-            Err(shared) => shared.bytes.to_vec(),
+            Err(shared) => {
+                let mut copy = Vec::with_capacity(shared.allocated);
+                copy.extend_from_slice(&shared.bytes);
+                copy
+            }
         }
     }
 }

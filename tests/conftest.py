@@ -1,4 +1,4 @@
-"""Runs the `@scenario` functions of tests/clients with pytest, and gives all tests their options, tier and order."""
+"""Runs the `@scenario` functions of tests/scenarios with pytest, and gives all tests their options, tier and order."""
 
 import inspect
 import os
@@ -6,9 +6,10 @@ import random
 
 import pytest
 
-from deployment import Deployment
-from harness import HERE, check
-from server import Server, is_redis, marline_binary, patience
+from support.balancer import Balancer
+from support.deployment import Deployment
+from support.harness import check
+from support.server import ROOT, Server, is_redis, marline_binary, patience
 
 # The modules whose scenarios scripts/test runs, and the exceptions, which need system packages or much time.
 CORE = {
@@ -33,9 +34,10 @@ def pytest_addoption(parser):
     add = parser.getgroup("marline").addoption
     add("--seed", type=int, default=1, help="seed of loads and faults (1)")
     add("--timed", action="store_true", help="also check time bounds; needs an idle machine, and uses one worker")
-    add("--cycles", type=int, default=25, help="tests/crash: number of kills (25); power failures are a fifth of it")
-    add("--encrypted", action="store_true", help="tests/crash: also encrypt the data in the tests of faulty disks")
-    add("--sync", default="always", choices=["always", "1s", "never"], help="tests/crash: --sync of the killed node")
+    add("--balanced", action="store_true", help="scenarios with one node: their clients connect through a balancer")
+    add("--cycles", type=int, default=25, help="crash tests: number of kills (25); power failures are a fifth of it")
+    add("--encrypted", action="store_true", help="crash tests: also encrypt the data in the tests of faulty disks")
+    add("--sync", default="always", choices=["always", "1s", "never"], help="crash tests: --sync of the killed node")
 
 
 def pytest_configure(config):
@@ -52,9 +54,13 @@ def pytest_xdist_auto_num_workers(config):
     return 0 if config.option.timed else min(WORKERS_PER_CPU * cpus, WORKERS_MAX)
 
 
+def is_scenario_module(path):
+    return path.parent.parent == ROOT / "tests/scenarios" and path.suffix == ".py" and path.stem != "__init__"
+
+
 def pytest_collect_file(file_path, parent):
     # pytest itself collects the files on its command line.
-    if file_path.parent != HERE or file_path.suffix != ".py" or parent.session.isinitpath(file_path):
+    if not is_scenario_module(file_path) or parent.session.isinitpath(file_path):
         return None
     # The other modules import libraries that scripts/test does not install.
     if parent.config.option.markexpr == "core" and file_path.stem not in CORE:
@@ -64,7 +70,7 @@ def pytest_collect_file(file_path, parent):
 
 def pytest_pycollect_makeitem(collector, name, obj):
     module = collector.path.stem
-    if not inspect.isfunction(obj) or not hasattr(obj, "scenario") or obj.__module__ != module:
+    if not inspect.isfunction(obj) or not hasattr(obj, "scenario") or obj.__module__ != collector.module.__name__:
         return None
     is_deployed = "deployment" in inspect.signature(obj).parameters
     items = []
@@ -140,7 +146,12 @@ def server(request):
     """A new node without a data directory."""
     scenario = getattr(request.function, "scenario", None)
     with Server(options=scenario.options if scenario else ()) as node:
-        yield node
+        if not request.config.option.balanced:
+            yield node
+            return
+        with Balancer([node]) as balancer:
+            node.port = balancer.port
+            yield node
 
 
 @pytest.fixture

@@ -49,7 +49,7 @@ groups:
         annotations:
           summary: "Shard {{ $labels.shard }} changes its leader often: look at the network and the load of the nodes."
       - alert: MarlineCertificateEnds
-        expr: marline_certificate_days_left < 14
+        expr: marline_certificate_days_left < 14 or marline_balancer_certificate_days_left < 14
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires in {{ $value }} days: see docs/security.md."
+          summary: "A certificate of {{ $labels.instance }} expires in {{ $value }} days: see docs/security.md."

@@ -31,9 +31,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Connections to other engines.
 #[derive(Clone)]
 pub struct Channels {
-    open: Arc<Mutex<HashMap<Url, Channel>>>,
+    open: Arc<Mutex<Open>>,
     pub(super) token: HeaderValue,
-    pub(super) tls: Option<ClientTlsConfig>,
+}
+
+/// The connections, and the authorities that they trust.
+#[derive(Default)]
+struct Open {
+    channels: HashMap<Url, Channel>,
+    tls: Option<ClientTlsConfig>,
 }
 
 /// A PEM file, which is ASCII, without a byte order mark and the zeros of UTF-16: the node accepts both.
@@ -49,21 +55,30 @@ impl Channels {
     /// # Errors
     /// A file for TLS cannot be read.
     pub fn new(config: &Config) -> Result<Channels, Box<dyn Error>> {
-        let authorities = config.tls.as_ref().and_then(|tls| tls.authorities.as_ref());
-        let authorities = authorities.map(read_pem).transpose()?;
-        let tls = authorities
-            .map(|pem| ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)));
-        Ok(Channels {
+        let channels = Channels {
             open: Arc::default(),
             token: HeaderValue::from_str(&config.token)?,
-            tls,
-        })
+        };
+        channels.trust(config)?;
+        Ok(channels)
+    }
+
+    /// Lets later queries use new connections, which trust the authorities of this configuration.
+    pub(super) fn trust(&self, config: &Config) -> io::Result<()> {
+        let authorities = config.tls.as_ref().and_then(|tls| tls.authorities.as_ref());
+        let authorities = authorities.map(read_pem).transpose()?;
+        *self.open.lock().expect("no thread panics with this lock") = Open {
+            channels: HashMap::new(),
+            tls: authorities
+                .map(|pem| ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem))),
+        };
+        Ok(())
     }
 
     /// The connection to an engine, without the secret.
     pub(super) fn channel(&self, url: &Url) -> Result<Channel> {
         let mut open = self.open.lock().expect("no thread panics with this lock");
-        if let Some(channel) = open.get(url) {
+        if let Some(channel) = open.channels.get(url) {
             return Ok(channel.clone());
         }
         let invalid = |error: tonic::transport::Error| exec_datafusion_err!("{url}: {error}");
@@ -72,11 +87,11 @@ impl Channels {
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE);
-        if let Some(tls) = &self.tls {
+        if let Some(tls) = &open.tls {
             endpoint = endpoint.tls_config(tls.clone()).map_err(invalid)?;
         }
         let channel = endpoint.connect_lazy();
-        open.insert(url.clone(), channel.clone());
+        open.channels.insert(url.clone(), channel.clone());
         Ok(channel)
     }
 

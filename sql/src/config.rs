@@ -1,4 +1,5 @@
-//! The configuration from the node: JSON in the environment variable `MARLINE_SQL`.
+//! The configuration from the node: JSON in the environment variable `MARLINE_SQL`, and a line of the standard input
+//! whenever the node has loaded certificates.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -24,6 +25,8 @@ pub struct Config {
     pub tls: Option<TlsFiles>,
     /// Memory in bytes.
     pub memory: usize,
+    /// The memory that this process and the node may have together, in bytes.
+    pub memory_with_node: usize,
     /// The longest time of a query.
     pub timeout: Option<Duration>,
     /// Directories that queries may read.
@@ -55,7 +58,15 @@ impl Config {
     pub fn read() -> Result<Config, Box<dyn Error>> {
         let text = std::env::var("MARLINE_SQL")
             .map_err(|_| "a node starts this program, if it is beside the marline binary")?;
-        let json: Json = serde_json::from_str(&text)?;
+        Config::parse(&text)
+    }
+
+    /// Parses a configuration.
+    ///
+    /// # Errors
+    /// It is malformed.
+    pub fn parse(text: &str) -> Result<Config, Box<dyn Error>> {
+        let json: Json = serde_json::from_str(text)?;
         let path = |value: &Json| {
             value
                 .as_str()
@@ -75,6 +86,7 @@ impl Config {
                 authorities: path(&tls["authorities"]),
             }),
             memory: json["memory"].as_u64().unwrap_or(1 << 30) as usize,
+            memory_with_node: json["memory_with_node"].as_u64().unwrap_or(u64::MAX) as usize,
             timeout: json["timeout"]
                 .as_u64()
                 .filter(|&seconds| seconds > 0)

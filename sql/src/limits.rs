@@ -11,6 +11,12 @@ use tokio::runtime::Handle;
 const NICE: i32 = 10;
 /// Time between two checks.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// Time between two checks while the memory that the engine shares with the node is nearly used up.
+const SHORT_INTERVAL: Duration = Duration::from_millis(5);
+/// Bytes that a query may allocate within [`INTERVAL`].
+const BURST_BYTES: usize = 256 << 20;
+/// Bytes that this process may keep however much the node uses: they are part of the node's reserve.
+const IDLE_BYTES: usize = 32 << 20;
 /// The exit code when the memory is exceeded.
 const EXIT_MEMORY: i32 = 3;
 /// The exit code when operations occupy all threads.
@@ -55,15 +61,24 @@ pub fn apply() -> io::Result<()> {
 /// Starts the thread that sends heartbeats to the node, on the standard output. Call it before [`apply`], so that it
 /// also runs on a busy machine, and send the runtime to it afterwards.
 ///
-/// The thread ends the process if it uses more than `memory` bytes, or if no thread takes another task. DataFusion can
-/// neither limit nor cancel some operations, such as a function that returns very long texts.
-pub fn start_watchdog(memory: usize) -> mpsc::Sender<Handle> {
+/// The thread ends the process if it uses more than `memory` bytes, or `with_node` bytes together with the node, or if
+/// no thread takes another task. DataFusion can neither limit nor cancel some operations, such as a function that
+/// returns very long texts.
+pub fn start_watchdog(memory: usize, with_node: usize) -> mpsc::Sender<Handle> {
     let (sender, runtimes) = mpsc::channel::<Handle>();
     let tick = move || {
-        if resident().is_some_and(|bytes| bytes > memory) {
+        let own = resident("self").unwrap_or(0);
+        let node = resident(&std::os::unix::process::parent_id().to_string()).unwrap_or(0);
+        let left = with_node.saturating_sub(node).max(IDLE_BYTES);
+        if own > memory.min(left) {
+            let limit = if own > memory {
+                "sql-memory"
+            } else {
+                "the node leaves"
+            };
             eprintln!(
-                "marline-sql: a query needs more than sql-memory, {} MiB",
-                memory >> 20
+                "marline-sql: a query needs more than {limit}, {} MiB",
+                memory.min(left) >> 20
             );
             std::process::exit(EXIT_MEMORY);
         }
@@ -71,7 +86,11 @@ pub fn start_watchdog(memory: usize) -> mpsc::Sender<Handle> {
             // The node has ended.
             std::process::exit(0);
         }
-        std::thread::sleep(INTERVAL);
+        std::thread::sleep(if left - own < BURST_BYTES {
+            SHORT_INTERVAL
+        } else {
+            INTERVAL
+        });
     };
     std::thread::spawn(move || {
         let Ok(runtime) = runtimes.recv() else { return };
@@ -92,9 +111,9 @@ pub fn start_watchdog(memory: usize) -> mpsc::Sender<Handle> {
     sender
 }
 
-/// Bytes of memory that this process uses, without the pages of its program. `None`: the system has no `/proc`.
-fn resident() -> Option<usize> {
-    let text = std::fs::read_to_string("/proc/self/statm").ok()?;
+/// Bytes of memory that a process uses, without the pages of its program. `None`: the system has no `/proc`.
+fn resident(process: &str) -> Option<usize> {
+    let text = std::fs::read_to_string(format!("/proc/{process}/statm")).ok()?;
     let pages = |field| text.split(' ').nth(field)?.parse::<usize>().ok();
     Some(pages(1)?.saturating_sub(pages(2)?) * rustix::param::page_size())
 }

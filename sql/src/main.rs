@@ -67,7 +67,7 @@ fn main() {
 
 fn run() -> Result<(), Box<dyn Error>> {
     let config = Config::read()?;
-    let watchdog = limits::start_watchdog(config.memory);
+    let watchdog = limits::start_watchdog(config.memory, config.memory_with_node);
     limits::apply()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_stack_size(STACK_BYTES)

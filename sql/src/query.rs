@@ -33,6 +33,8 @@ use crate::session::{Cluster, Session, Strategy};
 use crate::statement::{Statement, Target, split_word};
 use crate::{errors, misfit, shares};
 
+/// The error of a client that may only read.
+const NO_FILES: &str = "NOPERM INTO a file needs the permission for a command of @write";
 /// Time for which a query is repeated after its first failure. A node replaces an engine that hangs after ten seconds.
 const RETRY_TIME: Duration = Duration::from_secs(15);
 /// Attempts during which an engine was lost: the query itself may be the cause.
@@ -102,7 +104,10 @@ async fn run_next(engine: &Arc<Engine>, node: &mut node::Connection) -> io::Resu
     if error.is_none() {
         error = match job.join_next().await {
             Some(Ok(Ok(()))) | None => None,
-            Some(Ok(Err(error))) => Some(format!("ERR {}", errors::message(&error))),
+            Some(Ok(Err(error))) => Some(match errors::message(&error) {
+                text if text == NO_FILES => text,
+                text => format!("ERR {text}"),
+            }),
             Some(Err(panic)) => Some(format!("ERR the query has failed: {panic}")),
         };
     }
@@ -299,6 +304,9 @@ async fn execute(
         (first, rest) if first.eq_ignore_ascii_case("EXPLAIN") => (true, rest),
         _ => (false, &*statement.sql),
     };
+    if matches!(statement.target, Target::File(_)) && !request.may_write {
+        return plan_err!("{NO_FILES}");
+    }
     let plan = Plan::new(&engine.config, session, request, sql).await?;
     let check_files = || plan.files.iter().try_for_each(InputFile::check);
     let sent = |_| exec_datafusion_err!("the client has left");

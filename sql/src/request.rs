@@ -14,6 +14,8 @@ pub struct Request {
     pub db: u64,
     /// Rules of the users who must be allowed to read a key.
     pub readers: Vec<String>,
+    /// Whether the client may create files.
+    pub may_write: bool,
     /// Definitions by name.
     pub tables: BTreeMap<String, String>,
 }
@@ -37,6 +39,7 @@ impl Request {
                 .flatten()
                 .map(text)
                 .collect(),
+            may_write: json["may_write"] == true,
             tables: tables
                 .map(|(name, definition)| (name.clone(), text(definition)))
                 .collect(),

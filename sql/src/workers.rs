@@ -16,6 +16,8 @@ use datafusion_distributed::{
     WorkerPlanRewriteEventResponse, WorkerQueryContext, WorkerResolver,
 };
 use datafusion_proto::physical_plan::{PhysicalExtensionCodec, PhysicalProtoConverterExtension};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tonic::{Request, Status};
@@ -143,7 +145,7 @@ impl PhysicalExtensionCodec for Codec {
     }
 }
 
-/// Accepts tasks of the other engines until the process ends.
+/// Accepts tasks of the other engines until the process ends. A renewed certificate gets a new server on the same port.
 ///
 /// # Errors
 /// The port is in use, or a file for TLS is invalid.
@@ -168,28 +170,71 @@ pub async fn serve(engine: Arc<Engine>) -> Result<(), Box<dyn Error>> {
             )),
         }
     };
-    let mut server = Server::builder().http2_keepalive_interval(Some(KEEP_ALIVE));
-    if let Some(tls) = &config.tls {
-        let identity = Identity::from_pem(read_pem(&tls.certificate)?, read_pem(&tls.key)?);
-        server = server.tls_config(ServerTlsConfig::new().identity(identity))?;
-    }
-    let service =
-        InterceptedService::new(worker(&engine).clone().into_worker_server(), check.clone());
-    let local = Local(config.socket.clone(), config.directory.clone());
-    let shares = InterceptedService::new(shares::Service(local), check);
-    let served = server
-        .add_service(service)
-        .add_service(shares)
-        .serve(config.listen)
-        .await;
-    served.map_err(|error| {
-        let reason = error
-            .source()
-            .map_or_else(|| error.to_string(), ToString::to_string);
+    let listener = TcpListener::bind(config.listen).await;
+    let listener = listener.map_err(|error| {
         format!(
-            "cannot listen on {}: {reason}; see --sql-port",
+            "cannot listen on {}: {error}; see --sql-port",
             config.listen
         )
-        .into()
-    })
+    })?;
+    let (listener, mut lines) = (Arc::new(listener), input_lines());
+    let mut server = server_for(config)?;
+    loop {
+        let tasks =
+            InterceptedService::new(worker(&engine).clone().into_worker_server(), check.clone());
+        let local = Local(config.socket.clone(), config.directory.clone());
+        let shares = InterceptedService::new(shares::Service(local), check.clone());
+        // When `_serving` is dropped, this server accepts no more connections, and completes its tasks.
+        let (_serving, replaced) = oneshot::channel::<()>();
+        let incoming = futures::stream::unfold(Arc::clone(&listener), |listener| async {
+            let accepted = listener.accept().await;
+            let stream = accepted.and_then(|(stream, _)| stream.set_nodelay(true).map(|()| stream));
+            Some((stream, listener))
+        });
+        // The end of the stream or of the server would reset the connections that are in their TLS handshake.
+        let replaced = futures::FutureExt::shared(replaced);
+        let incoming = futures::StreamExt::take_until(incoming, replaced.clone());
+        let incoming = futures::StreamExt::chain(incoming, futures::stream::pending());
+        let ended = async {
+            drop(replaced.await);
+            tokio::time::sleep(KEEP_ALIVE).await;
+        };
+        let router = server.add_service(tasks).add_service(shares);
+        tokio::spawn(router.serve_with_incoming_shutdown(incoming, ended));
+        server = loop {
+            let line = lines.recv().await.ok_or("the node has ended")?;
+            match renewed_server(&engine, &line) {
+                Ok(server) => break server,
+                Err(error) => eprintln!("marline-sql: the certificates are unchanged: {error}"),
+            }
+        };
+    }
+}
+
+/// A server with the certificate of this configuration.
+fn server_for(config: &Config) -> Result<Server, Box<dyn Error>> {
+    let server = Server::builder().http2_keepalive_interval(Some(KEEP_ALIVE));
+    let Some(tls) = &config.tls else {
+        return Ok(server);
+    };
+    let identity = Identity::from_pem(read_pem(&tls.certificate)?, read_pem(&tls.key)?);
+    Ok(server.tls_config(ServerTlsConfig::new().identity(identity))?)
+}
+
+/// A server for a configuration that the node has sent later. Its authorities are trusted from now on.
+fn renewed_server(engine: &Engine, configuration: &str) -> Result<Server, Box<dyn Error>> {
+    let config = Config::parse(configuration)?;
+    let server = server_for(&config)?;
+    engine.channels.trust(&config)?;
+    Ok(server)
+}
+
+/// The lines of the standard input.
+fn input_lines() -> mpsc::UnboundedReceiver<String> {
+    let (sender, lines) = mpsc::unbounded_channel();
+    std::thread::spawn(move || {
+        let mut lines = std::io::stdin().lines().map_while(Result::ok);
+        lines.try_for_each(|line| sender.send(line))
+    });
+    lines
 }

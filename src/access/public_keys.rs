@@ -60,12 +60,12 @@ fn p256_of(point: &[u8]) -> Option<PublicKey> {
     is_valid.then(|| (Algorithm::ES256, DecodingKey::from_ec_der(point)))
 }
 
-/// Reads the keys of a set that verify signatures of RS256, ES256 or EdDSA, with their ids. Others are skipped (RFC
-/// 7517, section 5).
+/// Reads the keys of a set that verify signatures of RS256, ES256 or EdDSA, each with its id and its numbers as text.
+/// Others are skipped (RFC 7517, section 5).
 ///
 /// # Errors
 /// The file cannot be read, every user can change it, or it has no such key. The text begins with the path.
-pub(super) fn read_set(path: &Path) -> Result<Vec<(String, PublicKey)>, String> {
+pub(super) fn read_set(path: &Path) -> Result<Vec<(String, String, PublicKey)>, String> {
     let shown = path.display();
     let unreadable = |error| format!("{shown}: {error}");
     if std::fs::metadata(path).map_err(unreadable)?.mode() & 0o002 != 0 {
@@ -76,7 +76,12 @@ pub(super) fn read_set(path: &Path) -> Result<Vec<(String, PublicKey)>, String> 
     let set: Value = serde_json::from_slice(&crate::text::read_bytes(path)?)
         .map_err(|error| format!("{shown}: {error}"))?;
     let keys = set["keys"].as_array().into_iter().flatten();
-    let keys = keys.filter_map(|key| Some((key["kid"].as_str()?.to_owned(), web_key(key)?)));
+    let keys = keys.filter_map(|key| {
+        let numbers = ["n", "e", "x", "y"]
+            .map(|name| key[name].to_string())
+            .concat();
+        Some((key["kid"].as_str()?.to_owned(), numbers, web_key(key)?))
+    });
     let keys: Vec<_> = keys.collect();
     match keys.is_empty() {
         true => Err(format!(

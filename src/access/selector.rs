@@ -1,8 +1,8 @@
 //! Selectors: which commands may be used on which keys and channels.
 
-use crate::command::docs;
 use crate::command::glob::Glob;
 use crate::command::id::CommandId;
+use crate::command::key_access;
 use crate::command::rows::ROWS;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve, sort, table};
@@ -35,6 +35,10 @@ pub const CATEGORIES: [&str; 21] = [
     "transaction",
     "scripting",
 ];
+
+/// The categories of Redis whose commands Marline does not have. Rules may name them, without effect.
+const ABSENT_CATEGORIES: &str =
+    "array vectorset json search timeseries bloom cuckoo cms topk tdigest";
 
 /// The commands and subcommands of a category; `None` if there is no such category.
 pub fn commands_in(category: &str) -> Option<impl Iterator<Item = &'static CommandSpec>> {
@@ -180,8 +184,11 @@ impl Selector {
     /// `+name`, `-name`: `name` is a command, a subcommand, a category or a command with its first argument.
     fn change_commands(&mut self, name: &str, is_allowed: bool) -> Result<(), RuleError> {
         if let Some(category) = name.strip_prefix('@') {
-            let commands = commands_in(category).ok_or(RuleError::UnknownCommand)?;
-            commands.for_each(|spec| self.allow(spec, is_allowed));
+            match commands_in(category) {
+                Some(commands) => commands.for_each(|spec| self.allow(spec, is_allowed)),
+                None if ABSENT_CATEGORIES.split(' ').any(|it| it == category) => {}
+                None => return Err(RuleError::UnknownCommand),
+            }
             self.note_rule(name, is_allowed);
             return Ok(());
         }
@@ -272,6 +279,12 @@ impl Selector {
     pub fn may_read(&self, key: &[u8]) -> bool {
         let patterns = self.keys.as_ref();
         patterns.is_none_or(|patterns| patterns.allow(key, READ))
+    }
+
+    /// Whether it allows some command that writes.
+    pub fn may_write(&self) -> bool {
+        let mut writes = ROWS.iter().filter(|spec| spec.is(flag::WRITE));
+        writes.any(|spec| self.commands[spec.id as usize])
     }
 
     /// Checks whether a command may run with these arguments.
@@ -367,12 +380,7 @@ fn check_word(rule: &str) -> Result<(), RuleError> {
 
 /// The access that a command needs to its `nth` key.
 fn needed_access(spec: &CommandSpec, nth: usize, args: Args<'_>) -> u8 {
-    let flags = docs::key_flags_of(spec, nth, args);
-    // By their first letters, because every command is checked: access, delete, insert, update.
-    let of_flag = |flag: &&str| match flag.as_bytes().first() {
-        Some(b'a') => READ,
-        Some(b'd' | b'i' | b'u') => WRITE,
-        _ => 0,
-    };
-    flags.iter().map(of_flag).fold(0, |all, one| all | one)
+    let flags = spec.key_access.of(nth, args);
+    let needed = |of_key: u16, access: u8| if flags & of_key != 0 { access } else { 0 };
+    needed(key_access::ACCESS, READ) | needed(key_access::CHANGES, WRITE)
 }

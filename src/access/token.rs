@@ -18,6 +18,8 @@
 //!   sso      JWKS       sso.example    jwks.json              a key set; each key has its own id
 //! ```
 //!
+//! `user=CLAIM` after the key names another claim than `sub`; `scope=SCOPE` is a scope of tokens that have none.
+//!
 //! | scope | commands |
 //! |---|---|
 //! | `read:PATTERN` | those of the category `read` on keys that match |
@@ -46,7 +48,7 @@ use super::public_keys::{self, PublicKey};
 use super::revoked::{LIFETIME_MAX, is_id};
 use super::user::User;
 
-/// Difference between the clocks of the issuer and the node that `nbf` may have, in seconds.
+/// Difference between the clocks of the issuer and the node that `nbf` and `iat` may have, in seconds.
 const CLOCK_DIFFERENCE_MAX: u64 = 30;
 /// Shortest secret of HS256.
 const SECRET_CHARS_MIN: usize = 32;
@@ -63,6 +65,8 @@ pub struct Token {
     pub id: String,
     /// The id of its key.
     pub key: String,
+    /// A hash of that key and its line.
+    fingerprint: Vec<u8>,
     /// When it ends, in Unix seconds.
     pub expires: u64,
     /// A user with the rights of its scope.
@@ -84,18 +88,50 @@ pub struct Grant<'g> {
     pub valid: [u64; 2],
 }
 
+/// What a line demands of tokens, besides the signature.
+#[derive(Debug, Clone)]
+struct Policy {
+    issuer: String,
+    /// The claim with the name of the user.
+    user_claim: String,
+    /// The scopes of a token that has none.
+    scopes: Vec<String>,
+}
+
+impl Policy {
+    fn parse(issuer: &str, options: &[&str]) -> Result<Policy, &'static str> {
+        let (mut user_claim, mut scopes) = (None, Vec::new());
+        for option in options {
+            match option.split_once('=') {
+                Some(("user", claim)) if !claim.is_empty() && user_claim.is_none() => {
+                    user_claim = Some(claim);
+                }
+                Some(("scope", scope)) if is_scope(scope) => scopes.push(scope.to_owned()),
+                Some(("scope", _)) => return Err(INVALID_SCOPE),
+                _ => return Err(MALFORMED_LINE),
+            }
+        }
+        Ok(Policy {
+            issuer: issuer.to_owned(),
+            user_claim: user_claim.unwrap_or("sub").to_owned(),
+            scopes,
+        })
+    }
+}
+
 struct TokenKey {
     algorithm: Algorithm,
-    issuer: String,
+    policy: Policy,
+    fingerprint: Vec<u8>,
     verifying: DecodingKey,
     /// `None` for a public key.
     signing: Option<EncodingKey>,
 }
 
-/// Keys by id.
+/// Keys by id. Those with the same id differ in their issuer or their algorithm.
 #[derive(Default)]
 pub struct TokenKeys {
-    keys: BTreeMap<String, TokenKey>,
+    keys: BTreeMap<String, Vec<TokenKey>>,
     /// The id of the first key in the file.
     first: String,
 }
@@ -130,28 +166,30 @@ impl TokenKeys {
             }
             let invalid = |reason: &str| format!("line {number}: {reason}");
             let words: Vec<&str> = line.split_whitespace().collect();
-            let [id, algorithm, issuer, key] = words[..] else {
-                return Err(invalid("expected 'ID ALGORITHM ISSUER KEY'"));
+            let [id, algorithm, issuer, text, ref options @ ..] = words[..] else {
+                return Err(invalid(MALFORMED_LINE));
             };
+            let policy = Policy::parse(issuer, options).map_err(invalid)?;
             let public = |key: Option<PublicKey>| {
                 let (algorithm, verifying) = key.ok_or(INVALID_PUBLIC_KEY)?;
                 Ok((algorithm, verifying, None))
             };
             let key = match (algorithm, directory) {
-                ("HS256", _) => secret_key(key),
-                ("EdDSA", _) => ed25519_key(key),
-                ("RS256", _) => public(public_keys::rsa(key)),
-                ("ES256", _) => public(public_keys::p256(key)),
+                ("HS256", _) => secret_key(text),
+                ("EdDSA", _) => ed25519_key(text),
+                ("RS256", _) => public(public_keys::rsa(text)),
+                ("ES256", _) => public(public_keys::p256(text)),
                 ("JWKS", Some(directory)) => {
-                    let set = public_keys::read_set(&directory.join(key));
-                    for (id, key) in set.map_err(|reason| invalid(&reason))? {
-                        all.add(&id, issuer, public(Some(key))).map_err(invalid)?;
+                    let set = public_keys::read_set(&directory.join(text));
+                    for (id, numbers, key) in set.map_err(|reason| invalid(&reason))? {
+                        all.add(&id, &policy, &numbers, public(Some(key)))
+                            .map_err(invalid)?;
                     }
                     continue;
                 }
                 _ => Err("the algorithm must be EdDSA, ES256, HS256, RS256 or JWKS"),
             };
-            all.add(id, issuer, key).map_err(invalid)?;
+            all.add(id, &policy, text, key).map_err(invalid)?;
             if all.first.is_empty() {
                 id.clone_into(&mut all.first);
             }
@@ -162,31 +200,46 @@ impl TokenKeys {
         }
     }
 
-    fn add(&mut self, id: &str, issuer: &str, key: ParsedKey) -> Result<(), &'static str> {
+    /// Adds a key, which was parsed from `text`.
+    fn add(
+        &mut self,
+        id: &str,
+        policy: &Policy,
+        text: &str,
+        key: ParsedKey,
+    ) -> Result<(), &'static str> {
         let (algorithm, verifying, signing) = key?;
-        let key = TokenKey {
+        let keys = self.keys.entry(id.to_owned()).or_default();
+        if (keys.iter()).any(|it| it.algorithm == algorithm && it.policy.issuer == policy.issuer) {
+            return Err("another key has the same id, algorithm and issuer");
+        }
+        let line = format!("{algorithm:?} {policy:?} {text}");
+        keys.push(TokenKey {
             algorithm,
-            issuer: issuer.to_owned(),
+            policy: policy.clone(),
+            fingerprint: digest(&SHA256, line.as_bytes()).as_ref().to_vec(),
             verifying,
             signing,
-        };
-        match self.keys.insert(id.to_owned(), key) {
-            Some(_) => Err("another key has the same id"),
-            None => Ok(()),
-        }
+        });
+        Ok(())
     }
 
     /// Whether a password is a token for these keys.
     pub fn is_token(&self, password: &[u8]) -> bool {
-        // Base64 of `{"`.
+        // Base64 of `{"`. The header may also begin with white space (RFC 7515, section 5.1).
+        let has_header = || {
+            let header = str::from_utf8(password).ok().and_then(|it| part_of(it, 0));
+            password.starts_with(b"eyJ") || header.is_some_and(|it| it["alg"].is_string())
+        };
         !self.keys.is_empty()
-            && password.starts_with(b"eyJ")
             && password.iter().filter(|&&byte| byte == b'.').count() == 2
+            && has_header()
     }
 
-    /// Whether there is a key with this id.
-    pub fn has(&self, key: &str) -> bool {
-        self.keys.contains_key(key)
+    /// Whether the key of a token is among these, unchanged.
+    pub fn has_key_of(&self, token: &Token) -> bool {
+        let mut keys = self.keys.get(&token.key).into_iter().flatten();
+        keys.any(|key| key.fingerprint == token.fingerprint)
     }
 
     /// Checks a token. `now`: Unix seconds.
@@ -195,28 +248,46 @@ impl TokenKeys {
     /// Why it is rejected.
     pub fn verify(&self, token: &[u8], audience: &str, now: u64) -> Result<Token, &'static str> {
         let token = str::from_utf8(token).map_err(|_| "it is malformed")?;
-        let header = header_of(token).ok_or("it is malformed")?;
+        let header = part_of(token, 0).ok_or("it is malformed")?;
         // No extension is implemented (RFC 7515, section 4.1.11).
         if header.get("crit").is_some() {
             return Err("its header has an unknown critical parameter (crit)");
         }
         let id = header["kid"].as_str().unwrap_or_default().to_owned();
-        let key = self.keys.get(&id).ok_or("no key has its kid")?;
+        // The claims only select the key. They are trusted after it has verified them.
+        let unverified = part_of(token, 1).ok_or("it is malformed")?;
+        let algorithm = header["alg"].as_str().and_then(|name| name.parse().ok());
+        let keys = self.keys.get(&id).into_iter().flatten();
+        let fit = |it: &&TokenKey| {
+            (
+                unverified["iss"] == it.policy.issuer,
+                Some(it.algorithm) == algorithm,
+            )
+        };
+        let key = keys.max_by_key(fit).ok_or("no key has its kid")?;
         let mut validation = Validation::new(key.algorithm);
-        validation.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
-        validation.set_issuer(&[&key.issuer]);
+        validation.set_required_spec_claims(&["exp", "iss", "aud"]);
+        validation.set_issuer(&[&key.policy.issuer]);
         validation.set_audience(&[audience]);
         // Checked below, with the time of the node.
         (validation.validate_exp, validation.validate_nbf) = (false, false);
         let decoded = jsonwebtoken::decode::<Value>(token, &key.verifying, &validation);
         let claims = decoded.map_err(|error| reason(error.kind()))?.claims;
         let expires = check_times(&claims, now)?;
+        let user = claims[&key.policy.user_claim].as_str();
+        let user =
+            user.ok_or("it names no user: sub is required, or the claim in user= of its key")?;
+        let mut scopes = scopes_of(&claims);
+        if claims.get("scope").or(claims.get("scp")).is_none() {
+            scopes.extend(key.policy.scopes.iter().map(String::as_str));
+        }
         Ok(Token {
-            user: claims["sub"].as_str().unwrap_or_default().to_owned(),
+            user: user.to_owned(),
+            fingerprint: key.fingerprint.clone(),
             id: id_of(&claims, token).ok_or("jti must be a string")?,
             key: id,
             expires,
-            scope: parse_scope(&scopes_of(&claims)).ok_or(INVALID_SCOPE)?,
+            scope: parse_scope(&scopes).ok_or(INVALID_SCOPE)?,
         })
     }
 
@@ -229,15 +300,17 @@ impl TokenKeys {
         let key = self
             .keys
             .get(id)
+            .and_then(|keys| keys.first())
             .ok_or_else(|| format!("there is no key {id}"))?;
         let signing = key.signing.as_ref();
         let signing =
             signing.ok_or_else(|| format!("key {id} is public: tokens need a private key"))?;
         let [begin, end] = grant.valid;
-        let claims = serde_json::json!({
-            "iss": key.issuer, "aud": grant.audience, "sub": grant.user, "jti": grant.id,
+        let mut claims = serde_json::json!({
+            "iss": key.policy.issuer, "aud": grant.audience, "sub": grant.user, "jti": grant.id,
             "nbf": begin, "exp": end, "scope": grant.scope,
         });
+        claims[&key.policy.user_claim] = grant.user.into();
         let header = Header {
             kid: Some(id.to_owned()),
             ..Header::new(key.algorithm)
@@ -249,9 +322,7 @@ impl TokenKeys {
             .split(' ')
             .filter(|part| !part.is_empty())
             .peekable();
-        if scopes.peek().is_none()
-            || !scopes.all(|part| part == "all" || scope_rules(part).is_some())
-        {
+        if scopes.peek().is_none() || !scopes.all(is_scope) {
             return Err(INVALID_SCOPE.to_owned());
         }
         self.verify(token.as_bytes(), grant.audience, begin)?;
@@ -264,8 +335,15 @@ const INVALID_SCOPE: &str = "scope must be read:PATTERN, write:PATTERN, readwrit
 const INVALID_PUBLIC_KEY: &str = "a key of RS256 (at least 2,048 bits) or ES256 is the lines between BEGIN PUBLIC KEY and END \
     PUBLIC KEY of a PEM file, joined";
 
-fn header_of(token: &str) -> Option<Value> {
-    let json = URL_SAFE_NO_PAD.decode(token.split('.').next()?).ok()?;
+const MALFORMED_LINE: &str = "expected 'ID ALGORITHM ISSUER KEY [user=CLAIM] [scope=SCOPE …]'";
+
+fn is_scope(word: &str) -> bool {
+    word == "all" || scope_rules(word).is_some()
+}
+
+/// The header of a token (0) or its claims (1).
+fn part_of(token: &str, at: usize) -> Option<Value> {
+    let json = URL_SAFE_NO_PAD.decode(token.split('.').nth(at)?).ok()?;
     serde_json::from_slice(&json).ok()
 }
 
@@ -278,11 +356,15 @@ fn check_times(claims: &Value, now: u64) -> Result<u64, &'static str> {
             Ok::<_, &'static str>(Some(seconds as u64))
         }
     };
-    let issued = time("iat").ok().flatten().filter(|&issued| issued <= now);
+    let latest = now.saturating_add(CLOCK_DIFFERENCE_MAX);
+    let issued = time("iat")
+        .ok()
+        .flatten()
+        .filter(|&issued| issued <= latest);
     let begin = time("nbf")?.max(issued).unwrap_or(now);
     match time("exp")?.unwrap_or_default() {
         end if end <= now => Err("it has expired"),
-        _ if begin > now.saturating_add(CLOCK_DIFFERENCE_MAX) => Err("it is not valid yet"),
+        _ if begin > latest => Err("it is not valid yet"),
         end if end.saturating_sub(begin) > LIFETIME_MAX => {
             Err("it is valid for more than 24 hours")
         }
@@ -365,7 +447,7 @@ fn reason(error: &ErrorKind) -> &'static str {
         ErrorKind::InvalidSignature => "its signature is invalid",
         ErrorKind::InvalidIssuer => "iss is not the issuer of the key",
         ErrorKind::InvalidAudience => "aud is not the token-audience of the node",
-        ErrorKind::MissingRequiredClaim(_) => "exp, iss, aud and sub are required",
+        ErrorKind::MissingRequiredClaim(_) => "exp, iss and aud are required",
         _ => "it is malformed",
     }
 }

@@ -64,6 +64,11 @@ impl User {
         self.selectors.iter().any(|selector| selector.may_read(key))
     }
 
+    /// Whether a selector allows some command that writes.
+    pub fn may_write(&self) -> bool {
+        self.selectors.iter().any(Selector::may_write)
+    }
+
     /// Whether it may do everything.
     pub fn is_unlimited(&self) -> bool {
         self.selectors.iter().any(Selector::is_unlimited)
@@ -270,17 +275,12 @@ impl User {
             selectors: vec![Selector::default()],
             ..User::new(name)
         };
-        let rules = join_selectors(&words).map_err(|begin| {
-            let begin = begin.escape_ascii();
-            format!("user {name}: unmatched parenthesis at '{begin}'")
-        })?;
+        let rules = join_selectors(&words);
+        let rules = rules.map_err(|_| format!("user {name}: a parenthesis is not closed"))?;
         user.with(&rules).map_err(|(rule, error)| {
-            // A rule may be a password.
-            let shown = match rule.first() {
-                Some(b'>' | b'<') => "(redacted)".to_owned(),
-                _ => rule.escape_ascii().to_string(),
-            };
-            format!("user {name}: rule '{shown}': {}", error.text())
+            // An invalid rule may be a password without its `>`, or the rest of one with a blank.
+            let number = rules.iter().take_while(|it| it[..] != rule[..]).count() + 1;
+            format!("user {name}: rule {number}: {}", error.text())
         })
     }
 
@@ -317,6 +317,20 @@ fn check_hash(hash: &str) -> Result<(), RuleError> {
 pub fn is_name(name: &[u8]) -> bool {
     let is_valid = |text: &str| !text.chars().any(|c| c.is_control() || c.is_whitespace());
     !name.is_empty() && str::from_utf8(name).is_ok_and(is_valid)
+}
+
+/// The words of rules with `allchannels` wherever a selector begins: at the start if the user `is_new`, after `reset`,
+/// and in parentheses.
+pub fn with_all_channels<'r>(words: &[&'r [u8]], is_new: bool) -> Vec<&'r [u8]> {
+    let mut all: Vec<&[u8]> = Vec::from_iter(is_new.then_some(&b"allchannels"[..]));
+    for &word in words {
+        match word.strip_prefix(b"(") {
+            Some(rest) => all.extend([b"(allchannels", rest]),
+            None if word.eq_ignore_ascii_case(b"reset") => all.extend([word, b"allchannels"]),
+            None => all.push(word),
+        }
+    }
+    all
 }
 
 /// The rules with each selector as one rule: its parentheses may enclose several arguments.

@@ -1,32 +1,29 @@
 //! The state of the balancer: clients, nodes, and the connections between them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use slab::Slab;
 
+use crate::config::proxies::TrustedProxies;
 use crate::reactor::app::App;
 use crate::reactor::id::{ConnId, ConnectorId};
 use crate::reactor::protocol::ClientFactory;
 use crate::reactor::timer::Nanos;
 
 use super::conversation::{Conversation, Loss};
+use super::fence::Fence;
+use super::limits::Limits;
 use super::metrics::Metrics;
 use super::nodes::{Need, Nodes};
 use super::numbering::Numbering;
 use super::replies::{Malformed, Replies, Responses};
-use super::state::Settings;
+use super::scripts::Scripts;
 
-/// What distinguishes the connections to a node from each other. Requests may use any one that fits. Each belongs
-/// to the address of a client on another machine, or to the balancer's own machine (`None`).
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Access {
-    /// For commands, after these settings.
-    Commands(Option<IpAddr>, Rc<Settings>),
-    /// For HTTP, with these credentials: a node remembers the last ones.
-    Http(Option<IpAddr>, Rc<str>),
-}
+/// What distinguishes the connections for HTTP to a node: the address of their clients, unless those are on the
+/// balancer's own machine, and their credentials, of which a node remembers the last ones.
+pub type HttpAccess = (Option<IpAddr>, Rc<str>);
 
 /// The present request of an HTTP client.
 #[derive(Debug, Clone)]
@@ -58,37 +55,33 @@ pub struct Client {
     pub failing_since: Option<Nanos>,
     /// Whether it waits for its next attempt to find a node.
     pub is_pausing: bool,
-    /// Whether it has closed its side of the connection.
-    pub has_ended: bool,
+    /// Whether it is about to be disconnected: its requests are not sent.
+    pub is_closing: bool,
+    /// Whether it gets a connection to a node only for a request: it sends HTTP, or a node has refused it.
+    pub connects_on_demand: bool,
+    /// Bytes that it has sent and that are not yet a request.
+    pub input_bytes: usize,
 }
 
 impl Client {
-    /// What the next connection must fit.
-    pub fn access(&self) -> Access {
+    /// What the next connection for HTTP must fit; `None`: it sends commands.
+    pub fn http_access(&self) -> Option<HttpAccess> {
         let ip = self.address.map(|address| address.ip());
-        match &self.http {
-            Some(request) => Access::Http(ip, Rc::clone(&request.authorization)),
-            None => Access::Commands(ip, Rc::clone(self.conversation.settings())),
-        }
+        (self.http.as_ref()).map(|request| (ip, Rc::clone(&request.authorization)))
     }
 
     /// Whether it has closed its side, and its node must learn that: a blocked command would take an element that is
     /// never read.
     pub fn has_left(&self) -> bool {
-        self.has_ended && (self.http.is_some() || self.conversation.passes_on_end())
+        self.conversation.has_ended() && (self.http.is_some() || self.conversation.passes_on_end())
     }
 
     /// What the next request needs.
     pub fn need(&self) -> Need {
-        let shareable = self.conversation.shareable();
-        let reads_replicas = self.conversation.settings().reads_replicas()
-            && shareable.is_none_or(|(_, is_read)| is_read);
-        Need {
-            slot: match &self.http {
-                Some(request) => request.slot,
-                None => shareable.and_then(|(slot, _)| slot),
-            },
-            replica: reads_replicas.then_some(self.number),
+        match &self.http {
+            Some(request) => Need::Slot(request.slot),
+            None if self.conversation.settings().reads_replicas() => Need::Any(self.number),
+            None => Need::Leader(self.number),
         }
     }
 }
@@ -130,9 +123,11 @@ impl Scanner {
 pub struct Upstream {
     /// The number of the node.
     pub node: usize,
-    /// Which requests it fits.
-    pub access: Access,
-    /// The client that has it for itself; `None`: clients share it.
+    /// What that was chosen for.
+    pub need: Need,
+    /// Which HTTP requests it fits; `None`: it is for commands.
+    pub http: Option<HttpAccess>,
+    /// Its client; `None`: it is being closed, or kept for the next HTTP request.
     pub owner: Option<ConnId>,
     /// Its outgoing connection with all attempts.
     pub connector: Option<ConnectorId>,
@@ -140,25 +135,26 @@ pub struct Upstream {
     pub opening: Option<ConnId>,
     /// `None`: it is being established.
     pub conn: Option<ConnId>,
-    /// Clients whose requests were sent through a shared connection, in order, and how many replies each gets.
-    pub waiting: VecDeque<(ConnId, usize)>,
     /// Finds the ends of replies.
     pub scanner: Scanner,
     /// The present reply so far. The client gets it when it is complete, so that another node can send it instead.
     pub partial: Vec<u8>,
     /// Whether the client has got the beginning of the present reply, which is long.
     pub is_streaming: bool,
+    /// Its guard, while it is open.
+    pub guard: Option<u64>,
+    /// Whether the node has accepted that. An earlier release does not, nor scripts and revocations.
+    pub is_guarded: bool,
+    /// Until when its client counts as one that reads too slowly.
+    pub lags_until: Nanos,
+    /// The doubts of its node when it was opened.
+    pub doubts: Option<i64>,
+    /// Whether the node was sent the end of its client's input. Further requests need another connection.
+    pub is_half_closed: bool,
+    /// Whether the node has closed it in order.
+    pub has_ended: bool,
     /// Why it is being closed.
     pub loss: Loss,
-}
-
-impl Upstream {
-    /// The clients that use it, the one that gets the next reply first.
-    pub fn clients(&self) -> impl Iterator<Item = ConnId> {
-        self.owner
-            .into_iter()
-            .chain(self.waiting.iter().map(|(id, _)| *id))
-    }
 }
 
 /// Creates the factory of the connection to a node with this key, for the client with this address.
@@ -173,8 +169,6 @@ pub struct Balancer {
     pub clients: BTreeMap<ConnId, Client>,
     /// Connections to nodes.
     pub upstreams: Slab<Upstream>,
-    /// Those that clients share, by node.
-    pub shared: BTreeMap<(usize, Access), usize>,
     /// Those for HTTP that no client uses, the last one used at the end.
     pub idle: Vec<usize>,
     /// Clients that have ever connected.
@@ -185,13 +179,23 @@ pub struct Balancer {
     pub buffer: Vec<u8>,
     /// The numbers of requests.
     pub numbering: Numbering,
+    /// The scripts of clients.
+    pub scripts: Scripts,
+    /// The limits on clients.
+    pub limits: Limits,
+    /// The guards of connections.
+    pub fence: Fence,
     /// The connections on which nodes are asked, by node.
     pub watches: BTreeMap<usize, ConnId>,
     /// Counters.
     pub metrics: Metrics,
     /// The request with which the balancer itself authenticates; empty: it does not.
     pub login: Vec<u8>,
-    /// When the certificate in use expires, in Unix milliseconds.
+    /// Further host names under which it answers `/`.
+    pub http_hosts: Vec<String>,
+    /// The proxies that may name the address of a client.
+    pub trusted_proxies: TrustedProxies,
+    /// When the first of the certificates in use expires, in Unix milliseconds.
     pub certificate_expires_ms: Option<u64>,
     /// Whether clients are disconnected as soon as they have their replies.
     pub is_draining: bool,
@@ -200,12 +204,14 @@ pub struct Balancer {
 /// A message to a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {
-    /// To that of a node: the client has closed its side.
-    End,
     /// To that of a node: it is time for the next questions.
     Ask,
     /// To the same: an acknowledgement to send.
     Acknowledge(Rc<[u8]>),
+    /// To the same: the fence was raised.
+    Fence,
+    /// To the same: this client waits for a sign of life.
+    Confirm(ConnId),
     /// To that of an HTTP client: its request was answered.
     Answered,
 }
@@ -221,15 +227,19 @@ impl Balancer {
             nodes,
             clients: BTreeMap::new(),
             upstreams: Slab::new(),
-            shared: BTreeMap::new(),
             idle: Vec::new(),
             accepted: 0,
             upstream_factory,
             buffer: Vec::new(),
             numbering: Numbering::new(session),
+            scripts: Scripts::default(),
+            limits: Limits::default(),
+            fence: Fence::new(session ^ 1),
             watches: BTreeMap::new(),
             metrics: Metrics::default(),
             login: Vec::new(),
+            http_hosts: Vec::new(),
+            trusted_proxies: TrustedProxies::default(),
             certificate_expires_ms: None,
             is_draining: false,
         }
@@ -248,9 +258,11 @@ impl Balancer {
     }
 
     /// Takes an idle connection to a node.
-    pub fn take_idle(&mut self, node: usize, access: &Access) -> Option<usize> {
+    pub fn take_idle(&mut self, node: usize, access: &HttpAccess) -> Option<usize> {
         let upstreams = &self.upstreams;
-        let fits = |&key: &usize| upstreams[key].node == node && upstreams[key].access == *access;
+        let fits = |&key: &usize| {
+            upstreams[key].node == node && upstreams[key].http.as_ref() == Some(access)
+        };
         let at = self.idle.iter().rposition(fits)?;
         Some(self.idle.remove(at))
     }

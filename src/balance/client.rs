@@ -4,16 +4,21 @@ use std::net::SocketAddr;
 
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
+use crate::reactor::timer::Nanos;
 use crate::wire::opening::{Found, Opening};
-use crate::wire::request::{Limits, Parser, Progress};
+use crate::wire::request::{self, Parser, Progress};
 
 use super::balancer::{Balancer, Message};
 use super::conversation::Conversation;
+use super::eviction;
 use super::http::HttpProtocol;
-use super::relay::{self, ARGUMENT_BYTES_MAX, OUTPUT, forward};
+use super::limits::Limits;
+use super::relay::{self, OUTPUT, forward};
 
-/// Bytes of the requests of a client that are kept until their replies arrive.
-const UNANSWERED_BYTES_MAX: usize = 1 << 30;
+/// A client that closes its side so soon after its last request may still read an element, as on a node.
+const HALF_CLOSE_MAX: Nanos = 1_000_000_000;
+/// The reply to a request for which the balancer has no room.
+const TOO_LARGE: &[u8] = b"-ERR the requests without a reply exceed the memory of the balancer\r\n";
 
 /// The connection of a client.
 #[derive(Debug, Default)]
@@ -21,7 +26,9 @@ struct ClientProtocol {
     parser: Parser,
     /// The beginning of a request that is incomplete.
     input: Vec<u8>,
-    /// The first bytes, while they may still be HTTP.
+    /// When it last sent something.
+    received_at: Nanos,
+    /// The first bytes, while they may still be the header of a proxy, or HTTP.
     opening: Option<Box<Opening>>,
     /// The protocol of a client that has begun with HTTP.
     http: Option<Box<HttpProtocol>>,
@@ -29,16 +36,28 @@ struct ClientProtocol {
 
 impl ClientProtocol {
     /// Adds the requests at the beginning of `input` to the conversation. Returns how many there are, and their length.
-    fn parse(&mut self, conversation: &mut Conversation, input: &[u8]) -> (u64, usize) {
-        let (limits, mut at, mut count) = (Limits::trusted(ARGUMENT_BYTES_MAX), 0, 0);
+    fn parse(
+        &mut self,
+        conversation: &mut Conversation,
+        limits: &Limits,
+        input: &[u8],
+    ) -> (u64, usize) {
+        let (mut at, mut count) = (0, 0);
         while at < input.len() {
             let rest = &input[at..];
-            if conversation.is_raw() {
+            if conversation.last_reply().is_some() {
+                return (count, input.len());
+            } else if conversation.is_raw() {
                 conversation.on_raw(rest);
                 return (count, input.len());
             }
-            match self.parser.next(rest, &limits, false) {
-                Ok(Progress::Incomplete) => break,
+            let of_parser = limits.of_parser(|| conversation.may_be_logged_in());
+            match self.parser.next(rest, &of_parser, false) {
+                Ok(Progress::Incomplete) => match self.parser.announced_bytes().max(rest.len()) {
+                    bytes if bytes > limits.request_bytes => conversation.pass_on(),
+                    bytes if bytes > limits.kept_bytes() => conversation.end_with(TOO_LARGE),
+                    _ => break,
+                },
                 Ok(Progress::Skipped { consumed }) => at += consumed,
                 Ok(Progress::Request { consumed }) => {
                     let args = self.parser.args(rest);
@@ -51,19 +70,37 @@ impl ClientProtocol {
         }
         (count, at)
     }
+
+    /// At the end of the input: the node gets a last line without a newline, and replies with the error.
+    fn pass_on_rest(&mut self, cx: &mut Cx<'_, Balancer>) {
+        let (id, opening) = (cx.net.id(), self.opening.take());
+        let rest = opening.map_or_else(|| std::mem::take(&mut self.input), |it| it.bytes);
+        if let Some(client) = cx.app.clients.get_mut(&id)
+            && client.conversation.last_reply().is_none()
+            && request::is_cut(&rest, false)
+        {
+            client.conversation.pass_on();
+            client.conversation.on_raw(&rest);
+            forward(cx, id);
+        }
+    }
 }
 
 impl Protocol<Balancer> for ClientProtocol {
     fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
         cx.app.add_client(cx.net.id(), cx.net.peer());
+        relay::connect_idle(cx, cx.net.id());
     }
 
     fn data_received(&mut self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
         if let Some(mut opening) = self.opening.take() {
             opening.bytes.extend_from_slice(data);
-            match opening.find() {
+            match relay::find_opening(cx, &mut opening) {
                 Found::Incomplete => return self.opening = Some(opening),
-                Found::Http => self.http = Some(HttpProtocol::new(cx, true)),
+                Found::Http => {
+                    relay::become_http(cx);
+                    self.http = Some(HttpProtocol::new(cx, true));
+                }
                 Found::Proxy(_) | Found::Other => {}
             }
             return self.data_received(cx, &opening.bytes);
@@ -72,6 +109,7 @@ impl Protocol<Balancer> for ClientProtocol {
             return http.data_received(cx, data);
         }
         let id = cx.net.id();
+        self.received_at = cx.net.now();
         let Some(client) = cx.app.clients.get_mut(&id) else {
             return;
         };
@@ -80,21 +118,30 @@ impl Protocol<Balancer> for ClientProtocol {
             kept.extend_from_slice(data);
         }
         let input = if kept.is_empty() { data } else { &kept };
-        let (count, used) = self.parse(&mut client.conversation, input);
-        if client.conversation.bytes() > UNANSWERED_BYTES_MAX {
+        let (count, used) = self.parse(&mut client.conversation, &cx.app.limits, input);
+        let (limits, conversation) = (&cx.app.limits, &client.conversation);
+        if conversation.bytes() > limits.kept_bytes()
+            || conversation.blocked_bytes() > limits.request_bytes
+        {
             log::warn!(
-                "closing client {}: 1 GiB of requests without a reply",
+                "closing client {}: too many requests without a reply",
                 cx.net.peer()
             );
             return cx.net.abort_connection();
         }
         cx.app.metrics.requests.inc_by(count);
-        match kept.is_empty() {
-            true => kept.extend_from_slice(&data[used..]),
-            false => drop(kept.drain(..used)),
+        match (kept.is_empty(), used == kept.len()) {
+            (true, _) => kept.extend_from_slice(&data[used..]),
+            (false, true) => kept = Vec::new(),
+            (false, false) => drop(kept.drain(..used)),
         }
+        client.input_bytes = kept.len();
         self.input = kept;
-        forward(cx, id);
+        match client.conversation.last_reply() {
+            Some(_) => relay::settle(cx, id),
+            None => forward(cx, id),
+        }
+        eviction::evict(cx);
     }
 
     fn message(&mut self, cx: &mut Cx<'_, Balancer>, message: Message) {
@@ -110,9 +157,17 @@ impl Protocol<Balancer> for ClientProtocol {
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {
-        match cx.app.clients.get(&cx.net.id()).map(|it| &it.conversation) {
+        self.pass_on_rest(cx);
+        let has_left = cx.net.now() - self.received_at >= HALF_CLOSE_MAX;
+        let client = cx.app.clients.get_mut(&cx.net.id());
+        match client.map(|it| &mut it.conversation) {
             // After the last reply, the connection is closed.
-            Some(it) if it.is_raw() || !it.is_idle() => relay::end(cx),
+            Some(it) if it.is_raw() || !it.is_idle() => {
+                if has_left {
+                    it.on_gone();
+                }
+                relay::end(cx);
+            }
             _ => cx.net.lose_connection(),
         }
     }
@@ -145,9 +200,7 @@ impl Factory<Balancer> for ClientFactory {
     ) -> Option<Box<dyn Protocol<Balancer>>> {
         cx.net.set_output_limits(OUTPUT);
         Some(Box::new(ClientProtocol {
-            opening: self
-                .accepts_http
-                .then(|| Box::new(Opening::new(false, true))),
+            opening: Some(Box::new(Opening::new(true, self.accepts_http))),
             ..ClientProtocol::default()
         }))
     }

@@ -6,35 +6,40 @@
 //! ```
 //!
 //! - A write has a [number](super::numbering), by which the next leader knows whether it was executed. So has a read
-//!   that a write follows: otherwise it would see that write when it is repeated. If such a read was sent without a
-//!   number, the write waits for its reply.
+//!   that a write follows. The rules of [`order`] decide when a request may be sent.
 //! - The next connection first gets the [state](super::state) of the client. The replies to that are hidden.
 //! - Watches end with their node: the next EXEC returns nil, unless it was executed already. A cache is invalidated.
 //! - If a request cannot be repeated, or has been on two nodes that were lost, the client is disconnected, as if it had
 //!   been connected to the lost node.
+//! - If a client leaves while it waits for an element, its command is revoked: a node puts back what it has removed.
 
-use std::collections::VecDeque;
-use std::rc::Rc;
+mod loss;
+mod request;
+
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::command::id::CommandId;
 use crate::command::{parse, resolve};
+use crate::order::Order;
+use crate::order::refusal::{Refusal, refusal};
 use crate::reactor::timer::Nanos;
-use crate::slot;
 use crate::wire::http::Method;
-use crate::wire::opening::KILLED;
+use crate::wire::opening::{self, KILLED};
 use crate::wire::request::Args;
 
 use super::kind::{self, Kind, Queued};
 use super::numbering::{Attempt, Numbering};
-use super::replies::{self, Refusal};
+use super::replies;
+use super::scripts::{self, Scripts, Use};
 use super::state::{Settings, Subscriptions, with_args};
+use request::Request;
 
-/// Longest request or reply on a connection that clients share.
-pub const SHARED_BYTES_MAX: usize = 64 << 10;
-/// Requests of a client that such a connection has at the same time.
-const SHARED_REQUESTS_MAX: usize = 64;
-/// A blocking command that has waited so long has not crashed its node.
-const WAITED: Nanos = 1_000_000_000;
+/// Bytes that the buffer of an idle client keeps.
+const IDLE_BYTES_MAX: usize = 16 << 10;
+/// Scripts of which a connection remembers that its node has them.
+const SUPPLIED_MAX: usize = 256;
+/// Ranges of numbers without a reply, beyond which a client's next write waits: they must fit into `REPL GUARD`.
+const RANGES_MAX: usize = 128;
 
 /// How often a request is repeated because its leader was deposed. A script can return that error for ever.
 const UNDECIDED_MAX: u8 = 20;
@@ -45,52 +50,6 @@ const REDIRECT_TO_NONE: &[u8] = b"CLIENT TRACKING ON REDIRECT balancer\r\n";
 const NO_RECEIVERS: &[u8] = b":0\r\n";
 /// The message that empties the cache of a client.
 const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
-
-#[derive(Debug, Clone, Copy)]
-struct Request {
-    bytes: usize,
-    arguments: usize,
-    kind: Kind,
-    /// The slot of its key if it can be sent through a shared connection.
-    sharing: Option<Option<u16>>,
-    /// Its number in the session; 0: it has none.
-    number: u64,
-    /// Whether a node may have executed it.
-    is_repeated: bool,
-    /// Whether a node was lost while it had the request.
-    was_lost: bool,
-    /// How often a deposed leader has returned it.
-    undecided: u8,
-    /// If it only restores the state of the client: whether its reply is to be an error.
-    hidden: Option<bool>,
-    /// Confirmations of subscriptions that the client has got for it.
-    confirmed: usize,
-}
-
-impl Request {
-    fn new(bytes: usize, kind: Kind) -> Request {
-        Request {
-            bytes,
-            arguments: 0,
-            kind,
-            sharing: None,
-            number: 0,
-            is_repeated: false,
-            was_lost: false,
-            undecided: 0,
-            hidden: None,
-            confirmed: 0,
-        }
-    }
-
-    fn is_unnumbered_read(&self) -> bool {
-        self.kind == Kind::Read && self.number == 0
-    }
-
-    fn can_be_repeated(&self) -> bool {
-        self.kind != Kind::Once && (self.number > 0 || !self.kind.is_write())
-    }
-}
 
 /// Why the connection to a node has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,12 +84,42 @@ pub enum Verdict {
 struct Sent {
     count: usize,
     bytes: usize,
-    unnumbered_reads: usize,
-    blocking: usize,
+    order: Order,
+    /// The last number, and how many of the requests begin a range of numbers.
+    last_number: u64,
+    ranges: usize,
     /// When the last blocking command was sent.
     blocked_at: Nanos,
     /// Confirmations of the first request that have arrived, and how many it gets.
     confirmations: (usize, usize),
+    /// Whether SCRIPT FLUSH may be among them.
+    is_flushing: bool,
+}
+
+impl Sent {
+    fn add(&mut self, request: &mut Request, now: Nanos) {
+        (self.count, self.bytes) = (self.count + 1, self.bytes + request.bytes);
+        if request.number > 0 {
+            let last = std::mem::replace(&mut self.last_number, request.number);
+            request.begins_range = last + 1 != request.number;
+            self.ranges += usize::from(request.begins_range);
+        }
+        if let Some(kind) = request.order_kind(request.number > 0) {
+            self.order.on_sent(kind);
+        }
+        if request.kind == Kind::Blocking {
+            self.blocked_at = now;
+        }
+    }
+
+    fn remove(&mut self, request: &Request) {
+        (self.count, self.bytes) = (self.count - 1, self.bytes - request.bytes);
+        self.ranges -= usize::from(request.begins_range);
+        if let Some(kind) = request.order_kind(request.number > 0) {
+            self.order.on_answered(kind);
+        }
+        self.confirmations = (0, 0);
+    }
 }
 
 /// The requests of one client, and its state.
@@ -143,7 +132,9 @@ pub struct Conversation {
     sent: Sent,
     /// Number of writes that the present node does not have.
     unsent_writes: usize,
-    settings: Rc<Settings>,
+    /// The hashes of scripts that it has.
+    supplied: BTreeSet<String>,
+    settings: Settings,
     subscriptions: Subscriptions,
     /// Answered requests that prepare the next ones: WATCH, MULTI and its commands, CLIENT CACHING.
     prepared: Vec<(Request, Vec<u8>)>,
@@ -151,14 +142,20 @@ pub struct Conversation {
     prepared_bytes: usize,
     /// Whether the next EXEC must return nil.
     has_lost_watches: bool,
-    /// Whether the last request of the client is part of a transaction.
-    is_queueing: bool,
-    /// Whether the client needs a connection of its own: it sends long pipelines, long values or special commands.
-    is_private: bool,
+    /// If the last request of the client is part of a transaction: whether that only reads so far.
+    queueing: Option<bool>,
+    /// Requests that may have removed an element which the client will not get.
+    unanswered_pops: Vec<(Request, Vec<u8>)>,
+    /// Whether the client has left, and the requests revoke those.
+    is_revoking: bool,
+    /// Whether it has sent a setting since it was last idle, which may be a login.
+    may_log_in: bool,
+    /// Whether it has closed its side of the connection.
+    has_ended: bool,
     /// Whether it stays with its node as long as that works.
     is_fixed: bool,
-    /// Whether it has sent a command that may block.
-    may_block: bool,
+    /// The balancer's own reply to its last request, which follows all others: to QUIT, for example.
+    last_reply: Option<&'static [u8]>,
     /// Whether bytes are only passed on.
     is_raw: bool,
 }
@@ -179,9 +176,10 @@ impl Conversation {
         self.sent.count > 0
     }
 
-    /// Bytes of the requests that another node would need.
+    /// The memory of the requests that another node would need, in bytes.
     pub fn bytes(&self) -> usize {
-        self.text.len() - self.begin + self.prepared_bytes
+        let count = self.requests.len() + self.prepared.len();
+        self.text.len() - self.begin + self.prepared_bytes + count * size_of::<Request>()
     }
 
     /// Whether there is something to send.
@@ -192,6 +190,16 @@ impl Conversation {
     /// Whether a write is among that.
     pub fn has_unsent_write(&self) -> bool {
         self.unsent_writes > 0
+    }
+
+    /// Bytes of the requests that wait for a blocked command.
+    pub fn blocked_bytes(&self) -> usize {
+        (self.text.len() - self.begin - self.sent.bytes) * usize::from(self.sent.order.is_blocked())
+    }
+
+    /// Whether it has subscriptions.
+    pub fn is_subscribed(&self) -> bool {
+        !self.subscriptions.is_empty()
     }
 
     /// Whether the next request can be sent to another node than the last one, and nothing is lost by that.
@@ -221,60 +229,112 @@ impl Conversation {
         (self.requests.iter()).any(|it| it.is_repeated && it.kind.is_write())
     }
 
-    /// Whether the node must learn that the client sends no more, and has all requests that can still be answered.
+    /// Whether a node may have a write that has no reply, and execute it later.
+    pub fn may_write_later(&self) -> bool {
+        let is_write = |it: &Request| it.kind.is_write() || it.kind == Kind::Once;
+        let mut requests = self.requests.iter().enumerate();
+        self.is_raw
+            || !self.is_revoking
+                && requests.any(|(at, it)| (at < self.sent.count || it.is_repeated) && is_write(it))
+    }
+
+    /// Whether the node must learn that the client sends no more: it has all bytes that are only passed on, or a
+    /// command that would wait for an element.
     pub fn passes_on_end(&self) -> bool {
-        (self.is_raw || self.may_block) && (!self.has_unsent() || self.sent.blocking > 0)
+        self.is_raw && !self.has_unsent() || self.sent.order.is_blocked()
+    }
+
+    /// The reply after which the client is disconnected, if it has sent its last request. What follows is ignored.
+    pub fn last_reply(&self) -> Option<&'static [u8]> {
+        self.last_reply
+    }
+
+    /// The present request is the last one, and gets this reply.
+    pub fn end_with(&mut self, reply: &'static [u8]) {
+        self.last_reply = Some(reply);
+    }
+
+    /// The client has closed its side of the connection.
+    pub fn on_end(&mut self) {
+        self.has_ended = true;
+    }
+
+    /// The client has left: it gets no further element.
+    pub fn on_gone(&mut self) {
+        self.has_ended = true;
+        self.requests.iter_mut().for_each(|it| it.has_waited = true);
+    }
+
+    /// Whether it has closed its side.
+    pub fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Whether the client has left, and the requests only put back its elements.
+    pub fn is_revoking(&self) -> bool {
+        self.is_revoking
+    }
+
+    /// Whether the client has logged in, or may have with a request without a reply.
+    pub fn may_be_logged_in(&self) -> bool {
+        self.settings.has_login() || self.may_log_in && !self.is_idle()
+    }
+
+    /// Whether the first request may wait for an element.
+    pub fn is_blocked(&self) -> bool {
+        self.requests
+            .front()
+            .is_some_and(|it| it.kind == Kind::Blocking)
     }
 
     /// What a connection must be sent before the requests of this client.
-    pub fn settings(&self) -> &Rc<Settings> {
+    pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
     /// The numbers of the requests without a reply.
     pub fn numbers(&self) -> impl Iterator<Item = u64> {
-        let numbers = self.requests.iter().map(|request| request.number);
+        let pops = self.unanswered_pops.iter().map(|(it, _)| it);
+        let numbers = self.requests.iter().chain(pops).map(|it| it.number);
         numbers.filter(|&number| number > 0)
-    }
-
-    /// Whether the requests without a reply can be sent through a connection that other clients use as well: the slot
-    /// of the first key, and whether all of them only read.
-    pub fn shareable(&self) -> Option<(Option<u16>, bool)> {
-        let slot = self.requests.front()?.sharing?;
-        let is_shareable = !self.is_private && self.requests.iter().all(|it| it.sharing.is_some());
-        is_shareable.then(|| (slot, !self.requests.iter().any(|it| it.kind.is_write())))
     }
 
     /// The client has sent a request.
     pub fn on_request(&mut self, args: Args<'_>, bytes: &[u8]) {
         let spec = resolve::command(args);
+        let command = spec.filter(|it| it.takes(args.len())).map(|it| it.id);
+        if command == Some(CommandId::Quit) {
+            return self.end_with(b"+OK\r\n");
+        }
         let kind = kind::kind_of(spec, args);
-        let Some(kind) = (if self.is_queueing {
-            kind.and_then(Kind::in_transaction)
-        } else {
-            kind
-        }) else {
+        let kind = match self.queueing {
+            Some(true) if kind == Some(Kind::Exec) => Some(Kind::ReadingExec),
+            Some(_) => kind.and_then(Kind::in_transaction),
+            None => kind,
+        };
+        let Some(kind) = kind else {
             self.pass_on();
             return self.on_raw(bytes);
         };
-        self.is_queueing = matches!(kind, Kind::Multi | Kind::Queued(_));
-        self.may_block |= kind == Kind::Blocking;
-        let is_tracking = spec.is_some_and(|spec| spec.id == CommandId::ClientTracking);
-        let names_client = is_tracking && has_redirect(args);
+        let only_reads = self.queueing == Some(true) && spec.is_none_or(|it| it.effect.is_read());
+        self.queueing = match kind {
+            Kind::Multi => Some(true),
+            Kind::Queued(_) => Some(only_reads),
+            _ => None,
+        };
+        let names_client = command == Some(CommandId::ClientTracking) && has_redirect(args);
         let bytes = if names_client {
             REDIRECT_TO_NONE
         } else {
             bytes
         };
         let is_setting = matches!(kind, Kind::Setting | Kind::Reset);
-        // Others would have to wait for it.
-        let is_long = bytes.len() > SHARED_BYTES_MAX || self.requests.len() >= SHARED_REQUESTS_MAX;
-        self.is_private |= is_long || is_tracking || !(is_setting || kind::is_shareable(spec));
+        self.may_log_in = is_setting || self.may_log_in && !self.is_idle();
         self.is_fixed |= !is_setting && spec.is_some_and(kind::names_connection);
-        let key = || args.get(spec?.keys.positions(args).next()?);
         let request = Request {
             arguments: args.len(),
-            sharing: (!self.is_private && !is_setting).then(|| key().map(slot::of_key)),
+            script: command.and_then(Use::of),
+            is_pop: kind == Kind::Blocking && command.is_some_and(resolve::is_put_back),
             ..Request::new(bytes.len(), kind)
         };
         self.push(request, bytes);
@@ -299,7 +359,7 @@ impl Conversation {
 
     /// From now on, bytes are only passed on.
     pub fn pass_on(&mut self) {
-        (self.is_raw, self.is_private) = (true, true);
+        self.is_raw = true;
     }
 
     /// The client has sent bytes that are only passed on.
@@ -307,60 +367,81 @@ impl Conversation {
         self.text.extend_from_slice(bytes);
     }
 
-    /// Appends the requests that the node may get now, and returns how many they are. A connection that `is_shared`
-    /// gets those up to the first one that does not fit there.
+    /// The next requests are sent through a new connection.
+    pub fn on_connected(&mut self) {
+        self.supplied.clear();
+    }
+
+    /// Appends the requests that the node may get now. `scripts`: if the node accepts their texts.
     pub fn take_unsent(
         &mut self,
         numbering: &mut Numbering,
-        is_shared: bool,
+        mut scripts: Option<&mut Scripts>,
         now: Nanos,
         out: &mut Vec<u8>,
-    ) -> usize {
-        let (before, sent) = (self.sent.count, &mut self.sent);
-        for request in self.requests.range_mut(before..) {
+    ) {
+        let sent = &mut self.sent;
+        sent.is_flushing &= sent.count > 0;
+        for request in self.requests.range_mut(sent.count..) {
             let kind = request.kind;
-            let needs_number = kind.is_write() || kind == Kind::Read && self.unsent_writes > 0;
-            // A blocking command that has timed out keeps no reply, unless it is repeated.
-            let must_wait = needs_number && sent.unnumbered_reads > 0
-                || matches!(kind, Kind::Write | Kind::Exec) && sent.blocking > 0;
-            if must_wait && numbering.is_accepted || is_shared && request.sharing.is_none() {
+            let is_unwatched = kind.is_exec() && self.has_lost_watches;
+            let needs_number = request.number > 0
+                || is_unwatched
+                || kind.is_write()
+                || kind.is_read() && self.unsent_writes > 0;
+            let must_wait = request
+                .order_kind(needs_number)
+                .is_some_and(|it| !sent.order.may_send(it));
+            let gets_number = needs_number && request.number == 0;
+            if (must_wait || gets_number && sent.ranges >= RANGES_MAX) && numbering.is_accepted {
                 break;
             }
-            if needs_number && request.number == 0 {
+            if gets_number {
                 request.number = numbering.next_number();
             }
             let text = &self.text[self.begin + sent.bytes..][..request.bytes];
             let attempt = match request.is_repeated {
-                _ if kind == Kind::Exec && self.has_lost_watches => Attempt::Unwatched,
+                _ if self.is_revoking => Attempt::Revoked,
+                _ if is_unwatched => Attempt::Unwatched,
                 true => Attempt::Repeated,
                 false => Attempt::First,
             };
+            let start = out.len();
             match request.number {
                 0 => out.extend_from_slice(text),
                 number => numbering.wrap((number, attempt), request.arguments, text, out),
             }
+            sent.is_flushing |= request.script == Some(Use::Flush);
+            if request.script == Some(Use::Call)
+                && let Some(scripts) = scripts.as_mut().filter(|_| !sent.is_flushing)
+            {
+                for hash in with_args(text, scripts::named).unwrap_or_default() {
+                    if let Some(script) = scripts.get(&hash)
+                        && note_supplied(&mut self.supplied, hash)
+                    {
+                        script.wrap(out, start);
+                    }
+                }
+            }
             self.has_lost_watches |=
                 kind == Kind::Watch && (request.is_repeated || request.hidden.is_some());
-            self.has_lost_watches &= !matches!(
-                kind,
-                Kind::Exec | Kind::Discard | Kind::Unwatch | Kind::Reset
-            );
+            self.has_lost_watches &=
+                !(kind.is_exec() || matches!(kind, Kind::Discard | Kind::Unwatch | Kind::Reset));
             self.unsent_writes -= usize::from(kind.is_write());
-            (sent.count, sent.bytes) = (sent.count + 1, sent.bytes + request.bytes);
-            sent.unnumbered_reads += usize::from(request.is_unnumbered_read());
-            if kind == Kind::Blocking {
-                (sent.blocking, sent.blocked_at) = (sent.blocking + 1, now);
-            }
+            sent.add(request, now);
         }
-        if sent.count == self.requests.len() && !is_shared {
+        if sent.count == self.requests.len() {
             // Bytes that are only passed on are not needed again.
             out.extend(self.text.drain(self.begin + sent.bytes..));
         }
-        sent.count - before
+    }
+
+    fn has_cache(&self) -> bool {
+        self.settings.is_tracking() && self.settings.is_resp3()
     }
 
     /// Whether a reply is a message that no request has asked for.
-    fn is_message(&self, reply: &[u8]) -> bool {
+    pub fn is_message(&self, reply: &[u8]) -> bool {
         let subscribes = |request: &Request| matches!(request.kind, Kind::Subscription(..));
         let is_subscribing = self.requests.front().is_some_and(subscribes);
         match reply.first() {
@@ -371,18 +452,31 @@ impl Conversation {
         }
     }
 
-    /// The node has sent a reply, of which `reply` is at least the beginning. Also returns whether a request has
-    /// ended.
-    pub fn on_reply(&mut self, reply: &[u8], numbering: &mut Numbering) -> (Verdict, bool) {
+    /// The node has sent a reply, of which `reply` is at least the beginning.
+    pub fn on_reply(
+        &mut self,
+        reply: &[u8],
+        numbering: &mut Numbering,
+        scripts: &mut Scripts,
+    ) -> Verdict {
         if reply == KILLED {
-            return (Verdict::Close, false);
+            return Verdict::Close;
+        }
+        if let Some(number) = opening::waiting_number(reply) {
+            let waiting = self.requests.iter_mut().find(|it| it.number == number);
+            waiting.into_iter().for_each(|it| it.has_waited = true);
+            return Verdict::Hide;
         }
         if self.is_message(reply) {
-            return (Verdict::Pass, false);
+            return Verdict::Pass;
         }
         let (request, is_error) = (self.requests[0], replies::is_error(reply));
         if is_error && let Some(verdict) = self.on_error(reply) {
-            return (verdict, false);
+            return verdict;
+        }
+        // Only a client that has not had to wait may still be reading, as `nc -N` is.
+        if request.is_pop && request.has_waited && self.has_ended {
+            return Verdict::Close;
         }
         let mut verdict = match request.hidden {
             None if request.kind == Kind::Publish && request.is_repeated => {
@@ -394,7 +488,7 @@ impl Conversation {
             }
             None => Verdict::Pass,
             Some(was_error) if was_error == is_error => Verdict::Hide,
-            Some(_) => return (Verdict::Close, false),
+            Some(_) => return Verdict::Close,
         };
         if let (Kind::Subscription(topic, _), false) = (request.kind, is_error) {
             let (count, expected) = &mut self.sent.confirmations;
@@ -409,52 +503,73 @@ impl Conversation {
             }
             self.requests[0].confirmed = request.confirmed.max(*count);
             if count < expected {
-                return (verdict, false);
+                return verdict;
             }
         }
         if request.number > 0 {
             numbering.on_finished(reply.len());
         }
-        self.is_private |= reply.len() > SHARED_BYTES_MAX;
-        self.finish_first(
-            is_error,
-            reply.first() == Some(&b'*') && !reply.starts_with(b"*-"),
-        );
-        (verdict, true)
+        if let Some(script) = request.script {
+            self.update_scripts(script, reply, scripts);
+        }
+        self.finish_first(reply);
+        verdict
+    }
+
+    /// Applies the first request, which has this reply, to the scripts.
+    fn update_scripts(&mut self, script: Use, reply: &[u8], scripts: &mut Scripts) {
+        let (text, is_error) = (&self.text[self.begin..], replies::is_error(reply));
+        match script {
+            // A script that fails is kept too.
+            Use::Define(at) if refusal(reply).is_none() => {
+                let learn = |args: Args<'_>| scripts.learn(args.at(at.into()), at == 2);
+                with_args(text, learn).map(|hash| note_supplied(&mut self.supplied, hash));
+            }
+            Use::Call if is_error => {
+                let hashes = with_args(text, scripts::named).unwrap_or_default();
+                self.supplied.retain(|hash| !hashes.contains(hash));
+            }
+            Use::Flush if !is_error => *scripts = Scripts::default(),
+            Use::Define(_) | Use::Call | Use::Flush => {}
+        }
     }
 
     /// What follows if an error is not the outcome of the first request.
     fn on_error(&mut self, reply: &[u8]) -> Option<Verdict> {
         let request = &mut self.requests[0];
         let is_again = request.is_repeated || request.hidden.is_some();
-        let loss = match replies::refusal(reply) {
+        let may_have_written = is_again && request.kind.is_write();
+        let loss = match refusal(reply) {
             Some(Refusal::NotExecuted) => Loss::Refused,
             Some(Refusal::Busy) if is_again => Loss::Refused,
-            Some(Refusal::Undecided) if request.undecided < UNDECIDED_MAX => {
-                request.undecided += 1;
+            Some(Refusal::Undecided) => {
+                let (number, is_last) = (request.number, request.undecided == UNDECIDED_MAX);
+                request.undecided += u8::from(!is_last);
+                if is_last || !self.can_continue() {
+                    // The client would take TRYAGAIN for "not executed".
+                    return (number > 0).then_some(Verdict::Close);
+                }
                 Loss::Abandoned
             }
             // The node has not looked for the reply of the earlier attempt.
-            Some(Refusal::Denied) if is_again && request.kind.is_write() => {
-                return Some(Verdict::Close);
-            }
+            Some(Refusal::Denied) if may_have_written => return Some(Verdict::Close),
             _ => return None,
         };
-        self.can_continue().then_some(Verdict::Repeat(loss))
+        match self.can_continue() {
+            true => Some(Verdict::Repeat(loss)),
+            // An earlier attempt may have been executed.
+            false => may_have_written.then_some(Verdict::Close),
+        }
     }
 
-    /// The first request has its reply, which may be an error or an array.
-    pub fn finish_first(&mut self, is_error: bool, is_array: bool) {
+    /// The first request has its reply, of which this is at least the beginning.
+    pub fn finish_first(&mut self, reply: &[u8]) {
         let Some(request) = self.requests.pop_front() else {
             return;
         };
-        let sent = &mut self.sent;
-        (sent.count, sent.bytes) = (sent.count - 1, sent.bytes - request.bytes);
-        sent.unnumbered_reads -= usize::from(request.is_unnumbered_read());
-        sent.blocking -= usize::from(request.kind == Kind::Blocking);
-        sent.confirmations = (0, 0);
+        self.sent.remove(&request);
         let before = self.prepared.len();
-        self.update_state(request, is_error, is_array);
+        self.update_state(request, reply);
         match self.prepared.len() {
             0 => self.prepared_bytes = 0,
             len if len > before => self.prepared_bytes += request.bytes,
@@ -466,10 +581,16 @@ impl Conversation {
             self.text.drain(..self.begin);
             self.begin = 0;
         }
+        if self.text.is_empty() {
+            self.text.shrink_to(IDLE_BYTES_MAX);
+            self.requests
+                .shrink_to(IDLE_BYTES_MAX / size_of::<Request>());
+        }
     }
 
     /// Applies the first request, which has its reply, to the state of the client.
-    fn update_state(&mut self, request: Request, is_error: bool, is_array: bool) {
+    fn update_state(&mut self, request: Request, reply: &[u8]) {
+        let is_error = replies::is_error(reply);
         let (text, prepared) = (
             &self.text[self.begin..][..request.bytes],
             &mut self.prepared,
@@ -477,10 +598,10 @@ impl Conversation {
         let in_transaction = prepared
             .last()
             .is_some_and(|(it, _)| matches!(it.kind, Kind::Multi | Kind::Queued(_)));
-        let mut set =
-            |text: &[u8]| with_args(text, |args| Rc::make_mut(&mut self.settings).apply(args));
+        let mut set = |text: &[u8]| with_args(text, |args| self.settings.apply(args));
         let again = Request {
             hidden: Some(is_error),
+            script: request.script,
             ..Request::new(request.bytes, request.kind)
         };
         if !in_transaction && request.kind != Kind::Multi {
@@ -488,15 +609,21 @@ impl Conversation {
         }
         match request.kind {
             // The commands that were taken for queued ones are executed.
-            Kind::Multi if is_error => (self.is_raw, self.is_private) = (true, true),
+            Kind::Multi if is_error => self.is_raw = true,
             Kind::Multi | Kind::Queued(_) => prepared.push((again, text.to_vec())),
-            Kind::Exec | Kind::Discard if in_transaction => {
-                let is_applied = |it: &Request| {
-                    it.kind == Kind::Queued(Queued::Setting) && it.hidden == Some(false) && is_array
-                };
-                let settings = prepared.drain(..).filter(|(it, _)| is_applied(it));
-                for (_, text) in settings {
-                    set(&text);
+            Kind::Exec | Kind::ReadingExec | Kind::Discard if in_transaction => {
+                let is_queued =
+                    |it: &Request| matches!(it.kind, Kind::Queued(_)) && it.hidden == Some(false);
+                let queued = prepared
+                    .drain(..)
+                    .filter(|(it, _)| is_queued(it))
+                    .enumerate();
+                for (at, (_, text)) in
+                    queued.filter(|(_, (it, _))| it.kind == Kind::Queued(Queued::Setting))
+                {
+                    if replies::has_succeeded(reply, at) {
+                        set(&text);
+                    }
                 }
             }
             _ if is_error => {}
@@ -515,90 +642,14 @@ impl Conversation {
             _ => {}
         }
     }
+}
 
-    /// The connection to the node has ended. If another node can continue, all requests are unsent afterwards, and this
-    /// returns what the client must be sent first.
-    pub fn on_lost(&mut self, loss: Loss, now: Nanos, can_number: bool) -> Option<&'static [u8]> {
-        let has_waited =
-            now.saturating_sub(self.sent.blocked_at) > WAITED && self.sent.blocking > 0;
-        let is_suspect = loss == Loss::Closed && !has_waited;
-        let mut sent = self.requests.range(..self.sent.count);
-        let is_second = is_suspect && sent.any(|it| it.was_lost);
-        if !self.can_continue() || is_second || self.has(Kind::Watch) && !can_number {
-            return None;
-        }
-        self.has_lost_watches = false;
-        let (text, begin) = (
-            std::mem::take(&mut self.text),
-            std::mem::take(&mut self.begin),
-        );
-        let (old, sent) = (
-            std::mem::take(&mut self.requests),
-            std::mem::take(&mut self.sent),
-        );
-        (self.unsent_writes, self.prepared_bytes) = (0, 0);
-        self.restore_subscriptions();
-        for (request, text) in std::mem::take(&mut self.prepared) {
-            self.push(request, &text);
-        }
-        let mut rest = &text[begin..];
-        for (at, mut request) in old.into_iter().enumerate() {
-            let mut text = rest.split_off(..request.bytes).unwrap_or_default();
-            if request.hidden.is_some() && matches!(request.kind, Kind::Subscription(..)) {
-                continue;
-            }
-            if at < sent.count && (at > 0 || loss != Loss::Refused) {
-                (request.is_repeated, request.was_lost) = (true, request.was_lost || is_suspect);
-                if request.kind == Kind::Publish {
-                    // Its reply keeps the place in the order.
-                    text = b"PING\r\n";
-                }
-            }
-            self.push(
-                Request {
-                    bytes: text.len(),
-                    ..request
-                },
-                text,
-            );
-        }
-        Some(if self.has_cache() {
-            INVALIDATE_ALL
-        } else {
-            &[]
-        })
+/// Notes that the node of a connection has a script. Returns false if that was known.
+fn note_supplied(supplied: &mut BTreeSet<String>, hash: String) -> bool {
+    if supplied.len() >= SUPPLIED_MAX && !supplied.contains(&hash) {
+        supplied.clear();
     }
-
-    fn has_cache(&self) -> bool {
-        self.settings.is_tracking() && self.settings.is_resp3()
-    }
-
-    fn restore_subscriptions(&mut self) {
-        let requests: Vec<_> = self.subscriptions.requests().collect();
-        for (topic, text) in requests {
-            let request = Request {
-                hidden: Some(false),
-                ..Request::new(text.len(), Kind::Subscription(topic, true))
-            };
-            self.push(request, &text);
-        }
-    }
-
-    /// Removes all requests: no node can be reached. Returns how many replies the client expects, and whether it keeps
-    /// its state.
-    pub fn fail(&mut self) -> (usize, bool) {
-        let is_whole = !(self.is_raw || self.is_queueing)
-            && self.prepared.is_empty()
-            && self.requests.iter().all(|it| it.hidden.is_none());
-        self.text.clear();
-        (self.begin, self.sent, self.unsent_writes) = (0, Sent::default(), 0);
-        let count = self
-            .requests
-            .drain(..)
-            .filter(|it| it.hidden.is_none())
-            .count();
-        (count + usize::from(self.is_raw), is_whole)
-    }
+    supplied.insert(hash)
 }
 
 /// Whether CLIENT TRACKING has the option REDIRECT.

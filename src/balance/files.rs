@@ -1,4 +1,5 @@
-//! The files of the balancer: certificates and its password. They are read at the start, and again on SIGHUP.
+//! The files of the balancer: certificates and its password. They are read again on SIGHUP, and the certificates also
+//! when they change.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use crate::wire::encode::encode_request;
 use super::balancer::Balancer;
 
 /// The files that the command line names.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Files {
     /// For connections of clients.
     tls: Option<TlsFiles>,
@@ -31,7 +32,9 @@ pub struct Files {
 pub struct Contents {
     tls: Option<tls::Loaded>,
     node_tls: Option<Arc<ClientConfig>>,
-    login: Vec<u8>,
+    login: Option<Vec<u8>>,
+    /// When the first of all certificates expires, in Unix milliseconds.
+    expires_ms: Option<u64>,
 }
 
 impl Files {
@@ -88,6 +91,27 @@ impl Files {
         })
     }
 
+    /// The same without the password, which may have come through a pipe.
+    pub fn without_password(&self) -> Files {
+        Files {
+            login: None,
+            ..self.clone()
+        }
+    }
+
+    /// The files with certificates and their keys.
+    pub fn certificates(&self) -> Vec<PathBuf> {
+        let mut paths: Vec<PathBuf> = self.tls.iter().flat_map(TlsFiles::paths).collect();
+        paths.extend(self.node_authorities.clone());
+        paths.extend(
+            self.node_certificate
+                .clone()
+                .into_iter()
+                .flat_map(<[_; 2]>::from),
+        );
+        paths
+    }
+
     /// Reads all files.
     ///
     /// # Errors
@@ -107,10 +131,17 @@ impl Files {
                 None => tls::read_client(Some(path)),
             });
         let login = self.login.as_ref().map(|(user, path)| login(user, path));
+        let tls = tls.transpose()?;
+        let own = self
+            .node_certificate
+            .as_ref()
+            .map(|(path, _)| path.as_path());
+        let for_nodes = tls::first_end_in(own, self.node_authorities.as_deref());
         Ok(Contents {
-            tls: tls.transpose()?,
+            expires_ms: tls.iter().map(|tls| tls.expires_ms).chain(for_nodes).min(),
+            tls,
             node_tls: node_tls.transpose()?,
-            login: login.transpose()?.unwrap_or_default(),
+            login: login.transpose()?,
         })
     }
 }
@@ -118,8 +149,10 @@ impl Files {
 impl Contents {
     /// Uses them for new connections.
     pub fn apply(self, cx: &mut Cx<'_, Balancer>) {
-        cx.app.certificate_expires_ms = self.tls.as_ref().map(|tls| tls.expires_ms);
-        cx.app.login = self.login;
+        cx.app.certificate_expires_ms = self.expires_ms;
+        if let Some(login) = self.login {
+            cx.app.login = login;
+        }
         cx.net.set_tls(self.tls.map(|tls| tls.config));
         cx.net.set_outgoing_tls(self.node_tls);
     }

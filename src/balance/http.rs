@@ -10,11 +10,13 @@ use crate::reactor::protocol::{Factory, Protocol, Reason};
 use crate::slot;
 use crate::tls::expiry;
 use crate::wire::http::{
-    Method, Parser, Progress, Request, Response, date, percent_decoded, problem,
+    Method, Parser, Progress, Request, Response, date, percent_decoded, problem, site,
 };
+use crate::wire::opening::{Found, Opening};
 
 use super::balancer::{Balancer, HttpRequest, Message};
-use super::relay::{self, ARGUMENT_BYTES_MAX, OUTPUT, forward};
+use super::eviction;
+use super::relay::{self, OUTPUT, forward};
 
 /// Silence after which a connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,6 +29,8 @@ const METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-
 pub(super) struct HttpProtocol {
     /// Whether the client has connected to the port for commands.
     is_on_main_port: bool,
+    /// The first bytes, while they may still be the header of a proxy.
+    opening: Option<Box<Opening>>,
     parser: Parser,
     input: Vec<u8>,
     /// The present request as it was received.
@@ -39,29 +43,46 @@ impl HttpProtocol {
         cx.net.set_timeout(Some(IDLE_TIMEOUT));
         Box::new(HttpProtocol {
             is_on_main_port,
+            opening: (!is_on_main_port).then(|| Box::new(Opening::new(true, false))),
             ..HttpProtocol::default()
         })
     }
 
-    /// Reads requests until one waits for a node.
+    /// Reads requests until one waits for a node, and notes the memory of the rest.
     fn run(&mut self, cx: &mut Cx<'_, Balancer>) {
+        self.read_requests(cx);
+        if self.input.is_empty() {
+            self.input = Vec::new();
+        }
+        if let Some(client) = cx.app.clients.get_mut(&cx.net.id()) {
+            client.input_bytes = self.input.len() + self.request.len();
+        }
+    }
+
+    fn read_requests(&mut self, cx: &mut Cx<'_, Balancer>) {
         let id = cx.net.id();
         while !cx.net.is_disconnecting() {
             let client = cx.app.clients.get(&id);
             let Some(client) = client.filter(|client| client.conversation.is_idle()) else {
                 return;
             };
-            let (used, progress) = match self.parser.next(&self.input, ARGUMENT_BYTES_MAX) {
+            let (used, progress) = match self.parser.next(&self.input, cx.app.limits.body_bytes()) {
                 Ok(parsed) => parsed,
                 Err(error) => return respond(cx, &problem(error.status, error.reason), true, true),
             };
             self.request.extend(self.input.drain(..used));
             match progress {
-                Progress::Incomplete if client.has_ended => return cx.net.lose_connection(),
+                Progress::Incomplete if client.conversation.has_ended() => {
+                    return cx.net.lose_connection();
+                }
                 Progress::Incomplete => return,
                 Progress::Continue => cx.net.write(b"HTTP/1.1 100 Continue\r\n\r\n"),
                 Progress::Request(mut request) => {
                     if self.is_on_main_port && request.path == "/" && !request.accepts_html() {
+                        let names = cx.app.http_hosts.iter().map(String::as_str);
+                        if let Err(response) = site::check(&request, "balancer", names) {
+                            return respond(cx, &response, request.method != Method::Head, true);
+                        }
                         "/health".clone_into(&mut request.path);
                     }
                     let bytes = std::mem::take(&mut self.request);
@@ -132,11 +153,20 @@ fn respond(cx: &mut Cx<'_, Balancer>, response: &Response, has_body: bool, is_la
 impl Protocol<Balancer> for HttpProtocol {
     fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
         cx.app.add_client(cx.net.id(), cx.net.peer());
+        relay::become_http(cx);
     }
 
     fn data_received(&mut self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
+        if let Some(mut opening) = self.opening.take() {
+            opening.bytes.extend_from_slice(data);
+            return match relay::find_opening(cx, &mut opening) {
+                Found::Incomplete => self.opening = Some(opening),
+                _ => self.data_received(cx, &opening.bytes),
+            };
+        }
         self.input.extend_from_slice(data);
         self.run(cx);
+        eviction::evict(cx);
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {

@@ -1,7 +1,7 @@
 //! What a request means for its connection, and whether another node may execute it again.
 
-use crate::command::id::CommandId;
-use crate::command::spec::{CommandSpec, Group, flag};
+use crate::command::effect::{Affinity, Effect, Setting, Step};
+use crate::command::spec::{CommandSpec, flag};
 use crate::command::{parse, resolve};
 use crate::wire::request::Args;
 
@@ -38,6 +38,8 @@ pub enum Kind {
     Queued(Queued),
     /// EXEC, which needs a number.
     Exec,
+    /// EXEC of commands that only read. It is numbered like them.
+    ReadingExec,
     /// DISCARD.
     Discard,
     /// RESET.
@@ -61,6 +63,16 @@ impl Kind {
         matches!(self, Kind::Write | Kind::Blocking | Kind::Exec)
     }
 
+    /// Whether it needs a number only if a write follows before its reply.
+    pub fn is_read(self) -> bool {
+        matches!(self, Kind::Read | Kind::ReadingExec)
+    }
+
+    /// Whether it executes a transaction.
+    pub fn is_exec(self) -> bool {
+        matches!(self, Kind::Exec | Kind::ReadingExec)
+    }
+
     /// What the same request means after MULTI; `None`: as for [`kind_of`].
     pub fn in_transaction(self) -> Option<Kind> {
         match self {
@@ -75,8 +87,7 @@ impl Kind {
 
 /// What a request means; `None`: from then on, bytes are only passed on.
 pub fn kind_of(spec: Option<&CommandSpec>, args: Args<'_>) -> Option<Kind> {
-    use CommandId as Id;
-    // The node closes the connection, so no other client may share it.
+    // The node closes the connection.
     let is_http = args.get(2).is_some_and(|word| word.starts_with(b"HTTP/"));
     let Some(spec) = spec.filter(|spec| spec.takes(args.len())) else {
         let closes = is_http || parse::is(args.at(0), "HOST:") || parse::is(args.at(0), "PROXY");
@@ -84,37 +95,32 @@ pub fn kind_of(spec: Option<&CommandSpec>, args: Args<'_>) -> Option<Kind> {
         let is_exec = parse::is(args.at(0), "EXEC");
         return (!closes && !is_exec).then_some(Kind::Repeatable);
     };
-    if let Some((topic, adds)) = Topic::of(spec.id) {
-        return Some(Kind::Subscription(topic, adds));
-    }
     let is_resp = |version: &[u8]| matches!(version, b"2" | b"3");
-    Some(match spec.id {
-        Id::Monitor | Id::ReplTail | Id::Replconf | Id::Sync | Id::ClientReply | Id::Quit => {
-            return None;
+    Some(match spec.effect {
+        Effect::Protocol => return None,
+        Effect::Setting(Setting::Handshake) if !args.get(1).is_none_or(is_resp) => return None,
+        Effect::Setting(
+            Setting::Mode | Setting::Login | Setting::Handshake | Setting::Tracking,
+        ) => Kind::Setting,
+        Effect::Setting(Setting::Caching) => Kind::Caching,
+        Effect::Subscription => {
+            let (topic, adds) = Topic::of(spec.id)?;
+            Kind::Subscription(topic, adds)
         }
-        Id::Hello if !args.get(1).is_none_or(is_resp) => return None,
-        Id::Auth
-        | Id::Hello
-        | Id::Select
-        | Id::Readonly
-        | Id::Readwrite
-        | Id::ClientSetname
-        | Id::ClientSetinfo
-        | Id::ClientNoEvict
-        | Id::ClientNoTouch
-        | Id::ClientAck
-        | Id::ClientTracking => Kind::Setting,
-        Id::ClientCaching => Kind::Caching,
-        Id::Reset => Kind::Reset,
-        Id::Watch => Kind::Watch,
-        Id::Unwatch => Kind::Unwatch,
-        Id::Multi => Kind::Multi,
-        Id::Exec => Kind::Exec,
-        Id::Discard => Kind::Discard,
-        Id::Publish | Id::Spublish => Kind::Publish,
-        _ if resolve::is_unit(spec) => kind_of_unit(spec),
-        _ if is_repeatable(spec) => Kind::Repeatable,
-        _ => Kind::Once,
+        Effect::Reset => Kind::Reset,
+        Effect::Transaction(Step::Watch) => Kind::Watch,
+        Effect::Transaction(Step::Unwatch) => Kind::Unwatch,
+        Effect::Transaction(Step::Multi) => Kind::Multi,
+        Effect::Transaction(Step::Exec) => Kind::Exec,
+        Effect::Transaction(Step::Discard) => Kind::Discard,
+        Effect::Message => Kind::Publish,
+        Effect::Read | Effect::Write if resolve::is_unit(spec) => kind_of_unit(spec),
+        Effect::Read | Effect::ScriptCache => Kind::Repeatable,
+        Effect::Write
+        | Effect::Statistics
+        | Effect::Admin
+        | Effect::AdminUnless(_)
+        | Effect::Setting(Setting::Capability) => Kind::Once,
     })
 }
 
@@ -126,31 +132,7 @@ fn kind_of_unit(spec: &CommandSpec) -> Kind {
     }
 }
 
-/// Whether a command without keys only reports, or has the same effect twice as once.
-fn is_repeatable(spec: &CommandSpec) -> bool {
-    const CONTAINERS: &str = "command dbsize echo help info lastsave lolwut memory ping pubsub role script time wait waitaof";
-    const SUBCOMMANDS: &str = "acl|cat acl|whoami client|getname client|getredir client|id client|info client|list \
-        client|trackinginfo cluster|info cluster|keyslot cluster|myid cluster|nodes cluster|shards cluster|slots \
-        cluster|slot-stats config|get function|dump function|list function|stats slowlog|get slowlog|len";
-    let container = spec.name.split('|').next().unwrap_or_default();
-    spec.is(flag::READONLY)
-        || CONTAINERS.split(' ').any(|name| name == container) && spec.id != CommandId::ScriptKill
-        || SUBCOMMANDS.split(' ').any(|name| name == spec.name)
-}
-
-/// Whether a command is short, and independent of the connection that sends it.
-pub fn is_shareable(spec: Option<&CommandSpec>) -> bool {
-    spec.is_none_or(|spec| {
-        let is_brief = matches!(spec.id, CommandId::Ping | CommandId::Echo);
-        (spec.parser.is_some() || is_brief) && !spec.is(flag::BLOCKING)
-    })
-}
-
 /// Whether a client may rely on keeping the connection on which it has sent this command.
 pub fn names_connection(spec: &CommandSpec) -> bool {
-    let is_harmless = matches!(
-        spec.id,
-        CommandId::Ping | CommandId::Echo | CommandId::ClientId | CommandId::ClientGetname
-    );
-    spec.group == Group::Connection && !is_harmless
+    spec.affinity == Affinity::Pinned
 }

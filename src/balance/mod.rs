@@ -1,18 +1,19 @@
 //! `marline balance`: one address for a cluster.
 //!
 //! ```text
-//!   [`client`], [`http`] ─ requests ─▶ Conversation ─▶ [`relay`] ─▶ the leader of the key's slot
+//!   [`client`], [`http`] ─ requests ─▶ Conversation ─▶ [`relay`] ─▶ a node that leads shards
 //!   client ◀─────────────── replies ◀─────────────────────┘ lost: another node continues
 //!                                      [`watch`] ─▶ [`nodes`]: who answers, and who leads
 //! ```
 //!
-//! Clients with short requests share connections to the nodes, so that many requests are sent and answered at once.
-//! Every other client has a connection of its own, on which transactions, subscriptions and long pipelines work as
-//! without the balancer. Every node accepts every command; the leader answers soonest.
+//! Each client has a connection of its own to a node, so it never waits for another client, and the node applies its
+//! limits and rights as to its own clients. Every node accepts every command; a leader answers soonest.
 //!
 //! - [`conversation`]: the requests without a reply, and what is repeated if a node is lost.
 //! - [`kind`]: what a request means. [`state`]: what a connection remembers. [`numbering`]: the client session.
+//! - [`fence`]: the writes of disconnected clients do not arrive late.
 //! - [`upstream`]: a connection to a node. [`replies`]: where replies end.
+//! - [`scripts`]: for nodes that lack them. [`limits`], [`eviction`]: on the memory of clients.
 //! - [`balancer`]: the state.
 //! - [`metrics`]: for Prometheus.
 //! - [`process`]: the command line. [`files`]: certificates and the password.
@@ -20,15 +21,19 @@
 pub mod balancer;
 pub mod client;
 pub mod conversation;
+pub mod eviction;
+pub mod fence;
 pub mod files;
 pub mod http;
 pub mod kind;
+pub mod limits;
 pub mod metrics;
 pub mod nodes;
 pub mod numbering;
 pub mod process;
 pub mod relay;
 pub mod replies;
+pub mod scripts;
 pub mod state;
 pub mod upstream;
 pub mod watch;

@@ -1,6 +1,7 @@
 //! The nodes of the cluster as the balancer sees them: who answers, and who leads which slots.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::{Value as Json, json};
@@ -31,6 +32,8 @@ enum Health {
 pub struct Node {
     /// Where the balancer connects to.
     pub address: Address,
+    /// Where it was last reached, so that no client waits for a lookup of its name.
+    pub resolved: Option<SocketAddr>,
     /// Port for HTTP; 0: it has none.
     pub http_port: u16,
     /// Its address in the cluster map, which may be another one.
@@ -46,6 +49,8 @@ pub struct Node {
     pub is_busy: bool,
     /// False if its last report shows a release that does not understand the PROXY protocol.
     pub knows_proxy_header: bool,
+    /// Members that it reaches, according to its last report.
+    reach: usize,
     /// Slots that it leads.
     slots: usize,
     avoided_until: Nanos,
@@ -60,6 +65,7 @@ impl Node {
         Node {
             http_port: address.port().saturating_add(super::HTTP_OFFSET),
             address,
+            resolved: None,
             announced: None,
             run: None,
             health: Health::Unknown,
@@ -67,6 +73,7 @@ impl Node {
             is_ready: true,
             is_busy: false,
             knows_proxy_header: true,
+            reach: 0,
             slots: 0,
             avoided_until: 0,
             asked_at: None,
@@ -91,21 +98,22 @@ impl Node {
     }
 }
 
-/// Slots with the same replicas.
+/// Slots with the same leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Range {
     last: u64,
-    /// Their nodes, the leader first.
-    nodes: Vec<usize>,
+    leader: Option<usize>,
 }
 
 /// What a client needs from a node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Need {
-    /// The slot of its key.
-    pub slot: Option<u16>,
-    /// Any replica will do. The number selects one.
-    pub replica: Option<usize>,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Need {
+    /// It leads the slot of the client's key, if there is one.
+    Slot(Option<u16>),
+    /// It leads any slots. The number selects one.
+    Leader(usize),
+    /// Nothing. The number selects one.
+    Any(usize),
 }
 
 /// The nodes, by number. A number is never used again.
@@ -142,28 +150,22 @@ impl Nodes {
         &self.list[node]
     }
 
-    /// The best node for this need: the leader of the slot, else the node that leads most slots. `None`: no node can be
-    /// used now.
+    /// A node for this need, else the node that leads most slots. `None`: no node can be used now.
     pub fn choose(&self, need: Need, now: Nanos) -> Option<usize> {
         let is_usable =
             |node: &usize| self.list[*node].works(now) && self.list[*node].is_usable(now);
-        let range = need.slot.and_then(|slot| {
-            let at = self.ranges.partition_point(|it| it.last < slot.into());
-            self.ranges.get(at)
-        });
-        let leader = range.and_then(|range| range.nodes.first().copied());
-        match need.replica {
-            Some(number) => {
-                let all: Vec<usize> = (0..self.list.len()).collect();
-                let replicas = range.map_or(&all, |range| &range.nodes);
-                let usable: Vec<&usize> = replicas.iter().filter(|it| is_usable(it)).collect();
-                match usable.len() {
-                    0 => self.busiest(now),
-                    count => Some(*usable[number % count]),
-                }
+        let chosen = match need {
+            Need::Slot(slot) => slot.and_then(|slot| {
+                let at = self.ranges.partition_point(|it| it.last < slot.into());
+                self.ranges.get(at)?.leader.filter(is_usable)
+            }),
+            Need::Leader(number) | Need::Any(number) => {
+                let fits = |node: &usize| need == Need::Any(number) || self.list[*node].slots > 0;
+                let all: Vec<usize> = (0..self.len()).filter(is_usable).filter(fits).collect();
+                all.get(number % all.len().max(1)).copied()
             }
-            None => leader.filter(is_usable).or_else(|| self.busiest(now)),
-        }
+        };
+        chosen.or_else(|| self.busiest(now))
     }
 
     /// The node that leads most slots, if possible a ready one; of several, the first.
@@ -203,6 +205,11 @@ impl Nodes {
         *asked_at = at.map(|at| asked_at.unwrap_or(at));
     }
 
+    /// A node was reached at this address.
+    pub fn set_resolved(&mut self, node: usize, address: SocketAddr) {
+        self.list[node].resolved = Some(address);
+    }
+
     /// A node could not be reached, or was lost.
     pub fn avoid(&mut self, node: usize, now: Nanos) {
         self.list[node].avoided_until = now + AVOIDED;
@@ -217,7 +224,7 @@ impl Nodes {
     }
 
     /// A node has answered INFO SERVER NODES and CLUSTER SLOTS. Returns the numbers of nodes that were not known.
-    pub fn on_report(&mut self, node: usize, info: &str, slots: &Value) -> Vec<usize> {
+    pub fn on_report(&mut self, node: usize, info: &str, slots: &Value, now: Nanos) -> Vec<usize> {
         let fields: BTreeMap<&str, &str> = info
             .lines()
             .filter_map(|line| line.split_once(':'))
@@ -236,7 +243,10 @@ impl Nodes {
         let own = members
             .iter()
             .find(|it| it.get("is_this_node") == Some(&"1"));
+        let is_reached = |it: &&BTreeMap<_, _>| it.get("is_reachable") == Some(&"1");
+        let reach = members.iter().filter(is_reached).count();
         let it = &mut self.list[node];
+        it.reach = reach;
         it.announced = own
             .and_then(|own| own.get("address"))
             .map(|&own| own.to_owned());
@@ -251,12 +261,12 @@ impl Nodes {
             log::info!("{} answers again", it.address);
         }
         let verdict = fields.get("marline_verdict").copied().unwrap_or_default();
-        // A node that is cut off from the others may not know the leaders. Its view counts only if there is no other.
-        let has_other = || {
-            let mut others = self.list.iter().enumerate();
-            others.any(|(at, it)| at != node && it.is_member && it.health == Health::Answering)
+        // A node that is cut off from another one may not know the leaders.
+        let knows_more = |it: &Node| {
+            let answers = it.health == Health::Answering && !it.is_late(SUSPECTED, now);
+            it.is_member && answers && it.reach > reach
         };
-        if verdict.starts_with("Failing") && has_other() && !self.verdict.is_empty() {
+        if self.list.iter().any(knows_more) {
             return Vec::new();
         }
         verdict.clone_into(&mut self.verdict);
@@ -322,7 +332,7 @@ impl Nodes {
             };
             let range = Range {
                 last: u64::try_from(*last).ok()?,
-                nodes: nodes.iter().filter_map(node).collect(),
+                leader: nodes.first().and_then(node),
             };
             Some((usize::try_from(last - first + 1).ok()?, range))
         };
@@ -332,7 +342,7 @@ impl Nodes {
         };
         self.list.iter_mut().for_each(|node| node.slots = 0);
         for (count, range) in &ranges {
-            if let Some(&leader) = range.nodes.first() {
+            if let Some(leader) = range.leader {
                 self.list[leader].slots += count;
             }
         }
@@ -398,45 +408,47 @@ mod tests {
         Value::Array(ranges.iter().map(range).collect())
     }
 
-    fn need(slot: u16, replica: Option<usize>) -> Need {
-        Need {
-            slot: Some(slot),
-            replica,
-        }
+    fn need(slot: u16) -> Need {
+        Need::Slot(Some(slot))
     }
 
     #[test]
     fn a_command_goes_to_the_leader_of_its_slot() {
         let mut nodes = Nodes::new(vec!["localhost:1".parse().unwrap()]);
-        assert_eq!(nodes.choose(need(5, None), 0), Some(0));
+        assert_eq!(nodes.choose(need(5), 0), Some(0));
         let map = slots(&[(0, 99, &[1, 2]), (100, 16383, &[2, 1])]);
-        assert_eq!(nodes.on_report(0, INFO, &map), [1]);
+        assert_eq!(nodes.on_report(0, INFO, &map, 0), [1]);
         assert_eq!(nodes.get(0).http_port, 9101);
-        assert_eq!(nodes.choose(need(99, None), 0), Some(0));
-        assert_eq!(nodes.choose(need(100, None), 0), Some(1));
-        assert_eq!(nodes.choose(Need::default(), 0), Some(1), "it leads most");
-        assert_eq!(nodes.choose(need(100, Some(0)), 0), Some(1));
-        assert_eq!(nodes.choose(need(100, Some(1)), 0), Some(0));
+        assert_eq!(nodes.choose(need(99), 0), Some(0));
+        assert_eq!(nodes.choose(need(100), 0), Some(1));
+        assert_eq!(nodes.choose(Need::Slot(None), 0), Some(1), "it leads most");
+        let chosen =
+            |nodes: &Nodes, need: fn(usize) -> Need| [0, 1].map(|it| nodes.choose(need(it), 0));
+        assert_eq!(chosen(&nodes, Need::Leader), [Some(0), Some(1)]);
+        nodes.on_report(0, INFO, &slots(&[(0, 16383, &[2, 1])]), 0);
+        assert_eq!(chosen(&nodes, Need::Leader), [Some(1), Some(1)]);
+        assert_eq!(chosen(&nodes, Need::Any), [Some(0), Some(1)]);
         nodes.avoid(1, 0);
-        assert_eq!(nodes.choose(need(100, None), AVOIDED - 1), Some(0));
-        assert_eq!(nodes.choose(need(100, None), AVOIDED), Some(1));
+        assert_eq!(nodes.choose(need(100), AVOIDED - 1), Some(0));
+        assert_eq!(nodes.choose(need(100), AVOIDED), Some(1));
         nodes.on_silence(1);
         nodes.on_silence(0);
-        assert_eq!(nodes.choose(need(100, None), AVOIDED), None);
+        assert_eq!(nodes.choose(need(100), AVOIDED), None);
         assert!(!nodes.health(AVOIDED).0);
     }
 
     #[test]
-    fn an_isolated_node_does_not_change_the_map() {
+    fn a_node_that_reaches_fewer_members_does_not_change_the_map() {
         let addresses = ["10.0.0.1:1", "10.0.0.2:2"].map(|it| it.parse().unwrap());
         let mut nodes = Nodes::new(addresses.into());
-        nodes.on_report(0, INFO, &slots(&[(0, 16383, &[1, 2])]));
+        nodes.on_report(0, INFO, &slots(&[(0, 16383, &[1, 2])]), 0);
         let isolated = INFO
-            .replace("Healthy", "Failing")
+            .replace("Healthy", "Degraded")
+            .replacen("is_reachable=1", "is_reachable=0", 1)
             .replace("this_node=1", "other=1");
         let isolated = isolated.replace("this_node=0", "this_node=1");
-        nodes.on_report(1, &isolated, &slots(&[(0, 16383, &[2])]));
-        assert_eq!(nodes.choose(need(1, None), 0), Some(0));
+        nodes.on_report(1, &isolated, &slots(&[(0, 16383, &[2])]), 0);
+        assert_eq!(nodes.choose(need(1), 0), Some(0));
         let (is_healthy, state) = nodes.health(0);
         assert!(is_healthy && state["nodes"][1]["commands"] == 6, "{state}");
     }
@@ -445,10 +457,10 @@ mod tests {
     fn a_node_that_has_left_is_not_used() {
         let addresses = ["10.0.0.1:1", "10.0.0.2:2", "10.0.0.3:3"].map(|it| it.parse().unwrap());
         let mut nodes = Nodes::new(addresses.into());
-        nodes.on_report(0, INFO, &Value::Error(Vec::new()));
+        nodes.on_report(0, INFO, &Value::Error(Vec::new()), 0);
         nodes.avoid(0, 0);
         nodes.avoid(1, 0);
-        assert_eq!(nodes.choose(Need::default(), 0), None);
+        assert_eq!(nodes.choose(Need::Slot(None), 0), None);
         assert_eq!(nodes.answering().count(), 2);
     }
 }

@@ -6,7 +6,7 @@ use crate::command::session::{encode_numbers, finished_numbers};
 use crate::wire::encode::encode_request;
 
 /// Ranges in one acknowledgement, so that it fits the limits of a client that has not authenticated.
-const RANGES_MAX: usize = 500;
+pub(super) const RANGES_MAX: usize = 500;
 /// Bytes of replies after which they are acknowledged without waiting for the timer.
 const UNACKNOWLEDGED_BYTES_MAX: usize = 1 << 20;
 
@@ -19,6 +19,8 @@ pub enum Attempt {
     First = 1,
     /// A node may have executed it.
     Repeated = 2,
+    /// Its client has left: the element that it has removed is put back.
+    Revoked = 3,
 }
 
 /// The session. Its id is a secret between the balancer and the nodes.

@@ -10,13 +10,19 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::config::address::Address;
+use crate::config::parse_list;
+use crate::config::proxies::TrustedProxies;
+use crate::machine::usage::Memory;
 use crate::reactor::Reactor;
 use crate::reactor::app::Cx;
 use crate::reactor::id::PortId;
 use crate::reactor::limits::{Limits, ListenOptions, raise_descriptor_limit};
 use crate::reactor::mio_backend::MioBackend;
 use crate::reactor::protocol::Factory;
+use crate::reactor::remote::Remote;
 use crate::reactor::timer::Nanos;
+use crate::tls::watch::Watch;
+use crate::wire::proxy;
 
 use super::balancer::Balancer;
 use super::client::ClientFactory;
@@ -29,14 +35,14 @@ use super::{upstream, watch};
 const USAGE: &str = "\
 Usage: marline balance --nodes HOST:PORT,HOST:PORT,… [options]
 
-One address for a cluster: sends each command to the node that leads its key. If a node is lost, another one continues:
+One address for a cluster: connects each client to a node that leads shards. If a node is lost, another one continues:
 commands without a reply are repeated, and each write is executed once.
 
 Some nodes suffice for --nodes: the others are found. With users, --user NAME and --password-file FILE let the balancer
 find the leaders; the permissions +info +cluster|slots are enough. Clients use their own passwords.
 
-Clients are encrypted with --tls-cert and --tls-key, nodes with --tls-ca. SIGHUP reads certificates and the
-password again.
+Clients are encrypted with --tls-cert and --tls-key, nodes with --tls-ca. Renewed certificates are noticed. SIGHUP reads
+them and the password again.
 
 HTTP: /health shows all nodes, /metrics the work of the balancer; everything else is answered by the nodes.
 
@@ -44,7 +50,7 @@ Exit codes: 0 stopped · 1 cannot listen · 2 usage";
 
 const EXIT_FAILURE: i32 = 1;
 const EXIT_USAGE: i32 = 2;
-/// How long clients may wait for their last replies after SIGTERM.
+/// How long the balancer waits after SIGTERM while no client gets a reply.
 const DRAIN: Nanos = 10_000_000_000;
 /// Time between two checks whether all clients have left.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
@@ -55,7 +61,10 @@ struct Config {
     clients: SocketAddr,
     http: Option<SocketAddr>,
     has_http_on_main_port: bool,
+    http_hosts: Vec<String>,
+    trusted_proxies: TrustedProxies,
     files: Files,
+    watch: Watch,
     contents: Contents,
 }
 
@@ -93,8 +102,27 @@ pub fn grammar() -> Options {
             "HTTP at --port too: yes, no, or auto: on a loopback address unless --http-port is 0",
             "MODE",
         )
+        .optopt(
+            "",
+            "http-hosts",
+            "further host names under which / lists the nodes; *: all",
+            "LIST",
+        )
+        .optopt(
+            "",
+            "trusted-proxies",
+            "addresses and networks of proxies that may name their clients (PROXY protocol)",
+            "LIST",
+        )
         .optopt("", "user", "user that asks the nodes who leads", "NAME")
-        .optopt("", "password-file", "file with its password", "FILE")
+        .optopt("", "password-file", "file with its password", "FILE");
+    add_tls(&mut grammar).optflag("", "help", "print this help");
+    grammar
+}
+
+/// Adds the options for encrypted connections.
+fn add_tls(grammar: &mut Options) -> &mut Options {
+    grammar
         .optopt("", "tls-cert", "certificate for clients", "FILE")
         .optopt("", "tls-key", "key of the certificate", "FILE")
         .optopt(
@@ -128,8 +156,6 @@ pub fn grammar() -> Options {
             "FILE",
         )
         .optopt("", "tls-node-key", "its key", "FILE")
-        .optflag("", "help", "print this help");
-    grammar
 }
 
 fn configuration(matches: &Matches) -> Result<Config, String> {
@@ -160,6 +186,10 @@ fn configuration(matches: &Matches) -> Result<Config, String> {
         clients: SocketAddr::new(ip, port("port", "9000")?),
         http: (http > 0).then_some(SocketAddr::new(ip, http)),
         has_http_on_main_port,
+        http_hosts: parse_list(&option("http-hosts", "")),
+        trusted_proxies: TrustedProxies::parse(&parse_list(&option("trusted-proxies", "")))
+            .map_err(|reason| format!("--trusted-proxies: {reason}"))?,
+        watch: Watch::new(&files.certificates()),
         contents: files.read()?,
         files,
     })
@@ -185,12 +215,16 @@ fn serve(config: Config) -> i32 {
     let Ok(session) = ring::rand::generate::<[u8; 8]>(&ring::rand::SystemRandom::new()) else {
         return fail("cannot start", &"the system has no random numbers");
     };
-    let balancer = Balancer::new(
+    let mut balancer = Balancer::new(
         Nodes::new(config.nodes),
         u64::from_le_bytes(session.expose()),
         upstream::factory,
     );
+    balancer.limits.memory_bytes = Memory::limits().least();
+    balancer.http_hosts = config.http_hosts;
+    balancer.trusted_proxies = config.trusted_proxies;
     let mut reactor = Reactor::new(backend, balancer, limits);
+    reactor.with(|cx| cx.net.accept_preambles(proxy::length));
     reactor.with(|cx| config.contents.apply(cx));
     let accepts_http = config.has_http_on_main_port;
     let factories: [(Option<SocketAddr>, Box<dyn Factory<Balancer>>); 2] = [
@@ -213,6 +247,11 @@ fn serve(config: Config) -> i32 {
             Err(error) => return fail(&format!("cannot listen on {address}"), &error),
         }
     }
+    let (files, remote) = (config.files.without_password(), reactor.remote());
+    let paths = files.certificates();
+    config
+        .watch
+        .start(move || paths.clone(), move || reload(&files, &remote));
     handle_signals(&reactor, ports, config.files);
     reactor.with(watch::start);
     match reactor.run() {
@@ -237,15 +276,7 @@ fn handle_signals(reactor: &Reactor<MioBackend, Balancer>, ports: Vec<PortId>, f
         let mut ports = Some(ports);
         for signal in signals.forever() {
             if signal == SIGHUP {
-                match files.read() {
-                    Ok(contents) => remote.call(|cx| {
-                        contents.apply(cx);
-                        log::info!("read the certificates and the password again");
-                    }),
-                    Err(error) => {
-                        log::error!("the certificates and the password are unchanged: {error}");
-                    }
-                }
+                reload(&files, &remote);
                 continue;
             }
             let Some(ports) = ports.take() else {
@@ -256,20 +287,40 @@ fn handle_signals(reactor: &Reactor<MioBackend, Balancer>, ports: Vec<PortId>, f
                     .into_iter()
                     .for_each(|port| cx.net.stop_listening(port));
                 drain(cx);
-                let deadline = cx.net.now() + DRAIN;
-                stop(cx, deadline);
+                stop(cx, usize::MAX, 0);
             });
         }
     });
 }
 
-/// Stops when all clients have left, or at the deadline.
-fn stop(cx: &mut Cx<'_, Balancer>, deadline: Nanos) {
+/// Reads the files again. Returns whether they are in use.
+fn reload(files: &Files, remote: &Remote<Balancer>) -> bool {
+    let applied = files.read().map(|contents| {
+        remote.call(|cx| {
+            contents.apply(cx);
+            log::info!("read the files again");
+        });
+    });
+    let applied = applied.inspect_err(|error| {
+        log::error!("the certificates and the password are unchanged: {error}");
+    });
+    applied.is_ok()
+}
+
+/// Stops when all clients have left, or at the deadline. That moves on while the bytes of the requests without a reply
+/// fall below the `least` so far.
+fn stop(cx: &mut Cx<'_, Balancer>, least: usize, deadline: Nanos) {
+    let clients = cx.app.clients.values();
+    let bytes = clients.map(|it| it.conversation.bytes()).sum();
+    let (least, deadline) = match bytes < least {
+        true => (bytes, cx.net.now() + DRAIN),
+        false => (least, deadline),
+    };
     match cx.app.clients.is_empty() || cx.net.now() >= deadline {
         true => cx.net.stop(),
         false => drop(
             cx.net
-                .call_later(DRAIN_INTERVAL, move |cx| stop(cx, deadline)),
+                .call_later(DRAIN_INTERVAL, move |cx| stop(cx, least, deadline)),
         ),
     }
 }

@@ -1,30 +1,22 @@
 //! Requests to the nodes, and replies back to the clients.
 //!
-//! ```text
-//!   clients with short requests:          GET a ─┐
-//!                                         SET b ─┼▶ one connection to the leader ─▶ replies in the same order
-//!                                         GET c ─┘
-//!   a long pipeline, a transaction …:     a connection of its own, until the client leaves
-//!   HTTP:                                 a connection of its own for each request, kept for the next one
-//! ```
-//!
-//! While a client has requests without a reply, all of its further requests use the same connection. So they are
-//! executed in their order. Each connection begins with a PROXY header, so that the node applies its limits to the
-//! address of the client; only clients with the same address share one.
+//! A client that sends commands has one connection to a node from its beginning, and moves only if that node fails or
+//! leads nothing. A client that sends HTTP has one for each request, which is kept for the next one. Each connection
+//! begins with a PROXY header, so that the node applies its limits to the address of the client.
 
-use std::collections::VecDeque;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::limits::OutputLimits;
-
 use crate::reactor::timer::Nanos;
-use crate::wire::http::{date, problem};
+use crate::wire::http::{GUARD_HEADER, date, problem};
+use crate::wire::opening::{Found, Opening};
 
-use super::balancer::{Access, Balancer, Message, Scanner, Upstream};
+use super::balancer::{Balancer, Message, Scanner, Upstream};
 use super::conversation::Loss;
+use super::fence::Closing;
+use super::nodes::Need;
 use super::replies::{Replies, Responses};
 
 /// How long clients wait for a node before they get an error.
@@ -35,8 +27,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 const NO_NODE: &str = "CLUSTERDOWN no node can be reached: the command was not executed";
 /// The error of HTTP requests after a node was lost.
 const UNKNOWN: &str = "UNKNOWN the node that ran the command was lost: it may have been executed";
-/// Longest argument: that of the nodes is not longer.
-pub const ARGUMENT_BYTES_MAX: usize = 512 << 20;
+/// If a node closes a connection so soon after its subscriber has not read, that is the reason.
+const LAG: Nanos = 3_000_000_000;
+/// Bytes that the buffer for requests and replies keeps.
+const BUFFER_BYTES_MAX: usize = 1 << 20;
 /// A value of any length must fit. Reading is paused long before.
 pub const OUTPUT: OutputLimits = OutputLimits {
     high_bytes: 256 << 10,
@@ -51,7 +45,7 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let Some(client) = app.clients.get_mut(&id) else {
         return;
     };
-    if !client.conversation.has_unsent() || client.is_pausing {
+    if !client.conversation.has_unsent() || client.is_pausing || client.is_closing {
         return;
     }
     if !app.numbering.is_decided && client.conversation.has_unsent_write() {
@@ -61,122 +55,187 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         return;
     }
     if let Some(key) = client.upstream {
-        let upstream = &app.upstreams[key];
-        if upstream.owner.is_none() {
-            // Others follow when the connection is established, or after all replies.
-            if client.conversation.shareable().is_some() {
-                send(cx, id, key);
-            }
-            return;
+        let (upstream, need) = (&mut app.upstreams[key], client.need());
+        let is_misplaced = upstream.need != need
+            || matches!(need, Need::Leader(_)) && app.nodes.is_misplaced(upstream.node, now);
+        if !is_misplaced || !client.conversation.is_movable() {
+            return send(cx, id, key);
         }
-        let is_better_elsewhere = client.conversation.shareable().is_some()
-            || client.need().replica.is_none() && app.nodes.is_misplaced(upstream.node, now);
-        if !client.conversation.is_movable() || !is_better_elsewhere {
+        upstream.need = need;
+        if app
+            .nodes
+            .choose(need, now)
+            .is_none_or(|it| it == upstream.node)
+        {
             return send(cx, id, key);
         }
         client.upstream = None;
-        release(cx, key);
+        release(cx, key, true);
     }
-    connect(cx, id);
+    if !connect(cx, id) {
+        pause_client(cx, id);
+    }
+}
+
+/// Opens the connection of a client that has no requests, if a node can be used.
+pub fn connect_idle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    let client = cx.app.clients.get(&id);
+    let is_idle = client.is_some_and(|it| it.conversation.is_idle() && !it.conversation.is_raw());
+    if is_idle && !cx.net.is_disconnecting_of(id) {
+        connect(cx, id);
+    }
+}
+
+/// Examines the first bytes of this connection. If a trusted proxy names its client, nodes get that address.
+pub fn find_opening(cx: &mut Cx<'_, Balancer>, opening: &mut Opening) -> Found {
+    let (id, found) = (cx.net.id(), opening.find());
+    let Found::Proxy(named) = found else {
+        return found;
+    };
+    let named = named.filter(|&it| cx.app.trusted_proxies.accepts(cx.net.peer().ip(), it));
+    if let Some(client) = cx.app.clients.get_mut(&id).filter(|_| named.is_some()) {
+        client.address = named;
+        if let Some(key) = client.upstream.take() {
+            release(cx, key, true);
+            connect_idle(cx, id);
+        }
+    }
+    opening.find()
+}
+
+/// The client of this connection sends HTTP.
+pub fn become_http(cx: &mut Cx<'_, Balancer>) {
+    if let Some(client) = cx.app.clients.get_mut(&cx.net.id()) {
+        client.connects_on_demand = true;
+        if let Some(key) = client.upstream.take() {
+            release(cx, key, true);
+        }
+    }
 }
 
 /// The client of this connection does not read its replies: the node that sends them must wait.
 pub fn pause(cx: &mut Cx<'_, Balancer>) {
-    if let Some(conn) = own_connection(cx.app, cx.net.id()) {
+    if let Some(conn) = set_lag(cx.app, cx.net.id(), Nanos::MAX) {
         cx.net.pause_reading_of(conn);
     }
 }
 
 /// The client of this connection reads again.
 pub fn resume(cx: &mut Cx<'_, Balancer>) {
-    if let Some(conn) = own_connection(cx.app, cx.net.id()) {
+    if let Some(conn) = set_lag(cx.app, cx.net.id(), cx.net.now() + LAG) {
         cx.net.resume_reading_of(conn);
     }
 }
 
-/// The connection to a node that a client has for itself.
-fn own_connection(app: &Balancer, id: ConnId) -> Option<ConnId> {
-    let upstream = app.upstreams.get(app.clients.get(&id)?.upstream?)?;
-    upstream.conn.filter(|_| upstream.owner == Some(id))
+/// Notes until when a client counts as one that reads too slowly. Returns its connection to a node.
+fn set_lag(app: &mut Balancer, id: ConnId, until: Nanos) -> Option<ConnId> {
+    let upstream = app.upstreams.get_mut(app.clients.get(&id)?.upstream?)?;
+    upstream.lags_until = until;
+    upstream.conn
 }
 
 /// The client of this connection sends no more.
 pub fn end(cx: &mut Cx<'_, Balancer>) {
     let id = cx.net.id();
-    let conn = own_connection(cx.app, id);
+    if let Some(client) = cx.app.clients.get_mut(&id) {
+        client.conversation.on_end();
+    }
+    pass_on_end(cx, id);
+}
+
+/// Closes the sending side of a client's connection to a node, if that must learn that the client has done so. It
+/// learns that before the later requests of other clients.
+fn pass_on_end(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    let client = cx.app.clients.get(&id).filter(|client| client.has_left());
+    let upstream = client.and_then(|it| cx.app.upstreams.get_mut(it.upstream?));
+    if let Some((conn, upstream)) = upstream.and_then(|it| Some((it.conn?, it))) {
+        upstream.is_half_closed = true;
+        cx.net.lose_write(conn);
+    }
+}
+
+/// The client of this connection has left. It stays until the elements that it has not got are put back.
+pub fn leave(cx: &mut Cx<'_, Balancer>) {
+    let id = cx.net.id();
     let Some(client) = cx.app.clients.get_mut(&id) else {
         return;
     };
-    client.has_ended = true;
-    if let Some(conn) = conn.filter(|_| client.has_left()) {
-        cx.net.post(conn, Message::End);
+    let is_idle = client.conversation.is_idle() && !client.conversation.is_raw();
+    let (upstream, is_revoking) = (client.upstream.take(), client.conversation.revoke());
+    (client.is_closing, client.failing_since) = (false, None);
+    if let Some(key) = upstream {
+        release(cx, key, is_idle);
+    }
+    match is_revoking {
+        true => forward(cx, id),
+        false => drop(cx.app.clients.remove(&id)),
     }
 }
 
-/// The client of this connection has left.
-pub fn leave(cx: &mut Cx<'_, Balancer>) {
-    let client = cx.app.clients.remove(&cx.net.id());
-    let upstream = client.and_then(|client| client.upstream);
-    // A shared connection drops the reply.
-    let own = upstream.filter(|&key| {
-        let upstream = cx.app.upstreams.get(key);
-        upstream.is_some_and(|upstream| upstream.owner.is_some())
-    });
-    if let Some(key) = own {
-        release(cx, key);
+/// Disconnects a client after the replies that it was sent, or forgets one that has left.
+pub(super) fn disconnect(cx: &mut Cx<'_, Balancer>, id: ConnId) {
+    let client = cx.app.clients.get(&id);
+    if !client.is_some_and(|it| it.conversation.is_revoking()) {
+        return cx.net.lose(id);
+    }
+    if let Some(key) = cx.app.clients.remove(&id).and_then(|it| it.upstream) {
+        release(cx, key, true);
     }
 }
 
-/// Disconnects every client as soon as it has its replies.
+/// Accepts no further request, and disconnects every client as soon as it has its replies.
 pub fn drain(cx: &mut Cx<'_, Balancer>) {
     cx.app.is_draining = true;
+    for client in cx.app.clients.values_mut().filter(|it| it.http.is_none()) {
+        let conversation = &mut client.conversation;
+        if !conversation.is_raw() && conversation.last_reply().is_none() {
+            conversation.end_with(b"");
+        }
+    }
     let clients: Vec<ConnId> = cx.app.clients.keys().copied().collect();
     clients.into_iter().for_each(|id| settle(cx, id));
 }
 
-/// Closes the connection to a node that its owner does not need any more.
-fn release(cx: &mut Cx<'_, Balancer>, key: usize) {
+/// Closes a connection to a node that its client does not need any more. One that `is_idle` is reset: otherwise its
+/// port would be in use for a minute.
+fn release(cx: &mut Cx<'_, Balancer>, key: usize, is_idle: bool) {
     if let Some(upstream) = cx.app.upstreams.get_mut(key) {
         upstream.owner = None;
+        match upstream.conn.or(upstream.opening) {
+            Some(conn) if is_idle => cx.net.abort(conn),
+            Some(conn) => cx.net.lose(conn),
+            None => {}
+        }
         if let Some(connector) = upstream.connector.take() {
             cx.net.disconnect(connector);
         }
     }
 }
 
-/// Finds a connection for the requests of a client, which has none.
-fn connect(cx: &mut Cx<'_, Balancer>, id: ConnId) {
-    let now = cx.net.now();
-    let Some(client) = cx.app.clients.get_mut(&id) else {
-        return;
+/// Finds a connection for a client that has none. Returns false if no node can be used.
+fn connect(cx: &mut Cx<'_, Balancer>, id: ConnId) -> bool {
+    let client = cx.app.clients.get(&id);
+    let chosen = client.and_then(|it| Some((cx.app.nodes.choose(it.need(), cx.net.now())?, it)));
+    let Some((node, client)) = chosen else {
+        return false;
     };
-    let Some(node) = cx.app.nodes.choose(client.need(), now) else {
-        return pause_client(cx, id);
-    };
-    let (access, address) = (client.access(), client.address);
-    let is_shared = client.conversation.shareable().is_some();
-    let key = match is_shared {
-        true => cx.app.shared.get(&(node, access.clone())).copied(),
-        false => cx.app.take_idle(node, &access),
-    };
-    let owner = (!is_shared).then_some(id);
-    let key = key.unwrap_or_else(|| open(cx, node, access, owner, address));
-    let app = &mut *cx.app;
-    let (Some(client), Some(upstream)) = (app.clients.get_mut(&id), app.upstreams.get_mut(key))
-    else {
-        return;
-    };
-    client.upstream = Some(key);
-    upstream.owner = owner;
-    if is_shared && upstream.conn.is_none() {
-        upstream.waiting.push_back((id, 0));
+    let (http, need) = (client.http_access(), client.need());
+    let idle = http.and_then(|access| cx.app.take_idle(node, &access));
+    let key = idle.unwrap_or_else(|| open(cx, node, id));
+    let upstream = &mut cx.app.upstreams[key];
+    (upstream.owner, upstream.need) = (Some(id), need);
+    if let Some(client) = cx.app.clients.get_mut(&id) {
+        client.upstream = Some(key);
+        client.conversation.on_connected();
     }
     send(cx, id, key);
+    true
 }
 
-/// Lets a client try again later.
+/// Lets a client with requests try again later.
 fn pause_client(cx: &mut Cx<'_, Balancer>, id: ConnId) {
-    if let Some(client) = cx.app.clients.get_mut(&id) {
+    let client = cx.app.clients.get_mut(&id);
+    if let Some(client) = client.filter(|it| it.conversation.has_unsent() && !it.is_pausing) {
         client.failing_since.get_or_insert(cx.net.now());
         client.is_pausing = true;
         cx.net.call_later(PAUSE, move |cx| try_again(cx, id));
@@ -186,13 +245,22 @@ fn pause_client(cx: &mut Cx<'_, Balancer>, id: ConnId) {
 fn try_again(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     if let Some(client) = cx.app.clients.get_mut(&id) {
         client.is_pausing = false;
-        let waited = |since: Nanos| cx.net.now().saturating_sub(since);
-        let is_late = client.failing_since.is_some_and(|it| waited(it) >= WAIT);
-        match is_late && !client.conversation.is_waiting() {
+        match is_late(cx, id) {
             true => give_up(cx, id),
             false => forward(cx, id),
         }
     }
+}
+
+/// Whether no node has the requests of a client, and none has answered them for too long.
+fn is_late(cx: &Cx<'_, Balancer>, id: ConnId) -> bool {
+    let client = cx
+        .app
+        .clients
+        .get(&id)
+        .filter(|it| !it.conversation.is_waiting());
+    let since = client.and_then(|client| client.failing_since);
+    since.is_some_and(|since| cx.net.now().saturating_sub(since) >= WAIT)
 }
 
 /// No node has accepted the requests of a client in time.
@@ -202,14 +270,20 @@ fn give_up(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     };
     client.failing_since = None;
     let is_unknown = client.conversation.may_have_written();
-    let (count, is_whole) = client.conversation.fail();
+    let (may_write_later, (count, is_whole)) = (
+        client.conversation.may_write_later(),
+        client.conversation.fail(),
+    );
+    if may_write_later {
+        raise_fence(cx);
+    }
     cx.app.metrics.failed.inc_by(count as u64);
     if !is_unknown {
         reply_errors(cx, id, count, NO_NODE);
     }
     match is_whole && !is_unknown {
         true => settle(cx, id),
-        false => cx.net.lose(id),
+        false => disconnect(cx, id),
     }
 }
 
@@ -220,50 +294,86 @@ pub(super) fn send(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
     else {
         return;
     };
-    let Some(conn) = upstream.conn else { return };
-    let (is_shared, out) = (upstream.owner.is_none(), &mut app.buffer);
-    let count = (client.conversation).take_unsent(&mut app.numbering, is_shared, cx.net.now(), out);
+    let Some(conn) = upstream.conn.filter(|_| !upstream.is_half_closed) else {
+        return;
+    };
+    if !client.conversation.has_unsent() {
+        return;
+    } else if client.conversation.is_revoking() && !upstream.is_guarded {
+        return disconnect(cx, id);
+    } else if !app.fence.admits(upstream.node) {
+        return pause_client(cx, id);
+    }
+    let (scripts, out) = (
+        upstream.is_guarded.then_some(&mut app.scripts),
+        &mut app.buffer,
+    );
+    (client.conversation).take_unsent(&mut app.numbering, scripts, cx.net.now(), out);
+    // Bytes that are only passed on may get no reply.
+    client
+        .failing_since
+        .take_if(|_| client.conversation.is_raw());
+    if let Some(guard) = upstream.guard.filter(|_| client.http.is_some()) {
+        add_header(out, GUARD_HEADER, &app.fence.text(guard));
+    }
     cx.net.write_buf_to(conn, out);
-    if is_shared && count > 0 {
-        upstream.waiting.push_back((id, count));
-    } else if !is_shared && client.has_left() {
-        cx.net.post(conn, Message::End);
+    out.shrink_to(BUFFER_BYTES_MAX);
+    if client.conversation.has_ended() {
+        pass_on_end(cx, id);
     }
 }
 
-/// Opens a connection to a node, for the client with this address.
-fn open(
-    cx: &mut Cx<'_, Balancer>,
-    node: usize,
-    access: Access,
-    owner: Option<ConnId>,
-    client: Option<SocketAddr>,
-) -> usize {
-    let it = cx.app.nodes.get(node);
-    let (port, scanner) = match access {
-        Access::Commands(..) => (it.address.port(), Scanner::Replies(Replies::default())),
-        Access::Http(..) => (it.http_port, Scanner::Responses(Responses::default())),
-    };
-    let target = it.address.clone().with_port(port).to_string();
-    if owner.is_none() {
-        let next = cx.app.upstreams.vacant_key();
-        cx.app.shared.insert((node, access.clone()), next);
+/// Adds a header after the first line of an HTTP request.
+fn add_header(request: &mut Vec<u8>, name: &str, value: &str) {
+    let start = request.len() - request.trim_ascii_start().len();
+    if let Some(end) = memchr::memchr(b'\n', &request[start..]) {
+        let at = start + end + 1;
+        request.splice(at..at, format!("{name}: {value}\r\n").into_bytes());
     }
+}
+
+/// Ends the guards of all closed connections before any node gets a further request.
+pub(super) fn raise_fence(cx: &mut Cx<'_, Balancer>) {
+    cx.app.fence.height += 1;
+    for &conn in cx.app.watches.values() {
+        cx.net.post(conn, Message::Fence);
+    }
+}
+
+/// Opens a connection to a node for a client.
+fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize {
+    let (it, client) = (cx.app.nodes.get(node), &cx.app.clients[&id]);
+    let (port, scanner) = match client.http {
+        None => (it.address.port(), Scanner::Replies(Replies::default())),
+        Some(_) => (it.http_port, Scanner::Responses(Responses::default())),
+    };
     let key = cx.app.upstreams.insert(Upstream {
         node,
-        access,
-        owner,
+        need: client.need(),
+        http: client.http_access(),
+        owner: Some(id),
         connector: None,
         opening: None,
         conn: None,
-        waiting: VecDeque::new(),
         scanner,
         partial: Vec::new(),
         is_streaming: false,
+        guard: None,
+        is_guarded: false,
+        lags_until: 0,
+        doubts: cx.app.fence.of(node).doubts,
+        is_half_closed: false,
+        has_ended: false,
         loss: Loss::Closed,
     });
-    let factory = (cx.app.upstream_factory)(key, client);
-    cx.app.upstreams[key].connector = Some(cx.net.connect(target, factory));
+    let factory = (cx.app.upstream_factory)(key, client.address);
+    cx.app.upstreams[key].connector = Some(match it.resolved {
+        Some(mut address) => {
+            address.set_port(port);
+            (cx.net).connect_at(address, it.address.host().to_string(), factory)
+        }
+        None => (cx.net).connect(it.address.clone().with_port(port).to_string(), factory),
+    });
     key
 }
 
@@ -273,22 +383,25 @@ pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     let Some(client) = app.clients.get_mut(&id) else {
         return;
     };
-    if !client.conversation.is_idle() || client.conversation.is_raw() {
+    let conversation = &client.conversation;
+    let (last_reply, has_ended) = (conversation.last_reply(), conversation.has_ended());
+    if !conversation.is_idle() || conversation.is_raw() && last_reply.is_none() {
         return forward(cx, id);
     }
     let is_last = match &client.http {
         Some(request) => request.is_last,
-        None => client.has_ended,
+        None => has_ended || last_reply.is_some() || conversation.is_revoking(),
     };
+    cx.net.write_to(id, last_reply.unwrap_or_default());
     if is_last || app.is_draining {
-        return cx.net.lose(id);
+        return disconnect(cx, id);
     }
     if client.http.is_some() {
         if let Some(key) = client.upstream.take() {
             let upstream = &mut app.upstreams[key];
             let is_last = matches!(&upstream.scanner, Scanner::Responses(it) if it.is_last());
             upstream.owner = None;
-            if !is_last && !client.has_ended {
+            if !is_last && !has_ended {
                 app.idle.push(key);
             }
         }
@@ -320,15 +433,11 @@ fn reply_errors(cx: &mut Cx<'_, Balancer>, id: ConnId, count: usize, text: &str)
 pub(super) fn retire(app: &mut Balancer, key: usize) {
     app.idle.retain(|idle| *idle != key);
     if let Some(upstream) = app.upstreams.get_mut(key) {
-        (upstream.opening, upstream.conn) = (None, None);
-        let place = (upstream.node, upstream.access.clone());
-        if app.shared.get(&place) == Some(&key) {
-            app.shared.remove(&place);
-        }
+        (upstream.opening, upstream.conn, upstream.guard) = (None, None, None);
     }
 }
 
-/// Closes a connection to a node, so that its clients continue elsewhere.
+/// Closes a connection to a node, so that its client continues elsewhere.
 pub(super) fn abandon(cx: &mut Cx<'_, Balancer>, key: usize, loss: Loss) {
     if let Some(upstream) = cx.app.upstreams.get_mut(key) {
         upstream.loss = loss;
@@ -355,7 +464,7 @@ pub(super) fn evacuate(cx: &mut Cx<'_, Balancer>, node: usize, is_forced: bool) 
         .iter()
         .filter(|(_, upstream)| upstream.node == node);
     let movable = own.filter(|(_, upstream)| {
-        is_forced || !upstream.is_streaming && upstream.clients().all(can_move)
+        is_forced || !upstream.is_streaming && upstream.owner.is_none_or(can_move)
     });
     for key in movable.map(|(key, _)| key).collect::<Vec<_>>() {
         abandon(cx, key, Loss::Abandoned);
@@ -369,40 +478,37 @@ pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool
     let Some(upstream) = cx.app.upstreams.try_remove(key) else {
         return;
     };
-    let has_requests = |id: ConnId| {
-        let client = cx.app.clients.get(&id);
-        client.is_some_and(|client| client.conversation.is_waiting() && !client.has_ended)
-    };
+    let client = upstream.owner.and_then(|id| cx.app.clients.get_mut(&id));
+    let client = client.filter(|client| client.upstream == Some(key));
+    let has_requests = (client.as_ref())
+        .is_some_and(|it| it.conversation.is_waiting() && !it.conversation.has_ended());
     // Connections are also closed for a good reason: after QUIT, or because no client needs them.
     let has_failed = upstream.connector.is_some() && upstream.loss == Loss::Closed;
-    if has_failed && (!was_connected || upstream.clients().any(has_requests)) {
+    let is_subscribed = client
+        .as_ref()
+        .is_some_and(|it| it.conversation.is_subscribed());
+    let is_too_slow = has_failed && is_subscribed && upstream.lags_until > now;
+    if has_failed && (!was_connected || has_requests) && !is_too_slow {
         cx.app.nodes.avoid(upstream.node, now);
     }
-    // The first client was getting a reply.
-    let (mut is_cut, mut loss) = (upstream.is_streaming, upstream.loss);
-    for id in upstream.clients() {
-        // A client can be listed twice.
-        let client = cx.app.clients.get_mut(&id);
-        if let Some(client) = client.filter(|client| client.upstream == Some(key)) {
-            client.upstream = None;
-            cx.net.resume_reading_of(id);
-            if !was_connected || resume_elsewhere(cx, id, loss, is_cut) {
-                match upstream.loss {
-                    Loss::Refused => pause_client(cx, id),
-                    Loss::Closed | Loss::Abandoned => settle(cx, id),
-                }
-            }
-        }
-        is_cut = false;
-        if loss == Loss::Refused {
-            loss = Loss::Abandoned;
+    let (Some(id), Some(client)) = (upstream.owner, client) else {
+        return;
+    };
+    client.upstream = None;
+    cx.net.resume_reading_of(id);
+    if !was_connected || resume_elsewhere(cx, id, &upstream, upstream.is_streaming || is_too_slow) {
+        match upstream.loss {
+            _ if is_late(cx, id) => give_up(cx, id),
+            Loss::Refused => pause_client(cx, id),
+            Loss::Closed | Loss::Abandoned => settle(cx, id),
         }
     }
 }
 
 /// Prepares the requests of a client for another node, or fails them. Returns false if it is disconnected.
-fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, loss: Loss, is_cut: bool) -> bool {
-    let (now, app) = (cx.net.now(), &mut *cx.app);
+/// `is_cut`: it misses replies or messages that no other node can send.
+fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_cut: bool) -> bool {
+    let (now, app, loss) = (cx.net.now(), &mut *cx.app, lost.loss);
     let Some(client) = app.clients.get_mut(&id) else {
         return false;
     };
@@ -415,13 +521,68 @@ fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, loss: Loss, is_cut: b
             .on_lost(loss, now, app.numbering.is_accepted)
     {
         app.metrics.repeated.inc_by(was_waiting);
-        client.failing_since.take_if(|_| loss != Loss::Refused);
+        // A client that waits for an element also waits for a node that has one.
+        let is_refused = loss == Loss::Refused && client.conversation.has_unsent();
+        client.failing_since =
+            match was_waiting > 0 && !client.conversation.is_blocked() || is_refused {
+                true => client.failing_since.or(Some(now)),
+                false => None,
+            };
         cx.net.write_to(id, message);
         return true;
     }
     app.metrics.lost.inc_by(was_waiting);
-    if client.http.is_none() || is_cut {
-        cx.net.lose(id);
+    if client.conversation.may_write_later() {
+        // The connections of a node that is killed end in order too.
+        if let Some(&watch) = app.watches.get(&lost.node).filter(|_| lost.has_ended) {
+            client.is_closing = true;
+            let (node, doubts) = (lost.node, lost.doubts);
+            app.fence.closing.push(Closing {
+                client: id,
+                node,
+                doubts,
+                is_cut,
+            });
+            cx.net.post(watch, Message::Confirm(id));
+            return false;
+        }
+        raise_fence(cx);
+    }
+    fail_client(cx, id, is_cut)
+}
+
+/// Ends the clients that wait for a sign of life of their node, as far as `condition` holds. `doubts`: its answer.
+pub(super) fn end_closing(
+    cx: &mut Cx<'_, Balancer>,
+    doubts: Option<i64>,
+    condition: impl Fn(&Closing) -> bool,
+) {
+    let ended: Vec<Closing> = cx
+        .app
+        .fence
+        .closing
+        .extract_if(.., |it| condition(it))
+        .collect();
+    for closing in ended {
+        if closing.doubts != doubts {
+            raise_fence(cx);
+        }
+        let client = cx.app.clients.get(&closing.client);
+        let is_waiting = client.is_some_and(|it| !it.conversation.is_revoking());
+        if is_waiting && fail_client(cx, closing.client, closing.is_cut) {
+            settle(cx, closing.client);
+        }
+    }
+}
+
+/// Disconnects a client whose requests cannot be repeated. Returns true if it has got an HTTP error instead.
+fn fail_client(cx: &mut Cx<'_, Balancer>, id: ConnId, is_cut: bool) -> bool {
+    let Some(client) = cx.app.clients.get_mut(&id) else {
+        return false;
+    };
+    client.is_closing = client.http.is_none() || is_cut;
+    if client.is_closing {
+        disconnect(cx, id);
         return false;
     }
     let (count, _) = client.conversation.fail();
@@ -429,22 +590,22 @@ fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, loss: Loss, is_cut: b
     true
 }
 
-/// The node does not accept the clients of a connection: they get `reply`, and are disconnected. It has not failed, so
-/// other clients keep using it.
+/// The node does not accept the client of a connection: it gets `reply`, and is disconnected. The node has not failed,
+/// so other clients keep using it.
 pub(super) fn reject(cx: &mut Cx<'_, Balancer>, key: usize, reply: &[u8]) {
-    let Some(upstream) = cx.app.upstreams.get_mut(key) else {
-        return;
-    };
-    let waiting = upstream.waiting.drain(..).map(|(id, _)| id);
-    for id in upstream.owner.into_iter().chain(waiting) {
-        let client = cx.app.clients.get_mut(&id);
-        if let Some(client) = client.filter(|client| client.upstream == Some(key)) {
-            client.upstream = None;
+    let id = cx.app.upstreams.get(key).and_then(|it| it.owner);
+    if let Some((id, client)) = id.and_then(|id| Some((id, cx.app.clients.get_mut(&id)?))) {
+        client.upstream = None;
+        // A node denies a client at its first command, and does not if that is HTTP.
+        let is_early = client.conversation.is_idle() && !client.conversation.is_raw();
+        if is_early && reply.starts_with(b"-DENIED ") {
+            client.connects_on_demand = true;
+        } else {
             client.conversation.fail();
             cx.net.write_to(id, reply);
-            cx.net.lose(id);
+            disconnect(cx, id);
         }
     }
     retire(cx.app, key);
-    release(cx, key);
+    release(cx, key, true);
 }

@@ -37,8 +37,8 @@ enum Part {
     Tracking(Vec<u8>),
 }
 
-/// What a connection remembers. Connections with equal settings are interchangeable.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// What a connection remembers.
+#[derive(Debug, Default)]
 pub struct Settings {
     /// The request that sets each part.
     parts: BTreeMap<Part, Vec<u8>>,
@@ -46,6 +46,7 @@ pub struct Settings {
     early: BTreeSet<Part>,
     is_resp3: bool,
     reads_replicas: bool,
+    avoids_eviction: bool,
 }
 
 impl Settings {
@@ -60,7 +61,10 @@ impl Settings {
             CommandId::Select => Part::Database,
             CommandId::ClientSetname => Part::Name,
             CommandId::ClientSetinfo => Part::Library(args.at(2).to_ascii_lowercase()),
-            CommandId::ClientNoEvict => Part::NoEvict,
+            CommandId::ClientNoEvict => {
+                self.avoids_eviction = parse::is(args.at(2), "ON");
+                Part::NoEvict
+            }
             CommandId::ClientNoTouch => Part::NoTouch,
             CommandId::ClientAck => Part::Ack,
             CommandId::ClientTracking if parse::is(args.at(2), "OFF") => {
@@ -76,7 +80,7 @@ impl Settings {
     }
 
     fn set(&mut self, part: Part, text: Vec<u8>) {
-        match part == Part::Login || self.parts.contains_key(&Part::Login) {
+        match part == Part::Login || self.has_login() {
             true => self.early.remove(&part),
             false => self.early.insert(part.clone()),
         };
@@ -118,6 +122,16 @@ impl Settings {
     /// Whether reads may go to any replica.
     pub fn reads_replicas(&self) -> bool {
         self.reads_replicas
+    }
+
+    /// Whether `maxmemory-clients` spares the client.
+    pub fn avoids_eviction(&self) -> bool {
+        self.avoids_eviction
+    }
+
+    /// Whether the client has logged in.
+    pub fn has_login(&self) -> bool {
+        self.parts.contains_key(&Part::Login)
     }
 
     /// Whether replies are in RESP3.

@@ -1,25 +1,27 @@
-//! A connection to a node: it is given the settings of its clients, and passes replies to them.
+//! A connection to a node: it is given the settings of its client, and passes replies to it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::order::refusal::{Refusal, refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
-use crate::wire::opening::proxy_header;
+use crate::wire::opening::{KILLED, proxy_header};
 
-use super::balancer::{Access, Balancer, Message, Scanner};
+use super::balancer::{Balancer, Scanner};
 use super::conversation::{Loss, Verdict};
+use super::eviction;
 use super::relay::{self, OUTPUT, reject, retire};
-use super::replies::{self, Malformed, Refusal};
+use super::replies::Malformed;
 use super::watch;
 
-/// Unused connections are closed after this time. Nodes close theirs for HTTP after 60 s.
+/// Unused connections for HTTP are closed after this time. Nodes close theirs after 60 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The first bytes of the errors with which a node refuses the address of a client, or the header that names it.
+/// The first bytes of the errors with which a node refuses a client or its address, or the header that names it.
 const REFUSALS: [&[u8]; 3] = [
     b"-DENIED ",
-    b"-ERR max number of clients per address",
+    b"-ERR max number of clients",
     b"-ERR unknown command 'PROXY'",
 ];
 /// A longer reply is passed on as it arrives. If its node is lost meanwhile, the client is disconnected.
@@ -34,14 +36,16 @@ struct UpstreamProtocol {
     client: Option<SocketAddr>,
     /// Replies to settings that are missing.
     settings: usize,
+    /// Whether the first of them is that to the guard, which a node of an earlier release does not know.
+    is_guard_next: bool,
     has_received: bool,
 }
 
 /// Why the replies of a node are not read further.
 enum Stop {
-    /// The clients continue on another connection.
+    /// The client continues on another connection.
     Repeat(Loss),
-    /// The first client is disconnected.
+    /// The client is disconnected.
     Close,
 }
 
@@ -52,8 +56,8 @@ impl From<Malformed> for Stop {
 }
 
 impl UpstreamProtocol {
-    /// Removes the replies to settings from `data`. Returns `None` if the node has rejected the clients or a setting:
-    /// their requests would run as another user, or in another database.
+    /// Removes the replies to settings from `data`. Returns `None` if the node has rejected the client or a setting:
+    /// its requests would run as another user, or in another database.
     fn check_opening<'d>(
         &mut self,
         cx: &mut Cx<'_, Balancer>,
@@ -66,13 +70,22 @@ impl UpstreamProtocol {
         }
         while self.settings > 0 && !data.is_empty() {
             let upstream = cx.app.upstreams.get_mut(self.key)?;
-            let refusal = replies::refusal(data).filter(|&it| it != Refusal::Denied);
+            let refusal = refusal(data).filter(|&it| it != Refusal::Denied);
             if upstream.scanner.is_between() && refusal.is_some() {
                 relay::abandon(cx, self.key, Loss::Refused);
                 return None;
             }
             match upstream.scanner.next(data, false) {
-                Ok((used, is_complete)) if !(is_complete && upstream.scanner.is_error()) => {
+                Ok((used, is_complete))
+                    if !(is_complete && upstream.scanner.is_error()) || self.is_guard_next =>
+                {
+                    if self.is_guard_next && is_complete {
+                        (self.is_guard_next, upstream.is_guarded) =
+                            (false, !upstream.scanner.is_error());
+                        if data.starts_with(b"+") {
+                            cx.app.limits.learn(&data[..used]);
+                        }
+                    }
                     self.settings -= usize::from(is_complete);
                     data = &data[used..];
                     if self.settings == 0 {
@@ -80,7 +93,7 @@ impl UpstreamProtocol {
                     }
                 }
                 _ => {
-                    log::info!("closing clients: a node no longer accepts their login or settings");
+                    log::info!("closing a client: a node no longer accepts its login or settings");
                     reject(cx, self.key, b"");
                     return None;
                 }
@@ -95,77 +108,66 @@ impl UpstreamProtocol {
             return;
         };
         upstream.conn = upstream.opening.take();
-        let clients: Vec<ConnId> = upstream.clients().collect();
-        upstream.waiting.clear();
-        clients
-            .into_iter()
-            .for_each(|id| relay::send(cx, id, self.key));
+        if let Some(id) = upstream.owner {
+            relay::forward(cx, id);
+        }
     }
 
-    /// Passes replies to their clients, one client after the other.
-    fn relay(&self, cx: &mut Cx<'_, Balancer>, mut data: &[u8]) {
-        while !data.is_empty() {
-            let upstream = cx.app.upstreams.get(self.key);
-            let Some(id) = upstream.and_then(|upstream| upstream.clients().next()) else {
-                // The node closes the connection, and sends the reason.
-                return cx.net.abort_connection();
-            };
-            let mut out = std::mem::take(&mut cx.app.buffer);
-            let result = take_replies(cx.app, self.key, id, &mut data, &mut out);
-            cx.net.write_buf_to(id, &mut out);
-            cx.app.buffer = out;
-            match result {
-                Ok(()) => self.continue_client(cx, id),
-                Err(Stop::Repeat(loss)) => return relay::abandon(cx, self.key, loss),
-                Err(Stop::Close) => {
-                    // Its connection lingers, and no other node may get its requests meanwhile.
-                    if let Some(client) = cx.app.clients.get_mut(&id) {
-                        client.upstream = None;
-                        client.conversation.fail();
-                    }
-                    cx.net.lose(id);
-                    return relay::abandon(cx, self.key, Loss::Abandoned);
+    /// Passes replies to the client.
+    fn relay(&self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
+        let Some(id) = cx.app.upstreams.get(self.key).and_then(|it| it.owner) else {
+            // The node closes the connection, and sends the reason.
+            return cx.net.abort_connection();
+        };
+        if cx.net.is_disconnecting_of(id)
+            && let Some(client) = cx.app.clients.get_mut(&id)
+        {
+            client.conversation.on_gone();
+        }
+        let mut out = std::mem::take(&mut cx.app.buffer);
+        let result = take_replies(cx.app, self.key, id, data, &mut out);
+        cx.net.write_buf_to(id, &mut out);
+        cx.app.buffer = out;
+        match result {
+            Ok(()) => relay::settle(cx, id),
+            Err(Stop::Repeat(loss)) => relay::abandon(cx, self.key, loss),
+            Err(Stop::Close) => {
+                // Its connection lingers, and no other node may get its requests meanwhile.
+                let mut is_late = false;
+                if let Some(client) = cx.app.clients.get_mut(&id) {
+                    (client.upstream, is_late) = (None, client.conversation.may_write_later());
+                    client.is_closing = true;
+                    client.conversation.fail();
+                }
+                relay::disconnect(cx, id);
+                relay::abandon(cx, self.key, Loss::Abandoned);
+                if is_late {
+                    relay::raise_fence(cx);
                 }
             }
         }
         watch::acknowledge(cx, false);
-    }
-
-    /// Sends the next requests of a client that has got replies. It leaves a shared connection after the last one.
-    fn continue_client(&self, cx: &mut Cx<'_, Balancer>, id: ConnId) {
-        let is_shared = cx
-            .app
-            .upstreams
-            .get(self.key)
-            .is_some_and(|it| it.owner.is_none());
-        match cx.app.clients.get_mut(&id) {
-            Some(client) if is_shared && client.conversation.is_waiting() => return,
-            Some(client) if is_shared => client.upstream = None,
-            _ => {}
-        }
-        relay::settle(cx, id);
+        eviction::evict(cx);
     }
 }
 
-/// Moves the replies for the first client of a connection from `data` to `out`. That client may have left.
+/// Moves the replies for the client of a connection from `data` to `out`.
 fn take_replies(
     app: &mut Balancer,
     key: usize,
     id: ConnId,
-    data: &mut &[u8],
+    mut data: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Stop> {
-    let (upstream, mut client) = (&mut app.upstreams[key], app.clients.get_mut(&id));
+    let upstream = &mut app.upstreams[key];
+    let client = app.clients.get_mut(&id).ok_or(Stop::Close)?;
     let is_http = matches!(upstream.scanner, Scanner::Responses(_));
-    let is_head =
-        (client.as_ref()).is_some_and(|it| it.http.as_ref().is_some_and(|request| request.is_head));
+    let is_head = client.http.as_ref().is_some_and(|request| request.is_head);
     while !data.is_empty() {
-        if client
-            .as_ref()
-            .is_some_and(|it| it.conversation.is_raw() && it.conversation.is_idle())
-        {
+        if client.conversation.is_raw() && client.conversation.is_idle() {
+            client.failing_since = None;
             out.append(&mut upstream.partial);
-            out.extend_from_slice(std::mem::take(data));
+            out.extend_from_slice(data.strip_suffix(KILLED).unwrap_or(data));
             break;
         }
         let (used, is_complete) = upstream.scanner.next(data, is_head)?;
@@ -193,13 +195,14 @@ fn take_replies(
         );
         let reply = if whole.is_empty() { piece } else { &whole };
         let rest = if was_streamed { &[] } else { reply };
-        let (verdict, is_finished) = match &mut client {
-            Some(client) if is_http => {
-                client.conversation.finish_first(false, false);
-                (Verdict::Pass, true)
-            }
-            Some(client) => client.conversation.on_reply(reply, &mut app.numbering),
-            None => (Verdict::Hide, true),
+        let conversation = &mut client.conversation;
+        // Invalidations and other messages arrive also from a node that answers nothing.
+        let is_message = !is_http && conversation.is_message(reply);
+        let verdict = if is_http {
+            conversation.finish_first(&[]);
+            Verdict::Pass
+        } else {
+            conversation.on_reply(reply, &mut app.numbering, &mut app.scripts)
         };
         match verdict {
             Verdict::Pass => out.extend_from_slice(rest),
@@ -209,18 +212,8 @@ fn take_replies(
             Verdict::Repeat(loss) => return Err(Stop::Repeat(loss)),
             Verdict::Close => return Err(Stop::Close),
         }
-        if let Some(client) = client
-            .as_mut()
-            .filter(|it| verdict != Verdict::Hide || it.conversation.is_idle())
-        {
+        if verdict != Verdict::Hide && !is_message || conversation.is_idle() {
             client.failing_since = None;
-        }
-        if let Some((_, count)) = upstream.waiting.front_mut().filter(|_| is_finished) {
-            *count -= 1;
-            if *count == 0 {
-                upstream.waiting.pop_front();
-                break;
-            }
         }
     }
     Ok(())
@@ -229,18 +222,25 @@ fn take_replies(
 impl Protocol<Balancer> for UpstreamProtocol {
     fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
         let app = &mut *cx.app;
-        let Some(upstream) = app.upstreams.get_mut(self.key) else {
+        let upstream = app.upstreams.get_mut(self.key);
+        let used = upstream.and_then(|it| Some((app.clients.get(&it.owner?)?, it)));
+        let Some((client, upstream)) = used else {
             return cx.net.abort_connection();
         };
-        upstream.opening = Some(cx.net.id());
+        let guard = app.fence.next_guard();
+        (upstream.opening, upstream.guard) = (Some(cx.net.id()), Some(guard));
         if app.nodes.get(upstream.node).knows_proxy_header {
             cx.net.write(proxy_header(self.client).as_bytes());
         }
-        if let Access::Commands(_, settings) = &upstream.access {
-            let (requests, count) = settings.requests();
-            self.settings = count;
+        if upstream.http.is_some() {
+            cx.net.set_timeout(Some(IDLE_TIMEOUT));
+        } else {
+            let (requests, count) = client.conversation.settings().requests();
+            (self.settings, self.is_guard_next) = (count + 1, true);
             // After an empty line, no request of a client can turn the connection into one for HTTP.
             cx.net.write(b"\r\n");
+            let pipeline = client.conversation.pipeline();
+            cx.net.write(&app.fence.announcement(guard, &pipeline));
             cx.net.write(&requests);
         }
         if self.settings == 0 {
@@ -268,19 +268,18 @@ impl Protocol<Balancer> for UpstreamProtocol {
 
     fn timed_out(&mut self, cx: &mut Cx<'_, Balancer>) {
         let upstream = cx.app.upstreams.get(self.key);
-        if upstream.is_none_or(|it| it.owner.is_none() && it.waiting.is_empty()) {
+        if upstream.is_none_or(|it| it.owner.is_none()) {
             retire(cx.app, self.key);
             cx.net.lose_connection();
         }
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Balancer>) {
+        if let Some(upstream) = cx.app.upstreams.get_mut(self.key) {
+            upstream.has_ended = true;
+        }
         retire(cx.app, self.key);
         cx.net.lose_connection();
-    }
-
-    fn message(&mut self, cx: &mut Cx<'_, Balancer>, _: Message) {
-        cx.net.lose_write_connection();
     }
 }
 
@@ -307,11 +306,11 @@ impl Factory<Balancer> for UpstreamFactory {
     ) -> Option<Box<dyn Protocol<Balancer>>> {
         self.was_connected = true;
         cx.net.set_output_limits(OUTPUT);
-        cx.net.set_timeout(Some(IDLE_TIMEOUT));
         Some(Box::new(UpstreamProtocol {
             key: self.key,
             client: self.client,
             settings: 0,
+            is_guard_next: false,
             has_received: false,
         }))
     }

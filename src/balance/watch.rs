@@ -1,5 +1,5 @@
 //! The state of the nodes: each is asked four times a second for its view of the cluster, and is sent the
-//! acknowledgements of the balancer's session.
+//! acknowledgements of the balancer's session and its [fence](super::fence).
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::reactor::app::Cx;
+use crate::reactor::id::ConnId;
 use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
 use crate::wire::decode::{Decoder, Limits, Value};
 
@@ -17,16 +18,25 @@ use super::relay;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Time between two checks for nodes that fail, and between two acknowledgements.
 const TICK: Duration = Duration::from_millis(100);
+/// Time between two attempts to connect an idle client.
+const RECONNECT: Duration = Duration::from_secs(1);
 /// A node that is silent for so long is not used any more, unless it is busy or the only one.
 const SILENCE: Duration = Duration::from_secs(3);
 /// The state of the node and its cluster, and the leaders of all slots.
 const QUESTIONS: &[u8] = b"INFO SERVER NODES\r\nCLUSTER SLOTS\r\n";
+
+/// In place of the doubts of a node that has not answered: it differs from all that a node reports.
+const NO_ANSWER: Option<i64> = Some(-1);
 
 /// A request on the connection on which a node is asked.
 #[derive(Debug, Clone, Copy)]
 enum Question {
     Login,
     Acknowledgement,
+    /// A part of a fence. The last one has its height.
+    Fence(Option<u64>),
+    /// A sign of life, for which this client waits.
+    Confirm(ConnId),
     Info,
     Slots,
 }
@@ -39,10 +49,48 @@ struct Watch {
     questions: VecDeque<Question>,
     /// The reply to INFO.
     info: Option<Value>,
+    /// The height of the last fence that was sent, unless the node has rejected it.
+    fence: Option<u64>,
 }
 
 impl Watch {
+    /// Sends the present fence, unless the node has it.
+    fn send_fence(&mut self, cx: &mut Cx<'_, Balancer>) {
+        let fence = &cx.app.fence;
+        if self.fence.replace(fence.height) == Some(fence.height) {
+            return;
+        }
+        let requests = match fence.height {
+            0 => vec![fence.probe()],
+            _ => fence.requests(
+                cx.app
+                    .upstreams
+                    .iter()
+                    .filter_map(|(_, it)| it.guard)
+                    .collect(),
+            ),
+        };
+        for (at, request) in requests.iter().enumerate() {
+            cx.net.write(request);
+            let height = (at + 1 == requests.len()).then_some(fence.height);
+            self.questions.push_back(Question::Fence(height));
+        }
+    }
+
+    fn on_fence_reply(&mut self, cx: &mut Cx<'_, Balancer>, height: Option<u64>, reply: &Value) {
+        let confirmed = cx.app.fence.confirmed.entry(self.node).or_default();
+        confirmed.doubts = doubts(reply);
+        match confirmed.doubts {
+            None => self.fence = None,
+            Some(_) if self.fence.is_some() => {
+                confirmed.height = height.unwrap_or(confirmed.height);
+            }
+            Some(_) => {}
+        }
+    }
+
     fn ask(&mut self, cx: &mut Cx<'_, Balancer>) {
+        self.send_fence(cx);
         if !cx.app.numbering.is_accepted {
             cx.net.write(&cx.app.numbering.probe());
             self.questions.push_back(Question::Acknowledgement);
@@ -64,10 +112,14 @@ impl Watch {
                 cx.app.numbering.is_decided |= reply != Value::Int(-1) && !is_busy(&reply);
                 cx.app.numbering.is_accepted |= reply == Value::Int(1);
             }
+            (Some(Question::Fence(height)), reply) => self.on_fence_reply(cx, height, &reply),
+            (Some(Question::Confirm(client)), reply) => {
+                self.on_fence_reply(cx, None, &reply);
+                relay::end_closing(cx, doubts(&reply).or(NO_ANSWER), |it| it.client == client);
+            }
             (Some(Question::Info), info) => self.info = Some(info),
             (Some(Question::Slots), slots) => {
                 // A node that runs a long script is alive, and its last report stays valid.
-
                 cx.app.nodes.set_asked(self.node, None);
                 if let Some(info) = self
                     .info
@@ -75,13 +127,11 @@ impl Watch {
                     .filter(|info| !is_busy(info) && !is_busy(&slots))
                 {
                     let run = cx.app.nodes.get(self.node).run.clone();
-                    let found =
-                        cx.app
-                            .nodes
-                            .on_report(self.node, info.text().unwrap_or_default(), &slots);
+                    let (info, now) = (info.text().unwrap_or_default(), cx.net.now());
+                    let found = cx.app.nodes.on_report(self.node, info, &slots, now);
                     // A machine that has restarted does not close its connections.
                     if run.is_some() && run != cx.app.nodes.get(self.node).run {
-                        relay::evacuate(cx, self.node, false);
+                        relay::evacuate(cx, self.node, true);
                     }
                     found.into_iter().for_each(|node| watch(cx, node));
                 }
@@ -94,6 +144,15 @@ impl Watch {
     }
 }
 
+/// The doubts in the reply to a fence; `None` if the node has not taken it. An earlier release has no fences.
+fn doubts(reply: &Value) -> Option<i64> {
+    match reply {
+        Value::Int(doubts) => Some(*doubts),
+        Value::Error(text) if text.starts_with(b"ERR unknown") => Some(0),
+        _ => None,
+    }
+}
+
 fn is_busy(reply: &Value) -> bool {
     matches!(reply, Value::Error(text) if text.starts_with(b"BUSY "))
 }
@@ -101,6 +160,7 @@ fn is_busy(reply: &Value) -> bool {
 impl Protocol<Balancer> for Watch {
     fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
         cx.app.watches.insert(self.node, cx.net.id());
+        cx.app.nodes.set_resolved(self.node, cx.net.peer());
         if !cx.app.login.is_empty() {
             cx.net.write(&cx.app.login);
             self.questions.push_back(Question::Login);
@@ -127,8 +187,20 @@ impl Protocol<Balancer> for Watch {
                 cx.net.write(&request);
                 self.questions.push_back(Question::Acknowledgement);
             }
-            _ => self.ask(cx),
+            Message::Fence => self.send_fence(cx),
+            Message::Confirm(client) => {
+                cx.net.write(&cx.app.fence.probe());
+                self.questions.push_back(Question::Confirm(client));
+            }
+            Message::Ask | Message::Answered => self.ask(cx),
         }
+    }
+
+    fn connection_lost(&mut self, cx: &mut Cx<'_, Balancer>, _: &Reason) {
+        cx.app.watches.remove(&self.node);
+        // A node that starts again has lost the fence that it had not passed on.
+        cx.app.fence.confirmed.remove(&self.node);
+        relay::end_closing(cx, NO_ANSWER, |it| it.node == self.node);
     }
 
     fn timed_out(&mut self, cx: &mut Cx<'_, Balancer>) {
@@ -142,6 +214,16 @@ impl Protocol<Balancer> for Watch {
 pub fn start(cx: &mut Cx<'_, Balancer>) {
     (0..cx.app.nodes.len()).for_each(|node| watch(cx, node));
     tick(cx);
+    reconnect(cx);
+}
+
+/// Gives idle clients a connection whose node was lost, so that the limits and lists of the nodes include them.
+fn reconnect(cx: &mut Cx<'_, Balancer>) {
+    cx.net.call_later(RECONNECT, reconnect);
+    let clients = cx.app.clients.iter();
+    let unconnected = clients.filter(|(_, it)| it.upstream.is_none() && !it.connects_on_demand);
+    let ids: Vec<ConnId> = unconnected.map(|(&id, _)| id).collect();
+    ids.into_iter().for_each(|id| relay::connect_idle(cx, id));
 }
 
 /// Moves clients away from nodes that fail, and acknowledges replies.
@@ -192,6 +274,7 @@ impl Factory<Balancer> for WatchFactory {
             decoder: Decoder::new(Limits::default()),
             questions: VecDeque::new(),
             info: None,
+            fence: None,
         }))
     }
 }

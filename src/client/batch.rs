@@ -4,7 +4,6 @@
 //! are read and a client that stops reading until its requests are sent could wait for each other.
 
 use super::error::{ErrorClass, classify};
-use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::table;
 use crate::wire::decode::Value;
@@ -40,7 +39,7 @@ impl Batch {
         let spec = spec(args);
         if args.is_empty() {
             self.unsupported = Some("the command is empty");
-        } else if spec.is_some_and(|spec| changes_connection(spec.id)) {
+        } else if spec.is_some_and(|spec| spec.effect.changes_replies()) {
             self.unsupported = Some(CONNECTION_STATE);
         }
         self.push(args, spec.is_some_and(is_read_only));
@@ -148,41 +147,10 @@ fn spec<A: AsRef<[u8]>>(args: &[A]) -> Option<&'static CommandSpec> {
     }
 }
 
-/// Whether a command changes nothing, so that it can be executed twice or late.
+/// Whether a command can be executed twice or late, on another connection. WAIT and WAITAOF concern the writes of their
+/// own connection.
 fn is_read_only(spec: &CommandSpec) -> bool {
-    let reads_node = matches!(
-        spec.id,
-        CommandId::Ping
-            | CommandId::Echo
-            | CommandId::Time
-            | CommandId::Info
-            | CommandId::Lastsave
-            | CommandId::ConfigGet
-    );
-    spec.is(flag::READONLY) || reads_node
-}
-
-/// Whether a command affects later replies on its connection.
-fn changes_connection(command: CommandId) -> bool {
-    matches!(
-        command,
-        CommandId::Multi
-            | CommandId::Exec
-            | CommandId::Discard
-            | CommandId::Watch
-            | CommandId::Unwatch
-            | CommandId::Subscribe
-            | CommandId::Psubscribe
-            | CommandId::Unsubscribe
-            | CommandId::Punsubscribe
-            | CommandId::Ssubscribe
-            | CommandId::Sunsubscribe
-            | CommandId::Monitor
-            | CommandId::Hello
-            | CommandId::Reset
-            | CommandId::Quit
-            | CommandId::ClientReply
-    )
+    spec.effect.is_read() && !spec.is(flag::WAITS)
 }
 
 #[cfg(test)]
@@ -208,6 +176,10 @@ mod tests {
             ("mget a b", true),
             ("PING", true),
             ("object encoding a", true),
+            ("CLUSTER INFO", true),
+            ("EVAL_RO return 0", true),
+            ("EVAL return 0", false),
+            ("WAIT 1 0", false),
             ("SET a 1", false),
             ("INCR a", false),
             ("DEL a", false),
@@ -301,6 +273,7 @@ mod tests {
             "Subscribe a",
             "HELLO 3",
             "CLIENT REPLY OFF",
+            "REPL TAIL",
         ] {
             assert!(batch(&[command]).unsupported().is_some(), "{command}");
         }

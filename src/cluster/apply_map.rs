@@ -9,6 +9,7 @@ use crate::data::map_file;
 use crate::disk::Damage;
 use crate::disk::wal::is_full;
 use crate::node::Node;
+use crate::node::catalog::renewal;
 use crate::node::context::Context;
 use crate::node::dump;
 use crate::node::sql::scan;
@@ -17,11 +18,11 @@ use crate::reactor::net::Net;
 use crate::shard::state::NO_REPLICA;
 use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
-use crate::topology::map::{MAP_KEY, Map, ReplicaId, shard_name};
+use crate::topology::map::{MAP_KEY, META, Map, ReplicaId, shard_name};
 
 use super::{handshake, links, log_format, snapshot_send, time};
 
-/// Time between two attempts to write the identity.
+/// Time between two attempts to write the identity or the map.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Key of the first cluster map in the meta shard.
 pub const FIRST_MAP_KEY: &[u8] = b"first-map";
@@ -46,10 +47,13 @@ pub fn map_in_meta_shard(node: &Node) -> Option<Map> {
     }
 }
 
-/// The meta shard has changed.
+/// The meta shard has changed. If its replica here was reverted, the known map may be one that the cluster has lost.
 pub fn on_meta_changed(cx: &mut Cx<'_, Node>) {
     if let Some(map) = map_in_meta_shard(cx.app) {
-        apply_if_newer(cx, map);
+        match cx.app.engine.keyspace.shard_mut(META).take_reverted() {
+            true => apply(cx, map),
+            false => apply_if_newer(cx, map),
+        }
     }
 }
 
@@ -138,6 +142,7 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
     let (replicas, epoch) = (map.replicas_on(own), map.epoch);
     let old = peers.map.replace(map.clone());
     cx.app.apply_catalog(map.catalog.clone(), &mut cx.net);
+    renewal::on_map(cx);
     log_format::on_map(cx.app);
     time::on_map(cx);
     match old {
@@ -148,22 +153,33 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
         }
     }
     links::reconcile(cx);
-    persist(cx, map);
+    persist(cx, map, false);
     failpoint::reach(Point::MapApplied);
     reconcile_replicas(cx.app, epoch, &replicas);
 }
 
-/// Writes the map to the data directory, for the next start.
-fn persist(cx: &mut Cx<'_, Node>, map: Map) {
+/// Writes the map to the data directory, for the next start. Retries until that succeeds or a later map replaces it,
+/// because changes of the catalog wait for it.
+fn persist(cx: &mut Cx<'_, Node>, map: Map, is_retry: bool) {
+    let epoch = map.epoch;
     let Some(files) = cx.app.engine.snapshots.files().cloned() else {
-        return;
+        return renewal::on_persisted(cx.app, epoch);
     };
     // The disk thread runs its jobs in order: an older map never replaces a newer one.
     let write = move || map_file::write(files.disk.clone(), &mut (files.entropy)(), &map);
-    cx.net.defer_to_disk(write, |_, written| {
-        if let Err(error) = written {
-            log::warn!("cannot write the cluster map to the data directory: {error}");
+    cx.net.defer_to_disk(write, move |cx, written| {
+        let Err(error) = written else {
+            return renewal::on_persisted(cx.app, epoch);
+        };
+        if !is_retry {
+            log::warn!("cannot write the cluster map to the data directory, trying again: {error}");
         }
+        cx.net.call_later(RETRY_INTERVAL, move |cx| {
+            let map = cx.app.peers.as_ref().and_then(|peers| peers.map.as_ref());
+            if let Some(map) = map.filter(|map| map.epoch == epoch).cloned() {
+                persist(cx, map, true);
+            }
+        });
     });
 }
 

@@ -1,96 +1,125 @@
-//! Blocked clients whose keys another node leads. See [`exec::blocking`](crate::exec::blocking).
+//! Blocked commands that run again, and those whose keys another node leads.
+//! See [`exec::blocking`](crate::exec::blocking).
 
 use crate::command::id::CommandId;
-use crate::command::resolve;
 use crate::command::session::RequestId;
-use crate::exec::blocking::inverse;
+use crate::command::{resolve, table};
+use crate::exec::admit::Needs;
+use crate::exec::command::{Handle, Step};
+use crate::exec::unit::Unit;
+use crate::exec::{blocking, run, wake};
 use crate::node::Node;
 use crate::node::clients::answer;
-use crate::node::clients::blocked::{BlockedCommand, Location};
-use crate::node::clients::transaction::Watcher;
+use crate::node::clients::blocked::{BlockedCommand, State};
+use crate::node::clients::ticket::Ticket;
 use crate::node::peers::SESSIONS_VERSION;
 use crate::node::peers::frames::{REPEATABLE, WAITS};
-use crate::node::peers::request::{ForwardedRequest, PendingReply, ReplyTo};
+use crate::node::peers::messages::Message;
+use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::topology::map::NodeId;
-use crate::wire::reply::{self, ReplyFormat, encoded};
+use crate::wire::reply::{self, encoded};
+use crate::wire::request::Args;
 
-use super::{forward, route};
+use super::route::{self, Destination};
+use super::{forward, outbound, submit};
 
-fn command_of<'n>(node: &'n mut Node, reply: &PendingReply) -> Option<&'n mut BlockedCommand> {
-    let command = node.waiting.blocked.commands.get_mut(&reply.conn);
-    command.filter(|command| command.reply.number == reply.number)
+fn command_of<'n>(node: &'n mut Node, ticket: &Ticket) -> Option<&'n mut BlockedCommand> {
+    let command = node.waiting.blocked.commands.get_mut(&ticket.conn);
+    command.filter(|command| command.ticket.number == ticket.number)
 }
 
 /// A command waits on the node `leader`.
-pub fn on_waiting(cx: &mut Cx<'_, Node>, reply: &PendingReply, leader: NodeId) {
-    let Some(command) = command_of(cx.app, reply) else {
+pub fn on_waiting(cx: &mut Cx<'_, Node>, ticket: &Ticket, leader: NodeId) {
+    let Some(command) = command_of(cx.app, ticket) else {
         return;
     };
-    command.location = Location::On(leader);
-    command.may_be_served |= reply.command != CommandId::Xread;
-    if command.is_withdrawing {
+    let before = std::mem::replace(&mut command.state, State::On(leader));
+    debug_assert!(before.is_running(), "an attempt was sent");
+    command.may_be_served |= ticket.command != CommandId::Xread;
+    if before == State::Withdrawing {
         // A leader of an earlier version, which removes no element for a client that waits.
-        abandon(cx, reply.conn);
-    } else if command.is_ending {
-        cx.app.waiting.blocked.due.push(reply.conn);
+        abandon(cx, ticket.conn);
+    } else if command.ending.is_some() {
+        cx.app.waiting.blocked.due.push(ticket.conn);
     } else {
-        cx.net.resume_reading_of(reply.conn);
+        cx.net.resume_reading_of(ticket.conn);
+        blocking::on_waiting(cx.app, &mut cx.net, ticket.conn);
     }
 }
 
 /// A command has found no leader in time. It goes on waiting for one, unless it shall end.
-pub fn on_no_leader(cx: &mut Cx<'_, Node>, reply: &PendingReply) {
-    let Some(command) = command_of(cx.app, reply) else {
+pub fn on_no_leader(cx: &mut Cx<'_, Node>, ticket: &Ticket) {
+    let Some(command) = command_of(cx.app, ticket) else {
         return;
     };
-    command.location = Location::Nowhere;
-    match (command.is_ending, command.may_be_served) {
-        (true, true) => on_reply(
-            cx,
-            reply.conn,
-            &encoded(reply.format, |it| it.error(answer::UNKNOWN)),
-        ),
-        (true, false) => abandon(cx, reply.conn),
-        (false, _) => {}
+    command.state = State::Due;
+    match (command.ending, command.may_be_served) {
+        (Some(_), true) => {
+            let id = command.ticket.id;
+            cx.app
+                .peers
+                .iter_mut()
+                .for_each(|peers| peers.session.on_unknown(ticket.shard, id));
+            on_reply(
+                cx,
+                ticket.conn,
+                &encoded(ticket.format, |it| it.error(answer::UNKNOWN)),
+            );
+        }
+        (Some(_), false) => abandon(cx, ticket.conn),
+        (None, _) => blocking::on_waiting(cx.app, &mut cx.net, ticket.conn),
     }
 }
 
 /// Answers a command with nil for which no leader has removed anything, and lets its leader forget it.
 fn abandon(cx: &mut Cx<'_, Node>, conn: ConnId) {
-    let Some(command) = cx.app.waiting.blocked.commands.get(&conn) else {
+    let blocked = &mut cx.app.waiting.blocked;
+    let Some(command) = blocked.commands.get(&conn) else {
         return;
     };
-    let (format, shard, client) = (
-        command.reply.format,
-        command.shard,
-        command.client.to_le_bytes(),
-    );
-    if let Location::On(_) = command.location {
-        forward::send_own(
+    let (ticket, client) = (command.ticket, command.client);
+    match command.state {
+        State::On(_) => forward::send_own(
             cx.app,
             cx.net.now(),
-            shard,
+            ticket.shard,
             false,
-            &[b"UNWATCH", &client, b"B"],
-        );
+            &Message::Unblock(client),
+        ),
+        _ => drop(blocked.queues.remove_attempts(command.watcher(), None)),
     }
-    on_reply(cx, conn, &reply::encoded_nil_array(format));
+    on_reply(cx, conn, &reply::encoded_nil_array(ticket.format));
 }
 
-/// The command of a client that waits on another node, with its connection.
-fn waiting(node: &Node, client: u64) -> Option<(ConnId, &BlockedCommand)> {
-    let conn = node.clients.by_id(client)?;
-    let command = node.waiting.blocked.commands.get(&conn)?;
-    matches!(command.location, Location::On(_)).then_some((conn, command))
+/// This node has disconnected a client. Unless the element of its blocked command is put back, that command ends
+/// without a further attempt, and its number is fenced.
+pub fn give_up(cx: &mut Cx<'_, Node>, conn: ConnId) {
+    let command = cx.app.waiting.blocked.commands.get(&conn);
+    let command = command.filter(|it| !resolve::is_put_back(it.ticket.command));
+    let (Some(command), Some(peers)) = (command, &mut cx.app.peers) else {
+        return;
+    };
+    let (shard, unblock) = (command.ticket.shard, Message::Unblock(command.client));
+    peers.session.doubt(shard);
+    match command.state.is_running() {
+        true => forward::send_own(cx.app, cx.net.now(), shard, false, &unblock),
+        false => abandon(cx, conn),
+    }
 }
 
 /// The leader has asked for the command of a client again.
 pub fn on_ready(node: &mut Node, client: u64) {
-    if let Some((conn, _)) = waiting(node, client) {
-        node.waiting.blocked.due.push(conn);
-    }
+    let (blocked, conn) = (&mut node.waiting.blocked, node.clients.by_id(client));
+    let waits = |conn: &ConnId| {
+        blocked
+            .commands
+            .get(conn)
+            .is_some_and(|it| matches!(it.state, State::On(_)))
+    };
+    let conn = conn.filter(waits);
+    blocked.due.extend(conn);
 }
 
 /// The leader has served the command with this id. If an attempt other than a withdrawal is running, that gets the
@@ -99,12 +128,8 @@ pub fn on_served(cx: &mut Cx<'_, Node>, client: u64, id: u64, reply: &[u8]) {
     let is_served = |conn: &ConnId| {
         let command = cx.app.waiting.blocked.commands.get(conn);
         command.is_some_and(|it| {
-            it.id.map(RequestId::token) == Some(id)
-                && match it.location {
-                    Location::On(_) | Location::Nowhere => true,
-                    Location::Running => it.is_withdrawing,
-                    Location::Here => false,
-                }
+            it.ticket.id.map(RequestId::token) == Some(id)
+                && matches!(it.state, State::On(_) | State::Due | State::Withdrawing)
         })
     };
     if let Some(conn) = cx.app.clients.by_id(client).filter(is_served) {
@@ -113,90 +138,143 @@ pub fn on_served(cx: &mut Cx<'_, Node>, client: u64, id: u64, reply: &[u8]) {
 }
 
 /// The reply to an attempt. The command may have been served meanwhile.
-pub fn on_attempt_reply(cx: &mut Cx<'_, Node>, pending: &PendingReply, reply: &[u8]) {
-    if command_of(cx.app, pending).is_some() {
-        on_reply(cx, pending.conn, reply);
+pub fn on_attempt_reply(cx: &mut Cx<'_, Node>, ticket: &Ticket, reply: &[u8]) {
+    if command_of(cx.app, ticket).is_some() {
+        on_reply(cx, ticket.conn, reply);
     }
 }
 
 /// The leader has not answered an attempt in time, but may still run it. Returns true if another attempt follows.
-pub fn on_late(node: &mut Node, request: &ForwardedRequest) -> bool {
-    let ReplyTo::Client(reply) = request.reply_to else {
+pub fn on_late(cx: &mut Cx<'_, Node>, request: &ForwardedRequest) -> bool {
+    let ReplyTo::Client(ticket) = request.reply_to else {
         return false;
     };
     let is_repeatable = request.flags & (WAITS | REPEATABLE) == WAITS | REPEATABLE;
-    let Some(command) = command_of(node, &reply).filter(|it| is_repeatable && !it.is_withdrawing)
+    let Some(command) =
+        command_of(cx.app, &ticket).filter(|it| is_repeatable && it.state != State::Withdrawing)
     else {
         return false;
     };
-    (command.location, command.may_be_served) = (Location::Nowhere, true);
+    (command.state, command.may_be_served, command.is_repeated) = (State::Due, true, true);
+    if command.ending.is_none() {
+        blocking::on_waiting(cx.app, &mut cx.net, ticket.conn);
+    }
     true
 }
 
-/// Sends a client the reply to its blocked command. If it has left and will not repeat the command, its element is put
-/// back where it was.
-pub fn on_reply(cx: &mut Cx<'_, Node>, conn: ConnId, reply: &[u8]) {
-    let Some(&BlockedCommand {
-        reply: pending,
-        db,
-        shard,
-        id,
-        ..
-    }) = cx.app.waiting.blocked.commands.get(&conn)
-    else {
+/// Sends a client the reply to its blocked command.
+fn on_reply(cx: &mut Cx<'_, Node>, conn: ConnId, reply: &[u8]) {
+    if let Some(ticket) = cx
+        .app
+        .waiting
+        .blocked
+        .commands
+        .get(&conn)
+        .map(|it| it.ticket)
+    {
+        forward::deliver(cx, &ticket, reply);
+    }
+}
+
+/// At the end of a turn: puts back elements, runs the commands that are due again, and serves clients whose keys have
+/// changed outside of a unit. Returns true if there was anything to do.
+pub fn advance(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
+    let blocked = &mut cx.app.waiting.blocked;
+    if !blocked.queues.has_ready()
+        && blocked.due.is_empty()
+        && blocked.returned.is_empty()
+        && blocked.unseen.is_empty()
+    {
+        return false;
+    }
+    let (mut due, returned) = (
+        std::mem::take(&mut blocked.due),
+        std::mem::take(&mut blocked.returned),
+    );
+    // They keep their order on a new leader.
+    due.sort_by_key(|conn| blocked.commands.get(conn).map(|command| command.arrival));
+    due.dedup();
+    // Each goes to the end that it was taken from, so the last one goes first.
+    for (ticket, args) in returned.into_iter().rev() {
+        put_back(cx, ticket, args.args(), handle);
+    }
+    due.into_iter().for_each(|conn| retry(cx, conn, handle));
+    wake::serve(cx.app, &mut cx.net, handle);
+    true
+}
+
+/// Submits the command that puts back an element.
+fn put_back(cx: &mut Cx<'_, Node>, ticket: Ticket, args: Args<'_>, handle: Handle) {
+    let spec = resolve::command(args).expect("the node has built the command");
+    run::resume(cx.app, &mut cx.net, ticket, |ctx| {
+        let step = Step::parse(ctx, spec, args);
+        let unit = Unit {
+            needs: Needs::DUE,
+            ..Unit::command(spec, args, &step)
+        };
+        match submit::submit(ctx, &unit, Destination::Shard(ticket.shard), handle) {
+            flow if flow.is_retried() => outbound::send(ctx, &unit, ticket.shard),
+            flow => flow,
+        }
+    });
+}
+
+/// Submits the blocked command of a client again: it waits on the present leader, ends, or gets its element.
+fn retry(cx: &mut Cx<'_, Node>, conn: ConnId, handle: Handle) {
+    let command = cx.app.waiting.blocked.commands.get(&conn);
+    let Some(command) = command.filter(|command| !command.state.is_running()) else {
         return;
     };
-    let reply = answer::end_blocked(cx.app, &mut cx.net, conn, reply);
-    if !cx.net.is_disconnecting_of(conn) {
-        return forward::deliver(cx, &pending, &reply);
+    let (ticket, args) = (command.ticket, command.args.clone());
+    let is_here = cx.app.peers.is_none() || route::runs_here(cx.app, ticket.shard);
+    if blocking::is_given_up(command, &cx.net)
+        || command.ending.is_some() && !command.may_be_served && !is_here
+    {
+        return abandon(cx, conn);
     }
-    let is_own = !id.is_some_and(RequestId::is_of_client);
-    if let Some(args) = inverse(pending.command, pending.format, &reply).filter(|_| is_own) {
-        let request = ForwardedRequest::new(ReplyTo::None, db, ReplyFormat::Resp2, 0, args.args());
-        forward::send(cx.app, cx.net.now(), shard, true, request);
+    let (attempt, client, is_repeated) = (command.attempt(), command.client, command.is_repeated);
+    set_state(cx.app, &ticket, State::Running);
+    let flow = run::resume(cx.app, &mut cx.net, ticket, |ctx| {
+        (
+            ctx.request.attempt,
+            ctx.request.client,
+            ctx.request.is_repeated,
+        ) = (attempt, client, is_repeated);
+        let (spec, to) = (
+            table::spec(ticket.command),
+            Destination::Shard(ticket.shard),
+        );
+        submit::command(ctx, spec, args.args(), to, handle)
+    });
+    if flow.is_retried() {
+        set_state(cx.app, &ticket, State::Due);
     }
 }
 
-/// Sends the blocked command of a client to the leader again. Returns false if it has to run on this node.
-pub fn retry(cx: &mut Cx<'_, Node>, conn: ConnId) -> bool {
-    let command = cx.app.waiting.blocked.commands.get(&conn);
-    let Some(command) = command.filter(|command| command.location != Location::Running) else {
-        return true;
-    };
-    // The attempt of a client that has gone must not decide for its next one.
-    let is_gone =
-        command.ticket().is_of_client() && (command.has_left || cx.net.is_disconnecting_of(conn));
-    let is_given_up = command.is_ending && is_gone;
-    if !is_given_up && (cx.app.peers.is_none() || route::runs_here(cx.app, command.shard)) {
-        return false;
-    }
-    if is_given_up || command.is_ending && !command.may_be_served {
-        abandon(cx, conn);
-    } else {
-        let (now, random) = (cx.net.now(), cx.net.random());
-        forward::send_blocked(cx.app, now, conn, random);
-    }
-    true
+fn set_state(node: &mut Node, ticket: &Ticket, state: State) {
+    command_of(node, ticket)
+        .into_iter()
+        .for_each(|command| command.state = state);
 }
 
 /// The link to a node is closed: that node no longer knows the commands that wait there.
 pub fn on_link_lost(cx: &mut Cx<'_, Node>, lost: NodeId) {
-    move_away(cx, |_, command| command.location == Location::On(lost));
+    move_away(cx, |_, command| command.state == State::On(lost));
 }
 
 /// At every tick: commands whose leader was replaced run again.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     move_away(cx, |node, command| {
-        let is_replaced =
-            |by: NodeId| forward::leader_of(node, command.shard).is_some_and(|leader| leader != by);
-        match command.location {
-            Location::Running => false,
-            Location::Nowhere => true,
-            Location::Here => node
+        let is_replaced = |by: NodeId| {
+            forward::leader_of(node, command.ticket.shard).is_some_and(|leader| leader != by)
+        };
+        match command.state {
+            State::New | State::Due | State::Running | State::Withdrawing => false,
+            State::Here => node
                 .peers
                 .as_ref()
                 .is_some_and(|peers| is_replaced(peers.own.node)),
-            Location::On(leader) => is_replaced(leader),
+            State::On(leader) => is_replaced(leader),
         }
     });
 }
@@ -207,18 +285,15 @@ fn move_away(cx: &mut Cx<'_, Node>, has_moved: impl Fn(&Node, &BlockedCommand) -
     let has_sessions = cx.app.common_version() >= SESSIONS_VERSION;
     for conn in moved.map(|(&conn, _)| conn).collect::<Vec<_>>() {
         let blocked = &mut cx.app.waiting.blocked;
-        blocked
-            .queues
-            .remove_attempts(Watcher { conn, id: 0 }, None);
         let Some(command) = blocked.commands.get_mut(&conn) else {
             continue;
         };
-        let has_waited =
-            std::mem::replace(&mut command.location, Location::Nowhere) != Location::Nowhere;
+        blocked.queues.remove_attempts(command.watcher(), None);
+        command.state = State::Due;
         // With an id, the next leader knows which entries `$` stands for.
-        let has_note = has_sessions && command.id.is_some();
-        match has_waited && !has_note && resolve::reads_from_last(command.args.args()) {
-            true => cx.net.lose(conn),
+        let has_note = has_sessions && command.ticket.id.is_some();
+        match !has_note && resolve::reads_from_last(command.args.args()) {
+            true => answer::disconnect(cx.app, &mut cx.net, conn),
             false => blocked.due.push(conn),
         }
     }

@@ -238,6 +238,10 @@ pub fn create_replicas(cx: &mut Cx<'_, Node>, map: Map) {
     };
     let (mut preferred, mut record) = (Vec::new(), 0);
     for (shard, replica) in map.replicas_on(own) {
+        // A node that has lost only its map file keeps its entries and votes.
+        if node.engine.keyspace.applied(shard) > 0 {
+            continue;
+        }
         let voters = map.voters(shard);
         let members: Vec<u64> = voters.iter().map(|replica| replica.0).collect();
         let changes = match shard {

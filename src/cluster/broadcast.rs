@@ -9,7 +9,7 @@
 //!   leader that applies a change         ── EVENT name key [field ...] ─▶ nodes that listen for its class
 //!
 //!   node with clients that cache keys    ── LISTEN classes CACHES ──▶ every other node
-//!   leader that applies changes          ── INVALIDATE key ... ─────▶ nodes whose clients cache keys
+//!   leader that applies changes          ── INVALIDATE key ... ─────▶ those nodes, before its responses to them
 //! ```
 //!
 //! A message is sent to nodes with a ready link only, and a node that does not answer within [`ANSWER_MAX`] is not
@@ -20,8 +20,8 @@
 //!
 //! - Another node learns that this one has clients that cache keys, or a shard has a new leader, which does not know
 //!   what the former one has reported: INVALIDATE without keys.
-//! - The connection on which another node reports changes is opened or closed. As long as there is none although that
-//!   node answers reads, caches are emptied at every tick.
+//! - A connection between the two nodes is opened or closed. As long as the other node has opened none although it
+//!   answers reads, caches are emptied at every tick.
 //!
 //! Within a transaction PUBLISH cannot wait and counts the [subscribers](subscriptions) that were announced.
 
@@ -34,13 +34,13 @@ use crate::command::{parse, resolve};
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::held::Notice;
+use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::broadcast::{CACHES, PendingPublish};
 use crate::node::peers::frames::{self, Head, Request, Response};
 use crate::node::peers::link::Listening;
-use crate::node::peers::request::PendingReply;
 use crate::node::peers::survey::{Question, write_part};
-use crate::node::peers::{Peers, SURVEY_VERSION, gathering};
+use crate::node::peers::{Peers, SURVEY_VERSION, gathering, messages};
 use crate::node::pubsub;
 use crate::node::pubsub::event_classes::EventClasses;
 use crate::node::pubsub::invalidation;
@@ -54,7 +54,7 @@ use crate::wire::number;
 use crate::wire::reply::{self, Reply};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::leader_transfer::IMPAIRED;
+use super::{condition, leader_transfer};
 use super::{forward, inbound, subscriptions, survey};
 
 /// How long the answers of other nodes are waited for.
@@ -73,19 +73,23 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>
         ctx.reply.count(own + others);
         return Flow::Continue;
     }
+    let before = ctx.reply.len();
     let receivers = pubsub::publish_command(ctx, command, args);
-    send_to_all(ctx, command, args, receivers, None)
+    let own_messages = ctx.reply.written_from(before).to_vec();
+    ctx.reply.truncate(before);
+    send_to_all(ctx, command, args, (receivers, own_messages), None)
 }
 
-/// Sends the present command to all other nodes. The reply is `answer`, or the sum of `receivers` and their answers.
+/// Sends the present command to all other nodes. The reply is `answer`, or the sum of `receivers` and their answers;
+/// `own_messages` follow it.
 pub fn send_to_all(
     ctx: &mut Context<'_, '_, '_>,
     command: CommandId,
     args: Args<'_>,
-    receivers: usize,
+    (receivers, own_messages): (usize, Vec<u8>),
     answer: Option<Vec<u8>>,
 ) -> Flow {
-    let can_wait = !ctx.in_transaction && ctx.forwarded.is_none();
+    let can_wait = !ctx.in_transaction;
     let nodes_left = match &mut ctx.node.peers {
         Some(peers) => send(peers, args, can_wait, 0),
         None => 0,
@@ -95,12 +99,13 @@ pub fn send_to_all(
             Some(answer) => ctx.reply.raw(&answer),
             None => ctx.reply.count(receivers),
         }
+        ctx.reply.raw(&own_messages);
         return Flow::Continue;
     }
-    ctx.count(command);
     let publish = PendingPublish {
-        reply: ctx.reserve_reply(command),
+        reply: ctx.reserve_reply(command, 0),
         answer,
+        own_messages,
         survey: None,
         receivers: receivers as i64,
         nodes_left,
@@ -132,10 +137,10 @@ pub fn survey(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>)
             Flow::Continue
         };
     }
-    ctx.count(command);
     let pending = PendingPublish {
-        reply: ctx.reserve_reply(command),
+        reply: ctx.reserve_reply(command, 0),
         answer: None,
+        own_messages: Vec::new(),
         survey: Some(survey),
         receivers: 0,
         nodes_left,
@@ -166,8 +171,31 @@ fn send(peers: &mut Peers, args: Args<'_>, can_wait: bool, version: u32) -> usiz
     if can_wait { nodes.len() } else { 0 }
 }
 
+/// Sends the loaded scripts to each node that has started since the last call.
+fn supply_scripts(node: &mut Node) {
+    let Some(peers) = node
+        .peers
+        .as_mut()
+        .filter(|_| node.waiting.script.is_none())
+    else {
+        return;
+    };
+    let members: Vec<NodeId> = peers.other_links().map(|(member, _)| member).collect();
+    for member in members {
+        if let Some(link) = peers.link_to(member)
+            && let Some(identity) = link.identity().filter(|it| it.run != link.supplied_run)
+        {
+            link.supplied_run = identity.run.clone();
+            for text in node.scripts.loaded() {
+                let request = frames::command(&[b"SCRIPT", b"LOAD", text]);
+                frames::put_request(&mut link.requests, Head::of_node(0), request.args());
+            }
+        }
+    }
+}
+
 /// Sends the present cluster map to all other nodes, and then `answer` to a client.
-pub fn send_map(cx: &mut Cx<'_, Node>, reply: PendingReply, answer: Vec<u8>) {
+pub fn send_map(cx: &mut Cx<'_, Node>, reply: Ticket, answer: Vec<u8>) {
     let until = cx.net.now() + ANSWER_MAX.as_nanos() as Nanos;
     let seed = cx.app.engine.hash_seed();
     let Some(peers) = &mut cx.app.peers else {
@@ -181,6 +209,7 @@ pub fn send_map(cx: &mut Cx<'_, Node>, reply: PendingReply, answer: Vec<u8>) {
             peers.broadcast.publishes.insert(PendingPublish {
                 reply,
                 answer: Some(answer),
+                own_messages: Vec::new(),
                 survey: None,
                 receivers: 0,
                 nodes_left,
@@ -220,26 +249,36 @@ fn add_answer(cx: &mut Cx<'_, Node>, key: usize, reply: &[u8]) {
         return;
     }
     let publish = publishes.remove(key);
-    let out = publish.answer.unwrap_or_else(|| {
+    let mut out = publish.answer.unwrap_or_else(|| {
         reply::encoded(publish.reply.format, |reply| match &publish.survey {
             Some(survey) => survey.write(reply),
             None => reply.int(publish.receivers),
         })
     });
+    out.extend(publish.own_messages);
     forward::deliver(cx, &publish.reply, &out);
     if publish.survey.is_some_and(|survey| survey.closes) {
         answer::disconnect(cx.app, &mut cx.net, publish.reply.conn);
     }
 }
 
-/// The link to a node is closed: it will not answer.
+/// The link to a node is closed: it will not answer, and its invalidations may be lost.
 pub fn on_link_lost(cx: &mut Cx<'_, Node>, lost: NodeId) {
     give_up(cx, |node, _| node == lost);
+    if cx
+        .app
+        .peers
+        .as_ref()
+        .is_some_and(|peers| peers.own.node != lost)
+    {
+        invalidation::invalidate_all(cx.app);
+    }
 }
 
 /// At every tick: gives up nodes that have not answered in time, and lets caches be emptied that may be wrong.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     identify_listeners(cx.app);
+    supply_scripts(cx.app);
     invalidate_after_elections(cx.app);
     if !has_all_reports(cx.app) {
         invalidation::invalidate_all(cx.app);
@@ -272,8 +311,12 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
     match args.at(0) {
         b"LISTEN" => return listen(ctx, args),
         b"SUBSCRIBERS" => return subscriptions::receive(ctx, args),
-        b"DISK" => return note_disk_state(ctx, args.get(1).unwrap_or_default()),
-        b"INVALIDATE" => return invalidate(ctx.node, args.skip(1)),
+        b"DISK" => {
+            let sender = inbound::sender(ctx);
+            return condition::on_announced(ctx.node, ctx.conn, sender, args);
+        }
+        b"REACH" => return leader_transfer::on_reach(ctx, args.get(1).unwrap_or_default()),
+        b"INVALIDATE" => return invalidate(ctx.node, 0, args.skip(1)),
         b"EVENT" => {
             let name = args.get(1).unwrap_or_default();
             let mut events = Notification::all();
@@ -338,8 +381,8 @@ fn listen(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
         false => listeners.remove(&conn),
     };
     let had_caches = before.is_some_and(|(_, before)| before.has_caches);
-    if let Some(node) = sender.filter(|_| listening.has_caches && !had_caches) {
-        peers.invalidate_all_of(node);
+    if listening.has_caches && !had_caches {
+        peers.invalidate_all_of(conn, sender.unwrap_or(0));
     }
     ctx.node.update_recording();
 }
@@ -356,7 +399,7 @@ fn identify_listeners(node: &mut Node) {
             && let Some((node, _)) = peers.broadcast.listeners.get_mut(&conn)
         {
             *node = sender;
-            peers.invalidate_all_of(sender);
+            peers.invalidate_all_of(conn, sender);
         }
     }
 }
@@ -378,21 +421,33 @@ fn has_all_reports(node: &mut Node) -> bool {
     members.all(|(_, member)| reporting.contains(member.name.as_str()))
 }
 
-/// Another node has applied changes to these keys, each after the id of a request; or to any keys if there are none.
-fn invalidate(node: &mut Node, mut args: Args<'_>) {
+/// Sends the messages about the changes of another node, before its further responses.
+pub fn on_invalidated(cx: &mut Cx<'_, Node>, flush: u64, encoded: &[u8]) {
+    match messages::arguments(encoded) {
+        Some(args) => invalidate(cx.app, flush, args.args().skip(1)),
+        None => invalidation::invalidate_all(cx.app),
+    }
+    invalidation::send(cx.app, &mut cx.net);
+}
+
+/// Another node has applied changes to these keys, each after the id of a request. If there are none, the request
+/// `flush` has changed any keys.
+fn invalidate(node: &mut Node, flush: u64, mut args: Args<'_>) {
+    let writer = |node: &Node, id| {
+        (node.peers.as_ref()).map_or(Writer::NONE, |it| it.broadcast.own_writer(id))
+    };
     if args.is_empty() {
-        return invalidation::invalidate_all(node);
+        return invalidation::invalidate_all_by(node, writer(node, flush));
     }
     while let (Some(request), Some(key)) = (args.get(0), args.get(1)) {
-        let peers = node.peers.as_ref();
-        let writer = peers.map_or(Writer::NONE, |it| it.broadcast.own_writer(request));
+        let writer = writer(node, request.try_into().map_or(0, u64::from_le_bytes));
         invalidation::invalidate(node, key, writer);
         args = args.skip(2);
     }
 }
 
 /// Empties all caches after this node has become the leader of a shard and has applied the changes of the former one.
-fn invalidate_after_elections(node: &mut Node) {
+pub fn invalidate_after_elections(node: &mut Node) {
     let Some(peers) = &mut node.peers else { return };
     let keyspace = &node.engine.keyspace;
     let mut is_new = false;
@@ -404,19 +459,6 @@ fn invalidate_after_elections(node: &mut Node) {
         }
     }
     if is_new {
-        invalidation::on_all_changed(node);
+        invalidation::on_all_changed(node, Writer::NONE);
     }
-}
-
-/// Notes the state of another node's disk.
-fn note_disk_state(ctx: &mut Context<'_, '_, '_>, state: &[u8]) {
-    let (sender, conn) = (inbound::sender(ctx), ctx.conn);
-    let Some(peers) = &mut ctx.node.peers else {
-        return;
-    };
-    let impaired = &mut peers.transfers.impaired;
-    match sender.filter(|_| state == IMPAIRED) {
-        Some(node) => impaired.insert(conn, node),
-        None => impaired.remove(&conn),
-    };
 }

@@ -20,7 +20,7 @@ use crate::exec::command::NO_CLUSTER;
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, Wait};
-use crate::node::peers::{FAILOVER_VERSION, Failover, Peers};
+use crate::node::peers::{FAILOVER_VERSION, Failover, NO_FAILOVER, Peers};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::{Map, Member, NodeId, ReplicaId};
@@ -47,8 +47,6 @@ const NOT_IN_PROGRESS: &str = "ERR No failover in progress.";
 const ABORTED: &str = "ERR FAILOVER was aborted";
 const TIMED_OUT: &str = "ERR FAILOVER timed out: the target lags behind, or a majority is missing; the former leaders stay";
 const STILL_PENDING: &str = "ERR FAILOVER timed out: the target takes over when it has caught up, if a majority has recorded the choice";
-const OLD_MEMBER: &str =
-    "ERR a node of the cluster has a version without FAILOVER: upgrade all nodes first";
 const NO_TAKEOVER: &str =
     "ERR a node cannot take over without a majority: `marline doctor` names the command that helps";
 
@@ -165,7 +163,7 @@ fn begin(ctx: &mut Context<'_, '_, '_>, request: &Request) -> Flow {
         return ctx.error(&bootstrap::waiting_text(node));
     };
     if map.version < FAILOVER_VERSION {
-        return ctx.error(OLD_MEMBER);
+        return ctx.error(NO_FAILOVER);
     }
     if peers.transfers.is_failing_over() {
         return ctx.error(IN_PROGRESS);
@@ -262,7 +260,7 @@ fn choose_others(
 
 fn can_lead(peers: &Peers, map: &Map, node: NodeId) -> bool {
     let is_active = map.nodes.get(&node).is_some_and(Member::is_active);
-    is_active && peers.is_reachable(node) && !peers.transfers.is_impaired(node)
+    is_active && peers.may_lead(node)
 }
 
 fn abort(ctx: &mut Context<'_, '_, '_>) -> Flow {

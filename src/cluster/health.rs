@@ -122,13 +122,18 @@ fn check_shards(peers: &mut Peers, map: &Map, values: &Values) {
     if count == 0 {
         return log::info!("every shard has a majority of its replicas again");
     }
+    let is_alone = missing.len() + 1 >= map.nodes.len();
     let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
     log::error!(
         "{count} of {shards} shards have no majority and accept no writes: unreachable nodes: {}",
         missing.join(", ")
     );
     let (directory, keyring) = (values.get("data"), values.get("encryption-keys"));
-    let advice = recover::advice(map, peers.own.node, directory, keyring);
+    let advice = match is_alone {
+        true => recover::advice(map, peers.own.node, directory, keyring),
+        false => "run marline doctor: it compares the logs of the remaining nodes, and names the one for marline recover"
+            .to_owned(),
+    };
     log::error!("start those nodes; only if they are lost for good, {advice}");
 }
 

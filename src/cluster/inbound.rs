@@ -19,7 +19,7 @@ use crate::wire::request::Args;
 
 use super::identity;
 use super::links::{self, FRAME_BYTES_MAX};
-use super::{apply_map, bootstrap, hash_seed, membership, time};
+use super::{apply_map, bootstrap, condition, hash_seed, membership, time};
 
 /// REPL OPEN: the node sends its messages and requests on this connection from now on. Those on former ones must not
 /// run after newer ones. What this node has sent to it may not arrive any more either.
@@ -92,6 +92,7 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     if let Some(peers) = &mut ctx.node.peers {
         peers.busy.remove(&from);
     }
+    condition::announce_if_full(ctx.node);
     let mut rest = args.at(2);
     while !rest.is_empty() {
         let (shard, message, used) = match peer::decode(rest) {
@@ -102,6 +103,9 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             }
         };
         rest = &rest[used..];
+        if !message.entries.is_empty() && condition::drops_entries(ctx.node, shard) {
+            continue;
+        }
         failpoint::reach(Point::MessageReceived);
         let step = || ctx.node.engine.keyspace.step(shard, message, from);
         if let Err(reason) = ctx.net.keep_alive_during(step) {

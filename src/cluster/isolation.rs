@@ -3,6 +3,7 @@
 //! - When a member falls silent, its changes are missed: all client-side caches are invalidated.
 //! - While no majority of a shard's replicas answers, the clients that are blocked on its keys are disconnected.
 //! - While that holds for all shards, so are subscribers, and the node reports that it is not ready.
+//! - So it does if the link to a leader fails, and the leadership does not move to a node that both reach.
 //!
 //! An election alone has none of these effects: a majority answers during it.
 
@@ -12,14 +13,15 @@ use crate::node::peers::Peers;
 use crate::node::pubsub::invalidation;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
-use crate::topology::map::NodeId;
+use crate::topology::map::{NodeId, ReplicaId};
 
 /// Ticks after which a member that sends nothing is silent: three pings.
 const SILENT_TICKS: u64 = 15;
 /// Ticks between two times at which waiting clients are disconnected.
 const RELEASE_TICKS: u64 = 20;
 
-fn is_silent(peers: &Peers, node: NodeId) -> bool {
+/// Whether a member has sent nothing for a while.
+pub fn is_silent(peers: &Peers, node: NodeId) -> bool {
     let received = peers.membership.health.received.get(&node);
     received.is_some_and(|&received| peers.ticks - received > SILENT_TICKS)
 }
@@ -56,7 +58,17 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let has_fallen_silent = update(peers);
     let shards = peers.map.as_ref().map_or(0, |map| map.shards);
     let is_isolated = shards > 0 && (0..shards).all(|shard| lacks_quorum(peers, shard));
-    peers.membership.health.is_isolated = is_isolated;
+    let has_silent = (peers.membership.health.received.keys()).any(|&it| is_silent(peers, it));
+    let keyspace = &cx.app.engine.keyspace;
+    let is_leaderless = |shard| {
+        let leader = keyspace.leader(shard).map(|id| ReplicaId(id).node());
+        // Without a replica, this node learns the leader only by sending requests.
+        !keyspace.is_absent(shard) && leader.is_none_or(|leader| is_silent(peers, leader))
+    };
+    let is_leaderless = has_silent && !cx.app.engine.is_loading() && (0..shards).any(is_leaderless);
+    let health = &mut peers.membership.health;
+    health.is_isolated = is_isolated;
+    health.leaderless_ticks = (health.leaderless_ticks + 1) * u64::from(is_leaderless);
     if has_fallen_silent || peers.ticks.is_multiple_of(RELEASE_TICKS) {
         release(cx);
     }
@@ -70,8 +82,8 @@ fn release(cx: &mut Cx<'_, Node>) {
     let Some(peers) = &cx.app.peers else { return };
     // A balancer moves its blocked clients by itself.
     let blocked = cx.app.waiting.blocked.commands.iter();
-    let blocked =
-        blocked.filter(|(_, it)| lacks_quorum(peers, it.shard) && !it.ticket().is_of_balancer());
+    let blocked = blocked
+        .filter(|(_, it)| lacks_quorum(peers, it.ticket.shard) && !it.ticket.is_of_balancer());
     let mut released: Vec<ConnId> = blocked.map(|(&conn, _)| conn).collect();
     if peers.membership.health.is_isolated {
         let subscribers = cx

@@ -1,5 +1,6 @@
 //! Transfers of leadership: to the replica that the cluster map prefers, away from replicas that are removed, and away
-//! from nodes whose disk is full or slow, or that are about to stop.
+//! from nodes whose disk is full or slow, that are about to stop, or that [reach](crate::node::peers::reach) fewer
+//! members than others.
 //!
 //! ```text
 //!   begun: commands for the shard wait on their nodes ─▶ pending ones finish ─▶ Raft transfers the leadership
@@ -9,16 +10,18 @@
 //! No client sees an error. One shard is transferred at a time, when the transferee has nearly all of its log.
 //!
 //! A leader with an impaired disk does not wait for pending commands, because it may take seconds to persist them: the
-//! next leader commits their entries. Each node announces the state of its disk (`DISK impaired`, `DISK ok`), so that
-//! no leadership is transferred to an impaired one.
+//! next leader commits their entries. Each node announces its [condition](crate::node::peers::condition), so that no
+//! leadership is transferred to an impaired one. A node that cannot go on accepts one whose disk works again.
 
+use crate::node::context::Context;
 use crate::node::peers::frames::{self, Head};
-use crate::node::peers::{Peers, Transfer};
+use crate::node::peers::{Peers, REACH_VERSION, Transfer};
 use crate::node::{Node, Stopping};
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{Map, ReplicaId, shard_name};
+use crate::wire::number;
 
-use super::{election, forward};
+use super::{election, forward, isolation};
 
 /// Ticks, beyond an election timeout, after which a transfer has failed.
 const GRACE_TICKS: u64 = 5;
@@ -28,8 +31,6 @@ const PAUSE_TICKS: u64 = 5;
 const DOUBLINGS_MAX: u32 = 7;
 /// Log entries that the transferee may lack.
 const LAG_MAX: u64 = 10;
-/// The argument of `DISK` if the disk is full or slow.
-pub const IMPAIRED: &[u8] = b"impaired";
 
 /// Starts to transfer a shard to another replica, unless a transfer is in progress.
 pub fn begin(node: &mut Node, shard: u16, to: u64) {
@@ -49,16 +50,22 @@ pub fn begin(node: &mut Node, shard: u16, to: u64) {
     }
 }
 
-/// Whether this node should lead no shard: its disk is full or slow, or it is about to stop.
-fn gives_up_all(node: &Node) -> bool {
+/// Whether the disk of this node is full or slow, or the node is about to stop.
+fn is_impaired(node: &Node) -> bool {
     node.engine.is_disk_impaired() || matches!(node.lifecycle.stopping, Stopping::HandingOver(_))
+}
+
+/// Whether this node should lead no shard.
+fn gives_up_all(node: &Node) -> bool {
+    let is_behind = |peers: &Peers| peers.transfers.reach.is_behind();
+    is_impaired(node) || node.peers.as_deref().is_some_and(is_behind)
 }
 
 /// Several times a second: transfers a shard that another replica should lead.
 pub fn tick(node: &mut Node, map: &Map) {
     let gives_up_all = gives_up_all(node);
     let Some(peers) = &mut node.peers else { return };
-    announce_disk_state(peers, gives_up_all);
+    announce_reach(peers, map);
     let transfers = &peers.transfers;
     let pause = match (gives_up_all, transfers.failures) {
         (true, 0) => 0,
@@ -83,12 +90,19 @@ pub fn has_more(node: &Node) -> bool {
 
 /// The next shard to transfer, and the replica that should lead it, which may lack `lag_max` entries of the log.
 fn next(node: &Node, map: &Map, lag_max: u64) -> Option<(u16, u64)> {
-    let gives_up_all = gives_up_all(node);
+    let (is_impaired, gives_up_all) = (is_impaired(node), gives_up_all(node));
     let peers = node.peers.as_ref()?;
+    let is_urgent = node.engine.is_disk_stuck() || node.lifecycle.stopping != Stopping::No;
     let can_lead = |id: &u64| {
         let node = ReplicaId(*id).node();
-        let is_busy = peers.busy.contains_key(&node);
-        !peers.transfers.is_impaired(node) && peers.is_reachable(node) && !is_busy
+        let condition = peers.conditions.of(node);
+        let is_better = !condition.is_impaired || is_urgent && !condition.is_failing;
+        // A node with missing links leads better than one that stops or cannot write.
+        let is_fit = match is_impaired {
+            true => peers.is_reachable(node) && is_better,
+            false => peers.may_lead(node),
+        };
+        is_fit && !peers.busy.contains_key(&node)
     };
     node.engine.keyspace.replicas().find_map(|shard| {
         let placement = map.placement(shard.number())?;
@@ -106,24 +120,47 @@ fn next(node: &Node, map: &Map, lag_max: u64) -> Option<(u16, u64)> {
         };
         // The replicas that the map prefers to this one, or all others.
         let replicas = placement.replicas.iter().map(|replica| replica.0);
-        let mut wanted = replicas
+        let wanted = replicas
             .take(if gives_up_all { usize::MAX } else { 1 })
             .filter(|&id| id != shard.replica());
-        let transferee = wanted.find(|id| has_log(id) && can_lead(id))?;
+        let is_impaired = |id: &u64| peers.conditions.of(ReplicaId(*id).node()).is_impaired;
+        let transferee = wanted
+            .filter(|id| has_log(id) && can_lead(id))
+            .min_by_key(is_impaired)?;
         Some((shard.number(), transferee))
     })
 }
 
-/// Announces to the other nodes whether this one's disk is impaired, or it stops, if that has changed. An
-/// impairment is repeated: a node that has no map yet cannot tell from whom it hears.
-fn announce_disk_state(peers: &mut Peers, is_impaired: bool) {
+/// Counts the members that this node reaches, and announces that number if it has changed.
+fn announce_reach(peers: &mut Peers, map: &Map) {
+    let others = map.nodes.iter().filter(|&(&node, _)| {
+        node != peers.own.node && peers.is_reachable(node) && !isolation::is_silent(peers, node)
+    });
+    let reached: Vec<_> = others.map(|(&node, it)| (node, it.name.as_str())).collect();
+    let count = peers.transfers.reach.tick(&reached);
     for (_, link) in peers.other_links() {
-        if is_impaired || link.announced.is_impaired {
-            link.announced.is_impaired = is_impaired;
-            let state: &[u8] = if is_impaired { IMPAIRED } else { b"ok" };
-            let args = frames::command(&[b"DISK", state]);
+        if link.announced.reach != count && link.speaks(REACH_VERSION) {
+            link.announced.reach = count;
+            let args = frames::command(&[b"REACH", count.to_string().as_bytes()]);
             frames::put_request(&mut link.requests, Head::of_node(0), args.args());
         }
+    }
+}
+
+/// `REACH count` from another node.
+pub fn on_reach(ctx: &mut Context<'_, '_, '_>, count: &[u8]) {
+    let sender = ctx
+        .node
+        .clients
+        .get(ctx.conn)
+        .and_then(|it| it.peer.as_ref());
+    if let (Some(sender), Some(peers), Some(count)) =
+        (sender, &mut ctx.node.peers, number::parse_u64(count))
+    {
+        peers
+            .transfers
+            .reach
+            .on_announced(&sender.name, count as usize);
     }
 }
 
@@ -148,10 +185,23 @@ pub fn advance(node: &mut Node) {
         } else {
             transfers.failures + 1
         };
-        return forward::pump(node, shard, false);
+        forward::pump(node, shard, false);
+        if has_succeeded && matches!(node.lifecycle.stopping, Stopping::HandingOver(_)) {
+            continue_handover(node);
+        }
+        return;
     }
     let can_begin = engine.is_idle(shard) || engine.is_disk_impaired();
     if can_begin && !engine.keyspace.is_transferring(shard) {
         engine.keyspace.transfer_leader(shard, to);
+    }
+}
+
+/// Begins the next transfer of a node that stops. With one in each tick, it would stop while it leads many shards.
+fn continue_handover(node: &mut Node) {
+    let map = node.peers.as_ref().and_then(|peers| peers.map.as_ref());
+    if let Some((shard, to)) = map.and_then(|map| next(node, map, LAG_MAX)) {
+        begin(node, shard, to);
+        advance(node);
     }
 }

@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use crate::config::Options;
 use crate::config::address::{self, Address};
+use crate::node::catalog::renewal;
 use crate::node::peers::handshake::{
     Identity, Initiator, NO_NODE, Progress, REMOTE_WITHOUT_SECRET, REMOVED, is_same_machine,
 };
@@ -54,7 +55,7 @@ use super::time;
 /// Handshake timeout of the first attempt. A peer may die after accepting; TCP would not report it, because nothing is
 /// sent before the handshake completes.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout doubles with each failed handshake, up to this number: the other node may be slow or far away.
+/// The timeout doubles with each handshake that exceeds it, up to this number: the other node may be slow or far away.
 const TIMEOUT_DOUBLINGS_MAX: u32 = 4;
 /// Ticks after which a link may be suspected.
 const SUSPECT_TICKS: u64 = 10;
@@ -343,6 +344,12 @@ impl LinkProtocol {
                 link.events.push_back(LinkEvent::Responses(frame));
             }
             (Value::Int(id), _) if is_ready => long_script::kill(cx.app, id.cast_unsigned()),
+            (Value::Array(grant), Some(link))
+                if is_ready && let [Value::Int(round)] = grant[..] =>
+            {
+                let member = link.member;
+                renewal::on_grant(cx.app, member, round);
+            }
             (Value::Error(text), _) => {
                 // Any program may answer at the address of a node.
                 let mut line = Vec::new();
@@ -488,10 +495,12 @@ impl Protocol<Node> for LinkProtocol {
         if let Some(link) = link {
             log::debug!("link to {}: {reason:?}", link.address);
             link.failures.reason.get_or_insert_with(|| failure(reason));
-            link.failures.handshakes += u32::from(link.identity().is_none());
+            let is_late = *reason == Reason::TimedOut && link.identity().is_none();
+            link.failures.handshakes += u32::from(is_late);
             (link.conn, link.handshake) = (None, None);
             failpoint::reach(Point::LinkLost);
-            link.events.push_back(LinkEvent::Lost);
+            let may_have_crashed = *reason != Reason::Aborted;
+            link.events.push_back(LinkEvent::Lost { may_have_crashed });
             // Connections are closed after the main loop has run: wake it up again.
             cx.net.call_later(Duration::ZERO, |_| {});
         }

@@ -37,14 +37,15 @@ use std::time::Duration;
 
 use crate::command::encode;
 use crate::command::id::CommandId;
-use crate::command::spec::CommandSpec;
+use crate::command::spec::{CommandSpec, flag};
 use crate::config::address::Address;
 use crate::data::map_file::put_text;
-use crate::engine::keyspace::{KeyChanges, View};
-use crate::exec::hold;
+use crate::engine::keyspace::KeyChanges;
+use crate::exec::run;
 use crate::node::Node;
-use crate::node::catalog;
+use crate::node::catalog::{self, renewal};
 use crate::node::context::{Context, Flow};
+use crate::node::peers::messages::Message;
 
 use crate::node::peers::{Peers, REPAIR_VERSION, frames};
 use crate::reactor::app::Cx;
@@ -109,7 +110,8 @@ pub fn parse(command: CommandId, args: Args<'_>) -> Option<MembershipRequest> {
 
 /// Sends a request to the leader of the meta shard. The response is ignored.
 pub fn request(node: &mut Node, now: Nanos, args: &[&[u8]]) {
-    forward::send_own(node, now, META, true, args);
+    let args = frames::command(args);
+    forward::send_own(node, now, META, true, &Message::Command(args.args()));
 }
 
 /// Several times a second: what this node has to do as the leader of shards.
@@ -182,23 +184,6 @@ fn moved_members(peers: &Peers, map: &Map) -> Vec<(NodeId, Address)> {
     found.collect()
 }
 
-/// Whether the response to a request for a new cluster map is that map.
-pub fn returns_map(command: CommandId) -> bool {
-    catalog::is_change(command)
-}
-
-/// Proposes `next` for another node, whose response follows when it is committed.
-fn propose_for(ctx: &mut Context<'_, '_, '_>, command: CommandId, map: &Map, next: &Map) -> Flow {
-    let running = hold::begin(ctx, command, Some(META), View::Latest, true);
-    propose(ctx.node, map, next);
-    match returns_map(command) {
-        true => ctx.reply.bulk(next.encode().as_bytes()),
-        false => ctx.reply.ok(),
-    }
-    hold::end(ctx, &running);
-    Flow::Continue
-}
-
 /// Proposes `next` as the map after `map`. No node reads it before it is committed.
 fn propose(node: &mut Node, map: &Map, next: &Map) {
     log::info!(
@@ -256,6 +241,12 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
         }
         MembershipRequest::Replace(name, former, address) => {
             let peers = ctx.node.peers.as_ref();
+            // The request of an earlier process may arrive after that of the running one.
+            let is_free = |peers: &Peers| {
+                let mut there = map.nodes.iter().filter(|(_, it)| it.address == *address);
+                !there.any(|(&node, _)| peers.is_reachable(node))
+            };
+            let peers = peers.filter(|peers| is_free(peers));
             match peers.filter(|peers| check_replacement(peers, &map, *former).is_ok()) {
                 Some(peers) => {
                     plan::replace(&map, *former, name, address, |it| peers.is_reachable(it))
@@ -282,7 +273,10 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
             ctx.reply.ok();
             Flow::Continue
         }
-        Ok(next) => propose_for(ctx, CommandId::Repl, &map, &next),
+        Ok(next) => run::effect(ctx, CommandId::Repl, META, |ctx| {
+            propose(ctx.node, &map, &next);
+            ctx.reply.ok();
+        }),
         Err(reason) => ctx.error(&format!("ERR {reason}")),
     }
 }
@@ -328,17 +322,22 @@ pub fn decide_on_contents(
 ) -> Flow {
     let peers = ctx.node.peers.as_ref();
     let map = peers.and_then(|peers| peers.map.clone());
-    let Some(map) = map.filter(|_| can_propose(ctx.node)) else {
+    // Without a lease, a deposed leader could find that a request changes nothing in its outdated catalog.
+    let Some(map) = map.filter(|_| can_propose(ctx.node) && ctx.node.has_current_catalog()) else {
         return Flow::Locked;
     };
-    match catalog::changed_map(ctx.node, &map, command, args) {
-        Ok(next) if next == map => {
-            ctx.reply.ok();
-            Flow::Continue
+    run::effect(ctx, command, META, |ctx| {
+        match catalog::changed_map(ctx.node, &map, command, args) {
+            Ok(next) if next != map => {
+                propose(ctx.node, &map, &next);
+                ctx.reply.bulk(next.encode().as_bytes());
+            }
+            // The request may repeat one that is stored but not confirmed.
+            Ok(_) if renewal::is_in_use(ctx.node) => ctx.reply.bulk(map.encode().as_bytes()),
+            Ok(_) => ctx.reply.ok(),
+            Err(text) => ctx.reply.error(&text),
         }
-        Ok(next) => propose_for(ctx, command, &map, &next),
-        Err(text) => ctx.error(&text),
-    }
+    })
 }
 
 /// CLUSTER MEET host port [peer port]: connects to a node, which then joins.
@@ -380,7 +379,9 @@ pub fn leave(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, name: &s
     };
     let node = node.to_string();
     let request = frames::command(&[b"REPL", b"LEAVE", node.as_bytes()]);
-    forward::forward(ctx, spec, request.args(), META)
+    let message = Message::Command(request.args()).encode(ctx.node.common_version());
+    forward::request(ctx, spec.id, message, META, spec.is(flag::WRITE));
+    Flow::Pending
 }
 
 /// Takes the next step for a shard that this node leads. Also when the map requests no change: a cancelled one may have
@@ -402,7 +403,12 @@ fn change_shard(cx: &mut Cx<'_, Node>, shard: u16, map: &Map) {
         return;
     }
     let is_unreachable = placement.next.is_some() && lacks_replica(replica, &new, &target);
-    let next = next_step(replica, &target);
+    let next = match next_step(replica, &target) {
+        Step::Change(Change::EnterJoint { .. }) if !renewal::allows_move(cx.app, placement) => {
+            Step::Wait
+        }
+        step => step,
+    };
     let Some(peers) = &mut cx.app.peers else {
         return;
     };

@@ -16,9 +16,10 @@
 //! `first-map`, with which a node that was away during the bootstrap can still create its replicas.
 //!
 //! - [`links`], [`inbound`]: connections to other nodes, and from them; [`handshake`]: which nodes are accepted.
-//! - [`route`]: where a client's command runs; [`forward`], [`responses`]: on another node; [`scatter_gather`]: on
-//!   several; [`transaction`]: EXEC and WATCH; [`broadcast`]: PUBLISH; [`wait`]: WAIT.
-//! - [`serve`]: commands that other nodes forwarded.
+//! - [`submit`](mod@submit): the one way in; [`route`]: where a unit runs; [`outbound`], [`forward`], [`responses`]: on
+//!   another node; [`scatter_gather`]: on several; [`lost`]: after its batch is lost; [`transaction`]: EXEC and WATCH;
+//!   [`broadcast`]: PUBLISH; [`wait`]: WAIT.
+//! - [`serve`], [`received`]: units that other nodes forwarded. [`sessions`], [`fence`]: they run once, and not late.
 //! - [`bootstrap`]: from a list of addresses to a cluster; [`apply_map`], [`membership`]: nodes join and leave;
 //!   [`leader_transfer`]: leaders move to where the map wants them;
 //!   [`catalog`]: changes of users, functions, tables and settings.
@@ -28,7 +29,8 @@
 //! - [`time`]: the time by which keys expire; [`hash_seed`]: the order in which SCAN returns them.
 //! - [`election`]: the ticks of Raft; [`busy`]: keep-alives during long commands.
 //! - [`log_format`]: when the log may have a later format.
-//! - [`health`]: the state of the cluster in the log.
+//! - [`health`]: the state of the cluster in the log; `condition`: of its disks and memory; `overdue`: writes that no
+//!   majority stores.
 //! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
 
 pub mod apply_map;
@@ -37,8 +39,10 @@ pub mod bootstrap;
 pub mod broadcast;
 pub mod busy;
 pub mod catalog;
+mod condition;
 pub mod election;
 pub mod failover;
+pub mod fence;
 pub mod forward;
 pub mod handshake;
 pub mod hash_seed;
@@ -49,7 +53,12 @@ pub mod isolation;
 pub mod leader_transfer;
 pub mod links;
 pub mod log_format;
+pub mod lost;
 pub mod membership;
+pub mod outbound;
+mod overdue;
+pub mod received;
+pub mod redirect;
 pub mod repair;
 pub mod responses;
 pub mod route;
@@ -59,6 +68,7 @@ pub mod serve;
 pub mod sessions;
 pub mod snapshot_receive;
 pub mod snapshot_send;
+pub mod submit;
 pub mod subscriptions;
 pub mod survey;
 pub mod time;
@@ -67,6 +77,7 @@ pub mod wait;
 
 use crate::engine::keyspace::Keyspace;
 use crate::node::Node;
+use crate::node::catalog::renewal;
 use crate::node::peers::Peers;
 use crate::node::peers::link::{LinkEvent, Listening};
 use crate::node::peers::links::LinkId;
@@ -79,8 +90,6 @@ use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{Map, NodeId, ReplicaId};
 use identity::own_identity;
 
-/// Ticks, beyond an election timeout, after which commands that wait for a former leader's entries fail.
-const LOST_LEADERSHIP_TICKS: usize = 40;
 /// Ticks between time stamps for expired keys.
 const STAMP_TICKS: u64 = 10;
 /// Ticks between checks for changes of members.
@@ -112,6 +121,7 @@ pub fn start(cx: &mut Cx<'_, Node>, stored: Option<Map>) {
 
 /// Ten times a second, if the node belongs to a cluster.
 pub fn tick(cx: &mut Cx<'_, Node>) {
+    renewal::tick(cx);
     if cx.app.peers.is_none() {
         return;
     }
@@ -128,6 +138,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     links::tick(cx);
     health::tick(cx);
     isolation::tick(cx);
+    sentinel::tick(cx);
     sessions::acknowledge(cx.app, cx.net.now(), true);
     responses::tick(cx);
     broadcast::tick(cx);
@@ -135,7 +146,8 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     transaction::tick(cx.app);
     snapshot_receive::tick(cx.app);
     hash_seed::tick(cx.app);
-    fail_after_lost_leadership(cx.app);
+    condition::tick(cx.app);
+    overdue::tick(cx.app);
     leader_transfer::advance(cx.app);
     failover::tick(cx);
     let Some(peers) = &mut cx.app.peers else {
@@ -149,27 +161,6 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     if ticks.is_multiple_of(MEMBERSHIP_TICKS) {
         membership::tick(cx);
         bootstrap::request_join(cx);
-    }
-}
-
-/// Fails commands that wait for entries of a shard that this node led, if no next leader has decided on them in time.
-fn fail_after_lost_leadership(node: &mut Node) {
-    let ticks_max = election::timeout_ticks(node) as usize + LOST_LEADERSHIP_TICKS;
-    let (engine, Some(peers)) = (&mut node.engine, &mut node.peers) else {
-        return;
-    };
-    let lost = &mut peers.membership.lost_leadership;
-    for shard in engine.keyspace.numbers() {
-        let index = engine.keyspace.index_of(shard);
-        if !engine.batches.is_awaited(index) || engine.keyspace.is_leader(shard) {
-            lost.remove(&shard);
-            continue;
-        }
-        let ticks = lost.entry(shard).or_default();
-        *ticks += 1;
-        if *ticks > ticks_max {
-            engine.fail_pending(shard);
-        }
     }
 }
 
@@ -194,18 +185,18 @@ pub fn process_link_events(cx: &mut Cx<'_, Node>) {
                     bootstrap::on_link_ready(cx, id);
                 }
                 LinkEvent::Responses(frame) => responses::on_frame(cx, id, &frame),
-                LinkEvent::Lost => on_link_lost(cx, id),
+                LinkEvent::Lost { may_have_crashed } => on_link_lost(cx, id, may_have_crashed),
             }
         }
     }
 }
 
-fn on_link_lost(cx: &mut Cx<'_, Node>, id: LinkId) {
+fn on_link_lost(cx: &mut Cx<'_, Node>, id: LinkId, may_have_crashed: bool) {
     let peers = cx.app.peers.as_mut();
     if let Some(lost) = peers.and_then(|peers| peers.links.release(id)) {
         report_unreachable(&mut cx.app.engine.keyspace, lost);
         snapshot_send::on_link_lost(cx.app, lost);
-        responses::on_link_lost(cx, lost);
+        responses::on_link_lost(cx, lost, may_have_crashed);
         blocking::on_link_lost(cx, lost);
         broadcast::on_link_lost(cx, lost);
         links::reconcile(cx);
@@ -229,18 +220,20 @@ fn next_event(node: &mut Node, id: LinkId) -> Option<LinkEvent> {
 
 /// Sends everything that this turn has for other nodes.
 pub fn flush(cx: &mut Cx<'_, Node>) {
+    catalog::lease::flush(cx);
     log_format::announce(cx);
     sentinel::announce(cx);
-    sessions::acknowledge(cx.app, cx.net.now(), false);
+    responses::give_up_closed(cx);
     forward::pump_all(cx.app, false);
     subscriptions::announce(cx.app);
     let (engine, Some(peers)) = (&mut cx.app.engine, &mut cx.app.peers) else {
         return;
     };
+    let memory_bytes = cx.app.memory.account.bytes_max();
     for (shard, messages) in engine.keyspace.take_outboxes() {
         for message in messages {
             let link = peers.link_to(ReplicaId(message.to).node());
-            if !link.is_some_and(|link| link.add_message(shard, &message)) {
+            if !link.is_some_and(|link| link.add_message(shard, &message, memory_bytes)) {
                 engine.keyspace.report_unreachable(shard, message.to);
             }
         }
@@ -283,7 +276,7 @@ pub fn remove_session(cx: &mut Cx<'_, Node>, conn: ConnId) {
     let is_node = client.is_some_and(|client| client.peer.is_some());
     peers.broadcast.listeners.remove(&conn);
     peers.broadcast.subscribers.remove(&conn);
-    peers.transfers.impaired.remove(&conn);
+    peers.conditions.note(conn, None);
     cx.app.listeners.watches.remove_link(conn);
     cx.app.waiting.blocked.queues.remove_link(conn);
     cx.app.update_recording();

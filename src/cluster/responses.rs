@@ -1,6 +1,10 @@
 //! Responses of other nodes to requests, and requests that remain without one.
 
+use std::collections::BTreeSet;
+
 use crate::command::id::CommandId;
+use crate::command::resolve;
+use crate::command::session::RequestId;
 use crate::node::Node;
 use crate::node::catalog::is_change;
 use crate::node::clients::answer;
@@ -9,13 +13,14 @@ use crate::node::peers::frames::{self, Response, WAITS};
 use crate::node::peers::links::LinkId;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::reactor::app::Cx;
+use crate::reactor::id::ConnId;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{NodeId, ReplicaId};
-use crate::wire::reply::Reply;
+use crate::wire::reply::encoded;
 
 use super::{
-    blocking, broadcast, catalog, forward, scatter_gather, sessions, snapshot_send, transaction,
-    wait,
+    blocking, broadcast, catalog, fence, forward, scatter_gather, sessions, snapshot_send,
+    transaction, wait,
 };
 
 /// The reply if no leader was found in time.
@@ -50,6 +55,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
     match response {
         Response::Ready => return blocking::on_ready(cx.app, id),
         Response::Served(command, reply) => return blocking::on_served(cx, id, command, reply),
+        Response::Invalidated(args) => return broadcast::on_invalidated(cx, id, args),
         _ => {}
     }
     if id & snapshot_send::ID_BIT != 0 {
@@ -62,6 +68,9 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
         return;
     };
     let shard = match response {
+        Response::Reply(reply) if reply.starts_with(b"-") && peers.requests.is_fence(id) => {
+            return fence::on_error(cx, id, reply);
+        }
         Response::Reply(reply) => peers.requests.on_reply(id).map(|(shard, request)| {
             failpoint::reach(Point::ForwardedReplyReceived);
             if let Some(request) = request {
@@ -90,7 +99,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
             }
             shard
         }),
-        Response::Ready | Response::Served(..) => None,
+        Response::Ready | Response::Served(..) | Response::Invalidated(_) => None,
     };
     if let Some(shard) = shard {
         forward::pump(cx.app, shard, false);
@@ -98,6 +107,11 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
 }
 
 fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
+    if let Some(peers) = &mut cx.app.peers
+        && forward::is_unknown_outcome(reply)
+    {
+        peers.session.on_unknown(request.shard, request.id);
+    }
     sessions::on_finished(cx.app, request, reply.len());
     match request.reply_to {
         ReplyTo::Client(pending) => {
@@ -127,36 +141,97 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
     }
 }
 
-fn fail(cx: &mut Cx<'_, Node>, requests: Vec<ForwardedRequest>, text: &str) {
+/// Answers requests with an error.
+fn answer_with(cx: &mut Cx<'_, Node>, requests: Vec<ForwardedRequest>, text: &str) {
     for request in requests {
         failpoint::reach(Point::ForwardFailed);
-        let mut out = Vec::new();
-        Reply::new(&mut out, request.format).error(text);
-        finish(cx, &request, &out);
+        finish(
+            cx,
+            &request,
+            &encoded(request.format, |reply| reply.error(text)),
+        );
     }
 }
 
-/// The link to a node is closed: the outcome of the requests that cannot be sent again is unknown.
-pub fn on_link_lost(cx: &mut Cx<'_, Node>, node: NodeId) {
+/// Fails requests. A balancer may repeat its own through another node, so the later ones of their connections must
+/// not take effect: those fail too.
+fn fail(cx: &mut Cx<'_, Node>, requests: Vec<ForwardedRequest>, text: &str) {
+    let Some(peers) = cx.app.peers.as_mut().filter(|_| !requests.is_empty()) else {
+        return;
+    };
+    let gatherings = &peers.gatherings;
+    let sender = |request: &ForwardedRequest| {
+        let conn = request.reply_to.client(gatherings);
+        conn.filter(|_| request.id.is_some_and(RequestId::is_of_balancer))
+    };
+    let refused: BTreeSet<ConnId> = requests.iter().filter_map(sender).collect();
+    let later =
+        (peers.requests).cancel(|it| sender(it).is_some_and(|conn| refused.contains(&conn)));
+    for &conn in &refused {
+        let client = cx.app.clients.get_mut(conn);
+        client
+            .into_iter()
+            .for_each(|client| client.pending.order.on_refused());
+    }
+    answer_with(cx, requests, text);
+    answer_with(cx, later.unknown, answer::UNKNOWN);
+    answer_with(cx, later.undone, NO_LEADER);
+}
+
+/// Gives up the writes of the clients that this node has disconnected, and sends the [fences](fence) that are due.
+pub fn give_up_closed(cx: &mut Cx<'_, Node>) {
+    if !cx.app.waiting.fences.closed.is_empty() {
+        let closed = std::mem::take(&mut cx.app.waiting.fences.closed);
+        closed.iter().for_each(|&conn| blocking::give_up(cx, conn));
+        give_up_writes(cx, &closed);
+    }
+    sessions::acknowledge(cx.app, cx.net.now(), false);
+}
+
+/// Ends the writes of these clients. A blocking command whose element is put back needs its reply for that, and goes
+/// on.
+fn give_up_writes(cx: &mut Cx<'_, Node>, clients: &BTreeSet<ConnId>) {
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
-    let lost = peers.requests.on_link_lost(node);
+    let gatherings = &peers.gatherings;
+    let ended = peers.requests.cancel(|request| {
+        let is_put_back = match request.reply_to {
+            ReplyTo::Client(ticket) => resolve::is_put_back(ticket.command),
+            ReplyTo::Part { .. } | ReplyTo::None => false,
+        };
+        let conn = request.reply_to.client(gatherings);
+        request.is_write && !is_put_back && conn.is_some_and(|conn| clients.contains(&conn))
+    });
+    answer_with(cx, ended.unknown, answer::UNKNOWN);
+    answer_with(cx, ended.undone, NO_LEADER);
+}
+
+/// The link to a node is closed: the outcome of the requests that cannot be sent again is unknown.
+pub fn on_link_lost(cx: &mut Cx<'_, Node>, node: NodeId, may_have_crashed: bool) {
+    let Some(peers) = &mut cx.app.peers else {
+        return;
+    };
+    let lost = peers.requests.on_link_lost(node, may_have_crashed);
+    fail_lost(cx, lost);
+}
+
+/// Fails requests whose node is given up, and that are not sent again.
+fn fail_lost(cx: &mut Cx<'_, Node>, lost: Vec<ForwardedRequest>) {
     let (writes, reads) = lost.into_iter().partition(|request| request.is_write);
     fail(cx, writes, answer::UNKNOWN);
     fail(cx, reads, LOST_TWICE);
 }
 
-/// At every tick: sends requests that have found a leader, and fails those that have waited too long.
+/// At every tick: fails requests that have waited too long, and sends those that have found a leader.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let now = cx.net.now();
-    forward::pump_all(cx.app, true);
     let peers = cx.app.peers.as_ref();
     let busy = peers.map_or_else(Vec::new, |peers| peers.requests.busy());
     let has_new_leader = busy.into_iter().map(|(shard, node)| {
         let leader = forward::leader_of(cx.app, shard);
         // A former leader with a slow disk answers when it has persisted the write.
-        let is_slow = peers.is_some_and(|peers| peers.transfers.is_impaired(node));
+        let is_slow = peers.is_some_and(|peers| peers.conditions.of(node).is_impaired);
         (
             shard,
             !is_slow && leader.is_some_and(|leader| leader != node),
@@ -168,7 +243,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     };
     let silent = peers.requests.on_tick(&has_new_leader);
     let expired = peers.requests.expire(now);
-    fail(cx, silent, answer::UNKNOWN);
+    fail_lost(cx, silent);
     // A client that waits for an element waits for a leader as well.
     let waits = |request: &ForwardedRequest| request.flags & WAITS != 0;
     let (waiting, undone) = expired.undone.into_iter().partition(waits);
@@ -179,6 +254,8 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     }
     fail(cx, undone, NO_LEADER);
     let mut unknown = expired.unknown;
-    unknown.retain(|request| !blocking::on_late(cx.app, request));
+    unknown.retain(|request| !blocking::on_late(cx, request));
     fail(cx, unknown, answer::UNKNOWN);
+    // Last: a request that is rejected at every tick waits only until here.
+    forward::pump_all(cx.app, true);
 }

@@ -1,22 +1,28 @@
-//! Where a client's command runs: here, on the leader of its shard, on several nodes, or nowhere.
+//! Where a unit runs: here, on the leader of its shard, on several nodes, or nowhere.
+//!
+//! [`Owners`](crate::command::route::Owners) finds the shards of its keys; this file adds what the node knows of their
+//! leaders, and of the client.
 
 use std::time::Duration;
 
-use crate::command::data::{Command, Many, Time};
+use crate::command::data::{Command, Many};
 use crate::command::id::CommandId;
-use crate::command::parse;
+use crate::command::route::Reach;
 use crate::command::sort;
-use crate::command::spec::{CommandSpec, Keys, flag};
+use crate::command::spec::{CommandSpec, flag};
 use crate::engine::keyspace::cursor_shard;
-use crate::exec::unit::Place;
-use crate::exec::{account, call};
+use crate::exec::account;
+use crate::exec::command::Step;
+use crate::exec::run::Place;
+use crate::exec::unit::{Unit, Work};
 use crate::node::clients::message::Message;
 use crate::node::context::{Context, Flow};
+use crate::node::pubsub::monitor;
 use crate::node::{Node, peers};
 use crate::slot;
 use crate::wire::request::Args;
 
-use super::{bootstrap, forward, isolation, scatter_gather, sessions};
+use super::{bootstrap, isolation, outbound, redirect, scatter_gather};
 
 /// Time between two checks of a read that waits for a leader, or for the certainty that there is none.
 const LEADER_PAUSE: Duration = Duration::from_millis(50);
@@ -43,21 +49,31 @@ pub fn feature_error(
     if spec.id == CommandId::Swapdb && node.engine.keyspace.count() > 1 {
         return Some(NOT_TOGETHER);
     }
-    if spec.has_key_patterns() && has_distant_patterns(node, args) {
+    let has_distant_patterns = || {
+        let owners = node.owners();
+        let named = sort::pattern_slots(args).chain([slot::of_key(args.at(1))]);
+        owners.of_slots(named) == Reach::Several
+    };
+    if spec.has_key_patterns() && has_distant_patterns() {
         return Some(PATTERNS);
     }
     peers::missing_feature(node.common_version(), db, spec, args)
 }
 
-/// Whether patterns of a SORT may name keys of other shards than that of its key.
-fn has_distant_patterns(node: &Node, args: Args<'_>) -> bool {
-    let keyspace = &node.engine.keyspace;
-    let (shards, shard) = (keyspace.count(), keyspace.shard_of(args.at(1)));
-    let is_here = |slot| slot != slot::ALL && slot::shard_of(slot, shards) == shard;
-    shards > 1 && !sort::pattern_slots(args).all(is_here)
+/// What is known about the shard of a unit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Destination {
+    /// Nothing: it is the command of a client.
+    Open,
+    /// It needs the leader of this shard.
+    Shard(u16),
+    /// It was sent to this node as the leader of this shard, and is not forwarded.
+    Here(u16),
+    /// It has no keys, and runs on this node.
+    Node,
 }
 
-/// What becomes of a client's command.
+/// What becomes of a unit.
 pub enum Route {
     /// It runs on this node.
     Here(Place),
@@ -70,69 +86,114 @@ fn rejected(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: &str) -> Ro
     Route::Done(Flow::Continue)
 }
 
-/// Decides where a command or script of a client runs, and forwards it if that is another node.
-pub fn route(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Route {
-    let shard_of_slot = shard_of_slot(ctx.node, spec, args);
-    if shard_of_slot.is_none() && !spec.is(flag::WRITE | flag::READONLY) && !spec.is_script() {
-        return Route::Here(Place::Node);
-    }
-    if let Some(text) = feature_error(ctx.node, ctx.db, spec, args) {
-        return rejected(ctx, spec, text);
-    }
-    let is_on_all_keys = spec.is_on_all_keys();
-    if spec.keys == Keys::NONE && !is_on_all_keys && shard_of_slot.is_none() && !spec.is_script() {
-        return Route::Here(Place::Node);
-    }
-    if has_no_map(ctx.node) {
-        return rejected(ctx, spec, &bootstrap::waiting_text(ctx.node));
-    }
-    if is_on_all_keys && ctx.node.engine.keyspace.count() > 1 {
-        return route_all_keys(ctx, spec, args);
-    }
-    let is_write = is_write(spec, args);
-    let shard = match spec.is_script() {
-        true => match call::split_arguments(spec.id, args) {
-            Ok([keys, _]) => shard_of_keys(ctx.node, keys.iter())
-                .ok()
-                .map(Option::unwrap_or_default),
-            Err(_) => Some(0),
+/// Decides where a unit runs, and forwards it if that is another node.
+pub fn route(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) -> Route {
+    let shard = match (to, unit.work) {
+        (Destination::Open, Work::Command(args, step)) => match shard_of(ctx, unit, args, step) {
+            Ok(shard) if let Some(text) = redirect::moved(ctx, unit.spec, args, shard) => {
+                return rejected(ctx, unit.spec, &text);
+            }
+            Ok(shard) => shard,
+            Err(route) => return route,
         },
-        false => shard_of_slot.or_else(|| shard_of(ctx.node, spec, args)),
+        (Destination::Open, _) => {
+            unreachable!("the shard of a transaction is known when it is queued")
+        }
+        (Destination::Shard(shard), _) => shard,
+        (Destination::Here(shard), _) => return check_received(ctx, unit, shard),
+        (Destination::Node, _) => return on_node(ctx),
     };
-    let Some(shard) = shard else {
-        return match scatter_gather::is_divisible(spec.id) {
-            true if has_any_pending(ctx, is_write) => Route::Done(Flow::Drain),
-            true => Route::Done(scatter_gather::by_keys(ctx, spec, args)),
-            false => rejected(ctx, spec, CROSSSLOT),
-        };
-    };
-    if is_write {
-        ctx.client().last_write = Some(shard);
-    } else if allows_stale_reads(ctx)
-        && let Some(route) = route_stale_read(ctx, shard)
-    {
-        return route;
-    }
     if runs_here(ctx.node, shard) {
         return Route::Here(Place::Leader(shard));
     }
     Route::Done(
-        match has_pending(ctx, shard) || is_write && !sessions::number_reads(ctx.node, ctx.conn) {
-            true => Flow::Drain,
-            false if spec.is_script() => forward::forward_script(ctx, spec, args, shard),
-            false if spec.is(flag::BLOCKING) && is_write => {
-                forward::forward_blocking(ctx, spec, args, shard)
-            }
-            // It deletes its keys later: no command of its client may run before.
-            false if spec.id == CommandId::Migrate => {
-                match forward::forward(ctx, spec, args, shard) {
-                    Flow::Pending => Flow::Barrier,
-                    flow => flow,
-                }
-            }
-            false => forward::forward(ctx, spec, args, shard),
+        match outbound::may_leave(ctx, [shard].into_iter(), outbound::is_write(unit)) {
+            true => outbound::send(ctx, unit, shard),
+            false => Flow::Drain,
         },
     )
+}
+
+/// The receiver checks again that it has all keys. Of a command on all keys, it executes the part of its shard.
+fn check_received(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Route {
+    match unit.reach(ctx.node.owners()) {
+        reach if reach == Reach::All || reach.is_within(shard) => Route::Here(Place::Leader(shard)),
+        _ => rejected(ctx, unit.spec, CROSSSLOT),
+    }
+}
+
+/// A unit that needs no leader runs after everything that its client has requested before.
+fn on_node(ctx: &mut Context<'_, '_, '_>) -> Route {
+    match ctx.has_earlier_replies() {
+        true => Route::Done(Flow::Drain),
+        false => Route::Here(Place::Node),
+    }
+}
+
+/// The shard whose leader a client's command needs.
+///
+/// # Errors
+/// What becomes of the command if it needs none, or several.
+fn shard_of(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    args: Args<'_>,
+    step: &Step<'_>,
+) -> Result<u16, Route> {
+    let (spec, reach) = (unit.spec, unit.reach(ctx.node.owners()));
+    // The error of typed arguments gets the syntax of the command, which only this node adds.
+    if ctx.is_typed && matches!(step, Step::Data(Err(error)) if error.without_key.is_none()) {
+        return Err(Route::Here(Place::Node));
+    }
+    if let Some(text) = feature_error(ctx.node, ctx.db, spec, args) {
+        return Err(rejected(ctx, spec, text));
+    }
+    if reach != Reach::None && has_no_map(ctx.node) {
+        return Err(rejected(ctx, spec, &bootstrap::waiting_text(ctx.node)));
+    }
+    let shard = match (reach, step) {
+        (Reach::One(shard), _) => shard,
+        (Reach::Any, _) => 0,
+        (Reach::All, Step::Data(Ok(Command::Many(Many::Scan { cursor, .. })))) => {
+            let shard =
+                Some(cursor_shard(*cursor)).filter(|&it| it < ctx.node.engine.keyspace.count());
+            return shard.ok_or(Route::Here(Place::Node));
+        }
+        (Reach::All, Step::Data(Ok(_))) => {
+            return Err(in_parts(ctx, spec, args, scatter_gather::by_shards));
+        }
+        (Reach::None | Reach::All, _) => return Err(Route::Here(Place::Node)),
+        (Reach::Several, _) if scatter_gather::is_divisible(spec.id) => {
+            return Err(in_parts(ctx, spec, args, scatter_gather::by_keys));
+        }
+        (Reach::Several, _) => return Err(rejected(ctx, spec, CROSSSLOT)),
+    };
+    let is_invalid_write = matches!(step, Step::Data(Err(_))) && spec.is(flag::WRITE);
+    if unit.needs.sees_latest || is_invalid_write {
+        ctx.client().last_write = Some(shard);
+    } else if ctx.client().allows_stale_reads()
+        // A read that a balancer has numbered must not see the write that follows it when both are repeated.
+        && (!ctx.request.must_commit || spec.is(flag::BLOCKING))
+        && let Some(route) = route_stale_read(ctx, shard)
+    {
+        return Err(route);
+    }
+    Ok(shard)
+}
+
+/// Forwards a command in the parts into which `split` divides it.
+fn in_parts(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    split: fn(&mut Context<'_, '_, '_>, &CommandSpec, Args<'_>) -> Flow,
+) -> Route {
+    let shards = 0..ctx.node.engine.keyspace.count();
+    if !outbound::may_leave(ctx, shards, spec.is(flag::WRITE)) {
+        return Route::Done(Flow::Drain);
+    }
+    monitor::report(ctx, spec, args);
+    Route::Done(split(ctx, spec, args))
 }
 
 /// After READONLY the local replica answers, after everything that the client has requested before. Until it has caught
@@ -149,52 +210,7 @@ fn route_stale_read(ctx: &mut Context<'_, '_, '_>, shard: u16) -> Option<Route> 
             Route::Done(Flow::Locked)
         });
     }
-    Some(match ctx.client().pending.count {
-        0 => Route::Here(Place::Node),
-        _ => Route::Done(Flow::Drain),
-    })
-}
-
-/// Whether a command needs the leader, also after READONLY.
-fn is_write(spec: &CommandSpec, args: Args<'_>) -> bool {
-    match spec.id {
-        // XREAD with BLOCK waits where the stream is written.
-        CommandId::Xread => parse::data(spec, args, Time::default(), 0)
-            .is_some_and(|it| it.is_ok_and(|it| it.runs_on_leader())),
-        // They only read unless they have a key to store to.
-        CommandId::Georadius | CommandId::Georadiusbymember | CommandId::Sort => {
-            spec.keys.positions(args).count() > 1
-        }
-        _ => spec.is(flag::WRITE) || spec.is_script(),
-    }
-}
-
-/// Whether a local replica may answer the reads of the client. What it caches must not be older than the messages that
-/// invalidate it.
-fn allows_stale_reads(ctx: &mut Context<'_, '_, '_>) -> bool {
-    let client = ctx.client();
-    client.modes.allow_stale_reads && client.tracking.is_none()
-}
-
-/// A command on the keys of several shards. One with wrong arguments runs here, which returns the error.
-fn route_all_keys(
-    ctx: &mut Context<'_, '_, '_>,
-    spec: &'static CommandSpec,
-    args: Args<'_>,
-) -> Route {
-    let cursor_shard = match parse::data(spec, args, ctx.node.engine.time(), ctx.db) {
-        Some(Ok(Command::Many(Many::Scan { cursor, .. }))) => Some(cursor_shard(cursor)),
-        Some(Ok(_)) => None,
-        _ => return Route::Here(Place::Node),
-    };
-    Route::Done(match cursor_shard {
-        _ if has_any_pending(ctx, spec.is(flag::WRITE)) => Flow::Drain,
-        None => scatter_gather::by_shards(ctx, spec, args),
-        Some(shard) if shard < ctx.node.engine.keyspace.count() => {
-            forward::forward(ctx, spec, args, shard)
-        }
-        Some(_) => return Route::Here(Place::Node),
-    })
+    Some(on_node(ctx))
 }
 
 /// Whether this node leads a shard, and no earlier command is on its way to another one.
@@ -213,60 +229,4 @@ pub fn has_no_map(node: &Node) -> bool {
 fn has_forwarded(node: &Node, shard: u16) -> bool {
     let peers = node.peers.as_ref();
     peers.is_some_and(|peers| peers.requests.has_pending(shard))
-}
-
-/// Whether a command that this node accepted as the leader of a shard is pending, possibly one of this client. If the
-/// node no longer leads the shard, that command will be forwarded later, and one that is forwarded now would overtake
-/// it.
-pub fn has_pending(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
-    ctx.client().pending.count > 0 && !ctx.node.engine.is_idle(shard)
-}
-
-/// As [`has_pending`] for all shards. Reads may overtake commands of shards that this node leads.
-fn has_any_pending(ctx: &mut Context<'_, '_, '_>, is_write: bool) -> bool {
-    let mut shards = 0..ctx.node.engine.keyspace.count();
-    shards.any(|shard| {
-        (is_write || !ctx.node.engine.keyspace.is_leader(shard)) && has_pending(ctx, shard)
-    }) || is_write && !sessions::number_reads(ctx.node, ctx.conn)
-}
-
-/// The shard that holds all keys of a command, if there is one.
-pub fn shard_of(node: &Node, spec: &CommandSpec, args: Args<'_>) -> Option<u16> {
-    if node.engine.keyspace.count() == 1 {
-        return Some(0);
-    }
-    let positions = spec.keys.positions(args);
-    shard_of_keys(node, positions.map(|at| args.at(at))).ok()?
-}
-
-/// The shard that holds all of these keys; `None` if there are none.
-///
-/// # Errors
-/// They are in several shards.
-pub fn shard_of_keys<'k>(
-    node: &Node,
-    keys: impl Iterator<Item = &'k [u8]>,
-) -> Result<Option<u16>, &'static str> {
-    let mut shards = keys.map(|key| node.engine.keyspace.shard_of(key));
-    let first = shards.next();
-    match shards.all(|shard| Some(shard) == first) {
-        true => Ok(first),
-        false => Err(CROSSSLOT),
-    }
-}
-
-/// The shard of the slot that CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT names, if the arguments are valid.
-fn shard_of_slot(node: &Node, spec: &CommandSpec, args: Args<'_>) -> Option<u16> {
-    if !matches!(
-        spec.id,
-        CommandId::ClusterCountkeysinslot | CommandId::ClusterGetkeysinslot
-    ) {
-        return None;
-    }
-    match parse::data(spec, args, Time::default(), 0) {
-        Some(Ok(Command::Many(
-            Many::CountKeysInSlot { slot } | Many::GetKeysInSlot { slot, .. },
-        ))) => Some(slot::shard_of(slot, node.engine.keyspace.count())),
-        _ => None,
-    }
 }

@@ -26,10 +26,11 @@
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::node::Node;
+use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames;
 use crate::node::peers::gathering::{Combined, Gathering};
-use crate::node::peers::request::{ForwardedRequest, PendingReply, ReplyTo};
+use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
@@ -98,11 +99,10 @@ fn scatter(
     parts: Vec<(u16, OwnedArgs)>,
 ) -> Flow {
     let is_write = spec.is(flag::WRITE);
-    ctx.count(spec.id);
     let gathering = Gathering {
         flags: forward::flags(ctx),
         id: forward::chosen_id(ctx),
-        reply: ctx.reserve_reply(spec.id),
+        reply: ctx.reserve_reply(spec.id, 0),
         db: ctx.db,
         is_write,
         parts_left: 0,
@@ -153,7 +153,7 @@ pub fn on_reply(
     key: usize,
     part: usize,
     reply: &[u8],
-) -> Option<(PendingReply, Vec<u8>)> {
+) -> Option<(Ticket, Vec<u8>)> {
     let (now, random) = (cx.net.now(), cx.net.random());
     let gatherings = &mut cx.app.peers.as_mut()?.gatherings;
     let gathering = &mut gatherings[key];

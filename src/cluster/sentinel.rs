@@ -5,6 +5,8 @@
 //! During an election, a node that reaches a majority therefore names itself: it holds commands until there is a
 //! leader. A node without a majority names no master, so that clients ask the next one.
 
+use std::collections::BTreeSet;
+
 use crate::config::address::Address;
 use crate::node::Node;
 use crate::node::peers::Peers;
@@ -13,9 +15,6 @@ use crate::reactor::app::Cx;
 use crate::topology::map::{Map, NodeId, ReplicaId};
 
 use super::{forward, route};
-
-/// The channel on which a node announces a new master.
-pub const SWITCH_CHANNEL: &[u8] = b"+switch-master";
 
 /// The names under which clients find the cluster.
 pub fn names(node: &Node) -> impl Iterator<Item = &str> {
@@ -75,10 +74,62 @@ pub fn announce(cx: &mut Cx<'_, Node>) {
     let Some(old) = peers.transfers.master.replace(new.clone()) else {
         return;
     };
-    let words = |address: &Address| format!("{} {}", address.host(), address.port());
-    let message = |name| format!("{name} {} {}", words(&old), words(&new));
+    let members = peers.map.iter().flat_map(|map| map.nodes.values());
+    let others = members.filter(|it| !it.is_lost && it.address != new);
+    let others: Vec<Address> = others.map(|it| it.address.clone()).collect();
+    publish(cx, "+switch-master", |name| {
+        format!("{name} {} {}", words(&old), words(&new))
+    });
+    for other in others {
+        publish(cx, "+slave", |name| instance(name, &other, &new));
+    }
+}
+
+/// At every tick: announces the members that have become unreachable, or are back. Some clients wait for nothing else.
+pub fn tick(cx: &mut Cx<'_, Node>) {
+    let Some(peers) = &mut cx.app.peers else {
+        return;
+    };
+    let (Some(map), Some(master)) = (&peers.map, peers.transfers.master.clone()) else {
+        return;
+    };
+    let outages = peers.membership.health.outages.iter();
+    let down: BTreeSet<NodeId> = outages
+        .filter(|(_, it)| it.is_reported)
+        .map(|it| *it.0)
+        .collect();
+    let changed = down.symmetric_difference(&peers.transfers.down);
+    let change = |id: &NodeId| Some((map.nodes.get(id)?.address.clone(), down.contains(id)));
+    let changes: Vec<(Address, bool)> = changed.filter_map(change).collect();
+    peers.transfers.down = down;
+    for (address, is_down) in changes {
+        let channel = if is_down { "+sdown" } else { "-sdown" };
+        publish(cx, channel, |name| instance(name, &address, &master));
+    }
+}
+
+fn words(address: &Address) -> String {
+    format!("{} {}", address.host(), address.port())
+}
+
+/// A member as the events of Sentinel describe it.
+fn instance(name: &str, member: &Address, master: &Address) -> String {
+    match member == master {
+        true => format!("master {name} {}", words(master)),
+        false => {
+            let (host, port) = (member.host(), member.port());
+            format!(
+                "slave {host}:{port} {host} {port} @ {name} {}",
+                words(master)
+            )
+        }
+    }
+}
+
+/// Sends the subscribers of this node an event for each name of the cluster.
+fn publish(cx: &mut Cx<'_, Node>, channel: &str, message: impl Fn(&str) -> String) {
     let messages: Vec<String> = names(cx.app).map(message).collect();
     for message in messages {
-        pubsub::announce(cx.app, &mut cx.net, SWITCH_CHANNEL, message.as_bytes());
+        pubsub::announce(cx.app, &mut cx.net, channel.as_bytes(), message.as_bytes());
     }
 }

@@ -11,30 +11,25 @@
 //!                    └─▶ another node leads: rejected
 //! ```
 
-use crate::command::id::CommandId;
 use crate::command::resolve;
-use crate::command::session::RequestId;
 use crate::command::spec::{CommandSpec, flag};
-use crate::exec::call;
 use crate::exec::command::Handle;
-use crate::exec::unit::{self, Place};
 use crate::node::clients::answer;
-use crate::node::context::{Attempt, Context, Flow, ForwardedCommand};
+use crate::node::context::{Context, Flow};
 use crate::node::peers::forwarded::{Lane, Turn};
-use crate::node::peers::frames::{
-    self, ACK_ON_LEADER, ANY, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATED, Request, Response, WAITS,
-};
-use crate::node::{Node, Scratch, prefetch};
+use crate::node::peers::frames::{self, ANY, Head, NO_WRITE_PENDING, Request};
+use crate::node::{Node, prefetch};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
-use crate::wire::reply::Reply;
+use crate::topology::map::META;
 use crate::wire::request::Args;
 
-use super::{broadcast, inbound, membership, sessions, transaction, wait};
+use super::{broadcast, inbound, received};
 
-/// The response to a command that must not be forwarded.
-const NOT_FORWARDABLE: &str = "ERR this command cannot be forwarded";
+/// How long the commands of other nodes run in one turn before the next ones wait.
+const SLICE_NANOS: Nanos = 10_000_000;
 
 /// The response to a request for the leader of the meta shard that was not forwarded to it.
 pub const NOT_DIRECT: &str = "ERR this command must be sent within REPL FORWARD";
@@ -101,7 +96,11 @@ pub fn resume(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
     };
     let mut has_run = false;
     cx.app.metrics.end_run(cx.net.clock());
-    for (lane, mut parked) in peers.forwarded.take_parked() {
+    // The first lane may take all the room for uncommitted writes.
+    let mut lanes: Vec<_> = peers.forwarded.take_parked().into_iter().collect();
+    let first = cx.net.random() as usize % lanes.len();
+    lanes.rotate_left(first);
+    for (lane, mut parked) in lanes {
         while let Some(first) = parked.commands.front()
             && attempt(
                 cx.app,
@@ -122,6 +121,16 @@ pub fn resume(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
     has_run
 }
 
+/// At the end of a turn: whether commands wait for the next one, because they have used up their time in this one.
+pub fn awaits_turn(node: &Node) -> bool {
+    is_sliced(node) && (node.peers.as_ref()).is_some_and(|peers| !peers.forwarded.is_empty())
+}
+
+/// Whether forwarded commands have used up their time in this turn.
+fn is_sliced(node: &Node) -> bool {
+    (node.peers.as_ref()).is_some_and(|peers| peers.forwarded.turn_nanos > SLICE_NANOS)
+}
+
 /// Runs or rejects a command. Returns false if it has to wait.
 fn attempt(
     node: &mut Node,
@@ -130,14 +139,7 @@ fn attempt(
     request: &Request<'_>,
     handle: Handle,
 ) -> bool {
-    let Head {
-        id,
-        shard,
-        db,
-        format,
-        flags,
-        request: request_id,
-    } = request.head;
+    let Head { id, shard, .. } = request.head;
     let link = lane.0;
     let peers = node.peers.as_ref();
     let sender = node
@@ -156,87 +158,9 @@ fn attempt(
     }
     let response_bytes = peers.map_or(0, |peers| peers.forwarded.response_bytes(link));
     let is_congested = net.out_len_of(link) + response_bytes > RESPONSE_BYTES_MAX;
-    if is_congested || node.is_transferring(shard) {
+    let lacks_catalog = !node.has_current_catalog() && shard != META;
+    if is_congested || is_sliced(node) || lacks_catalog || node.is_transferring(shard) {
         return false;
     }
-    let mut out = std::mem::take(&mut node.scratch.forwarded);
-    let reply = Reply::new(&mut out, format).with_bytes_max(node.config.options.output_bytes_max);
-    let mut ctx = Context::new(node, net, reply, link);
-    ctx.db = db;
-    ctx.request.bytes = request.args.iter().map(<[u8]>::len).sum();
-    (ctx.request.id, ctx.request.is_repeated) = (request_id, flags & REPEATED != 0);
-    ctx.forwarded = Some(ForwardedCommand {
-        id,
-        shard,
-        is_own,
-        ack_on_leader: flags & ACK_ON_LEADER != 0,
-        has_writes: flags & NO_WRITE_PENDING == 0,
-        overtakes: turn == Turn::Overtakes,
-        client: 0,
-    });
-    let flow = run(&mut ctx, request, handle);
-    ctx.reply.fail_if_over_limit(0);
-    match flow {
-        _ if ctx.is_held => {}
-        Flow::Pending | Flow::Locked => {}
-        Flow::Continue => answer::respond(node, link, id, Response::Reply(&out)),
-        Flow::Close | Flow::Wait(_) | Flow::Paused | Flow::Drain | Flow::Barrier => {
-            out.clear();
-            Reply::new(&mut out, format).error(NOT_FORWARDABLE);
-            answer::respond(node, link, id, Response::Reply(&out));
-        }
-    }
-    node.scratch.forwarded = Scratch::reuse(out);
-    flow != Flow::Locked
-}
-
-fn run(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>, handle: Handle) -> Flow {
-    let (Head { shard, flags, .. }, mut args) = (request.head, request.args);
-    let Some(spec) = resolve::command(args) else {
-        ctx.reply.error_bytes(&resolve::unknown(args));
-        return Flow::Continue;
-    };
-    ctx.request.id.take_if(|_| !resolve::is_unit(spec));
-    if flags & WAITS != 0 {
-        read_ids(ctx, args.at(args.len() - 1));
-        args = args.take(args.len() - 1);
-    }
-    if let Some(request) = membership::parse(spec.id, args) {
-        return membership::decide(ctx, &request);
-    }
-    if flags & NO_TOUCH != 0 {
-        ctx.node.engine.keyspace.set_touching(false);
-    }
-    let flow = match spec.id {
-        id if membership::returns_map(id) => membership::decide_on_contents(ctx, id, args),
-        CommandId::ReplAck => sessions::receive(ctx, args),
-        CommandId::Wait | CommandId::Waitaof => wait::serve(ctx, spec.id, args, shard),
-        CommandId::Exec => transaction::serve_exec(ctx, args, handle),
-        CommandId::Watch => transaction::serve_watch(ctx, args),
-        CommandId::Unwatch => transaction::serve_unwatch(ctx, args),
-        CommandId::Fcall if call::lacks_library(ctx.node, args) => Flow::Locked,
-        _ if (spec.parser.is_some() || spec.is_script()) && spec.takes(args.len()) => {
-            unit::command(ctx, spec, args, Place::Leader(shard), handle)
-        }
-        _ => ctx.error(NOT_FORWARDABLE),
-    };
-    if flags & NO_TOUCH != 0 {
-        ctx.node.engine.keyspace.set_touching(true);
-    }
-    flow
-}
-
-/// Reads the last argument of a command with the flag [`WAITS`].
-fn read_ids(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) {
-    let (ids, rest) = bytes.as_chunks();
-    let id = |at: usize| ids.get(at).copied().map(u64::from_le_bytes);
-    if let Some(forwarded) = &mut ctx.forwarded {
-        forwarded.client = id(0).unwrap_or(0);
-    }
-    ctx.request.id = ctx.request.id.or(id(1).map(RequestId::single));
-    ctx.request.attempt = match rest {
-        [0] => Attempt::Wait,
-        [_] => Attempt::Withdraw,
-        _ => Attempt::Notify,
-    };
+    received::run(node, net, (link, turn, is_own), request, handle)
 }

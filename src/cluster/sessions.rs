@@ -8,16 +8,20 @@ use crate::command::session::{
 };
 use crate::exec::once;
 use crate::node::Node;
+use crate::node::clients::blocked::Blocked;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::frames;
+use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
-use crate::node::peers::{Peers, SESSIONS_VERSION};
+use crate::node::peers::{ORDER_VERSION, Peers, SESSIONS_VERSION};
+use crate::order;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::wire::number;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
+
+use super::fence;
 
 /// Bytes of received replies after which they are acknowledged without waiting for the next tick.
 const UNACKNOWLEDGED_BYTES_MAX: usize = 1 << 20;
@@ -38,8 +42,8 @@ pub fn number_reads(node: &mut Node, conn: ConnId) -> bool {
     let (Some(client), Some(peers)) = (node.clients.get_mut(conn), &mut node.peers) else {
         return true;
     };
-    let reads = &mut client.pending.unnumbered;
-    if reads.count == 0 || !has_sessions {
+    let (order, first) = (&mut client.pending.order, client.pending.first_unnumbered);
+    if order.may_send(order::Kind::Write) || !has_sessions {
         return true;
     }
     let Peers {
@@ -52,21 +56,21 @@ pub fn number_reads(node: &mut Node, conn: ConnId) -> bool {
         request.is_unnumbered_read && request.reply_to.client(gatherings) == Some(conn)
     };
     let mut waiting = 0;
-    requests.for_waiting_since(reads.first, |_, request| {
+    requests.for_waiting_since(first, |_, request| {
         if is_own(request) {
             waiting += 1;
         }
     });
     // All or none: the kept reply of a later read would be older than the new reply of an earlier one.
-    if waiting < reads.count {
+    if waiting < order.unnumbered_reads() {
         return false;
     }
-    requests.for_waiting_since(reads.first, |shard, request| {
+    requests.for_waiting_since(first, |shard, request| {
         if is_own(request) {
             (request.id, request.is_unnumbered_read) = (Some(session.next(shard)), false);
         }
     });
-    reads.count = 0;
+    order.on_reads_numbered();
     true
 }
 
@@ -78,41 +82,58 @@ pub fn on_finished(node: &mut Node, request: &ForwardedRequest, bytes: usize) {
         && let Some(conn) = request.reply_to.client(&peers.gatherings)
         && let Some(client) = node.clients.get_mut(conn)
     {
-        client.pending.unnumbered.count -= 1;
+        client.pending.order.on_answered(order::Kind::Read);
     }
 }
 
-/// Sends the leaders the numbers that have ended: at each tick, and in between if their replies are long.
+/// Sends the leaders the numbers that have ended: at each tick, and in between if their replies are long. After an
+/// unknown outcome they are a [fence](fence).
 pub fn acknowledge(node: &mut Node, now: Nanos, is_tick: bool) {
+    let version = node.common_version();
     let Some(peers) = &mut node.peers else { return };
     let bytes_min = if is_tick { 1 } else { UNACKNOWLEDGED_BYTES_MAX };
+    let (session, doubted) = (peers.session.id, peers.session.take_doubted());
     for (shard, last) in peers.session.take_due(bytes_min) {
-        let sent = peers.requests.of_shard(shard).map(|request| request.id);
-        let blocked = node.waiting.blocked.commands.values();
-        let blocked = blocked.filter(|it| it.shard == shard).map(|it| it.id);
-        let own = sent.chain(blocked).flatten();
-        let own = own.filter(|id| id.session == peers.session.id);
-        let numbers = finished_numbers(last, own.map(|id| id.number).collect());
-        let (session, numbers) = (peers.session.id.to_string(), encode_numbers(&numbers));
-        let args = frames::command(&[b"REPL", b"ACK", session.as_bytes(), &numbers]);
-        let request = ForwardedRequest::new(ReplyTo::None, 0, ReplyFormat::Resp2, 0, args.args());
+        let numbers = ended_numbers(peers, &node.waiting.blocked, shard, last);
+        let message = Message::Acknowledge(session, &numbers).encode(version);
+        let request = ForwardedRequest::encoded(ReplyTo::None, 0, ReplyFormat::Resp2, 0, message);
         peers.requests.add(shard, Kind::Read, now, request);
+    }
+    let doubted = doubted.into_iter().filter(|_| version >= ORDER_VERSION);
+    let fences = doubted.map(|(shard, last)| {
+        (
+            shard,
+            ended_numbers(peers, &node.waiting.blocked, shard, last),
+        )
+    });
+    for (shard, numbers) in fences.collect::<Vec<_>>() {
+        fence::send(node, now, shard, session, &numbers);
     }
 }
 
-/// REPL ACK session numbers: from a balancer to every node, or from a node to the leader of a shard. Returns whether
-/// requests may have numbers, or -1 if this node does not know that yet.
+/// The encoded numbers of this node's requests to a shard, up to `last`, that are neither on their way nor blocked.
+fn ended_numbers(peers: &Peers, blocked: &Blocked, shard: u16, last: u64) -> Vec<u8> {
+    let sent = peers.requests.of_shard(shard).map(|request| request.id);
+    let blocked = blocked
+        .commands
+        .values()
+        .filter(|it| it.ticket.shard == shard);
+    let own = sent.chain(blocked.map(|it| it.ticket.id)).flatten();
+    let own = own.filter(|id| id.session == peers.session.id);
+    encode_numbers(&finished_numbers(last, own.map(|id| id.number).collect()))
+}
+
+/// REPL ACK session numbers: from a balancer to every node. Returns whether requests may have numbers, or -1 if this
+/// node does not know that yet.
 pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let session = args.get(2).and_then(number::parse_u64);
     let (Some(session), Some(Ok(numbers))) = (session, args.get(3).map(decode_numbers)) else {
         return ctx.error(MALFORMED);
     };
     let node = &mut *ctx.node;
-    match ctx.forwarded {
-        Some(forwarded) => once::acknowledge(node, forwarded.shard, session, &numbers),
-        None if node.is_loading() => {}
-        None => (0..node.engine.keyspace.count())
-            .for_each(|shard| once::acknowledge(node, shard, session | OF_BALANCER, &numbers)),
+    if !node.is_loading() {
+        (0..node.engine.keyspace.count())
+            .for_each(|shard| once::acknowledge(node, shard, session | OF_BALANCER, &numbers));
     }
     let answer = if knows_members(node) {
         has_sessions(node).into()
@@ -120,6 +141,16 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         -1
     };
     ctx.reply.int(answer);
+    Flow::Continue
+}
+
+/// The acknowledgement of another node, for a shard that this one leads.
+pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, session: u64, numbers: &[u8]) -> Flow {
+    let Ok(numbers) = decode_numbers(numbers) else {
+        return ctx.error(MALFORMED);
+    };
+    once::acknowledge(ctx.node, shard, session, &numbers);
+    ctx.reply.int(1);
     Flow::Continue
 }
 

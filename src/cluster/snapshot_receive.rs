@@ -1,8 +1,9 @@
 //! Snapshots for replicas that lag behind the log of their leader: the receiver's side.
 //!
-//! What arrives is built in memory and written to a file at the same time, on the thread pool. When the file is
+//! What arrives is written to a file, on the thread pool. It is built in memory at the same time, unless it replaces a
+//! large store: then the engine loads the file in its place. A snapshot that would not fit is refused. When the file is
 //! durable, the shard has it [staged](crate::shard::Shard::stage) and the sender receives a response. Raft installs it
-//! from there, or never: an unused file is equivalent to the log that it was made of, and the next start may use it.
+//! from there, or never: the next start may use the file, until the shard has reached it and takes its own snapshot.
 //!
 //! One snapshot is received from each node at a time, and one for each shard, because they would write the same file.
 
@@ -17,15 +18,23 @@ use crate::node::peers::snapshot_transfer::{Incoming, Worker};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::shard::meta::Meta;
-use crate::shard::recovery::Recovery;
+use crate::shard::recovery::Received;
+use crate::testing::buggify::{self, Size};
 use crate::testing::failpoint::{self, Point};
-use crate::topology::map::{NodeId, shard_name};
+use crate::topology::map::{META, NodeId, shard_name};
 use crate::wire::request::Args;
 
 use super::inbound;
 
 /// Ticks without a block after which a snapshot is dropped. Until then this node takes none of that shard itself.
 const IDLE_TICKS_MAX: u32 = 600;
+
+/// Ticks between a snapshot that does not fit and the next one.
+const PAUSE_TICKS: u64 = 50;
+/// Bytes of a store beside which no snapshot is built.
+const DOUBLED_BYTES_MAX: usize = 16 << 20;
+/// Bytes by which a key takes more in memory than in a snapshot, at least. Earlier versions do not send the size.
+const KEY_BYTES: usize = 20;
 
 type Call = Box<dyn FnOnce(&mut Cx<'_, Node>)>;
 
@@ -49,14 +58,21 @@ pub fn frame(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let id = u64::from_le_bytes(std::array::from_fn(|at| head[at + 1]));
     let conn = ctx.conn;
     let source = Source { node, conn, id };
-    let bytes = rest.to_vec();
     let process: Call = match head[0] {
         0 => match Meta::decode(rest) {
             Ok(meta) if meta.parts.len() == 1 => Box::new(move |cx| begin(cx, source, meta)),
             _ => return Flow::Close,
         },
-        1 => Box::new(move |cx| on_block(cx, source, Some(bytes))),
+        1 => {
+            let mut block = frame.into_owned();
+            block.drain(..9);
+            Box::new(move |cx| on_block(cx, source, Some(block)))
+        }
         2 => Box::new(move |cx| on_block(cx, source, None)),
+        3 => match rest.try_into().map(u64::from_le_bytes) {
+            Ok(bytes) => Box::new(move |cx| on_size(cx, source, bytes as usize)),
+            Err(_) => return Flow::Close,
+        },
         _ => return Flow::Close,
     };
     // Not within a session: jobs are started, in the order in which the frames arrived.
@@ -78,12 +94,23 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
     let part = meta.parts[0].clone();
     drop_earlier(cx, part.shard);
     let node = &mut *cx.app;
+    let keyspace = &mut node.engine.keyspace;
+    let is_own = meta.shards == keyspace.count() && keyspace.has_replica(part.shard, part.replica);
+    if is_own {
+        (keyspace.shard_mut(part.shard)).on_snapshot_offered(part.applied, source.node);
+    }
     let keyspace = &node.engine.keyspace;
-    let is_wanted =
-        meta.shards == keyspace.count() && keyspace.has_replica(part.shard, part.replica);
+    let is_wanted = is_own && keyspace.shard(part.shard).accepts_snapshot(part.applied);
+    let files = node.engine.snapshots.files().cloned();
+    let doubled_max = buggify::size(Size::Job, DOUBLED_BYTES_MAX);
+    let is_large = || keyspace.shard(part.shard).store().memory_bytes() > doubled_max;
+    let has_file = is_wanted && files.is_some() && part.shard != META;
+    let stays_in_file = has_file && (is_large() || node.memory.account.room() < 0);
     let is_writing = node.engine.snapshots.is_writing(part.shard);
     let peers = node.peers.as_mut();
-    let peers = peers.filter(|peers| !peers.snapshots.is_receiving(part.shard));
+    let peers = peers.filter(|it| {
+        !it.snapshots.is_receiving(part.shard) && it.ticks >= it.snapshots.paused_until
+    });
     let Some(peers) = peers.filter(|_| is_wanted && !is_writing) else {
         return respond(cx, source, Response::Retry);
     };
@@ -93,6 +120,7 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
         source.node
     );
     peers.snapshots.received += 1;
+    peers.snapshots.sizes.remove(&part.shard);
     let serial = peers.snapshots.received;
     let incoming = Incoming {
         serial,
@@ -101,6 +129,7 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
         part,
         blocks: Vec::new(),
         processed: 0,
+        unloaded_bytes: stays_in_file.then_some((keys as usize).saturating_mul(KEY_BYTES)),
         has_ended: false,
         idle_ticks: 0,
         worker: None,
@@ -108,8 +137,7 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
     failpoint::reach(Point::SnapshotReceiveBegun);
     peers.snapshots.incoming.insert(source.node, incoming);
     update_receiving(node);
-    let files = node.engine.snapshots.files().cloned();
-    let seed = node.engine.hash_seed();
+    let seed = (!stays_in_file).then(|| node.engine.hash_seed());
     cx.net.defer_to_thread(
         move || Worker::new(files.as_ref(), seed, &meta),
         move |cx, worker| on_worker(cx, source.node, serial, worker),
@@ -149,6 +177,21 @@ pub fn tick(node: &mut Node) {
     }
 }
 
+/// Records the memory that a snapshot which stays in its file will take.
+fn on_size(cx: &mut Cx<'_, Node>, source: Source, bytes: usize) {
+    let Some(peers) = &mut cx.app.peers else {
+        return;
+    };
+    let incoming = peers.snapshots.incoming.get(&source.node);
+    let is_meant = |it: &&Incoming| (it.id, it.conn) == (source.id, source.conn);
+    if let Some(incoming) = incoming
+        .filter(is_meant)
+        .filter(|it| it.unloaded_bytes.is_some())
+    {
+        peers.snapshots.sizes.insert(incoming.part.shard, bytes);
+    }
+}
+
 /// Processes a block, or the end of the snapshot.
 fn on_block(cx: &mut Cx<'_, Node>, source: Source, block: Option<Vec<u8>>) {
     let peers = cx.app.peers.as_mut();
@@ -158,6 +201,9 @@ fn on_block(cx: &mut Cx<'_, Node>, source: Source, block: Option<Vec<u8>>) {
     if let Some(incoming) = incoming.filter(is_same) {
         incoming.has_ended |= block.is_none();
         incoming.idle_ticks = 0;
+        if let (Some(bytes), Some(block)) = (&mut incoming.unloaded_bytes, &block) {
+            *bytes = bytes.saturating_add(block.len());
+        }
         incoming.blocks.extend(block);
         let serial = incoming.serial;
         feed(cx, source.node, serial);
@@ -176,18 +222,53 @@ fn feed(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64) {
         return;
     };
     let (shard, keys) = (incoming.part.shard, incoming.part.keys);
-    let blocks = std::mem::take(&mut incoming.blocks);
+    incoming.processed += incoming.blocks.len() as u64;
+    let (blocks, unloaded_bytes) = (
+        std::mem::take(&mut incoming.blocks),
+        incoming.unloaded_bytes,
+    );
+    if !fits(cx.app, shard, unloaded_bytes, &blocks) {
+        if let Some(peers) = &mut cx.app.peers {
+            peers.snapshots.paused_until = peers.ticks + PAUSE_TICKS;
+        }
+        let error = io::Error::other("it does not fit into the memory of this process");
+        return give_up(cx, from, serial, &error);
+    }
     if blocks.is_empty() {
         return cx.net.defer_to_thread(
             move || worker.finish(keys),
             move |cx, built| on_built(cx, from, serial, built),
         );
     }
-    incoming.processed += blocks.len() as u64;
     let process = move || worker.process(shard, blocks).map(|()| worker);
     cx.net.defer_to_thread(process, move |cx, worker| {
         on_worker(cx, from, serial, worker);
     });
+}
+
+/// Whether the process has the memory for a snapshot, of which these `blocks` have arrived last, and for those of other
+/// shards that are not loaded yet.
+fn fits(node: &Node, shard: u16, unloaded_bytes: Option<usize>, blocks: &[Vec<u8>]) -> bool {
+    let (account, keyspace) = (&node.memory.account, &node.engine.keyspace);
+    let (Some(arrived), Some(peers)) = (unloaded_bytes, &node.peers) else {
+        return shard == META || !account.is_critical(0);
+    };
+    let freed = |shard| {
+        let replica = keyspace.shard(shard);
+        account.with_rounding(replica.store().memory_bytes() + replica.kept_log_bytes())
+    };
+    let sizes = &peers.snapshots.sizes;
+    let is_pending = |other| {
+        other != shard
+            && (peers.snapshots.is_receiving(other) || keyspace.shard(other).awaits_file())
+    };
+    let of_others = (sizes.iter().filter(|(other, _)| is_pending(**other)))
+        .map(|(&other, bytes)| bytes.saturating_sub(freed(other)))
+        .fold(0, usize::saturating_add);
+    let needed = arrived.max(sizes.get(&shard).copied().unwrap_or(0));
+    let in_blocks: usize = blocks.iter().map(Vec::capacity).sum();
+    needed.saturating_add(of_others)
+        <= freed(shard) + in_blocks.saturating_add_signed(account.spare())
 }
 
 /// The worker is available again.
@@ -210,10 +291,10 @@ fn source_of(node: NodeId, incoming: &Incoming) -> Source {
     Source { node, conn, id }
 }
 
-/// The shard is complete in memory and on disk.
-fn on_built(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64, built: io::Result<Recovery>) {
-    let recovery = match built {
-        Ok(recovery) => recovery,
+/// Hands a complete snapshot to its shard.
+fn on_built(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64, built: io::Result<Received>) {
+    let received = match built {
+        Ok(received) => received,
         Err(error) => return give_up(cx, from, serial, &error),
     };
     let Some(incoming) = remove(cx, from, serial) else {
@@ -224,7 +305,7 @@ fn on_built(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64, built: io::Result<
     let keyspace = &mut cx.app.engine.keyspace;
     if keyspace.has_replica(shard, replica) {
         failpoint::reach(Point::SnapshotReceived);
-        keyspace.shard_mut(shard).stage(recovery);
+        keyspace.shard_mut(shard).stage(received);
         respond(cx, source_of(from, &incoming), Response::Reply(&[]));
     }
 }

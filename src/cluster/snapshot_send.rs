@@ -10,16 +10,19 @@
 //!   frame = 0 | id u64 | description                        begin: one shard, for the replica named there
 //!         | 1 | id u64 | entries of the store               block
 //!         | 2 | id u64                                      end
+//!         | 3 | id u64 | bytes u64                          after the begin: the memory that the store takes
 //! ```
 //!
-//! One snapshot is sent at a time, with at most [`BLOCKS_AHEAD_MAX`] blocks that the receiver has not processed: it
+//! One snapshot is sent at a time, with a few blocks that the receiver has not processed: it
 //! writes them to its disk, and clients of both nodes are served in between. The log after the snapshot is kept until
 //! the follower has caught up, unless that takes too much memory. Any failure, also the loss of the link, ends the
 //! transfer; Raft requests another one.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::node::Node;
+use crate::node::peers::SNAPSHOT_SIZE_VERSION;
 use crate::node::peers::frames::Response;
 use crate::node::peers::snapshot_transfer::{Outgoing, Stage};
 use crate::reactor::app::Cx;
@@ -36,6 +39,8 @@ pub const ID_BIT: u64 = 1 << 63;
 
 /// Blocks that the receiver may not have processed.
 const BLOCKS_AHEAD_MAX: usize = 16;
+/// Bytes of unprocessed blocks at which the next block waits.
+const AHEAD_BYTES_MAX: usize = 4 << 20;
 /// How long the receiver may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
@@ -48,16 +53,22 @@ fn outgoing_mut(node: &mut Node, id: u64) -> Option<&mut Outgoing> {
     outgoing.filter(|outgoing| outgoing.id == id)
 }
 
-/// At every tick: ends a finished or failed transfer, or starts one that Raft needs.
+/// At every tick: ends a finished or failed transfer, and starts the next one that Raft needs.
 pub fn tick(cx: &mut Cx<'_, Node>) {
-    let requests = cx.app.engine.keyspace.take_snapshot_requests();
-    if outgoing(cx.app).is_some() {
-        // Raft has made these requests before the transfer ended, and repeats those that are still valid.
-        return end_if_over(cx);
+    let mut requests = cx.app.engine.keyspace.take_snapshot_requests();
+    if let Some(last) = outgoing(cx.app).map(|it| (it.shard, it.to)) {
+        end_if_over(cx);
+        if outgoing(cx.app).is_some() {
+            return;
+        }
+        // Raft has made that request before the transfer ended, and repeats it if it is still valid.
+        requests.retain(|&request| request != last);
     }
     let keyspace = &cx.app.engine.keyspace;
-    let can_begin = |&(shard, _): &(u16, u64)| !keyspace.is_snapshotting(shard);
-    if let Some((shard, to)) = requests.into_iter().find(can_begin) {
+    requests.retain(|&(shard, _)| !keyspace.is_snapshotting(shard));
+    if !requests.is_empty() {
+        // At random: a replica may reject its snapshot until another one has caught up.
+        let (shard, to) = requests[cx.net.random() as usize % requests.len()];
         begin(cx, shard, to);
     }
 }
@@ -98,13 +109,19 @@ fn begin(cx: &mut Cx<'_, Node>, shard: u16, to: u64) {
         to,
         part,
         stage: Stage::Reading,
-        sent: 0,
+        ahead: VecDeque::new(),
         acknowledged: 0,
         is_scheduled: true,
         active: now,
     });
     failpoint::reach(Point::SnapshotSendBegun);
-    send_frame(node, &mut cx.net, (to, id), 0, &meta.encode());
+    send_frame(node, &mut cx.net, (to, id), 0, meta.encode());
+    if node.common_version() >= SNAPSHOT_SIZE_VERSION {
+        let store = node.engine.keyspace.shard(shard).store();
+        let used = store.memory_bytes().saturating_sub(store.free_bytes());
+        let bytes = node.memory.account.with_rounding(used) as u64;
+        send_frame(node, &mut cx.net, (to, id), 3, bytes.to_le_bytes().to_vec());
+    }
     cx.net
         .call_later(Duration::ZERO, move |cx| send_slice(cx, id));
 }
@@ -114,12 +131,11 @@ fn send_frame(
     net: &mut Net<'_, Node>,
     (to, id): (u64, u64),
     kind: u8,
-    bytes: &[u8],
+    mut frame: Vec<u8>,
 ) {
-    let mut frame = Vec::with_capacity(9 + bytes.len());
-    frame.push(kind);
-    frame.extend_from_slice(&id.to_le_bytes());
-    frame.extend_from_slice(bytes);
+    // In place: a block may have a long value.
+    frame.reserve_exact(9);
+    frame.splice(..0, [kind].into_iter().chain(id.to_le_bytes()));
     let peers = node.peers.as_mut();
     let link = peers.and_then(|peers| peers.link_to(ReplicaId(to).node()));
     if let Some(link) = link {
@@ -134,15 +150,19 @@ fn send_slice(cx: &mut Cx<'_, Node>, id: u64) {
         return;
     };
     outgoing.is_scheduled = false;
-    let ahead_max = buggify::size(Size::BlocksAhead, BLOCKS_AHEAD_MAX) as u64;
-    let is_ahead = outgoing.sent - outgoing.acknowledged >= ahead_max;
+    let ahead_max = buggify::size(Size::BlocksAhead, BLOCKS_AHEAD_MAX);
+    let ahead = &outgoing.ahead;
+    let is_ahead = ahead.len() >= ahead_max || ahead.iter().sum::<usize>() >= AHEAD_BYTES_MAX;
     if outgoing.stage != Stage::Reading || is_ahead {
         return;
     }
     let (shard, to) = (outgoing.shard, outgoing.to);
+    if node.engine.keyspace.has_snapshot_failed(shard) {
+        return abandon(node, "no memory for the old values of changed keys");
+    }
     let (blocks, is_done) = node.engine.keyspace.next_snapshot_blocks(shard);
     if let Some(outgoing) = outgoing_mut(node, id) {
-        outgoing.sent += blocks.len() as u64;
+        outgoing.ahead.extend(blocks.iter().map(Vec::len));
         outgoing.is_scheduled = !is_done;
         if is_done {
             outgoing.stage = Stage::Sent;
@@ -150,10 +170,10 @@ fn send_slice(cx: &mut Cx<'_, Node>, id: u64) {
     }
     failpoint::reach(Point::BlocksSent);
     for block in blocks {
-        send_frame(node, &mut cx.net, (to, id), 1, &block);
+        send_frame(node, &mut cx.net, (to, id), 1, block);
     }
     match is_done {
-        true => send_frame(node, &mut cx.net, (to, id), 2, &[]),
+        true => send_frame(node, &mut cx.net, (to, id), 2, Vec::new()),
         false => drop(
             cx.net
                 .call_later(Duration::ZERO, move |cx| send_slice(cx, id)),
@@ -171,7 +191,9 @@ pub fn on_response(cx: &mut Cx<'_, Node>, id: u64, response: Response<'_>) {
     match response {
         Response::Reply(count) if count.len() == 8 => {
             let count = u64::from_le_bytes(std::array::from_fn(|at| count[at]));
-            outgoing.acknowledged = count.min(outgoing.sent);
+            while outgoing.acknowledged < count && outgoing.ahead.pop_front().is_some() {
+                outgoing.acknowledged += 1;
+            }
             if !outgoing.is_scheduled {
                 send_slice(cx, id);
             }
@@ -202,6 +224,10 @@ fn end_if_over(cx: &mut Cx<'_, Node>) {
     match follower {
         Some(follower) if follower.matched >= index => drop(end(cx.app, "installed")),
         Some(_) if !shard.continues(index) => abandon(cx.app, "outdated"),
+        Some(_) if is_reachable && !is_silent && outgoing.stage == Stage::Staged => {
+            let (shard, keyspace) = (outgoing.shard, &mut cx.app.engine.keyspace);
+            keyspace.shard_mut(shard).probe_snapshot(to);
+        }
         Some(_) if is_reachable && !is_silent => {}
         _ => abandon(cx.app, "given up"),
     }

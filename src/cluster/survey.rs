@@ -8,6 +8,7 @@ use crate::command::parse::{self, NOT_INTEGER};
 use crate::config::PATTERN_BYTES_MAX;
 use crate::exec::blocking;
 use crate::node::clients::answer;
+use crate::node::clients::blocked::Ending;
 use crate::node::clients::client::Client;
 use crate::node::clients::filter::Filter;
 use crate::node::clients::message::{Message, TaskResult};
@@ -127,7 +128,12 @@ fn unblock(ctx: &mut Context<'_, '_, '_>, options: Args<'_>) -> Result<Value, Ve
 fn end_wait(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) -> bool {
     if ctx.node.waiting.blocked.commands.contains_key(&conn) {
         let error = with_error.then_some(wait::UNBLOCKED);
-        return blocking::end(ctx.node, ctx.net, conn, error);
+        return blocking::end(
+            ctx.node,
+            ctx.net,
+            conn,
+            error.map_or(Ending::Timeout, Ending::Error),
+        );
     }
     let client = ctx.node.clients.get_mut(conn);
     let is_standalone_wait = |client: &&mut Client| {

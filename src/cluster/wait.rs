@@ -19,15 +19,16 @@ use crate::config::Sync;
 use crate::exec::hold;
 use crate::node::Node;
 use crate::node::clients::answer;
+use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::Response;
-use crate::node::peers::request::PendingReply;
+use crate::node::peers::messages::Message;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::shard::replication::Follower;
 use crate::wire::number::parse_i64;
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::{Reply, encoded};
 use crate::wire::request::Args;
 
 use super::{forward, scatter_gather};
@@ -115,19 +116,8 @@ impl Copies {
 }
 
 #[derive(Clone, Copy)]
-enum ReplyTo {
-    /// A client of this node.
-    Client(PendingReply),
-    /// The node that forwarded the command.
-    Node { id: u64 },
-}
-
-#[derive(Clone, Copy)]
 struct PendingWait {
-    reply_to: ReplyTo,
-    conn: ConnId,
-    format: ReplyFormat,
-    shard: u16,
+    ticket: Ticket,
     /// The entry that the followers shall have.
     index: u64,
     wanted: Wanted,
@@ -146,11 +136,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, wanted: Wanted) -> Fl
     let (command, is_alone, has_map) = (wanted.command(), peers.is_none(), map.is_some());
     if ctx.in_transaction {
         // The writes of the transaction are not even logged, and those before it may have no reply yet.
-        let has_pending = match ctx.forwarded {
-            Some(forwarded) => forwarded.has_writes,
-            None => ctx.client().pending.has_writes,
-        };
-        let is_settled = !has_pending && !hold::has_written(ctx);
+        let is_settled = !ctx.request.follows_write && !hold::has_written(ctx);
         let mut copies = Copies::known(ctx.node, command, 0);
         copies.local = copies.local.map(|is_synced| is_synced && is_settled);
         copies.reply(&mut ctx.reply);
@@ -178,20 +164,21 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, wanted: Wanted) -> Fl
         .reply(&mut ctx.reply);
         return Flow::Continue;
     };
-    ctx.count(command);
-    let reply = ctx.reserve_reply(command);
-    ctx.client().pending.wait = Some(reply);
-    match ctx.node.engine.keyspace.is_leader(shard) {
-        true => begin(ctx, ReplyTo::Client(reply), shard, wanted),
-        false => forward::forward_for(ctx, reply, args, shard, false),
-    }
+    let ticket = match ctx.node.engine.keyspace.is_leader(shard) {
+        true => begin(ctx, shard, wanted),
+        false => {
+            let message = Message::Command(args).encode(ctx.node.common_version());
+            forward::request(ctx, command, message, shard, false)
+        }
+    };
+    ctx.client().pending.wait = Some(ticket);
     Flow::Barrier
 }
 
 /// Sends a client the reply to its WAIT, unless CLIENT UNBLOCK has ended it.
-pub fn deliver(cx: &mut Cx<'_, Node>, pending: &PendingReply, reply: &[u8]) {
+pub fn deliver(cx: &mut Cx<'_, Node>, pending: &Ticket, reply: &[u8]) {
     let client = cx.app.clients.get_mut(pending.conn);
-    let is_same = |wait: &mut PendingReply| wait.number == pending.number;
+    let is_same = |wait: &mut Ticket| wait.number == pending.number;
     let wait = client.and_then(|client| client.pending.wait.take_if(is_same));
     if wait.is_some() {
         forward::deliver(cx, pending, reply);
@@ -231,25 +218,21 @@ pub fn serve(
     args: Args<'_>,
     shard: u16,
 ) -> Flow {
-    let id = ctx.forwarded.map(|forwarded| forwarded.id);
-    let (Ok(wanted), Some(id)) = (Wanted::parse(args, command == CommandId::Waitaof), id) else {
+    let Ok(wanted) = Wanted::parse(args, command == CommandId::Waitaof) else {
         ctx.reply.int(0);
         return Flow::Continue;
     };
-    begin(ctx, ReplyTo::Node { id }, shard, wanted);
+    begin(ctx, shard, wanted);
     Flow::Pending
 }
 
-fn begin(ctx: &mut Context<'_, '_, '_>, reply_to: ReplyTo, shard: u16, wanted: Wanted) {
+fn begin(ctx: &mut Context<'_, '_, '_>, shard: u16, wanted: Wanted) -> Ticket {
     let limit = match wanted.ms {
         0 => WAIT_MAX,
         ms => WAIT_MAX.min(Duration::from_millis(ms)),
     };
     let wait = PendingWait {
-        reply_to,
-        conn: ctx.conn,
-        format: ctx.reply.format(),
-        shard,
+        ticket: ctx.reserve_reply(wanted.command(), shard),
         index: ctx.node.engine.keyspace.shard(shard).last_index(),
         wanted,
         since: ctx.net.now(),
@@ -258,25 +241,27 @@ fn begin(ctx: &mut Context<'_, '_, '_>, reply_to: ReplyTo, shard: u16, wanted: W
     // Not now: the session must first enter its waiting state.
     let check = move |cx: &mut Cx<'_, Node>| check(cx, wait, PAUSE_FIRST);
     ctx.net.call_later(Duration::ZERO, check);
+    wait.ticket
 }
 
 /// Answers, or checks again after a pause.
 fn check(cx: &mut Cx<'_, Node>, wait: PendingWait, pause: Duration) {
-    let Some(client) = cx.app.clients.get(wait.conn) else {
+    let Some(client) = cx.app.clients.get(wait.ticket.conn) else {
         return;
     };
-    if matches!(wait.reply_to, ReplyTo::Client(_)) && client.pending.wait.is_none() {
+    let is_own = wait.ticket.origin == Origin::Client;
+    if is_own && client.pending.wait.is_none() {
         return;
     }
     let clocks = cx.app.engine.clocks(cx.net.clock());
     let keyspace = &mut cx.app.engine.keyspace;
-    if !keyspace.is_leader(wait.shard) {
-        return reject(cx, wait);
+    if !keyspace.is_leader(wait.ticket.shard) {
+        return reject(cx, wait, is_own);
     }
-    let followers = keyspace.shard(wait.shard).followers();
+    let followers = keyspace.shard(wait.ticket.shard).followers();
     let has_entry = |follower: &&Follower| follower.matched >= wait.index;
     let count = followers.iter().filter(has_entry).count();
-    let is_leader = keyspace.can_read(wait.shard, clocks);
+    let is_leader = keyspace.can_read(wait.ticket.shard, clocks);
     let (wanted, mut copies) = (
         wait.wanted,
         Copies::known(cx.app, wait.wanted.command(), count),
@@ -286,36 +271,32 @@ fn check(cx: &mut Cx<'_, Node>, wait: PendingWait, pause: Duration) {
     }
     let has_enough = copies.replicas >= wanted.replicas && copies.local >= wanted.local;
     if has_enough && is_leader || cx.net.now() >= wait.until {
-        return finish(cx, wait, copies);
+        return finish(cx, wait, is_own, copies);
     }
     let next = PAUSE_MAX.min(pause * 2);
     cx.net.call_later(pause, move |cx| check(cx, wait, next));
 }
 
-fn finish(cx: &mut Cx<'_, Node>, wait: PendingWait, copies: Copies) {
-    let mut out = Vec::new();
-    copies.reply(&mut Reply::new(&mut out, wait.format));
-    match wait.reply_to {
-        ReplyTo::Node { id } => answer::respond(cx.app, wait.conn, id, Response::Reply(&out)),
-        ReplyTo::Client(pending) => deliver(cx, &pending, &out),
+fn finish(cx: &mut Cx<'_, Node>, wait: PendingWait, is_own: bool, copies: Copies) {
+    let out = encoded(wait.ticket.format, |reply| copies.reply(reply));
+    match is_own {
+        true => deliver(cx, &wait.ticket, &out),
+        false => answer::answer(cx.app, &mut cx.net, &wait.ticket, 1, &out, Vec::new()),
     }
 }
 
 /// This node no longer leads the shard, and does not know which replicas have the entry.
-fn reject(cx: &mut Cx<'_, Node>, wait: PendingWait) {
-    let keyspace = &cx.app.engine.keyspace;
-    match wait.reply_to {
-        ReplyTo::Node { id } => {
-            let leader = keyspace.leader(wait.shard).unwrap_or(0);
-            answer::respond(cx.app, wait.conn, id, Response::NotLeader(leader));
-        }
-        ReplyTo::Client(_) => {
-            let count = count_min(cx.app, wait.conn);
-            finish(
-                cx,
-                wait,
-                Copies::known(cx.app, wait.wanted.command(), count),
-            );
-        }
+fn reject(cx: &mut Cx<'_, Node>, wait: PendingWait, is_own: bool) {
+    let Ticket {
+        conn,
+        number,
+        shard,
+        ..
+    } = wait.ticket;
+    if is_own {
+        let copies = Copies::known(cx.app, wait.wanted.command(), count_min(cx.app, conn));
+        return finish(cx, wait, is_own, copies);
     }
+    let leader = cx.app.engine.keyspace.leader(shard).unwrap_or(0);
+    answer::respond(cx.app, conn, number, Response::NotLeader(leader));
 }

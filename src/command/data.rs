@@ -69,6 +69,8 @@ pub enum Many<'a> {
         expire_at_ms: Option<u64>,
         ahead_ms: u64,
         replace: bool,
+        idle_seconds: Option<u64>,
+        frequency: Option<u8>,
     },
     /// MIGRATE.
     Migrate(Box<Migrate<'a>>),

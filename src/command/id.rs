@@ -3,7 +3,7 @@
 /// Takes the names from the rows of the command table.
 macro_rules! define_ids {
     ([$($id:ident $(($parser:path))? $name:literal $arity:literal [$($flag:ident)*] $keys:ident $group:ident
-        $since:literal $syntax:literal $summary:literal,)+]) => {
+        $since:literal $facts:tt $complexity:literal $syntax:literal $summary:literal,)+]) => {
         /// Every command and subcommand: the name of its row in code, and its position in the table.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(u16)]
@@ -15,10 +15,10 @@ macro_rules! define_ids {
 
 all_commands! { define_ids }
 
-/// Takes the names of the commands that are not on keys from the rows in `server.rs`.
+/// Takes the names of the commands that are not on keys from their rows.
 macro_rules! define_server_ids {
     ([$($id:ident $name:literal $arity:literal [$($flag:ident)*] $keys:ident $group:ident
-        $since:literal $syntax:literal $summary:literal,)+]) => {
+        $since:literal $facts:tt $complexity:literal $syntax:literal $summary:literal,)+]) => {
         /// The commands that are not on keys. The server has a handler for each.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum ServerCommandId {
@@ -37,4 +37,4 @@ macro_rules! define_server_ids {
     };
 }
 
-server_commands! { [] define_server_ids }
+connection_commands! { [] server_commands scripting_commands cluster_commands define_server_ids }

@@ -7,8 +7,9 @@
 //! - `string`, `bitmap`, `list`, `set`, `sorted_set`, `geo`, `hash`, `stream`, `hyperloglog`, `generic`: the data
 //!   commands. Each file has the rows of its commands, its operations and the parsers. A new data command is a row, a
 //!   parser and possibly an operation in one of them, and its effect in the store.
-//! - `server`: the rows of all other commands.
+//! - `connection`, `server`, `scripting`, `cluster`: the rows of all other commands.
 //! - [`id`], [`spec`], [`rows`], [`table`]: the command table made of these rows, the single source of truth.
+//! - [`effect`], [`feature`], [`key_access`], [`tip`]: the facts that each row states.
 //! - [`resolve`]: the name in a request -> its spec, or the error.
 //! - [`data`]: data commands, made of operations; [`parse`]: arguments -> data commands.
 //! - [`sort`]: the arguments of SORT; [`migrate`]: those of MIGRATE.
@@ -31,7 +32,8 @@ macro_rules! all_commands {
     ($generate:ident) => {
         string_commands! {
             [] bitmap_commands list_commands set_commands sorted_set_commands geo_commands hash_commands
-            stream_commands hyperloglog_commands generic_commands server_commands $generate
+            stream_commands hyperloglog_commands generic_commands
+            connection_commands server_commands scripting_commands cluster_commands $generate
         }
     };
 }
@@ -70,14 +72,21 @@ mod collection;
 #[macro_use]
 mod generic;
 #[macro_use]
+mod connection;
+#[macro_use]
 mod server;
+#[macro_use]
+mod scripting;
+#[macro_use]
+mod cluster;
 
 pub mod binary;
 pub mod combine;
 pub mod conditional;
 pub mod data;
-pub mod docs;
+pub mod effect;
 pub mod encode;
+pub mod feature;
 pub mod field;
 mod field_expiry;
 pub mod float;
@@ -85,6 +94,7 @@ pub mod geohash;
 pub mod glob;
 pub mod id;
 pub mod increment;
+pub mod key_access;
 pub mod migrate;
 pub mod notification;
 pub mod op;
@@ -92,6 +102,7 @@ pub mod operands;
 pub mod parse;
 pub mod redaction;
 pub mod resolve;
+pub mod route;
 pub mod rows;
 pub mod session;
 pub mod sort;
@@ -102,3 +113,4 @@ mod stream_log;
 pub mod stream_options;
 pub mod strings;
 pub mod table;
+pub mod tip;

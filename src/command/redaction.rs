@@ -16,8 +16,8 @@ pub fn redact(spec: &CommandSpec, args: Args<'_>) -> Option<OwnedArgs> {
     let is_secret: &dyn Fn(usize) -> bool = match spec.id {
         CommandId::Auth => &|at| at > 0,
         // The id of a session is sufficient to finish its requests.
-        CommandId::ReplAck => &|at| at == 2,
-        CommandId::ReplOnce => &|at| at > 2,
+        _ if spec.is_of_balancer() => &|at| at == 2,
+        CommandId::ReplOnce | CommandId::ReplScript => &|at| at > 2,
         CommandId::AclSetuser => &|at| at > 2 && !is_plain_rule(args.at(at)),
         // The arguments of a command that is only checked.
         CommandId::AclDryrun => &|at| at > 3,

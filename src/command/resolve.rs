@@ -184,13 +184,13 @@ pub fn unknown(args: Args<'_>) -> Vec<u8> {
 /// What to use in place of an unknown command: the reason why Marline lacks a command of Redis, or a command with a
 /// similar name or purpose.
 pub fn suggestion(name: &[u8]) -> Option<String> {
+    if let Some(reason) = absence(name) {
+        return Some(format!("- {reason}"));
+    }
     let is = |words: &str| {
         let mut words = words.split(' ');
         words.any(|word| word.as_bytes().eq_ignore_ascii_case(name))
     };
-    if let Some((_, reason)) = ABSENT.iter().find(|(names, _)| is(names)) {
-        return Some(format!("- {reason}"));
-    }
     let meant = SYNONYMS.iter().find(|(words, _)| is(words));
     let meant = meant.map(|&(_, id)| table::spec(id));
     let near = meant.or_else(|| table::nearest(name))?;
@@ -199,12 +199,42 @@ pub fn suggestion(name: &[u8]) -> Option<String> {
 
 /// Whether Redis has a command that Marline does not have.
 pub fn is_only_in_redis(name: &str) -> bool {
-    let mut names = ABSENT.iter().flat_map(|(names, _)| names.split(' '));
-    names.any(|known| known == name)
+    absence(name.as_bytes()).is_some()
 }
 
-/// Commands of Redis that Marline does not have, and what to know instead.
-const ABSENT: [(&str, &str); 2] = [
+fn absence(name: &[u8]) -> Option<&'static str> {
+    let is = |known: &str| {
+        let is_family = known.ends_with('.');
+        let name = name
+            .get(..known.len())
+            .filter(|_| is_family)
+            .unwrap_or(name);
+        known.as_bytes().eq_ignore_ascii_case(name)
+    };
+    let found = ABSENT.iter().find(|(names, _)| names.split(' ').any(is));
+    found.map(|&(_, reason)| reason)
+}
+
+/// Commands of Redis that Marline does not have, and what to know instead. A name that ends with a dot stands for all
+/// that begin with it.
+const ABSENT: [(&str, &str); 9] = [
+    ("json.", "Marline has no JSON type"),
+    ("ft.", "Marline has no search indexes; SQL queries hashes"),
+    ("ts.", "Marline has no time series"),
+    (
+        "bf. cf. cms. topk. tdigest.",
+        "Marline has no probabilistic types besides HyperLogLog",
+    ),
+    (
+        "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",
+        "Marline has no vector sets",
+    ),
+    (
+        "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset arnext \
+         arop arring arscan arseek arset",
+        "Marline has no arrays",
+    ),
+    ("trimslots", "the cluster places its shards itself"),
     (
         "replicaof slaveof psync",
         "nodes replicate as a cluster, see `marline --help`",
@@ -241,6 +271,15 @@ pub fn is_single_write(args: Args<'_>) -> bool {
 /// Whether a command runs on the leader of a shard as a unit, so that it can have an id.
 pub fn is_unit(spec: &CommandSpec) -> bool {
     spec.parser.is_some() || spec.is_script() || spec.id == CommandId::Exec
+}
+
+/// Whether a command waits for elements that only its client gets. They are put back if that client has left.
+pub fn is_put_back(command: CommandId) -> bool {
+    use CommandId::{Blmpop, Blpop, Brpop, Bzmpop, Bzpopmax, Bzpopmin};
+    matches!(
+        command,
+        Blpop | Brpop | Blmpop | Bzpopmin | Bzpopmax | Bzmpop
+    )
 }
 
 /// Whether a command waits for elements and removes them. Its reply is kept, so that it can be repeated.

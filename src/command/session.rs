@@ -11,6 +11,8 @@
 
 use std::ops::Range;
 
+use crate::wire::number::parse_u64;
+
 use super::binary::{Malformed, Reader, put_fixed, put_number, put_string};
 
 /// The highest bit of the session of a balancer. That of a node does not have it.
@@ -35,6 +37,21 @@ impl RequestId {
             number: 0,
             owner: 0,
         }
+    }
+
+    /// The id `session:number` that a balancer has sent, without an owner.
+    pub fn parse(text: &[u8]) -> Option<RequestId> {
+        let at = memchr::memchr(b':', text)?;
+        Some(RequestId {
+            session: parse_u64(&text[..at])? | OF_BALANCER,
+            number: parse_u64(&text[at + 1..]).filter(|number| (1..u64::MAX).contains(number))?,
+            owner: 0,
+        })
+    }
+
+    /// The id of the request that puts back the element of this one. The odd factor keeps it apart from other sessions.
+    pub fn of_revocation(self) -> RequestId {
+        RequestId::single(self.token().wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
 
     /// Whether a client has chosen it. That client may send other attempts through other nodes at any time.
@@ -144,9 +161,35 @@ pub fn finished_numbers(last: u64, mut pending: Vec<u64>) -> Vec<Range<u64>> {
     ranges
 }
 
+/// The numbers that are in either of two valid [encoded](encode_numbers) sets, encoded.
+pub fn united_numbers(one: &[u8], other: &[u8]) -> Vec<u8> {
+    let both = [one, other].map(|it| decode_numbers(it).expect("the numbers were checked"));
+    let mut ranges = both.concat();
+    ranges.sort_unstable_by_key(|range| range.start);
+    ranges.dedup_by(|next, last| {
+        let is_joined = next.start <= last.end;
+        if is_joined {
+            last.end = last.end.max(next.end);
+        }
+        is_joined
+    });
+    encode_numbers(&ranges)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ranges_that_overlap_or_touch_are_united() {
+        let [one, other] =
+            [[1..3, 5..9, 20..21], [3..4, 6..7, 12..30]].map(|it| encode_numbers(&it));
+        assert_eq!(
+            decode_numbers(&united_numbers(&one, &other)),
+            Ok(vec![1..4, 5..9, 12..30])
+        );
+        assert_eq!(united_numbers(&[], &one), one);
+    }
 
     #[test]
     fn pending_numbers_are_left_out_of_an_acknowledgement() {

@@ -1,9 +1,13 @@
-//! One row of the command table: name, arity, flags, keys and help of a command.
+//! One row of the command table: all facts of a command.
 
 use std::ops::Range;
 
 use super::data::Parser;
+use super::effect::{Affinity, Effect, RunsOn};
+use super::feature::Feature;
 use super::id::CommandId;
+use super::key_access::{self, KeyAccess};
+use super::tip::Tip;
 use super::{migrate, sort};
 use crate::slot;
 use crate::wire::number;
@@ -24,8 +28,23 @@ pub struct CommandSpec {
     pub keys: Keys,
     /// The group of commands to which it belongs.
     pub group: Group,
-    /// The Redis version that introduced it.
+    /// The version of Redis or Valkey that introduced it. Marline's own commands have a 7.0 version, because
+    /// clients compare it with `redis_version`.
     pub since: &'static str,
+    /// What it changes, and so how often it may run.
+    pub effect: Effect,
+    /// Where it runs in a cluster.
+    pub runs_on: RunsOn,
+    /// Which connection of the balancer may carry it.
+    pub affinity: Affinity,
+    /// What all members of a cluster must support before it may run.
+    pub feature: Feature,
+    /// How it uses its keys. The ACL relies on this.
+    pub key_access: KeyAccess,
+    /// The tips for clients in `COMMAND INFO`.
+    pub tips: &'static [Tip],
+    /// Its time complexity in Marline. A key and an element count as constant in size.
+    pub complexity: &'static str,
     /// The arguments, in Redis's notation.
     pub syntax: &'static str,
     /// What it does, in one sentence.
@@ -37,17 +56,16 @@ pub struct CommandSpec {
 impl CommandSpec {
     /// Whether it concerns all keys.
     pub fn is_on_all_keys(&self) -> bool {
-        matches!(
-            self.id,
-            CommandId::Dbsize
-                | CommandId::Keys
-                | CommandId::Scan
-                | CommandId::Clusterscan
-                | CommandId::Randomkey
-                | CommandId::Flushall
-                | CommandId::Flushdb
-                | CommandId::Swapdb
-        )
+        self.runs_on == RunsOn::AllShards
+    }
+
+    /// The arguments by which a client of a cluster chooses the node: the keys, or the shard channels.
+    pub fn routing_arguments(&self) -> Keys {
+        match self.key_access.has(key_access::NOT_KEY) {
+            true if matches!(self.effect, Effect::Subscription) => Keys::ALL,
+            true => Keys::ONE,
+            false => self.keys,
+        }
     }
 
     /// Whether it may read keys that its arguments do not name.
@@ -305,15 +323,7 @@ impl Group {
         Group::Cluster,
     ];
 
-    /// Whether the commands are on lists, sets, sorted sets, hashes or streams.
-    pub fn is_collection(self) -> bool {
-        matches!(
-            self,
-            Group::List | Group::Set | Group::SortedSet | Group::Geo | Group::Hash | Group::Stream
-        )
-    }
-
-    /// The name in `COMMAND DOCS` and `HELP`.
+    /// The name in `HELP`.
     pub fn name(self) -> &'static str {
         match self {
             Group::String => "string",
@@ -332,6 +342,14 @@ impl Group {
             Group::Server | Group::None => "server",
             Group::Scripting => "scripting",
             Group::Cluster => "cluster",
+        }
+    }
+
+    /// The name in `COMMAND DOCS`.
+    pub fn documented_name(self) -> &'static str {
+        match self == Group::SortedSet {
+            true => "sorted-set",
+            false => self.name(),
         }
     }
 

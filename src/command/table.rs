@@ -106,6 +106,15 @@ pub fn subcommands(container: &CommandSpec) -> impl Iterator<Item = &'static Com
     })
 }
 
+/// The group of a command. A container, and a subcommand without a group, has that of the first subcommand.
+pub fn group_of(spec: &CommandSpec) -> Group {
+    let container = spec.name.split('|').next().map(str::as_bytes);
+    let family = container.and_then(find).into_iter().flat_map(subcommands);
+    let mut groups = [spec.group].into_iter().chain(family.map(|it| it.group));
+    let group = groups.find(|group| *group != Group::None);
+    group.unwrap_or(Group::Server)
+}
+
 /// The command whose name is [most similar](spelling::nearest) to `typed`.
 pub fn nearest(typed: &[u8]) -> Option<&'static CommandSpec> {
     find(spelling::nearest(typed, commands().map(|spec| spec.name))?.as_bytes())
@@ -126,6 +135,12 @@ impl CommandSpec {
     /// Whether only nodes use the command: a subcommand of REPL that the slow log skips.
     pub fn is_between_nodes(&self) -> bool {
         self.is(flag::SKIP_SLOWLOG) && self.name.starts_with("repl|")
+    }
+
+    /// Whether a balancer sends the command of its own accord: a subcommand of REPL that needs no login, and that no
+    /// node sends. Its first argument is the balancer's secret session.
+    pub fn is_of_balancer(&self) -> bool {
+        self.is(flag::NO_AUTH) && self.name.starts_with("repl|") && !self.is_between_nodes()
     }
 
     /// Whether the command consists of subcommands only.

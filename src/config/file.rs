@@ -149,7 +149,13 @@ fn parse_line(path: &str, number: usize, text: &str, notes: &mut Notes) -> Resul
             break;
         }
         has_quotes |= rest.starts_with(['"', '\'']);
-        let (word, after) = take_word(rest).map_err(|reason| line.error(reason))?;
+        let (word, after) = match take_rule(rest).filter(|_| line.name == "user") {
+            Some(rule) => {
+                has_quotes = true;
+                rule
+            }
+            None => take_word(rest).map_err(|reason| line.error(reason))?,
+        };
         line.words.push(word);
         rest = after.trim_start();
     }
@@ -169,6 +175,16 @@ fn parse_line(path: &str, number: usize, text: &str, notes: &mut Notes) -> Resul
         }
         false => Ok(line),
     }
+}
+
+/// The first word of `text` if it ends with a part in quotes, as `>"secret"` does, and what follows it.
+fn take_rule(text: &str) -> Option<(String, &str)> {
+    let (prefix, rest) =
+        text.split_at(text.find(|c: char| c.is_whitespace() || "\"'".contains(c))?);
+    let (quoted, rest) = take_word(rest)
+        .ok()
+        .filter(|_| !rest.starts_with(char::is_whitespace))?;
+    Some((format!("{prefix}{quoted}"), rest))
 }
 
 /// The first word of `text`, and what follows it.

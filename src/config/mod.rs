@@ -5,6 +5,7 @@
 //! - [`mod@file`]: the syntax of the configuration file.
 //! - [`memory`]: `maxmemory`, and what happens when it is reached.
 //! - [`redis`], `redis_file`: the settings of Redis. [`notes`]: messages about those without effect.
+//! - [`proxies`]: the proxies that may name the address of a client.
 //! - [`spelling`]: suggestions for misspelt names.
 //! - [`table`]: one row for each option.
 //! - [`tls`]: versions and client certificates.
@@ -18,12 +19,16 @@ pub mod environment;
 pub mod file;
 pub mod memory;
 pub mod notes;
+pub mod proxies;
 pub mod redis;
 mod redis_file;
 pub mod renamed;
 pub mod spelling;
+pub mod streams;
 pub mod table;
 pub mod tls;
+pub mod unix_socket;
+pub mod unused;
 pub mod values;
 
 use std::net::IpAddr;
@@ -32,6 +37,7 @@ use std::time::Duration;
 
 use address::Address;
 use memory::MemoryLimit;
+use proxies::TrustedProxies;
 use redis::ConfigUsers;
 use table::parse_bytes;
 use tls::TlsPolicy;
@@ -66,15 +72,6 @@ pub enum Sync {
     Never,
 }
 
-/// The Unix socket of a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UnixSocket {
-    /// Its path.
-    pub path: String,
-    /// Its file mode; `None`: by the umask.
-    pub mode: Option<u32>,
-}
-
 /// Files for encrypted connections, in PEM format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
@@ -84,6 +81,13 @@ pub struct TlsFiles {
     pub key: PathBuf,
     /// The certificate authorities that issue the certificates of all nodes; `None`: there are no other nodes.
     pub authorities: Option<PathBuf>,
+}
+
+impl TlsFiles {
+    pub(crate) fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        let own = [&self.certificate, &self.key];
+        own.into_iter().chain(&self.authorities).cloned()
+    }
 }
 
 /// All options as typed values.
@@ -100,9 +104,9 @@ pub struct Options {
     /// Whether the port for commands answers HTTP too; `None`: if it has a loopback address.
     pub http_on_main_port: Option<bool>,
     /// Proxies on other hosts that may name the addresses of their clients.
-    pub trusted_proxies: Vec<IpAddr>,
+    pub trusted_proxies: TrustedProxies,
     /// A Unix socket to listen on, too.
-    pub unix_socket: Option<UnixSocket>,
+    pub unix_socket: Option<unix_socket::UnixSocket>,
     /// Address for clients and other nodes, if it differs from `bind`.
     pub announce: Option<Address>,
     /// Accepts clients of other hosts without a password.
@@ -275,19 +279,21 @@ impl Options {
         let (data, mode) = (data_directory(values)?, values.get("redis-mode"));
         let cluster = parse_cluster(values.get("cluster")).map_err(|reason| ("cluster", reason))?;
         let join = parse_join(values.get("join"), &cluster).map_err(|reason| ("join", reason))?;
+        let tracking_keys = Some(unsigned("tracking-table-max-keys")).filter(|&keys| keys > 0);
+        let proxies = TrustedProxies::parse(&parse_list(values.get("trusted-proxies")));
         let options = Options {
             peer_port: Some(unsigned("peer-port") as u16).filter(|&port| port > 0),
             http_port: http_port(values, &bind),
             http_hosts: parse_list(values.get("http-hosts")),
             http_on_main_port: http_on_main_port(values),
-            trusted_proxies: trusted_proxies(values)?,
+            trusted_proxies: proxies.map_err(|reason| ("trusted-proxies", reason))?,
             bind,
-            unix_socket: unix_socket(values)?,
+            unix_socket: unix_socket::read(values)?,
             announce: announce.map_err(|reason| ("announce", reason))?,
             insecure: values.get("insecure") == "yes",
             password_file: path("password-file").map(PathBuf::from),
             users: path("users").map(PathBuf::from),
-            config_users: values.users.clone(),
+            config_users: values.config_users(),
             token_keys: path("token-keys").map(PathBuf::from),
             token_audience: values.get("token-audience").to_owned(),
             data,
@@ -321,10 +327,7 @@ impl Options {
             output_bytes_max: size("client-output-limit"),
             client_memory_max: size("maxmemory-clients"),
             memory: MemoryLimit::read(values),
-            tracking_keys_max: match unsigned("tracking-table-max-keys") {
-                0 => usize::MAX,
-                keys => keys as usize,
-            },
+            tracking_keys_max: tracking_keys.map_or(usize::MAX, |keys| keys as usize),
             notify_keyspace_events: values.get("notify-keyspace-events").to_owned(),
             disconnects_if_unknown: values.get("unknown-outcome") == "disconnect",
             shows_cluster: (mode != "auto").then_some(mode == "cluster"),
@@ -350,13 +353,15 @@ impl Options {
         self.password_file.is_some() || self.users.is_some() || !self.config_users.is_empty()
     }
 
-    /// Lowers the limits of client buffers that are not configured, for a process that may use `memory_bytes`. A buffer
-    /// grows by doubling and is copied when it is forwarded, so each may take only a small part.
+    /// Lowers the limits of client buffers and of SQL that are not configured, for a process that may use
+    /// `memory_bytes`. A buffer grows by doubling and is copied when it is forwarded, so each gets a small part.
     pub fn fit_to_memory(&mut self, values: &mut Values, memory_bytes: usize) {
         let mut limit = |name, divisor| memory::limit_default(values, name, memory_bytes / divisor);
         self.request_bytes_max = limit("client-query-buffer-limit", 8);
         self.output_bytes_max = limit("client-output-limit", 8);
         self.client_memory_max = limit("maxmemory-clients", 4);
+        let sql_bytes = (memory_bytes / 4).max(table::SQL_BYTES_MIN as usize);
+        self.sql.memory = memory::limit_default(values, "sql-memory", sql_bytes) as u64;
     }
 
     /// The same options with the peer port in all addresses that have none: nodes are expected to use the same.
@@ -466,7 +471,7 @@ pub fn ignored_settings(values: &Values) -> Result<Vec<&'static str>, String> {
 }
 
 /// The words between commas.
-fn parse_list(text: &str) -> Vec<String> {
+pub(crate) fn parse_list(text: &str) -> Vec<String> {
     let words = text.split(',').map(str::trim);
     let words = words.filter(|word| !word.is_empty());
     words.map(str::to_owned).collect()
@@ -487,35 +492,6 @@ fn http_on_main_port(values: &Values) -> Option<bool> {
         "auto" => (values.get("http-port") == "0").then_some(false),
         choice => Some(choice == "yes"),
     }
-}
-
-fn trusted_proxies(values: &Values) -> Result<Vec<IpAddr>, (&'static str, String)> {
-    let parse = |text: &String| match text.parse::<IpAddr>() {
-        Ok(ip) => Ok(ip.to_canonical()),
-        Err(_) => Err(("trusted-proxies", format!("'{text}' is not an IP address"))),
-    };
-    parse_list(values.get("trusted-proxies"))
-        .iter()
-        .map(parse)
-        .collect()
-}
-
-fn unix_socket(values: &Values) -> Result<Option<UnixSocket>, (&'static str, String)> {
-    let mode = match values.get("unix-socket-perm") {
-        "" => None,
-        text => match u32::from_str_radix(text, 8) {
-            Ok(mode @ 0..=0o777) => Some(mode),
-            _ => {
-                let reason = "argument must be a file mode from 0 to 777, for example 770";
-                return Err(("unix-socket-perm", reason.to_owned()));
-            }
-        },
-    };
-    let path = Some(values.get("unix-socket")).filter(|path| !path.is_empty());
-    Ok(path.map(|path| UnixSocket {
-        path: path.to_owned(),
-        mode,
-    }))
 }
 
 /// Checks that a node may listen on this address. `is_protected`: see [`Options::is_protected`].

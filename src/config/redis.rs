@@ -10,96 +10,33 @@ use std::path::PathBuf;
 
 use log::Level::{self, Info, Warn};
 
-use super::renamed;
 use super::table::{self, Mutability, parse_bytes};
+use super::{renamed, unused};
 
 /// The setting with the limits of all classes of clients.
 pub(super) const OUTPUT_LIMIT: &str = "client-output-buffer-limit";
+/// What `CONFIG GET` returns for it unless it was set.
+pub(super) const OUTPUT_LIMIT_DEFAULT: &str = "normal 0 0 0 slave 0 0 0 pubsub 33554432 0 0";
 /// The lowest `client-output-limit`.
 const OUTPUT_BYTES_MIN: u64 = 1 << 20;
 
-/// Settings without effect that `CONFIG GET` returns as they were set, because set-up scripts compare them.
+/// Settings without effect that have a row in the table of options, by which their values are checked.
 const REPORTED: &str = "appendonly save min-replicas-to-write cluster-enabled hash-max-listpack-entries \
     hash-max-listpack-value set-max-intset-entries set-max-listpack-entries set-max-listpack-value \
     zset-max-listpack-entries zset-max-listpack-value list-max-listpack-size";
-
-/// Why settings have no effect, the level of that message, and their names.
-#[rustfmt::skip]
-const WITHOUT_EFFECT: [(&str, Level, &str); 15] = [
-    ("the options data and sync determine durability; by default every write is synced before its reply", Info,
-     "appendonly appendfsync save"),
-    ("there are no RDB or append-only files", Info,
-     "dbfilename appendfilename appenddirname no-appendfsync-on-rewrite auto-aof-rewrite-percentage \
-      auto-aof-rewrite-min-size aof-load-truncated aof-use-rdb-preamble aof-timestamp-enabled aof-disable-auto-gc \
-      aof-load-corrupt-tail-max-size aof-rewrite-incremental-fsync rdb-save-incremental-fsync rdbcompression \
-      rdbchecksum rdb-del-sync-files rdb-version-check stop-writes-on-bgsave-error sanitize-dump-payload \
-      shutdown-on-sigint shutdown-on-sigterm"),
-    ("the encodings of values are fixed, because all replicas must agree on them", Info,
-     "hash-max-listpack-entries hash-max-listpack-value set-max-intset-entries set-max-listpack-entries \
-      set-max-listpack-value zset-max-listpack-entries zset-max-listpack-value list-max-listpack-size \
-      list-max-ziplist-entries list-max-ziplist-value list-compress-depth hll-sparse-max-bytes stream-node-max-bytes \
-      stream-node-max-entries array-slice-size array-sparse-kmax array-sparse-kmin hash-seed"),
-    ("the nodes of a cluster replicate with Raft, and acknowledge a write when a majority has it", Info,
-     "replicaof masterauth masteruser primaryauth primaryuser min-replicas-to-write min-replicas-max-lag \
-      replica-serve-stale-data replica-read-only replica-priority replica-lazy-flush replica-ignore-maxmemory \
-      replica-ignore-disk-write-errors replica-announced replica-full-sync-buffer-limit repl-diskless-sync \
-      repl-diskless-sync-delay repl-diskless-sync-max-replicas repl-diskless-load repl-disable-tcp-nodelay \
-      repl-backlog-size repl-backlog-ttl repl-ping-replica-period repl-timeout repl-mptcp \
-      dual-channel-replication-enabled propagation-error-behavior import-mode"),
-    ("the options cluster, join and shards configure a cluster", Info,
-     "cluster-enabled cluster-config-file cluster-config-save-behavior cluster-node-timeout cluster-port \
-      cluster-allow-reads-when-down cluster-allow-pubsubshard-when-down cluster-allow-replica-migration \
-      cluster-migration-barrier cluster-require-full-coverage cluster-replica-no-failover \
-      cluster-replica-validity-factor cluster-link-sendbuf-limit cluster-preferred-endpoint-type cluster-blacklist-ttl \
-      cluster-compatibility-sample-ratio cluster-databases cluster-manual-failover-timeout \
-      cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-log-max-len \
-      cluster-slot-migration-write-pause-timeout slot-migration-max-failover-repl-bytes availability-zone"),
-    ("the option announce sets the address of a node", Warn,
-     "replica-announce-ip replica-announce-port cluster-announce-ip cluster-announce-port cluster-announce-tls-port \
-      cluster-announce-bus-port cluster-announce-hostname cluster-announce-human-nodename \
-      cluster-announce-client-ipv4 cluster-announce-client-ipv6 cluster-announce-client-port \
-      cluster-announce-client-tls-port"),
-    ("the node runs in the foreground, and notifies systemd whenever NOTIFY_SOCKET is set", Info,
-     "daemonize supervised pidfile set-proc-title proc-title-template oom-score-adj oom-score-adj-values"),
-    ("the log goes to stderr, and MARLINE_LOG sets its level", Info,
-     "logfile loglevel log-timestamp-format syslog-enabled syslog-ident syslog-facility always-show-logo \
-      crash-log-enabled crash-memcheck-enabled hide-user-data-from-log ignore-warnings"),
-    ("the node manages its memory and threads itself", Info,
-     "lazyfree-lazy-eviction lazyfree-lazy-expire lazyfree-lazy-server-del lazyfree-lazy-user-del \
-      lazyfree-lazy-user-flush activerehashing activedefrag active-defrag-cycle-min active-defrag-cycle-max \
-      active-defrag-cycle-us active-defrag-ignore-bytes active-defrag-max-scan-fields active-defrag-threshold-lower \
-      active-defrag-threshold-upper active-expire-effort maxmemory-eviction-tenacity jemalloc-bg-thread disable-thp hz \
-      dynamic-hz io-threads io-threads-do-reads server-cpulist bio-cpulist bgsave-cpulist aof-rewrite-cpulist \
-      lookahead prefetch-batch-max-size max-new-connections-per-cycle max-new-tls-connections-per-cycle \
-      vset-force-single-threaded-execution"),
-    ("the statistics and logs of commands have fixed limits", Info,
-     "acllog-max-len latency-tracking latency-tracking-info-percentiles key-memory-histograms slowlog-entry-max-argc \
-      slowlog-entry-max-string-len"),
-    ("all connections use tls-cert, and only ciphers with forward secrecy and authenticated encryption", Info,
-     "tls-ciphers tls-ciphersuites tls-prefer-server-ciphers tls-dh-params-file tls-session-caching \
-      tls-session-cache-size tls-session-cache-timeout tls-replication tls-cluster tls-client-cert-file \
-      tls-client-key-file tls-client-key-file-pass tls-key-file-pass tls-ca-cert-dir tls-auth-clients-user"),
-    ("there are no modules, CONFIG SET changes no path, and DEBUG changes no data", Info,
-     "enable-module-command enable-protected-configs enable-debug-command"),
-    ("SIGHUP reloads the certificates", Warn, "tls-auto-reload-interval"),
-    ("a user has only the channels that its rules name", Info, "acl-pubsub-default"),
-    ("Marline has no such setting", Warn,
-     "bind-source-addr socket-mark-id mptcp unixsocketgroup rdma-bind rdma-port rdma-rx-size rdma-completion-vector \
-      locale-collate extended-redis-compatibility stream-idmp-duration stream-idmp-maxsize"),
-];
 
 /// The settings without effect whose values are texts or choices. The others are numbers, sizes, `yes` or `no`.
 const TEXTS: &str = "appendfsync save dbfilename appendfilename appenddirname rdb-version-check sanitize-dump-payload \
     shutdown-on-sigint shutdown-on-sigterm hash-seed replicaof masterauth masteruser primaryauth primaryuser \
     repl-diskless-load propagation-error-behavior cluster-config-file cluster-config-save-behavior \
-    cluster-preferred-endpoint-type cluster-slot-stats-enabled availability-zone replica-announce-ip \
+    cluster-preferred-endpoint-type cluster-slot-stats-enabled replica-announce-ip \
     cluster-announce-ip cluster-announce-hostname cluster-announce-human-nodename cluster-announce-client-ipv4 \
     cluster-announce-client-ipv6 supervised pidfile proc-title-template oom-score-adj oom-score-adj-values logfile \
     loglevel log-timestamp-format syslog-ident syslog-facility ignore-warnings server-cpulist bio-cpulist \
-    bgsave-cpulist aof-rewrite-cpulist latency-tracking-info-percentiles tls-ciphers tls-ciphersuites \
+    bgsave-cpulist aof-rewrite-cpulist tls-ciphers tls-ciphersuites \
     tls-dh-params-file tls-client-cert-file tls-client-key-file tls-client-key-file-pass tls-key-file-pass \
-    tls-ca-cert-dir tls-auth-clients-user enable-module-command enable-protected-configs enable-debug-command \
-    acl-pubsub-default bind-source-addr unixsocketgroup rdma-bind locale-collate";
+    tls-ca-cert-dir tls-auth-clients-user enable-module-command enable-protected-configs \
+    bind-source-addr rdma-bind locale-collate";
 
 /// Settings that are refused, and what to do instead. Those with a harmless value may have it, or be empty.
 #[rustfmt::skip]
@@ -114,7 +51,8 @@ const REFUSED: [(&str, Option<&str>, &str); 7] = [
 ];
 
 /// Settings that are options under another name.
-const SYNONYMS: [(&str, &str); 3] = [
+pub const SYNONYMS: [(&str, &str); 4] = [
+    ("unixsocketgroup", "unix-socket-group"),
     ("unixsocketperm", "unix-socket-perm"),
     (
         "commandlog-execution-slower-than",
@@ -139,6 +77,8 @@ pub struct ConfigUsers {
     pub password: Option<String>,
     /// The place and the text of each `user` line.
     pub lines: Vec<(String, String)>,
+    /// Whether new users begin with all channels: `acl-pubsub-default`.
+    pub has_all_channels: bool,
     /// The files with passwords that are not hashed.
     pub secret_files: BTreeSet<PathBuf>,
 }
@@ -157,13 +97,24 @@ impl ConfigUsers {
 }
 
 /// The current spelling of a setting, in lower case.
-pub(super) fn current_name(name: &str) -> String {
+pub fn current_name(name: &str) -> String {
     let name = renamed::option(name).unwrap_or(name);
     let name = name.to_ascii_lowercase().replace("slave", "replica");
     match name.ends_with("_cpulist") {
         true => name.replace('_', "-"),
         false => name,
     }
+}
+
+/// The option for a file of TLS that a name stands for in `CONFIG`: its own, or that of Redis.
+pub fn tls_file_option(name: &str) -> Option<&'static str> {
+    const NAMES: [[&str; 2]; 3] = [
+        ["tls-cert", "tls-cert-file"],
+        ["tls-key", "tls-key-file"],
+        ["tls-ca", "tls-ca-cert-file"],
+    ];
+    let is_named = |names: &&[&str; 2]| names.iter().any(|it| it.eq_ignore_ascii_case(name));
+    NAMES.iter().find(is_named).map(|names| names[0])
 }
 
 /// Whether `CONFIG SET` knows this setting of Redis.
@@ -178,7 +129,7 @@ pub fn option_of(name: &str, value: &str) -> Option<&'static str> {
     translated.or_else(|| table::find(name).map(|(_, setting)| setting.name))
 }
 
-/// Whether `CONFIG GET` returns the value that was set, although it has no effect.
+/// Whether a setting without effect has its value in the table of options.
 pub(super) fn is_reported(name: &str) -> bool {
     REPORTED.split_whitespace().any(|it| it == name)
 }
@@ -227,24 +178,50 @@ pub(super) fn translate(name: &str, value: &str) -> Option<Result<Effect, String
             invalid("argument must be one of: always, everysec, no")
         }
         ("save", points) if !is_save_points(points) => invalid("Invalid save parameters"),
-        _ => without_effect(name).map(Ok),
+        _ => without_effect(name, value).map(Ok),
     }
 }
 
-fn without_effect(name: &str) -> Option<Effect> {
-    let has_name = |names: &str| names.split_whitespace().any(|it| it == name);
-    let (reason, level, _) = WITHOUT_EFFECT.iter().find(|it| has_name(it.2))?;
+fn without_effect(name: &str, value: &str) -> Option<Effect> {
+    let setting = unused::find(name)?;
+    let is_default = normal_form(name, value) == setting.default;
+    let level = if is_default { Info } else { setting.level };
     Some(Effect {
         option: None,
-        note: Some((*level, format!("no effect: {reason}"))),
+        note: Some((level, format!("no effect: {}", setting.reason))),
     })
+}
+
+/// A value as `CONFIG GET` returns it.
+pub(super) fn normal_form(name: &str, value: &str) -> String {
+    match parse_bytes(value) {
+        _ if unused::is_secret(name) => String::new(),
+        _ if is_text(name) => value.to_owned(),
+        Some(bytes) => bytes.to_string(),
+        None => value.to_ascii_lowercase(),
+    }
+}
+
+/// The limits of all classes of clients after a valid change of some.
+pub(super) fn with_output_limits(before: &str, change: &str) -> String {
+    let mut words: Vec<String> = before.split(' ').map(str::to_owned).collect();
+    let change = change.to_ascii_lowercase().replace("replica", "slave");
+    for group in change.split_whitespace().collect::<Vec<_>>().chunks(4) {
+        let class = words.chunks_mut(4).find(|it| it[0] == group[0]);
+        for (word, value) in class.into_iter().flatten().zip(group).skip(1) {
+            *word = parse_bytes(value).unwrap_or_default().to_string();
+        }
+    }
+    words.join(" ")
+}
+
+fn is_text(name: &str) -> bool {
+    TEXTS.split_whitespace().any(|it| it == name)
 }
 
 /// Checks the value of a setting without effect, so that `CONFIG SET` reports a mistake as Redis does.
 pub(super) fn check_unused(name: &str, value: &str) -> Result<(), String> {
-    let is_checked = without_effect(name).is_some()
-        && !is_reported(name)
-        && !TEXTS.split_whitespace().any(|it| it == name);
+    let is_checked = unused::find(name).is_some() && !is_reported(name) && !is_text(name);
     let is_valid = value.parse::<i64>().is_ok()
         || parse_bytes(value).is_some()
         || ["yes", "no"]

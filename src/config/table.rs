@@ -4,6 +4,9 @@ use std::fmt::Display;
 
 use super::{renamed, tls};
 
+/// The lowest `sql-memory`.
+pub(super) const SQL_BYTES_MIN: u64 = 64 << 20;
+
 /// One option.
 #[derive(Debug)]
 pub struct Setting {
@@ -36,6 +39,8 @@ pub enum ValueType {
     Choice(&'static [&'static str]),
     /// Some of these words, separated by blanks.
     Words(&'static [&'static str]),
+    /// Numbers from 0 to 100, separated by blanks.
+    Percentiles,
     /// Any text.
     Text,
 }
@@ -70,7 +75,7 @@ const fn row(
 }
 
 use Mutability::{Fixed, Runtime, Shared, Startup};
-use ValueType::{Bytes, Choice, Events, Integer, OptionalInteger, Text, Words, YesNo};
+use ValueType::{Bytes, Choice, Events, Integer, OptionalInteger, Percentiles, Text, Words, YesNo};
 
 /// The default of `data`.
 pub const DEFAULT_DATA: &str = "marline-data";
@@ -91,16 +96,17 @@ pub const EVICTION_POLICIES: [&str; 10] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 98] = [
+pub static SETTINGS: [Setting; 114] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
     row("http-port", "", OptionalInteger(0, 65_535), Startup, "port for HTTP; 0 disables it; empty: port + 100 if the node listens on a loopback address, else none"),
     row("http-hosts", "", Text, Startup, "names under which HTTP clients may call the node, besides its addresses, localhost and the announced name; * allows all"),
     row("http-on-main-port", "auto", Choice(&["auto", "yes", "no"]), Startup, "whether the port for commands answers HTTP too; auto: if the node listens on a loopback address and http-port is not 0"),
-    row("trusted-proxies", "", Text, Startup, "IP addresses of balancers on other hosts that may name the addresses of their clients (PROXY protocol), separated by commas"),
+    row("trusted-proxies", "", Text, Startup, "IP addresses and networks (10.0.0.0/8) of proxies on other hosts that may name the addresses of their clients (PROXY protocol), separated by commas"),
     row("unix-socket", "", Text, Startup, "path of a Unix socket to listen on as well"),
     row("unix-socket-perm", "", Text, Startup, "file mode of the Unix socket, for example 770: connecting needs write permission; empty: set by the umask"),
+    row("unix-socket-group", "", Text, Startup, "group of the Unix socket; empty: that of the process"),
     row("announce", "", Text, Startup, "address for clients and other nodes, host:port, if it is not the one that the node listens on"),
     row("insecure", "no", YesNo, Startup, "accept clients of other hosts without a password"),
     row("password-file", "", Text, Startup, "file whose first line is the password of the default user"),
@@ -116,21 +122,28 @@ pub static SETTINGS: [Setting; 98] = [
     row("cluster", "", Text, Startup, "addresses of all nodes of a new cluster, host:port,host:port,…; the same list on each node"),
     row("join", "", Text, Startup, "address of any member of the cluster to join"),
     row("cluster-secret-file", "", Text, Startup, "file with the secret that all nodes of the cluster have; required for nodes on other hosts"),
-    row("tls-cert", "", Text, Startup, "certificate of the node (PEM); encrypts the connections of clients and nodes"),
-    row("tls-key", "", Text, Startup, "key of the certificate (PEM)"),
-    row("tls-ca", "", Text, Startup, "certificate authorities (PEM) that have issued the certificates of all nodes, and those of clients"),
+    row("tls-cert", "", Text, Runtime, "certificate of the node (PEM); encrypts the connections of clients and nodes"),
+    row("tls-key", "", Text, Runtime, "key of the certificate (PEM)"),
+    row("tls-ca", "", Text, Runtime, "certificate authorities (PEM) that have issued the certificates of all nodes, and those of clients"),
     row("tls-auth-clients", "no", Choice(&tls::CLIENT_AUTH), Startup, "whether clients need a certificate of an authority in tls-ca; optional: one that they present must be valid"),
     row("tls-min-version", "1.2", Choice(&tls::VERSIONS), Startup, "oldest version of TLS that clients may use"),
+    row("tls-cluster", "auto", Choice(&["auto", "yes", "no"]), Shared, "whether MIGRATE uses TLS if the node has a certificate; auto: unless the target is on this machine and answers without"),
     row("replicas", "3", Integer(1, REPLICAS_MAX as i64), Startup, "number of replicas of each shard"),
     row("ignore-settings", "", Text, Startup, "shared settings for which this node uses its own value instead of that of CONFIG SET, separated by commas"),
     row("sentinel-name", "mymaster", Text, Shared, "master names under which clients of Redis Sentinel find the nodes, separated by commas"),
     row("sentinel-roles", "no", YesNo, Shared, "whether followers report the role slave in ROLE and INFO, which some clients of Redis Sentinel require of a replica"),
     row("sentinel-auth", "yes", YesNo, Shared, "whether clients of Redis Sentinel need a password to ask for the addresses of the nodes"),
+    row("sentinel-events", "auto", Choice(&["auto", "all", "named"]), Shared, "who gets the events of Redis Sentinel for PSUBSCRIBE *: Lettuce (auto), every client (all), or no client with a login (named)"),
+    row("cluster-redirects", "", Text, Shared, "clients in cluster mode that get MOVED from a node that stops: beginnings of their libraries or names, separated by commas; * stands for all"),
+    row("availability-zone", "", Text, Runtime, "zone that INFO and HELLO report, by which clients find a near node"),
     row("seed", "", OptionalInteger(0, i64::MAX), Startup, "seed of the random numbers; empty takes one from the kernel"),
     row("maxclients", "10000", Integer(1, 1_000_000), Shared, "maximum number of client connections"),
     row("maxclients-per-address", "0", Integer(0, 1_000_000), Shared, "maximum number of client connections from one address of another host; 0 disables it"),
     row("auth-timeout", "30", Integer(0, 86_400), Shared, "seconds within which a client must authenticate, if a password is required; 0 disables it"),
     row("auth-max-failures", "10", Integer(0, 1_000_000), Shared, "failed authentications after which an address of another host has to wait, up to a minute; 0 disables it"),
+    row("acl-pubsub-default", "resetchannels", Choice(&["resetchannels", "allchannels"]), Shared, "the channels of a new user or selector, and after the rule reset"),
+    row("acllog-max-len", "128", Integer(0, i64::MAX), Runtime, "maximum number of entries in ACL LOG"),
+    row("enable-debug-command", "yes", Choice(&["yes", "no", "local"]), Runtime, "whether clients may use DEBUG; local: those of this machine"),
     row("tcp-backlog", "511", Integer(1, 65_535), Startup, "length of the queue of connections to accept"),
     row("tcp-keepalive", "300", Integer(0, 86_400), Startup, "seconds of silence before TCP keepalive probes; 0 disables them"),
     row("timeout", "0", Integer(0, 31_536_000), Shared, "seconds after which an idle client is disconnected; 0 disables it"),
@@ -146,6 +159,10 @@ pub static SETTINGS: [Setting; 98] = [
     row("tracking-table-max-keys", "1000000", Integer(0, i64::MAX), Shared, "keys that are remembered for client-side caching; beyond, clients remove keys from their caches; 0: no limit"),
     row("cluster-slot-stats-enabled", "no", Words(&["no", "yes", "cpu", "net", "mem"]), Shared, "what CLUSTER SLOT-STATS reports besides key counts, separated by blanks: CPU time (cpu), traffic (net), memory (mem), or all (yes); with cpu or net, every command is timed"),
     row("notify-keyspace-events", "", Events, Shared, "keyspace events to publish, in Redis's letters"),
+    row("stream-idmp-duration", "100", Integer(1, 86_400), Shared, "seconds for which a new stream recognizes the messages of idempotent producers"),
+    row("stream-idmp-maxsize", "100", Integer(1, 10_000), Shared, "messages of each idempotent producer that a new stream recognizes"),
+    row("stream-node-max-entries", "100", Integer(0, i64::MAX), Shared, "entries that trimming with ~ removes together at most; 0: no limit"),
+    row("stream-node-max-bytes", "4096", Bytes(0, 1 << 62), Shared, "bytes of those entries at most; 0: no limit"),
     row("unknown-outcome", "disconnect", Choice(&["disconnect", "error"]), Shared, "what a client gets if the node that ran its write was lost, so that it may have been executed: its connection is closed, as by a lost Redis server (disconnect), or the error UNKNOWN (error)"),
     row("redis-mode", "auto", Choice(&["auto", "cluster", "standalone"]), Shared, "the mode that a member of a cluster reports in INFO and HELLO; auto: standalone through the balancer if there is one shard, else cluster; cluster also limits PUBSUB to one node"),
     row("busy-reply-threshold", "5000", Integer(0, i64::MAX), Shared, "milliseconds after which other clients get the error BUSY instead of waiting for a script; 0: never"),
@@ -159,12 +176,16 @@ pub static SETTINGS: [Setting; 98] = [
     row("commandlog-reply-larger-than", "1048576", Integer(-1, i64::MAX), Runtime, "bytes from which a reply enters the log of large replies; -1 disables it"),
     row("commandlog-large-reply-max-len", "128", Integer(0, 1_000_000), Runtime, "maximum number of entries in the log of large replies"),
     row("slowlog-max-len", "128", Integer(0, 1_000_000), Runtime, "maximum number of slow log entries"),
+    row("slowlog-entry-max-argc", "32", Integer(2, i32::MAX as i64), Runtime, "arguments that an entry of the slow log keeps"),
+    row("slowlog-entry-max-string-len", "128", Bytes(1, 1 << 62), Runtime, "bytes that it keeps of each"),
+    row("latency-tracking", "yes", YesNo, Runtime, "whether INFO latencystats reports percentiles"),
+    row("latency-tracking-info-percentiles", "50 99 99.9", Percentiles, Runtime, "those percentiles, separated by blanks"),
     row("latency-monitor-threshold", "0", Integer(0, i64::MAX), Runtime, "milliseconds from which a latency spike is recorded; 0 disables it"),
     row("sql-engine", "", Text, Startup, "path of marline-sql, the program that runs SQL; empty: the one beside the marline binary, if there is one; none: no SQL"),
     row("sql-port", "", OptionalInteger(1, 65_535), Startup, "port on which the SQL engines of the nodes reach each other, the same on all nodes; empty: port + 200"),
     row("sql-directories", "", Text, Startup, "directories with files that SQL may read, separated by commas; the same on all nodes"),
     row("sql-output", "", Text, Startup, "directory in which SQL may create files; empty: none"),
-    row("sql-memory", "1gb", Bytes(64 << 20, 1 << 50), Startup, "memory of the SQL engine of this node; what exceeds it is kept on disk, or ends the query"),
+    row("sql-memory", "1gb", Bytes(SQL_BYTES_MIN, 1 << 50), Startup, "memory of the SQL engine of this node; what exceeds it is kept on disk, or ends the query; by default at most 1/4 of the available memory"),
     row("sql-timeout", "0", Integer(0, 31_536_000), Startup, "seconds after which a query is cancelled; 0: never"),
     row("log-format", "text", Choice(&["text", "json"]), Startup, "format of the log: text, or a line of JSON for each message"),
     row("shutdown-timeout", "10", Integer(0, 3_600), Runtime, "seconds that a shutdown waits for clients to read their replies"),
@@ -268,6 +289,16 @@ impl Setting {
                         "argument(s) must be one of the following: {}",
                         words.join(", ")
                     )),
+                }
+            }
+            Percentiles => {
+                let is_valid = |word: &str| {
+                    word.parse()
+                        .is_ok_and(|it: f64| (0.0..=100.0).contains(&it))
+                };
+                match text.split_whitespace().all(is_valid) {
+                    true => Ok(text.to_owned()),
+                    false => Err("argument must be numbers between 0.0 and 100.0".to_owned()),
                 }
             }
             Text => Ok(text.to_owned()),

@@ -7,6 +7,7 @@
 //!
 //! `MARLINE_*_FILE` names a file whose first line is the value, as container secrets are provided.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use log::Level;
@@ -16,7 +17,7 @@ use super::file::{self, BadLine, Line, ReadFile};
 use super::notes::Notes;
 use super::redis::{self, ConfigUsers};
 use super::table::{self, Mutability, SETTINGS, Setting, ValueType};
-use super::{redis_file, renamed, spelling};
+use super::{redis_file, renamed, spelling, unused};
 
 /// The option that may be a percentage of `maxmemory`.
 const CLIENT_MEMORY: &str = "maxmemory-clients";
@@ -82,6 +83,8 @@ pub struct Values {
     values: Vec<(String, Origin)>,
     /// `maxmemory-clients`, if it is given as a percentage of `maxmemory`.
     client_percent: Option<u64>,
+    /// The settings of Redis that were given and have no value among the options.
+    others: BTreeMap<String, String>,
     /// The users of the configuration file.
     pub users: ConfigUsers,
     /// Messages about settings and variables without effect.
@@ -98,6 +101,7 @@ impl Default for Values {
         Values {
             values: SETTINGS.iter().map(default).collect(),
             client_percent: None,
+            others: BTreeMap::new(),
             users: ConfigUsers::default(),
             notes: Notes::default(),
         }
@@ -126,6 +130,34 @@ impl Values {
             .iter()
             .zip(&self.values)
             .map(|(setting, (value, origin))| (setting, value.as_str(), origin))
+    }
+
+    /// The users of the configuration file, and how new users begin.
+    pub fn config_users(&self) -> ConfigUsers {
+        ConfigUsers {
+            has_all_channels: self.get("acl-pubsub-default") == "allchannels",
+            ..self.users.clone()
+        }
+    }
+
+    /// What `CONFIG GET` returns: the options, then the settings of Redis that are accepted.
+    pub fn reported(&self) -> Vec<(&'static str, &str)> {
+        let appendfsync = match self.get("sync") {
+            "1s" => "everysec",
+            "never" => "no",
+            always => always,
+        };
+        let own = self.iter().map(|(setting, value, _)| (setting.name, value));
+        let synonyms = redis::SYNONYMS.map(|(name, option)| (name, self.get(option)));
+        let unused = unused::all().filter(|it| table::find(it.name).is_none());
+        let unused = unused.map(|it| match it.name {
+            "appendfsync" => (it.name, appendfsync),
+            name => (name, it.default),
+        });
+        let limits = (redis::OUTPUT_LIMIT, redis::OUTPUT_LIMIT_DEFAULT);
+        let all = own.chain(synonyms).chain(unused).chain([limits]);
+        let given = |(name, value)| (name, self.others.get(name).map_or(value, String::as_str));
+        all.map(given).collect()
     }
 
     /// Sets one option. The file and `CONFIG SET` may have [settings of Redis](redis) as well.
@@ -220,6 +252,16 @@ impl Values {
             }
             if let Some((index, setting)) = table::find(name).filter(|_| redis::is_reported(name)) {
                 self.values[index] = (setting.check(text)?, origin.clone());
+            } else if name == redis::OUTPUT_LIMIT {
+                let before = self
+                    .others
+                    .get(name)
+                    .map_or(redis::OUTPUT_LIMIT_DEFAULT, String::as_str);
+                self.others
+                    .insert(name.clone(), redis::with_output_limits(before, text));
+            } else if unused::find(name).is_some() {
+                self.others
+                    .insert(name.clone(), redis::normal_form(name, text));
             }
             if let Some((level, note)) = effect.note {
                 self.notes.add(&source, name, level, &note);

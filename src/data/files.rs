@@ -3,11 +3,13 @@
 //! ```text
 //!   identity                     node and number of shards; verified before any other file is read
 //!   wal-<number>                 segments of the log
+//!   manifest                     how far the log is synced, and which files it needs
 //!   spare-<number>               preallocated segments
 //!   snapshot-<shard>-<index>     one per shard; older ones are removed
 //!   map                          the cluster map, if the node is a member of a cluster
 //!   catalog                      users, functions, tables and settings, if it is not
 //!   ballast                      removed when the disk is full, so that snapshots can be written and the log shortened
+//!   recovering                   `recover` has begun to copy shards, and must be repeated
 //!   backups/<name>               created by BACKUP
 //!   damaged.<name>               a file that a repair has put aside; it is never read again
 //!   <name>.tmp                   a file that is being written
@@ -15,11 +17,16 @@
 //!
 //! Numbers are hexadecimal.
 
+use std::io;
 use std::sync::Arc;
 
 use crate::disk::Disk;
 use crate::disk::encryption::{Entropy, KEY_BYTES, Keyring};
 use crate::disk::publish::is_temporary;
+use crate::disk::wal::ActiveKey;
+use crate::disk::wal::manifest::{self, MANIFEST, Snapshots};
+use crate::disk::wal::replay::End;
+use crate::disk::wal::writer::Wal;
 
 /// File name of the identity.
 pub const IDENTITY: &str = "identity";
@@ -31,6 +38,8 @@ pub const CATALOG: &str = "catalog";
 pub const USERS: &str = "users";
 /// File name of the function libraries before format 3.
 pub const FUNCTIONS: &str = "functions";
+/// Name of the file that exists while `recover` copies shards of other directories.
+pub const RECOVERING: &str = "recovering";
 /// Name of the file that is removed when the disk is full.
 pub const BALLAST: &str = "ballast";
 /// Least length of the ballast.
@@ -57,6 +66,8 @@ pub enum Kind {
     Catalog,
     /// A segment of the log.
     Segment,
+    /// The manifest of the log.
+    Manifest,
     /// A preallocated segment.
     Preallocated,
     /// A snapshot: shard and index of its last entry.
@@ -110,6 +121,22 @@ impl Files {
     pub fn secret(&self, id: u32) -> Option<[u8; KEY_BYTES]> {
         self.keys.as_ref()?.keyring.secret(id)
     }
+
+    /// Opens the log of the node with this name at `end`, for appending. It continues these snapshots.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn open_log(&self, node: &str, end: &End, snapshots: Snapshots) -> io::Result<Wal> {
+        if end.segments.is_empty() {
+            manifest::create(&*self.disk, node)?;
+        }
+        let key = self.active_key();
+        let key = key.map(|(id, secret)| ActiveKey { id, secret });
+        let disk = Arc::clone(&self.disk);
+        let mut wal = Wal::open(disk, key, (self.entropy)(), end, self.segment_bytes)?;
+        wal.keep_manifest(node, snapshots);
+        Ok(wal)
+    }
 }
 
 /// The kind of the file with this name.
@@ -118,6 +145,7 @@ pub fn kind(name: &str) -> Kind {
     match name {
         IDENTITY => return Kind::Identity,
         MAP => return Kind::Map,
+        MANIFEST => return Kind::Manifest,
         CATALOG | USERS | FUNCTIONS => return Kind::Catalog,
         BALLAST => return Kind::Ballast,
         OLD_BALLAST => return Kind::Temporary,
@@ -173,6 +201,7 @@ mod tests {
         for (name, expected) in [
             ("identity", Kind::Identity),
             ("map", Kind::Map),
+            ("manifest", Kind::Manifest),
             ("catalog", Kind::Catalog),
             ("users", Kind::Catalog),
             ("functions", Kind::Catalog),

@@ -7,18 +7,20 @@ use crate::catalog::Catalog;
 use crate::disk::encryption::KeyLookup;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::wal::Record;
+use crate::disk::wal::manifest::{self, Extent, Manifest, Snapshots};
 use crate::disk::wal::replay::{self, End};
 use crate::disk::{Damage, Disk};
 use crate::shard::meta::{CONTINUES, Meta, Part};
 use crate::shard::recovery::Recovery;
 use crate::shard::section;
-use crate::shard::state::SOLE_REPLICA;
+use crate::shard::state::{LogBudget, SOLE_REPLICA};
 use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::META;
 
+use super::catalog_file;
 use super::files::{self, MAP};
-use super::{catalog_file, identity};
+use super::identity::{self, Identity};
 
 /// Largest number of keys to reserve memory for at once, seven bytes each, because a file claims them.
 const RESERVED_KEYS_MAX: u64 = 64 << 20;
@@ -193,6 +195,9 @@ pub fn replay_log(
     shards: &mut [Recovery],
     on_record: OnRecord<'_>,
 ) -> Result<End, Damage> {
+    let data_shards = shards.iter().filter(|it| it.number() != META).count();
+    let budget = LogBudget::of_data(0).divided(vec![usize::MAX; data_shards]);
+    shards.iter_mut().for_each(|it| it.set_log_budget(budget));
     let mut marks = Vec::new();
     let end = replay::replay(disk, keys, &mut |record| {
         marks.clear();
@@ -220,6 +225,65 @@ pub fn replay_log(
     Ok(end)
 }
 
+/// Checks that the log that was `found`, which ends at `offset` of its newest segment, is all that was synced.
+///
+/// # Errors
+/// Segments or records are missing.
+pub fn check_extent(
+    disk: &dyn Disk,
+    manifest: &Manifest,
+    (found, offset): (Extent, u64),
+) -> Result<(), Damage> {
+    manifest.check(found, offset)?;
+    // A member has a log before it has a map. On a full disk it may have only the manifest.
+    let has_map = || {
+        disk.list()
+            .is_ok_and(|listed| listed.iter().any(|file| file.name == MAP))
+    };
+    if found.newest == 0 && manifest.synced().is_none() && has_map() {
+        let reason = "missing, although the directory has a cluster map";
+        return Err(Damage::new("the log", 0, reason));
+    }
+    Ok(())
+}
+
+/// Checks that the shards have all entries of the snapshots in the manifest, after the log was replayed. The log alone
+/// does not show the loss of a snapshot if the shard has not changed since.
+///
+/// # Errors
+/// A snapshot is missing.
+pub fn check_snapshots(manifest: &Manifest, shards: &mut [Recovery]) -> Result<(), Damage> {
+    for &(number, index) in manifest.snapshots() {
+        if find(shards, number).map_or(0, |shard| shard.last_index()) < index {
+            return Err(manifest::missing_snapshot(&files::snapshot_name(
+                number, index,
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// As [`replay_log`], for the node with this name, whose manifest must not miss anything. Also returns the snapshots
+/// that the shards were loaded from.
+///
+/// # Errors
+/// Those of [`replay_log`], or synced data are missing.
+pub fn replay_synced_log(
+    disk: &dyn Disk,
+    node: &str,
+    keys: KeyLookup<'_>,
+    shards: &mut [Recovery],
+    on_record: OnRecord<'_>,
+) -> Result<(End, Snapshots), Damage> {
+    let index = |shard: &Recovery| (shard.number(), shard.applied().index);
+    let snapshots = shards.iter().map(index).collect();
+    let manifest = Manifest::read(disk, node)?;
+    let end = replay_log(disk, keys, shards, on_record)?;
+    check_extent(disk, &manifest, end.extent())?;
+    check_snapshots(&manifest, shards)?;
+    Ok((end, snapshots))
+}
+
 /// The shards of a data directory, without the meta shard.
 pub struct Directory {
     /// All shards, in the order of their numbers.
@@ -240,7 +304,8 @@ pub fn load_directory(
     keys: KeyLookup<'_>,
     on_progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Directory, Damage> {
-    let (mut shards, _) = load_shards(disk, keys, on_progress)?;
+    let mut shards = load_shards(disk, keys, on_progress)?.shards;
+    apply_all(&mut shards)?;
     let has_map = disk
         .list()
         .is_ok_and(|listed| listed.iter().any(|file| file.name == MAP));
@@ -253,7 +318,19 @@ pub fn load_directory(
     })
 }
 
-/// The shards of [`load_directory`] and the meta shard after them, and the end of the log.
+/// The contents of a data directory, as a node finds them at its start.
+pub struct Stored {
+    /// The identity.
+    pub identity: Identity,
+    /// All shards in the order of their numbers, and the meta shard after them.
+    pub shards: Vec<Recovery>,
+    /// The end of the log.
+    pub end: End,
+    /// The snapshots that the log continues.
+    pub snapshots: Snapshots,
+}
+
+/// Loads a data directory that no node is using.
 ///
 /// # Errors
 /// A file is damaged, or `keys` does not have its key.
@@ -261,7 +338,7 @@ pub fn load_shards(
     disk: &Arc<dyn Disk>,
     keys: KeyLookup<'_>,
     on_progress: &mut dyn FnMut(u64, u64),
-) -> Result<(Vec<Recovery>, End), Damage> {
+) -> Result<Stored, Damage> {
     let identity = identity::read(Arc::clone(disk))?;
     let listed = disk.list();
     let listed = listed.map_err(|error| Damage::new("the directory", 0, error.to_string()))?;
@@ -282,12 +359,27 @@ pub fn load_shards(
         let disk = Arc::clone(disk);
         load_snapshot(disk, name, keys, identity.seed, on_progress, &mut keep)?;
     }
-    let end = replay_log(&**disk, keys, &mut shards, &mut |record, _| {
-        on_progress(record.payload.len() as u64, 0);
-    })?;
-    for shard in &mut shards {
+    let node = &identity.node;
+    let (end, snapshots) =
+        replay_synced_log(&**disk, node, keys, &mut shards, &mut |record, _| {
+            on_progress(record.payload.len() as u64, 0);
+        })?;
+    Ok(Stored {
+        identity,
+        shards,
+        end,
+        snapshots,
+    })
+}
+
+/// Applies the complete logs, also entries that are not known to be committed.
+///
+/// # Errors
+/// An entry is malformed.
+pub fn apply_all(shards: &mut [Recovery]) -> Result<(), Damage> {
+    for shard in shards {
         let applied = shard.apply_all();
         applied.map_err(|reason| Damage::new("the log", 0, reason))?;
     }
-    Ok((shards, end))
+    Ok(())
 }

@@ -3,20 +3,38 @@
 //! One record is appended to the log, so the change is atomic. It commits every entry that the node has, makes the node
 //! the only member of each shard, and replaces the cluster map. The new map has another cluster id: former members that
 //! return are refused, and cannot outvote this one.
+//!
+//! If several members remain, each shard is taken from the directory whose log is the most up to date, as in an
+//! election: the term of the last entry decides, then its index (Raft, 5.4.1). A longer log may be that of a deposed
+//! leader, which lacks all acknowledged writes of its successors. Shards of other directories are written as snapshots
+//! before the record. They end after the node's own log, which a start then skips. Meanwhile the file `recovering`
+//! keeps the node from starting: in its former cluster, it would vote with entries that it never had.
 
+use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use crate::command::encode::encode_op;
-use crate::disk::wal::ActiveKey;
-use crate::disk::wal::writer::Wal;
+use crate::disk::encryption::KeyLookup;
+use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
+use crate::disk::snapshot_file::write::SnapshotWriter;
+use crate::disk::{DIRECTORY, Disk};
+use crate::shard::meta::{Meta, split_block};
 use crate::shard::recovery::Recovery;
-use crate::shard::state::{NO_REPLICA, SOLE_REPLICA};
+use crate::shard::state::{LastEntry, NO_REPLICA, SOLE_REPLICA};
 use crate::topology::map::{MAP_KEY, META, Map, NodeId, ReplicaId};
 use crate::topology::plan;
 
-use super::files::{Files, MAP};
-use super::map_file::put_text;
-use super::{identity, loading, map_file};
+use super::files::{self, Files, MAP, RECOVERING};
+use super::loading::{self, Stored};
+use super::map_file::{self, put_text};
+
+/// Entries of a store that are gathered at once for a snapshot, and bytes of its blocks.
+const SLICE_ENTRIES: usize = 1_000;
+const BLOCK_BYTES: usize = 256 << 10;
+
+/// The last entry of each shard that a node has a replica of.
+pub type LastEntries = BTreeMap<u16, LastEntry>;
 
 /// The new cluster.
 pub struct Recovered {
@@ -26,8 +44,8 @@ pub struct Recovered {
     pub keys: usize,
 }
 
-/// What helps `node` if the other members of `map` are lost for good. `directory` and `keyring` are its options `data`
-/// and `encryption-keys`.
+/// What helps if no other member of `map` than `node` remains. `directory` and `keyring` are its options `data` and
+/// `encryption-keys`.
 pub fn advice(map: &Map, node: NodeId, directory: &str, keyring: &str) -> String {
     let has_replica = |shard| map.voters(shard).iter().any(|it| it.node() == node);
     let files = match keyring {
@@ -44,62 +62,224 @@ pub fn advice(map: &Map, node: NodeId, directory: &str, keyring: &str) -> String
     }
 }
 
-/// Makes the member in `files` the only one of a new cluster.
-///
-/// # Errors
-/// The directory is damaged, is not that of a member, or lacks a shard; or the disk's.
-pub fn recover(files: &Files) -> Result<Recovered, String> {
-    let (disk, keys) = (|| Arc::clone(&files.disk), |id| files.secret(id));
-    let identity = identity::read(disk()).map_err(unchanged)?;
-    let listed = files.disk.list().map_err(unchanged)?;
-    if !listed.iter().any(|file| file.name == MAP) {
-        return Err(unchanged(
-            "this is not the directory of a member of a cluster",
-        ));
-    }
-    let stored = map_file::read(disk()).map_err(unchanged)?;
-    let (shards, end) = loading::load_shards(&disk(), &keys, &mut |_, _| {}).map_err(unchanged)?;
-    let old = latest_map(&shards, stored);
-    let node = old.node_by_name(&identity.node);
-    let node = node.ok_or_else(|| unchanged("this node was removed from its cluster"))?;
-    let replica = |number: u16| {
-        let shard = shards.iter().find(|shard| shard.number() == number)?;
-        let has_data =
-            ![SOLE_REPLICA, NO_REPLICA].contains(&shard.replica()) && shard.applied().index > 0;
-        has_data.then(|| ReplicaId(shard.replica()))
-    };
-    if let Some(missing) = (0..old.shards).find(|&shard| replica(shard).is_none()) {
-        return Err(unchanged(format!(
-            "this node has no replica of shard {missing}: recover a node that has all shards, or copy the keys of each \
-             remaining node into a new cluster with marline import --incomplete"
-        )));
-    }
-    let (mut cluster, entropy) = ([0; 8], &mut (files.entropy)());
-    entropy(&mut cluster);
-    let replica = |shard| replica(shard).unwrap_or(ReplicaId::new(node, old.epoch as u32 + 1));
-    let map = plan::continue_alone(&old, u64::from_le_bytes(cluster), node, replica);
-    let map = map.map_err(unchanged)?;
-    let (text, mut record) = (map.encode(), Vec::new());
-    for shard in &shards {
-        let mut changes = Vec::new();
-        if shard.number() == META {
-            encode_op(&put_text(MAP_KEY, text.as_bytes()), &mut changes);
+/// The nodes of `others` that are needed beside `own`, each with the shards in which it has the latest entry of all.
+pub fn later_nodes(
+    own: &LastEntries,
+    others: &BTreeMap<NodeId, LastEntries>,
+) -> BTreeMap<NodeId, Vec<u16>> {
+    let mut latest: BTreeMap<u16, (LastEntry, NodeId)> = BTreeMap::new();
+    for (&node, entries) in others {
+        for (&shard, &entry) in entries {
+            let known = latest
+                .get(&shard)
+                .map(|(entry, _)| entry)
+                .or(own.get(&shard));
+            if Some(&entry) > known {
+                latest.insert(shard, (entry, node));
+            }
         }
-        shard.write_takeover(replica(shard.number()).0, &changes, &mut record);
     }
-    let key = files
-        .active_key()
-        .map(|(id, secret)| ActiveKey { id, secret });
-    let wal = Wal::open(disk(), key, (files.entropy)(), &end, files.segment_bytes);
-    let written = wal.and_then(|mut wal| {
-        wal.raise_version(end.version);
+    let mut nodes: BTreeMap<NodeId, Vec<u16>> = BTreeMap::new();
+    for (shard, (_, node)) in latest {
+        nodes.entry(node).or_default().push(shard);
+    }
+    nodes
+}
+
+/// The data of a remaining member, and the shards that other members contribute.
+pub struct Survivor {
+    stored: Stored,
+    /// The latest cluster map.
+    pub map: Map,
+    /// The last entries, before those that are not known to be committed were applied.
+    pub last_entries: LastEntries,
+    /// The shards of other members, each with the name of its member.
+    pub taken: BTreeMap<u16, String>,
+    /// The latest term that any of the members has seen in each shard.
+    terms: BTreeMap<u16, u64>,
+}
+
+impl Survivor {
+    /// Loads the directory of a member. Changes nothing.
+    ///
+    /// # Errors
+    /// It is damaged, or not that of a member.
+    pub fn load(disk: &Arc<dyn Disk>, keys: KeyLookup<'_>) -> Result<Survivor, String> {
+        let mut stored = loading::load_shards(disk, keys, &mut |_, _| {}).map_err(unchanged)?;
+        let listed = disk.list().map_err(unchanged)?;
+        if !listed.iter().any(|file| file.name == MAP) {
+            return Err(unchanged(
+                "this is not the directory of a member of a cluster",
+            ));
+        }
+        let map = map_file::read(Arc::clone(disk)).map_err(unchanged)?;
+        let replicas = stored.shards.iter().filter(|shard| has_data(shard));
+        let last_entries = replicas.map(|it| (it.number(), it.last_entry())).collect();
+        let terms = stored
+            .shards
+            .iter()
+            .map(|it| (it.number(), it.term()))
+            .collect();
+        loading::apply_all(&mut stored.shards).map_err(unchanged)?;
+        Ok(Survivor {
+            map: latest_map(&stored.shards, map),
+            stored,
+            last_entries,
+            taken: BTreeMap::new(),
+            terms,
+        })
+    }
+
+    /// Name of the member.
+    pub fn name(&self) -> &str {
+        &self.stored.identity.node
+    }
+
+    /// Takes the shards in which another member has a later entry.
+    ///
+    /// # Errors
+    /// It belongs to another cluster.
+    pub fn take_later(&mut self, other: Survivor) -> Result<(), String> {
+        if (other.map.cluster, other.stored.shards.len())
+            != (self.map.cluster, self.stored.shards.len())
+        {
+            return Err(unchanged("this directory belongs to another cluster"));
+        }
+        let name = other.name().to_owned();
+        for (own, theirs) in self.stored.shards.iter_mut().zip(other.stored.shards) {
+            let number = own.number();
+            let term = self.terms.entry(number).or_default();
+            *term = theirs.term().max(*term);
+            if let Some(entry) = other.last_entries.get(&number)
+                && Some(entry) > self.last_entries.get(&number)
+            {
+                own.replace_by(theirs, own_replica(own).unwrap_or(NO_REPLICA));
+                self.last_entries.insert(number, *entry);
+                self.taken.insert(number, name.clone());
+            }
+        }
+        let has_later_meta = self.taken.get(&META) == Some(&name);
+        if (other.map.epoch, has_later_meta) > (self.map.epoch, false) {
+            self.map = other.map;
+        }
+        let version = &mut self.stored.end.version;
+        *version = other.stored.end.version.max(*version);
+        Ok(())
+    }
+
+    /// The shards that had an election after their last entry here, with its term. Its winner may have written more.
+    pub fn later_terms(&self) -> Vec<(u16, u64)> {
+        let is_later = |(shard, term): &(u16, u64)| {
+            self.last_entries
+                .get(shard)
+                .is_some_and(|it| it.term < *term)
+        };
+        self.terms.clone().into_iter().filter(is_later).collect()
+    }
+
+    /// Makes the member, whose directory is `files`, the only one of a new cluster.
+    ///
+    /// # Errors
+    /// It lacks a shard, or is no member any more; or the disk's.
+    pub fn recover(mut self, files: &Files) -> Result<Recovered, String> {
+        let old = &self.map;
+        let node = old.node_by_name(self.name());
+        let node = node.ok_or_else(|| unchanged("this node was removed from its cluster"))?;
+        if let Some(missing) = (0..old.shards).find(|it| !self.last_entries.contains_key(it)) {
+            return Err(unchanged(format!(
+                "this node has no replica of shard {missing}: also name the directory of a node that has one, or copy \
+                 the keys of each remaining node into a new cluster with marline import --incomplete"
+            )));
+        }
+        let new = ReplicaId::new(node, old.epoch as u32 + 1).0;
+        let shards = self.stored.shards.iter();
+        let replicas: BTreeMap<u16, u64> = shards
+            .map(|it| (it.number(), own_replica(it).unwrap_or(new)))
+            .collect();
+        let mut cluster = [0; 8];
+        (files.entropy)()(&mut cluster);
+        let replica = |shard| ReplicaId(replicas[&shard]);
+        let map = plan::continue_alone(old, u64::from_le_bytes(cluster), node, replica);
+        let map = map.map_err(unchanged)?;
+        let written = self.write(files, &map, &replicas);
+        written.map_err(|error| format!("{error}; repeat the command when the disk works"))?;
+        let data = self.stored.shards.iter().filter(|it| it.number() != META);
+        let keys = data.map(|shard| shard.store().len()).sum();
+        Ok(Recovered { map, keys })
+    }
+
+    fn write(&mut self, files: &Files, map: &Map, replicas: &BTreeMap<u16, u64>) -> io::Result<()> {
+        let (stored, text, mut record) = (&mut self.stored, map.encode(), Vec::new());
+        let (disk, entropy) = (&files.disk, &mut (files.entropy)());
+        if !self.taken.is_empty() {
+            SnapshotWriter::create(Arc::clone(disk), RECOVERING, None, entropy, &[])?.finish()?;
+        }
+        for (shard, snapshot) in stored.shards.iter_mut().zip(&mut stored.snapshots) {
+            let (replica, mut changes) = (replicas[&shard.number()], Vec::new());
+            if self.taken.contains_key(&shard.number()) {
+                write_snapshot(files, shard, replica, (map.shards, stored.end.version))?;
+                snapshot.1 = shard.applied().index;
+            }
+            if shard.number() == META {
+                encode_op(&put_text(MAP_KEY, text.as_bytes()), &mut changes);
+            }
+            shard.write_takeover(replica, &changes, &mut record);
+        }
+        let mut wal =
+            files.open_log(&stored.identity.node, &stored.end, stored.snapshots.clone())?;
         wal.append(&record, true)?;
-        map_file::write(disk(), entropy, &map)
-    });
-    written.map_err(|error| format!("{error}; repeat the command when the disk works"))?;
-    let data = shards.iter().filter(|shard| shard.number() != META);
-    let keys = data.map(|shard| shard.store().len()).sum();
-    Ok(Recovered { map, keys })
+        map_file::write(Arc::clone(disk), entropy, map)?;
+        if disk.list()?.iter().any(|file| file.name == RECOVERING) {
+            disk.remove(RECOVERING)?;
+            disk.sync(DIRECTORY)?;
+        }
+        Ok(())
+    }
+}
+
+fn has_data(shard: &Recovery) -> bool {
+    ![SOLE_REPLICA, NO_REPLICA].contains(&shard.replica()) && shard.applied().index > 0
+}
+
+fn own_replica(shard: &Recovery) -> Option<u64> {
+    has_data(shard).then(|| shard.replica())
+}
+
+/// Saves a shard as that of `replica`, on a node with this number of shards and this format of its log.
+fn write_snapshot(
+    files: &Files,
+    shard: &mut Recovery,
+    replica: u64,
+    (shards, format): (u16, u16),
+) -> io::Result<()> {
+    let (number, parts) = (shard.number(), vec![shard.part(replica)]);
+    let name = files::snapshot_name(number, shard.applied().index);
+    let store = shard.store_mut();
+    store.begin_snapshot();
+    let format = match format >= SESSIONS_FORMAT && store.snapshot_sessions() {
+        true => SESSIONS_FORMAT,
+        false => FIRST_VERSION,
+    };
+    let (disk, entropy, meta) = (
+        Arc::clone(&files.disk),
+        &mut (files.entropy)(),
+        Meta { shards, parts }.encode(),
+    );
+    let mut writer =
+        SnapshotWriter::create_with(disk, &name, files.active_key(), entropy, &meta, (format, 0))?;
+    loop {
+        let is_done = store.advance_snapshot(SLICE_ENTRIES);
+        let mut blocks = store.take_session_blocks();
+        while store.snapshot_bytes() >= BLOCK_BYTES || is_done && store.snapshot_bytes() > 0 {
+            blocks.push(store.take_snapshot_block(BLOCK_BYTES));
+        }
+        for (tag, block) in blocks.into_iter().flat_map(|it| split_block(number, it)) {
+            writer.block(tag, &block)?;
+        }
+        if is_done {
+            return writer.finish().map(drop);
+        }
+    }
 }
 
 fn unchanged(reason: impl std::fmt::Display) -> String {

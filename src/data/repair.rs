@@ -3,6 +3,7 @@
 //! ```text
 //!   identity ─▶ damaged.identity     from now on a start finds damage, and never a part of the old log
 //!   log, snapshots ─▶ damaged.…      preallocated space is removed
+//!   manifest := that of an empty log
 //!   map := the one with the new member
 //!   identity := a new one            from now on a start finds an empty member
 //! ```
@@ -13,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::disk::snapshot_file::read::SnapshotReader;
-use crate::disk::wal::replay;
+use crate::disk::wal::{manifest, replay};
 use crate::disk::{DIRECTORY, Damage};
 use crate::topology::map::{META, Map};
 
@@ -87,7 +88,7 @@ pub fn begin_again(files: &Files, identity: &Identity, map: &Map) -> io::Result<
     }
     for file in &listed {
         match files::kind(&file.name) {
-            Kind::Segment | Kind::Snapshot(..) | Kind::Catalog => {
+            Kind::Segment | Kind::Manifest | Kind::Snapshot(..) | Kind::Catalog => {
                 put_aside(&file.name)?;
             }
             Kind::Preallocated | Kind::Ballast | Kind::Temporary => disk.remove(&file.name)?,
@@ -95,6 +96,7 @@ pub fn begin_again(files: &Files, identity: &Identity, map: &Map) -> io::Result<
         }
     }
     disk.sync(DIRECTORY)?;
+    manifest::create(&**disk, &identity.node)?;
     let entropy = &mut (files.entropy)();
     map_file::write(Arc::clone(disk), entropy, map)?;
     identity::write(Arc::clone(disk), entropy, identity)

@@ -70,6 +70,7 @@ fn clear(disk: &dyn Disk) -> io::Result<Vec<String>> {
             Kind::Unknown => unknown.push(file.name),
             Kind::Map
             | Kind::Segment
+            | Kind::Manifest
             | Kind::Preallocated
             | Kind::Snapshot(..)
             | Kind::Ballast

@@ -347,12 +347,11 @@ pub fn require_private(path: &Path) -> Result<(), String> {
     {
         use std::os::unix::fs::MetadataExt;
         let mode = metadata.mode() & 0o777;
+        let is_of_root = metadata.is_file() && metadata.uid() == 0;
         // If root reads a file of its own group, the permission of the group serves no purpose.
         let needs_group = metadata.gid() != 0 || !nix::unistd::geteuid().is_root();
-        let (forbidden, fix) = match metadata.is_file() && metadata.uid() == 0 && needs_group {
-            true => (0o037, 640),
-            false => (0o077, 600),
-        };
+        let forbidden = if is_of_root { 0o037 } else { 0o077 };
+        let fix = if is_of_root && needs_group { 640 } else { 600 };
         if mode & forbidden != 0 {
             return Err(format!(
                 "{shown} has mode {mode:04o}: other users can access it; run: chmod {fix} {shown}"

@@ -7,7 +7,7 @@
 //!   header         the first 64 bytes of every file: kind, version, key, salt
 //!   publish        replaces a whole file atomically: temporary file, sync, rename
 //!   ───────────────────────────────────────────────────────────────────────────────────────────
-//!   Disk           six operations; `real` runs them on the operating system, `tests/simulation` in memory, with faults
+//!   Disk           six operations; `real` runs them on the operating system, `tests/sim/devices` in memory with faults
 //! ```
 //!
 //! Payloads are bytes here: this module has no notion of keys, log entries or terms.

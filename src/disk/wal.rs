@@ -40,7 +40,7 @@
 //! sequence number below the `synced` of a later record, was durable: that is corruption, and the log is rejected
 //! ("Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018, on why the two must be distinguished). For the
 //! very last record this is impossible, which [`replay::End::torn`] reports. An empty payload is valid: such a record
-//! confirms the one before it.
+//! confirms the one before it. Records and segments that are gone without a trace are missed by the [`manifest`] only.
 //!
 //! **Invariants.** Segment numbers have no gaps; the newest segment is never removed. No number is used for two
 //! different plaintexts under one salt. A record that was rejected for lack of space never appears later. Replayed
@@ -50,6 +50,7 @@
 //! Deliberately absent: repair (a replicated node recovers from its peers), records that span segments, compression.
 
 pub mod check;
+pub mod manifest;
 pub mod preallocated;
 mod record;
 pub mod replay;

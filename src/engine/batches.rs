@@ -88,6 +88,11 @@ impl<T: Default> Batches<T> {
         self.is_split = true;
     }
 
+    /// Number of proposed batches, and one for the open ones.
+    pub fn unfinished(&self) -> usize {
+        self.proposed + 1
+    }
+
     /// Whether each shard has a lane of its own: the node belongs to a cluster.
     #[inline]
     pub fn is_split(&self) -> bool {

@@ -26,8 +26,10 @@ pub(super) struct Clock {
     wall_ms: u64,
     /// The present time according to all known clocks, in Unix milliseconds.
     pub(super) unix_ms: u64,
-    /// The same in microseconds, which come from the monotonic clock.
-    pub(super) unix_us: u64,
+    /// The same in microseconds, and the monotonic clock at that moment, from which later microseconds follow.
+    micros: (u64, Nanos),
+    /// The reply of TIME in the current unit, once the unit has asked for it.
+    pub(super) unit_us: Option<u64>,
     /// The time by which keys expire, in Unix milliseconds.
     pub(super) at_ms: u64,
     /// The earliest value that `at_ms` may have, and the monotonic clock when it had it.
@@ -43,14 +45,23 @@ pub(super) struct Clock {
 impl Clock {
     /// Sets the present time. `wall_ms` is this node's own clock, `unix_ms` what is taken for the time.
     pub(super) fn set(&mut self, now: Nanos, wall_ms: u64, unix_ms: u64) {
-        let continued = self.unix_us + (now / 1_000).saturating_sub(self.now / 1_000);
-        let first_us = unix_ms.saturating_mul(1_000);
-        let is_plausible = continued
-            .checked_sub(first_us)
-            .is_some_and(|it| it < AHEAD_US_MAX);
-        self.unix_us = if is_plausible { continued } else { first_us };
         (self.now, self.wall_ms, self.unix_ms) = (now, wall_ms, unix_ms);
         self.at_ms = unix_ms.max(self.earliest());
+    }
+
+    /// Corrects the microseconds if they contradict `unix_ms`, a reading of the clocks.
+    pub(super) fn align_micros(&mut self, now: Nanos, unix_ms: u64) {
+        let first_us = unix_ms.saturating_mul(1_000);
+        let ahead_us = self.unix_us(now).checked_sub(first_us);
+        if ahead_us.is_none_or(|it| it >= AHEAD_US_MAX) {
+            self.micros = (first_us, now);
+        }
+    }
+
+    /// The Unix time in microseconds when the monotonic clock shows `now`.
+    pub(super) fn unix_us(&self, now: Nanos) -> u64 {
+        let (unix_us, since) = self.micros;
+        unix_us.saturating_add(now.saturating_sub(since) / 1_000)
     }
 
     /// The arguments of [`set`](Self::set) when the monotonic clock shows `now`, if a millisecond has passed.
@@ -130,10 +141,25 @@ mod tests {
         let (mut clock, mut last) = (Clock::default(), 0);
         for us in (0..100_000).step_by(37) {
             let unix_us = 1_700_000_000_000_400 + us;
-            clock.set(us * 1_000, unix_us / 1_000, unix_us / 1_000);
-            assert!(last < clock.unix_us && unix_us - clock.unix_us < 1_000);
-            last = clock.unix_us;
+            clock.align_micros(us * 1_000, unix_us / 1_000);
+            let shown = clock.unix_us(us * 1_000);
+            assert!(last < shown && unix_us - shown < 1_000);
+            last = shown;
         }
+    }
+
+    #[test]
+    fn microseconds_rise_within_a_turn_and_follow_a_clock_that_is_set_back() {
+        let mut clock = Clock::default();
+        clock.align_micros(SECOND, 5_000);
+        for us in 0..3_500 {
+            clock.now = SECOND + us * 1_000;
+            assert_eq!(clock.unix_us(clock.now), 5_000_000 + us);
+        }
+        clock.align_micros(SECOND + 3_600_000, 5_003);
+        assert_eq!(clock.unix_us(SECOND + 3_601_000), 5_003_601);
+        clock.align_micros(2 * SECOND, 4_000);
+        assert_eq!(clock.unix_us(2 * SECOND), 4_000_000);
     }
 
     #[test]

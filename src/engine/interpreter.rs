@@ -5,12 +5,13 @@
 //!
 //! - `generic`: strings and keys of any type. `collections`, `streams`: several keys of the other types.
 //! - `conditional`: writes whose conditions are decided here, so that the log has plain operations.
-//! - `all_keys`: commands on a whole database.
+//! - `all_keys`: commands on a whole database. `stream_settings`: writes that depend on options of the node.
 
 mod all_keys;
 mod collections;
 mod conditional;
 mod generic;
+mod stream_settings;
 mod streams;
 
 use crate::command::data::{Command, Many, Time};
@@ -18,8 +19,8 @@ use crate::command::encode::{Change, TransferKind};
 use crate::command::op::{Action, Effect, Op};
 use crate::command::stream_options::StreamOptions;
 use crate::pulse;
-use crate::store::Entry;
 use crate::store::serialized::value_of;
+use crate::store::{Entry, working};
 use crate::wire::rdb::write::payload;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -92,6 +93,14 @@ impl Interpreter<'_> {
         exists
     }
 
+    /// Bytes that [`serialize`](Self::serialize) takes for a key.
+    pub fn serialized_bytes(&mut self, key: &[u8]) -> usize {
+        self.prepare([key]);
+        let bytes = self.lookup(key).map_or(0, working::serialized_bytes);
+        self.keyspace.forward();
+        bytes
+    }
+
     /// The value of a key without the fields that had expired at `at_ms`, and its expiry.
     pub fn serialize(&mut self, key: &[u8], at_ms: u64) -> Option<Serialized> {
         self.prepare([key]);
@@ -107,11 +116,18 @@ impl Interpreter<'_> {
     #[inline]
     fn operate(&mut self, op: &Op<'_>, reply: &mut Reply<'_>) -> Effect {
         pulse::tick(1);
-        if self.scope.has_earlier_replicas
-            && let Action::XRevised { options, action } = &op.action
-        {
-            return self.operate_unrevised(op, *options, action, reply);
+        match op.action {
+            Action::XRevised { .. } => self.operate_with_settings(op, reply),
+            _ if self.keyspace.streams.idempotency.is_some() => {
+                self.operate_with_settings(op, reply)
+            }
+            _ => self.apply(op, reply),
         }
+    }
+
+    /// The same, as the operation is.
+    #[inline]
+    fn apply(&mut self, op: &Op<'_>, reply: &mut Reply<'_>) -> Effect {
         if self.changes.records_fields {
             return self.operate_with_fields(op, reply);
         }
@@ -142,7 +158,7 @@ impl Interpreter<'_> {
         let number = self.keyspace.shard_of(op.key);
         let first = self.changes.begin_fields(self.keyspace.shard_mut(number));
         self.changes.records_fields = false;
-        let effect = self.operate(op, reply);
+        let effect = self.apply(op, reply);
         self.changes.records_fields = true;
         self.changes
             .end_fields(self.keyspace.shard_mut(number), first);
@@ -221,8 +237,9 @@ impl Interpreter<'_> {
             reply.int(self.transfer(TransferKind::Copy, from, (to_db, to), replace).into());
         }
         Many::Move { key, to_db } => reply.int(self.transfer(TransferKind::Move, key, (to_db, key), false).into()),
-        Many::Restore { key, payload, expire_at_ms, ahead_ms, replace } => {
+        Many::Restore { key, payload, expire_at_ms, ahead_ms, replace, idle_seconds, frequency } => {
             self.restore(key, (payload, ahead_ms), expire_at_ms, replace)?;
+            self.keyspace.set_usage(db, key, (idle_seconds, frequency), self.time.at_ms);
             reply.ok();
         }
         Many::Migrate(_) => return Err("ERR Command not allowed inside a transaction"),

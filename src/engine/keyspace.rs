@@ -25,6 +25,7 @@ use crate::command::encode::Change;
 use crate::command::notification::ChangedFields;
 use crate::command::op::{Effect, Event, Op};
 use crate::config::DATABASES;
+use crate::config::streams::StreamSettings;
 use crate::shard::Shard;
 use crate::shard::recovery::Recovery;
 use crate::shard::state::NO_REPLICA;
@@ -179,6 +180,8 @@ struct Sweep {
 
 /// All shards of this node. In a cluster some are absent: other nodes hold them.
 pub struct Keyspace {
+    /// The options for streams.
+    pub streams: StreamSettings,
     /// Data shards by number, then the meta shard if the node belongs to a cluster.
     shards: Vec<Shard>,
     /// Number of data shards.
@@ -215,6 +218,7 @@ impl Keyspace {
     pub fn of(shards: Vec<Shard>) -> Self {
         let has_meta = shards.last().is_some_and(|shard| shard.number() == META);
         Keyspace {
+            streams: StreamSettings::default(),
             data_shards: shards.len() - usize::from(has_meta),
             writes: Writes {
                 open: ShardSet::empty(shards.len()),
@@ -299,6 +303,12 @@ impl Keyspace {
         self.write(self.index_of(number), at_ms, |shard, at| {
             shard.open_entry(at);
         });
+    }
+
+    /// Lets the present reply wait for the commit of an entry in a shard, which is opened if necessary.
+    pub fn confirm(&mut self, number: u16, at_ms: u64) {
+        self.open_entry(number, at_ms);
+        self.see_all();
     }
 
     /// Bytes that were added to entries so far. The number changes with every write that has an effect.
@@ -457,6 +467,12 @@ impl Keyspace {
             was_seen.get() || shard.has_uncommitted() && shard.store().is_pending(db, hash, key),
         );
         shard.store().get(db)?.lookup_hashed(hash, key, at_ms)
+    }
+
+    /// Sets the seconds since the last use of a key, or its counter of uses: the one that is recorded. Not logged.
+    pub fn set_usage(&mut self, db: u8, key: &[u8], usage: (Option<u64>, Option<u8>), at_ms: u64) {
+        let index = self.index_of_key(key);
+        (self.shards[index].store_mut()).set_usage(db, key, usage, at_ms);
     }
 
     /// A reference to the value of `key`, for another thread. Does not count as an access.

@@ -14,6 +14,7 @@
 //!
 //! With `always`, a record that follows another proves that the other one was durable. If nothing follows for a while,
 //! an empty record is written, so that recovery can tell damage to the last record from a record torn by a crash.
+//! The manifest notes each sync at once. It is synced itself once a second, on a thread for which no batch waits.
 //!
 //! Errors:
 //! - The disk is full: a batch is proposed only if its record has space ([`Engine::room_for`]); otherwise it is
@@ -33,6 +34,7 @@ use crate::config::Sync;
 use crate::data::files::Files;
 use crate::disk::header::FIRST_VERSION;
 use crate::disk::wal::ActiveKey;
+use crate::disk::wal::manifest::Snapshots;
 use crate::disk::wal::preallocated::Preallocated;
 use crate::disk::wal::writer::{Synced, Wal};
 use crate::reactor::timer::Nanos;
@@ -56,6 +58,8 @@ const TICK_GAP_NANOS_MAX: Nanos = SECOND_NANOS / 2;
 const IMPAIRED_NANOS_PER_BYTE: Nanos = 50;
 /// How long a disk counts as impaired after it was last full or slow, so that leaders do not move to and fro.
 const RECOVERY_NANOS: Nanos = 30 * SECOND_NANOS;
+/// How long a disk counts as failing after a slow job, so that one that is always slow does so without a break.
+const FAILING_NANOS: Nanos = 2 * SECOND_NANOS;
 
 /// A record to be written.
 struct Record {
@@ -68,8 +72,8 @@ struct Record {
     last_indices: Vec<(u16, u64)>,
     /// Whether a batch waits for it.
     is_awaited: bool,
-    /// Whether it is synced whatever `--sync` is, because it holds a vote.
-    is_vote: bool,
+    /// Whether it is synced whatever `--sync` is.
+    must_sync: bool,
 }
 
 impl Record {
@@ -81,7 +85,7 @@ impl Record {
             memory_bytes: 0,
             last_indices: Vec::new(),
             is_awaited: false,
-            is_vote: false,
+            must_sync: false,
         }
     }
 }
@@ -111,8 +115,10 @@ pub struct LogWriter {
     pub stats: LogStats,
     /// Which segments hold which entries.
     pub segments: Segments,
-    /// Until then the disk counts as impaired.
-    impaired_until: Nanos,
+    /// When the disk was last full or slow.
+    failed_at: Option<Nanos>,
+    /// Whether it was full at the last check, or had taken twice as long as it may.
+    is_stuck: bool,
     /// When the disk was last checked, and since when that has happened without a pause.
     checked: (Nanos, Nanos),
     /// Version of the format that the next records may need.
@@ -141,6 +147,15 @@ struct BackgroundSync {
     last_start: Nanos,
 }
 
+/// Syncs of the manifest.
+#[derive(Default)]
+struct ManifestSync {
+    /// Whether the log was synced since the last one started.
+    is_due: bool,
+    is_running: bool,
+    last_start: Nanos,
+}
+
 /// The log and the work for it.
 struct Log {
     files: Files,
@@ -151,6 +166,7 @@ struct Log {
     is_open: bool,
     queue: Queue,
     background_sync: BackgroundSync,
+    manifest_sync: ManifestSync,
     /// Until then the disk thread does all writing.
     offload_until: Nanos,
     /// Whether no record follows the last one that holds data.
@@ -160,6 +176,8 @@ struct Log {
     space: Space,
     /// Segments below this number are not needed; 0: there is nothing to remove.
     recycle_below: u64,
+    /// The snapshots that replace those segments, until the log is here to take them.
+    snapshots: Option<Snapshots>,
     /// The key that the next segment is encrypted with, if it changes.
     new_key: Option<Option<ActiveKey>>,
 }
@@ -171,14 +189,20 @@ impl Log {
         now < self.offload_until || self.background_sync.running_since.is_some_and(is_stalled)
     }
 
-    /// Gives the log the segment and the sync result that arrived while a job held it.
+    /// Gives the log the segment, the snapshots and the sync result that arrived while a job held it.
     fn update_wal(&mut self) {
         let Some(wal) = &mut self.wal else { return };
         if let Some(segment) = self.space.next_segment.take() {
             wal.add_preallocated(segment);
         }
+        if let Some(snapshots) = self.snapshots.take() {
+            wal.set_snapshots(snapshots);
+        }
         if let Some(synced) = self.background_sync.finished.take() {
             wal.note_synced(&synced);
+        }
+        if self.space.full_until.is_some() {
+            self.space.room_bytes = Some(wal.room() as usize);
         }
     }
 }
@@ -190,7 +214,8 @@ impl LogWriter {
             log: None,
             stats: LogStats::default(),
             segments: Segments::default(),
-            impaired_until: 0,
+            failed_at: None,
+            is_stuck: false,
             checked: (0, 0),
             version: FIRST_VERSION,
         }
@@ -206,11 +231,13 @@ impl LogWriter {
                 is_open: false,
                 queue: Queue::default(),
                 background_sync: BackgroundSync::default(),
+                manifest_sync: ManifestSync::default(),
                 offload_until: 0,
                 is_unconfirmed: true,
                 is_idle: false,
                 space: Space::default(),
                 recycle_below: 0,
+                snapshots: None,
                 new_key: None,
             }),
             stats: LogStats {
@@ -218,7 +245,8 @@ impl LogWriter {
                 ..LogStats::default()
             },
             segments,
-            impaired_until: 0,
+            failed_at: None,
+            is_stuck: false,
             checked: (0, 0),
             version: FIRST_VERSION,
         }
@@ -261,6 +289,16 @@ impl LogWriter {
         log.is_some_and(|log| log.space.full_until.is_some())
     }
 
+    /// Bytes that the log can still take, if the disk is full.
+    pub fn room_when_full(&self) -> Option<usize> {
+        let log = self.log.as_ref().filter(|_| self.is_full())?;
+        let room = log.wal.as_ref().map(|wal| wal.room() as usize);
+        let room = room
+            .or(log.space.room_bytes)
+            .or((!log.is_open).then_some(0))?;
+        Some(room.saturating_sub(log.queue.bytes))
+    }
+
     /// Whether deletes are rejected as well: there was no space to begin the log.
     pub fn rejects_deletes(&self) -> bool {
         self.is_full() && self.log.as_ref().is_some_and(|log| !log.is_open)
@@ -297,6 +335,8 @@ impl LogWriter {
 pub(in crate::engine::log_writer) struct Space {
     /// Writes are rejected, at least until then.
     pub(in crate::engine::log_writer) full_until: Option<Nanos>,
+    /// What the log could still take when a job last returned it, while the disk is full.
+    pub(in crate::engine::log_writer) room_bytes: Option<usize>,
     /// Whether a job is allocating.
     is_allocating: bool,
     /// Whether the space that the open batch needs could not be allocated.

@@ -33,13 +33,13 @@ pub mod histogram;
 pub mod interpreter;
 pub mod keyspace;
 pub mod log_writer;
-
+mod received;
 pub mod recovery;
 mod shard_sets;
 pub mod snapshots;
 pub mod startup;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
@@ -52,7 +52,7 @@ use crate::shard::section::{Base, RecordBuffer, RecordData};
 use crate::shard::state::Clocks;
 use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
-use crate::topology::map::{META, shard_name};
+use crate::topology::map::META;
 
 use batches::{Batch, Batches, Outcome};
 use clock::Clock;
@@ -175,6 +175,11 @@ pub struct Engine<T> {
     pub reports_entries: bool,
     /// Milliseconds of a write or sync after which the disk counts as impaired; 0: never.
     pub slow_disk_ms: u64,
+    /// By shard: the bytes that a majority of its replicas can still log, if their disks are full.
+    pub replica_room: BTreeMap<u16, usize>,
+    /// Whether a batch was rejected for lack of that space since the last tick. The next one then waits: some units run
+    /// again at once.
+    pub has_denied_room: bool,
     startup: Startup,
     record: InflightRecord,
     events: VecDeque<Event<T>>,
@@ -196,6 +201,8 @@ impl<T: Default + 'static> Engine<T> {
             changes: KeyChanges::default(),
             reports_entries: false,
             slow_disk_ms: 0,
+            replica_room: BTreeMap::new(),
+            has_denied_room: false,
             startup: Startup::default(),
             record: InflightRecord {
                 open: RecordData::default(),
@@ -238,13 +245,24 @@ impl<T: Default + 'static> Engine<T> {
         self.clock.unix_ms
     }
 
-    /// The same in microseconds.
-    pub fn unix_us(&self) -> u64 {
-        self.clock.unix_us
+    /// The Unix time in microseconds when the monotonic clock shows `now`.
+    pub fn unix_us(&self, now: Nanos) -> u64 {
+        self.clock.unix_us(now)
+    }
+
+    /// The Unix time of the current unit in microseconds. As in Redis, it stands still in a transaction or script.
+    pub fn unit_us(&mut self, now: Nanos) -> u64 {
+        let unix_us = self.clock.unix_us(now);
+        *self.clock.unit_us.get_or_insert(unix_us)
     }
 
     /// Sets the present time, once per turn: this node's own clocks, and the Unix time that is valid in its cluster.
     pub fn set_time(&mut self, now: Nanos, wall_ms: u64, unix_ms: u64) {
+        self.clock.align_micros(now, unix_ms);
+        self.set_milliseconds(now, wall_ms, unix_ms);
+    }
+
+    fn set_milliseconds(&mut self, now: Nanos, wall_ms: u64, unix_ms: u64) {
         // Entries that are not committed have this time already.
         if !self.batches.is_empty() || self.keyspace.has_open() {
             self.clock.keep(self.clock.at_ms);
@@ -258,11 +276,12 @@ impl<T: Default + 'static> Engine<T> {
         }
     }
 
-    /// Lets the time of a turn go on after slow commands. `now`: the monotonic clock.
+    /// Begins a unit: lets the time of a turn go on after slow commands. `now`: the monotonic clock.
     #[inline]
     pub fn advance_time(&mut self, now: Nanos) {
+        self.clock.unit_us = None;
         if let Some((now, wall_ms, unix_ms)) = self.clock.advanced(now) {
-            self.set_time(now, wall_ms, unix_ms);
+            self.set_milliseconds(now, wall_ms, unix_ms);
         }
     }
 
@@ -505,7 +524,7 @@ impl<T: Default + 'static> Engine<T> {
         let is_ready = self.record.writing.is_none() && self.log.is_ready();
         self.delay
             .advance(self.clock.now, self.batches.proposed_commands() > 0);
-        if !self.keyspace.has_open() || !is_ready {
+        if !self.keyspace.has_open() || !is_ready || self.has_denied_room {
             return false;
         }
         if self.delay.until().is_some() {
@@ -526,7 +545,7 @@ impl<T: Default + 'static> Engine<T> {
             shards.len()
         };
         for of_lane in shards.chunks(shards_per_lane.max(1)) {
-            if !has_room {
+            if !has_room || !self.take_replica_room(of_lane[0]) {
                 of_lane
                     .iter()
                     .for_each(|&shard| self.keyspace.undo_open(shard));
@@ -547,6 +566,24 @@ impl<T: Default + 'static> Engine<T> {
         true
     }
 
+    /// Whether enough replicas of a shard can log its open entries. If so, their size is deducted from that space.
+    fn take_replica_room(&mut self, index: usize) -> bool {
+        let shard = &self.keyspace.shards()[index];
+        let Some(room) = self.replica_room.get_mut(&shard.number()) else {
+            return true;
+        };
+        let left = room.checked_sub(shard.record_bytes_max());
+        *room = left.unwrap_or(*room);
+        self.has_denied_room |= left.is_none();
+        left.is_some()
+    }
+
+    /// Whether the disk of this node is full, or those of so many replicas of a shard that no majority has space.
+    #[inline]
+    pub fn lacks_space(&self, shard: u16) -> bool {
+        self.log.is_full() || self.replica_room.contains_key(&shard)
+    }
+
     /// Lets Raft process proposals, messages and persisted entries.
     fn process_ready(&mut self) -> bool {
         let number = self.record.number;
@@ -558,20 +595,6 @@ impl<T: Default + 'static> Engine<T> {
             self.on_snapshot_installed(shard, index);
         }
         has_processed
-    }
-
-    /// The writes that wait for a replaced shard may be part of the snapshot or not.
-    fn on_snapshot_installed(&mut self, shard: u16, index: u64) {
-        log::info!(
-            "shard {}: installed a snapshot up to index {index}",
-            shard_name(shard)
-        );
-        self.fail_pending(shard);
-        self.events.push_back(Event::SnapshotInstalled(shard));
-        self.record_installed(shard, index);
-        if shard == META {
-            self.events.push_back(Event::MapChanged);
-        }
     }
 
     /// Ends all batches that wait for entries of a shard which this node no longer leads: it cannot learn their
@@ -599,9 +622,9 @@ impl<T: Default + 'static> Engine<T> {
         self.record.has_commands =
             std::mem::take(&mut self.record.has_open_batch) && self.batches.proposed_commands() > 0;
         let last_indices = self.keyspace.begin_write();
-        let is_vote = self.keyspace.take_has_vote();
+        let must_sync = self.keyspace.take_must_sync();
         failpoint::reach(Point::RecordSubmitted);
-        self.append_record(record, last_indices, is_vote);
+        self.append_record(record, last_indices, must_sync);
         true
     }
 

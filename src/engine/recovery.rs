@@ -12,7 +12,8 @@
 //! Damage ends the start with the file, the offset and the cause, unless the other members of a cluster can
 //! [replace the data](crate::data::repair): then loading waits until they have admitted a new member.
 //!
-//! A torn last record is not damage: it is reported and left out. With `--sync always` it was never acknowledged.
+//! A torn last record is not damage: it is reported and left out. With `--sync always` it was never acknowledged. But
+//! records and files that the [`manifest`] misses are damage, so a replica never votes without them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,9 +25,10 @@ use crate::data::identity::{self, Identity};
 use crate::data::repair::{self, Prognosis};
 use crate::data::{loading, map_file};
 use crate::disk::publish::is_temporary;
+use crate::disk::wal::is_full;
+use crate::disk::wal::manifest::{self, MANIFEST};
 use crate::disk::wal::replay::End;
 use crate::disk::wal::writer::Wal;
-use crate::disk::wal::{ActiveKey, is_full};
 use crate::disk::{DIRECTORY, Damage, FileInfo, header};
 use crate::reactor::timer::Nanos;
 use crate::shard::Shard;
@@ -72,6 +74,10 @@ fn read_directory(
     let unreadable =
         |error: io::Error| Damage::new("the directory", 0, error.to_string()).of_intact_file();
     let listed = disk.list().map_err(unreadable)?;
+    if listed.iter().any(|file| file.name == files::RECOVERING) {
+        let reason = "a recovery was interrupted: repeat marline recover";
+        return Err(Damage::new(files::RECOVERING, 0, reason).of_intact_file());
+    }
     let is_leftover = |file: &&FileInfo| files::kind(&file.name) == Kind::Temporary;
     for file in listed.iter().filter(is_leftover) {
         disk.remove(&file.name).map_err(unreadable)?;
@@ -84,7 +90,10 @@ fn read_directory(
     // Files that only look like a log are reason enough not to create a new identity.
     let is_data = |file: &FileInfo| {
         file.name.starts_with("wal-")
-            || matches!(files::kind(&file.name), Kind::Snapshot(..) | Kind::Map)
+            || matches!(
+                files::kind(&file.name),
+                Kind::Snapshot(..) | Kind::Map | Kind::Manifest
+            )
     };
     let identity = match listed.iter().any(|file| file.name == IDENTITY) {
         true => stored_identity(files, is_shard_count_given.then_some(own.shards))?,
@@ -138,7 +147,7 @@ fn stored_identity(files: &Files, shards: Option<u16>) -> Result<Identity, Damag
 }
 
 /// Loads the snapshot of a shard.
-fn load_snapshot(
+pub(super) fn load_snapshot(
     files: &Files,
     number: u16,
     name: &str,
@@ -165,17 +174,18 @@ fn load_snapshot(
 
 fn replay_log(
     files: &Files,
+    node: &str,
     mut shards: Vec<Recovery>,
     progress: &Progress,
 ) -> Result<Replayed, Damage> {
-    let index = |shard: &Recovery| (shard.number(), shard.applied().index);
-    let saved = shards.iter().map(index).collect();
+    let disk = &*files.disk;
     let (mut segments, keys) = (Segments::default(), |id| files.secret(id));
-    let end = loading::replay_log(&*files.disk, &keys, &mut shards, &mut |record, indices| {
-        segments.note(record.segment, indices);
-        let bytes = record.payload.len() as u64;
-        progress.bytes_read.fetch_add(bytes, Ordering::Relaxed);
-    })?;
+    let (end, saved) =
+        loading::replay_synced_log(disk, node, &keys, &mut shards, &mut |record, indices| {
+            segments.note(record.segment, indices);
+            let bytes = record.payload.len() as u64;
+            progress.bytes_read.fetch_add(bytes, Ordering::Relaxed);
+        })?;
     failpoint::reach(Point::LogReplayed);
     Ok(Replayed {
         shards,
@@ -218,11 +228,8 @@ fn shards_of_node(
 impl FirstRecord {
     /// Opens the log with this record in a new segment, synced. Returns the log and the number of the segment.
     fn write(&self) -> io::Result<(Wal, u64)> {
-        let files = &self.files;
-        let key = files.active_key();
-        let key = key.map(|(id, secret)| ActiveKey { id, secret });
-        let disk = Arc::clone(&files.disk);
-        let mut wal = Wal::open(disk, key, (files.entropy)(), &self.end, files.segment_bytes)?;
+        let snapshots = self.snapshots.clone();
+        let mut wal = self.files.open_log(&self.node, &self.end, snapshots)?;
         wal.raise_version(self.version);
         failpoint::reach(Point::LogOpened);
         let segment = wal.append(&self.payload, true)?;
@@ -343,9 +350,10 @@ impl<T: Default + 'static> Engine<T> {
         };
         let shards: Vec<Recovery> = loading.shards.drain(..).flatten().collect();
         let (files, progress) = (loading.files.clone(), Arc::clone(&loading.progress));
+        let node = loading.options.identity.node.clone();
         self.defer(
             Thread::Pool,
-            move || replay_log(&files, shards, &progress),
+            move || replay_log(&files, &node, shards, &progress),
             Engine::on_log_replayed,
         );
     }
@@ -367,7 +375,7 @@ impl<T: Default + 'static> Engine<T> {
             );
         }
         let (files, sync) = (loading.files.clone(), loading.options.sync);
-        let has_map = loading.map.is_some();
+        let (has_map, node) = (loading.map.is_some(), loading.options.identity.node.clone());
         let recovered = match shards_of_node(replayed.shards, has_map, &loading.options) {
             Ok(recovered) => recovered,
             Err(reason) => return self.fail(reason),
@@ -401,7 +409,9 @@ impl<T: Default + 'static> Engine<T> {
         self.snapshots = Snapshots::new(files.clone(), &saved, &self.clock);
         self.write_first(FirstRecord {
             files,
+            node,
             end: replayed.end,
+            snapshots: saved,
             version,
             payload,
             number,
@@ -486,7 +496,16 @@ impl<T: Default + 'static> Engine<T> {
             Prognosis::Standalone => {
                 let restore =
                     "To restore a backup, start with another --data, then: marline import";
-                (damage, format!("{check}. {restore} {address} BACKUP"))
+                let accept = match manifest::is_evidence_of(&damage) {
+                    true => {
+                        format!(". To start without the lost writes, remove {directory}/{MANIFEST}")
+                    }
+                    false => String::new(),
+                };
+                (
+                    damage,
+                    format!("{check}{accept}. {restore} {address} BACKUP"),
+                )
             }
             Prognosis::Indispensable => {
                 let recover = "The cluster has too few replicas to repair this one; to continue with another member \

@@ -59,8 +59,8 @@ pub(super) struct RecordProgress {
     pub(super) open_state: Vec<HardState>,
     /// By shard: the hard state after the last record that was handed to the log.
     pub(super) written_state: Vec<HardState>,
-    /// Whether the open record holds a vote.
-    pub(super) has_vote: bool,
+    /// Whether the open record is synced whatever `--sync` is.
+    pub(super) must_sync: bool,
 }
 
 impl RecordProgress {
@@ -71,7 +71,7 @@ impl RecordProgress {
             writing: Vec::new(),
             open_state: states.clone(),
             written_state: states,
-            has_vote: false,
+            must_sync: false,
         }
     }
 }

@@ -31,7 +31,6 @@ use crate::data::files::Files;
 use crate::disk::encryption::Keyring;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::reactor::timer::Nanos;
-use crate::shard::meta::CONTINUES;
 
 use super::clock::Clock;
 
@@ -82,6 +81,8 @@ struct Active {
     keys: u64,
     /// Whether a shard was replaced meanwhile: the snapshot would be incomplete.
     is_invalid: bool,
+    /// Whether it is invalid because the process had no memory for the old values of changed keys.
+    lacks_memory: bool,
 }
 
 /// The result of the last snapshot or backup.
@@ -263,15 +264,4 @@ impl Snapshots {
         let target = self.active.as_ref().map(|active| &active.target);
         matches!(target, Some(Target::Snapshot(of, _)) if *of == shard)
     }
-}
-
-/// The entries of a shard as blocks of a snapshot file, with their tags. A block that is too long is split.
-pub fn split_block(shard: u16, block: Vec<u8>) -> Vec<(u32, Bytes)> {
-    let (mut blocks, mut rest) = (Vec::new(), Bytes::from(block));
-    while rest.len() > AHEAD_BYTES_MAX {
-        let first = rest.split_to(AHEAD_BYTES_MAX);
-        blocks.push((u32::from(shard) | CONTINUES, first));
-    }
-    blocks.push((u32::from(shard), rest));
-    blocks
 }

@@ -7,6 +7,7 @@ use crate::config::Sync;
 use crate::data::files::Files;
 use crate::data::identity::Identity;
 use crate::disk::Damage;
+use crate::disk::wal::manifest::Snapshots;
 use crate::disk::wal::replay::End;
 use crate::reactor::timer::Nanos;
 use crate::shard::recovery::Recovery;
@@ -91,7 +92,11 @@ pub(super) struct Loading {
 /// The first record of the new segment.
 pub(super) struct FirstRecord {
     pub(super) files: Files,
+    /// Name of the node.
+    pub(super) node: String,
     pub(super) end: End,
+    /// The snapshots that the log continues.
+    pub(super) snapshots: Snapshots,
     /// Version of the format.
     pub(super) version: u16,
     pub(super) payload: Vec<u8>,

@@ -2,7 +2,7 @@
 
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
-use crate::node::context::{Context, Flow};
+use crate::node::context::{Context, Flow, Tally};
 use crate::node::pubsub::monitor;
 use crate::node::stats::recording;
 use crate::node::stats::slowlog::LogType;
@@ -37,9 +37,9 @@ pub fn is_short(spec: &CommandSpec) -> bool {
     spec.is(flag::FAST) || spec.id == CommandId::Set
 }
 
-/// Whether the node that received the command is this one, and has counted it when it forwarded it.
+/// Whether this node counts the command and its error as its sender.
 fn is_counted(ctx: &Context<'_, '_, '_>) -> bool {
-    !ctx.in_script && ctx.forwarded.is_some_and(|forwarded| forwarded.is_own)
+    ctx.request.tally == Tally::Looped
 }
 
 /// Whether MONITOR shows a command after it has run: EXEC follows the commands of its transaction, and a command that
@@ -51,7 +51,7 @@ fn is_reported_later(spec: &CommandSpec) -> bool {
     )
 }
 
-/// Runs a command with `run`, and accounts for it. One that runs again was accounted for the first time.
+/// Runs a command with `run`, and accounts for it as its [`Tally`] demands.
 #[inline]
 pub fn call(
     ctx: &mut Context<'_, '_, '_>,
@@ -59,8 +59,7 @@ pub fn call(
     shown: Shown<'_>,
     run: impl FnOnce(&mut Context<'_, '_, '_>) -> Flow,
 ) -> Flow {
-    let is_new = ctx.ticket.is_none();
-    let is_monitored = !ctx.node.listeners.monitors.is_empty() && is_new && !is_counted(ctx);
+    let is_monitored = !ctx.node.listeners.monitors.is_empty();
     if is_monitored && !is_reported_later(spec) {
         shown.with(|args| monitor::report(ctx, spec, args));
     }
@@ -75,10 +74,10 @@ pub fn call(
     let (before, errors) = (ctx.reply.len(), ctx.reply.errors());
     let total_before = ctx.reply.total_len();
     let flow = run(ctx);
-    if is_monitored && is_reported_later(spec) && !matches!(flow, Flow::Locked | Flow::Drain) {
+    if is_monitored && is_reported_later(spec) && !flow.is_retried() {
         shown.with(|args| monitor::report(ctx, spec, args));
     }
-    if flow.is_unfinished() || !is_new {
+    if flow.is_unfinished() {
         return flow;
     }
     if ctx.reply.errors() != errors {
@@ -95,7 +94,6 @@ pub fn call(
     }
     match started {
         Some(started) => end_timing(ctx, spec, shown, started, reply_bytes),
-        None if is_counted(ctx) => {}
         None => ctx.count(spec.id),
     }
     flow
@@ -150,17 +148,11 @@ fn end_timing(
     ctx.net.keep_alive();
     ctx.end_run();
     let nanos = ctx.node.metrics.clock().saturating_sub(started);
-    let is_own = ctx.forwarded.is_none();
-    if !is_counted(ctx) {
-        ctx.node.metrics.stats.add_run((spec.id, is_own), 1, nanos);
-    }
-    if let Some(peers) = ctx
-        .node
-        .peers
-        .as_mut()
-        .filter(|_| !is_own && !ctx.in_transaction)
-    {
-        peers.forwarded.turn_nanos += nanos;
+    let stats = &mut ctx.node.metrics.stats;
+    match ctx.request.tally {
+        Tally::First { is_own } => stats.add_run((spec.id, is_own), 1, nanos),
+        Tally::Again => stats.add_run((spec.id, false), 0, nanos),
+        Tally::Looped => {}
     }
     let (took_us, threshold) = (nanos / 1_000, ctx.node.config.options.slowlog_threshold_us);
     if threshold.is_some_and(|threshold| took_us >= threshold) && !spec.is(flag::SKIP_SLOWLOG) {

@@ -3,9 +3,7 @@
 //! A unit that is not admitted yet has done nothing. Its session is [stalled](Stall) and retries it; a forwarded one is
 //! parked. `maxmemory` gates the start of a unit only. The [hard limits](limit_error) also end it, and undo all of it.
 
-use std::time::Duration;
-
-use crate::command::data::Command;
+use crate::command::data::{Command, Counted, Many};
 use crate::command::encode::Change;
 use crate::command::id::CommandId;
 use crate::command::op::{Action, Event, Op};
@@ -13,16 +11,22 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::disk::wal::PAYLOAD_BYTES_MAX;
 use crate::node::clients::message::Message;
-use crate::node::context::{Attempt, Context, Flow};
+use crate::node::context::{Context, Flow, Request, Tally};
 use crate::node::peers::EVICTION_VERSION;
+use crate::node::peers::condition::Shortage;
+use crate::node::peers::messages::Attempt;
 use crate::node::pubsub::notifications;
 use crate::node::pubsub::tracking::Writer;
-use crate::node::{Node, Stall, process};
+use crate::node::{Node, Stall};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::shard::section::ENTRY_BYTES_MAX;
 use crate::slot;
+use crate::store::working;
 use crate::testing::buggify::{self, Size};
+use crate::wire::reply::{NO_MEMORY_LEFT, encoded};
+
+use super::once;
 
 /// Bytes of uncommitted work beyond which writers wait.
 const UNCOMMITTED_BYTES_MAX: usize = 256 << 20;
@@ -37,9 +41,20 @@ const _: () = assert!(
         <= PAYLOAD_BYTES_MAX
         && VALUE_BYTES_MAX + 2 * KEY_BYTES_MAX < CHANGES_BYTES_MAX
 );
-/// How long the commands of other nodes run in one turn before the next ones wait.
-const SLICE_NANOS: Nanos = 10_000_000;
+/// Requests and changes of more bytes need memory for their copies before they are accepted.
+pub const LONG_BYTES: usize = 1 << 20;
+/// Copies of a request that a node holds at once: on links, in the store, and on their way to the disk.
+const COPIES: usize = 4;
+/// Keys that a full node always deletes with one command, and bytes that it always logs for one transaction.
+const DELETED_KEYS_MIN: usize = 64;
+const LOGGED_BYTES_MIN: u64 = 4 << 10;
+/// How long reads wait for a lease.
+const LEASELESS_NANOS_MAX: Nanos = 10_000_000_000;
+/// A read that waits asks for the lease at every tick. After a longer pause, none has waited.
+const ASKING_NANOS_MAX: Nanos = 1_000_000_000;
 
+/// The error of reads on a leader whose followers answer too late.
+const NO_LEASE: &str = "CLUSTERDOWN the other replicas do not confirm the leader in time: the command was not executed";
 /// The error of a write that finds no space.
 pub const NO_SPACE_LEFT: &str =
     "NOSPACE there is no space on the disk for this write: it was not applied";
@@ -49,9 +64,11 @@ const DISK_FULL: &str = "NOSPACE the disk is full: writes are rejected until the
 const STORE_FULL: &str = "OOM a shard holds 31 GiB of keys and short values, which is the limit: delete keys, or use more shards";
 /// The error of writes that need memory while the node uses more than `maxmemory`, and can evict no key.
 pub const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
-/// The error of a unit that needs more memory than the process may use.
-const NO_MEMORY_LEFT: &str =
-    "OOM the node would exceed the memory of its process: nothing was changed";
+/// The errors of writes for which no majority of a shard's replicas has the memory, or the disk space.
+const REPLICAS_LACK_MEMORY: &str =
+    "OOM other nodes would exceed the memory of their processes: nothing was changed";
+const REPLICAS_LACK_SPACE: &str =
+    "NOSPACE the disks of other nodes are full: writes are rejected until there is space";
 /// The error of a unit whose changes are too long.
 const TOO_LONG: &str = "ERR the changes of one command or transaction take more than 640 MiB";
 /// The error of writes while the node stops.
@@ -93,9 +110,27 @@ pub struct Needs {
     pub sees_latest: bool,
     /// Whether it reads keys that it does not name.
     pub reads_other_keys: bool,
+    /// Whether it continues what an admitted unit has begun, and so waits for neither a pause nor a commit.
+    pub is_due: bool,
 }
 
 impl Needs {
+    /// What a read of the latest state needs.
+    pub const LATEST: Needs = Needs {
+        may_write: false,
+        space: None,
+        denies_oom: false,
+        sees_latest: true,
+        reads_other_keys: false,
+        is_due: false,
+    };
+    /// What a write of the node itself needs. No limit rejects it.
+    pub const DUE: Needs = Needs {
+        may_write: true,
+        is_due: true,
+        ..Needs::LATEST
+    };
+
     /// What two commands of a transaction need together.
     pub fn and(self, other: Needs) -> Needs {
         Needs {
@@ -104,13 +139,14 @@ impl Needs {
             denies_oom: self.denies_oom || other.denies_oom,
             sees_latest: self.sees_latest || other.sees_latest,
             reads_other_keys: self.reads_other_keys || other.reads_other_keys,
+            is_due: self.is_due && other.is_due,
         }
     }
 }
 
-/// Why writes that take this are rejected now.
+/// Why writes to a shard that take this are rejected now.
 #[inline]
-pub fn write_error(node: &Node, space: Space) -> Option<&'static str> {
+pub fn write_error(node: &Node, shard: u16, space: Space) -> Option<&'static str> {
     if !node.lifecycle.stopping.accepts_writes() {
         return Some(STOPPING);
     }
@@ -118,31 +154,44 @@ pub fn write_error(node: &Node, space: Space) -> Option<&'static str> {
     match space {
         Space::Little => log.rejects_deletes().then_some(NO_SPACE_LEFT),
         Space::Memory if node.memory.is_exhausted => Some(OUT_OF_MEMORY),
-        Space::Memory if lacks_memory(node, 0) => Some(NO_MEMORY_LEFT),
+        Space::Memory if lacks_memory(node) => Some(NO_MEMORY_LEFT),
         _ if node.engine.keyspace.is_full() => Some(STORE_FULL),
-        _ => log.is_full().then_some(DISK_FULL),
+        _ if log.is_full() => Some(DISK_FULL),
+        _ => match node.peers.as_ref()?.conditions.shortages.get(&shard)? {
+            Shortage::Disk => Some(REPLICAS_LACK_SPACE),
+            Shortage::Memory => (space == Space::Memory).then_some(REPLICAS_LACK_MEMORY),
+        },
     }
 }
 
 /// Why a unit is rejected now.
 #[inline]
-pub fn refusal(node: &Node, needs: Needs) -> Option<&'static str> {
+pub fn refusal(node: &Node, shard: u16, needs: Needs) -> Option<&'static str> {
     // A script must not get this error from a command: its reply would be kept, and the next node would repeat it.
-    if needs.may_write && !node.lifecycle.stopping.accepts_writes() {
+    if needs.may_write && !node.lifecycle.stopping.accepts_writes() && !needs.is_due {
         return Some(STOPPING);
     }
     let of_script = (needs.denies_oom && node.memory.is_exhausted).then_some(OUT_OF_MEMORY);
     needs
         .space
-        .and_then(|space| write_error(node, space))
+        .and_then(|space| write_error(node, shard, space))
         .or(of_script)
 }
 
-/// Whether `bytes` more would leave the process less than a tenth of its memory.
+/// Whether the process has only its reserve of memory left.
 #[inline]
-fn lacks_memory(node: &Node, bytes: usize) -> bool {
-    let bytes_max = node.config.memory_bytes_max;
-    process::allocated_bytes().saturating_add(bytes) > bytes_max - bytes_max / 10
+fn lacks_memory(node: &Node) -> bool {
+    node.memory.account.room() < 0
+}
+
+/// The error of a request of so many bytes, if this node or another one lacks the memory for it.
+pub fn length_error(node: &Node, bytes: usize) -> Option<&'static str> {
+    let of_others = node.peers.as_ref().map(|it| it.conditions.spare_bytes());
+    match bytes.saturating_mul(COPIES) {
+        // This node has one of them already.
+        needed if needed - bytes > node.memory.account.spare_bytes() => Some(NO_MEMORY_LEFT),
+        needed => (needed > of_others?).then_some(REPLICAS_LACK_MEMORY),
+    }
 }
 
 /// The error of a short command that would create a string for which the process lacks the memory.
@@ -151,20 +200,63 @@ pub fn growth_error(ctx: &Context<'_, '_, '_>, command: &Command<'_>) -> Option<
     let Command::One(op) = command else {
         return None;
     };
-    let len = match &op.action {
-        Action::SetBit { offset, .. } => offset / 8,
-        Action::SetRange { offset, .. } => *offset,
-        Action::BitField { ops } => ops.iter().map(|op| op.offset / 8).max()?,
+    let (offset, added) = match &op.action {
+        Action::SetBit { offset, .. } => (Some(offset / 8), 1),
+        Action::SetRange { offset, value } => (Some(*offset), value.len()),
+        Action::BitField { ops } => (Some(ops.iter().map(|op| op.offset / 8).max()?), 1),
+        Action::Append { value } => (None, value.len()),
         _ => return None,
     };
-    let len = usize::try_from(len)
-        .ok()
-        .filter(|&len| len < VALUE_BYTES_MAX && lacks_memory(ctx.node, len))?;
-    let engine = &ctx.node.engine;
+    let (engine, spare) = (&ctx.node.engine, ctx.node.memory.account.spare_bytes());
+    let end = offset.map(|offset| (offset as usize).saturating_add(added));
+    if 3 * end.unwrap_or(VALUE_BYTES_MAX).min(VALUE_BYTES_MAX) <= spare {
+        return None;
+    }
     let entry = engine.keyspace.lookup(op.db, op.key, engine.at_ms());
-    entry
-        .is_none_or(|entry| entry.value.len() < len)
-        .then_some(NO_MEMORY_LEFT)
+    let old = entry.map_or(0, |entry| entry.value.len());
+    let len = Some(end.unwrap_or(old + added)).filter(|&len| len <= VALUE_BYTES_MAX)?;
+    // The string moves to memory that is a quarter longer, and a snapshot copies it.
+    let needed = len + old / 4 + len.saturating_sub(ctx.node.memory.account.set_aside_bytes());
+    (len > old.max(LONG_BYTES) && needed > spare).then_some(NO_MEMORY_LEFT)
+}
+
+/// The error of a command that would remove more than the process can keep for an undo.
+#[inline]
+pub fn removal_error(ctx: &Context<'_, '_, '_>, command: &Command<'_>) -> Option<&'static str> {
+    let engine = &ctx.node.engine;
+    let bytes = |key: &[u8], action: &Action<'_>| {
+        let entry = engine.keyspace.lookup(ctx.db, key, engine.at_ms());
+        entry.map_or(0, |entry| working::undo_bytes(entry, action))
+    };
+    let needed = match command {
+        Command::One(op) => match op.action {
+            Action::SPop { count, .. } | Action::ZPopMin { count } | Action::ZPopMax { count }
+                if count.most() > 1 =>
+            {
+                bytes(op.key, &op.action)
+            }
+            Action::ZRemRangeByRank { .. }
+            | Action::ZRemRangeByScore { .. }
+            | Action::ZRemRangeByLex { .. } => bytes(op.key, &op.action),
+            _ => return None,
+        },
+        Command::Many(Many::Count {
+            what: Counted::Del,
+            keys,
+        }) if keys.len() > DELETED_KEYS_MIN => {
+            keys.iter().map(|key| bytes(key, &Action::Del)).sum()
+        }
+        Command::Many(_) => return None,
+    };
+    working::ask(needed).err()
+}
+
+/// The error that ends a transaction or a script: its last command has lacked memory, or the undo records of all its
+/// commands have used up what the process can spare.
+pub fn part_error(ctx: &mut Context<'_, '_, '_>) -> Option<&'static str> {
+    let is_refused = ctx.reply.take_lack_of_memory();
+    let is_long = ctx.node.engine.keyspace.logged() - ctx.logged > LOGGED_BYTES_MIN;
+    (is_refused || is_long && ctx.node.memory.account.spare() < 0).then_some(NO_MEMORY_LEFT)
 }
 
 /// The hard limit that the present unit has exceeded, after it has run a command that takes this.
@@ -172,7 +264,12 @@ pub fn limit_error(ctx: &Context<'_, '_, '_>, space: Space) -> Option<&'static s
     let logged = ctx.node.engine.keyspace.logged() - ctx.logged;
     match logged as usize {
         bytes if bytes > CHANGES_BYTES_MAX => Some(TOO_LONG),
-        1.. if space == Space::Memory && lacks_memory(ctx.node, 0) => Some(NO_MEMORY_LEFT),
+        1.. if ctx.reply.is_over_limit() && ctx.reply.has_lowered_limit() => Some(NO_MEMORY_LEFT),
+        1.. if space == Space::Memory && lacks_memory(ctx.node) => Some(NO_MEMORY_LEFT),
+        // The changes are copied twice on their way to the disk.
+        bytes if bytes > LONG_BYTES && space > Space::Little => {
+            (2 * bytes > ctx.node.memory.account.spare_bytes()).then_some(NO_MEMORY_LEFT)
+        }
         _ => None,
     }
 }
@@ -180,7 +277,7 @@ pub fn limit_error(ctx: &Context<'_, '_, '_>, space: Space) -> Option<&'static s
 /// The error of a unit whose messages, which are held until its end, exhaust the memory.
 pub fn message_error(node: &Node) -> Option<&'static str> {
     let has_many = node.listeners.notices.len() > 1;
-    (has_many && lacks_memory(node, 0)).then_some(NO_MEMORY_LEFT)
+    (has_many && node.memory.account.spare() < 0).then_some(NO_MEMORY_LEFT)
 }
 
 /// Whether so much is uncommitted that writers have to wait.
@@ -191,77 +288,118 @@ fn is_overloaded(node: &Node) -> bool {
         return false;
     }
     let limit = Some(node.config.options.memory.bytes_max).filter(|&limit| limit > 0);
-    let memory = node
-        .config
-        .memory_bytes_max
-        .min(limit.unwrap_or(usize::MAX));
-    bytes
-        > (memory / UNCOMMITTED_DIVISOR)
-            .min(buggify::size(Size::Uncommitted, UNCOMMITTED_BYTES_MAX))
+    let account = &node.memory.account;
+    let memory = account.bytes_max().min(limit.unwrap_or(usize::MAX));
+    let of_others = node.peers.as_ref().map(|it| it.conditions.spare_bytes());
+    let spare = account.spare_bytes().min(of_others.unwrap_or(usize::MAX));
+    let most = (memory / UNCOMMITTED_DIVISOR).min(spare / (2 * COPIES));
+    bytes > most.min(buggify::size(Size::Uncommitted, UNCOMMITTED_BYTES_MAX))
 }
 
 /// Whether no other node can have led the shard since the present request has arrived. If not, the lease is renewed.
 #[inline]
 pub fn has_lease(node: &mut Node, net: &Net<'_, Node>, shard: u16) -> bool {
-    let engine = &mut node.engine;
-    !engine.batches.is_split()
-        || engine
-            .keyspace
-            .can_read(shard, engine.clocks(net.now().max(node.metrics.clock())))
+    if !node.engine.batches.is_split() {
+        return true;
+    }
+    let now = net.now().max(node.metrics.clock());
+    let clocks = node.engine.clocks(now);
+    let (can_read, leaseless) = (
+        node.engine.keyspace.can_read(shard, clocks),
+        &mut node.waiting.leaseless,
+    );
+    if !can_read {
+        let time = leaseless.entry(shard).or_insert(now..now);
+        let has_paused = now.saturating_sub(time.end) > ASKING_NANOS_MAX;
+        *time = if has_paused { now } else { time.start }..now;
+    } else if !leaseless.is_empty() {
+        leaseless.remove(&shard);
+    }
+    can_read
+}
+
+/// Whether reads have waited too long for the lease that [`has_lease`] has just missed.
+fn is_lease_overdue(node: &Node, shard: u16) -> bool {
+    let time = node.waiting.leaseless.get(&shard);
+    time.is_some_and(|time| time.end.saturating_sub(time.start) > LEASELESS_NANOS_MAX)
+}
+
+/// Whether a write waits for the lease because it is repeated. Without a number its `NOSPACE` is not committed, and
+/// would be wrong if a later leader had executed an earlier attempt.
+#[inline]
+fn awaits_lease(node: &mut Node, net: &Net<'_, Node>, request: &Request, shard: u16) -> bool {
+    request.is_repeated
+        && request.tally != Tally::Again
+        && !has_lease(node, net, shard)
+        && !is_lease_overdue(node, shard)
 }
 
 /// Lets a unit for a shard that this node leads wait, if it has to. Evicts keys for one that may write.
 #[inline]
 pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<Flow> {
-    if ctx.forwarded.is_some() && is_deferred(ctx, needs) {
-        return Some(Flow::Locked);
-    }
     let node = &mut *ctx.node;
-    let stall = match needs.may_write {
+    if let Some(pause) = node.waiting.pause
+        && (pause.includes_reads || needs.may_write)
+        && !needs.is_due
+        && ctx.request.attempt != Attempt::Withdraw
+    {
+        return Some(Flow::Paused);
+    }
+    ctx.stall = Some(match needs.may_write {
         false if ctx.request.id.is_some() && !node.engine.keyspace.can_execute(shard) => {
             Stall::Log(shard)
         }
-        false if has_lease(node, ctx.net, shard) => return None,
+        false if needs.is_due || has_lease(node, ctx.net, shard) => return None,
+        false if is_lease_overdue(node, shard) => {
+            let error = encoded(ctx.reply.format(), |it| it.error(NO_LEASE));
+            once::keep_error(node, shard, ctx.request.id, &error);
+            return Some(ctx.error(NO_LEASE));
+        }
         false => Stall::Lease(shard),
         true if node.engine.batches.is_split() && !node.engine.keyspace.can_execute(shard) => {
             Stall::Log(shard)
         }
-        true if ctx.ticket.is_none() && is_overloaded(node) => Stall::Commit,
-        true if evict(node) && needs.space != Some(Space::Little) && ctx.ticket.is_none() => {
-            Stall::Turn
+        true if needs.is_due => {
+            if needs.space == Some(Space::Memory) {
+                evict(node);
+            }
+            return None;
         }
+        true if awaits_lease(node, ctx.net, &ctx.request, shard) => Stall::Lease(shard),
+        // A blocked command runs again at ticks, at which other writers may always have taken the room.
+        true if is_overloaded(node) && ctx.request.tally != Tally::Again => Stall::Commit,
+        true if evict(node) && needs.space != Some(Space::Little) => Stall::Turn,
         true => return None,
-    };
-    if ctx.is_in_session() {
-        ctx.node.waiting.stalled.push((ctx.conn, stall));
-    }
+    });
     Some(Flow::Locked)
 }
 
-/// Whether a forwarded unit waits for the end of CLIENT PAUSE, for earlier ones, or for the next turn.
-fn is_deferred(ctx: &mut Context<'_, '_, '_>, needs: Needs) -> bool {
-    let peers = ctx.node.peers.as_ref();
-    let is_sliced = peers.is_some_and(|peers| peers.forwarded.turn_nanos > SLICE_NANOS);
-    if is_sliced {
-        ctx.net.call_later(Duration::ZERO, |_| {});
-    }
-    let pause = (ctx.node.waiting.pause).filter(|_| ctx.request.attempt != Attempt::Withdraw);
-    let overtakes = ctx.forwarded.is_some_and(|forwarded| forwarded.overtakes);
-    is_sliced
-        || overtakes && needs.may_write
-        || pause.is_some_and(|pause| pause.includes_reads || needs.may_write)
-}
-
 /// At the end of a turn: resumes the sessions whose commands can be admitted, or have to be routed again.
-pub fn resume_stalled(node: &mut Node, net: &mut Net<'_, Node>) {
+///
+/// After a commit, the first writer may take all the room again. So their order is random, and half of the time this
+/// returns true: the commands of other nodes must then wait until the resumed clients have run.
+pub fn resume_stalled(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
+    if node.waiting.stalled.is_empty() {
+        return false;
+    }
     let mut stalled = std::mem::take(&mut node.waiting.stalled);
+    let has_room = stalled
+        .iter()
+        .any(|(_, stall)| matches!(stall, Stall::Commit))
+        && !is_overloaded(node);
+    if has_room {
+        let first = net.random() as usize % stalled.len();
+        stalled.rotate_left(first);
+    }
     stalled.retain(|&(conn, stall)| {
         let is_lost = |node: &Node, shard| {
             !node.engine.keyspace.is_leader(shard) || node.is_transferring(shard)
         };
         let is_over = match stall {
             Stall::Log(shard) => is_lost(node, shard) || node.engine.keyspace.can_execute(shard),
-            Stall::Lease(shard) => is_lost(node, shard) || has_lease(node, net, shard),
+            Stall::Lease(shard) => {
+                is_lost(node, shard) || has_lease(node, net, shard) || is_lease_overdue(node, shard)
+            }
             Stall::Commit => !is_overloaded(node),
             Stall::Turn => true,
         };
@@ -271,6 +409,7 @@ pub fn resume_stalled(node: &mut Node, net: &mut Net<'_, Node>) {
         !is_over && node.clients.get(conn).is_some()
     });
     node.waiting.stalled = stalled;
+    has_room && net.random().is_multiple_of(2)
 }
 
 /// Evicts keys if the node exceeds `maxmemory`, a limited number at a time. Returns true if more have to follow. Their
@@ -292,7 +431,7 @@ pub fn is_out_of_memory(node: &mut Node) -> bool {
 fn evict_bytes(node: &mut Node, bytes: usize) -> bool {
     let limit = node.config.options.memory;
     let can_write =
-        !node.is_loading() && write_error(node, Space::Little).is_none() && !is_overloaded(node);
+        !node.is_loading() && write_error(node, 0, Space::Little).is_none() && !is_overloaded(node);
     let Some(eviction) = limit
         .eviction
         .filter(|_| can_write && node.waiting.pause.is_none())

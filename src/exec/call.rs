@@ -1,35 +1,27 @@
-//! Calls of scripts and functions: as clients send them, and as nodes forward them.
-//!
-//! ```text
-//!   EVAL text 1 k a  ─▶ EVAL mode users text 1 k a        ─▶ leader: runs it for these users
-//!   FCALL name 1 k a ─▶ FCALL mode users name 1 epoch k a
-//! ```
-//!
-//! `mode` is `r` for a script that may only read, otherwise `w`. Since version 11, the client's command and the name of
-//! its user follow, each after a blank. In a transaction, `EVAL e text` stands for a call that has failed with this
-//! error. `users` are the rules of the client's user and of its token, a line for each; it is empty if its commands
-//! need no check. `epoch` is that of the cluster map which the node of the client has: the leader may not have the
-//! library yet, and then waits for it.
+//! Calls of scripts and functions: as clients send them, and as [messages](ScriptCall) of other nodes.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::access::user::User;
 use crate::command::id::CommandId;
+use crate::command::parse;
 use crate::command::spec::CommandSpec;
-use crate::command::{parse, table};
 use crate::node::Node;
 use crate::node::auth::login::Login;
 use crate::node::context::Context;
-use crate::node::peers::{TRANSFERS_VERSION, frames};
+use crate::node::peers::frames;
+use crate::node::peers::messages::ScriptCall;
 use crate::script::library::NO_WRITES;
 use crate::script::{Program, Scripts, shebang};
-use crate::wire::number;
 use crate::wire::request::{Args, OwnedArgs};
 
 /// A script or function, its keys and its arguments.
 pub struct Call<'c> {
     /// The command of the client.
     pub spec: &'static CommandSpec,
+    /// Its arguments, if this node has them as the client sent them.
+    pub sent: Option<Args<'c>>,
     /// What it runs, which the node knows.
     pub program: Program,
     /// The text of the script, its hash, or the name of the function.
@@ -65,43 +57,27 @@ impl Call<'_> {
         command
     }
 
-    /// The command with which it is forwarded.
-    pub fn encode(&self, node: &Node) -> OwnedArgs {
-        let users = self.users.iter().map(|user| user.text());
-        let users = users.collect::<Vec<String>>().join("\n");
-        let mut mode = String::from(if self.is_readonly { "r" } else { "w" });
-        if node.common_version() >= TRANSFERS_VERSION {
-            mode.extend([
-                " ",
-                self.spec.name,
-                " ",
-                self.users.first().map_or("", |user| &user.name),
-            ]);
-        }
-        let count = self.keys.len().to_string();
-        let (name, text) = match &self.program {
-            Program::Script(hash) => (&b"EVAL"[..], node.scripts.text(hash).unwrap_or_default()),
-            Program::Function(name) => (&b"FCALL"[..], name.as_bytes()),
+    /// The message with which it is forwarded.
+    pub fn message<'m>(&'m self, node: &'m Node) -> ScriptCall<'m> {
+        let rules: Vec<String> = self.users.iter().map(|user| user.text()).collect();
+        let (program, epoch) = match &self.program {
+            Program::Script(hash) => (node.scripts.text(hash).unwrap_or_default(), None),
+            Program::Function(name) => (name.as_bytes(), Some(epoch(node))),
         };
-        let mut command = frames::command(&[
-            name,
-            mode.as_bytes(),
-            users.as_bytes(),
-            text,
-            count.as_bytes(),
-        ]);
-        if let Program::Function(_) = self.program {
-            command.push(epoch(node).to_string().as_bytes());
+        ScriptCall {
+            spec: self.spec,
+            program,
+            epoch,
+            is_readonly: self.is_readonly,
+            user: self.users.first().map_or("", |user| &user.name).into(),
+            rules: rules.join("\n").into(),
+            keys: self.keys,
+            arguments: self.arguments,
         }
-        self.keys
-            .iter()
-            .chain(self.arguments.iter())
-            .for_each(|argument| command.push(argument));
-        command
     }
 }
 
-/// The call in the present command.
+/// The call in a command of the present client.
 ///
 /// # Errors
 /// It is invalid or unknown.
@@ -110,22 +86,16 @@ pub fn parse<'c>(
     spec: &'static CommandSpec,
     args: Args<'c>,
 ) -> Result<Call<'c>, String> {
-    let node = &mut *ctx.node;
-    match node
-        .clients
-        .get(ctx.conn)
-        .filter(|_| ctx.forwarded.is_none())
-    {
-        Some(client) => of_client(&mut node.scripts, &client.connection.login, spec, args),
-        None => of_node(&mut node.scripts, spec, args),
-    }
+    let client = ctx.node.clients.get(ctx.conn);
+    let client = client.expect("a script is parsed while its client is connected");
+    of_client(&mut ctx.node.scripts, &client.connection.login, spec, args)
 }
 
 /// The arguments of EVAL and its relatives after the script: its keys, and the others.
 ///
 /// # Errors
 /// The number of keys is invalid.
-pub fn split_arguments(command: CommandId, args: Args<'_>) -> Result<[Args<'_>; 2], String> {
+fn split_arguments(command: CommandId, args: Args<'_>) -> Result<[Args<'_>; 2], String> {
     let count = parse::integer(args.at(2));
     let count = count.map_err(|error| match is_call(command) {
         true => "ERR Bad number of keys provided".to_owned(),
@@ -158,19 +128,19 @@ pub fn only_reads(spec: &CommandSpec) -> bool {
 fn find_program(
     scripts: &mut Scripts,
     command: CommandId,
-    args: Args<'_>,
+    named: &[u8],
 ) -> Result<(Program, Option<u8>), String> {
     if is_call(command) {
-        let program = Program::Function(String::from_utf8_lossy(args.at(1)).into_owned());
-        let function = scripts.functions.get(args.at(1));
+        let program = Program::Function(String::from_utf8_lossy(named).into_owned());
+        let function = scripts.functions.get(named);
         let flags = function.ok_or_else(|| program.absent_text())?.flags;
         return Ok((program, Some(flags)));
     }
     let hash = match command {
-        CommandId::Evalsha | CommandId::EvalshaRo => str::from_utf8(args.at(1))
+        CommandId::Evalsha | CommandId::EvalshaRo => str::from_utf8(named)
             .unwrap_or_default()
             .to_ascii_lowercase(),
-        _ => scripts.add(args.at(1), true)?,
+        _ => scripts.add(named, true)?,
     };
     match scripts.text(&hash).map(shebang) {
         Some(flags) => Ok((Program::Script(hash), flags?)),
@@ -187,12 +157,12 @@ fn of_client<'c>(
     // In Redis's order: only the first error is returned.
     let ((program, flags), [keys, arguments]) = match is_call(spec.id) {
         true => (
-            find_program(scripts, spec.id, args)?,
+            find_program(scripts, spec.id, args.at(1))?,
             split_arguments(spec.id, args)?,
         ),
         false => {
             let split = split_arguments(spec.id, args)?;
-            (find_program(scripts, spec.id, args)?, split)
+            (find_program(scripts, spec.id, args.at(1))?, split)
         }
     };
     let has_no_writes = flags.is_some_and(|flags| flags & NO_WRITES != 0);
@@ -211,6 +181,7 @@ fn of_client<'c>(
     }
     Ok(Call {
         spec,
+        sent: Some(args),
         program,
         named: args.at(1),
         flags,
@@ -221,41 +192,27 @@ fn of_client<'c>(
     })
 }
 
-/// Reads what [`Call::encode`] returns.
-fn of_node<'c>(
+/// The call that another node has sent.
+///
+/// # Errors
+/// That node has found it invalid, or it is unknown here.
+pub fn of_node<'c>(
     scripts: &mut Scripts,
-    spec: &'static CommandSpec,
-    args: Args<'c>,
+    call: &Result<ScriptCall<'c>, Cow<'_, str>>,
 ) -> Result<Call<'c>, String> {
-    let (mode, users) = (
-        String::from_utf8_lossy(args.at(1)),
-        String::from_utf8_lossy(args.at(2)),
-    );
-    if mode == "e" {
-        return Err(users.into_owned());
-    }
-    let mut words = mode.splitn(3, ' ');
-    let is_readonly = words.next() == Some("r");
-    let sent = words.next().and_then(|name| table::find(name.as_bytes()));
-    let name = words.next().unwrap_or_default();
-    let users = users
-        .lines()
-        .map(|rules| User::parse(name, rules).map(Arc::new));
-    let count = args.get(4).and_then(number::parse_u64);
-    let count = count
-        .and_then(|count| usize::try_from(count).ok())
-        .ok_or("ERR malformed EVAL from another node")?;
-    // The name or text follows the users, as it follows the command of a client.
-    let (program, flags) = find_program(scripts, spec.id, args.skip(2))?;
-    let values = args.skip(5 + usize::from(is_call(spec.id)));
+    let call = call.as_ref().map_err(ToString::to_string)?;
+    let command = call.epoch.map_or(CommandId::Eval, |_| CommandId::Fcall);
+    let (program, flags) = find_program(scripts, command, call.program)?;
+    let users = (call.rules.lines()).map(|rules| User::parse(&call.user, rules).map(Arc::new));
     Ok(Call {
-        spec: sent.unwrap_or(spec),
+        spec: call.spec,
+        sent: None,
         program,
-        named: args.at(3),
+        named: call.program,
         flags,
-        keys: values.take(count),
-        arguments: values.skip(count),
-        is_readonly,
+        keys: call.keys,
+        arguments: call.arguments,
+        is_readonly: call.is_readonly,
         users: users.collect::<Result<_, String>>()?,
     })
 }
@@ -266,13 +223,7 @@ fn epoch(node: &Node) -> u64 {
 }
 
 /// Whether a forwarded call needs a library of a later map than this node has.
-pub fn lacks_library(node: &Node, args: Args<'_>) -> bool {
-    let epoch_of_sender = args.get(5).and_then(number::parse_u64);
-    args.at(0) == b"FCALL"
-        && node
-            .scripts
-            .functions
-            .get(args.get(3).unwrap_or_default())
-            .is_none()
-        && epoch_of_sender.is_some_and(|sent| sent > epoch(node))
+pub fn lacks_library(node: &Node, call: &ScriptCall<'_>) -> bool {
+    call.epoch.is_some_and(|sent| sent > epoch(node))
+        && node.scripts.functions.get(call.program).is_none()
 }

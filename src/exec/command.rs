@@ -50,10 +50,7 @@ impl<'a> Step<'a> {
     /// What it needs in order to begin.
     #[inline(always)]
     pub fn needs(&self, spec: &CommandSpec, args: Args<'_>) -> Needs {
-        let latest = Needs {
-            sees_latest: true,
-            ..Needs::default()
-        };
+        let latest = Needs::LATEST;
         match self {
             Step::Data(Ok(command)) if command.is_write() => Needs {
                 may_write: true,
@@ -93,14 +90,11 @@ pub fn execute(
     match step {
         Step::Script(Ok(call)) => {
             let inner = |ctx: &mut Context<'_, '_, '_>, spec, args: Args<'_>| {
-                execute_part(ctx, spec, args, handle)
+                let step = Step::parse(ctx, spec, args);
+                execute_part(ctx, spec, args, &step, handle)
             };
             let build = || call.shown();
-            let shown = if ctx.forwarded.is_some() {
-                Shown::Built(&build)
-            } else {
-                Shown::Args(args)
-            };
+            let shown = call.sent.map_or(Shown::Built(&build), Shown::Args);
             account::call(ctx, call.spec, shown, |ctx| script::run(ctx, call, &inner))
         }
         _ => account::call(ctx, spec, Shown::Args(args), |ctx| match step {
@@ -118,10 +112,14 @@ pub fn execute_part(
     ctx: &mut Context<'_, '_, '_>,
     spec: &'static CommandSpec,
     args: Args<'_>,
+    step: &Step<'_>,
     handle: Handle,
 ) -> Flow {
-    let step = Step::parse(ctx, spec, args);
-    let flow = execute(ctx, spec, args, &step, handle);
+    ctx.reply.take_lack_of_memory();
+    let flow = execute(ctx, spec, args, step, handle);
+    if matches!(step, Step::Data(_)) && ctx.abort.is_none() {
+        ctx.abort = admit::part_error(ctx);
+    }
     if spec.is(flag::WRITE) && ctx.abort.is_none() {
         ctx.abort = admit::limit_error(ctx, Space::of(spec));
     } else if matches!(spec.id, CommandId::Publish | CommandId::Spublish) {
@@ -149,8 +147,14 @@ fn execute_data(
     {
         return migrate::start(ctx, spec, keys);
     }
-    if let Some(text) = admit::growth_error(ctx, command) {
-        ctx.abort = Some(text).filter(|_| ctx.in_transaction);
+    if let Command::Many(Many::Restore { key, payload, .. }) = command
+        && ctx.node.waiting.migrating.contains(ctx.db, key, payload)
+    {
+        return ctx.error(migrate::OWN_TARGET);
+    }
+    if let Some(text) =
+        admit::growth_error(ctx, command).or_else(|| admit::removal_error(ctx, command))
+    {
         return ctx.error(text);
     }
     ctx.interpret(command);

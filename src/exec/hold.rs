@@ -3,16 +3,14 @@
 use crate::command::id::CommandId;
 use crate::engine::interpreter::Scope;
 use crate::engine::keyspace::View;
-use crate::node::clients::held::{
-    ACK_ON_LEADER, BLOCKING, CLOSES, Details, FORWARDED, HeldReply, Notice, READ, REPEATED, Ticket,
-    WAITED,
+use crate::node::clients::held::{Again, Details, HeldReply, Notice};
+use crate::node::clients::ticket::{
+    ACK_ON_LEADER, BLOCKING, CLOSES, READ, REPEATED, RETRY, Ticket,
 };
 use crate::node::context::Context;
 use crate::node::peers::{REDIS_8_VERSION, TRANSFERS_VERSION};
 use crate::node::pubsub::notifications;
 use crate::node::pubsub::tracking::Writer;
-
-use crate::wire::request::{Args, OwnedArgs};
 
 use super::once;
 
@@ -24,15 +22,17 @@ pub struct Running<'a> {
     pub shard: Option<u16>,
     /// Flags of its [`Ticket`].
     pub flags: u16,
-    /// Its arguments, if it only reads and can run again.
-    pub read: Option<Args<'a>>,
+    /// The database in which it has begun.
+    pub db: u8,
+    /// Returns a copy of it, if it runs again after its batch is lost.
+    pub again: Option<&'a dyn Fn() -> Again>,
     /// Where its reply begins.
     pub before: usize,
 }
 
 /// Begins a unit. Unless it `is_single`, one operation or none, it can be undone alone.
 #[inline]
-pub fn begin<'a>(
+pub(super) fn begin<'a>(
     ctx: &mut Context<'_, '_, '_>,
     command: CommandId,
     shard: Option<u16>,
@@ -60,7 +60,8 @@ pub fn begin<'a>(
         command,
         shard,
         flags: 0,
-        read: None,
+        db: ctx.db,
+        again: None,
         before: ctx.reply.len(),
     }
 }
@@ -87,21 +88,24 @@ pub fn abort(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, text: &str) {
 
 /// Ends a unit. If its reply or its notices depend on uncommitted writes, they move to the batch of the latest ones.
 #[inline]
-pub fn end(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
+pub(super) fn end(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
     ctx.reply.fail_if_over_limit(unit.before);
     let has_written = has_written(ctx);
     if ctx.request.id.is_some() && unit.flags & REPEATED == 0 {
-        let can_write =
-            !ctx.node.engine.log.is_full() && ctx.node.lifecycle.stopping.accepts_writes();
+        let can_write = !ctx.node.engine.lacks_space(unit.shard.unwrap_or(0))
+            && ctx.node.lifecycle.stopping.accepts_writes();
         keep_reply(
             ctx,
             unit,
-            has_written || ctx.request.is_of_balancer() && can_write,
+            has_written || ctx.request.must_commit && can_write,
         );
+    }
+    if unit.flags & RETRY != 0 {
+        once::commit_reply(ctx, unit.shard.unwrap_or(0));
     }
     let changes = &ctx.node.engine.changes;
     if !changes.keys.is_empty() || changes.has_flushed {
-        let request = ctx.forwarded.map_or(0, |forwarded| forwarded.id);
+        let request = ctx.request.serial;
         notifications::collect(
             ctx.node,
             Writer {
@@ -117,7 +121,8 @@ pub fn end(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
         if has_written
             || has_seen
             || has_notices
-            || ctx.reply.has_shared() && ctx.client().pending.count > 0
+            || follows_held(ctx)
+            || ctx.reply.has_shared() && ctx.has_earlier_replies()
         {
             hold(ctx, unit, shard);
         }
@@ -127,6 +132,15 @@ pub fn end(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
     }
 }
 
+/// Whether an earlier unit of the present client may be undone and run again at another leader. The present one must
+/// then run again too, also if it has seen nothing of it.
+#[inline]
+fn follows_held(ctx: &mut Context<'_, '_, '_>) -> bool {
+    ctx.request.follows_write
+        && ctx.node.engine.batches.is_split()
+        && (!ctx.request.acks_on_leader || ctx.has_earlier_replies())
+}
+
 /// Keeps the reply of a unit if its request has an id. Other attempts that wait get it too.
 #[inline]
 pub fn keep_reply(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, must_commit: bool) {
@@ -134,9 +148,7 @@ pub fn keep_reply(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, must_commit
         return;
     };
     // An XREAD that may wait can read again: no write follows it before its reply.
-    let may_wait =
-        ctx.ticket.is_some() || id.is_of_client() || ctx.forwarded.is_some_and(|it| it.client != 0);
-    if unit.command != CommandId::Xread || !may_wait {
+    if unit.command != CommandId::Xread || ctx.request.client == 0 {
         once::keep_reply(ctx, (shard, id), unit.before, must_commit);
         ctx.node.waiting.blocked.queues.on_decided(id);
     }
@@ -146,25 +158,22 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
     if !has_written(ctx) && ctx.node.engine.hold(shard, 0, 0).is_none() {
         return;
     }
-    let mut ticket = ctx.ticket(unit.command, shard);
-    ticket.flags |= unit.flags;
-    let details = (unit.read.is_some() || ctx.reply.has_shared()).then(|| {
-        let shared = ctx.reply.take_shared().into_iter();
-        let shared = shared
-            .map(|(at, value)| (at - unit.before, value))
-            .collect();
-        Box::new(Details {
-            read: unit.read.map(OwnedArgs::copy),
-            shared,
-        })
-    });
-    let (is_in_session, node) = (ctx.is_in_session(), &mut *ctx.node);
+    let (mut ticket, needs_place) = match ctx.request.ticket {
+        Some(ticket) => (ticket, false),
+        None => (ctx.new_ticket(unit.command, shard), true),
+    };
+    (ticket.db, ticket.flags) = (unit.db, ticket.flags | unit.flags);
+    let details = (unit.again.is_some() || ctx.reply.has_shared()).then(|| details(ctx, unit));
+    let node = &mut *ctx.node;
+    let again = details.as_ref().and_then(|details| details.again.as_ref());
     let (reply, notices) = (
         ctx.reply.written_from(unit.before),
         &mut node.listeners.notices,
     );
-    let bytes =
-        reply.len() + size_of::<HeldReply>() + notices.iter().map(notice_bytes).sum::<usize>();
+    let bytes = reply.len()
+        + size_of::<HeldReply>()
+        + again.map_or(0, Again::bytes)
+        + notices.iter().map(notice_bytes).sum::<usize>();
     let Some(batch) = node.engine.hold(shard, 1, bytes) else {
         return;
     };
@@ -175,14 +184,16 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
         held.notices.append(notices);
     }
     let mut last = None;
-    if let Some(client) = node.clients.get_mut(ctx.conn).filter(|_| is_in_session) {
+    if let Some(client) = node.clients.get_mut(ctx.conn).filter(|_| needs_place) {
+        // Invalidations have their places between the replies.
+        let may_merge = details.is_none() && client.tracking.is_none();
         let pending = &mut client.pending;
         let shared = details.iter().flat_map(|details| &details.shared);
         pending.bytes += std::mem::take(&mut ctx.request.bytes)
             + reply.len()
             + shared.map(|(_, it)| it.len()).sum::<usize>();
         pending.count += 1;
-        (pending.has_writes, pending.has_held) = (true, true);
+        pending.has_writes = true;
         let precedes = |last: &&mut HeldReply| {
             last.ticket.number + 1 == pending.queue.assigned()
                 && last.details.is_none()
@@ -191,11 +202,12 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
         last = held
             .replies
             .last_mut()
-            .filter(|_| details.is_none())
+            .filter(|_| may_merge)
             .filter(precedes);
         if last.is_none() {
             ticket.number = pending.queue.assign();
         }
+        pending.order.on_held(shard, pending.queue.assigned() - 1);
     }
     let end = held.bytes.len();
     match last {
@@ -211,11 +223,22 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
     ctx.is_held = true;
 }
 
+fn details(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) -> Box<Details> {
+    let shared = ctx.reply.take_shared().into_iter();
+    Box::new(Details {
+        again: unit.again.map(|copy| copy()),
+        shared: shared
+            .map(|(at, value)| (at - unit.before, value))
+            .collect(),
+    })
+}
+
 /// Whether two replies can be released, or fail, as one.
 #[inline]
 fn can_merge(one: &Ticket, other: &Ticket) -> bool {
-    let is_plain = !one.has(FORWARDED | READ | BLOCKING | WAITED | CLOSES);
-    is_plain && (one.conn, one.flags, one.format) == (other.conn, other.flags, other.format)
+    let is_plain = !one.has(READ | BLOCKING | CLOSES | REPEATED | RETRY);
+    let kind = |it: &Ticket| (it.conn, it.flags, it.format, it.id.is_some());
+    is_plain && kind(one) == kind(other)
 }
 
 fn notice_bytes(notice: &Notice) -> usize {
@@ -224,6 +247,6 @@ fn notice_bytes(notice: &Notice) -> usize {
             Notice::Published(_, args) => args.bytes(),
             Notice::Changed((_, key), ..) => key.len(),
             Notice::Fields(fields) => fields.iter().map(|(_, names)| names.bytes()).sum(),
-            Notice::AllChanged => 0,
+            Notice::AllChanged(_) => 0,
         }
 }

@@ -15,7 +15,7 @@ use crate::command::spec::CommandSpec;
 use crate::engine::keyspace::keys::KeysScan;
 use crate::node::Node;
 use crate::node::clients::answer;
-use crate::node::clients::held::Ticket;
+use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
@@ -39,16 +39,10 @@ pub fn start(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, many: &Many<'_>)
                 keyspace.has_uncommitted(),
             );
             // The client must see its own writes.
-            if has_uncommitted && ctx.is_in_session() && ctx.client().pending.count > 0 {
-                return Some(Flow::Drain);
+            if has_uncommitted && ctx.request.follows_write {
+                return ctx.has_earlier_replies().then_some(Flow::Drain);
             }
-            if has_uncommitted
-                && !ctx.is_in_session()
-                && ctx.forwarded.is_none_or(|it| it.has_writes)
-            {
-                return None;
-            }
-            let ticket = reserve_reply(ctx, spec);
+            let ticket = ctx.reserve_reply(spec.id, only.unwrap_or(0));
             schedule_slice(ctx.net, ticket, Box::new(scan));
         }
         Many::Lcs { keys, answer } if !keys.iter().any(|key| keyspace.is_pending(db, key)) => {
@@ -61,7 +55,7 @@ pub fn start(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, many: &Many<'_>)
             let [a, b] = keys.map(|key| keyspace.share(db, key, at_ms));
             let (a, b) = (a?, b?);
             let work = move |reply: &mut Reply<'_>| lcs::reply(&a, &b, answer, reply);
-            let ticket = reserve_reply(ctx, spec);
+            let ticket = ctx.reserve_reply(spec.id, only.unwrap_or(0));
             ctx.node
                 .waiting
                 .jobs
@@ -88,18 +82,6 @@ fn run_next_job(node: &mut Node, net: &mut Net<'_, Node>) {
             });
         }
     }
-}
-
-/// Reserves the place of the reply among those of the client.
-pub fn reserve_reply(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Ticket {
-    let mut ticket = ctx.ticket(spec.id, ctx.scope.only.unwrap_or(0));
-    if ctx.is_in_session() {
-        ctx.count(spec.id);
-        let pending = &mut ctx.client().pending;
-        pending.count += 1;
-        ticket.number = pending.queue.assign();
-    }
-    ticket
 }
 
 /// Computes a reply on another thread and sends it. `then` follows.

@@ -7,8 +7,13 @@
 //! Other clients continue meanwhile. A key that one of them has changed is not deleted, and the reply is an error. So a
 //! key may end up on both servers, but never on neither.
 //!
+//! If the target is this server, the leader receives its own RESTORE and [rejects](crate::node::migrating) it. Another
+//! leader would accept it, so keys are deleted only in the term in which they were sent.
+//!
 //! The log records a migration only with its deletions. A request that is sent again after a failover therefore does
 //! not run: the first attempt may have reached the target, whose clients may have changed the keys since.
+
+mod probe;
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -23,22 +28,29 @@ use crate::engine::interpreter::Serialized;
 use crate::engine::keyspace::View;
 use crate::node::Node;
 use crate::node::clients::answer;
-use crate::node::clients::held::Ticket;
+use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::reactor::app::Cx;
 use crate::reactor::limits::OutputLimits;
+use crate::reactor::net::Net;
 use crate::reactor::protocol::{ClientFactory, Factory, Protocol};
+use crate::store::working;
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::encode::encode_request;
 use crate::wire::reply::Reply;
 
-use super::{blocking, hold, later, once};
+use super::{blocking, once, run};
 
+/// The error of a RESTORE that this node has sent itself.
+pub(super) const OWN_TARGET: &str =
+    "ERR MIGRATE is sending this key from here: its target must be another server or database";
 const NOT_CONNECTED: &str = "IOERR error or timeout connecting to the client";
 const NO_REPLY: &str = "IOERR error or timeout reading to target instance";
 const CHANGED: &str =
     "ERR a key has changed during MIGRATE: it remains here, and the target has its earlier value";
 const NOT_DELETED: &str = "TRYAGAIN the leader has changed during MIGRATE: the keys remain here, and the target may have them";
+const NOT_COMPARED: &str =
+    "OOM the node lacks the memory to end MIGRATE: a key remains here, and the target has it";
 const REPEATED: &str =
     "UNKNOWN a node was lost during MIGRATE: the keys remain here, and the target may have them";
 
@@ -46,6 +58,8 @@ struct Migration {
     ticket: Ticket,
     /// The time at which the keys were serialized.
     at_ms: u64,
+    /// The term of their shard at that time.
+    term: u64,
     /// The keys in the order of the requests.
     keys: Vec<(Box<[u8]>, Serialized)>,
     is_copy: bool,
@@ -65,9 +79,16 @@ pub fn start(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, migrate: &Migrat
     }
     let (mut interpreter, _) = ctx.interpreter();
     interpreter.scope.view = View::Committed;
+    let bytes = migrate
+        .keys
+        .iter()
+        .map(|key| interpreter.serialized_bytes(key));
+    if let Err(text) = working::ask(bytes.sum()) {
+        return ctx.error(text);
+    }
     let at_ms = interpreter.time.at_ms;
     let serialize = |key: &[u8]| Some((key.into(), interpreter.serialize(key, at_ms)?));
-    let keys: Vec<_> = migrate.keys.iter().filter_map(serialize).collect();
+    let keys: Vec<(Box<[u8]>, _)> = migrate.keys.iter().filter_map(serialize).collect();
     if keys.is_empty() {
         ctx.reply.simple("NOKEY");
         return Flow::Continue;
@@ -82,9 +103,15 @@ pub fn start(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, migrate: &Migrat
     }
     encode_request(&["SELECT", &migrate.db.to_string()], &mut login);
     let timeout = Duration::from_millis(migrate.timeout_ms);
+    let ticket = ctx.reserve_reply(spec.id, ctx.scope.only.unwrap_or(0));
+    for (key, value) in &keys {
+        let migrating = &mut ctx.node.waiting.migrating;
+        migrating.add(ticket.db, key, &value.payload);
+    }
     let migration = Rc::new(RefCell::new(Migration {
-        ticket: later::reserve_reply(ctx, spec),
+        ticket,
         at_ms,
+        term: ctx.node.engine.keyspace.term(ticket.shard),
         keys,
         is_copy: migrate.is_copy,
         replace: migrate.replace,
@@ -93,11 +120,26 @@ pub fn start(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, migrate: &Migrat
         is_connected: false,
         replies: Vec::new(),
     }));
-    let waiting = Rc::downgrade(&migration);
-    let connector = ctx
-        .net
-        .connect(migrate.target.as_str(), Box::new(Dialer(migration)));
-    ctx.net.call_later(timeout, move |cx| {
+    let (config, target) = (&ctx.node.config, migrate.target.clone());
+    match config.values.get("tls-cluster") {
+        "auto" if config.options.tls.is_some() && probe::is_local(&target) => {
+            let then =
+                move |net: &mut Net<'_, Node>, is_plain| dial(net, &target, is_plain, migration);
+            probe::start(ctx.net, &migrate.target, timeout, Box::new(then));
+        }
+        mode => dial(ctx.net, &target, mode == "no", migration),
+    }
+    Flow::Barrier
+}
+
+/// Connects to the target. `is_plain`: without TLS, also if this node has it.
+fn dial(net: &mut Net<'_, Node>, target: &str, is_plain: bool, migration: Rc<RefCell<Migration>>) {
+    let (waiting, timeout) = (Rc::downgrade(&migration), migration.borrow().timeout);
+    let connector = match is_plain {
+        true => net.connect_plain(target, Box::new(Dialer(migration))),
+        false => net.connect(target, Box::new(Dialer(migration))),
+    };
+    net.call_later(timeout, move |cx| {
         if waiting
             .upgrade()
             .is_some_and(|it| !it.borrow().is_connected)
@@ -105,11 +147,6 @@ pub fn start(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, migrate: &Migrat
             cx.net.disconnect(connector);
         }
     });
-    if ctx.is_in_session() {
-        Flow::Barrier
-    } else {
-        Flow::Pending
-    }
 }
 
 /// Makes one attempt to connect, and ends the migration after it.
@@ -129,7 +166,12 @@ impl Factory<Node> for Dialer {
     }
 
     fn stop_factory(&mut self, cx: &mut Cx<'_, Node>) {
-        self.0.borrow().finish(cx);
+        let migration = self.0.borrow();
+        for (key, value) in &migration.keys {
+            let migrating = &mut cx.app.waiting.migrating;
+            migrating.remove(migration.ticket.db, key, &value.payload);
+        }
+        migration.finish(cx);
     }
 }
 
@@ -237,40 +279,36 @@ impl Migration {
         };
         if moved.peek().is_none()
             || !blocking::can_write(cx.app, ticket.shard)
+            || cx.app.engine.keyspace.term(ticket.shard) != self.term
             || is_decided(cx.app)
         {
             let error = error.or(moved.next().map(|_| NOT_DELETED.into()));
             put(error, &mut Reply::new(&mut out, ticket.format));
             return answer::answer(cx.app, &mut cx.net, &ticket, 1, &out, Vec::new());
         }
-        let mut ctx = Context::resumed(cx.app, &mut cx.net, &mut out, ticket);
-        let running = hold::begin(
-            &mut ctx,
-            ticket.command,
-            Some(ticket.shard),
-            View::Latest,
-            false,
-        );
-        let (mut interpreter, reply) = ctx.interpreter();
-        for ((key, sent), _) in moved {
-            if interpreter
-                .serialize(key, self.at_ms)
-                .is_some_and(|value| value != *sent)
-            {
-                error.get_or_insert_with(|| CHANGED.into());
-            } else {
-                let delete = Command::One(Op {
-                    db: ticket.db,
-                    key,
-                    action: Action::Del,
-                });
-                interpreter.execute(&delete, &mut Reply::discarded(&mut Vec::new()));
+        let delete = |ctx: &mut Context<'_, '_, '_>| {
+            let (mut interpreter, reply) = ctx.interpreter();
+            for ((key, sent), _) in moved {
+                if working::ask(interpreter.serialized_bytes(key)).is_err() {
+                    error.get_or_insert_with(|| NOT_COMPARED.into());
+                } else if interpreter
+                    .serialize(key, self.at_ms)
+                    .is_some_and(|value| value != *sent)
+                {
+                    error.get_or_insert_with(|| CHANGED.into());
+                } else {
+                    let delete = Command::One(Op {
+                        db: ticket.db,
+                        key,
+                        action: Action::Del,
+                    });
+                    interpreter.execute(&delete, &mut Reply::discarded(&mut Vec::new()));
+                }
             }
-        }
-        put(error, reply);
-        hold::end(&mut ctx, &running);
-        if !ctx.is_held {
-            answer::answer(cx.app, &mut cx.net, &ticket, 1, &out, Vec::new());
-        }
+            put(error, reply);
+        };
+        run::resume(cx.app, &mut cx.net, ticket, |ctx| {
+            run::effect(ctx, ticket.command, ticket.shard, delete)
+        });
     }
 }

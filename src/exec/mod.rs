@@ -13,9 +13,10 @@
 //! write is held, also an error or an absent key. Plain reads of named keys by other clients see the committed state,
 //! and do not wait.
 //!
-//! - [`unit`](mod@unit): the one way in. [`admit`]: leadership, memory and log space, before the first write.
+//! - [`unit`](mod@unit): a request as a value. [`run`](mod@run): its steps. [`admit`]: leadership, memory and log
+//!   space, before the first write.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
-//! - [`call`], [`script`]: Lua. [`blocking`]: blocked clients. [`later`]: reads that take long.
+//! - [`call`], [`script`]: Lua. [`blocking`], [`wake`]: blocked clients. [`later`]: reads that take long.
 //!   [`migrate`]: transfers to other servers.
 //! - [`hold`]: the end of a unit. [`release`]: the end of its batch.
 
@@ -29,5 +30,7 @@ pub mod later;
 pub mod migrate;
 pub mod once;
 pub mod release;
+pub mod run;
 pub mod script;
 pub mod unit;
+pub mod wake;

@@ -5,7 +5,10 @@
 use std::ops::Range;
 
 use crate::command::encode::Change;
-use crate::command::session::RequestId;
+use crate::command::id::CommandId;
+use crate::command::session::{RequestId, decode_numbers};
+use crate::engine::keyspace::View;
+use crate::engine::keyspace::replicas::Keeping;
 use crate::node::Node;
 use crate::node::clients::held::Notice;
 use crate::node::context::Context;
@@ -17,6 +20,11 @@ use crate::wire::request::{Args, OwnedArgs};
 /// The reply to a request that may have been executed, if its first reply is not available.
 const FORGOTTEN: &str =
     "UNKNOWN the command may have been executed, and its reply is no longer kept";
+/// The reply to a write whose connection the balancer has given up. No client receives it.
+const FENCED: &str =
+    "ERR the balancer has closed the connection of this command: it was not executed";
+/// The reply to a repeated request that has failed before, if it would now take effect behind a later one.
+const OVERTAKEN: &str = "TRYAGAIN the command has failed on a node that was lost, and later ones have run: it was not executed";
 /// An error is kept in place of a longer reply.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 /// The same for nodes before version 12.
@@ -39,6 +47,33 @@ pub fn is_decided(node: &Node, shard: u16, id: RequestId) -> bool {
     )
 }
 
+/// Whether a request has a reply that only this leader knows.
+pub fn is_unlogged(node: &Node, shard: u16, id: RequestId) -> bool {
+    let sessions = node.engine.keyspace.shard(shard).store().sessions();
+    sessions.is_unlogged(id)
+}
+
+/// The reply that a request has got.
+pub fn kept_reply(node: &Node, shard: u16, id: RequestId) -> Option<&[u8]> {
+    match find(node, shard, id, false) {
+        Found::Reply(reply) => Some(reply),
+        Found::New | Found::Note(_) | Found::Unknown => None,
+    }
+}
+
+/// Rejects the present request if the guard of its connection is fenced. Returns true if it did.
+#[inline]
+pub fn reject_late(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
+    let is_late = ctx
+        .request
+        .guard
+        .is_some_and(|guard| is_decided(ctx.node, shard, guard));
+    if is_late {
+        ctx.reply.error(FENCED);
+    }
+    is_late
+}
+
 /// Replies to the present request as before, if it must not be executed. Returns true if it did.
 #[inline]
 pub fn repeat_reply(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
@@ -53,6 +88,35 @@ pub fn repeat_reply(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
     ctx.node.metrics.stats.repeated_replies += 1;
     ctx.node.engine.keyspace.see_all();
     true
+}
+
+/// The error of the present request, which has no kept reply, if a later one of its pipeline has. Its earlier attempt
+/// has then ended in a way that could not be kept: on a full disk, for example, or before it reached this shard.
+#[inline]
+pub fn overtaken_error(
+    ctx: &Context<'_, '_, '_>,
+    command: CommandId,
+    shard: u16,
+) -> Option<&'static str> {
+    // XREAD keeps no reply, and can read again: no write follows it before its reply.
+    let pipeline = ctx
+        .pipeline
+        .as_ref()
+        .filter(|_| command != CommandId::Xread)?;
+    let pipeline = decode_numbers(pipeline).ok()?;
+    let sessions = ctx.node.engine.keyspace.shard(shard).store().sessions();
+    (sessions.is_overtaken(ctx.request.id?, &pipeline)).then_some(OVERTAKEN)
+}
+
+/// Keeps an error of the leader as the reply to a request: a later write takes it into the log, so that a repeated
+/// request does not run behind that write.
+#[cold]
+pub fn keep_error(node: &mut Node, shard: u16, id: Option<RequestId>, error: &[u8]) {
+    let can_keep = node.engine.keyspace.can_execute(shard);
+    if let Some(id) = id.filter(|&id| id.number > 0 && can_keep && !is_decided(node, shard, id)) {
+        let at_ms = node.engine.at_ms();
+        (node.engine.keyspace).keep_reply(shard, id, error, at_ms, Keeping::default());
+    }
 }
 
 /// Whether the log can hold sessions for this request. A node that sends a number has seen that all members can.
@@ -102,10 +166,28 @@ pub fn keep_reply(
         .store()
         .sessions()
         .unlogged_bytes();
-    let is_due = must_commit || unlogged > UNLOGGED_BYTES_MAX && accepts_writes;
-    engine.keyspace.keep_reply(shard, id, reply, at_ms, is_due);
-    if must_commit {
+    let is_latest = must_commit || ctx.scope.view == View::Latest;
+    // The open batch of a standalone node may have no entry in the shard that keeps the reply.
+    let is_in_batch = || is_latest && !engine.batches.is_split() && engine.keyspace.has_open();
+    let is_due = must_commit || unlogged > UNLOGGED_BYTES_MAX && accepts_writes || is_in_batch();
+    let keeping = Keeping { is_due, is_latest };
+    engine.keyspace.keep_reply(shard, id, reply, at_ms, keeping);
+    // A reply that an undo removes must not have been sent.
+    if must_commit || is_latest && engine.keyspace.shard(shard).has_open_entry() {
         engine.keyspace.see_all();
+    }
+}
+
+/// Lets the kept reply of the present request wait for an entry that has it, also on a full disk.
+#[cold]
+pub fn commit_reply(ctx: &mut Context<'_, '_, '_>, shard: u16) {
+    let is_unlogged = ctx
+        .request
+        .id
+        .is_some_and(|id| is_unlogged(ctx.node, shard, id));
+    if is_unlogged && ctx.node.lifecycle.stopping.accepts_writes() {
+        let engine = &mut ctx.node.engine;
+        engine.keyspace.confirm(shard, engine.at_ms());
     }
 }
 
@@ -115,9 +197,11 @@ pub fn keep_note(ctx: &mut Context<'_, '_, '_>, shard: u16, args: Args<'_>) {
         let mut note = vec![NOTE];
         frames::put_args(&mut note, args);
         let engine = &mut ctx.node.engine;
-        engine
-            .keyspace
-            .keep_reply(shard, id, &note, engine.at_ms(), true);
+        let keeping = Keeping {
+            is_due: true,
+            is_latest: true,
+        };
+        (engine.keyspace).keep_reply(shard, id, &note, engine.at_ms(), keeping);
     }
 }
 
@@ -136,7 +220,7 @@ pub fn note(ctx: &Context<'_, '_, '_>, shard: u16) -> Option<OwnedArgs> {
 /// shard.
 pub fn acknowledge(node: &mut Node, shard: u16, session: u64, numbers: &[Range<u64>]) {
     let can_write = !node.is_transferring(shard)
-        && !node.engine.log.is_full()
+        && !node.engine.lacks_space(shard)
         && node.lifecycle.stopping.accepts_writes()
         && node.waiting.script.is_none();
     let (at_ms, keyspace) = (node.engine.at_ms(), &mut node.engine.keyspace);

@@ -1,8 +1,8 @@
 //! Scripts: Lua on the thread of the leader, whose commands are executed at once.
 //!
 //! The log has the changes of a script in one entry, and not its text. Its own error keeps its earlier writes, as in
-//! Redis; a limit of the node undoes them. After its first write, neither `maxmemory` nor a full disk rejects a
-//! command.
+//! Redis. A limit that Redis does not have undoes them, also within `pcall`: the script cannot expect it. After its
+//! first write, neither `maxmemory` nor a full disk rejects a command.
 
 use crate::access::selector::Denial;
 use crate::command::id::CommandId;
@@ -11,15 +11,15 @@ use crate::command::{parse, resolve, sort, table};
 use crate::engine::interpreter::Scope;
 use crate::node::Node;
 use crate::node::auth::users::Denied;
-use crate::node::context::{Context, Flow, ForwardedCommand};
+use crate::node::context::{Context, Flow, Tally};
 use crate::node::long_script::ScriptTimer;
 use crate::node::peers::missing_feature;
 use crate::node::pubsub::invalidation;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
+use crate::script::budget::MEMORY_BYTES_MAX;
 use crate::script::commands::{Commands, Stop};
-use crate::slot;
-use crate::wire::reply::{self, Reply};
+use crate::wire::reply::{self, NO_MEMORY_LEFT, Reply};
 use crate::wire::request::Args;
 
 use super::admit::{self, Space};
@@ -30,6 +30,9 @@ use super::{account, hold};
 const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
 /// The error of a script that exceeds the memory of Lua.
 const OUT_OF_MEMORY: &str = "OOM the script needs more than 256 MiB of memory: nothing was changed";
+/// The error of a script that names a key of another shard.
+const FOREIGN_KEY: &str =
+    "ERR Script attempted to access a non local key in a cluster node: nothing was changed";
 /// The error of a command that scripts may not run.
 pub const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
@@ -46,7 +49,10 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         node: ctx.node,
         net: ctx.net,
         conn: ctx.conn,
-        forwarded: ctx.forwarded,
+        tally: Tally::First {
+            is_own: ctx.request.tally == Tally::default(),
+        },
+        follows_write: ctx.request.follows_write,
         scope: ctx.scope,
         logged: ctx.logged,
         pushed: &mut ctx.pushed,
@@ -71,6 +77,8 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
     ctx.node.scripts = scripts;
     if result == Err(Stop::OutOfMemory) {
         ctx.abort = Some(OUT_OF_MEMORY);
+    } else if result == Err(Stop::NoMemoryLeft) {
+        ctx.abort = Some(NO_MEMORY_LEFT);
     } else if result.is_err() {
         ctx.abort = Some(abort.unwrap_or(stopped));
     } else if has_read {
@@ -84,7 +92,8 @@ struct Running<'r, 'n> {
     node: &'r mut Node,
     net: &'r mut Net<'n, Node>,
     conn: ConnId,
-    forwarded: Option<ForwardedCommand>,
+    tally: Tally,
+    follows_write: bool,
     scope: Scope,
     logged: u64,
     pushed: &'r mut Vec<u8>,
@@ -107,6 +116,10 @@ impl Commands for Running<'_, '_> {
         self.timer.check(self.node, self.net)
     }
 
+    fn spare_bytes(&self) -> usize {
+        self.node.memory.account.spare_bytes()
+    }
+
     fn is_allowed(&self, args: Args<'_>) -> Option<bool> {
         let spec = resolve::command(args).filter(|spec| spec.takes(args.len()))?;
         Some(self.denial(spec, args).is_none())
@@ -117,16 +130,19 @@ impl Commands for Running<'_, '_> {
         let admitted = self.admit(spec, args);
         let mut ctx = Context::new(self.node, self.net, reply.reborrow(), self.conn);
         (ctx.in_transaction, ctx.in_script) = (true, true);
-        (ctx.db, ctx.forwarded, ctx.scope, ctx.logged) =
-            (self.db, self.forwarded, self.scope, self.logged);
+        (ctx.db, ctx.scope, ctx.logged) = (self.db, self.scope, self.logged);
+        (ctx.request.tally, ctx.request.follows_write) = (self.tally, self.follows_write);
         match admitted {
             Ok(spec) => drop((self.execute)(&mut ctx, spec, args)),
             Err(text) => account::reject(&mut ctx, spec, text.as_bytes()),
         }
+        if ctx.reply.is_over_limit() && ctx.reply.bytes_max() < MEMORY_BYTES_MAX {
+            ctx.abort = Some(NO_MEMORY_LEFT);
+        }
         ctx.reply.fail_if_over_limit(0);
         self.has_failed = reply::is_error(ctx.reply.written_from(0));
         self.pushed.append(&mut ctx.pushed);
-        (self.db, self.abort) = (ctx.db, ctx.abort);
+        (self.db, self.abort) = (ctx.db, self.abort.or(ctx.abort));
         self.abort.is_none()
     }
 }
@@ -153,7 +169,7 @@ impl Running<'_, '_> {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
         if let Some(text) = missing_feature(self.node.common_version(), self.db, spec, args) {
-            return Err(text.into());
+            return Err(self.stop(text));
         }
         if let Some(denial) = self.denial(spec, args) {
             return Err(self.deny(denial, spec, args));
@@ -161,8 +177,13 @@ impl Running<'_, '_> {
         if parse::exceeds_databases(spec, args, self.node.config.options.databases) {
             return Err(parse::NO_SUCH_DATABASE.into());
         }
-        if self.is_elsewhere(spec, args) {
-            return Err("ERR Script attempted to access a non local key in a cluster node".into());
+        let reach = || self.node.owners().of_command(spec, args);
+        if self
+            .scope
+            .only
+            .is_some_and(|shard| !reach().is_within(shard))
+        {
+            return Err(self.stop(FOREIGN_KEY));
         }
         if spec.is(flag::WRITE) && !self.has_written {
             // The flags of a script have decided on `maxmemory` before it began.
@@ -171,11 +192,18 @@ impl Running<'_, '_> {
             } else {
                 Space::Memory
             };
-            admit::write_error(self.node, Space::of(spec).min(most)).map_or(Ok(()), Err)?;
+            let (shard, space) = (self.scope.only.unwrap_or(0), Space::of(spec).min(most));
+            admit::write_error(self.node, shard, space).map_or(Ok(()), Err)?;
             self.has_written = true;
         }
         self.has_read |= spec.is(flag::READONLY);
         Ok(spec)
+    }
+
+    /// Lets the script be undone with this error, and returns it.
+    fn stop(&mut self, text: &'static str) -> String {
+        self.abort = Some(text);
+        text.to_owned()
     }
 
     fn denial(&self, spec: &CommandSpec, args: Args<'_>) -> Option<Denial> {
@@ -203,20 +231,6 @@ impl Running<'_, '_> {
                 denial.text(user, spec.name)
             ),
         }
-    }
-
-    /// Whether a command concerns keys of other shards of a cluster.
-    fn is_elsewhere(&self, spec: &CommandSpec, args: Args<'_>) -> bool {
-        let shards = self.node.engine.keyspace.count();
-        let Some(own) = self
-            .scope
-            .only
-            .filter(|_| shards > 1 && spec.parser.is_some())
-        else {
-            return false;
-        };
-        let is_here = |slot| slot != slot::ALL && slot::shard_of(slot, shards) == own;
-        spec.reads_other_keys(args) && !spec.has_key_patterns() || !spec.slots(args).all(is_here)
     }
 }
 

@@ -1,264 +1,331 @@
-//! Units: a command, a script or a transaction is admitted, executed, and its reply sent or held.
+//! Units as values: a command, a script, a transaction or a watch, whatever has sent it.
+
+use std::borrow::Cow;
+use std::sync::Arc;
 
 use crate::command::data::{Command, Many};
 use crate::command::id::CommandId;
 use crate::command::op::{Action, SetAnswer};
-use crate::command::resolve;
-use crate::command::spec::{CommandSpec, flag};
-use crate::command::table;
-use crate::engine::keyspace::View;
-use crate::node::clients::held::{ACK_ON_LEADER, BLOCKING, CLOSES, READ, REPEATED};
-use crate::node::context::{Attempt, Context, Flow};
+use crate::command::route::{Owners, Reach};
+use crate::command::session::RequestId;
+use crate::command::spec::CommandSpec;
+use crate::command::{resolve, table};
+use crate::node::clients::held::Again;
+use crate::node::clients::popped;
+use crate::node::clients::transaction::Watcher;
+use crate::node::context::{Context, Flow};
+use crate::node::peers::messages::{Attempt, ScriptCall};
 use crate::node::pubsub::invalidation;
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::admit::{self, Needs, OUT_OF_MEMORY, Space};
+use super::admit::Needs;
 use super::command::{self, Handle, Step};
-use super::{account, blocking, hold, once};
+use super::run::{self, Place, Plan};
+use super::{blocking, call, once};
 
-/// A read of all keys sees the committed state unless there are more undo records: each takes a fraction of a
-/// microsecond.
-const REWOUND_MAX: usize = 1_000;
-
-/// Where a unit runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
-    /// On the leader of this shard, which is this node. On a standalone node, shard 0 stands for all.
-    Leader(u16),
-    /// On this node, whatever it leads: the unit has no keys, or may read stale ones.
-    Node,
+/// What is executed whole or not at all.
+pub struct Unit<'a> {
+    /// Its command.
+    pub spec: &'static CommandSpec,
+    /// What it needs in order to begin.
+    pub needs: Needs,
+    /// What it does.
+    pub work: Work<'a>,
 }
 
-struct Unit<'a> {
-    spec: &'static CommandSpec,
-    place: Place,
-    needs: Needs,
-    /// Whether it is one operation, or only reads.
-    is_single: bool,
-    /// Whether it replies with `OK` whatever its keys hold.
-    is_unconditional: bool,
-    /// Its arguments, if it is one command.
-    args: Option<Args<'a>>,
+/// What a unit does.
+#[derive(Clone, Copy)]
+pub enum Work<'a> {
+    /// A command on keys or a script: its arguments, and what they mean.
+    Command(Args<'a>, &'a Step<'a>),
+    /// EXEC.
+    Transaction(&'a Exec<'a>),
+    /// A client begins to watch these keys.
+    Watch(Watcher, Args<'a>),
 }
 
-/// Runs a command or a script.
-#[inline]
-pub fn command(
-    ctx: &mut Context<'_, '_, '_>,
-    spec: &'static CommandSpec,
-    args: Args<'_>,
-    place: Place,
-    handle: Handle,
-) -> Flow {
-    advance_time(ctx);
-    let step = Step::parse(ctx, spec, args);
-    let execute = |ctx: &mut Context<'_, '_, '_>| command::execute(ctx, spec, args, &step, handle);
-    let needs = step.needs(spec, args);
-    let (is_single, is_unconditional) = match &step {
-        Step::Server => return execute(ctx),
-        Step::Data(Ok(command)) => (
-            !needs.may_write || matches!(command, Command::One(_)),
-            always_answers_ok(command),
-        ),
-        Step::Data(Err(_)) => (true, false),
-        Step::Script(_) => (false, false),
-    };
-    run(
-        ctx,
-        &Unit {
+/// The commands of a transaction.
+pub struct Exec<'a> {
+    /// The commands.
+    pub parts: Vec<Part<'a>>,
+    /// Its client if that watches keys, and how many.
+    pub watched: Option<(Watcher, usize)>,
+    /// The same commands, if this node sends them to the next leader after their batch is lost.
+    pub queued: Option<&'a Arc<Vec<OwnedArgs>>>,
+}
+
+/// A command of a transaction. It is parsed in its turn: it may depend on SELECT and SCRIPT LOAD before it.
+pub struct Part<'a> {
+    /// Its row.
+    pub spec: &'static CommandSpec,
+    /// Its arguments.
+    pub args: Args<'a>,
+    /// The call that they encode, if another node has checked it.
+    pub call: Option<Result<ScriptCall<'a>, Cow<'a, str>>>,
+}
+
+impl<'a> Part<'a> {
+    /// The commands that a client has queued.
+    pub fn of_client(queued: &'a [OwnedArgs]) -> Vec<Part<'a>> {
+        let part = |args| {
+            let (spec, call) = (resolve::command(args)?, None);
+            Some(Part { spec, args, call })
+        };
+        queued
+            .iter()
+            .map(OwnedArgs::args)
+            .filter_map(part)
+            .collect()
+    }
+
+    /// Parses it for the present database and time.
+    pub fn parse(&self, ctx: &mut Context<'_, '_, '_>) -> Step<'a> {
+        match &self.call {
+            Some(call) => Step::Script(call::of_node(&mut ctx.node.scripts, call)),
+            None => Step::parse(ctx, self.spec, self.args),
+        }
+    }
+
+    fn reach(&self, owners: Owners) -> Reach {
+        match &self.call {
+            Some(Ok(call)) => owners.of_keys(call.keys.iter()),
+            Some(Err(_)) => Reach::Any,
+            None => owners.of_command(self.spec, self.args),
+        }
+    }
+}
+
+impl<'a> Unit<'a> {
+    /// A command on keys, or a script.
+    #[inline(always)]
+    pub fn command(spec: &'static CommandSpec, args: Args<'a>, step: &'a Step<'a>) -> Unit<'a> {
+        Unit {
             spec,
-            place,
-            needs,
+            needs: step.needs(spec, args),
+            work: Work::Command(args, step),
+        }
+    }
+
+    /// EXEC.
+    pub fn transaction(ctx: &mut Context<'_, '_, '_>, exec: &'a Exec<'a>) -> Unit<'a> {
+        let add =
+            |needs: Needs, part: &Part<'_>| needs.and(part.parse(ctx).needs(part.spec, part.args));
+        Unit {
+            spec: table::spec(CommandId::Exec),
+            needs: exec.parts.iter().fold(Needs::default(), add),
+            work: Work::Transaction(exec),
+        }
+    }
+
+    /// WATCH. Its reply waits for uncommitted writes to its keys, so that the next read sees them.
+    pub fn watch(watcher: Watcher, keys: Args<'a>) -> Unit<'a> {
+        Unit {
+            spec: table::spec(CommandId::Watch),
+            needs: Needs::LATEST,
+            work: Work::Watch(watcher, keys),
+        }
+    }
+
+    /// The shards that its keys are in.
+    #[inline]
+    pub fn reach(&self, owners: Owners) -> Reach {
+        match self.work {
+            Work::Command(_, Step::Script(Ok(call))) => owners.of_keys(call.keys.iter()),
+            Work::Command(args, _) => owners.of_command(self.spec, args),
+            Work::Transaction(exec) => {
+                let parts = exec.parts.iter().map(|part| part.reach(owners));
+                parts.fold(Reach::None, Reach::and)
+            }
+            Work::Watch(_, keys) => owners.of_keys(keys.iter()),
+        }
+    }
+
+    /// Runs it on this node. After a transaction, [`Context::db`] is the database that it has selected.
+    #[inline]
+    pub fn run(&self, ctx: &mut Context<'_, '_, '_>, place: Place, handle: Handle) -> Flow {
+        let (spec, plan) = (self.spec, Plan::new(self.spec, place, self.needs));
+        let (args, step) = match self.work {
+            Work::Command(args, step) => (args, step),
+            Work::Transaction(exec) => return run_transaction(ctx, &plan, exec, handle),
+            Work::Watch(watcher, keys) => return run_watch(ctx, &plan, watcher, keys),
+        };
+        if ctx.request.attempt == Attempt::Revoke {
+            return self.revoke(ctx, args, place, handle);
+        }
+        if ctx.pipeline.is_some() {
+            withdraw_if_overtaken(ctx, spec, step, place);
+        }
+        let (is_single, is_unconditional) = match step {
+            Step::Data(Ok(command)) => (
+                !self.needs.may_write || matches!(command, Command::One(_)),
+                always_answers_ok(command),
+            ),
+            Step::Data(Err(_)) => (true, false),
+            Step::Script(_) | Step::Server => (false, false),
+        };
+        let again = || Again::Read(OwnedArgs::copy(args));
+        let plan = Plan {
             is_single,
             is_unconditional,
-            args: Some(args),
-        },
-        execute,
-    )
+            again: (!self.needs.may_write).then_some(&again),
+            ..plan
+        };
+        run::run(ctx, &plan, |ctx, _| {
+            command::execute(ctx, spec, args, step, handle)
+        })
+    }
+
+    /// Puts back the element that an earlier attempt of this blocking command has removed, with an id of its own. If
+    /// there was none, the command is withdrawn, so that no attempt removes one later.
+    #[cold]
+    fn revoke(
+        &self,
+        ctx: &mut Context<'_, '_, '_>,
+        args: Args<'_>,
+        place: Place,
+        handle: Handle,
+    ) -> Flow {
+        let (request, format) = (ctx.request, ctx.reply.format());
+        let inverse = match (place, request.id) {
+            (Place::Leader(shard), Some(id)) => once::kept_reply(ctx.node, shard, id)
+                .and_then(|reply| popped::inverse((self.spec.id, Some(args)), format, reply)),
+            _ => None,
+        };
+        // The permissions were checked for the keys of this request.
+        let is_named = |it: &Args<'_>| {
+            self.spec
+                .keys
+                .positions(args)
+                .any(|at| args.at(at) == it.at(1))
+        };
+        let flow = if let Some(args) = inverse.as_ref().map(OwnedArgs::args).filter(is_named) {
+            let spec = resolve::command(args).expect("the node has built the command");
+            ctx.request.id = request.id.map(RequestId::of_revocation);
+            (ctx.request.attempt, ctx.request.is_repeated) = (Attempt::Wait, false);
+            let step = Step::parse(ctx, spec, args);
+            let unit = Unit {
+                needs: Needs::DUE,
+                ..Unit::command(spec, args, &step)
+            };
+            unit.run(ctx, place, handle)
+        } else {
+            ctx.request.attempt = Attempt::Withdraw;
+            self.run(ctx, place, handle)
+        };
+        ctx.request = request;
+        flow
+    }
 }
 
-/// Runs the commands of a transaction, unless it is [withdrawn](Attempt::Withdraw). Afterwards [`Context::db`] is the
-/// database that it has selected.
-pub fn transaction(
+/// A blocking command that has timed out keeps no reply. If it is repeated behind later commands, it times out again.
+#[cold]
+fn withdraw_if_overtaken(
     ctx: &mut Context<'_, '_, '_>,
-    queued: &[OwnedArgs],
+    spec: &CommandSpec,
+    step: &Step<'_>,
     place: Place,
-    handle: Handle,
-) -> Flow {
-    advance_time(ctx);
-    let commands = queued.iter().map(OwnedArgs::args);
-    let commands: Vec<_> = commands
-        .filter_map(|args| Some((resolve::command(args)?, args)))
-        .collect();
-    let needs = commands
-        .iter()
-        .fold(Needs::default(), |needs, &(spec, args)| {
-            needs.and(Step::parse(ctx, spec, args).needs(spec, args))
-        });
-    let unit = Unit {
-        spec: table::spec(CommandId::Exec),
-        place,
-        needs,
-        is_single: false,
-        is_unconditional: false,
-        args: None,
-    };
-    run(ctx, &unit, |ctx| {
-        if ctx.request.attempt == Attempt::Withdraw {
-            ctx.reply.nil_array();
-            return Flow::Continue;
-        }
-        let (db, mut flow) = (ctx.db, Flow::Continue);
-        ctx.reply.array(commands.len());
-        ctx.in_transaction = true;
-        // The reads were noted for the cache of the client before EXEC, by the mode that it had then.
-        let mut has_new_mode = false;
-        for &(spec, args) in &commands {
-            has_new_mode |= matches!(
-                spec.id,
-                CommandId::ClientTracking | CommandId::ClientCaching
-            );
-            if has_new_mode {
-                invalidation::on_request(ctx.node, ctx.conn, spec, args);
-            }
-            flow = flow.or(command::execute_part(ctx, spec, args, handle));
-            if ctx.abort.is_some() {
-                ctx.db = db;
-                break;
-            }
-        }
-        ctx.in_transaction = false;
-        flow
-    })
+) {
+    if let (Step::Data(Ok(command)), Place::Leader(shard)) = (step, place)
+        && blocking::timeout_ms(command).is_some()
+        && once::overtaken_error(ctx, spec.id, shard).is_some()
+    {
+        ctx.request.attempt = Attempt::Withdraw;
+    }
 }
 
 /// After a slow unit, the expiries of the next one must not count from the beginning of the turn. Within a unit time
-/// stands still.
+/// stands still, so this precedes its parsing.
 #[inline]
-fn advance_time(ctx: &mut Context<'_, '_, '_>) {
+pub fn advance_time(ctx: &mut Context<'_, '_, '_>) {
     if ctx.node.waiting.script.is_none() {
         ctx.node.engine.advance_time(ctx.node.metrics.clock());
     }
 }
 
-#[inline]
-fn run(
+/// Runs the commands of a transaction unless it is withdrawn, and ends the watches of its client.
+fn run_transaction(
     ctx: &mut Context<'_, '_, '_>,
-    unit: &Unit<'_>,
-    execute: impl FnOnce(&mut Context<'_, '_, '_>) -> Flow,
+    plan: &Plan<'_>,
+    exec: &Exec<'_>,
+    handle: Handle,
 ) -> Flow {
-    let (needs, is_withdrawn) = (unit.needs, ctx.request.attempt == Attempt::Withdraw);
-    let shard = match unit.place {
-        Place::Leader(shard) => Some(shard),
-        Place::Node => None,
+    let watched = exec.watched;
+    let again = (exec.queued).map(|queued| move || Again::Transaction(Arc::clone(queued), watched));
+    let plan = Plan {
+        watched,
+        again: again.as_ref().map(|again| again as &dyn Fn() -> Again),
+        ..*plan
     };
-    if let Some(flow) = shard.and_then(|shard| admit::wait(ctx, shard, needs)) {
-        return flow;
-    }
-    let view = view(ctx, unit);
-    let mut running = hold::begin(ctx, unit.spec.id, shard, view, unit.is_single);
-    let mut flow = Flow::Continue;
-    if shard.is_some_and(|shard| once::repeat_reply(ctx, shard)) {
-        running.flags |= REPEATED;
-        blocking::remove_attempts(ctx);
-    } else if let Some(text) = admit::refusal(ctx.node, needs).filter(|_| !is_withdrawn) {
-        refuse(ctx, unit.spec, text);
-        if ctx.node.lifecycle.stopping.accepts_writes() {
-            hold::keep_reply(ctx, &running, false);
+    let flow = run::run(ctx, &plan, |ctx, is_withdrawn| match is_withdrawn {
+        true => {
+            ctx.reply.nil_array();
+            Flow::Continue
         }
-        return flow;
-    } else {
-        flow = execute(ctx);
+        false => execute_parts(ctx, &exec.parts, handle),
+    });
+    if let Some((watcher, _)) = watched.filter(|_| !flow.is_retried()) {
+        ctx.node.end_watches(watcher);
     }
-    if flow.is_unfinished() {
-        return flow;
-    }
-    if !unit.is_single {
-        end_compound(ctx, unit, &running);
-    }
-    if view == View::Latest {
-        running.flags |= flags(ctx, unit, flow);
-        running.read = unit.args.filter(|_| !needs.may_write);
-        // A unit that has logged nothing is a read: without a lease, a committed entry has to confirm it.
-        if let Some(shard) =
-            shard.filter(|_| needs.may_write && !hold::has_written(ctx) && !is_withdrawn)
-            && !admit::has_lease(ctx.node, ctx.net, shard)
-        {
-            let engine = &mut ctx.node.engine;
-            engine.keyspace.open_entry(shard, engine.at_ms());
-            engine.keyspace.see_all();
-            ctx.logged = engine.keyspace.logged();
-        }
-    }
-    hold::end(ctx, &running);
-    if ctx.node.waiting.blocked.queues.has_ready() {
-        blocking::serve(ctx.node, ctx.net);
-    }
-    if flow == Flow::Close && ctx.is_held {
-        Flow::Barrier
-    } else {
-        flow
-    }
+    flow
 }
 
-/// Undoes a unit of several operations if it has exceeded a limit, and adds the messages to its own client.
-fn end_compound(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, running: &hold::Running<'_>) {
-    let space = unit.needs.space.unwrap_or(Space::Little);
-    if let Some(text) = ctx.abort.take().or_else(|| admit::limit_error(ctx, space)) {
-        hold::abort(ctx, running, text);
+fn execute_parts(ctx: &mut Context<'_, '_, '_>, parts: &[Part<'_>], handle: Handle) -> Flow {
+    let (db, mut flow) = (ctx.db, Flow::Continue);
+    ctx.reply.array(parts.len());
+    ctx.in_transaction = true;
+    // The reads were noted for the cache of the client before EXEC, by the mode that it had then.
+    let mut has_new_mode = false;
+    for part in parts {
+        let (spec, args) = (part.spec, part.args);
+        has_new_mode |= matches!(
+            spec.id,
+            CommandId::ClientTracking | CommandId::ClientCaching
+        );
+        if has_new_mode {
+            invalidation::on_command(ctx.node, ctx.conn, spec, args);
+        }
+        let step = part.parse(ctx);
+        flow = flow.or(command::execute_part(ctx, spec, args, &step, handle));
+        if ctx.abort.is_some() {
+            ctx.db = db;
+            break;
+        }
     }
-    if !ctx.pushed.is_empty() {
-        let pushed = std::mem::take(&mut ctx.pushed);
-        ctx.reply.raw(&pushed);
-    }
+    ctx.in_transaction = false;
+    flow
 }
 
-/// What the reads of a unit see. After its own writes, a client sees all writes.
-#[inline]
-fn view(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> View {
-    let follows_write = |ctx: &mut Context<'_, '_, '_>| match ctx.forwarded {
-        Some(forwarded) => forwarded.has_writes,
-        None => ctx.ticket.is_some() || ctx.client().pending.has_writes,
+fn run_watch(
+    ctx: &mut Context<'_, '_, '_>,
+    plan: &Plan<'_>,
+    watcher: Watcher,
+    keys: Args<'_>,
+) -> Flow {
+    let Place::Leader(shard) = plan.place else {
+        unreachable!("watches are kept by a leader");
     };
-    let keyspace = &ctx.node.engine.keyspace;
-    let is_latest = unit.needs.sees_latest
-        || (ctx.request.is_repeated || ctx.request.is_of_balancer()) && unit.place != Place::Node
-        || keyspace.has_uncommitted()
-            && unit.place != Place::Node
-            && (unit.needs.reads_other_keys && keyspace.undo_records() > REWOUND_MAX
-                || follows_write(ctx));
-    if is_latest {
-        View::Latest
-    } else {
-        View::Committed
-    }
-}
-
-/// The flags of the ticket, if the reply to a unit is held.
-#[inline]
-fn flags(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, flow: Flow) -> u16 {
-    let set = |flag: u16, is_set: bool| if is_set { flag } else { 0 };
-    let acks_on_leader = unit.is_unconditional
-        && ctx.node.engine.batches.is_split()
-        && match ctx.forwarded {
-            Some(forwarded) => forwarded.ack_on_leader,
-            None => ctx.client().modes.ack_on_leader,
-        };
-    set(READ, !unit.needs.may_write)
-        | set(BLOCKING, unit.spec.is(flag::BLOCKING))
-        | set(CLOSES, flow == Flow::Close)
-        | set(ACK_ON_LEADER, acks_on_leader)
-}
-
-#[cold]
-fn refuse(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: &str) {
-    match spec.id {
-        CommandId::Exec if text == OUT_OF_MEMORY => ctx.reply.error(&format!(
-            "EXECABORT Transaction discarded because of: {text}"
-        )),
-        CommandId::Exec => ctx.reply.error(text),
-        _ => account::reject(ctx, Some(spec), text.as_bytes()),
-    }
+    let again = || Again::Watch(watcher, OwnedArgs::copy(keys));
+    let plan = Plan {
+        is_single: true,
+        again: Some(&again),
+        ..*plan
+    };
+    run::run(ctx, &plan, |ctx, _| {
+        let (node, db) = (&mut *ctx.node, ctx.db);
+        let leader_term = run::leader_term(node, shard);
+        for key in keys.iter() {
+            let watched = node
+                .engine
+                .keyspace
+                .next_field_expiry(db, key, node.engine.at_ms());
+            node.listeners
+                .watches
+                .add(watcher, leader_term, (db, key.into()), watched);
+        }
+        node.update_recording();
+        ctx.reply.ok();
+        Flow::Continue
+    })
 }
 
 /// Whether a command answers `OK` whatever its keys hold.

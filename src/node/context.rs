@@ -1,6 +1,7 @@
 //! What a command runs with ([`Context`]), and what it returns: how its session continues ([`Flow`]).
 
 use std::io;
+use std::rc::Rc;
 
 use crate::command::data::Command;
 use crate::command::id::CommandId;
@@ -13,14 +14,14 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::{Reply, ReplyFormat};
 
-use super::clients::client::Client;
-use super::clients::client::ReplyMode;
-use super::clients::held::{FORWARDED, SILENT, Ticket};
+use super::clients::blocked::Waiter;
+use super::clients::client::{Client, ReplyMode};
 use super::clients::message::{Message, TaskResult};
-
-use super::Node;
 use super::clients::output;
-use super::peers::request::PendingReply;
+use super::clients::ticket::{Origin, SILENT, Ticket};
+use super::clients::transaction::Watcher;
+use super::peers::messages::Attempt;
+use super::{Node, Stall};
 
 /// How a session continues after a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,10 +48,13 @@ pub enum Flow {
 impl Flow {
     /// Whether the command is accounted for later: when it is retried, or when its reply follows.
     pub fn is_unfinished(self) -> bool {
-        matches!(
-            self,
-            Flow::Pending | Flow::Barrier | Flow::Locked | Flow::Drain
-        )
+        self.is_retried() || matches!(self, Flow::Pending | Flow::Barrier)
+    }
+
+    /// Whether nothing was done, and the command is retried.
+    #[inline]
+    pub fn is_retried(self) -> bool {
+        matches!(self, Flow::Paused | Flow::Locked | Flow::Drain)
     }
 
     /// This flow, unless `other` is stricter.
@@ -98,56 +102,79 @@ pub enum DelayedReply {
     Nothing,
 }
 
-/// A command that another node forwarded.
-#[derive(Debug, Clone, Copy)]
-pub struct ForwardedCommand {
-    /// The sender's id of the request.
-    pub id: u64,
-    /// The shard that the command is restricted to.
-    pub shard: u16,
-    /// Whether this node has forwarded it to itself.
-    pub is_own: bool,
-    /// Whether its client waits for the leader only.
-    pub ack_on_leader: bool,
-    /// Whether its client may wait for a write.
-    pub has_writes: bool,
-    /// Whether earlier commands of other clients wait: then it may not write yet.
-    pub overtakes: bool,
-    /// Id of the client, if the command may wait for elements.
-    pub client: u64,
+/// What a run of a request adds to MONITOR and the statistics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Tally {
+    /// Everything.
+    First {
+        /// Whether it counts in `total_commands_processed`, which only the node of its client does.
+        is_own: bool,
+    },
+    /// Its duration and its error: its call was counted at an earlier run.
+    Again,
+    /// Only the commands of its script: this node has forwarded it to itself, and counts it as the sender.
+    Looped,
 }
 
-/// What the leader does for a blocking command without an element.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Attempt {
-    /// It waits, and executes the command when there is one.
-    #[default]
-    Wait,
-    /// It waits, and notifies the node of the client, which is of an earlier version.
-    Notify,
-    /// It replies with nil, and executes nothing: the command has waited long enough, or EXEC has lost its watches.
-    Withdraw,
+impl Default for Tally {
+    fn default() -> Tally {
+        Tally::First { is_own: true }
+    }
 }
 
-/// The present request.
+impl Tally {
+    /// Whether its call is counted and shown by MONITOR.
+    #[inline]
+    pub fn counts(self) -> bool {
+        matches!(self, Tally::First { .. })
+    }
+}
+
+/// The present request. Its entrance states these facts, so that the executor need not know its origin.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Request {
+    /// The place of its reply; `None` while it runs in the session of its client, and may be answered at once.
+    pub ticket: Option<Ticket>,
     /// Its length in bytes; 0 after it was added to the pending ones.
     pub bytes: usize,
+    /// The id of its client; 0 if it cannot wait for elements.
+    pub client: u64,
+    /// The id under which another node has forwarded it, by which that node knows its own changes; or 0.
+    pub serial: u64,
     /// Its id, with which it may be repeated at another leader.
     pub id: Option<RequestId>,
+    /// The guard of its connection. It does not write after that is fenced.
+    pub guard: Option<RequestId>,
     /// Whether it may have been executed before.
     pub is_repeated: bool,
+    /// Whether its reply must be committed even without an effect: an earlier attempt may still arrive, and a later
+    /// write may reach the next leader although the sender has not got this reply.
+    pub must_commit: bool,
+    /// Whether its client may wait for an earlier write, which it must see.
+    pub follows_write: bool,
+    /// Whether its client waits for the leader's log only.
+    pub acks_on_leader: bool,
     /// The kind of attempt, if it blocks.
     pub attempt: Attempt,
+    /// How it is counted.
+    pub tally: Tally,
 }
 
 impl Request {
-    /// Whether a balancer has numbered it. Its reply must be committed even without an effect: an earlier attempt may
-    /// still arrive, and a later write may reach the next leader although the balancer has not got this reply.
+    /// A request with this id.
     #[inline]
-    pub fn is_of_balancer(&self) -> bool {
-        self.id.is_some_and(RequestId::is_of_balancer)
+    pub fn with_id(id: Option<RequestId>) -> Request {
+        Request {
+            id,
+            must_commit: id.is_some_and(RequestId::is_of_balancer),
+            ..Request::default()
+        }
+    }
+
+    /// Whether it sees uncommitted writes even if it only reads: its reply has to fit its place in the log.
+    #[inline]
+    pub fn sees_latest(&self) -> bool {
+        self.must_commit || self.is_repeated
     }
 }
 
@@ -180,14 +207,14 @@ pub struct Context<'c, 'n, 'o> {
     pub db: u8,
     /// The present request.
     pub request: Request,
+    /// If a balancer repeats that request: the encoded numbers of all that it repeats for the same client.
+    pub pipeline: Option<Rc<[u8]>>,
     /// Whether a person may have typed the command: errors then explain more than Redis's.
     pub is_typed: bool,
     /// Messages to send after the reply of EXEC.
     pub pushed: Vec<u8>,
-    /// The forwarded command, if it is one.
-    pub forwarded: Option<ForwardedCommand>,
-    /// Where the reply goes, if the command runs again without its session.
-    pub ticket: Option<Ticket>,
+    /// What the present unit waits for, if it was not admitted.
+    pub stall: Option<Stall>,
     /// The scope of the present unit.
     pub scope: Scope,
     /// [`Keyspace::logged`](crate::engine::keyspace::Keyspace::logged) when the unit began.
@@ -217,10 +244,10 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             db: 0,
             in_script: false,
             request: Request::default(),
+            pipeline: None,
             is_typed: false,
             pushed: Vec::new(),
-            forwarded: None,
-            ticket: None,
+            stall: None,
             scope: Scope::default(),
             logged: 0,
             abort: None,
@@ -236,10 +263,20 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
         out: &'o mut Vec<u8>,
         ticket: Ticket,
     ) -> Context<'c, 'n, 'o> {
-        let reply =
-            Reply::new(out, ticket.format).with_bytes_max(node.config.options.output_bytes_max);
+        let reply = node.reply(out, ticket.format, 2);
         let mut ctx = Context::new(node, net, reply, ticket.conn);
-        (ctx.db, ctx.request.id, ctx.ticket) = (ticket.db, ticket.id, Some(ticket));
+        ctx.db = ticket.db;
+        ctx.request = Request {
+            ticket: Some(ticket),
+            guard: ctx
+                .node
+                .clients
+                .get(ticket.conn)
+                .and_then(|client| client.connection.guard),
+            follows_write: true,
+            tally: Tally::Again,
+            ..Request::with_id(ticket.id)
+        };
         ctx
     }
 
@@ -257,39 +294,40 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             .keep_alive_during(|| interpreter.execute(command, &mut self.reply));
     }
 
-    /// Where the reply to the present command goes. For a client of this node, the caller assigns the number.
+    /// The ticket of the present request of a client of this node, without a number.
     #[inline]
-    pub fn ticket(&mut self, command: CommandId, shard: u16) -> Ticket {
-        if let Some(ticket) = self.ticket {
-            return ticket;
-        }
-        let (number, flags) = match self.forwarded {
-            Some(forwarded) => (forwarded.id, FORWARDED),
-            None => (
-                0,
-                if self.client().modes.replies == ReplyMode::On {
-                    0
-                } else {
-                    SILENT
-                },
-            ),
-        };
+    pub fn new_ticket(&mut self, command: CommandId, shard: u16) -> Ticket {
+        let is_silent = self.client().modes.replies != ReplyMode::On;
         Ticket {
+            origin: Origin::Client,
             conn: self.conn,
-            number,
+            number: 0,
             format: self.reply.format(),
             command,
             db: self.db,
             shard,
-            flags,
+            flags: if is_silent { SILENT } else { 0 },
             id: self.request.id,
         }
     }
 
-    /// Whether the present command runs for a client of this node, in its session.
-    #[inline]
-    pub fn is_in_session(&self) -> bool {
-        self.forwarded.is_none() && self.ticket.is_none()
+    /// Whether replies to earlier requests are pending, for which the present one can [wait](Flow::Drain).
+    pub fn has_earlier_replies(&mut self) -> bool {
+        self.request.ticket.is_none() && self.client().pending.count > 0
+    }
+
+    /// The present client in the queues of blocked clients.
+    pub fn watcher(&self) -> Watcher {
+        Watcher {
+            conn: self.conn,
+            id: self.request.client,
+        }
+    }
+
+    /// Ends the wait of the present client, and returns its earlier attempt of the present command.
+    pub fn remove_attempts(&mut self) -> Option<Waiter> {
+        let (client, id) = (self.watcher(), self.request.id);
+        self.node.waiting.blocked.queues.remove_attempts(client, id)
     }
 
     /// Runs `task` on another thread; the client waits for its result.
@@ -311,10 +349,17 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
         Flow::Continue
     }
 
-    /// Reserves the place of the reply to the present command, which follows later.
-    pub fn reserve_reply(&mut self, command: CommandId) -> PendingReply {
-        let bytes = std::mem::take(&mut self.request.bytes);
-        let (format, conn) = (self.reply.format(), self.conn);
+    /// Counts the present command, whose reply follows later, and returns the place of that reply.
+    pub fn reserve_reply(&mut self, command: CommandId, shard: u16) -> Ticket {
+        self.count(command);
+        if let Some(ticket) = self.request.ticket {
+            return ticket;
+        }
+        let (bytes, ticket) = (
+            std::mem::take(&mut self.request.bytes),
+            self.new_ticket(command, shard),
+        );
+        let sees_latest = self.request.sees_latest();
         let client = self.client();
         client.pending.count += 1;
         client.pending.bytes += bytes;
@@ -324,14 +369,9 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
         }
         // Later reads must not see an earlier state than a command that may see uncommitted writes.
         let may_see_all = spec.is_on_all_keys() || spec.has_key_patterns() || spec.parser.is_none();
-        client.pending.has_writes |= !spec.is(flag::READONLY) || may_see_all;
-        PendingReply {
-            conn,
-            number: client.pending.queue.assign(),
-            is_silent: client.modes.replies != ReplyMode::On,
-            command,
-            format,
-        }
+        client.pending.has_writes |= !spec.is(flag::READONLY) || may_see_all || sees_latest;
+        let number = client.pending.queue.assign();
+        Ticket { number, ..ticket }
     }
 
     /// The record of the client.

@@ -113,21 +113,29 @@ pub fn begin(cx: &mut Cx<'_, Node>, conn: ConnId, dialect: Dialect) {
     advance(cx, transfer);
 }
 
+/// Why a transfer cannot be completed.
+fn failure(cx: &Cx<'_, Node>, transfer: &Transfer) -> Option<&'static str> {
+    let shards = shards_of(cx.app, transfer.conn);
+    let has_failed = |&shard: &u16| cx.app.engine.keyspace.has_snapshot_failed(shard);
+    if transfer.converter.is_some() && shards.is_none() {
+        Some("a replica was replaced")
+    } else if shards.into_iter().flatten().any(has_failed) {
+        Some("no memory for the old values of changed keys")
+    } else {
+        let is_stalled = cx.net.now().saturating_sub(transfer.written_at) > STALL_NANOS_MAX;
+        is_stalled.then_some("it has read nothing for 30 s")
+    }
+}
+
 /// Writes what is converted, or converts the next slice.
 fn advance(cx: &mut Cx<'_, Node>, mut transfer: Transfer) {
     let conn = transfer.conn;
-    let is_lost = transfer.converter.is_some() && shards_of(cx.app, conn).is_none();
-    let is_stalled = cx.net.now().saturating_sub(transfer.written_at) > STALL_NANOS_MAX;
-    if is_lost || is_stalled || cx.app.clients.get(conn).is_none() {
+    let failure = failure(cx, &transfer);
+    if failure.is_some() || cx.app.clients.get(conn).is_none() {
         if shards_of(cx.app, conn).is_some() {
             abandon(cx.app, None);
         }
-        if let Some(client) = cx.app.clients.get(conn) {
-            let reason = if is_lost {
-                "a replica was replaced"
-            } else {
-                "it has read nothing for 30 s"
-            };
+        if let (Some(client), Some(reason)) = (cx.app.clients.get(conn), failure) {
             log::warn!(
                 "closing client {} during SYNC: {reason}",
                 client.connection.peer

@@ -1,10 +1,14 @@
-//! The memory that the process uses, and the part of it that counts for `maxmemory`.
+//! The memory that the process uses, the part of it that counts for `maxmemory`, and the shares of replies and logs.
 
 use crate::config::memory::EvictionOrder;
 use crate::engine::keyspace::memory::Reserved;
+use crate::machine::allocator;
+use crate::reactor::timer::Nanos;
+use crate::shard::state::LogBudget;
 use crate::store::memory::usage::Tracking;
+use crate::wire::reply::{Reply, ReplyFormat};
 
-use super::{Node, process};
+use super::Node;
 
 /// Keys are evicted for memory that is not theirs up to this part of `maxmemory`: evicting more would not free it.
 const OVERHEAD_DIVISOR: usize = 4;
@@ -12,14 +16,25 @@ const OVERHEAD_DIVISOR: usize = 4;
 /// Turns for which a peak of that memory is remembered, roughly.
 const PEAK_TURNS: usize = 128;
 
+/// Time between two measurements while memory is short, and between two divisions of the logs' budget.
+const OFTEN_NANOS: Nanos = 20_000_000;
+/// Time between two measurements otherwise.
+const SELDOM_NANOS: Nanos = 1_000_000_000;
+/// A reply of this length is built however little memory is left.
+const REPLY_BYTES_MIN: usize = 1 << 20;
+/// The logs may take this part of the memory, however little of it is left.
+const LOG_DIVISOR: usize = 32;
+
 impl Node {
     /// Bytes of memory in use: all that the process has allocated, except memory that new keys can use now or soon, and
     /// [what does not count](Self::uncounted_bytes).
     pub fn used_bytes(&self) -> usize {
         let keyspace = &self.engine.keyspace;
         let Reserved { free, removed, .. } = keyspace.reserved();
-        let used =
-            process::allocated_bytes().saturating_sub(free + removed + self.uncounted_bytes());
+        let unused = free + removed + self.uncounted_bytes();
+        // What does not count may have been rounded up by a quarter.
+        let rounding = (self.memory.account.rounding_bytes()).saturating_sub((unused - free) / 4);
+        let used = (allocator::requested_bytes() + rounding).saturating_sub(unused);
         used.max(keyspace.dataset_bytes())
     }
 
@@ -37,8 +52,52 @@ impl Node {
         log + unsent + self.engine.uncommitted_bytes() + lua + sessions
     }
 
+    /// At the end of each turn: updates the account, and what depends on it.
+    pub fn watch_memory(&mut self, now: Nanos) {
+        let memory = &mut self.memory;
+        let interval = match memory.account.is_short() {
+            true => OFTEN_NANOS,
+            false => SELDOM_NANOS,
+        };
+        if now >= memory.measured_at + interval {
+            memory.measured_at = now;
+            // A snapshot copies one string at a time.
+            (memory.account).set_aside(self.engine.keyspace.longest_string());
+            memory.account.measure();
+        }
+        if self.peers.is_some() && now >= memory.divided_at + OFTEN_NANOS {
+            memory.divided_at = now;
+            let budget = self.log_budget();
+            self.engine.keyspace.divide_log_budget(budget);
+        }
+        self.measure_overhead();
+    }
+
+    /// What the logs of all shards may keep: at most half of the memory that nothing else needs.
+    fn log_budget(&self) -> LogBudget {
+        let (account, engine) = (&self.memory.account, &self.engine);
+        let own = engine.keyspace.kept_log_bytes() + engine.unwritten_bytes();
+        let half = |left: isize| {
+            (own.saturating_add_signed(left) / 2).max(account.bytes_max() / LOG_DIVISOR)
+        };
+        let wanted = LogBudget::of_data(engine.keyspace.memory_bytes());
+        LogBudget {
+            kept: wanted.kept.min(half(account.room())),
+            needed: wanted.needed.min(half(account.spare())),
+        }
+    }
+
+    /// A writer for replies within `client-output-limit`, of which the process has memory for so many `copies`.
+    #[inline]
+    pub fn reply<'o>(&self, out: &'o mut Vec<u8>, format: ReplyFormat, copies: usize) -> Reply<'o> {
+        let copied_max = (self.memory.account.spare_bytes() / copies).max(REPLY_BYTES_MIN);
+        Reply::new(out, format)
+            .with_bytes_max(self.config.options.output_bytes_max)
+            .with_copied_max(copied_max)
+    }
+
     /// Measures the memory that keys and values do not take. Once a turn, because it takes longer than a command.
-    pub fn measure_overhead(&mut self) {
+    fn measure_overhead(&mut self) {
         let limit = &self.config.options.memory;
         if limit.bytes_max == 0 {
             return;
@@ -70,6 +129,7 @@ impl Node {
     pub(super) fn configure_memory(&mut self) {
         self.set_tracking();
         self.memory.candidates.clear();
+        (self.memory.account).set_target(self.config.options.memory.bytes_max);
         self.measure_overhead();
     }
 

@@ -6,9 +6,9 @@
 //! - [`clients`]: their records, the order of their replies, and what waits for a commit or for elements.
 //! - [`auth`]: their users, rights and passwords. [`pubsub`]: what they listen to, and what they have in their caches.
 //! - [`functions`]: function libraries. [`long_script`]: a script that takes long. [`memory`]: `maxmemory`.
-//! - [`catalog`]: stored users, functions, tables and settings.
+//! - [`catalog`]: stored users, functions, tables and settings. [`migrating`]: the keys that MIGRATE is sending.
 //! - [`sql`]: SQL, which another process computes.
-//! - [`stats`], [`process`]: what is measured and reported.
+//! - [`stats`]: what is measured and reported.
 //! - [`peers`]: the other nodes of the cluster.
 //! - [`context`]: what a command runs with, and what it returns.
 //!
@@ -23,20 +23,22 @@ pub mod dump;
 pub mod functions;
 pub mod long_script;
 pub mod memory;
+pub mod migrating;
 pub mod peers;
 pub mod prefetch;
-pub mod process;
 pub mod pubsub;
 pub mod sql;
 pub mod stats;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::Range;
 
 use crate::access::token::TokenKeys;
 use crate::access::user::User;
+use crate::command::route::Owners;
 use crate::config::Options;
+use crate::config::streams::StreamSettings;
 use crate::config::values::{Origin, Values};
 use crate::data::files::{self, Files};
 use crate::data::identity::Identity;
@@ -45,6 +47,7 @@ use crate::engine::eviction::Candidates;
 use crate::engine::keyspace::Keyspace;
 use crate::engine::snapshots::Policy;
 use crate::engine::startup::LoadOptions;
+use crate::machine::account::Account;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::{Nanos, TimerId};
@@ -58,9 +61,12 @@ use auth::users::Access;
 use catalog::state::CatalogState;
 use clients::blocked::Blocked;
 use clients::client::Clients;
-use clients::held::{Held, Notice, Ticket};
+use clients::fences::Fences;
+use clients::held::{Held, Notice};
 use clients::message::{Message, TaskResult};
 use clients::reply_queue::Corks;
+use clients::ticket::Ticket;
+use clients::transaction::Watcher;
 use clients::transaction::Watches;
 use long_script::state::LongScript;
 use peers::Peers;
@@ -68,7 +74,7 @@ use peers::secrets::ClusterSecrets;
 use pubsub::event_classes::EventClasses;
 use pubsub::subscribers::PubSub;
 use pubsub::tails::Tails;
-use pubsub::tracking::Tracking;
+use pubsub::tracking::{Tracking, Writer};
 use sql::queries::state::Queries;
 use stats::metrics::Metrics;
 
@@ -84,8 +90,6 @@ pub struct Config {
     pub seed: u64,
     /// Clients for which the process has descriptors.
     pub clients_max: usize,
-    /// The memory that the process may use, in bytes; `usize::MAX`: unknown.
-    pub memory_bytes_max: usize,
 }
 
 /// Progress of a stop.
@@ -112,6 +116,8 @@ impl Stopping {
 pub struct Lifecycle {
     /// Progress of a stop.
     pub stopping: Stopping,
+    /// When a client last got `MOVED` because of it, or the handover last kept clients from getting that.
+    pub redirected_at: Option<Nanos>,
     /// Why the process must end with an error.
     pub fatal: Option<String>,
     /// The data directory until it is loaded.
@@ -124,8 +130,10 @@ pub struct Lifecycle {
     pub listening: SocketAddr,
     /// The port for HTTP; 0: there is none.
     pub http_port: u16,
-    /// When the certificate in use expires, in Unix milliseconds.
+    /// When the first of the certificates in use expires, in Unix milliseconds.
     pub certificate_expires_ms: Option<u64>,
+    /// How often certificates were loaded.
+    pub certificate_loads: u64,
     /// Version of the protocol between nodes.
     pub peer_version: u32,
     /// The id of its process.
@@ -179,6 +187,8 @@ pub struct Jobs {
 pub struct Waiting {
     /// Sessions whose next command is not admitted yet.
     pub stalled: Vec<(ConnId, Stall)>,
+    /// By shard: from when to when its lease was needed in vain.
+    pub leaseless: BTreeMap<u16, Range<Nanos>>,
     /// Replies to be computed on another thread.
     pub jobs: Jobs,
     /// The present pause.
@@ -189,6 +199,8 @@ pub struct Waiting {
     pub corks: Corks,
     /// Commands that wait for elements.
     pub blocked: Blocked,
+    /// Fences that wait for the next unit of their balancer.
+    pub fences: Fences,
     /// Clients that wait for snapshots of all shards.
     pub snapshots: Vec<ConnId>,
     /// Clients that wait for a backup, with its name.
@@ -199,6 +211,8 @@ pub struct Waiting {
     pub script: Option<LongScript>,
     /// SQL queries.
     pub queries: Queries,
+    /// The keys of migrations that wait for their targets.
+    pub migrating: migrating::Migrating,
 }
 
 /// What clients listen to.
@@ -308,10 +322,10 @@ impl Node {
                 options: options.clone(),
                 seed,
                 clients_max: usize::MAX,
-                memory_bytes_max: usize::MAX,
             },
             lifecycle: Lifecycle {
                 stopping: Stopping::No,
+                redirected_at: None,
                 fatal: None,
                 files: None,
                 name: run_id.clone(),
@@ -319,6 +333,7 @@ impl Node {
                 listening: SocketAddr::from(([0, 0, 0, 0], 0)),
                 http_port: 0,
                 certificate_expires_ms: None,
+                certificate_loads: 0,
                 peer_version: peers::VERSION,
                 process_id: std::process::id(),
                 executable: std::env::current_exe().unwrap_or_default(),
@@ -349,8 +364,8 @@ impl Node {
     }
 
     /// Sets the memory that the process may use, from which the default limits of client buffers are derived.
-    pub fn with_memory_bytes_max(mut self, bytes_max: usize) -> Node {
-        self.config.memory_bytes_max = bytes_max;
+    pub fn with_memory(mut self, account: Account) -> Node {
+        self.memory.account = account;
         let (values, options) = (self.config.own.clone(), self.config.options.clone());
         self.apply_config(values, options);
         self
@@ -427,7 +442,7 @@ impl Node {
             // Always valid: it is lower than the valid value before.
             let _ = values.set("maxclients", &clients_max.to_string(), Origin::Default);
         }
-        options.fit_to_memory(&mut values, self.config.memory_bytes_max);
+        options.fit_to_memory(&mut values, self.memory.account.bytes_max());
         self.listeners.key_events = EventClasses::parse(&options.notify_keyspace_events);
         let has_short_threshold = options.slowlog_threshold_us.is_some_and(|us| us < 1_000);
         self.metrics.command_logs.configure(&values);
@@ -436,6 +451,9 @@ impl Node {
             || options.latency_threshold_ms.is_some()
             || self.metrics.slots.is_measuring();
         self.engine.slow_disk_ms = options.slow_disk_ms;
+        self.engine.keyspace.streams = StreamSettings::read(&values);
+        self.access
+            .set_log_len(values.get("acllog-max-len").parse().unwrap_or_default());
         self.config.values = values;
         self.config.options = options;
         self.configure_memory();
@@ -500,6 +518,12 @@ impl Node {
                 .unwrap_or(!has_one_address)
     }
 
+    /// Which shard has which keys.
+    #[inline]
+    pub fn owners(&self) -> Owners {
+        Owners::new(self.engine.keyspace.count())
+    }
+
     /// Whether the leadership of a shard is being transferred, or about to be.
     pub fn is_transferring(&self, shard: u16) -> bool {
         let peers = self.peers.as_ref();
@@ -520,7 +544,7 @@ impl Node {
                 let batch = self.engine.hold(shard, 0, 0);
                 batch
                     .into_iter()
-                    .for_each(|batch| batch.held.notices.push(Notice::AllChanged));
+                    .for_each(|batch| batch.held.notices.push(Notice::AllChanged(Writer::NONE)));
             }
         }
         let mut remote = peers
@@ -565,6 +589,15 @@ impl Node {
         }
     }
 
+    /// Ends the watches of a client. Returns false if this node does not keep them.
+    pub fn end_watches(&mut self, watcher: Watcher) -> bool {
+        let is_kept = self.listeners.watches.remove(watcher);
+        if is_kept {
+            self.update_recording();
+        }
+        is_kept
+    }
+
     /// Removes the client of a closed connection.
     pub fn remove_client(&mut self, conn: ConnId) {
         let Some(client) = self.clients.remove(conn) else {
@@ -573,10 +606,7 @@ impl Node {
         if let Some(subscriptions) = &client.subscriptions {
             self.listeners.pubsub.remove_all(subscriptions, conn);
         }
-        if !client.watched.keys.is_empty() {
-            self.listeners.watches.remove(&client.watched.keys, conn);
-            self.update_recording();
-        }
+        self.end_watches(client.watcher());
         if let Some(tracking) = &client.tracking {
             self.listeners.tracking.remove(conn, &tracking.prefixes);
             self.update_recording();
@@ -591,6 +621,12 @@ impl Node {
 /// The state of the memory.
 #[derive(Default)]
 pub struct Memory {
+    /// The memory that the process may still take.
+    pub account: Account,
+    /// The time of the last periodic measurement of the memory.
+    pub(super) measured_at: Nanos,
+    /// When the budget of the logs was last divided.
+    pub(super) divided_at: Nanos,
     /// The next keys to evict.
     pub candidates: Candidates,
     /// Bytes that counted at the end of the last turn, besides keys and values.

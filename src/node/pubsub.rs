@@ -19,6 +19,7 @@ use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
 
 use super::Node;
+use super::clients::client::Client;
 use super::context::Context;
 
 /// The error of a longer pattern than [`PATTERN_BYTES_MAX`](crate::config::PATTERN_BYTES_MAX).
@@ -26,15 +27,29 @@ pub const PATTERN_TOO_LONG: &str = "ERR pattern is longer than 1024 bytes";
 
 /// Sends a message to the subscribers of a channel on this node. Returns their number.
 pub fn publish(ctx: &mut Context<'_, '_, '_>, channel: &[u8], message: &[u8]) -> usize {
-    let receivers = ctx.node.listeners.pubsub.receivers(channel);
+    let mut receivers = ctx.node.listeners.pubsub.receivers(channel);
+    // A client of Sentinel may have subscribed without a password.
+    let is_known = |it: &Client| it.connection.login.is_authenticated;
+    receivers.retain(|(conn, pattern)| {
+        pattern.is_none() || ctx.node.clients.get(*conn).is_some_and(is_known)
+    });
     send(ctx, &receivers, b"message", [channel, message])
 }
 
-/// Sends a message of the node itself to its subscribers. Patterns that begin with `*` do not receive it: in Redis, a
-/// client with such a pattern gets the messages of applications only.
+/// Sends an event of Sentinel to the subscribers of this node. Patterns that begin with `*` receive it only if their
+/// client may expect a sentinel: in Redis, such a pattern gets the messages of applications only.
 pub fn announce(node: &mut Node, net: &mut Net<'_, Node>, channel: &[u8], message: &[u8]) {
+    let mode = node.config.values.get("sentinel-events");
+    let expects_sentinel = |client: &Client| {
+        let labels = client.connection.labels.as_deref();
+        let is_lettuce = labels.is_some_and(|it| it.library.starts_with(b"Lettuce"));
+        mode == "all" || !client.connection.login.is_authenticated || mode == "auto" && is_lettuce
+    };
     let mut receivers = node.listeners.pubsub.receivers(channel);
-    receivers.retain(|(_, pattern)| !pattern.as_ref().is_some_and(|it| it.starts_with(b"*")));
+    receivers.retain(|(conn, pattern)| {
+        !pattern.as_ref().is_some_and(|it| it.starts_with(b"*"))
+            || node.clients.get(*conn).is_some_and(expects_sentinel)
+    });
     let mut unused = Vec::new();
     let mut ctx = Context::new(node, net, Reply::discarded(&mut unused), ConnId::NONE);
     send(&mut ctx, &receivers, b"message", [channel, message]);

@@ -8,35 +8,40 @@ pub mod log_output;
 pub mod manual;
 pub mod reload;
 pub mod sql_engine;
+mod systemd;
 pub mod unix_socket;
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 use std::net::SocketAddr;
-use std::process::exit;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, exit};
 use std::time::Duration;
 
-use sd_notify::NotifyState;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::access::token::TokenKeys;
 use crate::config::renamed;
+use crate::config::unix_socket::UnixSocket;
 use crate::config::values::{self, Values};
-use crate::config::{Options, UnixSocket};
+use crate::config::{Options, TlsFiles};
 use crate::data::files::Files;
 use crate::data::opening::{self, kernel_entropy};
 use crate::disk::real::Lock;
+use crate::machine::account::Account;
+use crate::machine::allocator::SPARING_VARIABLES;
+use crate::machine::usage::Memory;
 use crate::node::Node;
 use crate::node::peers::secrets::ClusterSecrets;
-use crate::node::process::memory_bytes_max;
 use crate::reactor::Reactor;
 use crate::reactor::app::Cx;
 use crate::reactor::backend::Backend;
 use crate::reactor::limits::raise_descriptor_limit;
 use crate::reactor::mio_backend::MioBackend;
-use crate::tls;
+use crate::tls::watch::Watch;
 
+use crate::server::certificates;
 use crate::server::entrance::Port;
 use crate::server::session::SessionFactory;
 use crate::server::shutdown;
@@ -103,6 +108,7 @@ fn print_and_exit(text: &str) -> ! {
 
 /// Runs a node with these command-line arguments until it stops.
 pub fn run(args: &[String]) -> ! {
+    spare_address_space();
     let flags = values::flags();
     let matches = renamed::parse_flags(&flags, args).unwrap_or_else(|error| {
         let error = values::flag_error(&error);
@@ -120,6 +126,25 @@ pub fn run(args: &[String]) -> ! {
     }
     let (values, options) = configuration(&matches);
     serve(values, options, args.to_vec())
+}
+
+/// Under `ulimit -v` or `-d`, replaces the process by one whose allocators reserve nothing ahead: that would count.
+fn spare_address_space() {
+    let is_absent = |(name, _): &(&str, &str)| std::env::var_os(name).is_none();
+    let variables: Vec<_> = SPARING_VARIABLES.into_iter().filter(is_absent).collect();
+    if variables.is_empty() || !Memory::limits().limits_address_space() {
+        return;
+    }
+    let mut args = std::env::args_os();
+    let error = std::env::current_exe().map_or_else(
+        |error| error,
+        |program| {
+            let mut command = Command::new(program);
+            command.arg0(args.next().unwrap_or_default());
+            command.args(args).envs(variables).exec()
+        },
+    );
+    eprintln!("marline: cannot adapt the allocator to ulimit: {error}");
 }
 
 /// Reads the configuration and starts the log. Ends the process if it is invalid, or was only to be printed or
@@ -163,11 +188,10 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
     let mut backend = backend.unwrap_or_else(|error| fail(EXIT_FAILURE, error));
     let opened = open_data(&options, backend.wall_ms());
     let reload = Reload::new(args, options.clone());
-    let tls = options.tls.as_ref().map(|files| {
-        tls::load(files, options.tls_policy, !options.is_standalone())
-            .unwrap_or_else(|error| fail(EXIT_CONFIG, format!("tls-cert: {error}")))
-    });
-    let is_encrypted = tls.is_some();
+    let tls_paths = options.tls.iter().flat_map(TlsFiles::paths);
+    let watch = Watch::new(&tls_paths.collect::<Vec<_>>());
+    let tls = certificates::load(&options)
+        .unwrap_or_else(|error| fail(EXIT_CONFIG, format!("tls-cert: {error}")));
     let mut node = create_node(values, options, seed);
     if let Some((files, _)) = &opened {
         node = node.with_files(files.clone());
@@ -176,19 +200,19 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
         let error = format!("cannot listen on {address}: {error}; --port selects another port");
         fail(EXIT_FAILURE, error)
     });
-    let (ip, port) = (address.ip(), address.port());
-    let hint = match is_encrypted {
-        true => format!("marline cli --tls-ca FILE -h {ip} -p {port}"),
-        false => format!("nc {ip} {port}"),
-    };
+    let hint = client_command(address, tls.is_some());
     if let Some(loaded) = tls {
-        reactor.with(|cx| reload::use_certificate(cx, loaded));
+        reactor.with(|cx| certificates::apply(cx.app, &mut cx.net, loaded));
     }
     if let Some(socket) = &unix_socket {
         listen_unix(&mut reactor, socket);
     }
     if let Some(port) = http_port {
-        listen_http(&mut reactor, SocketAddr::new(ip, port), is_http_chosen);
+        listen_http(
+            &mut reactor,
+            SocketAddr::new(address.ip(), port),
+            is_http_chosen,
+        );
     }
     if let Err(error) = sql_engine::start(&mut reactor) {
         fail(
@@ -196,6 +220,7 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
             format!("cannot start the SQL engine: {error}"),
         );
     }
+    Reload::watch(watch, reactor.remote());
     handle_signals(&reactor, reload);
     reactor.with(notify_when_ready);
     let version = env!("CARGO_PKG_VERSION");
@@ -223,6 +248,15 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
     exit(code);
 }
 
+/// A command that connects to the node.
+fn client_command(address: SocketAddr, is_encrypted: bool) -> String {
+    let (ip, port) = (address.ip(), address.port());
+    match is_encrypted {
+        true => format!("marline cli --tls-ca FILE -h {ip} -p {port}"),
+        false => format!("nc {ip} {port}"),
+    }
+}
+
 /// A node with the users, secrets and keys of its files. Ends the process if one is invalid.
 fn create_node(values: Values, options: Options, seed: u64) -> Node {
     let descriptors = raise_descriptor_limit();
@@ -240,7 +274,7 @@ fn create_node(values: Values, options: Options, seed: u64) -> Node {
     });
     let node = Node::new(values, options, seed)
         .with_clients_max(clients_max)
-        .with_memory_bytes_max(memory_bytes_max())
+        .with_memory(Account::new(Memory::limits()))
         .with_password_key(password_key)
         .with_token_keys(token_keys.unwrap_or_default())
         .with_users(users);
@@ -286,8 +320,8 @@ fn listen_http(reactor: &mut Reactor<MioBackend, Node>, addr: SocketAddr, is_cho
 fn notify_when_ready(cx: &mut Cx<'_, Node>) {
     if cx.app.is_loading() {
         cx.net.call_later(LOADING_INTERVAL, notify_when_ready);
-    } else if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
-        log::warn!("cannot notify systemd: {error}");
+    } else {
+        systemd::notify("READY=1");
     }
 }
 
@@ -303,6 +337,13 @@ fn handle_signals(reactor: &Reactor<MioBackend, Node>, mut reload: Reload) {
             return;
         }
     };
+    let (hangups, received) = std::sync::mpsc::channel();
+    let reloading = reactor.remote();
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a reload waits for files and for the event loop, which must not delay other signals"
+    )]
+    std::thread::spawn(move || received.iter().for_each(|()| reload.run(&reloading)));
     #[expect(
         clippy::disallowed_methods,
         reason = "this thread only waits for signals"
@@ -311,7 +352,7 @@ fn handle_signals(reactor: &Reactor<MioBackend, Node>, mut reload: Reload) {
         let mut is_stopping = false;
         for signal in signals.forever() {
             if signal == SIGHUP {
-                reload.run(&remote);
+                let _ = hangups.send(());
                 continue;
             }
             if std::mem::replace(&mut is_stopping, true) {
@@ -322,7 +363,7 @@ fn handle_signals(reactor: &Reactor<MioBackend, Node>, mut reload: Reload) {
             log::info!(
                 "stopping: accepting no clients, sending outstanding replies; a second signal stops at once"
             );
-            let _ = sd_notify::notify(&[NotifyState::Stopping]);
+            systemd::notify("STOPPING=1");
             remote.call(|cx| shutdown::stop(cx.app, &mut cx.net));
         }
     });

@@ -4,6 +4,7 @@
 //! changed stays, unless the file has the option, too, and it is not a shared setting.
 
 use std::path::Path;
+use std::sync::mpsc;
 
 use getopts::Matches;
 
@@ -18,12 +19,11 @@ use crate::data::files::IDENTITY;
 use crate::data::opening::kernel_entropy;
 use crate::node::Node;
 use crate::node::peers::secrets::ClusterSecrets;
-use crate::reactor::app::Cx;
 use crate::reactor::remote::Remote;
 use crate::text;
-use crate::tls;
+use crate::tls::watch::Watch;
 
-use crate::server::user_files;
+use crate::server::{certificates, user_files};
 
 /// Reads the configuration: file, environment and command line.
 ///
@@ -61,6 +61,16 @@ impl Reload {
         has_config || options.tls.is_some() || files.into_iter().any(Option::is_some)
     }
 
+    /// Reads the certificates again whenever they change.
+    pub fn watch(certificates: Watch, remote: Remote<Node>) {
+        let asked = remote.clone();
+        let paths = move || {
+            let files = options_in_effect(&asked).and_then(|options| options.tls);
+            files.iter().flat_map(TlsFiles::paths).collect()
+        };
+        certificates.start(paths, move || reload_certificates(&remote));
+    }
+
     /// Reads them again.
     pub fn run(&mut self, remote: &Remote<Node>) {
         let had_users = self.options.has_users();
@@ -74,9 +84,7 @@ impl Reload {
         if let Some(path) = &options.token_keys {
             reload_token_keys(remote, path);
         }
-        if let Some(files) = &options.tls {
-            reload_certificates(remote, files, options);
-        }
+        reload_certificates(remote);
         if had_users || options.has_users() {
             reload_users(remote, options);
         }
@@ -126,6 +134,9 @@ fn apply(node: &mut Node, new: &Values) {
         return;
     }
     match Options::read(&values) {
+        Ok(options) if options.tls.is_some() != node.config.options.tls.is_some() => {
+            log::error!("the configuration is unchanged: TLS begins and ends only with a restart");
+        }
         Ok(options) => {
             node.apply_config(values, options);
             log::info!("changed the configuration: {}", changed.join(", "));
@@ -148,19 +159,29 @@ fn reload_token_keys(remote: &Remote<Node>, path: &Path) {
     }
 }
 
-/// Encrypts new connections with this certificate.
-pub fn use_certificate(cx: &mut Cx<'_, Node>, loaded: tls::Loaded) {
-    cx.app.lifecycle.certificate_expires_ms = Some(loaded.expires_ms);
-    cx.net.set_tls(Some(loaded.config));
+/// The options of the node, after the calls so far: `CONFIG SET` may have changed them. `None`: it has ended.
+fn options_in_effect(remote: &Remote<Node>) -> Option<Options> {
+    let (sender, receiver) = mpsc::channel();
+    remote.call(move |cx| drop(sender.send(cx.app.config.options.clone())));
+    receiver.recv().ok()
 }
 
-fn reload_certificates(remote: &Remote<Node>, files: &TlsFiles, options: &Options) {
-    match tls::load(files, options.tls_policy, !options.is_standalone()) {
-        Ok(loaded) => {
-            remote.call(|cx| use_certificate(cx, loaded));
+/// Reads the certificates again, if there are any. Returns whether they are in use.
+fn reload_certificates(remote: &Remote<Node>) -> bool {
+    let Some(options) = options_in_effect(remote) else {
+        return false;
+    };
+    match (certificates::load(&options), options.tls) {
+        (Ok(Some(loaded)), Some(files)) => {
+            remote.call(|cx| certificates::apply(cx.app, &mut cx.net, loaded));
             log::info!("using the certificate {}", files.certificate.display());
+            true
         }
-        Err(error) => log::error!("the certificates are unchanged: {error}"),
+        (Ok(_), _) => false,
+        (Err(error), _) => {
+            log::error!("the certificates are unchanged: {error}");
+            false
+        }
     }
 }
 

@@ -3,23 +3,27 @@
 //! It is started when the node is ready, and again when it has ended. It ends with the node. Its configuration is JSON
 //! in its environment, which other users of the machine cannot read. It connects to a Unix socket in a directory of its
 //! own, where it also keeps what exceeds its memory. It writes heartbeats to its standard output, and is killed if
-//! they stop, or if the hash seed changes, from which its token is derived.
+//! they stop, or if the hash seed changes, from which its token is derived. When the node has loaded
+//! certificates, it writes the configuration to its standard input as a line.
 
 use std::fs::{self, DirBuilder};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use ring::hmac::{self, HMAC_SHA256, Key};
 use serde_json::json;
 
-use crate::config::{Options, UnixSocket};
+use crate::config::Options;
+use crate::config::unix_socket::UnixSocket;
+use crate::machine::account;
+use crate::machine::usage::Memory;
 use crate::node::Node;
 use crate::node::sql::queries;
 use crate::reactor::Reactor;
@@ -41,8 +45,8 @@ const READY_INTERVAL: Duration = Duration::from_millis(200);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// Time without a heartbeat after which the engine is killed.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time between two checks whether the hash seed has changed.
-const SEED_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two checks whether the hash seed or the certificates have changed.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest path of a Unix socket on Linux and macOS, in bytes.
 const SOCKET_PATH_MAX: usize = 100;
 
@@ -65,6 +69,7 @@ pub fn start(reactor: &mut Reactor<MioBackend, Node>) -> io::Result<()> {
     let unix = UnixSocket {
         path: path.clone(),
         mode: Some(0o600),
+        group: None,
     };
     let factory = SessionFactory {
         unix_socket: Some(path.as_str().into()),
@@ -131,13 +136,8 @@ fn start_when_ready(cx: &mut Cx<'_, Node>, launch: Arc<Launch>) {
     }
     let configuration = configuration(cx.app, &launch.directory);
     let (sender, updates) = mpsc::channel();
-    if cx.app.is_clustered() {
-        watch_seed(
-            cx,
-            cx.app.engine.hash_seed(),
-            launch.directory.clone(),
-            sender,
-        );
+    if cx.app.is_clustered() || cx.app.config.options.tls.is_some() {
+        watch(cx, secrets(cx.app), launch.directory.clone(), sender);
     }
     #[expect(
         clippy::disallowed_methods,
@@ -146,17 +146,32 @@ fn start_when_ready(cx: &mut Cx<'_, Node>, launch: Arc<Launch>) {
     std::thread::spawn(move || run(&launch, configuration, &updates));
 }
 
-/// Sends a new configuration whenever the hash seed differs from the `known` one.
-fn watch_seed(
+/// A new configuration.
+struct Update {
+    configuration: String,
+    needs_restart: bool,
+}
+
+/// The hash seed, and how often certificates were loaded.
+fn secrets(node: &Node) -> (HashSeed, u64) {
+    (node.engine.hash_seed(), node.lifecycle.certificate_loads)
+}
+
+/// Sends a new configuration whenever the [`secrets`] differ from the `known` ones.
+fn watch(
     cx: &mut Cx<'_, Node>,
-    known: HashSeed,
+    known: (HashSeed, u64),
     directory: PathBuf,
-    updates: mpsc::Sender<String>,
+    updates: mpsc::Sender<Update>,
 ) {
-    let seed = cx.app.engine.hash_seed();
-    if seed == known || updates.send(configuration(cx.app, &directory)).is_ok() {
-        cx.net.call_later(SEED_INTERVAL, move |cx| {
-            watch_seed(cx, seed, directory, updates);
+    let present = secrets(cx.app);
+    let update = || Update {
+        configuration: configuration(cx.app, &directory),
+        needs_restart: present.0 != known.0,
+    };
+    if present == known || updates.send(update()).is_ok() {
+        cx.net.call_later(WATCH_INTERVAL, move |cx| {
+            watch(cx, present, directory, updates);
         });
     }
 }
@@ -172,6 +187,7 @@ fn configuration(node: &Node, directory: &Path) -> String {
     let tls = options.tls.as_ref().map(|files| {
         json!({"certificate": files.certificate, "key": files.key, "authorities": files.authorities})
     });
+    let resident = Memory::limits().resident;
     let configuration = json!({
         "socket": directory.join("socket"),
         "directory": directory,
@@ -179,6 +195,7 @@ fn configuration(node: &Node, directory: &Path) -> String {
         "token": hex.collect::<String>(),
         "tls": tls,
         "memory": options.sql.memory,
+        "memory_with_node": resident - account::reserve_of(resident),
         "timeout": options.sql.timeout.as_secs(),
         "input": options.sql.directories,
         "output": options.sql.output,
@@ -187,7 +204,7 @@ fn configuration(node: &Node, directory: &Path) -> String {
 }
 
 /// Runs the engine until the node ends.
-fn run(launch: &Launch, mut configuration: String, updates: &mpsc::Receiver<String>) {
+fn run(launch: &Launch, mut configuration: String, updates: &mpsc::Receiver<Update>) {
     loop {
         let how = supervise(&launch.program, &mut configuration, updates)
             .unwrap_or_else(|error| error.to_string());
@@ -206,12 +223,13 @@ fn run(launch: &Launch, mut configuration: String, updates: &mpsc::Receiver<Stri
 fn supervise(
     program: &Path,
     configuration: &mut String,
-    updates: &mpsc::Receiver<String>,
+    updates: &mpsc::Receiver<Update>,
 ) -> io::Result<String> {
     let (mut heartbeats, output) = UnixStream::pair()?;
     heartbeats.set_read_timeout(Some(HEARTBEAT_TIMEOUT))?;
     let mut process = Command::new(program)
         .env(CONFIGURATION, &configuration)
+        .stdin(Stdio::piped())
         .stdout(OwnedFd::from(output))
         .spawn()?;
     let reason = loop {
@@ -222,9 +240,18 @@ fn supervise(
             }
             _ => {}
         }
-        if let Some(latest) = updates.try_iter().last() {
-            *configuration = latest;
-            break "stopped because the hash seed has changed".to_owned();
+        if let Ok(update) = updates.try_recv() {
+            *configuration = update.configuration;
+            if update.needs_restart {
+                break "stopped because the hash seed has changed".to_owned();
+            }
+            if let Some(Err(error)) = process
+                .stdin
+                .as_mut()
+                .map(|it| writeln!(it, "{configuration}"))
+            {
+                break format!("it takes no certificates: {error}");
+            }
         }
     };
     process.kill()?;

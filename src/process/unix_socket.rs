@@ -5,12 +5,13 @@
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::os::unix::net::{UnixListener, UnixStream};
 
+use nix::unistd::Group;
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use crate::config::UnixSocket;
+use crate::config::unix_socket::UnixSocket;
 
 /// Listens on a Unix socket.
 ///
@@ -26,6 +27,11 @@ pub fn listen(unix: &UnixSocket, backlog: u32) -> io::Result<UnixListener> {
             socket.bind(&address)?;
         }
         bound => bound?,
+    }
+    if let Some(name) = &unix.group {
+        let group = Group::from_name(name)?;
+        let group = group.ok_or_else(|| io::Error::other(format!("there is no group {name}")))?;
+        chown(path, None, Some(group.gid.as_raw()))?;
     }
     if let Some(mode) = unix.mode {
         fs::set_permissions(path, Permissions::from_mode(mode))?;
@@ -57,7 +63,14 @@ mod tests {
         let _ = fs::remove_file(path);
         let listen = |mode| {
             let path = path.to_owned();
-            listen(&UnixSocket { path, mode }, 5)
+            listen(
+                &UnixSocket {
+                    path,
+                    mode,
+                    group: None,
+                },
+                5,
+            )
         };
         let first = listen(Some(0o600)).expect("a new file");
         let mode = fs::metadata(path).expect("a file").permissions().mode();

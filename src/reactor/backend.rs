@@ -1,7 +1,7 @@
 //! The interface to the operating system.
 //!
 //! The reactor above it (fairness, flushing, timers, closing, line parsing) is the same code over two backends: the
-//! [`MioBackend`](super::mio_backend::MioBackend) in production and the simulated network in `tests/simulation`. The
+//! [`MioBackend`](super::mio_backend::MioBackend) in production and the simulated network in `tests/sim/devices`. The
 //! operations are those of a non-blocking TCP stack.
 //!
 //! **Readiness is edge-triggered.** [`Backend::poll`] reports *changes*. After a readable edge, the reactor may stop
@@ -118,6 +118,11 @@ pub trait Backend: 'static {
     /// Writes as many bytes as the socket accepts.
     fn write(&mut self, stream: Raw, from: &[u8]) -> io::Result<usize>;
 
+    /// A second handle of a stream, through which another thread can write. It is dropped before the stream is closed.
+    fn duplicate(&mut self, _stream: Raw) -> Option<Box<dyn io::Write + Send>> {
+        None
+    }
+
     /// Closes the sending direction. Earlier output is still delivered.
     fn shutdown_write(&mut self, stream: Raw);
 
@@ -126,6 +131,16 @@ pub trait Backend: 'static {
 
     /// Runs `job` on another thread.
     fn spawn(&mut self, lane: Lane, job: Job);
+
+    /// Runs a job that waits for a name server. It may block for many seconds, and should not delay other jobs.
+    fn spawn_lookup(&mut self, job: Job) {
+        self.spawn(Lane::Pool, job);
+    }
+
+    /// Runs a job that only computes. It should not wait for jobs that a disk or a name server delays.
+    fn spawn_computation(&mut self, job: Job) {
+        self.spawn(Lane::Pool, job);
+    }
 
     /// A job that resolves `name`, in the form `host:port`.
     fn lookup(&mut self, name: &str) -> Lookup;

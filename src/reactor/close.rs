@@ -45,6 +45,9 @@ impl<A: App> Turn<'_, A> {
             reason,
             Reason::Aborted | Reason::TimedOut | Reason::Overflow
         );
+        if let Some(pacemaker) = &self.core.keepalives.pacemaker {
+            pacemaker.lines().remove(&id);
+        }
         self.backend.close(conn.raw, reset);
         if conn.alarm_at != NEVER {
             self.core.timers.add_stale();

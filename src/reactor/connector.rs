@@ -4,7 +4,7 @@
 //! [`Net::disconnect`](super::net::Net::disconnect) is called. Each attempt ends with exactly one call: of
 //! `connection_failed`, or of `client_connection_lost` if a protocol was built. Neither runs inside `Net::connect`.
 //!
-//! A host name is resolved before every attempt. Successive attempts use its addresses in turn.
+//! A host name is [resolved](super::names) before every attempt. Successive attempts use its addresses in turn.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ pub enum Target {
 
 impl Target {
     /// The host, without the port.
-    fn host(&self) -> String {
+    pub(super) fn host(&self) -> String {
         match self {
             Target::Addr(addr) => addr.ip().to_string(),
             Target::Name(name) => match name.rsplit_once(':') {
@@ -72,6 +72,8 @@ enum State {
 }
 
 pub(super) struct Connector<A: App> {
+    /// The name that its certificate must have; `None`: it is never encrypted.
+    host: Option<String>,
     target: Target,
     /// Taken out while one of its callbacks runs.
     factory: Option<Box<dyn ClientFactory<A>>>,
@@ -84,8 +86,13 @@ pub(super) struct Connector<A: App> {
 }
 
 impl<A: App> Connector<A> {
-    pub(super) fn new(target: Target, factory: Box<dyn ClientFactory<A>>) -> Self {
+    pub(super) fn new(
+        host: Option<String>,
+        target: Target,
+        factory: Box<dyn ClientFactory<A>>,
+    ) -> Self {
         Connector {
+            host,
             target,
             factory: Some(factory),
             state: State::Waiting,
@@ -140,7 +147,7 @@ impl<A: App> Turn<'_, A> {
         for id in std::mem::take(&mut self.core.dialing) {
             self.dial(id);
         }
-        for (id, addrs) in std::mem::take(&mut self.core.resolved) {
+        for (id, addrs) in std::mem::take(&mut self.core.names.resolved) {
             self.begin_attempt(id, addrs);
         }
         for id in std::mem::take(&mut self.core.connect_events) {
@@ -163,16 +170,15 @@ impl<A: App> Turn<'_, A> {
         }
         match target {
             Target::Addr(addr) => self.begin_attempt(id, Ok(vec![addr])),
-            Target::Name(name) => self.look_up(id, &name),
+            Target::Name(name) => self.look_up(id, name),
         }
     }
 
-    fn look_up(&mut self, id: ConnectorId, name: &str) {
+    fn look_up(&mut self, id: ConnectorId, name: String) {
         if let Some(connector) = self.core.connectors.get_mut(id) {
             connector.state = State::LookingUp;
         }
-        let lookup = self.backend.lookup(name);
-        self.cx(ConnId::NONE).net.defer_lookup(id, lookup);
+        self.cx(ConnId::NONE).net.look_up(id, name);
     }
 
     /// Starts to connect to one of the addresses of a connector.
@@ -227,8 +233,8 @@ impl<A: App> Turn<'_, A> {
                     return;
                 };
                 let connector = self.core.connectors.get_mut(id);
-                let host = connector.map_or(String::new(), |it| it.target.host());
-                if !self.connect_encrypted(conn_id, &host) {
+                let host = connector.map_or(Some(String::new()), |it| it.host.clone());
+                if !host.is_some_and(|host| self.connect_encrypted(conn_id, &host)) {
                     let now = self.core.now;
                     if let Some(conn) = self.core.conns.get_mut(conn_id) {
                         (conn.phase, conn.since, conn.writable) = (Phase::Open, now, true);
@@ -313,9 +319,11 @@ impl<A: App> Turn<'_, A> {
                 self.core.lose(conn);
                 continue;
             }
-            if started {
-                self.with_connector(id, ConnId::NONE, |factory, cx| factory.stop_factory(cx));
+            // A factory may wait for its stop, also if it was never dialed.
+            if !started {
+                self.with_connector(id, ConnId::NONE, |factory, cx| factory.start_factory(cx));
             }
+            self.with_connector(id, ConnId::NONE, |factory, cx| factory.stop_factory(cx));
             self.core.connectors.slots.try_remove(id.index());
         }
     }

@@ -6,8 +6,6 @@
 
 use std::any::Any;
 use std::collections::VecDeque;
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
@@ -19,13 +17,15 @@ use super::conn::{Congestion, Conn, Conns, Phase};
 use super::connector::Connectors;
 use super::id::{ConnId, ConnectorId, PortId};
 use super::limits::Limits;
+use super::names::Names;
 use super::output::BufferPool;
+use super::pacemaker::Pacemaker;
 use super::port::Ports;
 use super::protocol::Reason;
 use super::remote::{Inbox, Item};
 use super::stats::Stats;
 use super::timer::{Due, Entry, NEVER, Nanos, Timers};
-use super::transport::TlsConfig;
+use super::transport::{PreambleLength, TlsConfig};
 use crate::shared::Insertion;
 
 /// Size of the read buffer that all connections share.
@@ -68,10 +68,14 @@ pub(super) struct Keepalives {
     /// When the current turn began; a nested turn does not change it.
     pub(super) turn_started: Nanos,
     pub(super) sent_at: Nanos,
+    /// Started with the first keep-alive, if the backend has real sockets.
+    pub(super) pacemaker: Option<Arc<Pacemaker>>,
 }
 
 pub(super) struct Core<A: App> {
     pub(super) keepalives: Keepalives,
+    /// Finds the bytes that may precede the TLS handshake of an accepted connection.
+    pub(super) preamble: Option<PreambleLength>,
     pub(super) scratch: Scratch<A>,
     /// A nested turn has polled, and may have consumed the wake-up for an item in the inbox.
     pub(super) may_have_missed_wake: bool,
@@ -117,8 +121,8 @@ pub(super) struct Core<A: App> {
     pub(super) paused_ports: Vec<PortId>,
     /// Connectors to dial.
     pub(super) dialing: Vec<ConnectorId>,
-    /// Results of name resolution.
-    pub(super) resolved: Vec<(ConnectorId, io::Result<Vec<SocketAddr>>)>,
+    /// Host names, and the results of their lookups.
+    pub(super) names: Names,
     /// Connecting sockets with an event.
     pub(super) connect_events: Vec<ConnId>,
     /// Connectors to stop.
@@ -130,11 +134,13 @@ pub(super) struct Core<A: App> {
 impl<A: App> Core<A> {
     pub(super) fn new(limits: Limits, inbox: Arc<Inbox<A>>) -> Self {
         Core {
+            preamble: None,
             keepalives: Keepalives {
                 messages: Vec::new(),
                 limit: NEVER,
                 turn_started: 0,
                 sent_at: 0,
+                pacemaker: None,
             },
             scratch: Scratch {
                 read_buffer: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
@@ -173,7 +179,7 @@ impl<A: App> Core<A> {
             closing_ports: Vec::new(),
             paused_ports: Vec::new(),
             dialing: Vec::new(),
-            resolved: Vec::new(),
+            names: Names::default(),
             connect_events: Vec::new(),
             stopping_connectors: Vec::new(),
             failed_attempts: Vec::new(),
@@ -190,7 +196,7 @@ impl<A: App> Core<A> {
             && self.new_ports.is_empty()
             && self.closing_ports.is_empty()
             && self.dialing.is_empty()
-            && self.resolved.is_empty()
+            && self.names.resolved.is_empty()
             && self.connect_events.is_empty()
             && self.stopping_connectors.is_empty()
             && self.failed_attempts.is_empty()

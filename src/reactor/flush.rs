@@ -38,20 +38,13 @@ impl<A: App> Turn<'_, A> {
         if conn.is_terminated() || conn.phase == Phase::Connecting {
             return;
         }
-        let is_encrypted = conn.transport.is_some();
         if conn.congestion == Congestion::New {
             conn.congestion = Congestion::Paused;
             self.call_open(id, |protocol, cx| protocol.pause_producing(cx));
         }
-        match is_encrypted {
-            true => {
-                self.net().write_encrypted(id);
-                let conn = self.core.conns.get_mut(id);
-                if conn.is_some_and(Conn::end_transport) {
-                    self.net().write_encrypted(id);
-                }
-            }
-            false => self.net().write_out(id),
+        self.net().write_to_socket(id);
+        if self.core.conns.get_mut(id).is_some_and(Conn::end_transport) {
+            self.net().write_to_socket(id);
         }
         self.after_write(id);
     }
@@ -106,6 +99,14 @@ impl<A: App> Turn<'_, A> {
 }
 
 impl<A: App> Net<'_, A> {
+    /// Gives the output of a connection to its socket now, so that it precedes what other connections get in this turn.
+    pub fn send_now(&mut self, id: ConnId) {
+        let conn = self.core.conns.get_mut(id);
+        if conn.is_some_and(|conn| conn.dirty && conn.phase != Phase::Connecting) {
+            self.write_to_socket(id);
+        }
+    }
+
     /// Writes until the socket is full, the limit per turn is reached or all output is sent.
     pub(super) fn write_out(&mut self, id: ConnId) {
         let mut left = self.core.limits.write_bytes_per_connection;

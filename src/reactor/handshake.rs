@@ -25,7 +25,10 @@ impl<A: App> Turn<'_, A> {
             return false;
         };
         match Transport::accept(&config.server) {
-            Ok(transport) => self.begin_handshake(id, transport),
+            Ok(mut transport) => {
+                transport.accept_preamble(self.core.preamble);
+                self.begin_handshake(id, transport);
+            }
             Err(error) => self.core.terminate(id, Reason::Tls(error)),
         }
         self.register(id);

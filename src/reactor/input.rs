@@ -92,12 +92,17 @@ impl<A: App> Turn<'_, A> {
         share - left
     }
 
-    /// Returns true if the peer has reset the connection while this process stood still.
-    fn is_abandoned(&mut self, id: ConnId) -> bool {
-        let now = self.backend.now();
+    /// Notes whether this process has stood still. The turn after `SIGCONT` may have no events, and thus no reads.
+    pub(super) fn check_standstill(&mut self, now: Nanos) {
         if now.saturating_sub(self.core.due) > STANDSTILL_NS {
             self.core.stale_input_until = now + STANDSTILL_NS;
         }
+    }
+
+    /// Returns true if the peer has reset the connection while this process stood still.
+    fn is_abandoned(&mut self, id: ConnId) -> bool {
+        let now = self.backend.now();
+        self.check_standstill(now);
         now < self.core.stale_input_until
             && self.core.conns.get(id).is_some_and(|conn| {
                 let result = self.backend.connect_result(conn.raw);

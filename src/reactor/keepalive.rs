@@ -1,13 +1,17 @@
 //! Keep-alives: messages that show a peer that the loop is busy with a long turn, and not dead.
 //!
 //! They are sent between two callbacks, and within one that calls [`Net::keep_alive`]. No protocol is called for them.
+//! If the loop reaches neither, the [pacemaker](super::pacemaker) sends them on each connection without unsent output.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::app::App;
 use super::core::Keepalives;
 use super::id::ConnId;
 use super::net::Net;
+use super::pacemaker::{Line, Pacemaker};
+use super::protocol::Reason;
 use super::timer::{Nanos, nanos};
 use crate::pulse;
 
@@ -21,6 +25,58 @@ impl<A: App> Net<'_, A> {
         let (conns, messages) = (&self.core.conns, &mut self.core.keepalives.messages);
         messages.retain(|&(other, _)| other != id && conns.get(other).is_some());
         messages.push((id, message));
+        let Some(conn) = conns.get(id) else { return };
+        let Some(socket) = self.backend.duplicate(conn.raw) else {
+            return;
+        };
+        let line = Line {
+            socket,
+            encryption: conn.transport.as_ref().map(|it| it.encryption()),
+            message,
+            is_between: false,
+            is_broken: false,
+        };
+        let start = || Pacemaker::start(Duration::from_nanos(INTERVAL));
+        let pacemaker = self.core.keepalives.pacemaker.get_or_insert_with(start);
+        pacemaker.lines().insert(id, line);
+        self.core.mark_dirty(id);
+    }
+
+    /// Runs `work` that may wait for a device, without keep-alives: to its peers, a loop that hangs there has failed.
+    #[doc(hidden)]
+    pub fn without_keepalives<R>(&mut self, work: impl FnOnce() -> R) -> R {
+        self.set_busy(false);
+        let result = work();
+        self.set_busy(true);
+        result
+    }
+
+    /// Records for the pacemaker whether the loop is working on a turn.
+    pub(super) fn set_busy(&mut self, is_busy: bool) {
+        let keepalives = &self.core.keepalives;
+        if let Some(pacemaker) = &keepalives.pacemaker {
+            pacemaker.set_work(
+                u64::from(is_busy) * (self.core.stats.turns + 1),
+                keepalives.limit,
+            );
+        }
+    }
+
+    /// Gives the output of a connection to its socket, as far as that takes it.
+    pub(super) fn write_to_socket(&mut self, id: ConnId) {
+        let pacemaker = self.core.keepalives.pacemaker.as_ref().map(Arc::clone);
+        let mut lines = pacemaker.as_deref().map(Pacemaker::lines);
+        let line = lines.as_mut().and_then(|lines| lines.get_mut(&id));
+        match self.core.conns.get(id) {
+            _ if line.as_ref().is_some_and(|it| it.is_broken) => {
+                self.core.terminate(id, Reason::Aborted);
+            }
+            Some(conn) if conn.transport.is_some() => self.write_encrypted(id),
+            _ => self.write_out(id),
+        }
+        if let (Some(line), Some(conn)) = (line, self.core.conns.get(id)) {
+            line.is_between = conn.output.is_empty() && conn.accepts_output();
+        }
     }
 
     /// Ends the keep-alives of a turn that has lasted for `limit`. By default they never end.
@@ -73,12 +129,8 @@ impl<A: App> Net<'_, A> {
             };
             // A full socket may have drained since the last poll.
             conn.writable = true;
-            let is_encrypted = conn.transport.is_some();
             self.core.write(id, message);
-            match is_encrypted {
-                true => self.write_encrypted(id),
-                false => self.write_out(id),
-            }
+            self.write_to_socket(id);
         }
         true
     }

@@ -39,6 +39,9 @@ const EVENTS_MAX: usize = 1024;
 /// Default number of threads in the pool.
 const THREADS: usize = 4;
 
+/// Number of threads that resolve names.
+const LOOKUP_THREADS: usize = 4;
+
 /// The monotonic clock that counts the time that the machine was suspended. `Instant` does not.
 #[cfg(target_os = "linux")]
 const CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
@@ -65,6 +68,8 @@ pub struct MioBackend {
     reserved: Option<File>,
     pool: Pool,
     disk: Pool,
+    lookups: Pool,
+    computations: Pool,
     rng: fastrand::Rng,
 }
 
@@ -87,6 +92,8 @@ impl MioBackend {
             reserved: open_reserved(),
             pool: Pool::new("pool", threads),
             disk: Pool::new("disk", 1),
+            lookups: Pool::new("lookup", LOOKUP_THREADS),
+            computations: Pool::new("compute", 1),
             rng: fastrand::Rng::with_seed(seed),
         })
     }
@@ -237,6 +244,14 @@ impl Backend for MioBackend {
         stream.write(from)
     }
 
+    fn duplicate(&mut self, stream: Raw) -> Option<Box<dyn Write + Send>> {
+        let socket = self
+            .stream(stream)
+            .and_then(|it| SockRef::from(it).try_clone());
+        let socket = socket.inspect_err(|error| warn!("cannot duplicate a socket: {error}"));
+        Some(Box::new(std::net::TcpStream::from(socket.ok()?)))
+    }
+
     fn shutdown_write(&mut self, stream: Raw) {
         if let Err(error) = self
             .stream(stream)
@@ -247,7 +262,7 @@ impl Backend for MioBackend {
     }
 
     fn close(&mut self, socket: Raw, reset: bool) {
-        // Closing the descriptor removes it from epoll, because it has no duplicates.
+        // Closing the descriptor removes it from epoll, because no duplicate is left.
         if let Some(Sock::Stream(stream)) = self.sockets.try_remove(socket)
             && reset
             && let Err(error) = SockRef::from(&stream).set_linger(Some(Duration::ZERO))
@@ -261,6 +276,14 @@ impl Backend for MioBackend {
             Lane::Pool => self.pool.spawn(job),
             Lane::Disk => self.disk.spawn(job),
         }
+    }
+
+    fn spawn_lookup(&mut self, job: Job) {
+        self.lookups.spawn(job);
+    }
+
+    fn spawn_computation(&mut self, job: Job) {
+        self.computations.spawn(job);
     }
 
     fn lookup(&mut self, name: &str) -> Lookup {

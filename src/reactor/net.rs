@@ -18,17 +18,18 @@ use std::time::Duration;
 use rustls::ClientConfig;
 
 use super::app::{App, Cx};
-use super::backend::{Backend, Lane, Lookup, NO_ADDRESS, Raw};
+use super::backend::{Backend, Job, Lane, NO_ADDRESS, Raw};
 use super::conn::{Congestion, End, PAUSED_BY_PROTOCOL, Phase};
 use super::connector::{Connector, Target};
 use super::core::{Core, Stopping};
 use super::id::{ConnId, ConnectorId, PortId};
 use super::limits::{ListenOptions, OutputLimits};
+use super::names;
 use super::protocol::{ClientFactory, Factory, Reason};
 use super::remote::{Item, Remote};
 use super::stats::Stats;
 use super::timer::{NEVER, Nanos, TimerId, nanos};
-use super::transport::TlsConfig;
+use super::transport::{PreambleLength, TlsConfig};
 use crate::shared::{DEFERRED_FREE_BYTES_MIN, Insertion};
 
 /// The network interface of a callback.
@@ -178,11 +179,16 @@ impl<'a, A: App> Net<'a, A> {
 
     /// Flushes, then closes the sending direction. Reading continues.
     pub fn lose_write_connection(&mut self) {
-        if let Some(conn) = self.core.conns.get_mut(self.me)
+        self.lose_write(self.me);
+    }
+
+    /// [`lose_write_connection`](Self::lose_write_connection) for another connection.
+    pub fn lose_write(&mut self, id: ConnId) {
+        if let Some(conn) = self.core.conns.get_mut(id)
             && conn.accepts_output()
         {
             conn.end = End::Pending;
-            self.core.mark_dirty(self.me);
+            self.core.mark_dirty(id);
         }
     }
 
@@ -285,11 +291,32 @@ impl<'a, A: App> Net<'a, A> {
         target: impl Into<Target>,
         factory: Box<dyn ClientFactory<A>>,
     ) -> ConnectorId {
+        let target = target.into();
+        self.add_connector(Connector::new(Some(target.host()), target, factory))
+    }
+
+    /// The same for a host whose address is known. Its certificate must have the name `host`.
+    pub fn connect_at(
+        &mut self,
+        address: SocketAddr,
+        host: String,
+        factory: Box<dyn ClientFactory<A>>,
+    ) -> ConnectorId {
+        self.add_connector(Connector::new(Some(host), address.into(), factory))
+    }
+
+    /// The same as [`connect`](Self::connect), without TLS even if other connections have it.
+    pub fn connect_plain(
+        &mut self,
+        target: impl Into<Target>,
+        factory: Box<dyn ClientFactory<A>>,
+    ) -> ConnectorId {
+        self.add_connector(Connector::new(None, target.into(), factory))
+    }
+
+    fn add_connector(&mut self, connector: Connector<A>) -> ConnectorId {
         let generation = self.core.conns.next_generation();
-        let id = self
-            .core
-            .connectors
-            .insert(Connector::new(target.into(), factory), generation);
+        let id = self.core.connectors.insert(connector, generation);
         self.core.dialing.push(id);
         id
     }
@@ -339,6 +366,12 @@ impl<'a, A: App> Net<'a, A> {
         self.core.tls = config;
     }
 
+    /// Lets accepted connections begin with unencrypted bytes before TLS, such as the header of a proxy. Their protocol
+    /// receives them as its first input.
+    pub fn accept_preambles(&mut self, length: PreambleLength) {
+        self.core.preamble = Some(length);
+    }
+
     /// Encrypts the TCP connections that the reactor opens from now on, or does not, whatever accepted ones do.
     pub fn set_outgoing_tls(&mut self, config: Option<Arc<ClientConfig>>) {
         self.core.outgoing_tls = config;
@@ -363,7 +396,8 @@ impl<'a, A: App> Net<'a, A> {
         job: impl FnOnce() -> T + Send + 'static,
         then: impl FnOnce(&mut Cx<'_, A>, T) + 'static,
     ) {
-        self.defer(Lane::Pool, job, then);
+        let job = self.defer(job, then);
+        self.backend.spawn(Lane::Pool, job);
     }
 
     /// Same as [`defer_to_thread`](Self::defer_to_thread), on the single thread for disk I/O. Jobs run one after the
@@ -373,15 +407,26 @@ impl<'a, A: App> Net<'a, A> {
         job: impl FnOnce() -> T + Send + 'static,
         then: impl FnOnce(&mut Cx<'_, A>, T) + 'static,
     ) {
-        self.defer(Lane::Disk, job, then);
+        let job = self.defer(job, then);
+        self.backend.spawn(Lane::Disk, job);
     }
 
-    fn defer<T: Send + 'static>(
+    /// Same as [`defer_to_thread`](Self::defer_to_thread), on the single thread for jobs that never wait.
+    pub fn defer_computation<T: Send + 'static>(
         &mut self,
-        lane: Lane,
         job: impl FnOnce() -> T + Send + 'static,
         then: impl FnOnce(&mut Cx<'_, A>, T) + 'static,
     ) {
+        let job = self.defer(job, then);
+        self.backend.spawn_computation(job);
+    }
+
+    /// Returns a job for another thread, whose result is passed to `then`.
+    fn defer<T: Send + 'static>(
+        &mut self,
+        job: impl FnOnce() -> T + Send + 'static,
+        then: impl FnOnce(&mut Cx<'_, A>, T) + 'static,
+    ) -> Job {
         let key = self
             .core
             .deferred
@@ -392,17 +437,25 @@ impl<'a, A: App> Net<'a, A> {
             }));
         self.core.stats.jobs_pending += 1;
         let inbox = Arc::clone(&self.core.inbox);
-        let job = Box::new(move || {
+        Box::new(move || {
             inbox.put(Item::Finished(key, Box::new(job())));
-        });
-        self.backend.spawn(lane, job);
+        })
     }
 
-    /// Resolves the host name of a connector on the thread pool.
-    pub(super) fn defer_lookup(&mut self, id: ConnectorId, lookup: Lookup) {
-        self.defer_to_thread(lookup, move |cx, addrs| {
-            cx.net.core.resolved.push((id, addrs));
+    /// Resolves the host name of a connector on another thread.
+    pub(super) fn look_up(&mut self, id: ConnectorId, name: String) {
+        if !self.core.names.request(id, &name) {
+            return;
+        }
+        let (lookup, same) = (self.backend.lookup(&name), name.clone());
+        let overdue = self.call_later(names::PATIENCE, move |cx| {
+            cx.net.core.names.on_overdue(&same);
         });
+        let job = self.defer(lookup, move |cx, addrs| {
+            cx.net.cancel(overdue);
+            cx.net.core.names.on_result(&name, addrs);
+        });
+        self.backend.spawn_lookup(job);
     }
 
     /// A handle for other threads.

@@ -31,6 +31,10 @@
 //! [`SimNet::network_time_of`] converts. Without drift both are equal. In a [suspended](SimNet::suspend) machine the
 //! monotonic clock stands still. Wall clocks neither drift nor stop; they have an [offset](SimNet::set_wall_skew_ms).
 //!
+//! **CPU time.** Code takes no time, unless [`SimNet::set_step_time_max`] says so. Then a node's clocks run ahead of
+//! the network during its turn; what it sends leaves at its own time, and it has no events until the network has caught
+//! up.
+//!
 //! **Failpoints.** A job runs as code of its node ([`failpoint::enter`]), under the same number. For turns, the driver
 //! has to do this.
 //!
@@ -47,7 +51,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use self::world::{Event, Link, World};
+use self::world::{Link, World};
 use crate::reactor::backend::{AcceptError, Backend, Job, Lane, Lookup, Raw, Ready, Wake};
 use crate::reactor::limits::ListenOptions;
 use crate::reactor::timer::{Nanos, nanos};
@@ -227,6 +231,12 @@ impl SimNet {
         self.world.borrow_mut().rng.u64(..)
     }
 
+    /// Delays each delivery and job until a multiple of this many nanoseconds. A turn then has several events, as on a
+    /// busy machine, and a run needs fewer turns.
+    pub fn set_resolution(&self, resolution_ns: u64) {
+        self.world.borrow_mut().set_resolution(resolution_ns);
+    }
+
     /// Replaces the behaviour of the network.
     pub fn set_faults(&self, faults: Faults) {
         self.world.borrow_mut().faults = faults;
@@ -334,6 +344,28 @@ impl SimNet {
         self.world.borrow_mut().vanish(node);
     }
 
+    /// Lets up to this many nanoseconds pass before each reading of a node's clock within a turn; seldom a thousand
+    /// times as many. The driver must call [`end_turn`](Self::end_turn) and heed [`busy_until`](Self::busy_until).
+    pub fn set_step_time_max(&self, node: usize, time_max_ns: u64) {
+        self.world.borrow_mut().nodes[node].step_time_max_ns = time_max_ns;
+    }
+
+    /// Ends the turn that a poll of the node has begun.
+    pub fn end_turn(&self, node: usize) {
+        self.world.borrow_mut().nodes[node].is_in_turn = false;
+    }
+
+    /// The network time at which the last turn of a node ends, if that is in the future.
+    pub fn busy_until(&self, node: usize) -> Option<Nanos> {
+        let world = self.world.borrow();
+        Some(world.nodes[node].busy_until).filter(|until| *until > world.now)
+    }
+
+    /// Lets each lookup of a name block its thread for `timeout` and then fail. `None`: lookups succeed again.
+    pub fn silence_names(&self, timeout: Option<Duration>) {
+        self.world.borrow_mut().lookup_timeout_ns = timeout.map(nanos);
+    }
+
     /// Sets the maximum number of open sockets of a node.
     pub fn set_descriptors_max(&self, node: usize, max: usize) {
         self.world.borrow_mut().nodes[node].descriptors_max = max;
@@ -355,13 +387,13 @@ impl SimNet {
     /// A node's monotonic clock.
     pub fn clock(&self, node: usize) -> Nanos {
         let world = self.world.borrow();
-        world.nodes[node].clock.read(world.now)
+        world.nodes[node].clock.read(world.now_of(node))
     }
 
     /// A node's wall clock, in milliseconds since 1970-01-01 UTC.
     pub fn wall_ms(&self, node: usize) -> u64 {
         let world = self.world.borrow();
-        (WALL_START_MS + world.now / 1_000_000)
+        (WALL_START_MS + world.now_of(node) / 1_000_000)
             .saturating_add_signed(world.nodes[node].wall_skew_ms)
     }
 
@@ -369,7 +401,10 @@ impl SimNet {
     /// result of [`Reactor::next_wake`](crate::reactor::Reactor::next_wake) for [`advance`](Self::advance).
     pub fn network_time_of(&self, node: usize, at: Nanos) -> Nanos {
         let world = self.world.borrow();
-        world.nodes[node].clock.network_time_of(at).max(world.now)
+        world.nodes[node]
+            .clock
+            .network_time_of(at)
+            .max(world.now_of(node))
     }
 
     /// Number of faults by kind. Faults without an effect are not counted: a cut or a clog counts the deliveries it
@@ -441,12 +476,14 @@ impl Backend for SimBackend {
             let until = until.map(|until| self.net.network_time_of(self.node, until));
             self.wait_solo(until)?;
         }
-        self.net.world.borrow_mut().take_edges(self.node, ready);
+        let mut world = self.net.world.borrow_mut();
+        world.nodes[self.node].is_in_turn = true;
+        world.take_edges(self.node, ready);
         Ok(())
     }
 
     fn now(&mut self) -> Nanos {
-        self.net.clock(self.node)
+        self.net.world.borrow_mut().read_clock(self.node)
     }
 
     fn wall_ms(&mut self) -> u64 {
@@ -509,33 +546,16 @@ impl Backend for SimBackend {
 
     fn spawn(&mut self, lane: Lane, job: Job) {
         let mut world = self.net.world.borrow_mut();
-        let (node, incarnation) = (self.node, world.nodes[self.node].incarnation);
-        let longest = world.nodes[node].job_delay_max_ns;
-        let longest = longest.unwrap_or(world.faults.job_delay_max_ns);
-        let mut delay = world.rng.u64(0..=longest);
-        if lane == Lane::Disk {
-            delay += world.nodes[node].disk_delay_ns;
-            // Disk jobs finish in order.
-            let free_at = world.nodes[node].disk_free_at.max(world.now) + delay;
-            world.nodes[node].disk_free_at = free_at;
-            delay = free_at - world.now;
-            if world.stalls(node) {
-                world.count("stalled job");
-            }
-        }
-        world.schedule(
-            delay,
-            Event::Job {
-                node,
-                incarnation,
-                job,
-            },
-        );
+        world.spawn(self.node, Some(lane), job);
+    }
+
+    fn spawn_lookup(&mut self, job: Job) {
+        self.net.world.borrow_mut().spawn(self.node, None, job);
     }
 
     fn lookup(&mut self, name: &str) -> Lookup {
-        let found = self.net.world.borrow().names.get(name).cloned();
-        Box::new(move || found.ok_or(io::ErrorKind::NotFound.into()))
+        let found = self.net.world.borrow_mut().look_up(self.node, name);
+        Box::new(move || found.map_err(io::Error::from))
     }
 
     fn waker(&self) -> Wake {

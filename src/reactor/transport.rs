@@ -17,7 +17,7 @@
 use std::fmt;
 use std::io::{self, BufRead, Write};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection, Connection};
@@ -110,10 +110,36 @@ impl fmt::Display for TlsError {
 
 impl std::error::Error for TlsError {}
 
+/// Returns the length of the unencrypted bytes at the beginning of a connection's input; `None`: it needs more.
+pub type PreambleLength = fn(&[u8]) -> Option<usize>;
+
+/// The keys and buffers of one connection, which the thread for keep-alives uses too.
+#[derive(Debug, Clone)]
+pub(super) struct Encryption(Arc<Mutex<Connection>>);
+
+impl Encryption {
+    fn lock(&self) -> MutexGuard<'_, Connection> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends a short message, unless earlier ciphertext waits. What the socket does not take waits for the next write.
+    pub(super) fn send(&self, message: &[u8], socket: &mut dyn Write) {
+        let mut tls = self.lock();
+        if !tls.wants_write() {
+            let _ = tls.writer().write_all(message);
+        }
+        let _ = tls.write_tls(socket);
+    }
+}
+
 /// The TLS state of one connection.
 #[derive(Debug)]
 pub struct Transport {
-    tls: Connection,
+    tls: Encryption,
+    /// Finds the end of `preamble`, until that has arrived.
+    preamble_length: Option<PreambleLength>,
+    /// The input before the handshake, until it is delivered.
+    preamble: Vec<u8>,
     /// Input has arrived.
     has_received: bool,
     /// `close_notify` was sent.
@@ -142,15 +168,28 @@ impl Transport {
 
     fn new(tls: Result<Connection, Error>) -> Result<Box<Transport>, TlsError> {
         Ok(Box::new(Transport {
-            tls: tls.map_err(|error| TlsError::from(&error))?,
+            tls: Encryption(Arc::new(Mutex::new(
+                tls.map_err(|error| TlsError::from(&error))?,
+            ))),
+            preamble_length: None,
+            preamble: Vec::new(),
             has_received: false,
             has_ended: false,
         }))
     }
 
+    /// Lets unencrypted bytes precede the handshake. They are received after it, as the first plaintext.
+    pub(super) fn accept_preamble(&mut self, length: Option<PreambleLength>) {
+        self.preamble_length = length;
+    }
+
+    pub(super) fn encryption(&self) -> Encryption {
+        self.tls.clone()
+    }
+
     /// Whether the handshake is not finished.
     pub fn is_handshaking(&self) -> bool {
-        self.tls.is_handshaking()
+        self.tls.lock().is_handshaking()
     }
 
     /// Decrypts `data` and appends the result to `plaintext`. Returns true after the end of the peer's stream.
@@ -158,6 +197,21 @@ impl Transport {
     /// # Errors
     /// The connection must be closed, after sending what [`write_to`](Self::write_to) has.
     pub fn receive(&mut self, mut data: &[u8], plaintext: &mut Vec<u8>) -> Result<bool, TlsError> {
+        if let Some(length) = self.preamble_length {
+            let before = self.preamble.len();
+            self.preamble.extend_from_slice(data);
+            let Some(length) = length(&self.preamble) else {
+                return Ok(false);
+            };
+            // What has only looked like its beginning is not TLS either.
+            data = &data[length.checked_sub(before).ok_or(TlsError::Plaintext)?..];
+            self.preamble.truncate(length);
+            self.preamble_length = None;
+        }
+        if data.is_empty() {
+            return Ok(false);
+        }
+        let mut tls = self.tls.lock();
         let is_first = !std::mem::replace(&mut self.has_received, true);
         if is_first
             && data
@@ -167,12 +221,15 @@ impl Transport {
             return Err(TlsError::Plaintext);
         }
         while !data.is_empty() {
-            let read = self.tls.read_tls(&mut data);
-            let state = self.tls.process_new_packets().map_err(|error| {
+            let read = tls.read_tls(&mut data);
+            let state = tls.process_new_packets().map_err(|error| {
                 log::debug!("TLS: {error}");
                 TlsError::from(&error)
             })?;
-            let mut reader = self.tls.reader();
+            if !tls.is_handshaking() {
+                plaintext.append(&mut std::mem::take(&mut self.preamble));
+            }
+            let mut reader = tls.reader();
             while let Ok(chunk @ [_, ..]) = reader.fill_buf() {
                 plaintext.extend_from_slice(chunk);
                 let bytes = chunk.len();
@@ -190,12 +247,12 @@ impl Transport {
 
     /// Encrypts the beginning of `plaintext`. Returns its length: 0 if too much waits for the socket.
     pub fn encrypt(&mut self, plaintext: &[u8]) -> usize {
-        self.tls.writer().write(plaintext).unwrap_or(0)
+        self.tls.lock().writer().write(plaintext).unwrap_or(0)
     }
 
     /// Whether ciphertext waits for the socket.
     pub fn has_unsent(&self) -> bool {
-        self.tls.wants_write()
+        self.tls.lock().wants_write()
     }
 
     /// Writes the waiting ciphertext, as much as the socket accepts. Returns the number of bytes.
@@ -203,13 +260,13 @@ impl Transport {
     /// # Errors
     /// Those of the socket.
     pub fn write_to(&mut self, socket: &mut dyn Write) -> io::Result<usize> {
-        self.tls.write_tls(socket)
+        self.tls.lock().write_tls(socket)
     }
 
     /// Ends our stream. Returns false if it has ended before.
     pub fn end(&mut self) -> bool {
         if !self.has_ended {
-            self.tls.send_close_notify();
+            self.tls.lock().send_close_notify();
         }
         !std::mem::replace(&mut self.has_ended, true)
     }
@@ -218,6 +275,7 @@ impl Transport {
     pub fn channel_binding(&self) -> Option<[u8; 32]> {
         let exported = self
             .tls
+            .lock()
             .export_keying_material([0; 32], BINDING_LABEL, Some(b""));
         exported.ok()
     }

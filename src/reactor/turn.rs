@@ -20,7 +20,9 @@ impl<A: App> Turn<'_, A> {
         self.core.may_have_missed_wake = false;
         let started = self.core.now;
         self.core.keepalives.turn_started = started;
+        self.net().set_busy(true);
         self.core.due = self.core.due.min(self.core.now);
+        self.check_standstill(started);
         let timers_end = self.core.timers.next_seq();
 
         A::begin(&mut self.cx(ConnId::NONE));
@@ -35,6 +37,7 @@ impl<A: App> Turn<'_, A> {
         self.flush_dirty();
         self.close_terminated();
         let running = self.advance_stop();
+        self.net().set_busy(false);
 
         let length = self.backend.now().saturating_sub(started);
         let stats = &mut self.core.stats;

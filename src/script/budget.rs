@@ -24,7 +24,7 @@ pub(super) const VALUE_INSTRUCTIONS: usize = 10;
 pub(super) const INSTRUCTION_BYTES: usize = 16;
 
 /// Memory of all scripts and their values.
-pub(super) const MEMORY_BYTES_MAX: usize = 256 << 20;
+pub(crate) const MEMORY_BYTES_MAX: usize = 256 << 20;
 /// Longest text that is decoded [`without_limit`]: its values take a few megabytes at most.
 const UNGUARDED_BYTES_MAX: usize = 64 << 10;
 
@@ -34,9 +34,9 @@ pub(super) fn without_limit<R>(
     lua: &Lua,
     create: impl FnOnce() -> mlua::Result<R>,
 ) -> mlua::Result<R> {
-    lua.set_memory_limit(0)?;
+    let limit = lua.set_memory_limit(0)?;
     let created = create();
-    lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+    lua.set_memory_limit(limit)?;
     created
 }
 
@@ -46,10 +46,13 @@ pub(super) fn decoding<R>(
     len: usize,
     create: impl FnOnce() -> mlua::Result<R>,
 ) -> mlua::Result<R> {
-    match len <= UNGUARDED_BYTES_MAX && lua.used_memory() < MEMORY_BYTES_MAX {
-        true => without_limit(lua, create),
-        false => create(),
+    let limit = lua.set_memory_limit(0)?;
+    if len > UNGUARDED_BYTES_MAX || lua.used_memory() >= limit {
+        lua.set_memory_limit(limit)?;
     }
+    let created = create();
+    lua.set_memory_limit(limit)?;
+    created
 }
 
 /// See the module.

@@ -13,6 +13,11 @@ pub trait Commands {
     /// Called every few microseconds of a run. Returns whether the script must stop.
     fn is_overdue(&mut self) -> bool;
 
+    /// Bytes of memory that the process has left for a run.
+    fn spare_bytes(&self) -> usize {
+        usize::MAX
+    }
+
     /// Whether the user may run a command; `None`: there is no such command.
     fn is_allowed(&self, args: Args<'_>) -> Option<bool>;
 }
@@ -29,6 +34,8 @@ pub enum Stop {
     TooLong,
     /// It needs more than the memory of scripts.
     OutOfMemory,
+    /// It needs more memory than the process has left.
+    NoMemoryLeft,
     /// The caller has stopped it.
     ByCaller,
 }

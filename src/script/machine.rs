@@ -24,6 +24,9 @@ const COMMAND_INSTRUCTIONS: usize = 100;
 /// Buffers of a command and its reply that are longer are not kept for the next one.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
+/// Memory that a run may add to its machine however little the process has left, in bytes.
+const RUN_BYTES_MIN: usize = 1 << 20;
+
 /// The state of `drand48` at the start, as in Redis.
 const RANDOM_SEED: u64 = 0x1234_abcd_330e;
 
@@ -37,6 +40,8 @@ pub(super) struct Run {
     pub(super) random: Cell<u64>,
     /// Whether the script receives replies in RESP3.
     pub(super) is_resp3: Cell<bool>,
+    /// The memory that the machine may take, in bytes.
+    pub(super) bytes_max: Cell<usize>,
 }
 
 impl Run {
@@ -67,6 +72,8 @@ pub(super) struct Machine {
     /// Compiles a script, or loads a library.
     pub(super) compile: Function,
     pub(super) run: Function,
+    /// Its memory after the last full collection of garbage, in bytes.
+    collected_bytes: Cell<usize>,
 }
 
 /// The name of a script.
@@ -129,6 +136,7 @@ impl Machine {
             present,
             compile,
             run,
+            collected_bytes: Cell::new(0),
         })
     }
 
@@ -137,11 +145,24 @@ impl Machine {
         self.present.budget.reset();
         self.present.is_resp3.set(false);
         // Lua 5.1 collects no garbage when an allocation fails: that of one script would fail all later ones.
-        if self.lua.used_memory() > MEMORY_BYTES_MAX / 2
-            && let Err(error) = without_limit(&self.lua, || self.lua.gc_collect())
-        {
+        if self.lua.used_memory() > MEMORY_BYTES_MAX / 2 {
+            self.collect();
+        }
+    }
+
+    /// Ends a run. Its garbage must not keep much of the memory that the process had to spare.
+    pub(super) fn end(&self, spare_bytes: usize) {
+        let grown = (self.lua.used_memory()).saturating_sub(self.collected_bytes.get());
+        if grown > RUN_BYTES_MIN.max(spare_bytes / 16) {
+            self.collect();
+        }
+    }
+
+    fn collect(&self) {
+        if let Err(error) = without_limit(&self.lua, || self.lua.gc_collect()) {
             log::warn!("cannot free the memory of scripts: {error}");
         }
+        self.collected_bytes.set(self.lua.used_memory());
     }
 
     pub(super) fn compile(&self, text: &[u8]) -> Result<RegistryKey, String> {
@@ -166,13 +187,17 @@ impl Machine {
         &self,
         callback: &RegistryKey,
         [keys, arguments]: [Args<'_>; 2],
+        spare_bytes: usize,
     ) -> mlua::Result<(bool, Value)> {
         self.begin();
         self.present.budget.remove_limit();
         let strings = |args: Args<'_>| self.lua.create_sequence_from(args.iter().map(value::text));
         without_limit(&self.lua, || {
             let (keys, arguments) = (strings(keys)?, strings(arguments)?);
-            self.lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+            // The allocator rounds up, and replies are built outside of the machine.
+            let bytes_max = self.lua.used_memory() + RUN_BYTES_MIN.max(spare_bytes / 2);
+            self.present.bytes_max.set(bytes_max.min(MEMORY_BYTES_MAX));
+            self.lua.set_memory_limit(self.present.bytes_max.get())?;
             self.run.call((callback, keys, arguments))
         })
     }
@@ -211,7 +236,7 @@ pub(super) fn execute(lua: &Lua, run: &Run, values: MultiValue) -> mlua::Result<
         true => ReplyFormat::Resp3,
         false => ReplyFormat::Resp2,
     };
-    let mut reply = Reply::new(&mut out, format).with_bytes_max(MEMORY_BYTES_MAX);
+    let mut reply = Reply::new(&mut out, format).with_bytes_max(run.bytes_max.get());
     if !COMMANDS.with(|commands| commands.execute(request.args(), &mut reply)) {
         run.budget.stop.set(Some(Stop::ByCaller));
         return Err(mlua::Error::runtime("stopped"));
@@ -281,8 +306,12 @@ pub(super) fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     redis.set("REDIS_VERSION", REDIS_VERSION)?;
     redis.set("REDIS_VERSION_NUM", version)?;
     redis.set("SERVER_NAME", "marline")?;
-    let sha1hex = |_: &Lua, texts: Variadic<mlua::LuaString>| match &texts[..] {
-        [text] => Ok(hash(&text.as_bytes())),
+    let sha1hex = |lua: &Lua, values: Variadic<Value>| match &values[..] {
+        // As in Redis, other values than strings and numbers count as empty.
+        [value] => Ok(match lua.coerce_string(value.clone())? {
+            Some(text) => hash(&text.as_bytes()),
+            None => hash(b""),
+        }),
         _ => Err(mlua::Error::runtime("wrong number of arguments")),
     };
     redis.set("sha1hex", lua.create_function(sha1hex)?)?;
@@ -299,12 +328,18 @@ pub(super) fn redis(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
         })
     };
     redis.set("acl_check_cmd", run.budget.function(lua, check)?)?;
-    let log = |_: &Lua, budget: &Budget, (level, texts): (i64, Variadic<mlua::LuaString>)| {
-        if texts.is_empty() {
+    let log = |lua: &Lua, budget: &Budget, (level, values): (Value, Variadic<Value>)| {
+        if values.is_empty() {
             return Err(mlua::Error::runtime(
                 "redis.log() requires two arguments or more.",
             ));
         }
+        let no_level = || mlua::Error::runtime("First argument must be a number (log level).");
+        let level = lua.coerce_number(level)?.ok_or_else(no_level)? as i64;
+        let texts = values
+            .into_iter()
+            .filter_map(|it| lua.coerce_string(it).transpose());
+        let texts: Vec<mlua::LuaString> = texts.collect::<mlua::Result<_>>()?;
         let bytes: usize = texts.iter().map(|text| text.as_bytes().len()).sum();
         budget.count(COMMAND_INSTRUCTIONS + bytes)?;
         let texts: Vec<String> = texts.iter().map(mlua::LuaString::to_string_lossy).collect();

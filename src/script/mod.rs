@@ -12,7 +12,7 @@
 //! converted one at a time, and compiled scripts are kept in Lua's registry.
 
 mod bits;
-mod budget;
+pub(crate) mod budget;
 pub mod commands;
 mod error;
 pub mod functions;
@@ -35,7 +35,7 @@ use mlua::{RegistryKey, Value};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
-use budget::without_limit;
+use budget::{MEMORY_BYTES_MAX, without_limit};
 use commands::{COMMANDS, Commands, Stop};
 use functions::Functions;
 use machine::{Machine, Purpose, Run, describe, hash};
@@ -132,6 +132,12 @@ impl Scripts {
         self.scripts.get(hash).map(|script| &script.text[..])
     }
 
+    /// The texts of the scripts that were loaded, and not only evaluated.
+    pub fn loaded(&self) -> impl Iterator<Item = &[u8]> {
+        let loaded = (self.scripts.iter()).filter(|(hash, _)| !self.evaluated.contains(hash));
+        loaded.map(|(_, script)| &script.text[..])
+    }
+
     /// Forgets all scripts. The functions remain.
     pub fn clear(&mut self) {
         let functions = std::mem::take(&mut self.functions);
@@ -187,8 +193,13 @@ impl Scripts {
         let Run {
             budget, is_resp3, ..
         } = &*machine.present;
-        COMMANDS.set(commands, || {
-            let result = machine.run(callback, [keys, arguments]);
+        let spare_bytes = commands.spare_bytes();
+        let out_of_memory = || match machine.present.bytes_max.get() {
+            MEMORY_BYTES_MAX => Stop::OutOfMemory,
+            _ => Stop::NoMemoryLeft,
+        };
+        let result = COMMANDS.set(commands, || {
+            let result = machine.run(callback, [keys, arguments], spare_bytes);
             if let Some(stop) = budget.stop.get() {
                 return Err(stop);
             }
@@ -200,14 +211,16 @@ impl Scripts {
                 }
                 // Every other error has passed the handler, which makes a table of it.
                 Ok((false, Value::String(text))) if text == "not enough memory" => {
-                    return Err(Stop::OutOfMemory);
+                    return Err(out_of_memory());
                 }
-                Err(mlua::Error::MemoryError(_)) => return Err(Stop::OutOfMemory),
+                Err(mlua::Error::MemoryError(_)) => return Err(out_of_memory()),
                 Ok((false, error)) => reply.error_bytes(&describe(&error, name)),
                 Err(error) => reply.error(&format!("ERR {error} script: {name}")),
             }
             Ok(())
-        })
+        });
+        machine.end(spare_bytes);
+        result
     }
 }
 

@@ -52,7 +52,7 @@ end
 local globals = {
   assert = assert, bit = protect(native.bit), cjson = protect(native.cjson),
   cmsgpack = protect(native.cmsgpack), struct = protect(native.struct), error = error, ipairs = ipairs,
-  math = math, rawequal = rawequal, rawget = rawget, select = select, string = string, table = table,
+  math = math, rawequal = rawequal, select = select, string = string, table = table,
   tonumber = tonumber, tostring = tostring, type = type, _VERSION = _VERSION,
 }
 local absent = {
@@ -92,6 +92,8 @@ function globals.unpack(t, first, last)
 end
 
 function globals.next(t, key) return next(protected[t] or t, key) end
+
+function globals.rawget(t, ...) return rawget(protected[t] or t, ...) end
 
 function globals.pairs(t)
   local contents = protected[t]

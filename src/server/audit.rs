@@ -28,21 +28,17 @@ const TARGET: &str = "audit";
 /// Whether a command has the category `admin` or `dangerous`.
 #[inline]
 pub fn is_audited(spec: &CommandSpec) -> bool {
-    // RESTORE and SORT are in @dangerous as in Redis, but applications send them like SET. A balancer sends REPL ACK
-    // ten times a second, and its argument is a secret.
-    use CommandId::{ReplAck, Restore, RestoreAsking, Sort};
+    // RESTORE and SORT are in @dangerous as in Redis, but applications send them like SET. A balancer sends REPL ACK,
+    // FENCE and GUARD all the time, and their argument is a secret.
+    use CommandId::{Restore, RestoreAsking, Sort};
     spec.is(flag::ADMIN | flag::ADMIN_ONLY_IN_ACL | flag::DANGEROUS)
-        && !matches!(spec.id, Restore | RestoreAsking | Sort | ReplAck)
+        && !matches!(spec.id, Restore | RestoreAsking | Sort)
+        && !spec.is_of_balancer()
 }
 
 /// Logs an [audited](is_audited) command of a client, which runs or is queued by MULTI.
-pub fn command(
-    ctx: &mut Context<'_, '_, '_>,
-    spec: &CommandSpec,
-    args: Args<'_>,
-    only_reports: bool,
-) {
-    let level = match only_reports {
+pub fn command(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) {
+    let level = match spec.effect.is_read() {
         true => Level::Debug,
         false => Level::Info,
     };

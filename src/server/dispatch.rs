@@ -5,32 +5,35 @@
 //! transaction is being typed makes it fail.
 
 use crate::cluster::repair;
-use crate::cluster::route::{self, Route};
-use crate::cluster::sessions;
+use crate::cluster::route::Destination;
 use crate::cluster::transaction as cluster_transaction;
+use crate::cluster::{sessions, submit};
 use crate::command::id::CommandId;
-use crate::command::session::{OF_BALANCER, RequestId};
+use crate::command::session::RequestId;
 use crate::command::spec::{CommandSpec, Group, flag};
 use crate::command::{parse, resolve, table};
 use crate::exec::account;
-use crate::exec::admit::OUT_OF_MEMORY;
+use crate::exec::admit::{self, OUT_OF_MEMORY};
 use crate::exec::command::Step;
-use crate::exec::unit::{self, Place};
-use crate::node::Node;
-use crate::node::clients::client::{Client, ReplyMode};
-use crate::node::context::{Attempt, Context, DelayedReply, Flow, Request, Wait};
-use crate::node::peers::OWN_IDS_VERSION;
-use crate::node::pubsub::{invalidation, monitor};
+use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
+use crate::node::context::{Context, DelayedReply, Flow, Request, Wait};
+use crate::node::peers::messages::Attempt;
+use crate::node::peers::{ORDER_VERSION, OWN_IDS_VERSION};
+use crate::node::pubsub::invalidation;
+use crate::order::refusal::{Refusal, refusal};
 use crate::wire::number;
+use crate::wire::opening::KILLED;
 use crate::wire::reply::{self, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::commands::{pubsub, transaction};
-use super::handlers::{handle, only_reports};
-use super::{access, audit};
+use super::commands::{pubsub, script, transaction};
+use super::handlers::handle;
+use super::{access, audit, catalog};
 
 /// The error of commands before all data are in memory.
 const LOADING: &str = "LOADING Marline is loading the dataset in memory";
+/// The error of DEBUG where it is disabled.
+const NO_DEBUG: &str = "ERR DEBUG command not allowed: see the option enable-debug-command";
 /// The error of a numbered request before the node knows that all members have sessions.
 const NO_SESSIONS: &str =
     "TRYAGAIN this node accepts no numbered requests yet: the command was not executed";
@@ -52,50 +55,56 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
         {
             return run_once(ctx, once, args.skip(4), request_bytes);
         }
+        Ok(spec)
+            if spec.id == CommandId::ReplScript
+                && let Some(call) = script::supply(ctx, args) =>
+        {
+            return request(ctx, call, request_bytes);
+        }
         Ok(spec) => spec,
         Err(_) if is_http(args) => return reject_http(ctx),
-        Err((spec, text)) => {
-            let before = ctx.reply.len();
-            let flow = reject(ctx, spec, &text);
-            add_syntax(ctx, args, before);
-            return flow;
-        }
+        Err((spec, text)) => return reject_with_syntax(ctx, spec, args, &text),
     };
+    if !ctx.node.has_current_catalog()
+        && let Some(flow) = catalog::without_lease(ctx, spec, args, reject)
+    {
+        return flow;
+    }
     if !is_unlimited && let Some(text) = access::denial(ctx, spec, args) {
-        return match ctx.client().pending.count {
-            0 => reject(ctx, Some(spec), text.as_bytes()),
-            _ => Flow::Drain,
-        };
+        return reject_in_turn(ctx, spec, &text);
     }
     if ctx.node.is_loading()
-        && let Some(text) = refusal_while_loading(ctx.node, spec)
+        && let Some(flow) = reject_while_loading(ctx, spec)
     {
-        // After a refused AUTH or SELECT, later commands would run as another user or in another database.
-        let is_setting = spec.is(flag::LOADING);
-        let flow = reject(ctx, Some(spec), text.as_bytes());
-        return if is_setting { Flow::Close } else { flow };
+        return flow;
     }
     if let Some(script) = &ctx.node.waiting.script
         && let Some(text) = script.refusal(spec, args)
     {
         return reject(ctx, Some(spec), text.as_bytes());
     }
+    if request_bytes > admit::LONG_BYTES
+        && let Some(flow) = reject_long(ctx, spec, request_bytes)
+    {
+        return flow;
+    }
     let (now, client) = (ctx.net.now(), ctx.client());
     client.connection.active = now;
     client.connection.last_command = Some(spec.id);
-    let (db, is_plain) = (client.modes.db, client.is_plain());
-    ctx.db = db;
+    let (modes, is_plain, guard) = (client.modes, client.is_plain(), client.connection.guard);
+    (ctx.request.client, ctx.request.follows_write) = (client.id, client.pending.has_writes);
+    (ctx.db, ctx.request.acks_on_leader) = (modes.db, modes.ack_on_leader);
     if ctx.node.waiting.pause.is_some() && is_paused(ctx, spec, args) {
         return Flow::Paused;
     }
-    ctx.request.bytes = request_bytes;
+    (ctx.request.bytes, ctx.request.guard) = (request_bytes, guard);
     let (before, errors) = (ctx.reply.len(), ctx.reply.errors());
     let flow = match is_plain {
         true => run(ctx, spec, args),
         false => run_with_modes(ctx, spec, args),
     };
-    if audit::is_audited(spec) && !matches!(flow, Flow::Locked | Flow::Drain) {
-        audit::command(ctx, spec, args, only_reports(spec));
+    if audit::is_audited(spec) && !flow.is_retried() {
+        audit::command(ctx, spec, args);
     }
     if ctx.reply.errors() != errors {
         add_syntax(ctx, args, before);
@@ -103,14 +112,52 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
     flow
 }
 
-/// Why a command may not run before the data are loaded. If the stored users are lost, no command may.
+/// Rejects an unknown command, or one with a wrong number of arguments.
 #[cold]
-fn refusal_while_loading(node: &Node, spec: &CommandSpec) -> Option<String> {
-    match (repair::pending(node), spec.is(flag::LOADING)) {
+fn reject_with_syntax(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: Option<&'static CommandSpec>,
+    args: Args<'_>,
+    text: &[u8],
+) -> Flow {
+    let before = ctx.reply.len();
+    let flow = reject(ctx, spec, text);
+    add_syntax(ctx, args, before);
+    flow
+}
+
+/// Rejects a long request for which a node lacks the memory. One that is repeated may have been executed.
+#[cold]
+fn reject_long(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    bytes: usize,
+) -> Option<Flow> {
+    let is_final = ctx.request.is_repeated || ctx.client().peer.is_some();
+    let text = admit::length_error(ctx.node, bytes).filter(|_| !is_final)?;
+    Some(reject_in_turn(ctx, spec, text))
+}
+
+/// Rejects a request once all earlier ones of its client are answered.
+fn reject_in_turn(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, text: &str) -> Flow {
+    match ctx.client().pending.count {
+        0 => reject(ctx, Some(spec), text.as_bytes()),
+        _ => Flow::Drain,
+    }
+}
+
+/// Rejects a command that may not run before the data are loaded. If the stored users are lost, no command may.
+#[cold]
+fn reject_while_loading(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Option<Flow> {
+    let is_setting = spec.is(flag::LOADING);
+    let text = match (repair::pending(ctx.node), is_setting) {
         (None, may_run) => (!may_run).then(|| LOADING.to_owned()),
         (Some(repair), true) if repair.knows_users => None,
-        (Some(_), _) => Some(repair::waiting_text(node)),
-    }
+        (Some(_), _) => Some(repair::waiting_text(ctx.node)),
+    }?;
+    let flow = reject(ctx, Some(spec), text.as_bytes());
+    // After a refused AUTH or SELECT, later commands would run as another user or in another database.
+    Some(if is_setting { Flow::Close } else { flow })
 }
 
 /// Whether a command may run before the pending replies of its client are sent: it is on keys, part of a
@@ -119,10 +166,16 @@ fn may_follow(client: &Client, spec: &CommandSpec) -> bool {
     let is_on_keys =
         spec.is(flag::WRITE | flag::READONLY) && spec.group != Group::Scripting || spec.is_script();
     let is_allowed = match spec.id {
-        CommandId::Multi | CommandId::ReplOnce | CommandId::Ping | CommandId::Echo => true,
+        CommandId::Multi | CommandId::Ping | CommandId::Echo => true,
+        CommandId::ReplOnce | CommandId::ReplScript => true,
         // Pending commands carry their database.
         CommandId::Select => true,
         CommandId::Quit | CommandId::Reset => false,
+        // The last command was a message only if all pending ones are. Messages keep their order.
+        CommandId::Publish | CommandId::Spublish if client.transaction.is_none() => matches!(
+            client.connection.last_command,
+            Some(CommandId::Publish | CommandId::Spublish)
+        ),
         _ => client.transaction.is_some(),
     };
     // MIGRATE sends the committed state of its keys.
@@ -136,9 +189,10 @@ type Invalid = (Option<&'static CommandSpec>, Vec<u8>);
 #[inline]
 fn find(ctx: &Context<'_, '_, '_>, args: Args<'_>) -> Result<&'static CommandSpec, Invalid> {
     match table::find(args.at(0)).filter(|spec| !spec.is_subcommand()) {
-        Some(spec) if resolve::has_subcommand(spec, args) => {
-            resolve::subcommand(spec, args).map_err(|text| (Some(spec), text))
-        }
+        Some(spec) if resolve::has_subcommand(spec, args) => match spec.id {
+            CommandId::Debug if !may_debug(ctx) => Err((Some(spec), NO_DEBUG.into())),
+            _ => resolve::subcommand(spec, args).map_err(|text| (Some(spec), text)),
+        },
         Some(spec) if !spec.takes(args.len()) => {
             Err((Some(spec), resolve::wrong_arity(spec).into_bytes()))
         }
@@ -150,6 +204,18 @@ fn find(ctx: &Context<'_, '_, '_>, args: Args<'_>) -> Result<&'static CommandSpe
     }
 }
 
+/// Whether `enable-debug-command` allows DEBUG to the present client.
+fn may_debug(ctx: &Context<'_, '_, '_>) -> bool {
+    let is_local = |client: &Client| match client.connection.peer {
+        ClientAddress::Tcp(address) => address.ip().to_canonical().is_loopback(),
+        ClientAddress::Unix(_) => true,
+    };
+    match ctx.node.config.values.get("enable-debug-command") {
+        "local" => ctx.node.clients.get(ctx.conn).is_some_and(is_local),
+        mode => mode == "yes",
+    }
+}
+
 /// The request that a valid REPL ONCE describes. Its id is `session:number`, or a number that the client uses once.
 fn parse_once(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Request> {
     let (attempt, text) = (number::parse_u64(args.at(2))?, args.at(3));
@@ -158,29 +224,33 @@ fn parse_once(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Request> 
         return None;
     }
     let (version, login) = (ctx.node.common_version(), &ctx.client().connection.login);
-    let (session, number) = match memchr::memchr(b':', text) {
-        Some(at) => (
-            number::parse_u64(&text[..at])? | OF_BALANCER,
-            number::parse_u64(&text[at + 1..]).filter(|number| (1..u64::MAX).contains(number))?,
-        ),
-        None if version >= OWN_IDS_VERSION => (login.request_id(number::parse_u64(text)?), 0),
+    let RequestId {
+        session, number, ..
+    } = match number::parse_u64(text) {
+        None => RequestId::parse(text)?,
+        Some(id) if version >= OWN_IDS_VERSION => RequestId::single(login.request_id(id)),
         // During an upgrade, another attempt may run on a node that takes the id as it is.
-        None => (number::parse_u64(text)?, 0),
+        Some(id) => RequestId::single(id),
     };
     let is_withdrawn = attempt == 0 && number > 0 && command.id == CommandId::Exec;
+    let can_revoke = resolve::is_put_back(command.id) && version >= ORDER_VERSION;
+    // The reply of another command must not pass for the element that a pop has removed.
+    let salt = command.name.bytes().filter(|_| can_revoke && number > 0);
+    let owner = salt.fold(login.owner(), |it, byte| {
+        it.wrapping_mul(31).wrapping_add(byte.into()).max(1)
+    });
     Some(Request {
-        bytes: 0,
-        id: Some(RequestId {
+        is_repeated: attempt > 1 || is_withdrawn,
+        attempt: match attempt {
+            _ if is_withdrawn => Attempt::Withdraw,
+            3 if number > 0 => can_revoke.then_some(Attempt::Revoke)?,
+            _ => Attempt::Wait,
+        },
+        ..Request::with_id(Some(RequestId {
             session,
             number,
-            owner: login.owner(),
-        }),
-        is_repeated: attempt > 1 || is_withdrawn,
-        attempt: if is_withdrawn {
-            Attempt::Withdraw
-        } else {
-            Attempt::Wait
-        },
+            owner,
+        }))
     })
 }
 
@@ -191,17 +261,34 @@ fn run_once(
     command: Args<'_>,
     request_bytes: usize,
 ) -> Flow {
-    if once.id.is_some_and(|id| id.number > 0) && !sessions::has_sessions(ctx.node) {
+    if once.must_commit
+        && !(sessions::has_sessions(ctx.node) && ctx.client().pending.order.may_start())
+    {
         // The commands that follow must not overtake this one, which the balancer sends to another node.
         return match ctx.client().pending.count {
             0 => ctx.error(NO_SESSIONS).or(Flow::Close),
             _ => Flow::Drain,
         };
     }
-    let before = std::mem::replace(&mut ctx.request, once);
+    let (outer, before) = (std::mem::replace(&mut ctx.request, once), ctx.reply.len());
+    if once.is_repeated {
+        ctx.pipeline = ctx.client().connection.pipeline.clone();
+    }
     let flow = request(ctx, command, request_bytes);
-    ctx.request = before;
+    if once.is_repeated && refusal(ctx.reply.written_from(before)) == Some(Refusal::Busy) {
+        ctx.client().pending.order.on_refused();
+    }
+    (ctx.request, ctx.pipeline) = (outer, None);
     flow
+}
+
+/// A request has got an error, after the first `before` bytes. If a balancer repeats that request, those that follow
+/// must not overtake it.
+#[cold]
+pub fn on_error(ctx: &mut Context<'_, '_, '_>, before: usize) {
+    if refusal(ctx.reply.written_from(before)) == Some(Refusal::NotExecuted) {
+        ctx.client().pending.order.on_refused();
+    }
 }
 
 /// Whether a request is HTTP: another site's page may be using the client's browser to send commands. Browsers end
@@ -283,7 +370,8 @@ fn is_paused(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Ar
         CommandId::ClientUnpause | CommandId::ClientPause | CommandId::Quit | CommandId::Reset
     );
     // A balancer would give up a node that leaves these unanswered.
-    let is_probe = matches!(spec.id, CommandId::ClusterSlots | CommandId::ReplAck)
+    let is_probe = spec.is_of_balancer()
+        || spec.id == CommandId::ClusterSlots
         || spec.id == CommandId::Info && args.iter().any(|word| parse::is(word, "NODES"));
     // Replication continues. The commands that other nodes forward wait at their admission.
     let is_of_node = ctx.client().peer.is_some() || spec.id == CommandId::ReplHello;
@@ -346,7 +434,7 @@ fn run_with_modes(
     ctx.node.engine.keyspace.set_touching(!modes.no_touch);
     let flow = run(ctx, spec, args);
     ctx.node.engine.keyspace.set_touching(true);
-    let is_retried = matches!(flow, Flow::Locked | Flow::Drain);
+    let is_retried = flow.is_retried();
     if !is_retried {
         invalidation::end_exception(ctx.client(), Some(spec));
     }
@@ -377,6 +465,12 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
     {
         return reject(ctx, Some(spec), OUT_OF_MEMORY.as_bytes());
     }
+    let queued = ctx.client().transaction.as_ref().map_or(0, |it| it.bytes());
+    if queued > admit::LONG_BYTES
+        && let Some(flow) = reject_long(ctx, spec, queued + ctx.request.bytes)
+    {
+        return flow;
+    }
     let Some(transaction) = &mut ctx.client().transaction else {
         return Flow::Continue;
     };
@@ -389,6 +483,9 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
         );
         ctx.reply
             .error("ERR the transaction is larger than client-query-buffer-limit");
+        if ctx.client().is_guarded() {
+            ctx.reply.raw(KILLED);
+        }
         return Flow::Close;
     }
     let before = ctx.reply.len();
@@ -400,24 +497,5 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
 /// Runs a command that may run, on this node or on another one.
 #[inline]
 fn run(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Flow {
-    let place = match ctx.node.peers {
-        None => Place::Leader(0),
-        Some(_) if ctx.is_typed && has_invalid_arguments(ctx, spec, args) => Place::Node,
-        Some(_) => match route::route(ctx, spec, args) {
-            Route::Here(place) => place,
-            Route::Done(flow) => {
-                if matches!(flow, Flow::Pending | Flow::Barrier) {
-                    monitor::report(ctx, spec, args);
-                }
-                return flow;
-            }
-        },
-    };
-    unit::command(ctx, spec, args, place, handle)
-}
-
-/// Whether a command fails whatever its keys hold. It is answered here, where `add_syntax` follows.
-fn has_invalid_arguments(ctx: &Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> bool {
-    let parsed = parse::data(spec, args, ctx.node.engine.time(), ctx.db);
-    matches!(parsed, Some(Err(error)) if error.without_key.is_none())
+    submit::command(ctx, spec, args, Destination::Open, handle)
 }

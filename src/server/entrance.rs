@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 
 use crate::node::Node;
 use crate::node::clients::message::Message;
-use crate::node::peers::handshake::is_same_machine;
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
 use crate::wire::opening::{Found, Opening};
+use crate::wire::proxy;
 
 use super::http::{self, HttpSession};
 use super::session::{Session, SessionFactory};
@@ -106,12 +106,10 @@ impl Entrance {
         }
     }
 
-    /// A proxy has named its client. That never becomes a client of this machine, which would lift limits.
+    /// A proxy has named its client.
     fn set_address(&mut self, cx: &mut Cx<'_, Node>, client: SocketAddr) {
-        let proxy = cx.net.peer().ip().to_canonical();
-        let is_trusted =
-            is_same_machine(proxy) || cx.app.config.options.trusted_proxies.contains(&proxy);
-        if !is_trusted || is_same_machine(client.ip()) {
+        let trusted = &cx.app.config.options.trusted_proxies;
+        if !trusted.accepts(cx.net.peer().ip(), client) {
             return;
         }
         self.front().connection_lost(cx, &Reason::Done);
@@ -169,6 +167,10 @@ impl Protocol<Node> for Entrance {
 }
 
 impl Factory<Node> for Port {
+    fn start_factory(&mut self, cx: &mut Cx<'_, Node>) {
+        cx.net.accept_preambles(proxy::length);
+    }
+
     fn build_protocol(
         &mut self,
         cx: &mut Cx<'_, Node>,

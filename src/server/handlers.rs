@@ -1,12 +1,11 @@
 //! The handler of each command. Its type limits what the command can do.
 
 use crate::cluster::{
-    broadcast, busy, failover, handshake, inbound, log_format, repair, serve, sessions,
-    snapshot_receive,
+    broadcast, busy, catalog, failover, fence, handshake, inbound, log_format, repair, serve,
+    sessions, snapshot_receive,
 };
-use crate::command::id::CommandId;
 use crate::command::id::ServerCommandId;
-use crate::command::spec::{CommandSpec, flag};
+use crate::command::spec::CommandSpec;
 use crate::exec::command::Handle;
 use crate::exec::script::NOT_ALLOWED;
 use crate::node::clients::client::Client;
@@ -48,33 +47,14 @@ pub enum Handler {
 
 use Handler::{Admin, Connection, Peer, Report, Survey, Transaction};
 
-/// Whether a command changes nothing.
-pub fn only_reports(spec: &CommandSpec) -> bool {
-    match spec.id.server_command() {
-        Some(ServerCommandId::ClientKill | ServerCommandId::ClientUnblock) => false,
-        Some(command) => {
-            matches!(handler(command), Report(_) | Survey)
-                || matches!(spec.id, CommandId::ReplDigest | CommandId::ClusterSlotStats)
-        }
-        None => !spec.is(flag::WRITE),
-    }
-}
-
 /// Runs a command that is neither on keys nor a script.
 pub fn handle(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Flow {
     let Some(command) = spec.id.server_command() else {
         return Flow::Continue;
     };
-    let is_for_scripts = matches!(
-        spec.id,
-        CommandId::Ping
-            | CommandId::Publish
-            | CommandId::Spublish
-            | CommandId::ClusterSlotStats
-            | CommandId::SlowlogReset
-            | CommandId::Wait
-            | CommandId::Waitaof
-    );
+    if ctx.in_script && !spec.effect.is_for_scripts() {
+        return ctx.error(NOT_ALLOWED);
+    }
     match handler(command) {
         Report(report) => {
             report(
@@ -89,7 +69,6 @@ pub fn handle(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: A
             Flow::Continue
         }
         Survey => broadcast::survey(ctx, spec.id, args),
-        _ if ctx.in_script && !is_for_scripts => ctx.error(NOT_ALLOWED),
         Connection(run) => {
             let client = ctx.node.clients.get_mut(ctx.conn);
             client.map_or(Flow::Close, |client| run(client, args, &mut ctx.reply))
@@ -180,7 +159,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ConfigRewrite => Report(config::rewrite),
         Id::ConfigSet => Admin(config::set),
         Id::Info => Report(info::info),
-        Id::Time => Report(server::time),
+        Id::Time => Admin(server::time),
         Id::Role => Report(server::role),
         Id::ModuleList => Report(|_, _, reply| reply.array(0)),
         Id::Save => Admin(server::save),
@@ -263,7 +242,10 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::Eval | Id::EvalRo | Id::Evalsha | Id::EvalshaRo | Id::Fcall | Id::FcallRo => Admin(|ctx, _| ctx.error(NOT_ALLOWED)),
         // The dispatcher runs the command that it contains.
         Id::ReplOnce => Admin(|ctx, _| ctx.error(NOT_ONCE)),
+        Id::ReplScript => Admin(|ctx, _| ctx.error("ERR REPL SCRIPT needs LOAD or EVAL, a script, and its call")),
         Id::ReplAck => Admin(sessions::receive),
+        Id::ReplFence => Admin(fence::receive),
+        Id::ReplGuard => Admin(fence::guard),
         // Between nodes.
         Id::ReplHello => Admin(handshake::hello),
         Id::ReplProve => Admin(handshake::prove),
@@ -274,6 +256,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ReplClock => Peer(inbound::clock),
         Id::ReplBusy => Peer(busy::receive),
         Id::ReplFormat => Peer(log_format::receive),
+        Id::ReplLease => Peer(catalog::lease::receive),
         Id::ReplRaft => Peer(inbound::messages),
         Id::ReplForward => Peer(|ctx, args| serve::requests(ctx, args, handle)),
         Id::ReplSnapshot => Peer(snapshot_receive::frame),
@@ -291,5 +274,28 @@ pub fn handler(id: ServerCommandId) -> Handler {
         | Id::Commandlog | Id::CommandlogHelp | Id::Hotkeys | Id::HotkeysHelp
         | Id::Sentinel | Id::SentinelHelp
         | Id::Repl | Id::ReplHelp | Id::Slowlog | Id::SlowlogHelp => Report(help::subcommands),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::effect::Effect;
+    use crate::command::rows::ROWS;
+
+    #[test]
+    fn the_effect_in_a_row_is_one_that_its_handler_can_have() {
+        for spec in &ROWS {
+            let is_possible = match spec.id.server_command().map(handler) {
+                Some(Report(_)) => spec.effect.is_read(),
+                Some(Connection(_)) => matches!(
+                    spec.effect,
+                    Effect::Read | Effect::Setting(_) | Effect::Transaction(_) | Effect::Protocol
+                ),
+                Some(Peer(_)) => matches!(spec.effect, Effect::Admin),
+                Some(Survey | Transaction(_) | Admin(_)) | None => continue,
+            };
+            assert!(is_possible, "{}", spec.name);
+        }
     }
 }

@@ -39,6 +39,14 @@ impl<P> Input<P> {
         self.bytes.extend_from_slice(data);
     }
 
+    /// Bytes that [`extend`](Self::extend) would allocate for so much more input.
+    pub(super) fn growth(&self, more: usize, announced: usize) -> usize {
+        match self.bytes.len() + more > self.bytes.capacity() {
+            true => capacity(self.len() + more, announced).max(2 * self.bytes.capacity()),
+            false => 0,
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.bytes.len() - self.used
     }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use crate::cluster::{
-    self, apply_map, forward, leader_transfer, repair, serve, snapshot_send, time,
+    self, apply_map, leader_transfer, lost, redirect, repair, responses, serve, snapshot_send, time,
 };
 use crate::engine::batches::Outcome;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
-use crate::exec::{admit, blocking, release};
+use crate::exec::{admit, release};
+use crate::node::catalog::renewal;
 use crate::node::clients::answer;
 use crate::node::clients::held::Held;
 use crate::node::clients::message::{Message, TaskResult};
@@ -27,12 +28,18 @@ use super::handlers::handle;
 const HANDOVER_MAX: Nanos = 3_000_000_000;
 /// How long a member of a cluster that stops serves its clients, so that a balancer can notice it and use another node.
 const FAREWELL: Nanos = 1_500_000_000;
+/// How long it stays after the handover and after the last `MOVED`, so that clients get one and can ask for the slots.
+const REDIRECTED: Nanos = 1_000_000_000;
 
 impl App for Node {
     type Message = Message;
 
     fn begin(cx: &mut Cx<'_, Node>) {
         time::begin(cx);
+        renewal::begin_turn(cx);
+        if !cx.app.waiting.fences.closed.is_empty() {
+            responses::give_up_closed(cx);
+        }
         if let Some(peers) = &mut cx.app.peers {
             peers.forwarded.turn_nanos = 0;
         }
@@ -48,7 +55,10 @@ impl App for Node {
             advance_stop(cx);
             run(cx);
         }
-        cx.app.measure_overhead();
+        if serve::awaits_turn(cx.app) {
+            cx.net.call_later(Duration::ZERO, |_| {});
+        }
+        cx.app.watch_memory(cx.net.now());
     }
 }
 
@@ -56,6 +66,7 @@ impl App for Node {
 fn run(cx: &mut Cx<'_, Node>) {
     cluster::process_link_events(cx);
     leader_transfer::advance(cx.app);
+    let mut are_clients_first = false;
     loop {
         while let Some(event) = poll(cx) {
             // Entries of an earlier leader precede the units that an event may run.
@@ -64,32 +75,22 @@ fn run(cx: &mut Cx<'_, Node>) {
         }
         notifications::report_committed(cx.app, &mut cx.net);
         release::acknowledge(cx);
-        admit::resume_stalled(cx.app, &mut cx.net);
-        if !serve::resume(cx, handle)
-            && !continue_blocked(cx)
+        are_clients_first |= admit::resume_stalled(cx.app, &mut cx.net);
+        if (are_clients_first || !serve::resume(cx, handle))
+            && !cluster::blocking::advance(cx, handle)
             && (cx.app.is_loading() || !cx.app.engine.keyspace.has_ready())
         {
             break;
         }
     }
+    if are_clients_first {
+        cx.net.call_later(Duration::ZERO, |_| {});
+    }
+    if cx.app.listeners.wants_changes {
+        cluster::broadcast::invalidate_after_elections(cx.app);
+    }
     invalidation::send(cx.app, &mut cx.net);
     cluster::flush(cx);
-}
-
-/// Serves blocked clients whose keys have changed outside of a unit, and runs the commands that are due again. Returns
-/// true if there were any.
-fn continue_blocked(cx: &mut Cx<'_, Node>) -> bool {
-    let blocked = &mut cx.app.waiting.blocked;
-    let (mut due, has_ready) = (std::mem::take(&mut blocked.due), blocked.queues.has_ready());
-    // They keep their order on a new leader.
-    due.sort_by_key(|conn| blocked.commands.get(conn).map(|command| command.arrival));
-    for &conn in &due {
-        if !cluster::blocking::retry(cx, conn) {
-            release::retry_blocked(cx, conn, handle);
-        }
-    }
-    blocking::serve(cx.app, &mut cx.net);
-    has_ready || !due.is_empty()
 }
 
 /// The next event of the engine, which may apply or undo long entries meanwhile.
@@ -110,11 +111,12 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
                 cx.app.engine.continue_snapshot(cx.net.clock());
             });
         }
-        Event::Finished(mut held, outcome) => {
-            if outcome == Outcome::NotLeader {
-                forward::retry_reads(cx.app, cx.net.now(), &mut held);
-            }
-            release::release(cx, held, outcome, handle);
+        Event::Finished(held, outcome) => {
+            let left = &mut cx.app.waiting.fences.batches_left;
+            *left = left.saturating_sub((outcome == Outcome::Committed).into());
+            release::release(cx, held, outcome, |cx, reply| {
+                lost::fail(cx, reply, outcome, handle);
+            });
             if cx.app.config.options.memory.bytes_max > 0 {
                 cx.app.engine.free_removed();
             }
@@ -157,7 +159,7 @@ fn run_job(cx: &mut Cx<'_, Node>, Job { thread, run: work }: Job<Held>) {
     match thread {
         Thread::Loop => {
             let started = cx.net.clock();
-            let completion = work();
+            let completion = cx.net.without_keepalives(work);
             let took = cx.net.clock() - started;
             cx.app.engine.complete_inline(completion, took);
         }
@@ -184,8 +186,15 @@ pub fn fail(cx: &mut Cx<'_, Node>, reason: String) {
 fn advance_stop(cx: &mut Cx<'_, Node>) {
     if let Stopping::HandingOver(since) = cx.app.lifecycle.stopping {
         let elapsed = cx.net.now() - since;
+        let is_handing_over = leader_transfer::has_more(cx.app) && elapsed < HANDOVER_MAX;
+        if is_handing_over && redirect::is_enabled(cx.app) {
+            cx.app.lifecycle.redirected_at = Some(cx.net.now());
+        }
         let has_clients = || cx.app.clients.iter().any(|client| client.peer.is_none());
-        let is_leaving = leader_transfer::has_more(cx.app) && elapsed < HANDOVER_MAX
+        let redirected_at = cx.app.lifecycle.redirected_at;
+        let is_redirecting = redirected_at.is_some_and(|at| cx.net.now() - at < REDIRECTED);
+        let is_leaving = is_handing_over
+            || is_redirecting && elapsed < HANDOVER_MAX + 2 * REDIRECTED
             || cx.app.is_clustered() && has_clients() && elapsed < FAREWELL;
         if is_leaving {
             return;

@@ -14,12 +14,14 @@
 pub mod access;
 pub mod audit;
 mod catalog;
+pub mod certificates;
 pub mod commands;
 pub mod dispatch;
 pub mod entrance;
 pub mod handlers;
 pub mod http;
 mod input;
+mod login_timeout;
 pub mod main_loop;
 pub mod session;
 pub mod shutdown;
@@ -34,7 +36,7 @@ use crate::cluster;
 use crate::config::{self, Options};
 use crate::data::catalog_file;
 use crate::data::files::{Files, MAP};
-use crate::exec::blocking;
+use crate::exec::wake;
 use crate::node::Node;
 use crate::node::clients::client_memory;
 use crate::node::pubsub::notifications;
@@ -118,6 +120,7 @@ fn load(cx: &mut Cx<'_, Node>, files: Files) {
     let listed = files.disk.list().unwrap_or_default();
     if listed.iter().any(|file| file.name == MAP) {
         cx.app.clients.number_as_member();
+        cx.app.catalog.validity.until = 0;
     }
     match catalog_file::read_stored(&files.disk) {
         Ok(catalog) => {
@@ -164,7 +167,7 @@ fn tick(cx: &mut Cx<'_, Node>) {
         node.set_tracking();
     }
     notifications::report_committed(node, &mut cx.net);
-    blocking::tick(node, &mut cx.net);
+    wake::tick(node, &mut cx.net);
     sample(cx);
     client_memory::evict(cx.app, &mut cx.net);
     catalog::store_deferred(cx.app, &mut cx.net);

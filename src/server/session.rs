@@ -24,9 +24,9 @@ use std::time::Duration;
 
 use crate::cluster::links::INBOUND_TIMEOUT;
 use crate::cluster::{self, handshake};
-use crate::exec::blocking;
+use crate::exec::{admit, blocking};
 use crate::node::auth::login::Login;
-use crate::node::clients::blocked::Location;
+use crate::node::clients::blocked::Ending;
 use crate::node::clients::client::{Client, ClientAddress};
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::clients::{answer, client_memory, output};
@@ -40,11 +40,11 @@ use crate::reactor::limits::OutputLimits;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
 use crate::reactor::timer::{Nanos, TimerId};
 use crate::testing::buggify::{self, Size};
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::{NO_MEMORY_LEFT, Reply, ReplyFormat};
 use crate::wire::request::{self, Limits, Parser, Progress, ProtocolError};
 
-use super::dispatch;
 use super::input::Input;
+use super::{dispatch, login_timeout};
 
 /// How long the commands of one session run in one turn. The first ones of a slow pipeline are then synced and
 /// answered while the later ones run.
@@ -58,7 +58,7 @@ const RELIEVED_BYTES: usize = 256 << 10;
 /// Input that is kept while a session waits before reading is paused, in bytes.
 const WAITING_BYTES_MAX: usize = 64 << 10;
 /// Input that is kept of a client that has not authenticated, in bytes.
-const STRANGER_BYTES_MAX: usize = 1 << 20;
+pub(super) const STRANGER_BYTES_MAX: usize = 1 << 20;
 /// Connections of other nodes that are accepted after clients have taken all places. A node begins with a handshake.
 const NODE_PLACES: usize = 64;
 /// How long such a connection may be silent.
@@ -67,8 +67,6 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
 /// The error of a client whose address has too many connections.
 const TOO_MANY_OF_ADDRESS: &str = "ERR max number of clients per address reached";
-/// The error of a client that has not authenticated in time.
-const TOO_LATE: &[u8] = b"-ERR closing the connection: no successful AUTH within auth-timeout\r\n";
 /// The error of a client on another machine if no password is necessary.
 const REMOTE_CLIENT: &str = "DENIED clients on other machines are accepted only if the default user has a password: see --password-file, --insecure";
 /// The error of a client on the port for nodes.
@@ -131,10 +129,8 @@ impl Session {
             return input.len();
         };
         let format = client.modes.format;
-        let bytes_max = cx.app.config.options.output_bytes_max;
         let mut out = std::mem::take(&mut cx.app.scratch.replies);
-        let reply = Reply::new(&mut out, format).with_bytes_max(bytes_max);
-        let reply = reply.sharing();
+        let reply = cx.app.reply(&mut out, format, 2).sharing();
         let mut ctx = Context::new(cx.app, &mut cx.net, reply, conn);
         ctx.end_run();
         let slice_ends = ctx.node.metrics.clock() + SLICE_NANOS;
@@ -159,7 +155,9 @@ impl Session {
             }
             if ctx.reply.is_over_limit() {
                 let address = &ctx.client().connection.peer;
-                log::warn!("closing client {address}: a reply exceeds client-output-limit");
+                log::warn!(
+                    "closing client {address}: a reply exceeds client-output-limit or the free memory"
+                );
                 self.phase = Phase::Closing;
                 ctx.net.abort_connection();
             } else if ctx.reply.has_shared()
@@ -245,8 +243,11 @@ impl Session {
                     self.phase = Phase::Closing;
                     return Some(input.len());
                 }
-                let before = ctx.reply.len();
+                let (before, errors) = (ctx.reply.len(), ctx.reply.errors());
                 let flow = dispatch::request(ctx, args, consumed);
+                if ctx.reply.errors() != errors {
+                    dispatch::on_error(ctx, before);
+                }
                 if let Some(client) = ctx
                     .node
                     .clients
@@ -279,13 +280,17 @@ impl Session {
             Flow::Barrier | Flow::Drain => self.drain(ctx),
             Flow::Close => self.phase = Phase::Closing,
             Flow::Wait(wait) => self.wait(ctx, wait),
-            Flow::Locked => self.phase = Phase::Held,
+            Flow::Locked => {
+                self.phase = Phase::Held;
+                let stall = ctx.stall.take().map(|stall| (ctx.conn, stall));
+                ctx.node.waiting.stalled.extend(stall);
+            }
             Flow::Paused => {
                 self.phase = Phase::Held;
                 ctx.node.waiting.paused.push(ctx.conn);
             }
         }
-        let is_done = !matches!(flow, Flow::Drain | Flow::Locked | Flow::Paused);
+        let is_done = !flow.is_retried();
         self.stopwatch.finished += u32::from(is_done && !matches!(flow, Flow::Wait(_)));
         is_done
     }
@@ -343,7 +348,9 @@ impl Session {
             self.interjection = None;
             cx.net.write(refusal);
         }
-        if let Some(mut input) = self.input.take() {
+        let client = cx.app.clients.get(cx.net.id());
+        let drops_input = client.is_some_and(|client| client.pending.drops_input);
+        if let Some(mut input) = self.input.take().filter(|_| !drops_input) {
             let (rest, parser) = input.rest();
             let used = self.run(cx, rest, parser);
             input.advance(used);
@@ -355,6 +362,10 @@ impl Session {
         self.report_input(cx);
         match self.phase {
             Phase::Open if self.has_ended => self.end(cx),
+            Phase::Draining if self.has_ended => {
+                let conn = cx.net.id();
+                blocking::on_end_of_input(cx.app, &mut cx.net, conn);
+            }
             Phase::Held | Phase::Closing => {}
             // Only reading shows that a blocked client has left. A congested one may read only after it has sent
             // everything.
@@ -366,10 +377,20 @@ impl Session {
     /// Adds input that cannot be processed yet.
     fn keep(&mut self, cx: &mut Cx<'_, Node>, data: &[u8]) {
         let input = self.input.get_or_insert_with(Default::default);
-        input.extend(data, input.parser.announced_bytes());
-        let len = input.len();
-        self.report_input(cx);
+        let (len, announced) = (input.len() + data.len(), input.parser.announced_bytes());
         let client = cx.app.clients.get(cx.net.id());
+        // The positions of many short arguments take memory as well.
+        let needed = input.growth(data.len(), announced).max(len / 2);
+        if len > admit::LONG_BYTES
+            && needed > cx.app.memory.account.spare_bytes()
+            && client.is_some_and(|it| it.peer.is_none())
+        {
+            // The balancer may be repeating a request that was executed.
+            let is_first = !client.is_some_and(Client::is_guarded);
+            let error = is_first.then_some(NO_MEMORY_LEFT);
+            return self.refuse_input(cx, len, "the free memory", error);
+        }
+        input.extend(data, announced);
         let is_known =
             client.is_some_and(|it| it.connection.login.is_authenticated || it.peer.is_some());
         let bytes_max = cx.app.config.options.request_bytes_max;
@@ -378,20 +399,30 @@ impl Session {
         } else {
             bytes_max.min(STRANGER_BYTES_MAX)
         };
-        if len > bytes_max {
-            let address = cx.app.clients.address_of(cx.net.id());
-            log::warn!(
-                "closing client {address}: {len} bytes of unprocessed requests exceed client-query-buffer-limit"
-            );
-            let conn = cx.net.id();
-            let has_pending = |client: &Client| client.pending.count > 0;
-            if !cx.app.clients.get(conn).is_some_and(has_pending) {
-                self.reply(cx, |reply| reply.error(TOO_MUCH_INPUT));
-            }
-            self.phase = Phase::Closing;
-            self.input = None;
-            cx.net.lose_connection();
+        match len > bytes_max {
+            true => self.refuse_input(cx, len, "client-query-buffer-limit", Some(TOO_MUCH_INPUT)),
+            false => self.report_input(cx),
         }
+    }
+
+    /// Closes the connection because `len` bytes of input exceed a `limit`.
+    fn refuse_input(
+        &mut self,
+        cx: &mut Cx<'_, Node>,
+        len: usize,
+        limit: &str,
+        error: Option<&str>,
+    ) {
+        let conn = cx.net.id();
+        let address = cx.app.clients.address_of(conn);
+        log::warn!("closing client {address}: {len} bytes of unprocessed requests exceed {limit}");
+        let has_pending = |client: &Client| client.pending.count > 0;
+        if let Some(error) = error.filter(|_| !cx.app.clients.get(conn).is_some_and(has_pending)) {
+            self.reply(cx, |reply| reply.error(error));
+        }
+        (self.phase, self.input) = (Phase::Closing, None);
+        self.report_input(cx);
+        answer::dismiss(cx.app, &mut cx.net, conn);
     }
 
     /// Updates the length of the kept input in the client's record.
@@ -495,24 +526,10 @@ impl Protocol<Node> for Session {
     fn read_closed(&mut self, cx: &mut Cx<'_, Node>) {
         self.has_ended = true;
         let id = cx.net.id();
-        if let Some(command) = cx.app.waiting.blocked.commands.get_mut(&id) {
-            command.has_left = true;
-        }
-        let blocked = cx.app.waiting.blocked.commands.get(&id);
-        // The client may still read. What cannot be put back is answered.
-        if blocked.is_some_and(|it| {
-            it.location == Location::Running
-                && (!blocking::has_inverse(it.reply.command) || it.ticket().is_of_client())
-        }) {
-            self.input = None;
-            blocking::end(cx.app, &mut cx.net, id, None);
-            return;
-        }
-        if blocked.is_some() || queries::on_end_of_input(cx, id) {
+        blocking::on_end_of_input(cx.app, &mut cx.net, id);
+        if queries::on_end_of_input(cx, id) {
             self.phase = Phase::Closing;
-            cx.net.lose_connection();
-            blocking::end(cx.app, &mut cx.net, id, None);
-            return;
+            return cx.net.lose_connection();
         }
         let waits_forever = matches!(self.phase, Phase::Waiting(_)) && self.waits_forever;
         if self.phase == Phase::Open || waits_forever {
@@ -566,7 +583,7 @@ impl Protocol<Node> for Session {
         });
         let is_exempt = is_listening || cx.app.listeners.tails.contains(conn);
         if !is_exempt && !matches!(self.phase, Phase::Waiting(_) | Phase::Held) {
-            cx.net.lose_connection();
+            answer::dismiss(cx.app, &mut cx.net, conn);
         }
     }
 
@@ -577,37 +594,14 @@ impl Protocol<Node> for Session {
             log::warn!("closed client {address}: unread replies exceed client-output-limit");
         }
         self.cancel_timer(cx);
-        blocking::end(cx.app, &mut cx.net, conn, None);
+        // The commands of a client that has left by itself are executed, as by Redis.
+        if matches!(reason, Reason::Aborted | Reason::Overflow) {
+            answer::note_doubt(cx.app, conn);
+        }
+        blocking::end(cx.app, &mut cx.net, conn, Ending::Left);
         cluster::remove_session(cx, conn);
         queries::remove(cx, conn);
         cx.app.remove_client(conn);
-    }
-}
-
-/// Closes the connection of a new client unless it authenticates in time. Other nodes prove their identity instead.
-fn expect_authentication(cx: &mut Cx<'_, Node>) {
-    let conn = cx.net.id();
-    let is_late = move |client: &Client| {
-        !client.connection.login.is_authenticated
-            && client.peer.is_none()
-            && !client.modes.is_sentinel_client
-    };
-    let is_expected = cx.app.clients.get(conn).is_some_and(is_late);
-    let timeout = cx.app.config.options.auth_timeout;
-    if let Some(timeout) = timeout.filter(|_| is_expected) {
-        cx.net.call_later(timeout, move |cx| {
-            if cx.app.clients.get(conn).is_some_and(is_late) {
-                let mut reply = TOO_LATE.to_vec();
-                output::send(
-                    &mut cx.app.clients,
-                    &mut cx.net,
-                    conn,
-                    &mut reply,
-                    Vec::new(),
-                );
-                cx.net.lose(conn);
-            }
-        });
     }
 }
 
@@ -681,7 +675,7 @@ impl SessionFactory {
             low_bytes: RELIEVED_BYTES,
             hard_bytes: options.output_bytes_max,
         });
-        expect_authentication(cx);
+        login_timeout::start(cx);
         Some(Session {
             phase: Phase::Open,
             has_ended: false,

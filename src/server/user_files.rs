@@ -1,9 +1,8 @@
 //! Users that files define: `--password-file`, `--users`, and `requirepass` and `user` lines of the configuration.
 
-use crate::access::user::{DEFAULT, User};
+use crate::access::user::{self, DEFAULT, User};
 use crate::access::{password, users};
 use crate::config::Options;
-use crate::config::redis::ConfigUsers;
 use crate::data::opening::kernel_entropy;
 use crate::disk::encryption::{read_secrets, require_private};
 
@@ -13,7 +12,7 @@ use crate::disk::encryption::{read_secrets, require_private};
 /// A file cannot be read, is accessible to other users of the system, or is malformed.
 pub fn read(options: &Options) -> Result<Vec<User>, String> {
     let mut users = read_files(options)?;
-    add_configured(&options.config_users, &mut users)?;
+    add_configured(options, &mut users)?;
     Ok(users)
 }
 
@@ -27,7 +26,7 @@ pub fn read_configured(options: &Options) -> Result<Vec<User>, String> {
     }
     let mut users = read_files(options)?;
     let count = users.len();
-    add_configured(&options.config_users, &mut users)?;
+    add_configured(options, &mut users)?;
     Ok(users.split_off(count))
 }
 
@@ -35,7 +34,9 @@ fn read_files(options: &Options) -> Result<Vec<User>, String> {
     let mut users = Vec::new();
     if let Some(path) = &options.users {
         let shown = path.display();
-        let read = users::decode(&read_secrets(path)?, &new_settings);
+        let text = read_secrets(path)?;
+        let lines: Vec<String> = text.lines().map(|it| with_channels(it, options)).collect();
+        let read = users::decode(&lines.join("\n"), &new_settings);
         users = read.map_err(|error| format!("{shown}: {error}"))?;
     }
     if let Some(path) = &options.password_file {
@@ -54,14 +55,15 @@ fn read_files(options: &Options) -> Result<Vec<User>, String> {
 }
 
 /// As in Redis, another definition of the default user takes precedence over `requirepass`.
-fn add_configured(configured: &ConfigUsers, users: &mut Vec<User>) -> Result<(), String> {
+fn add_configured(options: &Options, users: &mut Vec<User>) -> Result<(), String> {
+    let configured = &options.config_users;
     for path in &configured.secret_files {
         if let Err(reason) = require_private(path) {
             log::warn!("the configuration contains a password: {reason}");
         }
     }
     for (place, line) in &configured.lines {
-        let user = users::decode_line(line, &new_settings());
+        let user = users::decode_line(&with_channels(line, options), &new_settings());
         let user = user.map_err(|reason| format!("{place}: {reason}"))?;
         if users.iter().any(|known| known.name == user.name) {
             return Err(format!("{place}: user {} is defined twice", user.name));
@@ -82,6 +84,18 @@ fn add_configured(configured: &ConfigUsers, users: &mut Vec<User>) -> Result<(),
         Some(_) => log::warn!("requirepass: no effect: the default user has another definition"),
     }
     Ok(())
+}
+
+/// A line `user NAME RULES` with the channels of `acl-pubsub-default`.
+fn with_channels(line: &str, options: &Options) -> String {
+    let words: Vec<&[u8]> = line.split_ascii_whitespace().map(str::as_bytes).collect();
+    match words.split_at_checked(2) {
+        Some((head @ [b"user", _], rules)) if options.config_users.has_all_channels => {
+            let words = [head, &user::with_all_channels(rules, true)].concat();
+            String::from_utf8_lossy(&words.join(&b' ')).into_owned()
+        }
+        _ => line.to_owned(),
+    }
 }
 
 fn default_user(word: &str) -> Result<User, String> {

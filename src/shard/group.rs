@@ -11,15 +11,10 @@
 //! Each [`Ready`](raft::Ready) of raft is written to the record that the node is filling; a [`PendingReady`] remembers
 //! the number of that record. A `Ready` with nothing to persist still waits for the earlier ones. A leader sends its
 //! messages at once, so that the followers write to disk in parallel with it (Ongaro's thesis, 10.2.1).
-//!
-//! *A data directory may be replaced by an old copy.* The replica has then lost entries that it acknowledged, which
-//! raft does not expect: its leader would never send them again. If a heartbeat refers to a missing entry, the replica
-//! answers with the last entry that it has ([`Group::reject_missing_entry`]), and the leader lowers the match index
-//! that it keeps for that replica ([`Group::reset_match_index`]). Committed entries stay committed; until they are sent
-//! again, one disk fewer holds them.
 
 mod busy;
 mod election;
+mod loss;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,6 +25,7 @@ use raft::{Config, GetEntriesContext, ProgressTracker, RawNode, SnapshotStatus, 
 use super::fragment::{self, Fragment, Joiner};
 use super::lease::{Lease, Promise};
 use super::log::Log;
+use super::losses::Losses;
 use super::members::Members;
 use super::peer::check::{Rejection, View, check, term_of};
 use super::section::{self, Base, Committed, HardState, RecordBuffer, STAMP_BYTES};
@@ -72,6 +68,8 @@ pub(super) struct Group {
     unpersisted: VecDeque<PendingReady>,
     /// The term of the hard state that is persisted.
     persisted_term: u64,
+    /// Index of the latest change of the members, until a synced record has its commit.
+    unsynced_change: Option<u64>,
     outbox: Vec<Message>,
     committed: VecDeque<Committed>,
     /// Index of the last committed entry that is complete: the fragments after it have no effect yet.
@@ -87,8 +85,11 @@ pub(super) struct Group {
     tick: Tick,
     /// The leader term in which a leadership transfer was started.
     transfer_term: Option<u64>,
+    /// Whether the file of an installed snapshot is being loaded. The replica votes meanwhile, but does not campaign.
+    pub(super) is_loading: bool,
     /// On a leader: the time since each follower was last active.
     silent_nanos: BTreeMap<u64, u64>,
+    losses: Losses,
 }
 
 impl Group {
@@ -124,6 +125,7 @@ impl Group {
             raft,
             unpersisted: VecDeque::new(),
             persisted_term,
+            unsynced_change: None,
             outbox: Vec::new(),
             committed: VecDeque::new(),
 
@@ -132,7 +134,9 @@ impl Group {
             lease: Lease::default(),
             leader_term: None,
             transfer_term: None,
+            is_loading: false,
             silent_nanos: BTreeMap::new(),
+            losses: Losses::default(),
             promise: if is_alone {
                 Promise::default()
             } else {
@@ -174,6 +178,10 @@ impl Group {
 
     pub(super) fn last_index(&self) -> u64 {
         self.raft.raft.raft_log.last_index()
+    }
+
+    pub(super) fn last_term(&self) -> u64 {
+        self.raft.raft.raft_log.last_term()
     }
 
     /// Index of the last entry that is persisted here as `--sync` asks for.
@@ -245,8 +253,7 @@ impl Group {
             self.raft.mut_store().set_members(members);
             // Raft leaves a removed leader in office, where it can commit nothing.
             if self.is_leader() && !self.raft.raft.promotable() {
-                let term = self.raft.raft.term;
-                self.raft.raft.become_follower(term, 0);
+                self.step_down();
             }
         }
     }
@@ -261,7 +268,7 @@ impl Group {
             node: from,
             is_writing: self.is_writing(),
         };
-        check(message, &view)
+        self.check_losses(message, check(message, &view))
     }
 
     /// Passes a [checked](Self::check) message of a peer to raft.
@@ -280,55 +287,6 @@ impl Group {
         let _ = self.raft.step(message);
         if is_vote_request && self.raft.raft.vote != vote {
             failpoint::reach(Point::VoteGranted);
-        }
-    }
-
-    /// Answers a heartbeat whose commit index refers to an entry that this replica acknowledged and does not have. The
-    /// rest of the heartbeat is checked.
-    pub(super) fn reject_missing_entry(&mut self, mut heartbeat: Message) {
-        let log = &self.raft.raft.raft_log;
-        let (committed, missing) = (log.committed, heartbeat.commit);
-        // The log may have another entry at that index.
-        let last = log.last_index().min(missing - 1);
-        let last_term = log.term(last).unwrap_or(0);
-        log::warn!(
-            "shard {}: replica {} acknowledged entry {missing} of term {} to leader {} and does not have it: was an \
-             old copy of the data directory restored? Requesting all entries after {committed} again",
-            shard_name(self.number),
-            ReplicaId(self.replica),
-            heartbeat.commit_term,
-            ReplicaId(heartbeat.from),
-        );
-        let mut answer = Message::default();
-        answer.set_msg_type(MessageType::MsgAppendResponse);
-        (answer.from, answer.to) = (self.replica, heartbeat.from);
-        answer.term = heartbeat.term;
-        answer.reject = true;
-        (answer.index, answer.reject_hint, answer.log_term) = (missing, last, last_term);
-        answer.commit = committed;
-        // Entries after the commit index of this replica may differ from the committed ones.
-        (heartbeat.commit, heartbeat.commit_term) = (committed, 0);
-        self.give_promise(&heartbeat);
-        let _ = self.raft.step(heartbeat);
-        self.outbox.push(answer);
-    }
-
-    /// Lowers the match index of a replica that rejects an entry which it has acknowledged to this leader. If the
-    /// rejection is only late, this costs one more probe. The new match index is at most the replica's commit index:
-    /// later entries may have been replaced in all other logs, and must not count as stored.
-    fn reset_match_index(&mut self, message: &Message) {
-        let raft = &mut self.raft.raft;
-        let is_rejection =
-            message.get_msg_type() == MessageType::MsgAppendResponse && message.reject;
-        if !is_rejection || raft.state != StateRole::Leader || message.term != raft.term {
-            return;
-        }
-        let Some(progress) = raft.mut_prs().get_mut(message.from) else {
-            return;
-        };
-        if message.index <= progress.matched && message.reject_hint < progress.matched {
-            progress.matched = message.reject_hint.min(message.commit);
-            progress.become_probe();
         }
     }
 
@@ -352,8 +310,7 @@ impl Group {
     fn step_down_after_failed_transfer(&mut self) {
         let is_over = self.transfer_term.is_some() && !self.is_transferring();
         if is_over && self.transfer_term.take() == self.leader_term && self.is_leader() {
-            let term = self.raft.raft.term;
-            self.raft.raft.become_follower(term, 0);
+            self.step_down();
         }
     }
 
@@ -376,6 +333,11 @@ impl Group {
     pub(super) fn report_unreachable(&mut self, replica: u64) {
         self.raft.report_unreachable(replica);
         self.raft.report_snapshot(replica, SnapshotStatus::Failure);
+    }
+
+    /// Asks a replica that was sent a snapshot whether it has installed that: its answer may have been lost.
+    pub(super) fn probe_snapshot(&mut self, replica: u64) {
+        self.raft.report_snapshot(replica, SnapshotStatus::Finish);
     }
 
     /// Whether a store whose last applied entry has this term may answer linearizable reads. It has all entries of
@@ -420,7 +382,7 @@ impl Group {
         number: u64,
         staged: Option<AppliedState>,
     ) -> Ready {
-        let (mut is_written, mut has_vote, mut installed) = (false, false, None);
+        let (mut is_written, mut must_sync, mut installed) = (false, false, None);
         while self.raft.has_ready() {
             let mut ready = self.raft.ready();
             self.update_leader_term();
@@ -441,6 +403,7 @@ impl Group {
                 }
                 installed = snapshot;
             }
+            let changes_members = self.note_changes(&entries, ready.committed_entries());
             let changes_log = !entries.is_empty() || snapshot.is_some();
             let mut written_to = None;
             if let Some(record) = record.as_deref_mut()
@@ -452,7 +415,9 @@ impl Group {
                     .iter()
                     .for_each(|entry| section::put_entry(record, entry));
                 (is_written, written_to) = (true, Some(number));
-                has_vote |= !changes_log;
+                let commits_change = self.unsynced_change.take_if(|it| *it <= state.commit);
+                must_sync |= !changes_log && !self.is_alone();
+                must_sync |= changes_members || commits_change.is_some();
             }
             failpoint::reach(Point::RecordFilled);
             self.raft.mut_store().append(entries);
@@ -461,10 +426,20 @@ impl Group {
         }
         match installed {
             Some(index) => Ready::SnapshotInstalled(index),
-            None if has_vote && !self.is_alone() => Ready::Voted,
+            None if must_sync => Ready::Synced,
             None if is_written => Ready::Written,
             None => Ready::Nothing,
         }
+    }
+
+    /// Notes the latest change of the members, and returns whether one is `appended`. A replica that forgets it in a
+    /// power failure waits for the votes of replicas that may have been deleted.
+    fn note_changes(&mut self, appended: &[RaftEntry], committed: &[RaftEntry]) -> bool {
+        let is_change = |it: &&RaftEntry| it.get_entry_type() != EntryType::EntryNormal;
+        let latest = |entries: &[RaftEntry]| entries.iter().rfind(is_change).map(|it| it.index);
+        let appended = latest(appended);
+        self.unsynced_change = appended.or(self.unsynced_change).or(latest(committed));
+        appended.is_some()
     }
 
     /// Holds a `Ready` back until the record that it was written to is persisted, and those of all earlier ones. The
@@ -519,6 +494,7 @@ impl Group {
         self.raft
             .mut_store()
             .restart(base.index, base.term, members);
+        self.losses.on_snapshot_installed();
         self.committed.clear();
         self.complete = base.index;
         self.joiner = Joiner::default();

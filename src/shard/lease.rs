@@ -29,8 +29,10 @@ use super::state::{Clocks, ELECTION_TICKS, TICK_NANOS};
 /// The longest promise: the default election timeout, less the tick that may be nearly over when a heartbeat arrives.
 /// Replicas before version 12 of the protocol between nodes always give and expect this one.
 const PROMISE_NANOS_MAX: u64 = (ELECTION_TICKS as u64 - 1) * TICK_NANOS;
-/// After this time an unanswered round counts as lost; raft drops read requests without an error.
+/// After this time without an answer, another round starts; raft drops read requests without an error.
 const ROUND_NANOS_MAX: u64 = 2 * TICK_NANOS;
+/// Rounds whose answers are awaited: enough for a round trip of the longest election timeout.
+const ROUNDS_MAX: usize = 32;
 
 /// A round of heartbeats.
 #[derive(Debug, Clone, Copy)]
@@ -58,8 +60,8 @@ impl Round {
 /// The lease of a leader.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// The round in progress.
-    round: Option<Round>,
+    /// The rounds without an answer, the oldest first. With long round trips, several are in progress.
+    pending: Vec<Round>,
     rounds: u64,
     /// The last round that was confirmed.
     confirmed: Option<Round>,
@@ -107,7 +109,7 @@ impl Promise {
 
 /// The time since `start` by the clock that has advanced further, in nanoseconds. It is unknown, and taken to be
 /// infinite, if the wall clock was set back: that may have happened during a pause.
-fn elapsed(start: Clocks, clocks: Clocks) -> u64 {
+pub(crate) fn elapsed(start: Clocks, clocks: Clocks) -> u64 {
     let Some(wall_ms) = clocks.wall_ms.checked_sub(start.wall_ms) else {
         return u64::MAX;
     };
@@ -116,9 +118,12 @@ fn elapsed(start: Clocks, clocks: Clocks) -> u64 {
 }
 
 impl Lease {
-    /// Whether a value may be returned to a client. The value must have been read before the clocks.
+    /// Whether a request may be answered that had arrived when the clocks were read. A round that has started after
+    /// that confirms it however long its answer took (ReadIndex).
     pub(super) fn is_valid(&self, clocks: Clocks) -> bool {
-        (self.confirmed).is_some_and(|round| elapsed(round.start, clocks) < round.lease_nanos())
+        self.confirmed.is_some_and(|round| {
+            clocks.now < round.start.now || elapsed(round.start, clocks) < round.lease_nanos()
+        })
     }
 
     /// Starts a round, if half of the lease is over; returns the context to send with its heartbeats. `tick_nanos`: the
@@ -126,28 +131,38 @@ impl Lease {
     pub(super) fn begin(&mut self, clocks: Clocks, tick_nanos: u64) -> Option<Vec<u8>> {
         let is_pending = |round: Round| elapsed(round.start, clocks) < ROUND_NANOS_MAX;
         let is_fresh = |round: Round| elapsed(round.start, clocks) < round.lease_nanos() / 2;
-        if self.round.is_some_and(is_pending) || self.confirmed.is_some_and(is_fresh) {
+        if self.pending.last().copied().is_some_and(is_pending)
+            || self.confirmed.is_some_and(is_fresh)
+        {
             return None;
         }
         self.rounds += 1;
-        self.round = Some(Round {
+        if self.pending.len() == ROUNDS_MAX {
+            self.pending.remove(0);
+        }
+        self.pending.push(Round {
             number: self.rounds,
             start: clocks,
             promise_nanos: PROMISE_NANOS_MAX.min((ELECTION_TICKS as u64 - 1) * tick_nanos),
         });
-        self.round.map(Round::context)
+        self.pending.last().copied().map(Round::context)
     }
 
     /// Extends the lease: a majority has answered the round with this context.
     pub(super) fn confirm(&mut self, context: &[u8]) {
-        if let Some(round) = self.round.take_if(|round| round.context() == context) {
-            self.confirmed = Some(round);
+        if let Some(at) = self
+            .pending
+            .iter()
+            .position(|round| round.context() == context)
+        {
+            self.confirmed = self.pending.drain(..=at).next_back();
         }
     }
 
     /// Ends the lease: the term or role has changed, or a leadership transfer starts.
     pub(super) fn end(&mut self) {
-        (self.round, self.confirmed) = (None, None);
+        self.pending.clear();
+        self.confirmed = None;
     }
 }
 
@@ -195,15 +210,20 @@ mod tests {
     }
 
     #[test]
-    fn lost_round_is_repeated_and_its_late_answer_ignored() {
+    fn each_of_several_rounds_confirms_a_lease_from_its_own_start() {
         let mut lease = Lease::default();
-        let lost = lease.begin(at(0), TICK_NANOS).expect("there is no lease");
-        let second = lease.begin(at(ROUND_NANOS_MAX), TICK_NANOS);
-        let second = second.expect("the first was lost");
-        lease.confirm(&lost);
-        assert!(!lease.is_valid(at(1)));
+        let [first, second, third] = [0, 1, 2].map(|nth| {
+            let round = lease.begin(at(nth * ROUND_NANOS_MAX), TICK_NANOS);
+            round.expect("the earlier rounds have no answer")
+        });
+        lease.confirm(&first);
+        assert!(lease.is_valid(at(LEASE_NANOS - 1)));
+        assert!(!lease.is_valid(at(LEASE_NANOS)));
+        lease.confirm(&third);
+        // A late answer does not shorten the lease.
         lease.confirm(&second);
-        assert!(lease.is_valid(at(LEASE_NANOS)));
+        assert!(lease.is_valid(at(2 * ROUND_NANOS_MAX + LEASE_NANOS - 1)));
+        assert!(!lease.is_valid(at(2 * ROUND_NANOS_MAX + LEASE_NANOS)));
     }
 
     #[test]
@@ -224,7 +244,7 @@ mod tests {
                 lease.begin(clocks, TICK_NANOS).is_some(),
                 "the round was not repeated"
             );
-            lease.round = None;
+            lease.pending.clear();
         }
         let set_back = Clocks { now: 1, wall_ms: 0 };
         assert!(!lease.is_valid(set_back));

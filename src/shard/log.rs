@@ -6,15 +6,14 @@
 //!   or the files    | that lag behind        | not persisted yet
 //! ```
 //!
-//! Applied entries are removed from memory: at once if there are no followers, otherwise when they take more than an
-//! eighth of the store ([`Log::set_store_bytes`]), because a follower that was away needs a snapshot then, which costs
-//! more the larger the store is. A restart reads the entries from the files. The term of entry `base` stays known,
-//! because raft needs it to append the next one.
+//! Applied entries are removed from memory: at once if there are no followers, otherwise when they exceed their
+//! [budget](LogBudget), because a follower that was away needs a snapshot then. A restart reads the entries from the
+//! files. The term of entry `base` stays known, because raft needs it to append the next one.
 //!
-//! Entries that a follower lacks are kept longer, until they take half of the store: while it is connected, for 30 s
-//! after that, and while a snapshot is sent to it. Otherwise the receiver of a snapshot would need a second one under
-//! load, then a third, and long values would force every follower but the fastest to fetch one. If more is written, the
-//! follower does need a snapshot.
+//! Entries that a follower lacks have a larger budget: while it is connected, for 30 s after that, and while a snapshot
+//! is sent to it. Otherwise the receiver of a snapshot would need a second one under load, then a third, and long
+//! values would force every follower but the fastest to fetch one. If more is written, the follower does need a
+//! snapshot.
 //!
 //! A follower that lags behind the base needs a snapshot. Its data is transferred outside of raft. When the
 //! transfer is complete, raft is given the position of the snapshot ([`Log::set_staged`]).
@@ -29,13 +28,9 @@ use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
 use super::members::Members;
-use super::state::AppliedState;
+use super::state::{AppliedState, LogBudget};
 use crate::testing::buggify::{self, Size};
 
-/// Bytes of applied entries that are kept for the followers of a small store.
-const KEPT_BYTES_MIN: usize = 16 << 20;
-/// The same for the largest store. At least as many are kept for followers that lack them.
-const KEPT_BYTES_MAX: usize = 256 << 20;
 /// Bytes of an entry besides its data.
 const ENTRY_BYTES: usize = size_of::<Entry>();
 
@@ -58,7 +53,7 @@ pub(super) struct Log {
     entries: VecDeque<Entry>,
     /// Bytes of the applied entries.
     kept_bytes: usize,
-    store_bytes: usize,
+    budget: LogBudget,
     applied: u64,
     /// The follower that a snapshot is being sent to, and the last entry in it.
     receiver: Option<(u64, u64)>,
@@ -77,7 +72,7 @@ impl Log {
             base_term,
             entries: VecDeque::new(),
             kept_bytes: 0,
-            store_bytes: 0,
+            budget: LogBudget::of_data(0),
             applied: base,
             receiver: None,
             snapshot_requests: RefCell::default(),
@@ -144,10 +139,9 @@ impl Log {
 
     /// Whether the applied entries take more memory than intended.
     pub(super) fn has_excess(&self) -> bool {
-        let kept_bytes_max = (self.store_bytes / 8).clamp(KEPT_BYTES_MIN, KEPT_BYTES_MAX);
         let kept_bytes_max = match self.members.is_one() {
             true => 0,
-            false => buggify::size(Size::LogRetained, kept_bytes_max),
+            false => buggify::size(Size::LogRetained, self.budget.kept),
         };
         self.kept_bytes > kept_bytes_max
     }
@@ -158,12 +152,20 @@ impl Log {
             Some(_) => Size::LogSnapshot,
             None => Size::LogRetained,
         };
-        let needed_bytes_max = buggify::size(size, (self.store_bytes / 2).max(KEPT_BYTES_MAX));
+        let needed_bytes_max = buggify::size(size, self.budget.needed);
         while self.has_excess() && (self.base < needed_after || self.kept_bytes > needed_bytes_max)
         {
-            let Some(entry) = self.entries.pop_front() else {
-                break;
-            };
+            self.remove_up_to(self.base + 1);
+        }
+    }
+
+    /// Removes the applied entries up to `index`.
+    pub(super) fn remove_up_to(&mut self, index: u64) {
+        while self.base < index.min(self.applied) {
+            let entry = self
+                .entries
+                .pop_front()
+                .expect("applied entries are in the log");
             (self.base, self.base_term) = (entry.index, entry.term);
             self.kept_bytes -= entry.data.len() + ENTRY_BYTES;
         }
@@ -177,9 +179,8 @@ impl Log {
         self.members = members;
     }
 
-    /// Sets the size of the store, which the number of entries that are kept depends on.
-    pub(super) fn set_store_bytes(&mut self, store_bytes: usize) {
-        self.store_bytes = store_bytes;
+    pub(super) fn set_budget(&mut self, budget: LogBudget) {
+        self.budget = budget;
     }
 
     /// Bytes of the applied entries, which are kept for followers.
@@ -300,7 +301,7 @@ mod tests {
     /// follower needs those after `needed_after`.
     fn first_kept(entries: u64, store_bytes: usize, needed_after: u64) -> u64 {
         let mut log = Log::new(Members::from_voters(&[1, 2, 3]), 0, 0);
-        log.set_store_bytes(store_bytes);
+        log.set_budget(LogBudget::of_data(store_bytes));
         let data = Bytes::from(vec![0; 6 << 20]);
         let entry = |index| Entry {
             index,

@@ -13,6 +13,8 @@
 //! tag of each block in the file is the number of its shard, with the bit [`CONTINUES`] if more blocks of that shard
 //! follow.
 
+use bytes::Bytes;
+
 use super::members::Members;
 use super::section::{HardState, NUMBER_MAX};
 use super::state::{AppliedState, SOLE_REPLICA};
@@ -21,6 +23,8 @@ use crate::topology::map::META;
 /// Bit of a block's tag: the next block belongs to the same shard.
 pub const CONTINUES: u32 = 1 << 31;
 
+/// Longest block that is written.
+const BLOCK_BYTES_MAX: usize = 4 << 20;
 const PART_BYTES: usize = 2 + 6 * 8;
 /// Bit of `shards`: groups follow.
 const GROUPS: u16 = 1 << 15;
@@ -49,6 +53,17 @@ pub struct Part {
     pub replica: u64,
     /// Members of its group.
     pub members: Members,
+}
+
+/// The entries of a shard as blocks of a snapshot file, with their tags. A block that is too long is split.
+pub fn split_block(shard: u16, block: Vec<u8>) -> Vec<(u32, Bytes)> {
+    let (mut blocks, mut rest) = (Vec::new(), Bytes::from(block));
+    while rest.len() > BLOCK_BYTES_MAX {
+        let first = rest.split_to(BLOCK_BYTES_MAX);
+        blocks.push((u32::from(shard) | CONTINUES, first));
+    }
+    blocks.push((u32::from(shard), rest));
+    blocks
 }
 
 impl Meta {

@@ -30,8 +30,9 @@
 mod catch_up;
 pub mod fragment;
 mod group;
-mod lease;
+pub(crate) mod lease;
 mod log;
+mod losses;
 pub mod members;
 pub mod meta;
 pub mod peer;
@@ -60,7 +61,7 @@ use group::Group;
 use members::Members;
 use meta::Part;
 use peer::change::check_change;
-use recovery::Recovery;
+use recovery::{Received, Recovery};
 use section::{HardState, RecordBuffer, STAMP_BYTES};
 use state::{AppliedState, NO_REPLICA, Ready};
 use uncommitted::Uncommitted;
@@ -89,7 +90,9 @@ pub struct Shard {
     /// Members and term, and the index of the entry that confirms them: see [`Shard::confirm_members`].
     confirming: Option<(Members, u64, u64)>,
     /// A complete snapshot of the leader, which raft has not installed yet.
-    staged: Option<Recovery>,
+    staged: Option<Received>,
+    /// The index of the latest one that was replaced by another.
+    unused_snapshot: Option<u64>,
     catch_up: catch_up::CatchUp,
     /// Contents of the store before a snapshot replaced them.
     replaced: Option<DeferredFree>,
@@ -107,6 +110,7 @@ impl Recovery {
             confirming: None,
             applied,
             staged: None,
+            unused_snapshot: None,
             catch_up: Default::default(),
             replaced: None,
         };
@@ -265,7 +269,7 @@ impl Shard {
     /// Undoes the writes since the last batch.
     pub fn undo_open(&mut self) {
         if let Some(mark) = self.uncommitted.discard_open() {
-            self.store.sessions_mut().discard_unlogged();
+            self.store.sessions_mut().undo_open(mark);
             self.store.undo(mark);
         }
     }
@@ -330,7 +334,7 @@ impl Shard {
     /// Processes the output of raft and appends what must be persisted to `record`, whose number is `number`. Once it
     /// is, the caller calls [`on_persisted`](Self::on_persisted). Without a record everything counts as persisted.
     pub fn process_ready(&mut self, record: Option<&mut dyn RecordBuffer>, number: u64) -> Ready {
-        let staged = self.staged.as_ref().map(Recovery::applied);
+        let staged = self.staged.as_ref().map(Received::applied);
         let ready = self.group.process_ready(record, number, staged);
         if matches!(ready, Ready::SnapshotInstalled(_)) {
             self.install_snapshot();
@@ -350,7 +354,7 @@ impl Shard {
         let (entry, own) = (self.group.committed()?, self.uncommitted.oldest());
         let waits =
             own.is_some_and(|own| own.first <= entry.index && self.group.complete() < own.last);
-        (!waits).then_some(entry)
+        (!waits && !self.group.is_loading).then_some(entry)
     }
 
     /// Applies the [next committed entry](Self::next_committed), and passes each key and its effect to `touched`. If it

@@ -22,7 +22,7 @@ use super::members::Members;
 use super::meta::Part;
 use super::peer::change::check_change;
 use super::section::{self, Base, HardState, NUMBER_MAX, Section};
-use super::state::{AppliedState, NO_REPLICA, SOLE_REPLICA};
+use super::state::{AppliedState, LastEntry, LogBudget, NO_REPLICA, SOLE_REPLICA};
 use crate::command::encode::{self, Change};
 use crate::store::databases::Databases;
 use crate::store::{HashSeed, Stamp};
@@ -40,6 +40,26 @@ pub struct Recovery {
     log_term: u64,
     /// Entries that are not applied; applied ones may be kept as well.
     log: Log,
+    /// The memory that applied entries may take.
+    budget: LogBudget,
+}
+
+/// A complete snapshot of the leader.
+pub enum Received {
+    /// In memory, beside the store that it replaces.
+    Loaded(Box<Recovery>),
+    /// Only in its file, which ends here: it is loaded when that store is freed.
+    InFile(AppliedState),
+}
+
+impl Received {
+    /// Its position in the log.
+    pub fn applied(&self) -> AppliedState {
+        match self {
+            Received::Loaded(recovery) => recovery.applied,
+            Received::InFile(applied) => *applied,
+        }
+    }
 }
 
 impl Recovery {
@@ -53,6 +73,7 @@ impl Recovery {
             state: HardState::default(),
             log_term: 0,
             log: Log::new(Members::from_voters(&[SOLE_REPLICA]), 0, 0),
+            budget: LogBudget::of_data(0),
         }
     }
 
@@ -134,6 +155,11 @@ impl Recovery {
     /// The block is malformed.
     pub fn load(&mut self, block: &[u8]) -> Result<usize, String> {
         self.store.load(block, self.applied.at_ms)
+    }
+
+    /// Sets the memory that the applied entries of the log may take.
+    pub fn set_log_budget(&mut self, budget: LogBudget) {
+        self.budget = budget;
     }
 
     /// Replays a section of the log.
@@ -253,6 +279,7 @@ impl Recovery {
 
     /// Applies the entries of the log up to `index`.
     fn apply_up_to(&mut self, index: u64) -> Result<(), String> {
+        self.log.set_budget(self.budget);
         while let Some(entry) = self.next_entry(index) {
             let mut at_ms = self.applied.at_ms;
             if entry.get_entry_type() != EntryType::EntryNormal {
@@ -355,6 +382,58 @@ impl Recovery {
         self.log.last()
     }
 
+    /// The last entry of the log, applied or not.
+    pub fn last_entry(&self) -> LastEntry {
+        LastEntry {
+            term: self.log.last_term(),
+            index: self.log.last(),
+        }
+    }
+
+    /// The latest term that the replica has seen.
+    pub fn term(&self) -> u64 {
+        self.state.term.max(self.log_term)
+    }
+
+    /// Replaces the contents by those of another node's replica, whose log is [applied](Self::apply_all). They end
+    /// after the log of this one, so that a snapshot of them supersedes it.
+    pub fn replace_by(&mut self, other: Recovery, replica: u64) {
+        let applied = AppliedState {
+            index: other.applied.index.max(self.log.last() + 1),
+            ..other.applied
+        };
+        let state = HardState {
+            term: self.term().max(other.term()),
+            vote: 0,
+            commit: applied.index,
+        };
+        let log = Log::new(other.log.members().clone(), applied.index, applied.term);
+        *self = Recovery {
+            replica,
+            applied,
+            state,
+            log,
+            ..other
+        };
+    }
+
+    /// The description of a snapshot of the store, as that of `replica`.
+    pub fn part(&self, replica: u64) -> Part {
+        Part {
+            shard: self.number,
+            applied: self.applied,
+            state: self.state,
+            keys: self.store.len() as u64,
+            replica,
+            members: self.log.members().clone(),
+        }
+    }
+
+    /// The store, to take a snapshot of it.
+    pub fn store_mut(&mut self) -> &mut Databases {
+        &mut self.store
+    }
+
     /// The id of the replica.
     pub fn replica(&self) -> u64 {
         self.replica
@@ -395,7 +474,7 @@ impl Recovery {
                 members,
             },
         };
-        let term = self.state.term.max(self.log_term).max(base.term) + 1;
+        let term = self.term().max(base.term) + 1;
         let state = |commit| HardState {
             term,
             vote: 0,

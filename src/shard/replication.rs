@@ -12,6 +12,7 @@
 //! The data is transferred outside of raft, at a pace that suits both nodes. For raft a snapshot takes no time:
 //! replication to the follower is not paused for it, and a failed transfer need not be reported.
 
+use bytes::Bytes;
 use raft::eraftpb::{Entry as RaftEntry, EntryType, Message, MessageType};
 
 use super::Shard;
@@ -19,11 +20,16 @@ use super::fragment::{Fragment, Joiner};
 use super::log::Staged;
 use super::members::{Change, Members};
 use super::peer::check::Rejection;
-use super::recovery::Recovery;
-use super::section;
-use super::state::{AppliedState, Clocks, Tick};
+use super::recovery::{Received, Recovery};
+use super::state::{AppliedState, Clocks, LogBudget, Tick};
+use super::{section, uncommitted};
 use crate::store::database::DeferredFree;
+use crate::store::databases::Databases;
 use crate::testing::failpoint::{self, Point};
+use crate::topology::map::{ReplicaId, shard_name};
+
+/// Most entries that a leader adds for one response of a diverged replica.
+const PADDING_MAX: u64 = 4_096;
 
 /// A leader's view of another replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,9 +110,11 @@ impl Shard {
         self.catch_up.is_done() || self.is_alone()
     }
 
-    /// Whether it votes, and has applied entries: its store was complete at some time.
+    /// Whether it votes, and its store is complete as of some entry.
     pub fn was_complete(&self) -> bool {
-        self.applied.index > 0 && !self.members().learners.contains(&self.replica())
+        self.applied.index > 0
+            && !self.group.is_loading
+            && !self.members().learners.contains(&self.replica())
     }
 
     /// Bytes of memory of the applied entries, which are kept for followers, and of received ones that are not applied.
@@ -118,11 +126,32 @@ impl Shard {
         log.kept_bytes() + unapplied.unwrap_or(0)
     }
 
+    /// Bytes of memory of the applied entries alone.
+    pub fn applied_log_bytes(&self) -> usize {
+        self.group.log().kept_bytes()
+    }
+
+    /// Sets the memory that applied entries may take.
+    pub fn set_log_budget(&mut self, budget: LogBudget) {
+        self.group.log_mut().set_budget(budget);
+    }
+
+    /// Removes the next applied entry that each of these followers lacks, so that they are sent a snapshot.
+    pub fn leave_behind(&mut self, is_meant: impl Fn(u64) -> bool) {
+        for follower in self.followers().iter().filter(|it| is_meant(it.replica)) {
+            self.group.log_mut().remove_up_to(follower.matched + 1);
+        }
+    }
+
+    /// Stops leading, and undoes the uncommitted writes.
+    pub fn step_down(&mut self) {
+        self.group.step_down();
+        self.undo_if_deposed();
+    }
+
     /// Advances raft's clock by one tick.
     pub fn tick(&mut self, tick: Tick) {
         if !self.is_alone() {
-            let store_bytes = self.store.memory_bytes();
-            self.group.log_mut().set_store_bytes(store_bytes);
             self.group.tick(tick);
             if self.is_leader() && self.has_earlier_terms() {
                 self.catch_up.on_leading();
@@ -148,7 +177,19 @@ impl Shard {
                 self.undo_if_deposed();
                 return Ok(());
             }
+            Err(Rejection::MissingEntry) => {
+                self.pad_log_for(&message);
+                return Err(Rejection::MissingEntry);
+            }
+            Err(Rejection::Committed) => {
+                self.group.reject_diverged(message);
+                self.undo_if_deposed();
+                return Err(Rejection::Committed);
+            }
             checked => checked?,
+        }
+        if self.group.delays_snapshot(&message, self.applied.index) {
+            return Ok(());
         }
         if !self.has_valid_changes(&message) {
             return Err(Rejection::Changes);
@@ -166,6 +207,45 @@ impl Shard {
         self.group.step(message);
         self.undo_if_deposed();
         Ok(())
+    }
+
+    /// Extends a leader's log by entries without changes, if a response shows that its sender has committed more: that
+    /// replica has diverged, and needs a snapshot that ends later.
+    fn pad_log_for(&mut self, response: &Message) {
+        let missing = response.commit.saturating_sub(self.last_index());
+        if missing == 0 || self.has_open_entry() {
+            return;
+        }
+        let entry = Bytes::copy_from_slice(&uncommitted::stamp(self.applied.at_ms));
+        let entries = vec![entry; missing.min(PADDING_MAX) as usize];
+        if self.group.propose(&entries).is_some() {
+            log::error!(
+                "shard {}: replica {} has committed entries that this leader lacks: acknowledged writes are lost",
+                shard_name(self.number),
+                ReplicaId(response.from),
+            );
+        }
+    }
+
+    /// Whether a snapshot that ends at `at` may be written beside the log: it does not contradict a committed entry,
+    /// and no other one is being loaded.
+    pub fn accepts_snapshot(&self, at: AppliedState) -> bool {
+        !self.group.is_loading && self.group.accepts_snapshot(at)
+    }
+
+    /// The node `from` offers a snapshot that ends at `at`. A replica that has diverged asks for a later one.
+    pub fn on_snapshot_offered(&mut self, at: AppliedState, from: u32) {
+        self.group.on_snapshot_offered(at, from);
+    }
+
+    /// Whether a snapshot has replaced committed entries that the leader lacks, since the last call.
+    pub fn take_reverted(&mut self) -> bool {
+        self.group.take_reverted()
+    }
+
+    /// Term of the last entry of the log.
+    pub fn last_term(&self) -> u64 {
+        self.group.last_term()
     }
 
     /// Whether the entries of a message can be applied once they are committed. Membership changes were checked when
@@ -307,6 +387,11 @@ impl Shard {
         self.group.log_mut().set_staged(Some(staged));
     }
 
+    /// Asks a replica whether it has installed its staged snapshot. If not, Raft refers to that again.
+    pub fn probe_snapshot(&mut self, replica: u64) {
+        self.group.probe_snapshot(replica);
+    }
+
     /// Ends the transfer of a snapshot, which the follower has installed or will never install.
     pub fn end_snapshot_send(&mut self) {
         self.group.log_mut().set_receiver(None);
@@ -314,14 +399,29 @@ impl Shard {
     }
 
     /// Stages a complete snapshot of the leader, which is persisted. Raft installs it when the leader refers to it.
-    pub fn stage(&mut self, snapshot: Recovery) {
-        self.staged = Some(snapshot);
+    pub fn stage(&mut self, snapshot: Received) {
+        let replaced = self.staged.replace(snapshot);
+        self.unused_snapshot = self
+            .unused_snapshot
+            .max(replaced.map(|it| it.applied().index));
+    }
+
+    /// Whether the store has reached a staged snapshot that was never installed, since the last call. The next start
+    /// would load its file, which after a loss of committed entries may be of another history.
+    pub fn take_unused_snapshot(&mut self) -> bool {
+        let applied = self.applied.index;
+        let staged = self.staged.take_if(|it| it.applied().index <= applied);
+        let is_passed = staged.is_some();
+        if let Some(Received::Loaded(recovery)) = staged {
+            self.replaced = Some(recovery.into_store().0.clear());
+        }
+        self.unused_snapshot.take_if(|it| *it <= applied).is_some() || is_passed
     }
 
     /// Whether the snapshot that a message refers to is staged.
     fn is_staged(&self, message: &Message) -> bool {
         let metadata = message.get_snapshot().get_metadata();
-        let staged = self.staged.as_ref().map(Recovery::applied);
+        let staged = self.staged.as_ref().map(Received::applied);
         staged.is_some_and(|at| (at.index, at.term) == (metadata.index, metadata.term))
     }
 
@@ -334,9 +434,34 @@ impl Shard {
             "a follower has undone its own writes"
         );
         self.replaced = Some(self.store.clear());
-        (self.store, self.applied) = staged.into_store();
+        self.group.is_loading = matches!(staged, Received::InFile(_));
+        (self.store, self.applied) = match staged {
+            Received::Loaded(recovery) => recovery.into_store(),
+            Received::InFile(applied) => (Databases::new(self.store.seed()), applied),
+        };
         failpoint::reach(Point::SnapshotInstalled);
 
+        self.advance_expiry();
+    }
+
+    /// Whether the store waits for the file of the installed snapshot. No entry is applied meanwhile, and nothing may
+    /// be read.
+    pub fn is_loading(&self) -> bool {
+        self.group.is_loading
+    }
+
+    /// Whether the store waits for a snapshot's file, or will when the staged snapshot is installed.
+    pub fn awaits_file(&self) -> bool {
+        self.group.is_loading || matches!(self.staged, Some(Received::InFile(_)))
+    }
+
+    /// Replaces the empty store by the contents of the installed snapshot's file.
+    pub fn on_loaded(&mut self, snapshot: Recovery) {
+        assert!(
+            self.group.is_loading && snapshot.applied() == self.applied,
+            "the snapshot is the awaited one"
+        );
+        (self.store, self.group.is_loading) = (snapshot.into_store().0, false);
         self.advance_expiry();
     }
 

@@ -122,6 +122,8 @@ pub struct RecordData {
     inserted_bytes: usize,
 }
 
+/// Room for a section with a few short writes, so that it needs one allocation.
+const SHORT_SECTION_BYTES: usize = 256;
 /// Shortest data that a record refers to.
 const INSERTED_BYTES_MIN: usize = 64 << 10;
 
@@ -189,6 +191,7 @@ pub fn begin(out: &mut Vec<u8>, shard: u16, state: HardState, entries: usize) {
 }
 
 fn begin_with(out: &mut Vec<u8>, shard: u16, state: HardState, entries: u32) {
+    out.reserve(SHORT_SECTION_BYTES);
     out.extend_from_slice(&shard.to_le_bytes());
     for number in [state.term, state.vote, state.commit] {
         out.extend_from_slice(&number.to_le_bytes());

@@ -18,10 +18,10 @@ pub enum Ready {
     Nothing,
     /// The record: something was appended to it.
     Written,
-    /// The record, which includes a term or vote of a group of several replicas: it must be synced whatever `--sync`
-    /// is.
-    Voted,
-    /// The record; and a snapshot up to this index has replaced the log and the store.
+    /// The record, synced whatever `--sync` is: it has a term or vote of a group of several replicas, a change of the
+    /// members, or the commit of such a change.
+    Synced,
+    /// The record, synced too; and a snapshot up to this index has replaced the log and the store.
     SnapshotInstalled(u64),
 }
 
@@ -60,5 +60,75 @@ impl Default for Tick {
             elapsed_nanos: TICK_NANOS,
             length_nanos: TICK_NANOS,
         }
+    }
+}
+
+/// The last entry of a log. Of two logs, that with the greater one is more up to date: the term counts first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LastEntry {
+    /// Its term.
+    pub term: u64,
+    /// Its index.
+    pub index: u64,
+}
+
+/// The memory that applied entries may take, in bytes: those of all logs of a node, or of one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogBudget {
+    /// For followers that may come back.
+    pub kept: usize,
+    /// For followers that are known to lack them.
+    pub needed: usize,
+}
+
+impl LogBudget {
+    /// The budget of a node with so many bytes of data: the more it has, the more a snapshot costs.
+    pub fn of_data(bytes: usize) -> LogBudget {
+        LogBudget {
+            kept: (bytes / 8).clamp(16 << 20, 256 << 20),
+            needed: (bytes / 2).max(256 << 20),
+        }
+    }
+
+    /// The budget of each of several logs that take these bytes now. What the short ones leave goes to the long ones.
+    pub fn divided(self, mut lengths: Vec<usize>) -> LogBudget {
+        lengths.sort_unstable();
+        let share = |mut left: usize| {
+            let mut count = lengths.len().max(1);
+            for &length in &lengths {
+                if count == 1 || length > left / count {
+                    break;
+                }
+                (left, count) = (left - length, count - 1);
+            }
+            left / count
+        };
+        LogBudget {
+            kept: share(self.kept),
+            needed: share(self.needed),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_share_one_budget_and_a_busy_one_gets_what_the_others_leave() {
+        let (kept, needed) = (100, 1000);
+        let share = |lengths: &[usize]| LogBudget { kept, needed }.divided(lengths.to_vec());
+        assert_eq!((share(&[]).kept, share(&[0, 0, 0]).kept), (100, 100));
+        assert_eq!(
+            (share(&[90, 10, 0]).kept, share(&[90, 10, 90]).kept),
+            (90, 45)
+        );
+        assert_eq!(
+            share(&[90; 4]),
+            LogBudget {
+                kept: 25,
+                needed: 730
+            }
+        );
     }
 }

@@ -7,7 +7,7 @@ use super::memory::usage::{Tracking, idle_seconds};
 use super::serialized::value_of;
 use super::types::{bitfield, bits, geo, hash, hyperloglog_ops, list, set, sorted_set, stream_ops};
 use super::visit::Visit;
-use super::{Entry, NOT_FINITE, TOO_LONG, WOULD_OVERFLOW, WRONG_TYPE};
+use super::{Entry, NOT_FINITE, TOO_LONG, WOULD_OVERFLOW, WRONG_TYPE, working};
 use crate::command::conditional::digest;
 use crate::command::float;
 use crate::command::op::{
@@ -266,6 +266,9 @@ fn apply_to_any(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Repl
 fn dump(visit: &mut Visit<'_, '_>, ahead_ms: u64, reply: &mut Reply<'_>) {
     visit.read();
     let at_ms = visit.at_ms;
+    if let Err(text) = working::ask(visit.entry().map_or(0, working::serialized_bytes)) {
+        return reply.error(text);
+    }
     let value = visit
         .entry()
         .map(|entry| payload(&value_of(entry, at_ms, ahead_ms)));

@@ -214,6 +214,15 @@ impl Store {
         (!entry.has_expired(at_ms)).then_some(entry)
     }
 
+    /// Sets the seconds since the last use of a key, or its counter of uses: the one that is recorded.
+    pub fn set_usage(&mut self, key: &[u8], usage: (Option<u64>, Option<u8>), at_ms: u64) {
+        if let Some(record) = self.tracking.record_of(usage, at_ms)
+            && let Some(at) = self.dict.find(self.dict.place(key), key)
+        {
+            memory::entry::write_access(self.dict.bytes_mut(at), record);
+        }
+    }
+
     /// A reference to the value of `key`, for another thread. As [`lookup`](Self::lookup) otherwise.
     pub fn share(&mut self, key: &[u8], at_ms: u64) -> Option<Shared> {
         let at = self.dict.find(self.dict.place(key), key)?;
@@ -250,6 +259,11 @@ impl Store {
     /// Bytes allocated for keys, values and the index, including unused capacity.
     pub fn memory_bytes(&self) -> usize {
         self.dict.bytes() + self.cleared.as_ref().map_or(0, Dict::bytes)
+    }
+
+    /// Length of the longest string if it has megabytes; otherwise it may be 0.
+    pub fn longest_string(&self) -> usize {
+        self.dict.heap().longest_string()
     }
 
     /// Bytes of this memory that new entries can use.
@@ -434,6 +448,11 @@ impl Store {
     pub fn is_gathered(&self) -> bool {
         let dict = self.snapshotted_ref();
         !dict.is_snapshotting() || dict.is_snapshot_complete()
+    }
+
+    /// Whether the snapshot in progress has failed for lack of memory. It never completes.
+    pub fn has_snapshot_failed(&self) -> bool {
+        (self.snapshotted_ref().snapshot()).is_some_and(Snapshot::has_failed)
     }
 
     /// Bytes of the snapshot that are gathered and not yet taken.

@@ -390,6 +390,13 @@ impl Databases {
         self.get(db)?.lookup(key, at_ms)
     }
 
+    /// See [`Store::set_usage`].
+    pub fn set_usage(&mut self, db: u8, key: &[u8], usage: (Option<u64>, Option<u8>), at_ms: u64) {
+        if let Some(store) = self.stores.get_mut(usize::from(db)) {
+            store.set_usage(key, usage, at_ms);
+        }
+    }
+
     /// See [`Store::share`].
     pub fn share(&mut self, db: u8, key: &[u8], at_ms: u64) -> Option<Shared> {
         let store = self.stores.get_mut(usize::from(db))?;
@@ -533,6 +540,11 @@ impl Databases {
             store.advance_snapshot(steps_max);
         }
         self.stores.iter().all(Store::is_gathered)
+    }
+
+    /// See [`Store::has_snapshot_failed`].
+    pub fn has_snapshot_failed(&self) -> bool {
+        self.stores.iter().any(Store::has_snapshot_failed)
     }
 
     /// Bytes of the snapshot that are gathered and not yet taken.

@@ -96,8 +96,8 @@ impl Store {
         Ok(())
     }
 
-    /// Prepares an empty store for about `keys` keys, so that [`Store::load`] does not split tables. Allocates seven
-    /// bytes per key.
+    /// Prepares an empty store for about `keys` keys, so that [`Store::load`] splits tables at most once. Allocates
+    /// seven bytes per key.
     ///
     /// # Panics
     /// The store is not empty.

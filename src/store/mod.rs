@@ -36,6 +36,8 @@ pub mod structures;
 pub mod types;
 pub mod undo;
 mod visit;
+#[doc(hidden)]
+pub mod working;
 
 use std::fmt;
 use std::str::FromStr;

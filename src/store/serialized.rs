@@ -97,8 +97,8 @@ fn read_stream(stream: Stream<'_>, at_ms: u64) -> value::Stream {
 
 fn read_group(stream: Stream<'_>, name: &[u8], group: Group) -> value::Group {
     let consumers = stream.consumers(name).into_iter();
-    let consumers: Vec<(Vec<u8>, u64)> = consumers
-        .map(|(name, times)| (name.to_vec(), times.seen_ms))
+    let consumers: Vec<(Vec<u8>, value::Times)> = consumers
+        .map(|(name, times)| (name.to_vec(), times))
         .collect();
     let index = |name: &[u8]| consumers.binary_search_by_key(&name, |(name, _)| name);
     let pending = stream.pending(name, StreamId::default());
@@ -260,8 +260,8 @@ fn stream_of(stream: &value::Stream, at_ms: u64) -> Collection {
             last: id(group.last),
             read: group.read,
         });
-        for (consumer, seen_ms) in &group.consumers {
-            into.set_consumer(consumer, *seen_ms);
+        for (consumer, times) in &group.consumers {
+            into.set_consumer(consumer, *times);
         }
         for entry in &group.pending {
             let consumer = entry.consumer.and_then(|at| group.consumers.get(at));

@@ -25,6 +25,9 @@
 //! A large collection is emitted in parts, from a copy that shares its nodes, so that it may change meanwhile. All but
 //! the first of them add elements to the collection.
 //!
+//! A long string is shared until the next slice emits it, so that removing or replacing it takes no memory.
+//! If the process has no memory for a copy that is necessary, the snapshot [fails](Snapshot::has_failed).
+//!
 //! A block is a list of entries. Blocks are loaded in their order:
 //!
 //! ```text
@@ -54,6 +57,8 @@ use super::structures::large::Large;
 use super::structures::table::Table;
 use crate::command::binary::{Coded, Malformed, Reader, put_fixed, put_number};
 use crate::command::op::Encoding;
+use crate::machine::account;
+use crate::shared::{SHARED_BYTES_MIN, Shared};
 
 /// Bytes that one slice gathers, plus the rest of its last entry.
 const SLICE_BYTES: usize = 256 << 10;
@@ -64,6 +69,8 @@ const CONTINUES: u8 = 0b100_0000;
 const PART_ELEMENTS: usize = 64;
 /// Bytes of one part of a large collection, plus the rest of its last element.
 const PART_BYTES: usize = 64 << 10;
+/// Bytes of copies that a snapshot takes however little memory is left.
+const UNCHECKED_BYTES_MAX: usize = 1 << 20;
 
 /// A snapshot in progress.
 pub(super) struct Snapshot {
@@ -78,6 +85,17 @@ pub(super) struct Snapshot {
     taken: usize,
     /// Large collections that are not emitted completely.
     large: VecDeque<Part>,
+    /// Long strings that are not emitted yet, as they were at the beginning.
+    strings: Vec<OldString>,
+    has_failed: bool,
+}
+
+/// An entry with a long string.
+struct OldString {
+    key: Box<[u8]>,
+    expire_at_ms: Option<u64>,
+    encoding: Encoding,
+    value: Shared,
 }
 
 /// A large collection of which some elements are emitted.
@@ -125,7 +143,26 @@ impl Snapshot {
             gathered: Vec::new(),
             taken: 0,
             large: VecDeque::new(),
+            strings: Vec::new(),
+            has_failed: false,
         }
+    }
+
+    /// Whether the process had no memory for a copy. The snapshot then never completes, and has to be abandoned.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Fails unless the process has the memory for a copy of so many bytes beside the gathered ones. Returns whether it
+    /// has.
+    fn admit(&mut self, bytes: usize) -> bool {
+        // The buffer may have to move.
+        let needed = bytes + self.gathered.len();
+        if needed > UNCHECKED_BYTES_MAX && !account::can_take(needed) {
+            (self.gathered, self.taken, self.strings) = (Vec::new(), 0, Vec::new());
+            self.has_failed = true;
+        }
+        !self.has_failed
     }
 
     /// Bytes that are gathered and not yet taken.
@@ -139,12 +176,30 @@ impl Snapshot {
 
     /// Whether every entry of `tables` tables is gathered.
     pub(super) fn is_complete(&self, tables: u32) -> bool {
-        self.large.is_empty() && self.next_table(tables).is_none()
+        let has_rest = !self.large.is_empty() || !self.strings.is_empty();
+        !self.has_failed && !has_rest && self.next_table(tables).is_none()
     }
 
-    /// Emits the rest of large collections. Returns false if the budget is spent before their end. The nodes that
-    /// changed meanwhile exist only here: they are freed with the removed values of the heap.
+    /// Emits the shared strings and the rest of large collections. Returns false if the budget is spent before their
+    /// end. What has changed meanwhile exists only here: it is freed with the removed values of the heap.
     pub(super) fn emit_parts(&mut self, heap: &mut Heap, budget: &mut Budget) -> bool {
+        while let Some(old) = self.strings.pop_if(|_| !budget.is_spent()) {
+            if self.admit(old.value.len()) {
+                let entry = Entry {
+                    value: &old.value,
+                    expire_at_ms: old.expire_at_ms,
+                    encoding: old.encoding,
+                    large: None,
+                    continues: false,
+                };
+                put_entry(&old.key, entry, &mut self.gathered);
+            }
+            budget.spend(old.value.len());
+            heap.free_value(Long::Shared(old.value));
+        }
+        if self.has_failed || !self.strings.is_empty() {
+            return false;
+        }
         while let Some(part) = self.large.front_mut() {
             if budget.is_spent() {
                 return false;
@@ -164,6 +219,9 @@ impl Snapshot {
         self.large
             .into_iter()
             .for_each(|it| heap.free_later(it.elements));
+        for old in self.strings {
+            heap.free_value(Long::Shared(old.value));
+        }
     }
 
     /// The next table of the walk, unless it has passed all `tables`.
@@ -234,7 +292,10 @@ impl Snapshot {
         }
         let outside = head.outside().map(|place| heap.outside(place));
         let (expire_at_ms, encoding) = (head.expiry(bytes), head.encoding());
-        let before = self.gathered.len();
+        let (before, len) = (
+            self.gathered.len(),
+            outside.map_or(0, |it| it.bytes().len()),
+        );
         if let Some(elements) = outside.and_then(Long::large) {
             self.large.push_back(Part {
                 key: head.key(bytes).into(),
@@ -243,7 +304,19 @@ impl Snapshot {
                 elements: elements.clone(),
                 next: 0,
             });
-        } else {
+        } else if let Some(place) = head.outside().filter(|_| len >= SHARED_BYTES_MIN) {
+            // A change in place copies it.
+            if self.admit(len) {
+                self.strings.push(OldString {
+                    key: head.key(bytes).into(),
+                    expire_at_ms,
+                    encoding,
+                    value: heap.share_outside(place),
+                });
+            }
+            entry::write_mark(heap.get_mut(at), mark);
+            return Some(len);
+        } else if self.admit(len) {
             let value = outside.map_or_else(|| head.inline(bytes), Long::bytes);
             let entry = Entry {
                 value,
@@ -255,7 +328,7 @@ impl Snapshot {
             put_entry(head.key(bytes), entry, &mut self.gathered);
         }
         entry::write_mark(heap.get_mut(at), mark);
-        Some(self.gathered.len() - before)
+        Some(self.gathered.len().saturating_sub(before))
     }
 
     /// Returns a block of `block_bytes` or up to one entry more, or everything that is gathered.

@@ -50,7 +50,8 @@ pub enum Size {
     SweepRounds,
     /// Pages of a store after which writes are rejected.
     StorePages,
-    /// Bytes or keys from which on a command runs on another thread or in slices.
+    /// Bytes or keys from which on a command runs on another thread or in slices, and a snapshot replaces a store
+    /// through its file.
     Job,
     /// Uncommitted bytes above which writers wait.
     Uncommitted,

@@ -21,16 +21,42 @@ pub fn days_left(expires_ms: u64, now_ms: u64) -> i64 {
     (expires_ms.cast_signed() - now_ms.cast_signed()).div_euclid(DAY_MS)
 }
 
-/// The end of a certificate in Unix milliseconds; `None` if it is malformed.
-pub(super) fn end(certificate: &[u8]) -> Option<u64> {
+/// Whether a certificate has no field for its version.
+pub(super) fn is_version_1(certificate: &[u8]) -> bool {
+    let fields = element_of(SEQUENCE, certificate).and_then(|it| element_of(SEQUENCE, it.0));
+    fields.is_some_and(|it| it.0.first() != Some(&VERSION))
+}
+
+/// The issuer, the validity and the subject of a certificate.
+fn fields(certificate: &[u8]) -> Option<[&[u8]; 3]> {
     let mut rest = element_of(SEQUENCE, element_of(SEQUENCE, certificate)?.0)?.0;
     if rest.first() == Some(&VERSION) {
         rest = element(rest)?.2;
     }
-    for _serial_signature_issuer in 0..3 {
+    for _serial_and_signature in 0..2 {
         rest = element(rest)?.2;
     }
-    let not_before_and_after = element_of(SEQUENCE, rest)?.0;
+    let (issuer, rest) = element_of(SEQUENCE, rest)?;
+    let (validity, rest) = element_of(SEQUENCE, rest)?;
+    Some([issuer, validity, element_of(SEQUENCE, rest)?.0])
+}
+
+/// When the first certificate expires that connections depend on, in Unix milliseconds: one of `chain`, or their
+/// authority. Of several authorities with its name, or of all if none has it, the last one to expire counts: a file
+/// keeps old ones while they are replaced.
+pub(super) fn first_end<C: AsRef<[u8]>>(chain: &[C], authorities: &[C]) -> Option<u64> {
+    let name = |it: &C, at: usize| fields(it.as_ref()).map(|fields| fields[at].to_vec());
+    let issuer = chain.last().and_then(|it| name(it, 0));
+    let issuers = authorities.iter().filter(|it| name(it, 2) == issuer);
+    let end = |it: &C| end(it.as_ref());
+    let of_authority = issuers.filter_map(end).max();
+    let of_authority = of_authority.or_else(|| authorities.iter().filter_map(end).max());
+    chain.iter().filter_map(end).chain(of_authority).min()
+}
+
+/// The expiry of a certificate in Unix milliseconds; `None` if it is malformed.
+pub(super) fn end(certificate: &[u8]) -> Option<u64> {
+    let [_, not_before_and_after, _] = fields(certificate)?;
     let (tag, time, _) = element(element(not_before_and_after)?.2)?;
     let time = str::from_utf8(time).ok().filter(|time| time.is_ascii())?;
     // Two digits stand for the years from 1950 to 2049.
@@ -75,6 +101,39 @@ pub(crate) fn element_of(tag: u8, bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 mod tests {
     use super::*;
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+
+    #[test]
+    fn intermediate_certificates_and_the_issuing_authority_end_too() {
+        let key = KeyPair::generate().unwrap();
+        let named = |name: &str, year| {
+            let mut params = CertificateParams::default();
+            params
+                .distinguished_name
+                .push(rcgen::DnType::CommonName, name);
+            params.not_after = date_time_ymd(year, 1, 1);
+            params.self_signed(&key).unwrap().der().to_vec()
+        };
+        let year = |chain: &[Vec<u8>], authorities: &[Vec<u8>]| {
+            1970 + first_end(chain, authorities).unwrap() / 31_536_000_000
+        };
+        let chain = [named("node", 2040), named("root", 2035)];
+        assert_eq!(year(&chain, &[]), 2035);
+        assert_eq!(
+            year(&chain, &[named("root", 2031), named("next", 2050)]),
+            2031
+        );
+        assert_eq!(
+            year(
+                &chain,
+                &[named("root", 2031), named("root", 2033), named("old", 2020)]
+            ),
+            2033
+        );
+        assert_eq!(
+            year(&[], &[named("old", 2020), named("clients", 2032)]),
+            2032
+        );
+    }
 
     #[test]
     fn the_end_of_a_certificate_is_read_before_and_after_2050() {

@@ -6,6 +6,7 @@
 //!
 //! - [`create`]: a private certificate authority, and the certificates of nodes.
 //! - [`expiry`]: when a certificate ends.
+//! - [`watch`]: notices renewed files.
 //!
 //! A client certificate admits a connection, but names no user. Clients authenticate with a password, nodes with the
 //! cluster secret. Its proof is bound to the TLS connection, for which nodes use TLS 1.3 among themselves.
@@ -14,6 +15,8 @@
 pub mod create;
 #[doc(hidden)]
 pub mod expiry;
+#[doc(hidden)]
+pub mod watch;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -41,13 +44,17 @@ const PLAINTEXT_REPLY: &[u8] =
     b"-ERR this port requires TLS: connect with --tls or rediss://; nodes of a cluster need \
     --tls-cert, --tls-key and --tls-ca\r\n";
 
+/// The error of a certificate without extensions.
+const VERSION_1: &str = "the certificate has version 1, and version 3 is required: create it with marline tls init, or \
+    give openssl x509 a subjectAltName in -extfile";
+
 static ALL_VERSIONS: &[&SupportedProtocolVersion] = &[&TLS13, &TLS12];
 static ONLY_TLS13: &[&SupportedProtocolVersion] = &[&TLS13];
 
 /// A certificate with those between it and the authority, and its key.
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// The configuration of a server, and when its certificate expires.
+/// The configuration of a server, and when the first of its certificates expires.
 #[derive(Debug, Clone)]
 #[doc(hidden)]
 pub struct Loaded {
@@ -104,10 +111,10 @@ pub fn read(files: &TlsFiles) -> Result<TlsConfig, String> {
 #[doc(hidden)]
 pub fn load(files: &TlsFiles, policy: TlsPolicy, has_peers: bool) -> Result<Loaded, String> {
     let identity = read_identity(&files.certificate, &files.key)?;
-    let authorities = match &files.authorities {
-        Some(path) => trust(read_certificates(path)?),
-        None => RootCertStore::empty(),
-    };
+    let authorities = files.authorities.as_deref().map(read_certificates);
+    let authorities = authorities.transpose()?.unwrap_or_default();
+    let expires_ms = expiry::first_end(&identity.0, &authorities);
+    let authorities = trust(authorities);
     let shown = files.certificate.display();
     let environment = Environment::default();
     // Without peers, authorities that verify clients need not have issued the certificate.
@@ -115,7 +122,6 @@ pub fn load(files: &TlsFiles, policy: TlsPolicy, has_peers: bool) -> Result<Load
         check_own(&environment, &identity.0, &authorities, policy)
             .map_err(|error| format!("{shown}: {error}"))?;
     }
-    let expires_ms = identity.0.first().and_then(|own| expiry::end(own));
     let expires_ms = expires_ms.ok_or_else(|| format!("{shown}: the certificate is malformed"))?;
     let config = configure_with(&environment, identity, authorities, policy);
     let config =
@@ -123,9 +129,22 @@ pub fn load(files: &TlsFiles, policy: TlsPolicy, has_peers: bool) -> Result<Load
     Ok(Loaded { config, expires_ms })
 }
 
+/// When the first certificate in these files expires that a client depends on, in Unix milliseconds.
+#[doc(hidden)]
+pub fn first_end_in(chain: Option<&Path>, authorities: Option<&Path>) -> Option<u64> {
+    let read = |path: Option<&Path>| read_certificates(path.filter(|it| it.is_file())?).ok();
+    expiry::first_end(
+        &read(chain).unwrap_or_default(),
+        &read(authorities).unwrap_or_default(),
+    )
+}
+
 fn read_identity(certificate: &Path, key: &Path) -> Result<Identity, String> {
     require_private(key)?;
     let chain = read_certificates(certificate)?;
+    if chain.first().is_some_and(|own| expiry::is_version_1(own)) {
+        return Err(format!("{}: {VERSION_1}", certificate.display()));
+    }
     let key = PrivateKeyDer::from_pem_slice(&text::read_bytes(key)?)
         .map_err(|error| format!("{}: {}", key.display(), pem_problem(&error, "private key")))?;
     Ok((chain, key))

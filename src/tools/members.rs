@@ -3,18 +3,19 @@
 //! `CLUSTER MAP` returns a [`crate::topology::map`]. `REPL STATUS` returns a line for each replica:
 //!
 //! ```text
-//!   shard=3 role=leader leader=1 term=2 index=90 commit=90 applied=90 keys=41 lag-2=0 lag-3=12(away)
+//!   shard=3 role=leader leader=1 term=2 index=90 commit=90 applied=90 keys=41 last_term=2 lag-2=0 lag-3=12(away)
 //! ```
 //!
 //! Unknown words are ignored, so that later versions can add some. A node that has left its cluster is not notified and
 //! still returns its last map. Only the other nodes know whether it is a member.
 
+use std::thread;
 use std::time::Duration;
 
 use super::connection::{Connection, Reply, Target};
 use super::failure::ConnectionError;
 use super::failure::Failure;
-use crate::topology::map::{META, Map, NodeId};
+use crate::topology::map::{META, Map, Member, NodeId};
 use crate::wire::decode::Value;
 
 /// Default timeout for connecting to a member, and for each of its replies.
@@ -30,6 +31,8 @@ pub(super) struct Replica {
     /// Indices of its last entry, and of the last applied one.
     pub(super) index: u64,
     pub(super) applied: u64,
+    /// Term of its last entry; earlier releases do not report it.
+    pub(super) last_term: Option<u64>,
     /// Number of keys, also of the meta shard.
     pub(super) keys: u64,
     /// Of a leader: the number of log entries that each follower lags behind.
@@ -39,7 +42,7 @@ pub(super) struct Replica {
 impl Replica {
     /// Parses a line of `REPL STATUS`.
     pub(super) fn parse(line: &str) -> Option<Replica> {
-        let (mut shard, mut keys) = (None, None);
+        let (mut shard, mut keys, mut last_term) = (None, None, None);
         let (mut is_leader, mut lags) = (false, Vec::new());
         let (mut term, mut index, mut applied) = (0, 0, 0);
         for word in line.split(' ') {
@@ -52,6 +55,7 @@ impl Replica {
                 "index" => index = value.parse().ok()?,
                 "applied" => applied = value.parse().ok()?,
                 "keys" => keys = Some(value.parse().ok()?),
+                "last_term" => last_term = Some(value.parse().ok()?),
                 _ => {
                     if let Some(node) = name.strip_prefix("lag-") {
                         let entries = value.trim_end_matches("(away)");
@@ -66,6 +70,7 @@ impl Replica {
             term,
             index,
             applied,
+            last_term,
             keys: keys?,
             lags,
         })
@@ -89,6 +94,34 @@ pub(super) fn name_and_map(
         }
         error => error.into(),
     })
+}
+
+/// The cluster map and the replicas of a member; `None` if another node has its address.
+type MemberState = Result<Option<(Map, Vec<Replica>)>, ConnectionError>;
+
+/// Queries all of these members in parallel.
+pub(super) fn query_all(
+    target: &Target<'_>,
+    members: &[(NodeId, Member)],
+) -> Vec<(NodeId, MemberState)> {
+    thread::scope(|scope| {
+        let queries: Vec<_> = members
+            .iter()
+            .map(|(node, member)| (*node, scope.spawn(move || query(target, member))))
+            .collect();
+        queries
+            .into_iter()
+            .map(|(node, query)| (node, query.join().unwrap_or(Ok(None))))
+            .collect()
+    })
+}
+
+fn query(target: &Target<'_>, member: &Member) -> MemberState {
+    let mut connection = Connection::open(&target.with_address(member.address.clone()), None)?;
+    if name(&mut connection)? != member.name {
+        return Ok(None);
+    }
+    Ok(Some((map(&mut connection)?, replicas(&mut connection)?)))
 }
 
 /// Returns the name of the node.
@@ -156,13 +189,14 @@ mod tests {
     #[test]
     fn a_line_of_repl_status_is_parsed_as_a_replica() {
         let line = "shard=3 role=leader leader=1 term=2 index=90 commit=90 applied=90 keys=41 lag-2=0 \
-                    lag-3=12(away) later=words";
+                    lag-3=12(away) last_term=1 later=words";
         let leader = Replica {
             shard: 3,
             is_leader: true,
             term: 2,
             index: 90,
             applied: 90,
+            last_term: Some(1),
             keys: 41,
             lags: vec![(2, 0), (3, 12)],
         };
@@ -173,6 +207,7 @@ mod tests {
             term: 0,
             index: 0,
             applied: 0,
+            last_term: None,
             keys: 2,
             lags: Vec::new(),
         };

@@ -486,7 +486,10 @@ pub(super) fn connection_options(
     mode: Mode,
 ) -> Result<Options, String> {
     let value = |option: &str, variable: &str| {
-        let given = matches.opt_str(option);
+        // `recover` finds the nodes in its cluster map.
+        let given = matches
+            .opt_defined(option)
+            .then(|| matches.opt_str(option))?;
         given.or_else(|| environment(variable).filter(|value| !value.is_empty()))
     };
     let hosts = value("h", "MARLINE_HOST").unwrap_or_else(|| DEFAULT_HOST.to_owned());

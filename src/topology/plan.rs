@@ -213,9 +213,20 @@ pub fn continue_alone(
     next.check().map(|()| next)
 }
 
-/// Records where members were found. They are not lost.
+/// Records where members were found. They are not lost. Another member with one of these addresses is, unless both have
+/// data and may have exchanged their addresses: it was admitted late, at the request of an earlier process there, or
+/// the found one has replaced it and joined under another name of that machine.
 pub fn locate(map: &Map, found: Vec<(NodeId, Address)>) -> Option<Map> {
     let mut next = next_epoch(map)?;
+    let voters = map.every_placement().flat_map(|(_, it)| &it.replicas);
+    let with_data: Vec<NodeId> = voters.map(|replica| replica.node()).collect();
+    for (node, member) in &mut next.nodes {
+        let mut there = found
+            .iter()
+            .filter(|(_, address)| *address == member.address);
+        member.is_lost |=
+            there.any(|(other, _)| !(with_data.contains(node) && with_data.contains(other)));
+    }
     for (node, address) in found {
         if let Some(member) = next.nodes.get_mut(&node) {
             (member.address, member.is_lost) = (address, false);

@@ -6,6 +6,8 @@
 //!
 //! Deliberately absent: paths and what they mean.
 
+pub mod site;
+
 use std::fmt::Write;
 
 use httparse::{EMPTY_HEADER, Status as Parsed};
@@ -84,7 +86,12 @@ pub struct Headers {
     pub if_match: Option<String>,
     /// Versions that it must not have.
     pub if_none_match: Option<String>,
+    /// The value of [`GUARD_HEADER`].
+    pub guard: Option<String>,
 }
+
+/// The header in which a balancer names the guard of its connection, as in `REPL GUARD`.
+pub const GUARD_HEADER: &str = "marline-guard";
 
 /// Why a request is rejected. The connection must be closed: the next request could begin anywhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,6 +142,8 @@ pub struct Parser {
     /// The present request without its body.
     request: Option<Box<Request>>,
     body: Vec<u8>,
+    /// Bytes of the body that were [dropped](Self::drop_body).
+    dropped: usize,
 }
 
 impl Parser {
@@ -193,7 +202,7 @@ impl Parser {
                         Ok(Parsed::Complete((_, chunk))) if rest[0].is_ascii_hexdigit() => chunk,
                         _ => return Err(reject(400, "the length of a chunk is malformed")),
                     };
-                    let allowed = body_bytes_max.saturating_sub(self.body.len());
+                    let allowed = body_bytes_max.saturating_sub(self.body.len() + self.dropped);
                     let chunk = usize::try_from(chunk).unwrap_or(usize::MAX);
                     if chunk > allowed {
                         return Err(TOO_LARGE);
@@ -223,8 +232,28 @@ impl Parser {
         matches!(self.part, Part::Head) && self.searched == 0
     }
 
+    /// The head of the present request, and the bytes that its body has at least.
+    pub fn head(&self) -> Option<(&Request, usize)> {
+        let announced = match self.part {
+            Part::Length(left) | Part::Chunk(left) => left,
+            Part::Head | Part::ChunkLine | Part::Trailers => 0,
+        };
+        Some((self.request.as_deref()?, self.body.len() + announced))
+    }
+
+    /// The bytes of the body that have arrived.
+    pub fn body_bytes(&self) -> usize {
+        self.body.len()
+    }
+
+    /// Drops them.
+    pub fn drop_body(&mut self) {
+        self.dropped += self.body.len();
+        self.body.clear();
+    }
+
     fn complete(&mut self) -> Progress {
-        self.part = Part::Head;
+        (self.part, self.dropped) = (Part::Head, 0);
         let body = std::mem::take(&mut self.body);
         let request = self.request.take();
         request.map_or(Progress::Incomplete, |request| {
@@ -357,6 +386,7 @@ impl Headers {
             "origin" => &mut self.origin,
             "authorization" => &mut self.authorization,
             "accept" => &mut self.accept,
+            GUARD_HEADER => &mut self.guard,
             "if-match" => &mut self.if_match,
             "if-none-match" => &mut self.if_none_match,
             _ => return Ok(()),
@@ -469,15 +499,18 @@ pub fn percent_decoded(text: &str) -> Option<Vec<u8>> {
     Some(decoded)
 }
 
+/// The names and the encoded values of a query.
+pub fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
+    let pairs = query.split('&');
+    pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+}
+
 /// The value of a parameter in a query, decoded; a plus sign stands for a blank. `None`: it is missing.
 ///
 /// # Errors
 /// It is malformed.
 pub fn parameter(query: &str, name: &str) -> Result<Option<Vec<u8>>, Rejection> {
-    let mut pairs = query
-        .split('&')
-        .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-    let found = pairs.find(|(key, _)| *key == name);
+    let found = pairs(query).find(|(key, _)| *key == name);
     let value = found.map(|(_, value)| percent_decoded(&value.replace('+', " ")));
     value
         .map(|value| {

@@ -22,6 +22,8 @@ pub mod number;
 #[doc(hidden)]
 pub mod opening;
 #[doc(hidden)]
+pub mod proxy;
+#[doc(hidden)]
 pub mod quote;
 #[doc(hidden)]
 pub mod rdb;

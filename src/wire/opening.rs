@@ -1,8 +1,7 @@
 //! The first bytes of a connection: an optional header of a proxy, then HTTP or commands.
 //!
 //! ```text
-//!   PROXY TCP4 10.0.0.7 10.0.0.1 51324 9000      the client's address (HAProxy's PROXY protocol, version 1)
-//!   PROXY UNKNOWN                                the proxy's own address counts
+//!   PROXY TCP4 10.0.0.7 10.0.0.1 51324 9000      the client's address (HAProxy's PROXY protocol)
 //!   GET /v1/greeting HTTP/1.1                    HTTP
 //!   GET /v1/greeting                             a command
 //! ```
@@ -12,13 +11,13 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::http::HEAD_BYTES_MAX;
+use super::proxy::{self, Header};
 
-/// What a proxy is sent before CLIENT KILL closes its connection.
+/// What a proxy is sent before its connection is closed on purpose, as by CLIENT KILL.
 pub const KILLED: &[u8] =
     b"-UNKNOWN the client was killed: a command without a reply may have been executed\r\n";
-/// Longest header of a proxy, with its line end.
-const PROXY_BYTES_MAX: usize = 107;
-const PROXY: &[u8] = b"PROXY ";
+/// The beginning of the message that a balancer is sent when one of its commands waits for an element.
+const WAITING: &str = ">2\r\n+waiting\r\n:";
 const METHODS: [&[u8]; 7] = [
     b"GET ",
     b"HEAD ",
@@ -70,35 +69,38 @@ impl Opening {
 
     /// Examines [`bytes`](Self::bytes), and removes the header of a proxy from them.
     pub fn find(&mut self) -> Found {
+        if self.accepts_proxy {
+            match proxy::parse(&self.bytes) {
+                Header::Incomplete => return Found::Incomplete,
+                Header::Absent => self.accepts_proxy = false,
+                Header::Found(length, client) => {
+                    self.bytes.drain(..length);
+                    self.accepts_proxy = false;
+                    return Found::Proxy(client);
+                }
+            }
+        }
         let input = &self.bytes[..];
-        let is_proxy = self.accepts_proxy && may_begin(input, PROXY);
-        if !(is_proxy || self.accepts_http && may_be_request(input)) {
+        if !(self.accepts_http && may_be_request(input)) {
             return Found::Other;
         }
         let end = memchr::memchr2(b'\n', IAC, &input[self.searched..]);
         let Some(length) = end.map(|at| self.searched + at + 1) else {
             self.searched = input.len();
             return match input.len() {
-                PROXY_BYTES_MAX.. if is_proxy => Found::Other,
                 // The parser of HTTP reports the limit.
                 HEAD_BYTES_MAX.. => Found::Http,
                 _ => Found::Incomplete,
             };
         };
-        let line = &input[..length];
-        if !is_proxy {
-            let version = line.trim_ascii_end().split(|&byte| byte == b' ').nth(2);
-            return match version.is_some_and(|version| version.starts_with(b"HTTP/")) {
-                true => Found::Http,
-                false => Found::Other,
-            };
+        let version = input[..length]
+            .trim_ascii_end()
+            .split(|&byte| byte == b' ')
+            .nth(2);
+        match version.is_some_and(|version| version.starts_with(b"HTTP/")) {
+            true => Found::Http,
+            false => Found::Other,
         }
-        let Some(client) = parse_proxy(line) else {
-            return Found::Other;
-        };
-        self.bytes.drain(..length);
-        (self.searched, self.accepts_proxy) = (0, false);
-        Found::Proxy(client)
     }
 }
 
@@ -115,20 +117,6 @@ fn may_be_request(input: &[u8]) -> bool {
     })
 }
 
-/// The client that a header names; the outer `None`: it is malformed.
-fn parse_proxy(line: &[u8]) -> Option<Option<SocketAddr>> {
-    let text = str::from_utf8(line).ok()?.strip_suffix("\r\n")?;
-    match text.split(' ').collect::<Vec<_>>()[..] {
-        _ if line.len() > PROXY_BYTES_MAX => None,
-        ["PROXY", "UNKNOWN", ..] => Some(None),
-        ["PROXY", "TCP4" | "TCP6", client, _, port, _] => Some(Some(SocketAddr::new(
-            client.parse().ok()?,
-            port.parse().ok()?,
-        ))),
-        _ => None,
-    }
-}
-
 /// The header that names a client, or none. The address that it has connected to is left unspecified.
 pub fn proxy_header(client: Option<SocketAddr>) -> String {
     let Some(client) = client else {
@@ -139,6 +127,16 @@ pub fn proxy_header(client: Option<SocketAddr>) -> String {
         IpAddr::V4(_) => format!("PROXY TCP4 {ip} {} {port} 0\r\n", Ipv4Addr::UNSPECIFIED),
         IpAddr::V6(_) => format!("PROXY TCP6 {ip} {} {port} 0\r\n", Ipv6Addr::UNSPECIFIED),
     }
+}
+
+/// The message that the command with this number waits for an element.
+pub fn waiting(number: u64) -> String {
+    format!("{WAITING}{number}\r\n")
+}
+
+/// The number in such a message.
+pub fn waiting_number(reply: &[u8]) -> Option<u64> {
+    super::number::parse_u64(reply.strip_prefix(WAITING.as_bytes())?.trim_ascii_end())
 }
 
 #[cfg(test)]
@@ -174,10 +172,7 @@ mod tests {
             ("*".to_owned(), vec![Other]),
             ("GET /a HTTP/1.1".to_owned(), vec![]),
             ("PROXY TCP4 a b 1 2\r\n".to_owned(), vec![Other]),
-            (
-                format!("PROXY {}", "x".repeat(PROXY_BYTES_MAX)),
-                vec![Other],
-            ),
+            (format!("PROXY {}", "x".repeat(107)), vec![Other]),
             (
                 format!("{header}PUT /a HTTP/1.1\r\n"),
                 vec![Proxy(client), Http],

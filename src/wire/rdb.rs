@@ -61,6 +61,8 @@ const VERSION_WITH_SUM: u32 = 5;
 /// An item of a dump.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
+    /// The state of the module with this name besides its keys. A module writes it even if it was never used.
+    Module(String),
     /// A key and its value.
     Key(Key),
     /// The code of a library of functions.
@@ -189,9 +191,7 @@ impl<R: Read> Rdb<R> {
                     let name = module::name(self.input.length()?);
                     self.lengths(2)?;
                     module::skip(&mut self.input)?;
-                    return Ok(Some(Event::Skipped(
-                        format!("data of module {name}").into(),
-                    )));
+                    return Ok(Some(Event::Module(name)));
                 }
                 246 => {
                     let reason = "functions of a preview version of Redis 7.0 cannot be skipped";

@@ -16,6 +16,8 @@
 //!
 //! Invariant: no aggregate is open between two top-level values ([`Reply::is_complete`]).
 
+mod limit;
+
 use base64::Engine;
 
 use super::{number, quote};
@@ -23,6 +25,10 @@ use crate::shared::{Insertion, SharedSlice};
 
 /// The error that replaces a reply above a limit.
 pub const REPLY_TOO_LONG: &str = "ERR the command was executed, but its reply is too long";
+/// The error of a unit that needs more memory than the process may use.
+#[doc(hidden)]
+pub const NO_MEMORY_LEFT: &str =
+    "OOM the node would exceed the memory of its process: nothing was changed";
 
 /// The format of a connection's replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -60,7 +66,11 @@ pub struct Reply<'o> {
     open: Vec<Open>,
     errors: u64,
     bytes_max: usize,
+    /// What shared values may add to `bytes_max`.
+    shared_extra: usize,
     is_over_limit: bool,
+    /// Whether the error [`NO_MEMORY_LEFT`] was written.
+    lacks_memory: bool,
     shares_values: bool,
     shared: Vec<Insertion>,
     shared_bytes: usize,
@@ -75,7 +85,9 @@ impl<'o> Reply<'o> {
             open: Vec::new(),
             errors: 0,
             bytes_max: usize::MAX,
+            shared_extra: 0,
             is_over_limit: false,
+            lacks_memory: false,
             shares_values: false,
             shared: Vec::new(),
             shared_bytes: 0,
@@ -85,17 +97,6 @@ impl<'o> Reply<'o> {
     /// A writer for a reply that no client receives, e.g. on a follower. It omits all strings.
     pub fn discarded(out: &'o mut Vec<u8>) -> Self {
         Reply::new(out, ReplyFormat::Resp2).with_bytes_max(0)
-    }
-
-    /// Omits strings that would make the buffer longer than `bytes_max`: a short command can request a long value many
-    /// times. See [`is_over_limit`](Self::is_over_limit).
-    pub fn with_bytes_max(self, bytes_max: usize) -> Self {
-        Reply { bytes_max, ..self }
-    }
-
-    /// The limit of [`with_bytes_max`](Self::with_bytes_max).
-    pub fn bytes_max(&self) -> usize {
-        self.bytes_max
     }
 
     /// Lets long values be shared instead of copied. The caller inserts [`take_shared`](Self::take_shared) into the
@@ -142,21 +143,6 @@ impl<'o> Reply<'o> {
             copied = at - begin;
         }
         self.out.extend_from_slice(&rest[copied..]);
-    }
-
-    /// Returns true if a string was omitted: the reply must not be sent.
-    pub fn is_over_limit(&self) -> bool {
-        self.is_over_limit
-    }
-
-    /// If a string was omitted, replaces everything after the first `len` bytes by an error.
-    #[inline]
-    pub fn fail_if_over_limit(&mut self, len: usize) {
-        if self.is_over_limit {
-            self.is_over_limit = false;
-            self.truncate(len);
-            self.error(REPLY_TOO_LONG);
-        }
     }
 
     /// Appends a reply that `write` builds, and returns a copy of it; `None` if it exceeds both the limit of this
@@ -283,14 +269,6 @@ impl<'o> Reply<'o> {
         }
     }
 
-    #[inline]
-    fn would_exceed_limit(&mut self, value: &[u8]) -> bool {
-        let bytes = self.out.len() + self.shared_bytes;
-        let would_exceed = bytes.saturating_add(value.len()) > self.bytes_max;
-        self.is_over_limit |= would_exceed;
-        would_exceed
-    }
-
     /// A binary-safe string.
     pub fn bulk(&mut self, value: &[u8]) {
         if self.would_exceed_limit(value) {
@@ -310,6 +288,8 @@ impl<'o> Reply<'o> {
 
     /// A long string that is shared with the store. Only if [`shares_values`](Self::shares_values).
     pub fn shared(&mut self, value: SharedSlice) {
+        let extra = value.len().min(self.shared_extra);
+        (self.bytes_max, self.shared_extra) = (self.bytes_max + extra, self.shared_extra - extra);
         if self.would_exceed_limit(&value) {
             return self.nil();
         }
@@ -464,6 +444,7 @@ impl<'o> Reply<'o> {
 
     /// An error. `text` begins with its code (`ERR`, `WRONGTYPE`). It becomes one printable line.
     pub fn error(&mut self, text: &str) {
+        self.lacks_memory |= text == NO_MEMORY_LEFT;
         self.error_bytes(text.as_bytes());
     }
 

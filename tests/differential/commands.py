@@ -43,6 +43,8 @@ ACL_RULES = (b"~k*", b"~n1", b"%R~k1*", b"%W~n*", b"%RW~{tag}a", b"~*", b"resetk
 class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommands, SortCommands, StreamCommands):
     """A source of commands; all randomness comes from `source`. `grammar`: that of the peer, see documented.py."""
 
+    redirects = 1  # the weight of CLIENT TRACKING REDIRECT, which the balancer refuses
+
     def __init__(self, source, grammar):
         self.r = source
         self.documented = Documented(self, grammar)
@@ -367,7 +369,7 @@ class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommand
             [b"REDIRECT"], [b"x"]
         # Redis sends two replies if a prefix overlaps with another one than the first.
         prefixes = [word for _ in range(r.choice((0, 0, 0, 1, 2))) for word in (b"PREFIX", r.choice((b"", b"a", b"ab", b"b", b"c\0d")))]
-        chosen = r.choices(options, (8, 4, 3, 3, 2, 1, 1, 1), k=r.randrange(4))
+        chosen = r.choices(options, (8, 4, 3, 3, 2, self.redirects, self.redirects, 1), k=r.randrange(4))
         words = [b"CLIENT", b"TRACKING", r.choice((b"ON", b"ON", b"on", b"OFF", b"x"))] + sum(chosen, [])
         return words + ([b"BCAST"] if prefixes and r.random() < 0.8 else []) + prefixes
 

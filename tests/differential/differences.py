@@ -4,8 +4,9 @@ import re
 import unicodedata
 
 from elements import RANDOM, UNORDERED
-from resp import ErrorReply, parse
 from streams import has_times, timeless
+
+from support.resp import ErrorReply, parse
 
 # Intended differences: (command, reply of Redis, reply of Marline, reason). The first three are regular expressions
 # that match from the beginning: the words of the command, joined by blanks, and the raw replies.
@@ -93,8 +94,9 @@ def are_equivalent(args, redis, marline):
 
 
 def counters(info):
-    """The lines of INFO without durations."""
-    return sorted(re.sub(rb"usec=\d+,usec_per_call=[0-9.]+,|,slowlog.*", b"", line) for line in info.splitlines())
+    """The lines of INFO without durations, and without the commands with which a balancer watches the node."""
+    lines = [line for line in info.splitlines() if not line.startswith((b"cmdstat_info:", b"cmdstat_cluster|", b"cmdstat_repl|"))]
+    return sorted(re.sub(rb"usec=\d+,usec_per_call=[0-9.]+,|,slowlog.*", b"", line) for line in lines)
 
 
 def elements(args, reply):

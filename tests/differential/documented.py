@@ -1,6 +1,6 @@
 """Random commands from the grammar in a peer's COMMAND DOCS, so that every documented option is sent."""
 
-from resp import as_bytes
+from support.resp import as_bytes
 
 # The first letter of the keys of each group of commands.
 LETTERS = {"string": b"k", "bitmap": b"k", "generic": b"k", "list": b"l", "set": b"s", "sorted-set": b"z", "hash": b"h"}

@@ -12,20 +12,22 @@ import re
 import sys
 import time
 
-sys.path[1:1] = [str(pathlib.Path(__file__).resolve().parent.parent / name) for name in ("clients", "crash")]
+sys.path.insert(1, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from balancing import Balancer  # noqa: E402
 from cases import Batch, Blocked, Case, Command, DistantCase, Monitored, Notified, RawBytes, Scan, Sleep, ValkeyCase  # noqa: E402
-from deployment import Deployment, has_reply, info  # noqa: E402
+from commands import Commands  # noqa: E402
 from differences import are_equivalent, is_intended  # noqa: E402
 from documented import grammar  # noqa: E402
 from fields import DistantFieldCase, FieldCase  # noqa: E402
-from harness import clip  # noqa: E402
-from resp import Incomplete, encode, encode_inline, split  # noqa: E402
-from server import REDIS, REDIS_8, VALKEY, Connection, Server, eventually  # noqa: E402
+
+from support.balancer import Balancer  # noqa: E402
+from support.deployment import Deployment, has_reply, info  # noqa: E402
+from support.harness import clip  # noqa: E402
+from support.resp import Incomplete, encode, encode_inline, split  # noqa: E402
+from support.server import REDIS, REDIS_8, VALKEY, Connection, Server, eventually  # noqa: E402
 
 REPLY_SECONDS = 20
-MINIMIZE_SECONDS = 30
+MINIMIZE_SECONDS = 120
 CLOSED = b"<closed>"
 
 
@@ -379,6 +381,7 @@ def main():
     parser.add_argument("--durable", action="store_true", help="give Marline a data directory")
     parser.add_argument("--valkey", action="store_true", help="compare with Valkey instead of Redis, only its additions")
     parser.add_argument("--through", choices=("follower", "balancer"), help="send the commands to three nodes")
+    parser.add_argument("--balanced", action="store_true", help="send all commands through a balancer to the one node")
     parser.add_argument("--self-test", action="store_true", help="test that simulated bugs are found")
     options = parser.parse_args()
     if options.self_test:
@@ -386,7 +389,11 @@ def main():
     with contextlib.ExitStack() as stack:
         redis = stack.enter_context(Server(REDIS, environment=VALKEY if options.valkey else REDIS_8))
         if not options.through:
-            return run(Pair(redis, stack.enter_context(Server(data="data" if options.durable else None))), options)
+            node = stack.enter_context(Server(data="data" if options.durable else None))
+            if options.balanced:
+                node.port = stack.enter_context(Balancer([node])).port
+                Commands.redirects = 0
+            return run(Pair(redis, node), options)
         cluster = stack.enter_context(Deployment(True))
         front = cluster.front if options.through == "follower" else stack.enter_context(Balancer(cluster.nodes))
         code = run(Pair(redis, front, nodes=cluster.nodes), options)

@@ -1,4 +1,4 @@
-"""Comparisons with redis-server. run.py has a process of its own: its modules have the same names as others."""
+"""Comparisons with redis-server. run.py has a process of its own."""
 
 import re
 import runpy
@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from harness import run
-from server import REDIS, REDIS_8, ROOT, VALKEY, Server
+from support.harness import run
+from support.server import REDIS, REDIS_8, ROOT, VALKEY, Server
 
 
 def compare(*options):
@@ -26,6 +26,10 @@ def test_durable_node_replies_as_redis(seed):
     compare("--seed", seed + 1, "--commands", 20_000, "--durable")
 
 
+def test_balancer_before_a_node_replies_as_redis(seed):
+    compare("--seed", seed, "--commands", 20_000, "--balanced")
+
+
 @pytest.mark.parametrize("path", ["follower", "balancer"])
 def test_cluster_replies_as_redis(seed, path):
     compare("--seed", seed + 2, "--commands", 6_000, "--through", path)
@@ -37,7 +41,7 @@ def test_additions_of_valkey_reply_as_there(seed):
 
 def test_store_has_the_replies_and_events_of_redis(seed):
     """Runs the Rust test that `cargo test` ignores because it needs a redis-server."""
-    cargo = "cargo test --locked --workspace --test main -- --ignored store_redis::"
+    cargo = "cargo test --locked --workspace --test main -- --ignored store::redis::"
     with Server(REDIS) as redis:
         output = run("env", f"MARLINE_REDIS={redis.address}", f"MARLINE_SEED={seed}", *cargo.split(), timeout=600)
     assert "ok. 1 passed" in output

@@ -16,8 +16,10 @@ const KEYS: u64 = 6;
 const REQUESTED_MAX: usize = 4;
 /// Time without a reply after which a reader sends a ping, in nanoseconds.
 const PING_NS: u64 = 1_000_000_000;
-/// Longest pause of the writer, and of a client that could not connect, in nanoseconds.
+/// Longest pause of the writer within a burst, and of a client that could not connect, in nanoseconds.
 const PAUSE_NS: u64 = 100_000_000;
+/// Longest pause between two bursts of the writer. A missed invalidation shows only until the next write of its key.
+const REST_NS: u64 = 2_000_000_000;
 /// Nanoseconds after which a connection without a reply counts as lost.
 const TIMEOUT_NS: u64 = 15_000_000_000;
 /// How long a change may take to reach the caches after all faults have ended.
@@ -64,13 +66,11 @@ impl Default for Caches {
 }
 
 impl Reader {
-    /// Connects to a random node if necessary. Returns false if that is not possible now.
+    /// Connects to a random node or the balancer if necessary. Returns false if that is not possible now.
     fn connect(&mut self, world: &mut World) -> bool {
         let now = world.net.now();
         if self.conn.is_none() && now >= self.paused_until {
-            let nodes = world.members();
-            let at = world.net.random() as usize % nodes.len().max(1);
-            self.conn = nodes.get(at).map(|&node| world.connect(node));
+            self.conn = world.open_any();
             self.since = now;
             for text in self.setup {
                 self.send(world, text, None);
@@ -86,6 +86,25 @@ impl Reader {
             }
             self.requested.push_back(key);
             world.send(conn, text);
+        }
+    }
+
+    /// Requests keys that are not cached. Without any, sends a ping from time to time.
+    fn fill_cache(&mut self, world: &mut World) {
+        if self.cache.len() as u64 == KEYS {
+            if self.requested.is_empty() && world.net.now() - self.since > PING_NS {
+                self.send(world, "PING", None);
+            }
+            return;
+        }
+        for key in 0..KEYS {
+            let is_known = self.cache.contains_key(&key) || self.requested.contains(&Some(key));
+            if !is_known
+                && self.requested.len() < REQUESTED_MAX
+                && self.paused_until <= world.net.now()
+            {
+                self.send(world, &format!("GET cached{key}"), Some(key));
+            }
         }
     }
 
@@ -112,6 +131,7 @@ impl Reader {
             match self.requested.pop_front() {
                 Some(Some(key)) if !line.starts_with('-') => drop(self.cache.insert(key, line)),
                 Some(None) if line.starts_with('-') => return self.disconnect(world),
+                Some(Some(_)) => self.paused_until = now + PAUSE_NS,
                 _ => {}
             }
         }
@@ -140,24 +160,20 @@ impl Caches {
     pub fn run(&mut self, world: &mut World) {
         for reader in &mut self.readers {
             reader.receive(world);
-            let key = world.net.random() % KEYS;
-            let is_known = reader.cache.contains_key(&key) || reader.requested.contains(&Some(key));
-            if reader.requested.len() >= REQUESTED_MAX || !reader.connect(world) {
-                continue;
-            }
-            if !is_known {
-                reader.send(world, &format!("GET cached{key}"), Some(key));
-            } else if reader.requested.is_empty() && world.net.now() - reader.since > PING_NS {
-                reader.send(world, "PING", None);
+            if reader.connect(world) {
+                reader.fill_cache(world);
             }
         }
         let (writer, now) = (&mut self.writer, world.net.now());
         writer.receive(world);
         if writer.requested.is_empty() && now >= writer.paused_until && writer.connect(world) {
-            self.last += 1;
-            let key = world.net.random() % KEYS;
-            writer.send(world, &format!("SET cached{key} {}", self.last), Some(key));
-            writer.paused_until = now + world.net.random() % PAUSE_NS;
+            for _ in 0..=world.net.random() % 3 {
+                self.last += 1;
+                let key = world.net.random() % KEYS;
+                writer.send(world, &format!("SET cached{key} {}", self.last), Some(key));
+            }
+            let pause = [REST_NS, PAUSE_NS, PAUSE_NS][world.net.random() as usize % 3];
+            writer.paused_until = now + world.net.random() % pause;
         }
     }
 

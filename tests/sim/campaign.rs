@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use nix::time::{ClockId, clock_gettime};
 
 use marline::testing::failpoint::Point;
 
@@ -30,6 +31,13 @@ pub fn cores() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
+/// The CPU time of this thread.
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID)
+        .unwrap()
+        .into()
+}
+
 /// The seeds of a campaign.
 pub enum Seeds {
     Range(RangeInclusive<u64>),
@@ -44,8 +52,11 @@ pub enum Seeds {
 struct Totals {
     seeds: u64,
     simulated_ns: u64,
-    /// Simulated and real time of the runs with three nodes.
-    three_nodes: (u64, Duration),
+    /// For each choice of a seed, the number of seeds by value.
+    choices: BTreeMap<&'static str, BTreeMap<String, u64>>,
+    cpu_time: Duration,
+    replies: u64,
+    turns: u64,
     ok: u64,
     rejected: u64,
     unknown: u64,
@@ -59,12 +70,15 @@ struct Totals {
 }
 
 impl Totals {
-    fn add(&mut self, outcome: &Outcome, elapsed: Duration) {
+    fn add(&mut self, outcome: &Outcome, cpu_time: Duration) {
         self.simulated_ns += outcome.simulated_ns;
-        if outcome.nodes == 3 {
-            self.three_nodes.0 += outcome.simulated_ns;
-            self.three_nodes.1 += elapsed;
+        for (name, value) in &outcome.choices {
+            let values = self.choices.entry(name).or_default();
+            *values.entry(value.clone()).or_default() += 1;
         }
+        self.cpu_time += cpu_time;
+        self.replies += outcome.replies;
+        self.turns += outcome.turns;
         self.ok += outcome.counts.ok;
         self.rejected += outcome.counts.rejected;
         self.unknown += outcome.counts.unknown;
@@ -84,26 +98,29 @@ impl Totals {
         self.fired.values().sum()
     }
 
-    fn commands(&self) -> u64 {
-        self.ok + self.rejected + self.unknown
-    }
-
     fn print(&self, elapsed: Duration, jobs: usize) {
-        let seconds = elapsed.as_secs_f64();
+        for (name, values) in &self.choices {
+            let counts = values
+                .iter()
+                .map(|(value, seeds)| format!("{}: {seeds}", value.trim()));
+            println!("{name}: {}", counts.collect::<Vec<_>>().join(" · "));
+        }
+        println!("{} faults: {}", self.faults(), listed(&self.fired));
         println!(
-            "{} seeds in {seconds:.1} s on {jobs} cores; per core {:.1} seeds/s and {:.0} simulated seconds/s ({:.0} \
-             with three nodes); {} commands ({} rejected, {} unknown), {} per seed; {} keys undecided; {} faults: {}",
+            "workload: {} commands succeeded, {} rejected, {} unknown; {} keys undecided",
+            self.ok, self.rejected, self.unknown, self.undecided
+        );
+        let cpu = self.cpu_time.as_secs_f64();
+        println!(
+            "{} seeds in {:.1} s on {jobs} cores, {cpu:.1} s of CPU time; {} answered client commands in {} turns; per CPU second \
+             {:.0} commands, {:.1} seeds and {:.0} simulated seconds",
             self.seeds,
-            self.seeds as f64 / seconds / jobs as f64,
-            self.simulated_ns as f64 / 1e9 / seconds / jobs as f64,
-            self.three_nodes.0 as f64 / 1e9 / self.three_nodes.1.as_secs_f64(),
-            self.commands(),
-            self.rejected,
-            self.unknown,
-            self.commands() / self.seeds.max(1),
-            self.undecided,
-            self.faults(),
-            listed(&self.fired)
+            elapsed.as_secs_f64(),
+            self.replies,
+            self.turns,
+            self.replies as f64 / cpu,
+            self.seeds as f64 / cpu,
+            self.simulated_ns as f64 / 1e9 / cpu,
         );
     }
 
@@ -191,13 +208,45 @@ fn run_twice(options: &RunOptions) -> Result<Outcome, Box<Failure>> {
     }
 }
 
+/// Prints the check that has failed, in one line.
+fn print_check(seed: u64, failure: &Failure) {
+    let check = failure.why.lines().next().unwrap_or_default();
+    println!("seed {seed} failed: {check}");
+}
+
 fn print_failure(options: &RunOptions, failure: &Failure) {
     let (timeline, why, command) = (&failure.timeline, &failure.why, options.command());
     println!("\n{timeline}\n{why}\n\nrepeat with: {command}");
 }
 
-/// Runs many seeds until one fails. Returns the exit code. `has_table`: prints the coverage of each failpoint.
-pub fn run_many(seeds: &Seeds, options: &RunOptions, jobs: usize, has_table: bool) -> i32 {
+/// How a campaign runs and reports.
+#[derive(Clone, Copy)]
+pub struct Settings {
+    /// The number of parallel runs.
+    pub jobs: usize,
+    /// Whether it prints the coverage of each failpoint.
+    pub has_table: bool,
+    /// Whether it continues after a failure. Then it prints only a line for each.
+    pub goes_on: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            jobs: cores(),
+            has_table: false,
+            goes_on: false,
+        }
+    }
+}
+
+/// Runs many seeds. Returns the exit code.
+pub fn run_many(seeds: &Seeds, options: &RunOptions, settings: Settings) -> i32 {
+    let Settings {
+        jobs,
+        has_table,
+        goes_on,
+    } = settings;
     let start = Instant::now();
     let (first, last, until) = match seeds {
         Seeds::Range(range) => (*range.start(), *range.end(), None),
@@ -223,23 +272,26 @@ pub fn run_many(seeds: &Seeds, options: &RunOptions, jobs: usize, has_table: boo
                 seed,
                 ..options.clone()
             };
-            let start = Instant::now();
+            let start = cpu_time();
             let (result, runs) = match seed % RUN_TWICE {
                 0 => (run_twice(&options), 2),
                 _ => (run(&options), 1),
             };
-            let elapsed = start.elapsed() / runs;
+            let elapsed = (cpu_time() - start) / runs;
             let mut totals = totals.lock().unwrap();
             totals.seeds += 1;
             match result {
                 Ok(outcome) => totals.add(&outcome, elapsed),
                 Err(failure) => {
-                    has_failed.store(true, Ordering::Relaxed);
+                    has_failed.store(!goes_on, Ordering::Relaxed);
+                    if goes_on {
+                        bar.suspend(|| print_check(seed, &failure));
+                    }
                     totals.failed.push((options, *failure));
                 }
             }
             bar.inc(1);
-            let (faults, commands) = (totals.faults(), totals.commands());
+            let (faults, commands) = (totals.faults(), totals.replies);
             bar.set_message(format!("{faults} faults, {commands} commands"));
         }
     };
@@ -257,12 +309,10 @@ pub fn run_many(seeds: &Seeds, options: &RunOptions, jobs: usize, has_table: boo
     }
     let has_defaults = *options == RunOptions::new(options.seed);
     let is_covered = totals.check_coverage() || !has_defaults;
-    for (options, failure) in &totals.failed {
-        print_failure(options, failure);
-    }
-    for (options, failure) in &totals.failed {
-        let check = failure.why.lines().next().unwrap_or_default();
-        println!("seed {} failed: {check}", options.seed);
+    if !goes_on {
+        let failed = || totals.failed.iter();
+        failed().for_each(|(options, failure)| print_failure(options, failure));
+        failed().for_each(|(options, failure)| print_check(options.seed, failure));
     }
     let failed = totals.failed.len();
     println!("{} passed, {failed} failed", totals.seeds - failed as u64);

@@ -11,9 +11,10 @@
 //!   have sent.
 //! - A node number is never reused: a node with another disk has another number.
 //!
-//! Exceptions: a replica whose disk was replaced other a backup may have lost entries. So may one with a corrupted
-//! disk, at the end of its log, where corruption looks like a torn write. But it keeps the entries that it had applied
-//! before it appended something else: the next record proves that they were durable (`marline::disk::wal`).
+//! Exceptions: a replica may have lost entries after a power failure without `--sync always`, and if its disk was
+//! replaced by a backup. So may one with a corrupted disk, at the end of its log, where corruption looks like a torn
+//! write. But it keeps the entries that it had applied before it appended something else: the next record proves that
+//! they were durable (`marline::disk::wal`).
 //!
 //! Terms are not checked: a term that is neither persisted nor sent may be lost.
 
@@ -42,6 +43,9 @@ const NEW_NS: u64 = 3_000_000_000;
 /// Number of states to keep for each shard.
 const STATES_MAX: usize = 64;
 
+/// The index of an entry, and its term if a power failure may lose committed entries; otherwise 0.
+type Entry = (u64, u64);
+
 /// The entries that a replica must have.
 #[derive(Default)]
 struct ReplicaHistory {
@@ -60,12 +64,14 @@ struct ReplicaHistory {
 /// The observations of earlier checks.
 #[derive(Default)]
 pub struct Invariants {
+    /// Pending commands that long pipelines add to [`UNDERWAY_MAX`].
+    pipelined_max: usize,
     next_at: u64,
     next_frequent_at: u64,
     /// The leader by shard and term.
     leaders: BTreeMap<(u16, u64), u64>,
     /// By shard: the digest after each entry, and the node that had it first.
-    states: BTreeMap<u16, BTreeMap<u64, (u64, usize)>>,
+    states: BTreeMap<u16, BTreeMap<Entry, (u64, usize)>>,
     /// By node, incarnation, shard and replica.
     applied: BTreeMap<(usize, u64, u16, u64), AppliedState>,
     /// By shard and replica.
@@ -77,6 +83,13 @@ pub struct Invariants {
 }
 
 impl Invariants {
+    pub fn new(pipelined_max: usize) -> Invariants {
+        Invariants {
+            pipelined_max,
+            ..Invariants::default()
+        }
+    }
+
     /// The time of the next check.
     pub fn next_at(&self) -> u64 {
         self.next_at.min(self.next_frequent_at)
@@ -96,8 +109,9 @@ impl Invariants {
             return;
         }
         self.next_at = now + CHECK_NS;
+        world.check_silences();
         for node in world.nodes() {
-            check_resources(world, node);
+            check_resources(world, node, UNDERWAY_MAX + self.pipelined_max);
             let incarnation = world.incarnation(node);
             self.check_node_number(world, node);
             let mut leaders = Vec::new();
@@ -118,8 +132,9 @@ impl Invariants {
                 );
                 let has_moved = status.applied.index > applied.index;
                 *applied = status.applied;
-                if has_moved {
-                    self.check_state(world, node, shard, status.applied.index);
+                // A standalone node removes expired keys without an entry.
+                if has_moved && !world.plan().is_standalone {
+                    self.check_state(world, node, shard, status.applied);
                 }
                 if status.is_leader {
                     leaders.push((shard, status.term, replica));
@@ -174,6 +189,11 @@ impl Invariants {
 
     /// Checks that a replica has every entry that it had applied before.
     fn check_entries(&mut self, world: &World, node: usize, status: &ReplicaStatus<'_>) {
+        let plan = world.plan();
+        let is_loading = world.node(node).is_some_and(Node::is_loading);
+        if plan.is_standalone && is_loading {
+            return;
+        }
         let (shard, replica) = (status.shard, status.replica);
         let history = self.histories.entry((shard, replica)).or_default();
         let incarnation = (node, world.incarnation(node));
@@ -181,6 +201,7 @@ impl Invariants {
         let restores = world.restore_count(node);
         let required = match world.rot_of(node) {
             _ if restores != history.restores => 0,
+            _ if is_new && plan.sync != "always" && plan.has_power_failures => 0,
             Some(Rot::Bit) if is_new => history.proven,
             Some(_) if is_new => 0,
             _ => history.applied,
@@ -224,12 +245,15 @@ impl Invariants {
         }
     }
 
-    fn check_state(&mut self, world: &World, node: usize, shard: u16, index: u64) {
+    fn check_state(&mut self, world: &World, node: usize, shard: u16, applied: AppliedState) {
         let Some(digest) = world.node(node).and_then(|it| it.digest(shard)) else {
             return;
         };
         let states = self.states.entry(shard).or_default();
-        let (known, other) = *states.entry(index).or_insert((digest, node));
+        let (plan, index) = (world.plan(), applied.index);
+        let reuses_indices = plan.sync != "always" && plan.has_power_failures;
+        let entry = (index, if reuses_indices { applied.term } else { 0 });
+        let (known, other) = *states.entry(entry).or_insert((digest, node));
         assert!(
             known == digest,
             "shard {shard}: after entry {index}, nodes {node} and {other} have different states"
@@ -240,12 +264,12 @@ impl Invariants {
     }
 }
 
-fn check_resources(world: &World, node: usize) {
+fn check_resources(world: &World, node: usize, underway_max: usize) {
     let (Some(holdings), Some(state)) = (world.resource_usage(node), world.node(node)) else {
         return;
     };
     let underway = state.pending_work();
-    let is_bounded = underway.iter().all(|(_, count)| *count <= UNDERWAY_MAX)
+    let is_bounded = underway.iter().all(|(_, count)| *count <= underway_max)
         && holdings.unsent_bytes <= UNSENT_BYTES_MAX
         && holdings.timers <= TIMERS_MAX
         && holdings.deferred <= TIMERS_MAX;

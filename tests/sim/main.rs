@@ -2,25 +2,22 @@
 //! everything.
 //!
 //! ```text
-//!   swarm       the configuration drawn from a seed       world       nodes, disks, network, clients
-//!   workload    commands of the clients                   history     linearizability checker; zones: a second one
-//!   scan        a SCAN of keys that always exist            rights      users and rights that change
-//!   models      a workload for each data type, with a model that checks it
-//!   nemesis     fault injection                           invariants  checks of the replicas at any time
-//!   run         one seed, from the bootstrap to the final checks
-//!   caches      clients that cache what they read
-//!   nonces      finds reused nonces in encrypted files
-//!   timeline, shrink                                      the report of a failure
-//!   campaign    many seeds in parallel
-//!   mutations/  bugs that the simulator must detect: scripts/soak mutations
+//!   campaign    many seeds in parallel                    run         one seed, from the bootstrap to the final checks
+//!   swarm       the configuration drawn from a seed       world       nodes, disks, network, connections
+//!   nemesis     fault injection                           clients     all clients; each kind checks its replies
+//!   invariants  checks of the replicas at any time        progress    the check when the faults have ended
+//!   history     linearizability checker; zones: a second  nonces      finds reused nonces in encrypted files
+//!   timeline, shrink: the report of a failure             mutations/  bugs that the simulator must detect
 //! ```
+//!
+//! README.md lists what is drawn and checked.
 //!
 //! Nodes are also stopped at failpoints in their code (`marline::testing::failpoint`). Each seed has one failpoint at
 //! which every node stops once. A campaign reports which points were reached, and fails if enough seeds have missed
 //! some.
 //!
 //! `scripts/sim --help` describes the options. It builds this file as a program, optimised for speed. The file is also
-//! a module of `tests/main.rs`, where `sim_seeds` runs fixed seeds.
+//! a module of `tests/rust/main.rs`, where `seeds.rs` runs fixed seeds.
 
 #![allow(missing_docs, unreachable_pub, clippy::unwrap_used, reason = "a test")]
 #![expect(
@@ -30,13 +27,16 @@
 
 mod caches;
 pub mod campaign;
-#[allow(dead_code, reason = "its tests run in tests/main.rs")]
+mod clients;
+#[allow(dead_code, reason = "its tests run in tests/rust/main.rs")]
 mod history;
+mod invalidations;
 mod invariants;
 mod models;
 mod nemesis;
 mod nonces;
-pub mod once;
+mod order;
+mod progress;
 mod rights;
 pub mod run;
 mod scan;
@@ -45,12 +45,13 @@ mod shrink;
 mod swarm;
 mod timeline;
 mod workload;
-#[allow(dead_code, reason = "some parts are for tests/cluster_sim")]
+#[allow(dead_code, reason = "some parts are for tests/sim/scripted")]
 pub mod world;
-#[allow(dead_code, reason = "its tests run in tests/main.rs")]
+#[allow(dead_code, reason = "its tests run in tests/rust/main.rs")]
 mod zones;
 
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::ops::RangeInclusive;
 use std::process::exit;
 
@@ -60,18 +61,24 @@ use run::{RunOptions, report};
 const BRIEF: &str = "\
 Usage: scripts/sim [options]
 
-Runs clusters of three to five nodes in one process and in simulated time, injects faults, and checks the replies to
-all clients. Default: seeds 1..100.";
+Runs standalone nodes and clusters of up to five nodes in one process and in simulated time, injects faults, and
+checks the replies to all clients. Default: seeds 1..100.";
 
 const NOTES: &str = "
 Exit codes: 0 all seeds passed · 1 a seed failed (the command to repeat it is printed) · 2 invalid usage.
 ";
 
-/// Prints the log of the nodes if `CLUSTER_LOG` is set.
+/// Prints the log of the nodes and the balancer if `CLUSTER_LOG` is set, with the simulated time. Its value may name a
+/// level.
 fn init_log() {
-    if std::env::var_os("CLUSTER_LOG").is_some() {
+    if let Ok(level) = std::env::var("CLUSTER_LOG") {
         let mut builder = env_logger::builder();
-        let _ = builder.filter_level(log::LevelFilter::Debug).try_init();
+        builder.format(|out, record| {
+            let (machine, now) = world::TURN.get();
+            writeln!(out, "{:.3} [{machine}] {}", now as f64 / 1e9, record.args())
+        });
+        let level = level.parse().unwrap_or(log::LevelFilter::Debug);
+        let _ = builder.filter_level(level).try_init();
     }
 }
 
@@ -117,8 +124,12 @@ fn main() {
         (None, Some(minutes)) => Seeds::Random { minutes },
         (all, None) => Seeds::Range(all.unwrap_or(1..=100)),
     };
-    let table = matches.opt_present("points");
-    exit(campaign::run_many(&seeds, &options, jobs, table));
+    let settings = campaign::Settings {
+        jobs,
+        has_table: matches.opt_present("points"),
+        goes_on: matches.opt_present("keep-going"),
+    };
+    exit(campaign::run_many(&seeds, &options, settings));
 }
 
 fn grammar() -> getopts::Options {
@@ -156,6 +167,11 @@ fn grammar() -> getopts::Options {
             "",
             "points",
             "with many seeds: print the coverage of each failpoint",
+        )
+        .optflag(
+            "",
+            "keep-going",
+            "with many seeds: continue after a failure",
         )
         .optflag("", "help", "print this text");
     grammar

@@ -10,7 +10,8 @@
 //! | [`streams`] | stream | each entry is new to one consumer, and pending until its XACK |
 //!
 //! A seed runs one of them, at the same time as the [`workload`](super::workload). Each client sends one command at a
-//! time, to any node. A command without a reply may be applied once, now or later: the models allow for both.
+//! time, to any node or the balancer. A command without a reply may be applied once, now or later: the models allow for
+//! both.
 
 mod counters;
 mod elements;
@@ -23,7 +24,7 @@ mod streams;
 use fastrand::Rng;
 
 use super::history::is_rejection;
-use super::swarm::Swarm;
+use super::swarm::{Losses, Swarm};
 use super::world::{Client, World};
 
 const CLIENTS: usize = 4;
@@ -89,6 +90,8 @@ impl ModelWorkload {
     pub fn draw(swarm: &Swarm) -> ModelWorkload {
         let mut rng = Rng::with_seed(swarm.plan.seed.rotate_left(8));
         let model: Box<dyn Model> = match rng.u8(..6) {
+            // The only one that holds if the last writes are lost.
+            _ if swarm.losses == Losses::Unsynced => Box::new(places::Places),
             0 => Box::new(queue::Queue::default()),
             1 => Box::new(members::Members::default()),
             2 => Box::new(priorities::Priorities::default()),
@@ -120,12 +123,12 @@ impl ModelWorkload {
         }
     }
 
-    /// Returns the connection of a client, or a new one to any running node.
+    /// Returns the connection of a client, or a new one to any running node or the balancer.
     fn connect(&mut self, world: &mut World, at: usize) -> Option<Client> {
         let conn = &mut self.clients[at].conn;
         if conn.is_none_or(|conn| world.is_closed(conn)) {
-            let nodes = world.members();
-            *conn = self.rng.choice(&nodes).map(|&node| world.connect(node));
+            conn.take().into_iter().for_each(|conn| world.close(conn));
+            *conn = world.open_any();
         }
         *conn
     }

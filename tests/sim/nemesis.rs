@@ -2,10 +2,13 @@
 //! change the others. Number 0 means that every node stops once at the failpoint of the seed.
 //!
 //! Limits: acknowledged data must survive on a node that can return. A node loses its disk only if all others have its
-//! data; a machine with a failed disk loses what was not synced, and returns.
+//! data, and files only in ways that it can notice; a machine with a failed disk loses what was not synced, and
+//! returns.
 
 mod inject;
 pub mod kinds;
+mod losses;
+mod surroundings;
 mod targeted;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +49,12 @@ enum Step {
     Memory(usize),
     ElectionTimeout(usize),
     Secret(usize),
+    SlowCpu(usize),
+    Names,
+    BalancerPaused,
+    BalancerDown,
+    /// The connection of an operator is closed.
+    Close(Client),
     /// A node is armed. After it has stopped, it is down for this many nanoseconds.
     Armed(usize, u64),
     /// Links of a node are blocked or restored this many more times.
@@ -53,6 +62,8 @@ enum Step {
     Restart(Restart),
     /// A node will be isolated for this many milliseconds.
     IsolateLater(usize, u64),
+    /// A member other than this lagging one loses files, as drawn from this seed.
+    LoseFiles(usize, u64),
 }
 
 /// A fault that needs a certain state of the cluster and is retried for a while.
@@ -157,12 +168,14 @@ impl Nemesis {
     /// An upper limit for the number of processes that died.
     pub fn deaths(&self) -> usize {
         let died = |(kind, count): (&FaultKind, &u64)| match kind {
-            FaultKind::CrashAll => 5 * *count as usize,
+            FaultKind::CrashAll | FaultKind::Outage => 5 * *count as usize,
+            FaultKind::LostFiles => 2 * *count as usize,
             FaultKind::UnstableFollowers => 4 * *count as usize,
             FaultKind::Crash
             | FaultKind::Vanish
             | FaultKind::CrashInDiskCall
             | FaultKind::Kill
+            | FaultKind::SilentNameServer
             | FaultKind::DiskError
             | FaultKind::ReadError
             | FaultKind::DiskFailure
@@ -241,7 +254,10 @@ impl Nemesis {
         let until = now + duration_ms * 1_000_000;
         world.log(&format!("fault {}: {kind:?}", self.count));
         if !self.inject(world, rng, kind, node, until)
-            && matches!(kind, FaultKind::Wipe | FaultKind::Rot)
+            && matches!(
+                kind,
+                FaultKind::Wipe | FaultKind::Rot | FaultKind::LostFiles
+            )
         {
             self.retry = Some(Retry {
                 kind,
@@ -328,6 +344,11 @@ impl Nemesis {
                 Step::Memory(node) => world.set_maxmemory(node, 0),
                 Step::ElectionTimeout(node) => world.set_election_timeout(node, 1_000),
                 Step::Secret(node) => world.set_secrets(node, &["right"]),
+                Step::SlowCpu(node) => world.slow_cpu(node, Duration::ZERO),
+                Step::Names => world.silence_names(false),
+                Step::BalancerPaused => world.pause_balancer(false),
+                Step::BalancerDown => world.start_balancer(),
+                Step::Close(client) => world.close(client),
                 Step::Disk(node) => {
                     world.repair_disk(node);
                     world.recover(node);
@@ -344,7 +365,8 @@ impl Nemesis {
                     let at = world.net.now() + 20_000_000 * (1 + u64::from(left));
                     self.steps.push((at, Step::Flap(node, left - 1)));
                 }
-                Step::Restart(_) | Step::IsolateLater(..) if is_last => {}
+                Step::Restart(_) | Step::IsolateLater(..) | Step::LoseFiles(..) if is_last => {}
+                Step::LoseFiles(lagging, seed) => self.lose_files(world, lagging, seed),
                 Step::IsolateLater(node, ms) => self.isolate_node(world, node, ms),
                 Step::Restart(restart) => self.restart(world, restart),
                 Step::Paused(_) => {}

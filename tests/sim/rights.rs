@@ -6,14 +6,18 @@
 //!
 //! - A right that was withdrawn on a node is denied there at once: in a command, and in the EXEC of a command that was
 //!   queued before.
+//! - [`withdrawals`] checks the same on all other nodes, for deleted users and replaced functions.
 //! - In the end, every acknowledged change holds on every node.
 //!
 //! A change without a reply may be applied later. The test never uses that user again, except to withdraw its right.
+
+mod withdrawals;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::world::{Client, World};
+use withdrawals::Withdrawals;
 
 /// Number of users. Each changes the cluster map twice, which is more than administrators do in this time.
 const USERS_MAX: usize = 5;
@@ -54,6 +58,7 @@ pub struct Rights {
     user: Option<Client>,
     /// Whether the right of each user was withdrawn. Both are acknowledged.
     acknowledged: BTreeMap<usize, bool>,
+    withdrawals: Withdrawals,
 }
 
 impl Default for Rights {
@@ -66,6 +71,7 @@ impl Default for Rights {
             administrator: None,
             user: None,
             acknowledged: BTreeMap::new(),
+            withdrawals: Withdrawals::default(),
         }
     }
 }
@@ -73,6 +79,7 @@ impl Default for Rights {
 impl Rights {
     /// Processes all replies that have arrived.
     pub fn run(&mut self, world: &mut World) {
+        self.withdrawals.run(world);
         while self.step != Step::Idle || self.number < USERS_MAX {
             let step = self.step;
             if step == Step::Idle && world.net.now() < self.next_at {
@@ -183,8 +190,11 @@ impl Rights {
             }
             Step::Denied => {
                 let expected = if queues { "-EXECABORT" } else { "-NOPERM" };
+                // Without a lease on the catalog, the node rejects the command before it checks any right.
+                let has_no_lease =
+                    reply.starts_with("-CLUSTERDOWN") && reply.ends_with("not executed");
                 assert!(
-                    reply.starts_with(expected),
+                    reply.starts_with(expected) || has_no_lease,
                     "u{number} has used a right that was withdrawn: {reply}"
                 );
                 self.enter(world, Step::Idle);
@@ -202,6 +212,7 @@ impl Rights {
 
     /// Checks that every acknowledged change holds on every node.
     pub fn check(&mut self, world: &mut World) {
+        self.withdrawals.check(world);
         self.disconnect(world);
         // The outcome of the last change is unknown.
         if matches!(self.step, Step::Withdraw | Step::Repeat) {

@@ -1,7 +1,7 @@
 //! One run: a seed, from the bootstrap of the cluster to the checks at the end.
 //!
 //! ```text
-//!   bootstrap ─▶ safety: clients and faults ─▶ liveness: all nodes but one are healthy and must serve every shard
+//!   bootstrap ─▶ safety: clients and faults ─▶ progress: a majority is healthy and must serve every shard
 //!             ─▶ all nodes are healthy ─▶ checks: equal replicas, no leaks, valid histories
 //! ```
 //!
@@ -19,41 +19,27 @@ use marline::node::Node;
 use marline::testing::buggify::{self, Size};
 use marline::testing::failpoint::{self, Point};
 
-use super::caches::Caches;
-use super::history::is_rejection;
+use super::clients::Clients;
 use super::invariants::Invariants;
-use super::models::{ModelWorkload, queue};
+use super::models::queue;
 use super::nemesis::Nemesis;
 use super::nemesis::kinds::FaultKind;
 use super::nonces;
-use super::once::{Entrance, Once};
-use super::rights::Rights;
-use super::scan;
-use super::swarm::{SECONDS, Swarm};
+use super::order;
+use super::progress;
+use super::swarm::{Losses, SECONDS, Swarm};
 use super::timeline;
-use super::workload::{CANARY, Counts, Workload};
+use super::workload::{CANARY, Counts};
 use super::world::World;
 
 /// Timeout for the final placement of all replicas.
 const PLACEMENT: Duration = Duration::from_secs(240);
-/// Timeout for the last replies.
-const LAST_REPLIES: Duration = Duration::from_secs(5);
-/// Two of the longest election timeouts (10 ticks, and 10 for the rank), and the timeout during which a restarted
-/// replica grants no votes.
-const LIVENESS: Duration = Duration::from_secs(5);
-/// The keys that the liveness check creates.
-const LIVE_KEYS: [&str; 4] = ["live-a", "live-b", "live-c", "live-d"];
-/// How long a resumed node stays isolated.
-const ISOLATION: Duration = Duration::from_millis(300);
+/// How often CLUSTER FORGET is sent for a member, a second apart.
+const FORGET_ATTEMPTS: usize = 20;
 /// How long a former leader may take to learn the outcome of its last entries.
 const OUTCOMES: Duration = Duration::from_secs(6);
-/// Clients run until this many commands have succeeded ...
-const COMMANDS: u64 = 1_000;
-/// ... or until this many times the configured duration.
+/// Clients run until they have done enough, but for at most this many times the configured duration.
 const DURATION_FACTOR_MAX: u64 = 6;
-/// Fewer successful commands, of the workload or the model, mean that nothing was tested.
-const COMMANDS_MIN: u64 = 100;
-const MODEL_COMMANDS_MIN: u64 = 20;
 
 /// The options of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,8 +86,12 @@ pub struct Outcome {
     /// A hash of all deliveries and their times.
     pub trace: u64,
     pub simulated_ns: u64,
-    /// The number of nodes.
-    pub nodes: usize,
+    /// What was drawn: the names of the choices, and their values.
+    pub choices: Vec<(&'static str, String)>,
+    /// Commands of all clients that were answered.
+    pub replies: u64,
+    /// Turns of all nodes.
+    pub turns: u64,
     pub counts: Counts,
     /// The number of faults drawn, and the injected ones by kind.
     pub faults: usize,
@@ -191,89 +181,84 @@ fn set_sizes(swarm: &Swarm) {
     }
 }
 
-/// The clients that check for exactly once. The balancer runs unless its connections would need a certificate or a
-/// name.
-fn start_once(world: &mut World) -> Once {
-    let has_balancer = !world.plan().has_tls && !world.plan().has_containers;
-    if has_balancer {
-        world.start_balancer();
-    }
-    let entrance = [Entrance::AnyNode, Entrance::Balancer][usize::from(has_balancer)];
-    Once::new(&[Entrance::AnyNode, entrance, entrance])
-}
-
 fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
     let swarm = Swarm::draw(options.seed);
     set_sizes(&swarm);
-    let clients = options.clients.unwrap_or(swarm.clients);
     let mut world = World::new(swarm.plan);
+    let choices = swarm
+        .choices()
+        .into_iter()
+        .map(|(name, value)| format!("{name} {}", value.trim()));
+    world.log(&choices.collect::<Vec<_>>().join(", "));
+    world.log(&format!("sizes: {:?}", swarm.sizes));
+    world.survives_loss = swarm.tolerates_failure() && !swarm.moves_replicas;
     let mut nemesis = Nemesis::new(&swarm, &options.without, &mut world);
     nemesis.bootstrap(&mut world);
-    scan::write_keys(&mut world);
+    let mut clients = Clients::start(&swarm, options.clients, &mut world);
     let began = world.net.now();
-    let mut workload = Workload::new(&swarm, clients);
-    let mut rights = Rights::default();
-    let mut caches = Caches::default();
-    let mut once = start_once(&mut world);
-    let mut model = ModelWorkload::draw(&swarm);
-    let mut invariants = Invariants::default();
+    let mut invariants = Invariants::new(2 * order::CLIENTS * swarm.pipeline_max);
     let mut end = began + options.seconds * 1_000_000_000;
     let times = [DURATION_FACTOR_MAX, 1][usize::from(options.seconds < SECONDS)];
     let latest = began + times * options.seconds * 1_000_000_000;
     while world.net.now() < end {
         nemesis.run(&mut world);
         *faults = nemesis.count();
-        workload.run(&mut world);
-        rights.run(&mut world);
-        caches.run(&mut world);
-        once.run(&mut world);
-        model.run(&mut world);
+        clients.run(&mut world);
         invariants.check(&mut world);
-        if workload.counts.ok < COMMANDS {
+        if !clients.have_enough() {
             end = latest.min(end.max(world.net.now() + 1_000_000_000));
         }
         let next = end
             .min(nemesis.next_at())
-            .min(workload.next_at())
+            .min(clients.next_at())
             .min(invariants.next_at());
         let time = next.saturating_sub(world.net.now()).max(1);
         world.run_within(Duration::from_nanos(time), World::take_has_received);
     }
     world.log("all faults end");
     nemesis.end_all(&mut world);
-    if !swarm.moves_replicas {
-        check_liveness(&mut world);
+    let end = world.net.now() + options.seconds * 1_000_000_000;
+    while options.seconds >= SECONDS && !clients.have_enough() && world.net.now() < end {
+        clients.run(&mut world);
+        world.run_within(Duration::from_millis(50), World::take_has_received);
+    }
+    if swarm.moves_replicas || !swarm.tolerates_failure() {
+        wait_until_balanced(&mut world);
+    }
+    if swarm.is_throttled() {
+        clients.wait_for_replies(&mut world);
+    }
+    let has_tiny_messages = swarm.sizes.iter().any(|it| it.0 == Size::Message);
+    if swarm.losses == Losses::Unsynced || swarm.is_throttled() || has_tiny_messages {
+        // A replica that has diverged, or lags by many tiny messages, counts for no majority yet.
+        world.wait_until_replicas_are_equal();
+    }
+    let impairment = progress::check(&mut world, &swarm);
+    if world.survives_loss && swarm.losses == Losses::None {
         queue::check_waiting(&mut world);
     }
-    world.run_within(LAST_REPLIES, |world| workload.receive_all(world));
+    clients.wait_for_replies(&mut world);
     check_stalls(&mut world);
-    caches.check(&mut world);
-    once.disconnect_all(&mut world);
-    workload.disconnect_all(&mut world);
-    model.disconnect_all(&mut world);
+    clients.disconnect_all(&mut world);
     invariants.check(&mut world);
-    world.redirect_joining_nodes();
-    world.wait_until_balanced(PLACEMENT);
+    wait_until_balanced(&mut world);
     world.wait_until_replicas_are_equal();
     invariants.check(&mut world);
-    rights.check(&mut world);
-    model.check(&mut world);
-    if let Err(why) = workload.check(&mut world) {
-        panic!("{why}");
-    }
+    clients.check(&mut world);
     check_leaks(&mut world, nemesis.deaths());
-    let counts = workload.counts;
-    let (total, of_model) = (counts.total(), model.replies);
-    let has_commands = counts.ok >= COMMANDS_MIN && of_model >= MODEL_COMMANDS_MIN;
-    assert!(
-        options.seconds < SECONDS || has_commands && nemesis.count() > 0,
-        "nothing was tested: {total} replies, {counts:?}, the model has {of_model}"
-    );
+    if options.seconds >= SECONDS {
+        clients.check_activity();
+        assert!(nemesis.count() > 0, "nothing was tested: no faults");
+    }
+    let mut choices = swarm.choices();
+    choices.push(("progress despite", format!("{impairment:?}")));
     Outcome {
         trace: world.net.trace(),
         simulated_ns: world.net.now(),
-        nodes: world.nodes().count(),
-        counts,
+        choices,
+        replies: world.replies,
+        turns: world.turns,
+        counts: clients.counts(),
         faults: nemesis.count(),
         fired: nemesis.fired.clone(),
         hits: failpoint::hits(),
@@ -281,64 +266,18 @@ fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
     }
 }
 
-/// While one node stays down, paused or isolated, all others must serve every shard within [`LIVENESS`]. Then the node
-/// returns.
-fn check_liveness(world: &mut World) {
-    let mut nodes = world.members();
-    let excluded = nodes.swap_remove(world.net.random() as usize % nodes.len());
-    match world.net.random() % 3 {
-        0 => world.pause(excluded),
-        1 => world.crash(excluded),
-        _ => world.isolate(excluded),
-    }
-    check_served(world, &nodes);
-    match world.is_up(excluded) {
-        false => world.start(excluded),
-        true if world.is_paused(excluded) => check_resumed(world, excluded),
-        true => world.heal(),
-    }
-}
-
-/// Resumes a node that was paused while [`LIVE_KEYS`] were created. It is isolated at first, so it may still act as a
-/// leader. A write that changes nothing in its stale store must not be answered from that store.
-fn check_resumed(world: &mut World, node: usize) {
-    world.isolate(node);
-    let clients = LIVE_KEYS.map(|key| {
-        let client = world.connect(node);
-        world.send(client, &format!("SET {key} {node} XX"));
-        (key, client)
-    });
-    world.resume(node);
-    world.run_for(ISOLATION);
-    for (key, client) in clients {
-        let is_missing = world.line(client).is_some_and(|reply| reply == "(nil)");
-        assert!(
-            !is_missing,
-            "node {node} has answered SET {key} XX from a stale store"
-        );
-        world.close(client);
-    }
-    world.heal();
-}
-
-/// Checks that each of these nodes serves every shard within [`LIVENESS`].
-fn check_served(world: &mut World, nodes: &[usize]) {
-    let end = world.net.now() + LIVENESS.as_nanos() as u64;
-    for &node in nodes {
-        for key in LIVE_KEYS {
-            let mut reply = world.request(node, &format!("SET {key} {node}"));
-            // The command was rejected, or it can be repeated without harm.
-            let is_repeatable = |reply: &str| is_rejection(reply) || reply.starts_with("-UNKNOWN");
-            while is_repeatable(&reply) && world.net.now() < end {
-                world.run_for(Duration::from_millis(50));
-                reply = world.request(node, &format!("SET {key} {node}"));
-            }
-            assert!(
-                reply == "OK" && world.net.now() <= end,
-                "node {node} does not serve {key} after all faults have ended: {reply}"
-            );
+fn wait_until_balanced(world: &mut World) {
+    world.redirect_joining_nodes();
+    world.forget_replaced();
+    world.wait_until_balanced(PLACEMENT);
+    // The command fails, or is still under way, while the meta shard has no leader.
+    for _ in 0..FORGET_ATTEMPTS {
+        if !world.forget_replaced() {
+            return;
         }
+        world.wait_until_balanced(PLACEMENT);
     }
+    panic!("a replaced member cannot be forgotten");
 }
 
 /// Returns a node with pending work, and its kinds of work.

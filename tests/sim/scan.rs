@@ -29,8 +29,14 @@ impl Default for Scan {
 
 /// Writes the permanent keys, and restarts nodes that stop at a failpoint meanwhile.
 pub fn write_keys(world: &mut World) {
-    for key in 0..KEYS {
-        let text = format!("SET {PREFIX}{key} 1");
+    let mut commands: BTreeMap<u16, String> = BTreeMap::new();
+    for key in (0..KEYS).map(|key| format!("{PREFIX}{key}")) {
+        let text = commands
+            .entry(world.shard_of(&key))
+            .or_insert("MSET".to_owned());
+        text.push_str(&format!(" {key} 1"));
+    }
+    for text in commands.into_values() {
         let write = |world: &mut World| {
             let node = world.members().first().copied();
             node.is_some_and(|node| world.request(node, &text) == "OK")

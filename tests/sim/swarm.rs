@@ -12,15 +12,32 @@ use simulation::failpoints;
 use simulation::net::Faults;
 
 use super::nemesis::kinds::FaultKind;
-use super::workload::Mix;
-use super::world::Plan;
+use super::workload::roles::Mix;
+use super::world::plan::Plan;
 
 /// How long the clients run while faults are injected, in simulated seconds.
 pub const SECONDS: u64 = 25;
 
+/// The acknowledged writes that a configuration may lose. With any, only the clients run whose checks allow for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Losses {
+    None,
+    /// Any key may be evicted.
+    Evicted,
+    /// A power failure loses the last writes, because `--sync` is not `always`.
+    Unsynced,
+}
+
 /// The configuration of a run.
 pub struct Swarm {
     pub plan: Plan,
+    pub losses: Losses,
+    pub has_balancer: bool,
+    /// Whether a client sends FLUSHDB and SWAPDB.
+    pub flushes: bool,
+    /// Most units in a pipeline of the [`order`](super::order) clients, and their longest pause in milliseconds.
+    pub pipeline_max: usize,
+    pub pipeline_pause_ms: u64,
     pub clients: usize,
     pub mix: Mix,
     /// Longest pause of a client, in milliseconds.
@@ -124,9 +141,6 @@ fn draw_weights(
             weights.push((kind, weight));
         }
     }
-    if weights.is_empty() {
-        weights.push((FaultKind::Crash, 1));
-    }
     weights
 }
 
@@ -148,18 +162,52 @@ fn draw_disk_loss(rng: &mut Rng) -> Option<FaultKind> {
     let kinds = [
         FaultKind::Wipe,
         FaultKind::Rot,
-        FaultKind::Rot,
+        FaultKind::LostFiles,
         FaultKind::Restore,
     ];
     loses_disks.then_some(kinds[rng.usize(..4)])
 }
 
+/// Draws one of some values.
+fn choose<T: Copy>(rng: &mut Rng, values: &[T]) -> T {
+    values[rng.usize(..values.len())]
+}
+
+/// Draws the number of nodes that bootstrap a cluster. With more nodes than replicas, some nodes forward all commands
+/// for a shard.
+fn draw_nodes(rng: &mut Rng, replicas: u8, changes_members: bool) -> usize {
+    match replicas {
+        _ if changes_members => choose(rng, &[3, 4, 5, 5, 5]),
+        1 | 2 => rng.usize(replicas.into()..=3),
+        _ => replicas.into(),
+    }
+}
+
+/// Draws `maxmemory-policy`.
+fn draw_eviction(rng: &mut Rng) -> &'static str {
+    match rng.u8(..16) {
+        0 => choose(rng, &["allkeys-lru", "allkeys-lfu", "allkeys-random"]),
+        1..4 => choose(
+            rng,
+            &[
+                "volatile-lru",
+                "volatile-lfu",
+                "volatile-random",
+                "volatile-ttl",
+            ],
+        ),
+        _ => "noeviction",
+    }
+}
+
 /// Draws the number of shards.
 fn draw_shards(seed: u64, failpoint: Option<Point>, changes_members: bool) -> u16 {
-    let has_several = Rng::with_seed(seed.rotate_left(32)).u8(..3) == 0
-        || failpoint.is_some_and(failpoints::needs_several_shards);
+    let mut rng = Rng::with_seed(seed.rotate_left(32));
+    let has_several = rng.u8(..3) == 0 || failpoint.is_some_and(failpoints::needs_several_shards);
     match (has_several, changes_members) {
         (false, _) => 1,
+        // Seldom: idle shards take CPU time too.
+        (true, _) if rng.u8(..6) == 0 => choose(&mut rng, &[7, 16, 16]),
         (true, false) => 2,
         (true, true) => 4,
     }
@@ -176,27 +224,55 @@ impl Swarm {
         let needs_changes = failpoint.is_some_and(failpoints::needs_membership_changes);
         let needs_snapshots = failpoint.is_some_and(failpoints::needs_snapshots);
         let changes_members = rng.u8(..4) == 0 || needs_changes;
-        // With more nodes than replicas, some nodes forward all commands for a shard.
-        let nodes = match changes_members {
-            true => [3, 4, 5, 5, 5][rng.usize(..5)],
-            false => 3,
+        let is_standalone = !changes_members && rng.u8(..7) == 0;
+        let replicas = match is_standalone {
+            true => 1,
+            false => choose(&mut rng, &[1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5]),
+        };
+        let nodes = match is_standalone {
+            true => 1,
+            false => draw_nodes(&mut rng, replicas, changes_members),
+        };
+        let sync = match rng.u8(..[6, 3][usize::from(is_standalone)]) {
+            0 => choose(&mut rng, &["1s", "1s", "never"]),
+            _ => "always",
+        };
+        let loses_unsynced = sync != "always" && rng.u8(..3) > 0;
+        let eviction = if loses_unsynced {
+            "noeviction"
+        } else {
+            draw_eviction(&mut rng)
+        };
+        let losses = match () {
+            () if loses_unsynced => Losses::Unsynced,
+            () if eviction.starts_with("allkeys") => Losses::Evicted,
+            () => Losses::None,
         };
         let mix = match nodes == 5 && rng.u8(..4) > 0 {
             true => Mix::Bursters,
             false => Mix::ALL[rng.usize(..Mix::ALL.len())],
         };
         let faults = draw_network(&mut rng, mix);
-        let disk_loss = draw_disk_loss(&mut rng);
+        // The other replicas must have all data, and damage must not look like an unsynced tail.
+        let disk_loss = draw_disk_loss(&mut rng).filter(|_| replicas >= 3 && sync == "always");
         // Drawn separately too: other seeds stay what they were.
         let mut secret_rng = Rng::with_seed(seed.rotate_left(16));
-        let has_secret = secret_rng.u8(..3) == 0;
+        let has_secret = secret_rng.u8(..3) == 0 && !is_standalone;
         let plan = Plan {
             has_secret,
             has_tls: Rng::with_seed(seed.rotate_left(48)).u8(..4) == 0,
             faults,
+            resolution_ns: choose(&mut rng, &[0, 1, 5, 5, 10, 10, 10, 10]) * 1_000_000,
             snapshot_interval: [None, Some(Duration::from_secs(2))]
                 [rng.usize(..2).max(needs_snapshots.into())],
             nodes,
+            is_standalone,
+            replicas,
+            sync,
+            has_power_failures: sync == "always" || loses_unsynced,
+            eviction,
+            unknown_outcome: choose(&mut rng, &["error", "disconnect"]),
+            has_containers: nodes > 1 && rng.u8(..8) == 0,
             joiners: if changes_members { 5 - nodes } else { 0 },
             shards: draw_shards(seed, failpoint, changes_members),
             is_encrypted: rng.bool(),
@@ -212,14 +288,45 @@ impl Swarm {
         }
         weights.extend(draw_memory_weight(seed));
         weights.extend(draw_timeout_weight(seed));
+        if eviction != "noeviction" {
+            weights.push((FaultKind::Eviction, rng.u32(4..=12)));
+        }
+        if plan.has_containers {
+            weights.push((FaultKind::SilentNameServer, rng.u32(2..=8)));
+        }
+        if loses_unsynced {
+            weights.push((FaultKind::Crash, rng.u32(4..=12)));
+        }
+        // The balancer would need a certificate, or the permission to send PROXY headers.
+        let has_balancer = !plan.has_tls && !plan.has_containers;
+        weights.retain(|(kind, _)| {
+            (nodes > 1 || !kind.needs_peers()) && (has_balancer || !kind.needs_balancer())
+        });
+        if weights.is_empty() {
+            weights.push((FaultKind::Crash, 1));
+        }
         if failpoint.is_some() {
             weights.push((FaultKind::Halt, failpoint_rng.u32(1..=4)));
         }
+        let sizes = draw_sizes(&mut rng);
+        let has = |size| sizes.iter().any(|(it, _)| *it == size);
+        // Whether each command takes many turns or round trips.
+        let is_costly = plan.resolution_ns == 0
+            || has(Size::Fragment)
+            || has(Size::Inflight) && has(Size::Message);
         Swarm {
             plan,
+            losses,
+            has_balancer,
+            flushes: rng.u8(..4) == 0,
+            pipeline_max: match is_costly {
+                true => 24,
+                false => choose(&mut rng, &[120, 300]),
+            },
+            pipeline_pause_ms: choose(&mut rng, &[200, 400, 1_000]),
             clients: rng.usize(3..=6),
             mix,
-            pause_ms: [1_000, 2_000][rng.usize(..2)],
+            pause_ms: choose(&mut rng, &[300, 600, 1_000]),
             // Clients with long pipelines must not disconnect before a fault has an effect.
             timeout_ms: match mix {
                 Mix::Bursters | Mix::Counters => 4_000,
@@ -228,16 +335,74 @@ impl Swarm {
             weights,
             gap_ms: [(200, 2_500), (1_000, 8_000)][rng.usize(..2)],
             duration_ms: [600, 3_000, 8_000][rng.usize(..3)],
-            sizes: draw_sizes(&mut rng),
+            sizes,
             failpoint,
             leader_faults: [0, 5][rng.usize(..2)],
-            has_triggers: rng.bool(),
+            has_triggers: rng.bool() && nodes > 1,
             moves_replicas: changes_members || disk_loss.is_some(),
         }
     }
 
     /// Whether the wall clocks of a majority always agree.
     pub fn clocks_agree(&self) -> bool {
-        !self.weights.iter().any(|(kind, _)| kind.sets_clocks())
+        // One clock is that of a majority if there are fewer than three. A single replica starts with its own.
+        let is_alone = self.plan.nodes < 3 || self.plan.replicas == 1;
+        let sets_clocks = |kind: FaultKind| {
+            kind.sets_clocks()
+                || is_alone && matches!(kind, FaultKind::ClockJump | FaultKind::Suspend)
+        };
+        !self.weights.iter().any(|(kind, _)| sets_clocks(*kind))
+    }
+
+    /// Whether every shard keeps a majority if one node fails, once all replicas are in place.
+    pub fn tolerates_failure(&self) -> bool {
+        self.plan.replicas >= 3
+    }
+
+    /// Whether so few writes, appends or replies are in flight that round trips limit the throughput.
+    pub fn is_throttled(&self) -> bool {
+        self.sizes.iter().any(|(size, _)| {
+            matches!(
+                size,
+                Size::Inflight | Size::PendingReplies | Size::Uncommitted
+            )
+        })
+    }
+
+    /// The choices whose frequency a campaign prints, by name.
+    pub fn choices(&self) -> Vec<(&'static str, String)> {
+        let plan = self.plan;
+        let mut choices = vec![
+            ("shards", format!("{:2}", plan.shards)),
+            (
+                "resolution",
+                format!("{:2} ms", plan.resolution_ns / 1_000_000),
+            ),
+            ("sync", plan.sync.to_owned()),
+            ("maxmemory-policy", plan.eviction.to_owned()),
+            ("unknown-outcome", plan.unknown_outcome.to_owned()),
+            ("losses", format!("{:?}", self.losses)),
+            ("clients", format!("{:?}", self.mix)),
+        ];
+        match plan.is_standalone {
+            true => choices.push(("nodes", "standalone".to_owned())),
+            false => choices.extend([
+                ("nodes", plan.nodes.to_string()),
+                ("replicas", plan.replicas.to_string()),
+            ]),
+        }
+        let features = [
+            ("balancer", self.has_balancer),
+            ("FLUSHDB and SWAPDB", self.flushes),
+            ("TLS", plan.has_tls),
+            ("host names", plan.has_containers),
+            ("cluster secret", plan.has_secret),
+            ("encryption", plan.is_encrypted),
+            ("mixed versions", plan.mixes_versions),
+            ("moving replicas", self.moves_replicas),
+        ];
+        let used = features.into_iter().filter(|(_, is_used)| *is_used);
+        choices.extend(used.map(|(name, _)| ("features", name.to_owned())));
+        choices
     }
 }

@@ -7,11 +7,13 @@
 //! | `SET key value PX time`, read later | exists until its time and no longer (if most clocks agree) |
 //! | `MSET` or a transaction, `MGET` of two keys of a shard | the values are always equal |
 //! | `INCR`, `PEXPIRE`, `SET … PX` of keys that expire soon, `DEL` of two | replicas stay equal |
-//! | `WATCH`, `GET`, `MULTI`, `SET` incremented, `EXEC` | no number is written twice |
+//! | `WATCH`, `GET`, `MULTI`, `SET` incremented, `EXEC` | no number is written twice, also after `READONLY` |
 //! | `RENAME`, `COPY`, `BITOP`, `MSETNX` of keys with pending changes | they are unlocked after all have replies |
 //! | `SCAN`, continued by any client on any node | returns each [permanent key](super::scan) exactly once |
 //!
 //! A client sends some commands at once, waits for all replies, and then pauses.
+
+pub mod roles;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -22,8 +24,10 @@ use super::history::{Call, Op, Response, check, is_rejection};
 use super::scan::Scan;
 use super::several_keys;
 use super::swarm::Swarm;
-use super::world::{Client, World};
+use super::world::connection::Format;
+use super::world::{Client, Entrance, World};
 use super::zones;
+use roles::Role;
 
 const KEYS: [&str; 6] = ["a", "b", "c", "d", "r", "s"];
 /// Keys from this index on are only set and read, so that [`zones`] can check them too.
@@ -31,8 +35,6 @@ const REGISTERS: usize = 4;
 const PAIRS: [&str; 2] = ["p", "q"];
 /// Expiring counters for each pair.
 const COUNTERS: usize = 6;
-/// Longest pause of a [`Role::Reader`], in milliseconds.
-const READER_PAUSE_MS: u64 = 400;
 /// Time between two commands of a slow pipeline, in nanoseconds.
 const SLOW_PIPELINE_NS: Range<u64> = 5_000_000..150_000_000;
 /// Tolerance for expiry times: nodes learn the time from each other, over slow links.
@@ -42,84 +44,6 @@ const INCREMENT: &str =
     "local n = (redis.call('GET', KEYS[1]) or 0) + 1 redis.call('SET', KEYS[1], n) return n";
 /// Prefix of the values of expiring keys. Encrypted disks must not contain it.
 pub const CANARY: &str = "canary-of-marline";
-
-/// The behaviour of a client.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Role {
-    /// Sends all kinds of commands.
-    #[default]
-    Mixed,
-    /// Reads often, and stays with its node.
-    Reader,
-    /// Sends many commands for one key, at once or as a slow pipeline.
-    Burster,
-    /// Sends many commands for one key at once, and pauses for long.
-    Writer,
-    /// Sends many commands for expiring counters at once.
-    Counter,
-}
-
-/// The roles of all clients of a seed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mix {
-    /// All clients are [`Role::Mixed`].
-    Even,
-    /// One client writes, the others read its keys.
-    Readers,
-    /// Some clients send many commands for one key.
-    Bursters,
-    /// Some clients increment expiring counters.
-    Counters,
-}
-
-impl Mix {
-    pub const ALL: [Mix; 4] = [Mix::Even, Mix::Readers, Mix::Bursters, Mix::Counters];
-
-    /// The role of the client with this index.
-    pub fn role(self, client: usize) -> Role {
-        match (self, client) {
-            (Mix::Readers, 0) => Role::Writer,
-            (Mix::Bursters, 0..3) => Role::Burster,
-            (Mix::Readers, _) => Role::Reader,
-            (Mix::Counters, 0..5) => Role::Counter,
-            _ => Role::Mixed,
-        }
-    }
-}
-
-impl Role {
-    /// The longest pause, given that of a [`Role::Mixed`] client.
-    fn pause_ms(self, pause_ms: u64) -> u64 {
-        match self {
-            Role::Mixed | Role::Burster | Role::Counter => pause_ms,
-            Role::Reader => READER_PAUSE_MS,
-            Role::Writer => 2 * pause_ms,
-        }
-    }
-
-    /// Numbers of commands to send at once, to choose from.
-    fn counts(self) -> [u64; 5] {
-        match self {
-            Role::Mixed => [1, 1, 2, 5, 12],
-            Role::Reader => [1, 1, 1, 2, 2],
-            Role::Burster | Role::Writer | Role::Counter => [2, 8, 12, 12, 12],
-        }
-    }
-
-    /// The topic of the next command, a number for [`Workload::next_commands`].
-    fn topic(self, rng: &mut Rng) -> u8 {
-        match self {
-            Role::Reader => [5, 6, 7, 8, 14, 18][rng.usize(..6)],
-            Role::Counter => 19,
-            _ => rng.u8(..26),
-        }
-    }
-
-    /// Whether the client connects to another node before its next commands.
-    fn changes_node(self, rng: &mut Rng) -> bool {
-        self != Role::Reader && rng.u8(..20) == 0
-    }
-}
 
 /// A command, as far as the check of its reply needs it.
 #[derive(Debug, Clone)]
@@ -178,13 +102,6 @@ pub struct Counts {
     pub unknown: u64,
 }
 
-impl Counts {
-    /// All commands with a reply.
-    pub fn total(self) -> u64 {
-        self.ok + self.rejected + self.unknown
-    }
-}
-
 /// The state of all clients, and the history to check.
 pub struct Workload {
     rng: Rng,
@@ -192,6 +109,8 @@ pub struct Workload {
     /// How long a client waits for a reply before it disconnects.
     timeout_ns: u64,
     clocks_agree: bool,
+    /// Whether keys with an expiry may be evicted before it.
+    evicts: bool,
     /// Whether the cluster has one shard: then the keys of a pair are in different slots.
     has_one_shard: bool,
     clients: Vec<ClientState>,
@@ -216,6 +135,7 @@ impl Workload {
             pause_ms: swarm.pause_ms,
             timeout_ns: swarm.timeout_ms * 1_000_000,
             clocks_agree: swarm.clocks_agree(),
+            evicts: swarm.plan.eviction != "noeviction",
             has_one_shard: swarm.plan.shards == 1,
             clients: (0..clients).map(state).collect(),
             history: BTreeMap::new(),
@@ -276,8 +196,7 @@ impl Workload {
             Some(conn) if !world.is_closed(conn) && !role.changes_node(&mut self.rng) => {}
             before => {
                 before.into_iter().for_each(|conn| world.close(conn));
-                let node = self.rng.usize(world.nodes());
-                self.clients[client].conn = Some(world.connect(node));
+                self.connect(world, client);
             }
         }
         let count = role.counts()[self.rng.usize(..5)];
@@ -289,6 +208,22 @@ impl Workload {
         };
         self.send_commands(world, client, at_once, only);
         self.send_later(world, client, count - at_once, only);
+    }
+
+    /// Connects a client to the balancer or to any node, which may be down or no member.
+    fn connect(&mut self, world: &mut World, client: usize) {
+        let entrance = match world.has_balancer() && self.rng.u8(..4) == 0 {
+            true => Entrance::Balancer,
+            false => Entrance::Node(self.rng.usize(world.nodes())),
+        };
+        let conn = world.open(entrance, [Format::Line, Format::Resp2][self.rng.usize(..2)]);
+        let state = &mut self.clients[client];
+        (state.conn, state.watches) = (Some(conn), false);
+        if state.role == Role::Watcher && !world.plan().is_standalone {
+            world.send(conn, "READONLY");
+            let (request, at) = (Request::Plain("OK"), world.net.now());
+            state.pending.push_back(Sent { request, at });
+        }
     }
 
     /// Schedules the rest of the commands as a slow pipeline.
@@ -303,7 +238,8 @@ impl Workload {
         let (Some(conn), role) = (state.conn, state.role) else {
             return;
         };
-        let mut watches = !state.pending.is_empty();
+        let mut watches = !state.pending.is_empty() && role != Role::Watcher;
+        let mut pipeline = Vec::new();
         for nth in 0..count {
             // One nanosecond apart, to keep the order in the history.
             let at = world.net.now() + nth;
@@ -313,9 +249,15 @@ impl Workload {
                 commands => commands,
             };
             for (text, request) in commands {
-                world.send(conn, &text);
+                pipeline.push(text);
                 self.clients[client].pending.push_back(Sent { request, at });
             }
+        }
+        // In one write, or in one for each command.
+        match self.rng.u8(..4) {
+            0 => pipeline.iter().for_each(|text| world.send(conn, text)),
+            _ if pipeline.is_empty() => {}
+            _ => world.send(conn, &pipeline.join("\n")),
         }
     }
 
@@ -505,8 +447,11 @@ impl Workload {
             }
             Request::GetWatched if !is_rejected => {
                 let value = counter_value(reply).unwrap_or_else(|| panic!("{fault}"));
-                self.known_values.push((sent.at, now, value));
-                if !self.clients[client].watches {
+                // Without a watch, a read after READONLY may be stale.
+                if watches || self.clients[client].role != Role::Watcher {
+                    self.known_values.push((sent.at, now, value));
+                }
+                if !watches {
                     return Vec::new();
                 }
                 let next = value + 1;
@@ -544,7 +489,7 @@ impl Workload {
         let is_early = called_at > returned_at && now + EXPIRY_NS < key.called_at + key.ttl_ns;
         let is_late = called_at > returned_at + key.ttl_ns + EXPIRY_NS;
         let is_expired = reply == "(nil)";
-        if is_expired && is_early || !is_expired && is_late {
+        if is_expired && is_early && !self.evicts || !is_expired && is_late {
             let times = [key.called_at, returned_at, key.ttl_ns, called_at, now];
             let [set, acked, ttl, get, now] = times.map(|ns| ns as f64 / 1e9);
             panic!(

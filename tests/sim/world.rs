@@ -9,10 +9,14 @@
 
 mod balancer;
 mod clients;
+pub mod connection;
+mod contract;
 mod failpoints;
 mod faults;
+pub mod plan;
 mod secrets;
 mod status;
+pub mod troubles;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -20,27 +24,29 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use marline::config::Options;
-use marline::config::values::{Origin, Values};
 use marline::data::files::Keys;
 use marline::disk::encryption::{Entropy, Keyring};
 use marline::node::Node;
 use marline::node::peers::VERSION;
 use marline::node::peers::secrets::ClusterSecrets;
+use marline::pulse;
 use marline::reactor::Reactor;
 use marline::reactor::backend::{Raw, Ready};
 use marline::reactor::timer::Nanos;
-use marline::reactor::transport::{TlsConfig, Transport};
+use marline::reactor::transport::TlsConfig;
 use marline::server;
 use marline::testing::failpoint::{self, Halted};
 use simulation::disk::rot::Rot;
 use simulation::disk::{Crash, SimDisk};
-use simulation::net::{Faults, SimBackend, SimNet};
+use simulation::net::{SimBackend, SimNet};
 use simulation::tls;
+
+use connection::Connection;
+use plan::Plan;
+use troubles::{BALANCER, Trouble, Troubles};
 
 /// Upper limit for every operation that is not stuck.
 const TIMEOUT: Duration = Duration::from_secs(60);
-const SEGMENT_BYTES: u64 = 1 << 20;
 const BALLAST_BYTES: u64 = 4 << 10;
 const PORT_FIRST: u16 = 8001;
 /// Steps without progress of the clock after which the test fails.
@@ -48,6 +54,8 @@ const STEPS_MAX: u32 = 20_000;
 
 thread_local! {
     static NEXT_ENTROPY: Cell<u64> = const { Cell::new(1) };
+    /// The machine that runs, and the time: the prefix of its log.
+    pub static TURN: Cell<(usize, Nanos)> = const { Cell::new((0, 0)) };
 }
 
 /// Random bytes that never repeat within a world, and are the same in each run of it.
@@ -79,66 +87,6 @@ fn first_address(node: usize, has_containers: bool) -> SocketAddr {
 /// The name of a container and its port.
 fn container_name(node: usize) -> String {
     format!("node-{node}:{PORT_FIRST}")
-}
-
-/// The configuration of a cluster.
-#[derive(Clone, Copy)]
-pub struct Plan {
-    pub seed: u64,
-    /// Nodes that bootstrap the cluster.
-    pub nodes: usize,
-    /// Nodes that may join later. They are not configured with the number of shards.
-    pub joiners: usize,
-    pub shards: u16,
-    pub replicas: u8,
-    /// `--sync`.
-    pub sync: &'static str,
-    /// Whether nodes persist their data.
-    pub has_disks: bool,
-    pub faults: Faults,
-    /// Interval between snapshots; without them no follower needs one. `None`: never.
-    pub snapshot_interval: Option<Duration>,
-    /// Whether the files are encrypted.
-    pub is_encrypted: bool,
-    /// Length of a log segment in bytes.
-    pub segment_bytes: u64,
-    /// Whether each node runs in a container: it listens on all addresses, and is known by its name.
-    pub has_containers: bool,
-    /// Whether the nodes in containers accept clients.
-    pub is_insecure: bool,
-    /// Whether the nodes have a cluster secret. Those in containers always have.
-    pub has_secret: bool,
-    /// Whether connections are encrypted.
-    pub has_tls: bool,
-    /// Whether each process reports either the current or the next protocol version, as in a rolling upgrade.
-    pub mixes_versions: bool,
-    /// The database of all clients.
-    pub db: u8,
-}
-
-impl Plan {
-    /// Three nodes, two shards, a reliable network.
-    pub fn new(seed: u64) -> Plan {
-        Plan {
-            seed,
-            nodes: 3,
-            joiners: 0,
-            shards: 2,
-            replicas: 3,
-            sync: "always",
-            has_disks: true,
-            faults: Faults::calm(),
-            snapshot_interval: None,
-            is_encrypted: false,
-            segment_bytes: SEGMENT_BYTES,
-            has_containers: false,
-            is_insecure: true,
-            has_secret: false,
-            has_tls: false,
-            mixes_versions: false,
-            db: 0,
-        }
-    }
 }
 
 /// The machine of a node: its disk, and its process if one runs.
@@ -177,6 +125,11 @@ struct Machine {
     restore_count: u64,
     /// Whether its last process was stopped by a disk error.
     has_failed: bool,
+    /// Whether its process serves clients, and the shards that it leads with their terms, after its last turn.
+    is_ready: bool,
+    leaderships: Vec<(u16, u64)>,
+    /// The members in its map.
+    members: Vec<u32>,
 }
 
 impl Machine {
@@ -184,6 +137,44 @@ impl Machine {
     fn let_fail(&mut self) {
         if !std::mem::replace(&mut self.may_fail, true) {
             self.fired = self.disk.fired();
+        }
+    }
+}
+
+impl Machine {
+    /// The members that have left its map in its last turn.
+    fn take_left(&mut self) -> Vec<u32> {
+        let Some((map, _)) = self.process.as_ref().and_then(|it| it.app().place()) else {
+            return Vec::new();
+        };
+        if map.nodes.keys().eq(&self.members) {
+            return Vec::new();
+        }
+        let before = std::mem::replace(&mut self.members, map.nodes.keys().copied().collect());
+        let has_left = |it: &u32| !self.members.contains(it);
+        before.into_iter().filter(has_left).collect()
+    }
+
+    /// Records whether the process has become ready or lost a leadership in its last turn.
+    fn observe(&mut self, node: usize, troubles: &mut Troubles, now: Nanos) {
+        let Some(state) = self.process.as_ref().map(Reactor::app) else {
+            return;
+        };
+        let is_member = state.peers.as_ref().is_none_or(|peers| {
+            let map = peers.map.as_ref().filter(|_| !peers.own.is_removed);
+            map.is_some_and(|map| map.nodes.contains_key(&peers.own.node))
+        });
+        let is_ready = is_member && !state.is_loading();
+        if std::mem::replace(&mut self.is_ready, is_ready) != is_ready {
+            troubles.set(Trouble::Unready(node), !is_ready, now);
+        }
+        let transferred = state.transferee().map(|(shard, _)| shard);
+        let led = || state.led_shards().filter(|it| Some(it.0) != transferred);
+        if !led().eq(self.leaderships.iter().copied()) {
+            let before = std::mem::replace(&mut self.leaderships, led().collect());
+            if before.iter().any(|it| !self.leaderships.contains(it)) {
+                troubles.add(Trouble::Deposed(node), now, now);
+            }
         }
     }
 }
@@ -206,19 +197,21 @@ pub struct Event {
     pub text: String,
 }
 
-/// The buffers of a client connection.
-#[derive(Default)]
-struct Connection {
-    received: Vec<u8>,
-    /// Data that was not sent yet.
-    unsent: Vec<u8>,
-    /// Encrypts the connection.
-    transport: Option<Box<Transport>>,
-    /// Encrypted data that the connection has not accepted yet.
-    ciphertext: Vec<u8>,
-    /// Lines still to be ignored: the reply to HELLO.
-    ignored_lines: usize,
-    is_closed: bool,
+/// Where a client connects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Entrance {
+    Balancer,
+    Node(usize),
+}
+
+impl Entrance {
+    /// The number of its machine.
+    pub fn machine(self) -> usize {
+        match self {
+            Entrance::Balancer => BALANCER,
+            Entrance::Node(node) => node,
+        }
+    }
 }
 
 pub struct World {
@@ -240,6 +233,14 @@ pub struct World {
     load: Vec<Counter>,
     /// The current time, and the steps since it last changed.
     steps_without_time: (Nanos, u32),
+    pub troubles: Troubles,
+    late_results: contract::LateResults,
+    /// Whether every shard keeps a majority if any one node fails, at all times.
+    pub survives_loss: bool,
+    /// Replies that clients have received, except those to the first commands of a connection.
+    pub replies: u64,
+    /// Turns of all nodes. They take most of the CPU time.
+    pub turns: u64,
     /// Whether a node that its disk has stopped is restarted at once: it may notice an earlier error late.
     pub recovers_failed_nodes: bool,
 }
@@ -264,9 +265,12 @@ impl World {
     /// Creates a cluster whose nodes are not started yet.
     pub fn new(plan: Plan) -> World {
         super::init_log();
+        // The work that an earlier world on this thread has left would move the readings of the clock.
+        pulse::tick(pulse::INTERVAL);
         NEXT_ENTROPY.set(1);
         failpoint::reset();
         let net = SimNet::new(plan.seed, plan.faults);
+        net.set_resolution(plan.resolution_ns);
         let machine = |number: usize| Machine {
             disk: SimDisk::new(plan.seed + number as u64),
             process: None,
@@ -287,9 +291,14 @@ impl World {
             awaits_repair: false,
             restore_count: 0,
             has_failed: false,
+            is_ready: false,
+            leaderships: Vec::new(),
+            members: Vec::new(),
         };
         let machines = (0..plan.nodes + plan.joiners).map(machine).collect();
         let client_net = net.node();
+        let mut troubles = Troubles::default();
+        (1..=plan.nodes + plan.joiners).for_each(|node| troubles.begin(Trouble::Down(node), 0));
         World {
             net,
             plan,
@@ -305,6 +314,11 @@ impl World {
             events: Vec::new(),
             load: Vec::new(),
             steps_without_time: (0, 0),
+            troubles,
+            late_results: contract::LateResults::default(),
+            survives_loss: false,
+            replies: 0,
+            turns: 0,
             recovers_failed_nodes: false,
         }
     }
@@ -329,7 +343,10 @@ impl World {
 
     /// Adds an event of a node.
     pub fn log_node(&mut self, node: usize, text: &str) {
-        self.add_event(Some(node), text);
+        match node {
+            BALANCER => self.log(&format!("balancer: {text}")),
+            node => self.add_event(Some(node), text),
+        }
     }
 
     fn add_event(&mut self, node: Option<usize>, text: &str) {
@@ -338,6 +355,18 @@ impl World {
             node,
             text: text.to_owned(),
         });
+    }
+
+    /// Records the beginning or the end of a trouble.
+    fn note(&mut self, trouble: Trouble, is_present: bool) {
+        self.troubles.set(trouble, is_present, self.net.now());
+    }
+
+    /// Records a trouble that ends by itself.
+    fn note_for(&mut self, trouble: Trouble, time: Duration) {
+        let now = self.net.now();
+        self.troubles
+            .add(trouble, now, now + time.as_nanos() as Nanos);
     }
 
     pub fn events(&self) -> &[Event] {
@@ -403,48 +432,11 @@ impl World {
         self.machine(node).address = address;
     }
 
-    fn options(&self, node: usize) -> (Values, Options) {
-        let has_containers = self.plan.has_containers;
-        let name = |node: usize| match has_containers {
-            true => container_name(node),
-            false => first_address(node, false).to_string(),
-        };
-        let initial: Vec<String> = (1..=self.plan.nodes).map(name).collect();
-        let mut values = Values::default();
-        let mut set = |name: &str, text: &str| values.set(name, text, Origin::Flag).unwrap();
-        let machine = &self.machines[node - 1];
-        set("port", &machine.address.port().to_string());
-        if has_containers {
-            set("bind", "0.0.0.0");
-            set(
-                "insecure",
-                ["no", "yes"][usize::from(self.plan.is_insecure)],
-            );
-        }
-        if machine.secrets.is_some() {
-            set("cluster-secret-file", "simulated");
-        }
-        match machine.joins {
-            true => set("join", &self.address(self.join_target(node)).to_string()),
-            false => {
-                set("cluster", &initial.join(","));
-                set("shards", &self.plan.shards.to_string());
-                set("replicas", &self.plan.replicas.to_string());
-            }
-        }
-        let data = ["none", "simulated"][usize::from(self.plan.has_disks)];
-        set("data", data);
-        set("sync", self.plan.sync);
-        // A closed connection would say less.
-        set("unknown-outcome", "error");
-        let mut options = Options::read(&values).unwrap();
-        options.snapshot_interval = self.plan.snapshot_interval;
-        (values, options)
-    }
-
     /// Starts the process of a node.
     pub fn start(&mut self, node: usize) {
         self.log_node(node, "start");
+        self.note(Trouble::Down(node), false);
+        self.note(Trouble::Unready(node), true);
         let (values, options) = self.options(node);
         if self.plan.has_containers {
             let address = self.address(node);
@@ -503,7 +495,7 @@ impl World {
         }
     }
 
-    /// Restarts nodes that cannot join: the node that they ask was removed, or the cluster was upgraded meanwhile.
+    /// Restarts nodes that are not admitted: the node that they ask was removed, or the cluster was upgraded meanwhile.
     pub fn redirect_joining_nodes(&mut self) {
         let Some(map) = self.map().cloned() else {
             return;
@@ -512,7 +504,8 @@ impl World {
             let state = world.node(node).filter(|state| state.place().is_none());
             let target = state.and_then(|state| state.config.options.join.as_ref());
             let is_old = world.machines[node - 1].version < map.version;
-            target.is_some_and(|to| is_old || !map.nodes.values().any(|it| it.address == *to))
+            is_old && world.is_up(node)
+                || target.is_some_and(|to| !map.nodes.values().any(|it| it.address == *to))
         };
         for node in self.nodes() {
             if is_lost(self, node) {
@@ -541,6 +534,7 @@ impl World {
             self.crash(node);
         }
         self.log_node(node, "wipe");
+        self.note_for(Trouble::Wipe, Duration::ZERO);
         let chance = self.net.random();
         let machine = self.machine(node);
         machine.disk = SimDisk::new(chance);
@@ -556,18 +550,30 @@ impl World {
 
     /// Removes the process of a node; `leave` is what the network does to its connections.
     fn remove_process(&mut self, node: usize, how: Crash, leave: fn(&SimNet, usize)) {
-        let net = self.net.clone();
+        let (net, has_power_failures) = (self.net.clone(), self.plan.has_power_failures);
+        self.note(Trouble::Down(node), true);
+        self.note(Trouble::Unready(node), false);
+        self.note(Trouble::Paused(node), false);
+        if has_power_failures && how != Crash::KeepAll {
+            self.note_for(Trouble::PowerFailure, Duration::ZERO);
+        }
         let machine = self.machine(node);
         machine.process = None;
+        machine.is_ready = false;
+        machine.leaderships.clear();
         (machine.is_paused, machine.hidden_until, machine.may_fail) = (false, 0, false);
         leave(&net, machine.at);
-        machine.disk.crash(how);
+        match has_power_failures {
+            true => machine.disk.crash(how),
+            false => machine.disk.restart(),
+        }
         self.request_clients.remove(&node);
     }
 
     /// Pauses a node until [`resume`](Self::resume).
     pub fn pause(&mut self, node: usize) {
         self.log_node(node, "pause");
+        self.note(Trouble::Paused(node), true);
         let machine = self.machine(node);
         machine.is_paused = true;
         let at = machine.at;
@@ -576,8 +582,9 @@ impl World {
 
     pub fn resume(&mut self, node: usize) {
         self.log_node(node, "resume");
-        // A lease lasts less than a second.
-        let lease_end = self.net.now() + 1_000_000_000;
+        self.note(Trouble::Paused(node), false);
+        // The lease on the catalog is the longest.
+        let lease_end = self.net.now() + marline::node::catalog::lease::LEASE_NANOS;
         let machine = self.machine(node);
         (machine.is_paused, machine.hidden_until) = (false, machine.hidden_until.min(lease_end));
         let at = machine.at;
@@ -587,11 +594,13 @@ impl World {
     /// Runs one turn of each node that has events, and advances the time to the next event, or to `end`.
     fn step(&mut self, end: Nanos) {
         let now = self.net.now();
+        TURN.set((BALANCER, now));
         let mut wake = end.min(self.step_balancer(now).unwrap_or(end));
         let first = self.net.random() as usize % self.machines.len();
         let mut has_run = false;
         self.check_time_advances(now);
         let (mut stopped, mut halted): (_, Vec<Halted>) = (Vec::new(), Vec::new());
+        let mut left = Vec::new();
         for at in 0..self.machines.len() {
             let number = (first + at) % self.machines.len();
             let machine = &mut self.machines[number];
@@ -603,7 +612,11 @@ impl World {
             let mut next = due(process.next_wake());
             if self.net.has_events(machine.at) || next.is_some_and(|at| at <= now) {
                 has_run = true;
-                let result = match failpoints::turn(process, machine.at) {
+                self.turns += 1;
+                TURN.set((number + 1, now));
+                let result = failpoints::turn(process, machine.at);
+                self.net.end_turn(machine.at);
+                let result = match result {
                     Ok(result) => result,
                     Err(at) => {
                         halted.push(at);
@@ -624,8 +637,15 @@ impl World {
                     continue;
                 }
                 next = due(process.next_wake());
+                machine.observe(number + 1, &mut self.troubles, now);
+                left.extend(machine.take_left());
             }
+            let busy_until = self.net.busy_until(machine.at);
+            next = next.into_iter().chain(busy_until).min();
             wake = wake.min(next.unwrap_or(end));
+        }
+        if !left.is_empty() {
+            self.note_left(&left);
         }
         for (node, text) in stopped {
             self.log_node(node, &text);

@@ -6,13 +6,13 @@ use crate::wire::request::OwnedArgs;
 const OK: &str = "+OK\r\n";
 
 /// A client and its present node. Requests are inline.
-struct Talk(Conversation, Numbering);
+struct Talk(Conversation, Numbering, Scripts);
 
 impl Talk {
     fn new() -> Talk {
         let mut numbering = Numbering::new(9);
         numbering.is_accepted = true;
-        Talk(Conversation::default(), numbering)
+        Talk(Conversation::default(), numbering, Scripts::default())
     }
 
     fn add(&mut self, lines: &[&str]) {
@@ -28,7 +28,8 @@ impl Talk {
     fn send(&mut self, lines: &[&str]) -> String {
         self.add(lines);
         let mut out = Vec::new();
-        self.0.take_unsent(&mut self.1, false, 0, &mut out);
+        self.0
+            .take_unsent(&mut self.1, Some(&mut self.2), 0, &mut out);
         String::from_utf8(out)
             .unwrap()
             .trim_end()
@@ -36,7 +37,7 @@ impl Talk {
     }
 
     fn reply(&mut self, reply: &str) -> Verdict {
-        self.0.on_reply(reply.as_bytes(), &mut self.1).0
+        self.0.on_reply(reply.as_bytes(), &mut self.1, &mut self.2)
     }
 
     fn answer(&mut self, lines: &[&str]) {
@@ -47,6 +48,7 @@ impl Talk {
     }
 
     fn lose(&mut self, loss: Loss) -> bool {
+        self.0.on_connected();
         self.0.on_lost(loss, 0, self.1.is_accepted).is_some()
     }
 }
@@ -86,7 +88,11 @@ fn a_request_is_not_sent_to_a_third_node_after_two_have_crashed() {
 
 #[test]
 fn a_write_without_a_number_is_not_repeated() {
-    let mut it = Talk(Conversation::default(), Numbering::new(9));
+    let mut it = Talk(
+        Conversation::default(),
+        Numbering::new(9),
+        Scripts::default(),
+    );
     assert_eq!(it.send(&["GET a", "INCR a"]), "GET a;INCR a");
     assert!(!it.lose(Loss::Closed));
     let mut it = Talk::new();
@@ -111,8 +117,8 @@ fn a_transaction_is_restored_and_returns_nil_if_it_has_watched() {
     let mut it = Talk::new();
     it.answer(&["WATCH a", "MULTI", "SET a 1"]);
     assert!(!it.0.is_movable() && it.lose(Loss::Closed));
-    let sent = it.send(&["EXEC", "MULTI", "EXEC"]);
-    let expected = "WATCH a;MULTI;SET a 1;REPL ONCE 0 9:1 EXEC;MULTI;REPL ONCE 1 9:2 EXEC";
+    let sent = it.send(&["EXEC", "MULTI", "DEL a", "EXEC"]);
+    let expected = "WATCH a;MULTI;SET a 1;REPL ONCE 0 9:1 EXEC;MULTI;DEL a;REPL ONCE 1 9:2 EXEC";
     assert_eq!(sent, expected);
     assert_eq!([OK; 3].map(|reply| it.reply(reply)), [Verdict::Hide; 3]);
     assert_eq!(it.reply("*-1\r\n"), Verdict::Pass);
@@ -123,10 +129,17 @@ fn a_setting_counts_only_if_it_has_succeeded() {
     let mut it = Talk::new();
     it.send(&["AUTH wrong"]);
     it.reply("-WRONGPASS\r\n");
-    it.answer(&["MULTI", "SELECT 1", "DISCARD", "MULTI", "SELECT 2"]);
+    it.answer(&[
+        "MULTI",
+        "SELECT 1",
+        "DISCARD",
+        "MULTI",
+        "SELECT 2",
+        "SELECT 99",
+    ]);
     assert_eq!(it.0.settings().requests().1, 0);
     it.send(&["EXEC"]);
-    it.reply("*1\r\n+OK\r\n");
+    it.reply("*2\r\n+OK\r\n-ERR no\r\n");
     assert!(
         it.0.settings()
             .requests()
@@ -171,25 +184,46 @@ fn a_cache_is_invalidated_with_its_node_and_names_no_other_client() {
 }
 
 #[test]
-fn short_requests_can_share_a_connection() {
+fn a_transaction_that_only_reads_has_a_number_only_before_a_write() {
     let mut it = Talk::new();
-    it.answer(&["READONLY"]);
-    assert!(it.0.settings().reads_replicas());
-    it.add(&["GET foo"]);
-    assert_eq!(it.0.shareable(), Some((Some(12182), true)));
-    it.add(&["INCR a"]);
-    assert_eq!(it.0.shareable(), Some((Some(12182), false)));
-    it.add(&["READWRITE"]);
-    assert_eq!(it.0.shareable(), None);
-    assert_eq!(it.0.take_unsent(&mut it.1, true, 0, &mut Vec::new()), 2);
-    assert_eq!(it.send(&[]), "READWRITE");
+    assert_eq!(it.send(&["MULTI", "GET a", "EXEC"]), "MULTI;GET a;EXEC");
+    assert_eq!(it.send(&["DEL a"]), "", "EXEC would see it when repeated");
+    assert!(it.lose(Loss::Closed));
+    let sent = "MULTI;GET a;REPL ONCE 2 9:1 EXEC;REPL ONCE 1 9:2 DEL a";
+    assert_eq!(it.send(&[]), sent);
+}
+
+#[test]
+fn the_next_node_gets_a_script_with_its_first_call() {
+    let call = format!("EVALSHA {} 0", crate::script::machine::hash(b"text"));
+    let is_supplied = |it: &mut Talk| {
+        let sent = it.send(&[&call]);
+        it.reply(OK);
+        sent.contains("SCRIPT;$4;EVAL;$4;text;")
+    };
     let mut it = Talk::new();
-    it.add(&["PING"; SHARED_REQUESTS_MAX + 1]);
-    assert_eq!(it.0.shareable(), None, "the pipeline is long");
-    let mut it = Talk::new();
-    it.answer(&["MULTI"]);
-    it.add(&["SET a 1"]);
-    assert_eq!(it.0.shareable(), None, "it is in a transaction");
+    it.answer(&["EVAL text 0"]);
+    assert!(!is_supplied(&mut it) && it.lose(Loss::Closed));
+    assert!(is_supplied(&mut it) && !is_supplied(&mut it));
+    assert!(it.lose(Loss::Closed));
+    assert!(!it.send(&["SCRIPT FLUSH", &call]).contains("text"));
+}
+
+#[test]
+fn an_element_is_put_back_if_its_client_has_left_while_it_waited() {
+    let element = "*2\r\n$1\r\nq\r\n$1\r\nx\r\n";
+    for (has_waited, verdict) in [(false, Verdict::Pass), (true, Verdict::Close)] {
+        let mut it = Talk::new();
+        it.send(&["BRPOP q 0"]);
+        it.0.on_end();
+        if has_waited {
+            assert_eq!(it.reply(&opening::waiting(1)), Verdict::Hide);
+        }
+        assert_eq!(it.reply(element), verdict);
+        assert_eq!(it.0.revoke(), has_waited);
+        let revocation = ["", "REPL ONCE 3 9:1 BRPOP q 0"][usize::from(has_waited)];
+        assert_eq!(it.send(&[]), revocation);
+    }
 }
 
 #[test]
@@ -206,6 +240,18 @@ fn an_error_that_precedes_the_kept_reply_is_not_the_outcome_of_a_repeated_write(
         assert!(it.lose(Loss::Closed));
         it.send(&[]);
         assert_eq!(it.reply(error), verdict);
+    }
+}
+
+#[test]
+fn a_repeated_write_that_cannot_move_on_is_not_reported_as_unexecuted() {
+    for error in ["-BUSY Redis is busy\r\n", "-LOADING Marline is loading\r\n"] {
+        let mut it = Talk::new();
+        it.send(&["INCR a"]);
+        assert!(it.lose(Loss::Closed));
+        it.send(&[]);
+        it.0.pass_on();
+        assert_eq!(it.reply(error), Verdict::Close);
     }
 }
 
@@ -233,19 +279,22 @@ fn a_script_that_returns_the_error_of_a_deposed_leader_ends() {
     let (mut it, mut attempts) = (Talk::new(), 1);
     it.send(&["EVAL x 0"]);
     let error = "-TRYAGAIN the shard has a new leader: repeat the request\r\n";
-    while let Verdict::Repeat(loss) = it.reply(error) {
-        assert!(it.lose(loss) && attempts <= UNDECIDED_MAX);
+    let last = loop {
+        match it.reply(error) {
+            Verdict::Repeat(loss) => assert!(it.lose(loss) && attempts <= UNDECIDED_MAX),
+            last => break last,
+        }
         it.send(&[]);
         attempts += 1;
-    }
-    assert!(it.0.is_idle());
+    };
+    assert_eq!(last, Verdict::Close, "the script may have been executed");
 }
 
 #[test]
 fn answered_requests_count_while_another_node_would_need_them() {
     let mut it = Talk::new();
     it.answer(&["WATCH a", "WATCH a"]);
-    assert_eq!(it.0.bytes(), 18);
+    assert_eq!(it.0.bytes(), 18 + 2 * size_of::<Request>());
     it.answer(&["UNWATCH"]);
     assert_eq!(it.0.bytes(), 0);
 }

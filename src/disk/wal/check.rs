@@ -71,6 +71,12 @@ impl Log {
         (&self.segments[at].file, self.segments[at].bytes)
     }
 
+    /// Numbers of the first and the newest segment; 0 if there is none.
+    pub fn numbers(&self) -> (u64, u64) {
+        let number = |entry: Option<&Entry>| entry.map_or(0, |it| it.number);
+        (number(self.segments.first()), number(self.segments.last()))
+    }
+
     /// The damage if a segment is missing before the one at this index.
     pub fn missing_before(&self, at: usize) -> Option<Damage> {
         let previous = self.segments[at.checked_sub(1)?].number;

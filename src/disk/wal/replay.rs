@@ -7,6 +7,7 @@ use super::super::encryption::KeyLookup;
 use super::super::header::FIRST_VERSION;
 use super::super::{Damage, Disk};
 use super::SegmentInfo;
+use super::manifest::Extent;
 use super::segment::{self, OnRecord, Segment};
 use crate::testing::failpoint::{self, Point};
 
@@ -36,6 +37,19 @@ pub struct End {
     pub(super) offset: u64,
     /// Offset up to which the records of the last segment are known to be durable. At most `offset`.
     pub(super) confirmed: u64,
+}
+
+impl End {
+    /// The extent of the log, and the offset where its newest segment ends.
+    pub fn extent(&self) -> (Extent, u64) {
+        let number = |segment: Option<&SegmentInfo>| segment.map_or(0, |it| it.number);
+        let extent = Extent {
+            first: number(self.segments.first()),
+            newest: number(self.segments.last()),
+            sequence: self.sequence,
+        };
+        (extent, self.offset)
+    }
 }
 
 /// Passes every record to `on_record`, in order.

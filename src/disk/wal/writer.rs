@@ -6,10 +6,12 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::super::encryption::{Cipher, Entropy, TAG_BYTES};
 use super::super::header::{Header, Kind as FileKind, SALT_BYTES};
 use super::super::{DIRECTORY, Disk};
+use super::manifest::{self, Extent, Position, Snapshots};
 use super::preallocated::{Pool, Preallocated, PreallocationPlan};
 use super::record::{self, ALIGN_BYTES, Codec, HEAD_BYTES, Head, Kind, OpenRecord};
 use super::replay::End;
@@ -27,6 +29,8 @@ pub struct SyncPlan {
     /// File name of the segment; `None` if there is nothing to sync.
     name: Option<String>,
     sequence: u64,
+    position: Option<Position>,
+    is_broken: Arc<AtomicBool>,
 }
 
 /// Proof that all records below a sequence number are durable.
@@ -41,7 +45,12 @@ impl SyncPlan {
     /// The disk's. The log must not be used any more.
     pub fn run(self, disk: &dyn Disk) -> io::Result<Synced> {
         if let Some(name) = &self.name {
-            disk.sync(name)?;
+            check_usable(&self.is_broken)?;
+            let position = self.position.as_ref();
+            let synced = disk.sync(name);
+            let noted = synced.and_then(|()| position.map_or(Ok(()), |it| it.write(disk)));
+            // The next sync would succeed without the records that this one has lost.
+            noted.inspect_err(|_| self.is_broken.store(true, Ordering::Relaxed))?;
         }
         Ok(Synced {
             sequence: self.sequence,
@@ -77,7 +86,9 @@ pub struct Wal {
     sequence: u64,
     /// Records below this sequence number are durable.
     synced: u64,
-    is_broken: bool,
+    /// Shared with planned syncs.
+    is_broken: Arc<AtomicBool>,
+    manifest: Option<manifest::Writer>,
     /// The bytes to write next; kept for its capacity.
     buffer: Vec<u8>,
 }
@@ -120,9 +131,22 @@ impl Wal {
             chain: end.chain,
             sequence: end.sequence,
             synced: end.sequence,
-            is_broken: false,
+            is_broken: Arc::default(),
+            manifest: None,
             buffer: Vec::new(),
         })
+    }
+
+    /// Keeps the [`manifest`] of the node with this name from now on. The log continues these snapshots.
+    pub fn keep_manifest(&mut self, node: &str, snapshots: Snapshots) {
+        self.manifest = Some(manifest::Writer::new(node, snapshots));
+    }
+
+    /// Replaces the snapshots that the log continues, before segments are [recycled](Self::recycle). They are durable.
+    pub fn set_snapshots(&mut self, snapshots: Snapshots) {
+        if let Some(manifest) = &mut self.manifest {
+            manifest.snapshots = snapshots;
+        }
     }
 
     /// Appends a record and returns the number of its segment. With `sync` the record is durable on return.
@@ -157,9 +181,31 @@ impl Wal {
         if self.synced < self.sequence {
             let name = segment_name(self.newest());
             self.disk.sync(&name).map_err(|error| self.fail(error))?;
-            self.synced = self.sequence;
+            self.on_synced()?;
         }
         Ok(())
+    }
+
+    /// Notes that all appended records are durable, also in the manifest.
+    fn on_synced(&mut self) -> io::Result<()> {
+        self.synced = self.sequence;
+        let written = self.position().map_or(Ok(()), |it| it.write(&*self.disk));
+        written.map_err(|error| self.fail(error))
+    }
+
+    /// The position after the last record, if there is a manifest.
+    fn position(&self) -> Option<Position> {
+        let manifest = self.manifest.as_ref()?;
+        Some(manifest.position(self.newest(), self.sequence))
+    }
+
+    /// The durable part of the log, from the segment `first` on.
+    fn extent(&self, first: u64) -> Extent {
+        Extent {
+            first,
+            newest: self.newest(),
+            sequence: self.synced,
+        }
     }
 
     /// Returns true if all appended records are durable.
@@ -173,6 +219,8 @@ impl Wal {
         SyncPlan {
             name: (!self.is_synced()).then(|| segment_name(self.newest())),
             sequence: self.sequence,
+            position: self.position(),
+            is_broken: Arc::clone(&self.is_broken),
         }
     }
 
@@ -241,7 +289,16 @@ impl Wal {
     /// See the module.
     pub fn recycle(&mut self, below: u64) -> io::Result<()> {
         self.check_usable()?;
-        while self.segments.len() > 1 && self.segments[0].number < below {
+        let kept = self.extent(below.min(self.newest()));
+        let is_released =
+            |first: Option<&SegmentInfo>| first.is_some_and(|it| it.number < kept.first);
+        if let Some(manifest) = &mut self.manifest
+            && is_released(self.segments.first())
+        {
+            let released = manifest.release(&*self.disk, kept);
+            released.map_err(|error| self.fail_unless_full(error))?;
+        }
+        while is_released(self.segments.first()) {
             self.recycle_first()
                 .map_err(|error| self.fail_unless_full(error))?;
             self.segments.remove(0);
@@ -292,15 +349,12 @@ impl Wal {
     }
 
     fn check_usable(&self) -> io::Result<()> {
-        match self.is_broken {
-            true => Err(io::Error::other("the log is broken by an earlier failure")),
-            false => Ok(()),
-        }
+        check_usable(&self.is_broken)
     }
 
     /// Marks the log as broken. The returned error is never [`is_full`], so that the call is not repeated.
     fn fail(&mut self, error: io::Error) -> io::Error {
-        self.is_broken = true;
+        self.is_broken.store(true, Ordering::Relaxed);
         match is_full(&error) {
             true => io::Error::other(error),
             false => error,
@@ -339,7 +393,7 @@ impl Wal {
         self.end = next;
         self.sequence += 1;
         if sync {
-            self.synced = self.sequence;
+            self.on_synced()?;
         }
         Ok(())
     }
@@ -400,6 +454,11 @@ impl Wal {
             bytes: file.bytes,
             codec,
         });
+        let extent = self.extent(self.segments[0].number);
+        if let Some(manifest) = &mut self.manifest {
+            let stored = manifest.store(&*self.disk, extent);
+            stored.map_err(|error| self.fail(error))?;
+        }
         Ok(())
     }
 
@@ -467,6 +526,13 @@ impl Wal {
 
     fn sync_directory(&mut self) -> io::Result<()> {
         (self.disk.sync(DIRECTORY)).map_err(|error| self.fail(error))
+    }
+}
+
+fn check_usable(is_broken: &AtomicBool) -> io::Result<()> {
+    match is_broken.load(Ordering::Relaxed) {
+        true => Err(io::Error::other("the log is broken by an earlier failure")),
+        false => Ok(()),
     }
 }
 

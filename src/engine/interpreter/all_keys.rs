@@ -6,6 +6,7 @@ use crate::command::glob::Glob;
 use crate::engine::keyspace::{CURSOR_SHARD_BITS, cursor_shard, put_keys};
 use crate::slot;
 use crate::store::database::Store;
+use crate::store::working;
 use crate::wire::reply::Reply;
 
 use super::Interpreter;
@@ -35,7 +36,9 @@ impl Interpreter<'_> {
     pub(super) fn keys(&mut self, pattern: &[u8], reply: &mut Reply<'_>) {
         self.prepare_all();
         let scan = self.keyspace.begin_keys(self.db, pattern, self.scope.only);
-        put_keys(&self.keyspace.keys(scan, self.time.at_ms), reply);
+        self.keyspace
+            .finish_keys(scan, self.time.at_ms)
+            .reply(reply);
     }
 
     pub(super) fn keys_of_slot(&mut self, slot: u16, count: usize) -> Vec<Box<[u8]>> {
@@ -51,7 +54,7 @@ impl Interpreter<'_> {
         count: usize,
         reply: &mut Reply<'_>,
     ) {
-        self.prepare_all();
+        let count = working::scan_count(count, self.size());
         let (keyspace, db, at_ms) = (&*self.keyspace, self.db, self.time.at_ms);
         let mut found = Vec::new();
         let glob = pattern.map(Glob::new);

@@ -7,17 +7,22 @@ use crate::command::operands::{End, GeoSearch, Page, PopCount, SortedRange};
 use crate::command::sort::{Pattern, Sort};
 use crate::store::types::multi_key::{self, Members};
 use crate::store::types::{geo, sort};
-use crate::store::{Entry, WRONG_TYPE};
+use crate::store::{Entry, WRONG_TYPE, working};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
 use super::{Failure, Interpreter};
 
+/// Bytes of a member in a flat collection besides its text: its length and its score.
+const FLAT_BYTES: usize = 10;
+
 /// A collection: the number of its elements, its encoding and its bytes.
 type Value = (usize, (Encoding, Vec<u8>));
 
-fn value_of(members: &Members<'_>, is_sorted: bool) -> Value {
-    (members.len(), multi_key::to_value(members, is_sorted))
+fn value_of(members: &Members<'_>, is_sorted: bool) -> Result<Value, Failure> {
+    let bytes = members.iter().map(|(member, _)| member.len() + FLAT_BYTES);
+    working::ask(3 * bytes.sum::<usize>())?;
+    Ok((members.len(), multi_key::to_value(members, is_sorted)))
 }
 
 impl Interpreter<'_> {
@@ -40,8 +45,8 @@ impl Interpreter<'_> {
             (SetOperator::Intersection, true) => Event::ZInterStore,
             (SetOperator::Difference, true) => Event::ZDiffStore,
         };
-        let value = value_of(&multi_key::combine(combine, &entries)?, combine.is_sorted);
-        reply.count(self.store(to, value, event));
+        let value = value_of(&multi_key::combine(combine, &entries)?, combine.is_sorted)?;
+        reply.count(self.store(to, value, event)?);
         Ok(())
     }
 
@@ -58,7 +63,8 @@ impl Interpreter<'_> {
         };
         let found = sort::sorted(sort, lookup, at_ms)?;
         let value = (found.len(), sort::to_list(&found)?);
-        reply.count(self.store(to, value, Event::SortStore));
+        drop(found);
+        reply.count(self.store(to, value, Event::SortStore)?);
         Ok(())
     }
 
@@ -70,8 +76,8 @@ impl Interpreter<'_> {
         range: SortedRange<'_>,
         page: Page,
     ) -> Result<usize, Failure> {
-        let value = value_of(&multi_key::range(self.lookup(from), range, page)?, true);
-        Ok(self.store(to, value, Event::ZRangeStore))
+        let value = value_of(&multi_key::range(self.lookup(from), range, page)?, true)?;
+        self.store(to, value, Event::ZRangeStore)
     }
 
     /// GEOSEARCHSTORE if `is_search`, otherwise GEORADIUS with STORE.
@@ -85,16 +91,26 @@ impl Interpreter<'_> {
         let value = value_of(
             &geo::members(self.lookup(from), search, with_distances)?,
             true,
-        );
+        )?;
         let event = match is_search {
             true => Event::GeoSearchStore,
             false => Event::GeoRadiusStore,
         };
-        Ok(self.store(to, value, event))
+        self.store(to, value, event)
     }
 
     /// Replaces a key by elements, or deletes it if there are none. Returns their number.
-    fn store(&mut self, to: &[u8], (count, (encoding, value)): Value, event: Event) -> usize {
+    fn store(
+        &mut self,
+        to: &[u8],
+        (count, (encoding, value)): Value,
+        event: Event,
+    ) -> Result<usize, Failure> {
+        working::ask(working::stored_bytes(
+            encoding.value_type(),
+            count,
+            value.len(),
+        ))?;
         let action = match count {
             0 => Action::Del,
             _ => Action::Put {
@@ -105,7 +121,7 @@ impl Interpreter<'_> {
             },
         };
         self.change(to, action);
-        count
+        Ok(count)
     }
 
     /// SMOVE: whether the source had the member.
@@ -180,7 +196,9 @@ impl Interpreter<'_> {
             return Ok(());
         }
         let elements = multi_key::popped(entry, pop, count.unwrap_or(1))?;
-        self.change(key, pop_action(pop, Some(count.unwrap_or(1) as u64)));
+        let action = pop_action(pop, Some(count.unwrap_or(1) as u64));
+        working::ask(working::undo_bytes(entry, &action))?;
+        self.change(key, action);
         let has_scores = !matches!(pop, Pop::List(_));
         reply.array(2 + usize::from(has_scores && count.is_none()));
         reply.bulk(key);

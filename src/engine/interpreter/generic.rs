@@ -4,7 +4,7 @@ use crate::command::data::{BitOperator, Counted, LcsAnswer};
 use crate::command::encode::{Change, Transfer, TransferKind};
 use crate::command::op::{Action, Encoding, Event, Op, Set, SetAnswer, SetCondition, SetExpiry};
 use crate::store::types::{hyperloglog_ops, lcs};
-use crate::store::{WRONG_TYPE, serialized};
+use crate::store::{WRONG_TYPE, serialized, working};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -178,10 +178,10 @@ impl Interpreter<'_> {
     ) -> Result<usize, Failure> {
         let values = self.entries(sources).into_iter();
         let values = values.map(|entry| entry.map_or(Some(&[][..]), |entry| entry.string()));
-        let value = &combine(
-            operator,
-            &values.collect::<Option<Vec<_>>>().ok_or(WRONG_TYPE)?,
-        );
+        let values = values.collect::<Option<Vec<_>>>().ok_or(WRONG_TYPE)?;
+        // The result, the stored value, and its copies for the log.
+        working::ask(4 * values.iter().map(|value| value.len()).max().unwrap_or(0))?;
+        let value = &combine(operator, &values);
         let action = match value.is_empty() {
             true => Action::Del,
             false => Action::Put {

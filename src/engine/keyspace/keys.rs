@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use crate::command::glob::Glob;
 use crate::shard::Shard;
+use crate::store::working;
 use crate::testing::buggify::{self, Size};
 use crate::wire::reply::Reply;
 
@@ -17,6 +18,8 @@ use super::{Keyspace, put_keys};
 const SLICE_KEYS: usize = 10_000;
 /// What a visit to a store counts at least, in keys: it may find only empty tables.
 const VISIT_KEYS_MIN: usize = 256;
+/// Bytes of a found key besides its text: in the list, and in the reply.
+const FOUND_BYTES: usize = 16;
 
 /// The progress of KEYS.
 pub struct KeysScan {
@@ -27,12 +30,19 @@ pub struct KeysScan {
     /// The cursor in the first of them.
     position: u64,
     found: Vec<Box<[u8]>>,
+    /// Bytes of those keys.
+    bytes: usize,
+    /// The error that has ended the search.
+    failure: Option<&'static str>,
 }
 
 impl KeysScan {
     /// Replies with the keys that were found.
     pub fn reply(&self, reply: &mut Reply<'_>) {
-        put_keys(&self.found, reply);
+        match self.failure {
+            Some(text) => reply.error(text),
+            None => put_keys(&self.found, reply),
+        }
     }
 }
 
@@ -45,13 +55,15 @@ impl Keyspace {
             shards: self.range_of(only),
             position: 0,
             found: Vec::new(),
+            bytes: 0,
+            failure: None,
         }
     }
 
-    /// The keys that match `pattern`, found at once.
-    pub fn keys(&self, mut scan: KeysScan, at_ms: u64) -> Vec<Box<[u8]>> {
+    /// Completes a search at once.
+    pub fn finish_keys(&self, mut scan: KeysScan, at_ms: u64) -> KeysScan {
         while !self.continue_keys(&mut scan, at_ms) {}
-        scan.found
+        scan
     }
 
     /// Examines the next committed keys. Returns true if the search is complete.
@@ -79,11 +91,17 @@ impl Keyspace {
                     seen += 1;
                     if is_any || glob.matches(key) {
                         found.push(key.into());
+                        scan.bytes += key.len() + FOUND_BYTES;
                     }
                 })
             });
             left = left.saturating_sub(seen.max(VISIT_KEYS_MIN));
             scan.shards.start += usize::from(scan.position == 0);
+        }
+        // The reply is written to a buffer that doubles.
+        if let Err(text) = working::ask(3 * scan.bytes) {
+            (scan.found, scan.failure) = (Vec::new(), Some(text));
+            return true;
         }
         scan.shards.is_empty()
     }

@@ -1,6 +1,7 @@
 //! The memory of the shards: how much there is, and what another thread frees.
 
 use crate::shard::Shard;
+use crate::shard::state::LogBudget;
 use crate::store::database::DeferredFree;
 use crate::store::memory::usage::Tracking;
 
@@ -42,6 +43,26 @@ impl Keyspace {
             removed: self.removed.freeing + waiting.sum::<usize>(),
             log: data_shards().map(Shard::kept_log_bytes).sum(),
         }
+    }
+
+    /// Length of the longest string if it has megabytes; otherwise it may be 0.
+    pub fn longest_string(&self) -> usize {
+        let stores = self.shards.iter().flat_map(|shard| shard.store().iter());
+        let lengths = stores.map(|(_, store)| store.longest_string());
+        lengths.max().unwrap_or(0)
+    }
+
+    /// Bytes of the applied entries that are kept for other nodes.
+    pub fn kept_log_bytes(&self) -> usize {
+        self.shards.iter().map(Shard::applied_log_bytes).sum()
+    }
+
+    /// Divides the memory for those entries among the shards.
+    pub fn divide_log_budget(&mut self, budget: LogBudget) {
+        let share = budget.divided(self.shards.iter().map(Shard::applied_log_bytes).collect());
+        self.shards
+            .iter_mut()
+            .for_each(|it| it.set_log_budget(share));
     }
 
     /// Sets what is recorded about the use of keys.

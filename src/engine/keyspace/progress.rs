@@ -3,6 +3,7 @@
 use crate::shard::section::{self, HardState, RecordBuffer};
 use crate::shard::state::Ready;
 use crate::shard::{ProposedEntries, Shard};
+use crate::topology::map::META;
 
 use super::{KeyChanges, Keyspace};
 
@@ -72,7 +73,12 @@ impl Keyspace {
                 self.record.open.push(index);
                 self.record.open_state[index] = shard.hard_state();
             }
-            self.record.has_vote |= ready == Ready::Voted;
+            self.record.must_sync |= match ready {
+                Ready::Nothing => false,
+                // Nodes delete replicas because of the cluster map, so it must never go back.
+                Ready::Written => shard.number() == META,
+                Ready::Synced | Ready::SnapshotInstalled(_) => true,
+            };
             if let Ready::SnapshotInstalled(last_index) = ready {
                 let (number, replaced) = (shard.number(), shard.take_replaced());
                 self.installed.push((number, last_index));
@@ -124,9 +130,9 @@ impl Keyspace {
         self.record.writing = written;
     }
 
-    /// Whether the open record holds a vote, which is synced whatever `--sync` is. Resets the flag.
-    pub fn take_has_vote(&mut self) -> bool {
-        std::mem::take(&mut self.record.has_vote)
+    /// Whether the open record is synced whatever `--sync` is. Resets the flag.
+    pub fn take_must_sync(&mut self) -> bool {
+        std::mem::take(&mut self.record.must_sync)
     }
 
     /// Hard states of all replicas that belong to a group, as sections of a record that stands after the records that
@@ -157,6 +163,18 @@ impl Keyspace {
     /// Shards that were replaced by a snapshot since the last call, with the index of its last entry.
     pub fn take_installed(&mut self) -> Vec<(u16, u64)> {
         std::mem::take(&mut self.installed)
+    }
+
+    /// Shards whose store has reached a received snapshot without installing it, since the last call.
+    pub fn take_unused_snapshots(&mut self) -> Vec<u16> {
+        let mut numbers = Vec::new();
+        for shard in &mut self.shards {
+            if shard.take_unused_snapshot() {
+                numbers.push(shard.number());
+                self.removed.waiting.extend(shard.take_replaced());
+            }
+        }
+        numbers
     }
 
     /// Indices of shards with committed entries that are not applied, since the last call.

@@ -24,6 +24,15 @@ const BLOCK_BYTES: usize = 256 << 10;
 /// Bytes in a block of a scan, or up to one entry more.
 const SCAN_BLOCK_BYTES: usize = 16 << 10;
 
+/// How the reply to a numbered request is kept. By default it waits for the next entry.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Keeping {
+    /// Whether an entry is opened for it.
+    pub is_due: bool,
+    /// Whether it may depend on uncommitted writes.
+    pub is_latest: bool,
+}
+
 impl Keyspace {
     /// The meta shard, if the node belongs to a cluster.
     pub fn meta(&self) -> Option<&Shard> {
@@ -189,7 +198,7 @@ impl Keyspace {
         shard.part()
     }
 
-    /// On the leader of a shard: keeps the reply to a numbered request. If it `is_due`, an entry is opened for it.
+    /// On the leader of a shard: keeps the reply to a numbered request.
     #[inline]
     pub fn keep_reply(
         &mut self,
@@ -197,13 +206,14 @@ impl Keyspace {
         id: RequestId,
         reply: &[u8],
         at_ms: u64,
-        is_due: bool,
+        Keeping { is_due, is_latest }: Keeping,
     ) {
         self.write(self.index_of(number), at_ms, |shard, at| {
             if is_due {
                 shard.open_entry(at);
             }
-            shard.sessions_mut().keep(id, reply, at_ms);
+            let is_settled = !(is_latest && shard.has_open_entry());
+            shard.sessions_mut().keep(id, reply, is_settled, at_ms);
         });
     }
 
@@ -237,10 +247,10 @@ impl Keyspace {
         (block, is_last)
     }
 
-    /// Whether a snapshot of a shard is being taken.
+    /// Whether a snapshot of a shard is being taken or loaded, so that no other one can begin.
     pub fn is_snapshotting(&self, number: u16) -> bool {
         let replica = self.replica(number);
-        replica.is_some_and(|shard| shard.store().is_snapshotting())
+        replica.is_some_and(|shard| shard.store().is_snapshotting() || shard.is_loading())
     }
 
     /// The next blocks of a snapshot, and whether they are the last ones. Visits a bounded number of entries, so that
@@ -258,6 +268,11 @@ impl Keyspace {
             self.defer_free(freed);
         }
         (blocks, is_done)
+    }
+
+    /// Whether the snapshot or scan of a shard has failed for lack of memory. Its reader has to abandon it.
+    pub fn has_snapshot_failed(&self, number: u16) -> bool {
+        self.shard(number).store().has_snapshot_failed()
     }
 
     /// Ends a snapshot of a shard that is not complete.
@@ -318,6 +333,18 @@ impl Keyspace {
     pub fn campaign(&mut self, number: u16) {
         self.shard_mut(number).campaign();
         self.mark_dirty(self.index_of(number));
+    }
+
+    /// Gives up the leadership of a shard.
+    pub fn step_down(&mut self, number: u16) {
+        self.shard_mut(number).step_down();
+        self.mark_dirty(self.index_of(number));
+    }
+
+    /// Gives a shard the snapshot that it has [waited for](Shard::is_loading).
+    pub fn on_loaded(&mut self, number: u16, snapshot: Recovery) {
+        self.shard_mut(number).on_loaded(snapshot);
+        self.committed.push(self.index_of(number));
     }
 
     /// Transfers the leadership of a shard to another replica.

@@ -81,10 +81,13 @@ impl<T: Default + 'static> Engine<T> {
         if log.has_room(bytes) {
             return Room::Enough;
         }
-        if is_denied {
+        let is_full = log.space.full_until.is_some();
+        // The attempts on a full disk add nothing to a segment that is ready.
+        let is_ready = log.wal.as_ref().is_some_and(|it| !it.needs_preallocation());
+        if is_denied || is_full && is_ready {
             return Room::None;
         }
-        if log.space.full_until.is_none() {
+        if !is_full {
             self.preallocate(bytes as u64);
         }
         Room::Soon
@@ -122,6 +125,7 @@ impl<T: Default + 'static> Engine<T> {
         if let Some(log) = &mut self.log.log
             && log.space.full_until.take().is_some()
         {
+            log.space.room_bytes = None;
             log::info!("the disk has space again: writes are accepted");
         }
     }

@@ -1,20 +1,20 @@
 //! The jobs that write and sync records, and what the engine does with their results.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
 use crate::config::Sync;
 use crate::disk::encryption::KEY_BYTES;
 use crate::disk::wal::writer::{Synced, Wal};
-use crate::disk::wal::{ActiveKey, is_full};
+use crate::disk::wal::{ActiveKey, is_full, manifest};
 use crate::engine::{Engine, Event, Thread};
 use crate::reactor::timer::Nanos;
 use crate::shard::section::RecordData;
 use crate::testing::failpoint::{self, Point};
 
 use super::{
-    BackgroundSync, IMPAIRED_NANOS_PER_BYTE, INLINE_BYTES_MAX, INLINE_NANOS_MAX, OFFLOAD_NANOS,
-    RECOVERY_NANOS, Record, SECOND_NANOS, TICK_GAP_NANOS_MAX,
+    BackgroundSync, FAILING_NANOS, IMPAIRED_NANOS_PER_BYTE, INLINE_BYTES_MAX, INLINE_NANOS_MAX,
+    OFFLOAD_NANOS, RECOVERY_NANOS, Record, SECOND_NANOS, TICK_GAP_NANOS_MAX,
 };
 
 /// A job that writes records.
@@ -52,7 +52,7 @@ impl WriteJob {
             && self.version <= wal.version()
             && self.recycle_below == 0
             && self.records.len() == 1
-            && !self.records[0].is_vote
+            && !self.records[0].must_sync
             && bytes <= INLINE_BYTES_MAX
             && bytes as u64 <= wal.room_in_segment()
     }
@@ -68,7 +68,7 @@ impl WriteJob {
             && let Some(mut record) = left.pop_front()
         {
             // An awaited record must not wait for the space of the ones after it.
-            let with_sync = self.sync && (record.is_awaited || left.is_empty()) || record.is_vote;
+            let with_sync = self.sync && (record.is_awaited || left.is_empty()) || record.must_sync;
             match wal.append(record.payload.join(), with_sync) {
                 Ok(segment) => {
                     record.payload = RecordData::default();
@@ -77,7 +77,7 @@ impl WriteJob {
                 }
                 Err(failure) => {
                     // An empty record that finds no space is dropped: the next record has the same effect.
-                    if record.is_awaited || record.is_vote || !is_full(&failure) {
+                    if record.is_awaited || record.must_sync || !is_full(&failure) {
                         left.push_front(record);
                     }
                     error = Some(failure);
@@ -86,7 +86,7 @@ impl WriteJob {
         }
         failpoint::reach(Point::RecordsPersisted);
         // Removing segments also helps when there was no space, but hard states must be written again first.
-        let can_recycle = !left.iter().any(|record| record.is_vote);
+        let can_recycle = !left.iter().any(|record| record.must_sync);
         if self.recycle_below > 0 && can_recycle && error.as_ref().is_none_or(is_full) {
             error = wal.recycle(self.recycle_below).err().or(error);
         }
@@ -113,16 +113,17 @@ impl<T: Default + 'static> Engine<T> {
         if let Some(log) = &mut self.log.log {
             log.wal = Some(wal);
             log.is_open = true;
+            log.update_wal();
         }
         self.accept_writes();
     }
 
-    /// Hands the record of a batch to the log. A record with a vote is synced whatever `--sync` is.
+    /// Hands the record of a batch to the log. `must_sync`: whatever `--sync` is.
     pub(in crate::engine) fn append_record(
         &mut self,
         payload: RecordData,
         last_indices: Vec<(u16, u64)>,
-        is_vote: bool,
+        must_sync: bool,
     ) {
         if let Some(log) = &mut self.log.log {
             let bytes = payload.len();
@@ -136,7 +137,7 @@ impl<T: Default + 'static> Engine<T> {
                 memory_bytes,
                 last_indices,
                 is_awaited: true,
-                is_vote,
+                must_sync,
             });
             self.run_log();
         }
@@ -213,12 +214,34 @@ impl<T: Default + 'static> Engine<T> {
                     finished: Some(synced),
                     last_start: started,
                 };
+                log.manifest_sync.is_due = true;
                 log.update_wal();
                 self.feed_snapshot();
                 self.run_log();
             }
             Err(error) => self.fail_disk(&error),
         }
+    }
+
+    /// Syncs the manifest if it has changed, at most once a second.
+    fn sync_manifest(&mut self) {
+        let now = self.clock.now;
+        let Some(log) = &mut self.log.log else { return };
+        let sync = &mut log.manifest_sync;
+        if !sync.is_due || sync.is_running || now.saturating_sub(sync.last_start) < SECOND_NANOS {
+            return;
+        }
+        (sync.is_due, sync.is_running, sync.last_start) = (false, true, now);
+        let disk = log.files.disk.clone();
+        let job = move || manifest::sync(&*disk);
+        self.defer(Thread::Pool, job, |engine, synced| {
+            if let Some(log) = &mut engine.log.log {
+                log.manifest_sync.is_running = false;
+            }
+            if let Err(error) = synced {
+                engine.fail_disk(&error);
+            }
+        });
     }
 
     fn record_disk_time(&mut self, started: Nanos, is_sync: bool) {
@@ -233,7 +256,21 @@ impl<T: Default + 'static> Engine<T> {
 
     /// Whether the disk is or was recently full or slow, so that another node should lead the shards.
     pub fn is_disk_impaired(&self) -> bool {
-        self.clock.now < self.log.impaired_until
+        self.has_disk_failed_within(RECOVERY_NANOS)
+    }
+
+    /// Whether the disk is full or slow, or was a moment ago.
+    pub fn is_disk_failing(&self) -> bool {
+        self.has_disk_failed_within(FAILING_NANOS)
+    }
+
+    /// Whether the disk is full, or so slow that a disk which was slow a while ago is the better one.
+    pub fn is_disk_stuck(&self) -> bool {
+        self.log.is_stuck
+    }
+
+    fn has_disk_failed_within(&self, nanos: Nanos) -> bool {
+        (self.log.failed_at).is_some_and(|at| self.clock.now < at + nanos)
     }
 
     /// Checks whether the disk is full, or busy with a write or sync for too long.
@@ -251,10 +288,12 @@ impl<T: Default + 'static> Engine<T> {
             steady_since = now;
         }
         self.log.checked = (now, steady_since);
-        let is_late = |since: Nanos| now.saturating_sub(since.max(steady_since)) > allowed;
-        if self.log.is_full() || writing.into_iter().chain(syncing).any(is_late) {
-            self.log.impaired_until = now + RECOVERY_NANOS;
+        let since = writing.into_iter().chain(syncing).min();
+        let waited = since.map_or(0, |since| now.saturating_sub(since.max(steady_since)));
+        if self.log.is_full() || waited > allowed {
+            self.log.failed_at = Some(now);
         }
+        self.log.is_stuck = self.log.is_full() || waited / 2 > allowed;
     }
 
     fn on_written(&mut self, written: Written, started: Nanos) {
@@ -267,6 +306,7 @@ impl<T: Default + 'static> Engine<T> {
         log.update_wal();
         if written.is_synced {
             log.background_sync.last_start = started;
+            log.manifest_sync.is_due = true;
         }
         let mut is_persisted = false;
         for (segment, record) in written.done {
@@ -329,6 +369,7 @@ impl<T: Default + 'static> Engine<T> {
     /// disk.
     pub(in crate::engine) fn tick_log(&mut self) {
         self.check_disk();
+        self.sync_manifest();
         let now = self.clock.now;
         let Some(log) = &mut self.log.log else { return };
         let is_synced = log.wal.as_ref().is_some_and(Wal::is_synced);
@@ -373,10 +414,11 @@ impl<T: Default + 'static> Engine<T> {
         true
     }
 
-    /// Removes segments whose entries are all in snapshots. `saved` returns the last index of a shard's snapshot. The
+    /// Removes segments whose entries are all in snapshots. `saved` has the last index of a shard's snapshot. The
     /// hard states of the replicas are written again first, because the removed segments may hold them.
-    pub(in crate::engine) fn recycle_log(&mut self, saved: impl Fn(u16) -> u64) {
-        let below = self.log.segments.first_needed(saved);
+    pub(in crate::engine) fn recycle_log(&mut self, saved: BTreeMap<u16, u64>) {
+        let index = |shard| saved.get(&shard).copied().unwrap_or(0);
+        let below = self.log.segments.first_needed(index);
         let states = self.keyspace.hard_states();
         if let Some(log) = &mut self.log.log {
             if !states.is_empty() {
@@ -384,12 +426,13 @@ impl<T: Default + 'static> Engine<T> {
                 log.queue.records.push_back(Record {
                     bytes: states.len(),
                     payload: states.into(),
-                    is_vote: true,
+                    must_sync: true,
                     ..Record::empty()
                 });
             }
             failpoint::reach(Point::HardStatesQueued);
-            log.recycle_below = below;
+            (log.recycle_below, log.snapshots) = (below, Some(saved.into_iter().collect()));
+            log.update_wal();
             self.run_log();
         }
     }

@@ -12,12 +12,11 @@ use crate::disk::wal::is_full;
 use crate::disk::{DIRECTORY, Disk};
 use crate::engine::{Engine, Event, Thread};
 use crate::reactor::timer::Nanos;
-use crate::shard::meta::Meta;
+use crate::shard::meta::{Meta, split_block};
 use crate::testing::failpoint::{self, Point};
 
 use super::{
     AHEAD_BYTES_MAX, Active, BackupError, LastSnapshot, Policy, RETRY_PAUSE, Saved, Target,
-    split_block,
 };
 
 /// The job that begins a file of the format `version`.
@@ -60,7 +59,10 @@ fn remove_older(disk: &dyn Disk, shard: u16, index: u64) -> io::Result<()> {
 impl<T: Default + 'static> Engine<T> {
     /// Queues snapshots that are due and starts the next one.
     pub(in crate::engine) fn tick_snapshots(&mut self, policy: &Policy) {
+        let unused = self.keyspace.take_unused_snapshots();
         if self.snapshots.files.is_some() && !self.is_loading() {
+            // A new snapshot replaces their files.
+            unused.into_iter().for_each(|it| self.snapshots.requeue(it));
             self.queue_due(policy);
             self.begin_next();
         }
@@ -156,6 +158,7 @@ impl<T: Default + 'static> Engine<T> {
             started: self.clock.now,
             keys,
             is_invalid: false,
+            lacks_memory: false,
         });
         self.defer(Thread::Pool, create, Engine::on_blocks_written);
         self.events.push_back(Event::ContinueSnapshot);
@@ -207,6 +210,9 @@ impl<T: Default + 'static> Engine<T> {
         let Some(active) = &mut self.snapshots.active else {
             return;
         };
+        let has_failed = |&shard: &u16| self.keyspace.has_snapshot_failed(shard);
+        active.lacks_memory |= !active.is_invalid && active.shards.iter().any(has_failed);
+        active.is_invalid |= active.lacks_memory;
         if active.is_invalid {
             let shards = std::mem::take(&mut active.shards);
             shards
@@ -293,12 +299,16 @@ impl<T: Default + 'static> Engine<T> {
         }
     }
 
-    /// Drops the snapshot of a shard that was replaced.
+    /// Drops a snapshot that is invalid.
     fn discard_snapshot(&mut self) {
         let has_writer = |active: &mut Active| active.writer.is_some();
         let Some(active) = self.snapshots.active.take_if(has_writer) else {
             return;
         };
+        if active.lacks_memory {
+            let reason = "the process has no memory for the old values of changed keys";
+            return self.retry_later(&active.target, reason);
+        }
         if let Target::Backup(..) = active.target {
             self.finish_backup(Err(BackupError::Incomplete));
         }
@@ -360,8 +370,8 @@ impl<T: Default + 'static> Engine<T> {
     fn on_shard_saved(&mut self, shard: u16, index: u64) {
         let since = self.clock.now;
         self.snapshots.saved.insert(shard, Saved { index, since });
-        let saved = self.snapshots.saved.clone();
-        self.recycle_log(|shard| saved.get(&shard).map_or(0, |saved| saved.index));
+        let saved = self.snapshots.saved.iter();
+        self.recycle_log(saved.map(|(&shard, saved)| (shard, saved.index)).collect());
         failpoint::reach(Point::LogTruncated);
         let Some(files) = &self.snapshots.files else {
             return;
@@ -390,20 +400,25 @@ impl<T: Default + 'static> Engine<T> {
         if !is_full(error) {
             return self.fail_disk(error);
         }
+        self.retry_later(&active.target, &error.to_string());
+        self.on_disk_full(error);
+    }
+
+    /// Reports a snapshot or backup that has failed, and pauses before the next one.
+    fn retry_later(&mut self, target: &Target, reason: &str) {
         log::warn!(
-            "snapshot failed: {error}; retrying in {} s",
+            "snapshot failed: {reason}; retrying in {} s",
             RETRY_PAUSE.as_secs()
         );
         let snapshots = &mut self.snapshots;
         snapshots.last.failed = true;
         snapshots.paused_until = self.clock.now + RETRY_PAUSE.as_nanos() as Nanos;
-        match active.target {
+        match *target {
             Target::Snapshot(shard, _) => snapshots.requeue(shard),
             Target::Backup(..) => self.finish_backup(Err(BackupError::Incomplete)),
         }
         if std::mem::take(&mut self.snapshots.queue.has_waiter) {
             self.events.push_back(Event::SnapshotsFinished(false));
         }
-        self.on_disk_full(error);
     }
 }

@@ -66,6 +66,15 @@ impl Login {
             || self.user.may_read(key) && token.is_none_or(|token| token.scope.may_read(key))
     }
 
+    /// Whether the user, and the token if there is one, allow some command that writes.
+    pub fn may_write(&self) -> bool {
+        self.user.may_write()
+            && self
+                .token
+                .as_ref()
+                .is_none_or(|token| token.scope.may_write())
+    }
+
     /// The id under which the reply to a request with this id is kept. It depends on the user and the token, so that no
     /// client can name the request of another login.
     pub fn request_id(&self, id: u64) -> u64 {
@@ -92,6 +101,14 @@ impl Login {
     pub fn is_revoked(&self) -> bool {
         let token = self.token.as_ref();
         token.is_some_and(|token| self.user.revoked.contains(&token.id))
+    }
+
+    /// Whether `changed`, the next form of its user, may refuse the credentials with which it has authenticated.
+    pub fn may_be_refused_by(&self, changed: &User) -> bool {
+        let mut passwords = self.user.passwords.iter();
+        let keeps_passwords = changed.is_passwordless
+            || !self.user.is_passwordless && passwords.all(|it| changed.passwords.contains(it));
+        self.is_authenticated && !(changed.is_on && (keeps_passwords || self.token.is_some()))
     }
 
     /// A new connection. It is authenticated if the default user needs no password.

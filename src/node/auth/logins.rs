@@ -7,6 +7,7 @@ use crate::access::token::{Token, TokenKeys};
 use crate::access::user::{DEFAULT, User};
 use crate::command::table;
 use crate::node::Node;
+use crate::node::clients::answer;
 use crate::node::clients::blocked::BlockedCommand;
 use crate::node::clients::client::Client;
 use crate::reactor::id::ConnId;
@@ -18,7 +19,10 @@ use super::users::may_receive;
 impl Node {
     /// Gives every connection the present rights of its user. Closes those of deleted users, and those that still
     /// wait for or receive what their user may no longer request.
+    ///
+    /// A login outlasts a change of its password, unless the change may have been acknowledged before it.
     pub fn update_logins(&mut self, net: &mut Net<'_, Node>) {
+        let lease_end = Some(self.catalog.validity.until).filter(|&until| until <= net.clock());
         let conns: Vec<ConnId> = self.clients.iter().map(|client| client.conn).collect();
         for conn in conns {
             let Some(client) = self.clients.get_mut(conn) else {
@@ -34,10 +38,32 @@ impl Node {
                 continue;
             }
             let user = Arc::clone(user);
+            if let Some(lease_end) = lease_end.filter(|_| login.may_be_refused_by(&user)) {
+                if client.pending.unconverted.is_some()
+                    && self.waiting.blocked.commands.contains_key(&conn)
+                {
+                    end_login(client, net);
+                    continue;
+                } else if client.pending.unconverted.is_some() {
+                    // Each HTTP request logs in, and one may be waiting for the lease.
+                    client.connection.login = Login::of_new_client(no_rights());
+                    continue;
+                } else if client.connection.last_command.is_none() {
+                    client.connection.login = Login::of_new_client(user);
+                    continue;
+                } else if client.connection.active >= lease_end {
+                    let address = &client.connection.peer;
+                    log::info!(
+                        "closing client {address}: it may have logged in with outdated credentials"
+                    );
+                    end_login(client, net);
+                    continue;
+                }
+            }
             client.connection.login = login.with(user);
             let is_tailing = self.listeners.tails.contains(conn);
             let is_denied = |command: &BlockedCommand| {
-                let (spec, args) = (table::spec(command.reply.command), command.args.args());
+                let (spec, args) = (table::spec(command.ticket.command), command.args.args());
                 client.connection.login.check(spec, args).is_err()
             };
             if client.connection.login.is_revoked() {
@@ -65,14 +91,14 @@ impl Node {
         }
     }
 
-    /// Replaces the keys of tokens. Closes connections whose token has a key that is no longer accepted.
+    /// Replaces the keys of tokens. Closes connections whose token has a key that was removed or changed.
     pub fn replace_token_keys(&mut self, keys: TokenKeys, net: &mut Net<'_, Node>) {
         let conns: Vec<ConnId> = self.clients.iter().map(|client| client.conn).collect();
         for conn in conns {
             let client = self.clients.get_mut(conn);
             let has_lost_key = |client: &&mut Client| {
                 let token = client.connection.login.token.as_ref();
-                token.is_some_and(|token| !keys.has(&token.key))
+                token.is_some_and(|token| !keys.has_key_of(token))
             };
             if let Some(client) = client.filter(has_lost_key) {
                 end_login(client, net);
@@ -127,7 +153,9 @@ fn end_login(client: &mut Client, net: &mut Net<'_, Node>) {
     let conn = client.conn;
     client.connection.login = Login::of_new_client(no_rights());
     // The reply to the command that deleted the user comes first.
-    net.call_later(Duration::ZERO, move |cx| cx.net.lose(conn));
+    net.call_later(Duration::ZERO, move |cx| {
+        answer::disconnect(cx.app, &mut cx.net, conn);
+    });
 }
 
 fn no_rights() -> Arc<User> {

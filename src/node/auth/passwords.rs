@@ -88,7 +88,7 @@ fn run_next(node: &mut Node, net: &mut Net<'_, Node>) {
         return;
     };
     let compute = move || password::hash(&settings, &password);
-    net.defer_to_thread(compute, |cx, hash| {
+    net.defer_computation(compute, |cx, hash| {
         for conn in cx.app.access.passwords.end(hash) {
             cx.net.post(conn, Message::Resume);
         }

@@ -17,8 +17,10 @@ use super::passwords::cache::Passwords;
 use crate::node::clients::client::{Client, Subscriptions};
 use crate::node::peers::handshake::Admission;
 
-/// Entries that the log keeps.
-const LOG_LEN_MAX: usize = 128;
+/// Authentications that are remembered.
+const LOGINS_MAX: usize = 128;
+/// The latest entries of the log among which an equal one is looked for.
+const GROUPED_MAX: usize = 128;
 /// Bytes that an entry keeps of each text: keys, channels and names can have hundreds of megabytes.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 /// Time in which equal denials are one entry, in milliseconds.
@@ -87,6 +89,8 @@ pub struct Access {
     pub token_keys: TokenKeys,
     /// `ACL LOG`, latest first.
     pub log: VecDeque<LogEntry>,
+    /// `acllog-max-len`.
+    log_len_max: usize,
     /// Denials since the start or CONFIG RESETSTAT, by their reason.
     pub denials: BTreeMap<&'static str, u64>,
     /// The latest authentications.
@@ -111,9 +115,15 @@ impl Access {
             failures: Failures::default(),
             token_keys: TokenKeys::default(),
             log: VecDeque::new(),
+            log_len_max: GROUPED_MAX,
             denials: BTreeMap::new(),
             logins: VecDeque::new(),
         }
+    }
+
+    /// Sets how many entries the log keeps from its next one on.
+    pub fn set_log_len(&mut self, len_max: usize) {
+        self.log_len_max = len_max;
     }
 
     /// Notes that a user has authenticated. Returns false if it has already done so from this host within
@@ -129,7 +139,7 @@ impl Access {
             host: host.to_owned(),
             at_ms,
         });
-        self.logins.truncate(LOG_LEN_MAX);
+        self.logins.truncate(LOGINS_MAX);
         true
     }
 
@@ -145,7 +155,7 @@ impl Access {
         // The clock may have been set back.
         let is_recent = |entry: &LogEntry| at_ms.saturating_sub(entry.at_ms) <= GROUPING_MS;
         let is_equal = |entry: &LogEntry| entry.denied == denied && is_recent(entry);
-        let equal = self.log.iter().position(is_equal);
+        let equal = self.log.iter().take(GROUPED_MAX).position(is_equal);
         let count = equal.and_then(|at| self.log.remove(at));
         let count = count.map_or(1, |entry| entry.count + 1);
         self.log.push_front(LogEntry {
@@ -154,7 +164,7 @@ impl Access {
             at_ms,
             client,
         });
-        self.log.truncate(LOG_LEN_MAX);
+        self.log.truncate(self.log_len_max);
         count
     }
 }

@@ -1,14 +1,76 @@
-//! The catalog that a node has applied, and the changes that it has not stored yet.
+//! The catalog that a node has applied, whether it is current, and the changes that the node has not stored yet.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use crate::access::user::User;
 use crate::catalog::{Catalog, Entries};
+use crate::node::clients::ticket::Ticket;
+use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
+use crate::shard::state::Clocks;
+use crate::topology::map::NodeId;
+
+use super::lease::Lease;
+
+/// Until when the catalog of a node has every acknowledged change, and the clients that wait for that.
+pub struct Validity {
+    /// The end of the lease by the monotonic clock; `Nanos::MAX` if the node needs none.
+    pub until: Nanos,
+    /// Ticks since it has ended.
+    pub expired_ticks: u64,
+    /// A reachable member that has a later map.
+    pub source: Option<NodeId>,
+    /// The clients whose next command waits for the lease, each with the ticks left until it is rejected.
+    pub waiting: BTreeMap<ConnId, u64>,
+}
+
+impl Default for Validity {
+    fn default() -> Validity {
+        Validity {
+            until: Nanos::MAX,
+            expired_ticks: 0,
+            source: None,
+            waiting: BTreeMap::new(),
+        }
+    }
+}
+
+/// A stored change whose reply waits until its epoch is confirmed.
+pub struct UnconfirmedChange {
+    /// The epoch of a map that has the change.
+    pub epoch: u64,
+    /// The client that waits.
+    pub client: Ticket,
+    /// Its reply.
+    pub reply: Vec<u8>,
+    /// Ticks left until it gets an error instead.
+    pub ticks_left: u64,
+}
+
+/// The state of a node that has a cluster map.
+pub struct MemberState {
+    /// The grants.
+    pub lease: Lease,
+    /// When [`Validity::until`] was computed.
+    pub computed: Clocks,
+    /// Whether it must be computed again.
+    pub is_outdated: bool,
+    /// Whether the node has a link to a member without leases.
+    pub is_mixed: bool,
+    /// The changes of this node's clients.
+    pub unconfirmed: Vec<UnconfirmedChange>,
+}
 
 /// The catalog in effect, and changes that are not durable yet.
 #[derive(Default)]
 pub struct CatalogState {
     /// The catalog in effect.
     pub current: Catalog,
+    /// Until when it is known to be current.
+    pub validity: Validity,
+    /// The lease, if the node has a cluster map.
+    pub member: Option<Box<MemberState>>,
     /// The catalog of a standalone node after all changes that are being written.
     pub proposed: Catalog,
     /// Number of these changes.
@@ -18,6 +80,8 @@ pub struct CatalogState {
     pub deferred: Entries,
     /// The names of those that a client without a password has changed before the node had a map.
     pub anonymous: BTreeSet<String>,
+    /// The names of those that were changed without a lease, each with the user as the node knew it then.
+    pub unverified: BTreeMap<String, Arc<User>>,
     /// Whether they are being stored.
     pub is_storing_deferred: bool,
 }

@@ -3,8 +3,7 @@
 //! The replies of one client are sent in the order of its commands. Over several batches, and with replies from other
 //! nodes, [`ReplyQueue`](super::reply_queue::ReplyQueue) restores it.
 
-use std::borrow::Cow;
-
+use crate::command::session::RequestId;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -13,11 +12,12 @@ use crate::testing::failpoint::{self, Point};
 use crate::wire::opening::KILLED;
 use crate::wire::reply::{self, Reply, ReplyFormat};
 
+use super::blocked::{BlockedCommand, Ending};
 use super::client::Client;
-use super::held::{ANSWERED, FORWARDED, SILENT, Ticket, WAITED};
 use super::message::Message;
-use super::output;
 use super::reply_queue::CORK;
+use super::ticket::{ANSWERED, BLOCKING, Origin, SILENT, Ticket};
+use super::{output, popped};
 use crate::node::peers::frames::Response;
 use crate::node::{Node, Scratch};
 
@@ -26,14 +26,38 @@ pub const UNKNOWN: &str =
     "UNKNOWN the leader of the shard was lost: the write was either applied or never will be";
 
 /// Whether a client is disconnected if the outcome of its write is unknown. Programs written for Redis know what to do
-/// then, but many stop at an error that Redis does not have. People and HTTP clients get the error.
+/// then, but many stop at an error that Redis does not have. People and HTTP clients get the error. A balancer must
+/// notice it, in order to fence the write.
 pub fn disconnects_if_unknown(node: &Node, conn: ConnId) -> bool {
     let is_program = |client: &Client| {
         let format = client.modes.format;
         matches!(format, ReplyFormat::Resp2 | ReplyFormat::Resp3)
             && client.pending.unconverted.is_none()
     };
-    node.config.options.disconnects_if_unknown && node.clients.get(conn).is_some_and(is_program)
+    node.clients.get(conn).is_some_and(|client| {
+        client.connection.guard.is_some()
+            || node.config.options.disconnects_if_unknown && is_program(client)
+    })
+}
+
+/// Notes that this node closes a connection. If a write has no reply, it needs a [fence](crate::cluster::fence): that
+/// of the connection's balancer, or one of this node.
+pub fn note_doubt(node: &mut Node, conn: ConnId) {
+    let has_doubt = |it: &&Client| it.pending.count > 0 && it.pending.has_writes;
+    let Some(client) = node.clients.get(conn).filter(has_doubt) else {
+        return;
+    };
+    let fences = &mut node.waiting.fences;
+    match (client.connection.guard, &mut node.peers) {
+        (Some(_), _) => fences.doubts += 1,
+        (None, None) => fences.batches_left = node.engine.batches.unfinished(),
+        (None, Some(peers)) => {
+            fences.closed.insert(conn);
+            let shards = 0..node.engine.keyspace.count();
+            let held = shards.filter(|&shard| client.pending.order.may_hold(shard));
+            held.for_each(|shard| peers.session.doubt(shard));
+        }
+    }
 }
 
 /// Adds a response to a forwarded command to those of this turn.
@@ -71,72 +95,101 @@ pub fn answer(
     reply: &[u8],
     shared: Vec<Insertion>,
 ) {
-    if ticket.flags & (FORWARDED | ANSWERED) == FORWARDED {
-        let response = match ticket.id.filter(|_| ticket.has(WAITED)) {
-            Some(id) => Response::Served(id.token(), reply),
-            None => Response::Reply(reply),
-        };
-        respond(node, ticket.conn, ticket.number, response);
-    } else if !ticket.has(ANSWERED) {
-        let reply = match ticket.has(WAITED) {
-            true => end_blocked(node, net, ticket.conn, reply),
-            false => reply.into(),
-        };
-        match ticket.has(SILENT) {
-            true => send(node, net, (ticket.conn, ticket.number), &[], Vec::new()),
-            false => send(node, net, (ticket.conn, ticket.number), &reply, shared),
+    let (conn, number) = (ticket.conn, ticket.number);
+    match ticket.origin {
+        Origin::Client | Origin::Blocked => {
+            if ticket.flags & (SILENT | ANSWERED | BLOCKING) == 0 {
+                send(node, net, (conn, number), reply, shared);
+            } else if !ticket.has(ANSWERED) {
+                answer_with_care(node, net, ticket, reply, shared);
+            }
+            on_answered(node, net, conn, count);
         }
-    }
-    if count > 0 {
-        on_answered(node, net, ticket.conn, count);
+        _ if ticket.has(ANSWERED) => {}
+        Origin::Peer => respond(node, conn, number, Response::Reply(reply)),
+        Origin::BlockedPeer => {
+            let token = ticket.id.map_or(0, RequestId::token);
+            respond(node, conn, number, Response::Served(token, reply));
+        }
+        Origin::Node => {}
     }
 }
 
-/// Removes the blocked command of a client. Returns its reply: this one, or the error of CLIENT UNBLOCK instead of nil.
-pub fn end_blocked<'r>(
+/// Answers a command that is silent or may block. The element of a client that has left is put back, unless that
+/// client may ask another node for the reply.
+fn answer_with_care(
     node: &mut Node,
     net: &mut Net<'_, Node>,
-    conn: ConnId,
-    reply: &'r [u8],
-) -> Cow<'r, [u8]> {
-    let Some(command) = node.waiting.blocked.commands.remove(&conn) else {
-        return reply.into();
-    };
+    ticket: &Ticket,
+    reply: &[u8],
+    shared: Vec<Insertion>,
+) {
+    let (place, command) = (
+        (ticket.conn, ticket.number),
+        end_blocked(node, net, ticket, reply.len()),
+    );
+    let (ending, args) = command
+        .as_ref()
+        .map_or((None, None), |it| (it.ending, Some(it.args.args())));
+    let has_left = ending == Some(Ending::Left) || net.is_disconnecting_of(ticket.conn);
+    if has_left
+        && !ticket.is_of_client()
+        && let Some(args) = popped::inverse(
+            (ticket.command, args),
+            ticket.format,
+            &output::joined(reply, shared.clone()),
+        )
+    {
+        let ticket = Ticket::of_node(ticket.command, ticket.db, ticket.shard);
+        node.waiting.blocked.returned.push((ticket, args));
+        return send(node, net, place, &[], Vec::new());
+    }
+    match ending.filter(|_| *reply == reply::encoded_nil_array(ticket.format)) {
+        _ if ticket.has(SILENT) => send(node, net, place, &[], Vec::new()),
+        Some(Ending::Left) => send(node, net, place, &[], Vec::new()),
+        Some(Ending::Error(text)) => {
+            node.metrics.stats.of(ticket.command).failed += 1;
+            node.metrics.stats.count_error(text.as_bytes());
+            send(
+                node,
+                net,
+                place,
+                &reply::encoded(ticket.format, |it| it.error(text)),
+                Vec::new(),
+            );
+        }
+        Some(Ending::Timeout) | None => send(node, net, place, reply, shared),
+    }
+}
+
+/// Removes the blocked command that has this ticket, if there is one.
+fn end_blocked(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    ticket: &Ticket,
+    bytes: usize,
+) -> Option<BlockedCommand> {
+    let commands = &mut node.waiting.blocked.commands;
+    commands
+        .get(&ticket.conn)
+        .filter(|it| it.ticket.number == ticket.number)?;
+    let command = commands.remove(&ticket.conn)?;
     if let Some(peers) = &mut node.peers {
         peers
             .session
-            .on_finished(command.shard, command.id, reply.len());
+            .on_finished(ticket.shard, command.ticket.id, bytes);
     }
     if let Some(timer) = command.timer {
         net.cancel(timer);
     }
-    let format = command.reply.format;
-    match command
-        .error
-        .filter(|_| *reply == reply::encoded_nil_array(format))
-    {
-        Some(text) => reply::encoded(format, |reply| reply.error(text)).into(),
-        None => reply.into(),
-    }
+    Some(command)
 }
 
-/// Sends a client the reply to the pending command with this number, which another node or a later turn returned.
-pub fn deliver(cx: &mut Cx<'_, Node>, conn: ConnId, number: u64, reply: &[u8]) {
-    failpoint::reach(Point::ForwardedReplyDelivered);
-    send(cx.app, &mut cx.net, (conn, number), reply, Vec::new());
-    on_answered(cx.app, &mut cx.net, conn, 1);
-}
-
-/// Sends a long reply that another thread has computed, without a copy if it is the next one.
+/// Sends a long reply that another thread has computed, without a copy if it is the next one of a client.
 pub fn deliver_long(cx: &mut Cx<'_, Node>, ticket: &Ticket, mut reply: Vec<u8>) {
-    let client = cx
-        .app
-        .clients
-        .get_mut(ticket.conn)
-        .filter(|_| !ticket.has(FORWARDED | SILENT));
-    match client
-        .map(|client| &mut client.pending.queue)
-        .filter(|queue| queue.is_next(ticket.number))
+    let client = cx.app.clients.get_mut(ticket.conn);
+    let queue = client.map(|client| &mut client.pending.queue);
+    match queue.filter(|queue| queue.pending().next() == Some(ticket.number) && !ticket.has(SILENT))
     {
         Some(queue) => {
             queue.advance(&mut reply);
@@ -160,21 +213,17 @@ pub fn keep_in_order(client: &mut Client, reply: &mut Reply<'_>, before: usize) 
 
 /// Commands of a client have been answered.
 fn on_answered(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, count: u32) {
-    let Some(client) = node
-        .clients
-        .get_mut(conn)
-        .filter(|client| client.peer.is_none())
-    else {
+    let Some(client) = node.clients.get_mut(conn).filter(|_| count > 0) else {
         return;
     };
     let pending = &mut client.pending;
     pending.count -= count;
+    pending.order.on_replied(pending.queue.next_number());
     let latencies = &mut node.metrics.stats.latencies;
     pending.arrivals.answer(count, net.clock(), latencies);
     if pending.count == 0 {
         // What the leader alone has acknowledged may not be committed yet.
         (pending.bytes, pending.has_writes) = (0, client.modes.ack_on_leader);
-        pending.has_held = false;
         if std::mem::take(&mut pending.notify_when_drained) {
             net.post(conn, Message::Drained);
         }
@@ -250,6 +299,7 @@ fn start_cork(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
 
 /// Closes the connection of a client after the replies that are complete.
 pub fn disconnect(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    note_doubt(node, conn);
     if let Some(client) = node.clients.get_mut(conn) {
         let mut corked = client.pending.queue.uncork();
         output::send(&mut node.clients, net, conn, &mut corked, Vec::new());
@@ -257,9 +307,26 @@ pub fn disconnect(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     net.lose(conn);
 }
 
+/// Closes the connection of a client in place of the reply with this ticket.
+pub fn disconnect_at(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket) {
+    end_blocked(node, net, ticket, 0);
+    disconnect(node, net, ticket.conn);
+}
+
+/// Closes the connection of a client that has exceeded a limit. A balancer is told, so that it does not continue on
+/// another one.
+pub fn dismiss(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    let is_told = |it: &Client| it.is_guarded() && it.pending.count == 0;
+    if node.clients.get(conn).is_some_and(is_told) {
+        net.write_to(conn, KILLED);
+    }
+    disconnect(node, net, conn);
+}
+
 /// Closes the connection of a client at once. A proxy gets an error first, so that it does not take this for a failure
 /// and continue on another connection.
-pub fn kill(node: &Node, net: &mut Net<'_, Node>, conn: ConnId) {
+pub fn kill(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    note_doubt(node, conn);
     let client = node.clients.get(conn);
     let is_told =
         client.is_some_and(|it| it.connection.is_proxied && it.pending.unconverted.is_none());

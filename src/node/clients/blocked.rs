@@ -11,69 +11,102 @@ use crate::reactor::timer::{Nanos, TimerId};
 use crate::topology::map::NodeId;
 use crate::wire::request::OwnedArgs;
 
-use super::held::{FORWARDED, SILENT, Ticket, WAITED};
+use super::ticket::Ticket;
 use super::transaction::Watcher;
-use crate::node::peers::request::PendingReply;
+use crate::node::peers::messages::Attempt;
 
 /// Where a blocked command is.
+///
+/// ```text
+///   New ─▶ Here, On ─▶ Due ─┬─▶ Running ─────▶ Here, On, or its reply
+///                           └─▶ Withdrawing ─▶ its reply
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Location {
-    /// It is on its way to a leader, or its reply is.
-    Running,
+pub enum State {
+    /// Its first attempt is on its way to a leader: it has not waited yet.
+    New,
     /// It waits in the queues of this node.
     Here,
     /// It waits in the queues of this leader.
     On(NodeId),
     /// It has to run again.
-    Nowhere,
+    Due,
+    /// A further attempt is running, or its reply is held.
+    Running,
+    /// The attempt that ends its wait is on its way to a leader.
+    Withdrawing,
+}
+
+impl State {
+    /// Whether it is in the queues of a leader.
+    pub fn is_waiting(self) -> bool {
+        matches!(self, State::Here | State::On(_))
+    }
+
+    /// Whether the result of an attempt will arrive.
+    pub fn is_running(self) -> bool {
+        matches!(self, State::New | State::Running | State::Withdrawing)
+    }
+}
+
+/// Why a command shall wait no longer. It gets its element all the same if it has been served.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// Its time is over: the reply is nil.
+    Timeout,
+    /// CLIENT UNBLOCK: the reply is this error.
+    Error(&'static str),
+    /// Its client has closed the connection, or its side of it: there is no reply, and an element is put back.
+    Left,
 }
 
 /// A command of a client of this node that blocks. It outlives its client until no leader can serve it any more.
 pub struct BlockedCommand {
     /// The place of its reply.
-    pub reply: PendingReply,
+    pub ticket: Ticket,
     /// The id of its client.
     pub client: u64,
     /// Orders the commands of this node by the time at which they began to wait.
     pub arrival: u64,
+    /// When it was received.
+    pub since: Nanos,
     /// Its arguments.
     pub args: OwnedArgs,
-    /// Its database.
-    pub db: u8,
-    /// The shard of its keys.
-    pub shard: u16,
     /// Where it is.
-    pub location: Location,
+    pub state: State,
+    /// Why it shall wait no longer.
+    pub ending: Option<Ending>,
     /// The timer of its timeout.
     pub timer: Option<TimerId>,
-    /// With this id it can be repeated.
-    pub id: Option<RequestId>,
-    /// Whether its client has sent it before.
+    /// Whether an earlier attempt may still run: its client has sent it before, or a leader has not answered.
     pub is_repeated: bool,
     /// Whether another node may have removed an element for it.
     pub may_be_served: bool,
-    /// Whether it shall wait no longer: after its timeout, CLIENT UNBLOCK, or the end of its connection.
-    pub is_ending: bool,
-    /// Whether its client sends no more. A balancer may have left, and sent the command to another node.
-    pub has_left: bool,
-    /// Whether the attempt that is running withdraws it.
-    pub is_withdrawing: bool,
-    /// Its reply instead of nil, if it ends without an element.
-    pub error: Option<&'static str>,
+    /// Whether its client has sent nothing but the end of its input after it. It runs, but does not wait.
+    pub is_last: bool,
 }
 
 impl BlockedCommand {
-    /// The ticket for its reply.
-    pub fn ticket(&self) -> Ticket {
-        Ticket {
-            conn: self.reply.conn,
-            number: self.reply.number,
-            format: self.reply.format,
-            command: self.reply.command,
-            db: self.db,
-            shard: self.shard,
-            flags: WAITED | if self.reply.is_silent { SILENT } else { 0 },
-            id: self.id,
+    /// The kind of its next attempt.
+    pub fn attempt(&self) -> Attempt {
+        self.ending.map_or(Attempt::Wait, |_| Attempt::Withdraw)
+    }
+
+    /// An attempt with this id is sent to a leader. Returns its kind.
+    pub fn on_sent(&mut self, id: RequestId) -> Attempt {
+        debug_assert!(self.state.is_running() && self.ticket.id.is_none_or(|own| own == id));
+        self.ticket.id = Some(id);
+        if self.ending.is_some() {
+            self.state = State::Withdrawing;
+        }
+        self.attempt()
+    }
+
+    /// Its client in the queues of this node.
+    pub fn watcher(&self) -> Watcher {
+        Watcher {
+            conn: self.ticket.conn,
+            id: self.client,
         }
     }
 }
@@ -89,6 +122,8 @@ pub struct Blocked {
     pub due: Vec<ConnId>,
     /// Commands XREADGROUP that have begun to wait in this turn, and whose consumers have to be created or updated.
     pub unseen: Vec<(Ticket, OwnedArgs)>,
+    /// Commands that put back the elements of clients that have left. They run at the end of the turn.
+    pub returned: Vec<(Ticket, OwnedArgs)>,
     /// Clients of all nodes that wait for keys that this node leads.
     pub queues: Queues,
 }
@@ -108,31 +143,31 @@ pub enum Interest {
 
 /// A client in the queues of its keys.
 pub struct Waiter {
+    /// The client.
+    pub client: Watcher,
     /// Where its reply goes.
     pub ticket: Ticket,
+    /// The guard of its connection.
+    pub guard: Option<RequestId>,
     /// Its command; in XREAD, ids replace `$`.
     pub args: OwnedArgs,
     /// Its keys.
     pub keys: Vec<DbKey>,
     /// What it waits for.
     pub interest: Interest,
-    /// The term in which this node may send it a reply; `None`: its node must be notified, and sends the command again.
-    pub term: Option<u64>,
+    /// When its command may be executed.
+    pub serving: Serving,
 }
 
-impl Waiter {
-    /// Its client.
-    pub fn client(&self) -> Watcher {
-        let id = if self.ticket.has(FORWARDED) {
-            self.ticket.number
-        } else {
-            0
-        };
-        Watcher {
-            conn: self.ticket.conn,
-            id,
-        }
-    }
+/// When the command of a waiting client may be executed. Otherwise its node is notified, and sends it again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Serving {
+    /// Whenever this node leads: the client is its own.
+    Always,
+    /// In this term, while the node of the client is not silent.
+    InTerm(u64),
+    /// Never: the node of the client is of an earlier version.
+    Never,
 }
 
 /// For each key and interest, the clients in the order in which they began to wait.
@@ -166,7 +201,7 @@ impl Queues {
 
     /// Adds a client at the end of its queues, in place of its earlier attempt.
     pub fn add(&mut self, waiter: Waiter) {
-        self.remove_attempts(waiter.client(), waiter.ticket.id);
+        self.remove_attempts(waiter.client, waiter.ticket.id);
         self.last += 1;
         for key in &waiter.keys {
             let queues = self.by_key.entry(key.clone()).or_default();
@@ -175,7 +210,7 @@ impl Queues {
                 .or_default()
                 .insert(self.last);
         }
-        self.by_client.insert(waiter.client(), self.last);
+        self.by_client.insert(waiter.client, self.last);
         self.by_id
             .extend(waiter.ticket.id.map(|id| (id.token(), self.last)));
         self.waiters.insert(self.last, waiter);
@@ -192,10 +227,15 @@ impl Queues {
         own.or(notified).filter(|waiter| waiter.ticket.id == id)
     }
 
+    /// Whether a client waits, or its node was notified.
+    pub fn has(&self, client: Watcher) -> bool {
+        self.by_client.contains_key(&client) || self.notified.contains_key(&client)
+    }
+
     /// Removes the client with this number.
     pub fn take(&mut self, number: u64) -> Option<Waiter> {
         let waiter = self.waiters.remove(&number)?;
-        self.by_client.remove(&waiter.client());
+        self.by_client.remove(&waiter.client);
         if let Some(id) = waiter.ticket.id {
             self.by_id.remove(&(id.token(), number));
         }
@@ -218,7 +258,7 @@ impl Queues {
 
     /// Keeps the command of a client whose node is notified, until that sends it again.
     pub fn keep_notified(&mut self, waiter: Waiter, now: Nanos) {
-        self.notified.insert(waiter.client(), (now, waiter));
+        self.notified.insert(waiter.client, (now, waiter));
     }
 
     /// Forgets the commands that were notified before this time.
@@ -307,7 +347,6 @@ impl Queues {
 mod tests {
     use super::*;
     use crate::command::id::CommandId;
-    use crate::wire::reply::ReplyFormat;
 
     fn key(name: &str) -> DbKey {
         (0, name.as_bytes().into())
@@ -315,22 +354,22 @@ mod tests {
 
     fn waiter(client: u64, id: u64, keys: &[&str], interest: Interest) -> Waiter {
         let ticket = Ticket {
-            conn: ConnId::NONE,
             number: client,
-            format: ReplyFormat::Resp2,
-            command: CommandId::Blpop,
-            db: 0,
-            shard: 0,
-            flags: FORWARDED,
             id: Some(RequestId::single(id)),
+            ..Ticket::of_node(CommandId::Blpop, 0, 0)
         };
         let keys = keys.iter().map(|name| key(name)).collect();
         Waiter {
+            client: Watcher {
+                conn: ConnId::NONE,
+                id: client,
+            },
             ticket,
             args: OwnedArgs::default(),
             keys,
             interest,
-            term: None,
+            guard: None,
+            serving: Serving::Always,
         }
     }
 

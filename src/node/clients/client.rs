@@ -7,23 +7,26 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::access::failures::network_of;
 use crate::command::id::CommandId;
+use crate::command::session::RequestId;
 use crate::command::spec::flag;
 use crate::command::table;
 use crate::engine::keyspace::DbKey;
+use crate::order::Order;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::testing::buggify::{self, Size};
 use crate::wire::reply::ReplyFormat;
 
 use super::reply_queue::ReplyQueue;
-use super::transaction::{Transaction, WatchedKey};
+use super::ticket::Ticket;
+use super::transaction::{Transaction, Watcher};
 use crate::node::auth::login::Login;
 use crate::node::peers::identity::PeerIdentity;
-use crate::node::peers::request::PendingReply;
 use crate::node::pubsub::tracking::{ClientTracking, Mode};
 use crate::node::stats::arrivals::Arrivals;
 
@@ -95,6 +98,10 @@ pub struct Connection {
     pub last_command: Option<CommandId>,
     /// Whether it began with the header of a proxy, such as the balancer.
     pub is_proxied: bool,
+    /// The number by which a balancer can [fence](crate::cluster::fence) its writes.
+    pub guard: Option<RequestId>,
+    /// The encoded numbers of the requests that the balancer repeats through it.
+    pub pipeline: Option<Rc<[u8]>>,
     /// Its user.
     pub login: Login,
 }
@@ -137,6 +144,8 @@ pub struct Modes {
     pub reads_valkey_dumps: bool,
     /// It has sent a command that `sentinel-auth no` permits without a login, so `auth-timeout` does not apply.
     pub is_sentinel_client: bool,
+    /// It has sent REPL FENCE: a balancer watches the node on this connection.
+    pub is_watch: bool,
 }
 
 /// Replies that a client waits for.
@@ -156,11 +165,13 @@ pub struct PendingReplies {
     /// Their order.
     pub queue: ReplyQueue,
     /// The reply to a WAIT in a cluster, which CLIENT UNBLOCK can send earlier.
-    pub wait: Option<PendingReply>,
-    /// Whether this node has executed one of them, and holds its reply.
-    pub has_held: bool,
-    /// Its forwarded reads that have no id.
-    pub unnumbered: UnnumberedReads,
+    pub wait: Option<Ticket>,
+    /// When the next unit may start or be forwarded.
+    pub order: Order,
+    /// No forwarded request before this position in the routes is one of its reads without a number.
+    pub first_unnumbered: u64,
+    /// Whether the requests that have not begun are dropped: the client has left during a blocking command.
+    pub drops_input: bool,
     /// The database that a forwarded transaction selects if it runs.
     pub selected: Option<u8>,
     /// Whether the session waits for a [`Message::Drained`](super::message::Message::Drained).
@@ -217,9 +228,9 @@ impl PendingReplies {
 /// Keys that a client watches.
 #[derive(Debug, Default)]
 pub struct Watched {
-    /// The keys; see [`WatchedKey`].
-    pub keys: BTreeMap<DbKey, WatchedKey>,
-    /// Whether one of them was changed.
+    /// The keys.
+    pub keys: BTreeSet<DbKey>,
+    /// Whether this node leads their shard, and one of them was changed.
     pub is_broken: bool,
 }
 
@@ -314,6 +325,19 @@ pub struct Client {
 }
 
 impl Client {
+    /// Whether it is a balancer's connection for commands.
+    pub fn is_guarded(&self) -> bool {
+        self.connection.guard.is_some() && self.pending.unconverted.is_none()
+    }
+
+    /// Its identity in the watches and queues of this node.
+    pub fn watcher(&self) -> Watcher {
+        Watcher {
+            conn: self.conn,
+            id: self.id,
+        }
+    }
+
     /// Whether its last command was a write, or it has begun a transaction.
     pub fn is_writing(&self) -> bool {
         let last = self.connection.last_command.map(table::spec);
@@ -366,6 +390,12 @@ impl Client {
         self.subscription_counts() != [0; 3]
     }
 
+    /// Whether a local replica may answer its reads. What it caches must not be older than the messages that invalidate
+    /// it, and what it reads after WATCH not older than the watch.
+    pub fn allows_stale_reads(&self) -> bool {
+        self.modes.allow_stale_reads && self.tracking.is_none() && self.watched.keys.is_empty()
+    }
+
     /// Whether its next command runs without special treatment: no transaction, subscription or mode concerns it.
     pub fn is_plain(&self) -> bool {
         self.transaction.is_none()
@@ -386,7 +416,7 @@ impl Client {
         let keys = self
             .watched
             .keys
-            .keys()
+            .iter()
             .map(|(_, key)| NAME_BYTES + key.len());
         let subscriptions = self.subscriptions.as_ref();
         size_of::<Client>()
@@ -551,6 +581,8 @@ impl Clients {
             input_bytes: 0,
             last_command: None,
             is_proxied: false,
+            guard: None,
+            pipeline: None,
             login,
         };
         self.slots[index] = Some(Box::new(Client::new(self.last_id, conn, connection)));
@@ -674,13 +706,4 @@ impl Clients {
     pub fn len(&self) -> usize {
         self.ids.len()
     }
-}
-
-/// The unanswered reads of a client that were forwarded without an id.
-#[derive(Debug, Default)]
-pub struct UnnumberedReads {
-    /// How many requests they are.
-    pub count: u32,
-    /// No request before this position in the routes is one of them.
-    pub first: u64,
 }

@@ -3,12 +3,20 @@
 //! A client's memory is what it has sent and the node has not finished (requests, transactions, subscriptions), and
 //! what it has not read. Adding it up for every client takes time, so it is done only when the limit may be exceeded:
 //! since the last time, memory has grown by no more than what was received and what was added to the output.
+//!
+//! Whatever the limit is, large clients are closed when the process has no memory to spare.
 
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 
+use super::answer;
 use super::client::{Client, Measured};
 use crate::node::Node;
+
+/// Clients with fewer bytes are not closed for the memory of the process: that would not help.
+const LARGE_BYTES: usize = 64 << 10;
+/// Bytes that all clients together may keep, however little memory the process has.
+const TOTAL_BYTES_MIN: usize = 4 << 20;
 
 /// Clients other than nodes, and the memory of each in bytes.
 fn clients<'n>(
@@ -26,13 +34,22 @@ pub fn total(node: &Node, net: &Net<'_, Node>) -> usize {
 
 /// Closes the clients that take the most memory, until all together take no more than the limit.
 pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
-    let bytes_max = node.config.options.client_memory_max;
+    let bytes_max = Some(node.config.options.client_memory_max).filter(|&it| it > 0);
+    let bytes_max = bytes_max.unwrap_or(usize::MAX);
     let last = node.clients.measured;
     let received = (net.stats().bytes_read - last.received) as usize;
     let unsent = net.unsent_bytes().saturating_sub(last.unsent);
-    if bytes_max == 0 || last.bytes + received + unsent <= bytes_max {
+    let account = &node.memory.account;
+    // A snapshot may be using what is set aside for it.
+    let spare = account.spare() + account.set_aside_bytes().cast_signed();
+    if last.bytes + received + unsent <= bytes_max
+        && (spare >= 0 || received + unsent < LARGE_BYTES)
+    {
         return;
     }
+    let closing = clients(node, net).filter(|(client, _)| net.is_disconnecting_of(client.conn));
+    let closing: usize = closing.map(|(_, bytes)| bytes).sum();
+    let mut lacking = spare.min(0).unsigned_abs().saturating_sub(closing);
     let evictable = clients(node, net).filter(|(client, _)| {
         let is_closing = net.is_disconnecting_of(client.conn);
         !client.modes.no_evict && !is_closing
@@ -42,16 +59,24 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
         .collect();
     let mut total = evictable.iter().map(|&(bytes, _)| bytes).sum::<usize>();
     evictable.sort_unstable_by_key(|&(bytes, _)| bytes);
-    while total > bytes_max
-        && let Some((bytes, conn)) = evictable.pop()
-    {
+    while let Some((bytes, conn)) = evictable.pop() {
+        let limit = match () {
+            () if total > bytes_max => "maxmemory-clients",
+            () if lacking > 0 && bytes >= LARGE_BYTES && total > TOTAL_BYTES_MIN => {
+                "the process can spare"
+            }
+            () => break,
+        };
         log::warn!(
-            "closing client {}: it takes {bytes} of {total} bytes of all clients, more than maxmemory-clients",
+            "closing client {}: it takes {bytes} of {total} bytes of all clients, more than {limit}",
             node.clients.address_of(conn)
         );
-        total -= bytes;
+        (total, lacking) = (total - bytes, lacking.saturating_sub(bytes));
         node.metrics.stats.evicted_clients += 1;
-        net.abort(conn);
+        match node.clients.get(conn).is_some_and(Client::is_guarded) {
+            true => answer::kill(node, net, conn),
+            false => net.abort(conn),
+        }
     }
     node.clients.measured = Measured {
         bytes: total,

@@ -1,78 +1,20 @@
 //! Replies and messages that wait until the writes which they depend on are committed.
 
+use std::sync::Arc;
+
 use crate::command::id::CommandId;
 use crate::command::notification::ChangedFields;
 use crate::command::op::Effect;
-use crate::command::session::RequestId;
 use crate::engine::keyspace::DbKey;
-use crate::reactor::id::ConnId;
+use crate::node::pubsub::tracking::Writer;
 use crate::shared::Insertion;
-use crate::wire::reply::ReplyFormat;
 use crate::wire::request::OwnedArgs;
 
-use crate::node::pubsub::tracking::Writer;
-
-/// The reply is not sent: CLIENT REPLY OFF or SKIP.
-pub const SILENT: u16 = 1;
-/// Another node forwarded the command.
-pub const FORWARDED: u16 = 1 << 1;
-/// The reply is sent when the leader's own log has the write: CLIENT ACK LEADER.
-pub const ACK_ON_LEADER: u16 = 1 << 2;
-/// That has happened.
-pub const ANSWERED: u16 = 1 << 3;
-/// The unit cannot write.
-pub const READ: u16 = 1 << 4;
-/// The command is a blocking one.
-pub const BLOCKING: u16 = 1 << 5;
-/// It has blocked its client.
-pub const WAITED: u16 = 1 << 6;
-/// The reply is the kept one of an earlier attempt.
-pub const REPEATED: u16 = 1 << 7;
-/// The connection is closed after the reply.
-pub const CLOSES: u16 = 1 << 8;
+use super::ticket::Ticket;
+use super::transaction::Watcher;
 
 /// Capacity that a reused batch keeps: replies, and their bytes divided by 16.
 const KEPT_REPLIES_MAX: usize = 4 << 10;
-
-/// Where the reply to a command goes.
-#[derive(Debug, Clone, Copy)]
-pub struct Ticket {
-    /// The connection of its client, or the link of the node that forwarded it.
-    pub conn: ConnId,
-    /// Number of the reply among those of the client, or the id of the forwarded request. With [`FORWARDED`] and
-    /// [`WAITED`], the id of the client on its node.
-    pub number: u64,
-    /// Format of the reply.
-    pub format: ReplyFormat,
-    /// The command.
-    pub command: CommandId,
-    /// Its database.
-    pub db: u8,
-    /// Its shard.
-    pub shard: u16,
-    /// [`SILENT`], [`FORWARDED`] and the other flags.
-    pub flags: u16,
-    /// The id with which the command may be repeated.
-    pub id: Option<RequestId>,
-}
-
-impl Ticket {
-    /// Whether it has one of these flags.
-    #[inline]
-    pub fn has(&self, flags: u16) -> bool {
-        self.flags & flags != 0
-    }
-
-    /// Whether the client has chosen the id of the command.
-    pub fn is_of_client(&self) -> bool {
-        self.id.is_some_and(RequestId::is_of_client)
-    }
-
-    /// Whether that id has a number, so that the command is repeated if the connection is closed.
-    pub fn is_of_balancer(&self) -> bool {
-        self.id.is_some_and(RequestId::is_of_balancer)
-    }
-}
 
 /// The held replies to consecutive commands of one client.
 pub struct HeldReply {
@@ -86,11 +28,38 @@ pub struct HeldReply {
     pub details: Option<Box<Details>>,
 }
 
+impl HeldReply {
+    /// Its unit, if that can run again.
+    pub fn again(&self) -> Option<&Again> {
+        self.details.as_ref()?.again.as_ref()
+    }
+}
+
+/// A unit that runs again if its batch is lost. Plain writes do not: their copy would cost each of them time.
+pub enum Again {
+    /// A command or script that only reads.
+    Read(OwnedArgs),
+    /// WATCH, with its client and its keys.
+    Watch(Watcher, OwnedArgs),
+    /// EXEC, with its commands, and with its client and the number of its watched keys if it has any.
+    Transaction(Arc<Vec<OwnedArgs>>, Option<(Watcher, usize)>),
+}
+
+impl Again {
+    /// The memory that it takes, in bytes.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Again::Read(args) | Again::Watch(_, args) => args.bytes(),
+            Again::Transaction(queued, _) => queued.iter().map(OwnedArgs::bytes).sum(),
+        }
+    }
+}
+
 /// What few held replies need.
 #[derive(Default)]
 pub struct Details {
-    /// The command, if it only reads: it runs again if the batch is lost.
-    pub read: Option<OwnedArgs>,
+    /// The unit, if it runs again after the batch is lost.
+    pub again: Option<Again>,
     /// Long values, with their positions in the reply.
     pub shared: Vec<Insertion>,
 }
@@ -104,7 +73,7 @@ pub enum Notice {
     /// The fields of the hash in the preceding notice.
     Fields(ChangedFields),
     /// Any key may have changed.
-    AllChanged,
+    AllChanged(Writer),
 }
 
 /// What waits for one batch.

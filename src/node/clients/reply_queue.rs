@@ -16,7 +16,8 @@
 //! The same holds for the replies to `MULTI`, to queued commands and to writes that have changed nothing, if a write of
 //! their pipeline waits for a sync. Replies to reads are not corked for that.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use crate::reactor::id::ConnId;
@@ -38,6 +39,8 @@ pub struct ReplyQueue {
     next: u64,
     /// Replies that arrived early, from `next + 1` on.
     early: VecDeque<Option<Box<[u8]>>>,
+    /// Messages that directly follow the reply with a number.
+    following: BTreeMap<u64, Vec<u8>>,
     /// End of the burst that `next` belongs to.
     burst_end: u64,
     corked: Vec<u8>,
@@ -65,17 +68,32 @@ impl ReplyQueue {
         self.next == number
     }
 
+    /// The numbers of the replies that were not sent.
+    pub fn pending(&self) -> Range<u64> {
+        self.next..self.assigned
+    }
+
     /// Notes that the next reply was appended to `out`, and appends the replies that were waiting for it.
     pub fn advance(&mut self, out: &mut Vec<u8>) {
         if self.next >= self.burst_end {
             self.burst_end = self.assigned;
         }
-        self.next += 1;
-        while let Some(reply) = self.early.pop_front() {
-            let Some(reply) = reply else { break };
-            out.extend_from_slice(&reply);
+        loop {
+            if !self.following.is_empty() {
+                out.extend(self.following.remove(&self.next).into_iter().flatten());
+            }
             self.next += 1;
+            let Some(Some(reply)) = self.early.pop_front() else {
+                break;
+            };
+            out.extend_from_slice(&reply);
         }
+    }
+
+    /// The bytes that directly follow the pending reply with this number.
+    pub fn following(&mut self, number: u64) -> &mut Vec<u8> {
+        debug_assert!(self.pending().contains(&number));
+        self.following.entry(number).or_default()
     }
 
     /// Keeps a reply that is not the next one.

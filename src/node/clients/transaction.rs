@@ -6,11 +6,13 @@
 //! that existed when the watch began has expired or was flushed. The reply to WATCH waits for uncommitted writes to its
 //! keys, so that the next read sees them.
 //!
-//! In a cluster, transactions run and watches are kept on the node that leads the shard of their keys: [`Watches`] also
-//! holds those of clients of other nodes.
+//! Transactions run and watches are kept on the node that leads the shard of their keys: [`Watches`] holds those of its
+//! own clients and of the clients of other nodes alike.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use crate::command::route::Reach;
 use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
 
@@ -20,12 +22,12 @@ use crate::wire::request::{Args, OwnedArgs};
 #[derive(Debug, Default)]
 pub struct Transaction {
     /// The commands.
-    pub queued: Vec<OwnedArgs>,
+    pub queued: Arc<Vec<OwnedArgs>>,
     bytes: usize,
     /// Whether a command was rejected while queueing: EXEC fails.
     pub is_broken: bool,
-    /// In a cluster: the shard of the keys so far.
-    pub shard: Option<u16>,
+    /// In a cluster: the shards of the keys so far.
+    pub reach: Reach,
     /// In a cluster: whether a command must run on the client's own node.
     pub is_local: bool,
 }
@@ -50,16 +52,16 @@ impl Transaction {
     pub fn queue(&mut self, args: Args<'_>) {
         let owned = OwnedArgs::copy(args);
         self.bytes += owned.bytes();
-        self.queued.push(owned);
+        Arc::make_mut(&mut self.queued).push(owned);
     }
 }
 
-/// A client that watches keys.
+/// A client that watches keys, or waits for them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Watcher {
     /// Its connection, or the link of its node.
     pub conn: ConnId,
-    /// Its id on its node; 0 for a client of this node.
+    /// Its id on its node.
     pub id: u64,
 }
 
@@ -76,9 +78,9 @@ pub struct LeaderTerm {
 /// field of it has expired, or the end of time.
 pub type WatchedKey = Option<u64>;
 
-/// Keys that a client of another node watches.
+/// Keys that a client watches.
 #[derive(Debug)]
-struct RemoteWatch {
+struct Watch {
     leader_term: LeaderTerm,
     keys: BTreeMap<DbKey, WatchedKey>,
     is_broken: bool,
@@ -88,7 +90,7 @@ struct RemoteWatch {
 #[derive(Debug, Default)]
 pub struct Watches {
     keys: BTreeMap<DbKey, Vec<Watcher>>,
-    remote: BTreeMap<Watcher, RemoteWatch>,
+    by_client: BTreeMap<Watcher, Watch>,
 }
 
 impl Watches {
@@ -102,13 +104,12 @@ impl Watches {
         self.keys.len()
     }
 
-    /// Breaks the watches on `key`: those of other nodes' clients here, those of own clients with `break_own`.
-    pub fn on_change(&mut self, key: &DbKey, mut break_own: impl FnMut(ConnId)) {
-        for watcher in self.keys.get(key).into_iter().flatten() {
-            match self.remote.get_mut(watcher) {
-                Some(remote) => remote.is_broken = true,
-                None => break_own(watcher.conn),
-            }
+    /// Breaks the watches on `key`, and calls `on_broken` with their clients.
+    pub fn on_change(&mut self, key: &DbKey, mut on_broken: impl FnMut(Watcher)) {
+        for &watcher in self.keys.get(key).into_iter().flatten() {
+            let watch = self.by_client.get_mut(&watcher);
+            watch.expect("each client of a key has a watch").is_broken = true;
+            on_broken(watcher);
         }
     }
 
@@ -116,18 +117,6 @@ impl Watches {
     pub fn keys_where(&self, condition: impl Fn(&DbKey) -> bool) -> Vec<DbKey> {
         let keys = self.keys.keys();
         keys.filter(|key| condition(key)).cloned().collect()
-    }
-
-    /// Adds a key that a client of this node watches.
-    pub fn add(&mut self, key: DbKey, conn: ConnId) {
-        let watcher = Watcher { conn, id: 0 };
-        self.keys.entry(key).or_default().push(watcher);
-    }
-
-    /// Ends the watches of a client of this node.
-    pub fn remove(&mut self, watched: &BTreeMap<DbKey, WatchedKey>, conn: ConnId) {
-        let watcher = Watcher { conn, id: 0 };
-        watched.keys().for_each(|key| self.remove_key(key, watcher));
     }
 
     fn remove_key(&mut self, key: &DbKey, watcher: Watcher) {
@@ -139,26 +128,26 @@ impl Watches {
         }
     }
 
-    /// Adds a key that a client of another node watches.
-    pub fn add_remote(
+    /// Adds a key that a client watches.
+    pub fn add(
         &mut self,
         watcher: Watcher,
         leader_term: LeaderTerm,
         key: DbKey,
         watched: WatchedKey,
     ) {
-        let remote = self.remote.entry(watcher).or_insert_with(|| RemoteWatch {
+        let watch = self.by_client.entry(watcher).or_insert_with(|| Watch {
             leader_term,
             keys: BTreeMap::new(),
             is_broken: false,
         });
-        remote.is_broken |= remote.leader_term != leader_term;
-        if remote.keys.insert(key.clone(), watched).is_none() {
+        watch.is_broken |= watch.leader_term != leader_term;
+        if watch.keys.insert(key.clone(), watched).is_none() {
             self.keys.entry(key).or_default().push(watcher);
         }
     }
 
-    /// Whether a client of another node watches at least `count` keys, none of which was changed or has expired, and no
+    /// Whether a client watches at least `count` keys, none of which was changed or has expired, and no
     /// other node has led the shard meanwhile. `has_expired`: whether a key that existed, or a field of it that expires
     /// at this time, no longer exists.
     pub fn is_unbroken(
@@ -167,40 +156,44 @@ impl Watches {
         (leader_term, count): (LeaderTerm, usize),
         has_expired: impl Fn(&DbKey, u64) -> bool,
     ) -> bool {
-        self.remote.get(&watcher).is_some_and(|remote| {
-            let mut keys = remote.keys.iter();
+        self.by_client.get(&watcher).is_some_and(|watch| {
+            let mut keys = watch.keys.iter();
             let is_one_gone =
                 keys.any(|(key, until)| until.is_some_and(|until_ms| has_expired(key, until_ms)));
-            !remote.is_broken
-                && remote.leader_term == leader_term
+            !watch.is_broken
+                && watch.leader_term == leader_term
                 && !is_one_gone
-                && remote.keys.len() >= count
+                && watch.keys.len() >= count
         })
     }
 
-    /// Ends the watches of a client of another node.
-    pub fn remove_remote(&mut self, watcher: Watcher) {
-        if let Some(remote) = self.remote.remove(&watcher) {
-            let keys = remote.keys.keys();
-            keys.for_each(|key| self.remove_key(key, watcher));
+    /// Ends the watches of a client. Returns false if it has none here.
+    pub fn remove(&mut self, watcher: Watcher) -> bool {
+        let watch = self.by_client.remove(&watcher);
+        let keys = watch.iter().flat_map(|watch| watch.keys.keys());
+        keys.for_each(|key| self.remove_key(key, watcher));
+        watch.is_some()
+    }
+
+    /// Ends the watches of a closed connection: those of its client, or of all clients of another node.
+    pub fn remove_link(&mut self, link: ConnId) {
+        let watcher = |id: u64| Watcher { conn: link, id };
+        let all = self.by_client.range(watcher(0)..=watcher(u64::MAX));
+        let all: Vec<Watcher> = all.map(|(&watcher, _)| watcher).collect();
+        for watcher in all {
+            self.remove(watcher);
         }
     }
 
-    /// Ends the watches of all clients of another node, whose link is closed.
-    pub fn remove_link(&mut self, link: ConnId) {
-        let watcher = |id: u64| Watcher { conn: link, id };
-        let all = self.remote.range(watcher(0)..=watcher(u64::MAX));
-        let all: Vec<Watcher> = all.map(|(&watcher, _)| watcher).collect();
-        all.iter().for_each(|&watcher| self.remove_remote(watcher));
-    }
-
-    /// Ends all remote watches that are not in a leader term for which `is_current` holds. Returns true if there were
+    /// Ends all watches that are not in a leader term for which `is_current` holds. Returns true if there were
     /// any.
     pub fn retain_terms(&mut self, is_current: impl Fn(LeaderTerm) -> bool) -> bool {
-        let all = self.remote.iter();
-        let over = all.filter(|(_, remote)| !is_current(remote.leader_term));
+        let all = self.by_client.iter();
+        let over = all.filter(|(_, watch)| !is_current(watch.leader_term));
         let over: Vec<Watcher> = over.map(|(&watcher, _)| watcher).collect();
-        over.iter().for_each(|&watcher| self.remove_remote(watcher));
+        for &watcher in &over {
+            self.remove(watcher);
+        }
         !over.is_empty()
     }
 }

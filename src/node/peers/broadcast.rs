@@ -12,22 +12,24 @@ use crate::topology::map::NodeId;
 
 use super::super::pubsub::tracking::Writer;
 use super::link::Listening;
-use super::request::PendingReply;
 use super::survey::Survey;
+use crate::node::clients::ticket::Ticket;
 
 /// The second argument of LISTEN from a node whose clients cache keys.
 pub const CACHES: &[u8] = b"CACHES";
 /// Length of the keys that change in one turn beyond which all caches are emptied, in bytes.
 const CHANGED_BYTES_MAX: usize = 4 << 20;
-/// Requests for which a node remembers that their client has NOLOOP.
+/// Requests for which a node remembers that their client caches keys.
 const OWN_WRITES_MAX: usize = 256;
 
 /// A PUBLISH, or another command for all nodes, that waits for their answers.
 pub struct PendingPublish {
     /// The client that waits.
-    pub reply: PendingReply,
+    pub reply: Ticket,
     /// The reply to a command that needs no number.
     pub answer: Option<Vec<u8>>,
+    /// The messages to the client itself, which follow the reply.
+    pub own_messages: Vec<u8>,
     /// The parts so far, if the command is about the clients of all nodes.
     pub survey: Option<Survey>,
     /// Receivers so far.
@@ -48,8 +50,8 @@ struct ChangedKeys {
     keys: BTreeMap<Box<[u8]>, Writer>,
     /// Their length in bytes.
     bytes: usize,
-    /// Whether all keys may have changed.
-    has_all: bool,
+    /// If all keys may have changed: by which client.
+    all: Option<Writer>,
 }
 
 /// Broadcasts of this node, and changes that other nodes listen for.
@@ -65,7 +67,7 @@ pub struct Broadcast {
     /// The subscribers of other nodes, by their link.
     pub subscribers: BTreeMap<ConnId, SubscriberCounts>,
     changed: ChangedKeys,
-    /// Requests of clients with NOLOOP that may have changed keys elsewhere: the last ones, by their id.
+    /// Requests of clients with caches that may have changed keys elsewhere: the last ones, by their id.
     own_writes: VecDeque<(u64, ConnId)>,
     /// The terms in which this node has led shards last.
     pub led_terms: BTreeMap<u16, u64>,
@@ -91,34 +93,39 @@ impl Broadcast {
 
     /// A key was changed.
     pub fn add_changed(&mut self, key: &[u8], writer: Writer) {
-        if self.changed.has_all || !self.has_caches() {
+        if self.changed.all.is_some() || !self.has_caches() {
             return;
         }
         if self.changed.keys.insert(key.into(), writer).is_none() {
             self.changed.bytes += key.len();
         }
         if self.changed.bytes > CHANGED_BYTES_MAX {
-            self.add_all_changed();
+            self.add_all_changed(Writer::NONE);
         }
     }
 
     /// All keys may have changed.
-    pub fn add_all_changed(&mut self) {
+    pub fn add_all_changed(&mut self, writer: Writer) {
         self.changed = ChangedKeys {
-            has_all: self.has_caches(),
+            all: self
+                .has_caches()
+                .then_some(if self.changed.keys.is_empty() {
+                    writer
+                } else {
+                    Writer::NONE
+                }),
             ..ChangedKeys::default()
         };
     }
 
-    /// A request of a client with NOLOOP is sent.
+    /// A write of a client with a cache is sent.
     pub fn add_own_write(&mut self, request: u64, conn: ConnId) {
         self.own_writes.truncate(OWN_WRITES_MAX - 1);
         self.own_writes.push_front((request, conn));
     }
 
-    /// The client that has changed a key elsewhere with this request, if it has NOLOOP.
-    pub fn own_writer(&self, request: &[u8]) -> Writer {
-        let id = request.try_into().map_or(0, u64::from_le_bytes);
+    /// The client that has changed a key elsewhere with this request, if it has a cache.
+    pub fn own_writer(&self, id: u64) -> Writer {
         let mut known = self.own_writes.iter();
         let found = known.find(|(request, _)| *request == id);
         found.map_or(Writer::NONE, |&(request, conn)| Writer { conn, request })

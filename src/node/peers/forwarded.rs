@@ -11,6 +11,7 @@ use super::frames::{self, FRESH, Head, Request, Response};
 /// A forwarded command that waits.
 pub struct ParkedCommand {
     head: Head,
+    pipeline: Box<[u8]>,
     args: OwnedArgs,
 }
 
@@ -28,6 +29,7 @@ impl ParkedCommand {
     pub fn request(&self) -> Request<'_> {
         Request {
             head: self.head,
+            pipeline: &self.pipeline,
             args: self.args.args(),
         }
     }
@@ -101,6 +103,7 @@ impl Forwarded {
     pub fn park(&mut self, lane: Lane, request: &Request<'_>, is_independent: bool) {
         let command = ParkedCommand {
             head: request.head,
+            pipeline: request.pipeline.into(),
             args: OwnedArgs::copy(request.args),
         };
         let parked = self.parked.entry(lane).or_default();
@@ -137,6 +140,13 @@ impl Forwarded {
             let frame = self.responses.entry(link).or_default();
             frames::put_response(frame, id, response);
         }
+    }
+
+    /// Adds a response before the others of this turn.
+    pub fn respond_first(&mut self, link: ConnId, id: u64, response: Response<'_>) {
+        let mut first = Vec::new();
+        frames::put_response(&mut first, id, response);
+        self.responses.entry(link).or_default().splice(..0, first);
     }
 
     /// Rejects a command because another replica leads its shard, and from now on all commands of its lane.

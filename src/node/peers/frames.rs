@@ -2,8 +2,10 @@
 //!
 //! ```text
 //!   requests  = request request ...
-//!   request   = id u64 | shard u16 | database * 16 + reply format u8 | flags u8 | [request id] | arguments
+//!   request   = id u64 | shard u16 | database * 16 + reply format u8 | flags u8 | [request id] | [guard] | arguments
 //!   request id = session u64 | number u64 | owner u64     with the flag `NUMBERED`
+//!   guard     = session u64 | number u64 | [pipeline]     if 8 is added to the reply format
+//!   pipeline  = length u32 | encoded numbers              with the flag `REPEATED`
 //!   arguments = count u32 | length u32 bytes ...
 //!   responses = response response ...
 //!   response  = id u64 | 0 | length u32 | reply          the reply, in the requested format
@@ -13,13 +15,14 @@
 //!             | client u64 | 4                           there are elements for this client
 //!             | client u64 | 5 | command u64 | length u32 | reply     the reply to a command that has waited
 //!             | id u64 | 6                               the next leader knows whether it was done
+//!             | id u64 | 7 | length u32 | arguments      INVALIDATE; the id is that of a flush, or 0
 //! ```
 //!
 //! Integers are little-endian. The shard [`ANY`] addresses the node itself. The sender chooses the ids; a request with
 //! id 0 is not answered. A command is restricted to the shard of its request: `DBSIZE` counts the keys of that shard.
 //!
-//! Some commands exist between nodes only: `EXEC` with a whole transaction, `WATCH` and `UNWATCH` with the id of a
-//! client, `EVENT` and `LISTEN` for keyspace notifications, `INVALIDATE` for client-side caching.
+//! [`messages`](super::messages) has the arguments of requests for a shard. Those for a node are `EVENT` and `LISTEN`
+//! for keyspace notifications, `INVALIDATE` for client-side caching, and commands that run on all nodes.
 
 use std::ops::Range;
 
@@ -34,6 +37,8 @@ pub const ANY: u16 = u16::MAX;
 pub const NO_TOUCH: u8 = 1;
 /// A [`RequestId`] follows the flags. Set and removed when the head is encoded and decoded.
 const NUMBERED: u8 = 1 << 7;
+/// Added to the code of the reply format: a guard follows.
+const GUARDED: u8 = 1 << 3;
 /// The arguments contain an id, with which the command can be repeated if the leader is lost.
 pub const REPEATABLE: u8 = 1 << 1;
 /// Another leader may have executed the command, or this one.
@@ -42,8 +47,7 @@ pub const REPEATED: u8 = 1 << 6;
 pub const FRESH: u8 = 1 << 2;
 /// The client waits for the leader only.
 pub const ACK_ON_LEADER: u8 = 1 << 3;
-/// The command may wait for elements. Its last argument is the id of the client and that of the command, 8 bytes each,
-/// and since version 11 a byte: 1 if the command is withdrawn, otherwise 0.
+/// The command may wait for elements: see [`Message::Blocking`](super::messages::Message::Blocking).
 pub const WAITS: u8 = 1 << 5;
 /// The client waits for no write: a read need not wait for the pending writes of its shard.
 pub const NO_WRITE_PENDING: u8 = 1 << 4;
@@ -60,6 +64,8 @@ pub fn command(args: &[&[u8]]) -> OwnedArgs {
 pub struct Request<'f> {
     /// Id, shard, format and flags.
     pub head: Head,
+    /// If a balancer repeats it: the encoded numbers of all that it repeats for the same client.
+    pub pipeline: &'f [u8],
     /// The command.
     pub args: Args<'f>,
 }
@@ -79,6 +85,8 @@ pub struct Head {
     pub flags: u8,
     /// The id with which the command runs once.
     pub request: Option<RequestId>,
+    /// The guard of its client's connection.
+    pub guard: Option<RequestId>,
 }
 
 /// The response to a request.
@@ -98,6 +106,8 @@ pub enum Response<'f> {
     Ready,
     /// Not to a request: the client with this id gets this reply to the command with the first id.
     Served(u64, &'f [u8]),
+    /// Not to a request: keys have changed, as these encoded arguments of INVALIDATE name them.
+    Invalidated(&'f [u8]),
 }
 
 impl Head {
@@ -110,28 +120,47 @@ impl Head {
             format: ReplyFormat::Resp2,
             flags: 0,
             request: None,
+            guard: None,
         }
+    }
+
+    fn has_pipeline(&self) -> bool {
+        self.guard.is_some() && self.flags & REPEATED != 0
     }
 }
 
 /// Appends a request.
 pub fn put_request(out: &mut Vec<u8>, head: Head, args: Args<'_>) {
-    put_head(out, head);
+    put_head(out, head, &[]);
     put_args(out, args);
 }
 
-/// Appends the head of a request.
-pub fn put_head(out: &mut Vec<u8>, head: Head) {
+/// Appends the head of a request, and its [pipeline](Request::pipeline).
+pub fn put_head(out: &mut Vec<u8>, head: Head, pipeline: &[u8]) {
     out.extend_from_slice(&head.id.to_le_bytes());
     out.extend_from_slice(&head.shard.to_le_bytes());
     let flags = head.flags | head.request.map_or(0, |_| NUMBERED);
-    out.extend_from_slice(&[head.db << 4 | format_code(head.format), flags]);
+    out.extend_from_slice(&[
+        head.db << 4 | format_code(head.format) | head.guard.map_or(0, |_| GUARDED),
+        flags,
+    ]);
     if let Some(id) = head.request {
         out.extend_from_slice(
             [id.session, id.number, id.owner]
                 .map(u64::to_le_bytes)
                 .as_flattened(),
         );
+    }
+    if let Some(guard) = head.guard {
+        out.extend_from_slice(
+            [guard.session, guard.number]
+                .map(u64::to_le_bytes)
+                .as_flattened(),
+        );
+    }
+    if head.has_pipeline() {
+        out.extend_from_slice(&(pipeline.len() as u32).to_le_bytes());
+        out.extend_from_slice(pipeline);
     }
 }
 
@@ -156,8 +185,12 @@ pub fn put_args(out: &mut Vec<u8>, args: Args<'_>) {
 pub fn put_response(out: &mut Vec<u8>, id: u64, response: Response<'_>) {
     out.extend_from_slice(&id.to_le_bytes());
     match response {
-        Response::Reply(reply) => {
-            out.push(0);
+        Response::Reply(reply) | Response::Invalidated(reply) => {
+            out.push(if matches!(response, Response::Reply(_)) {
+                0
+            } else {
+                7
+            });
             out.extend_from_slice(&(reply.len() as u32).to_le_bytes());
             out.extend_from_slice(reply);
         }
@@ -188,16 +221,20 @@ pub fn take_request<'c, 'f: 'c>(
     frame: &mut &'f [u8],
     ranges: &'c mut Vec<Range<usize>>,
 ) -> Result<Request<'c>, &'static str> {
-    let head = take_head(frame)?;
+    let (head, pipeline) = take_head(frame)?;
     let args = take_args(frame, ranges)?;
-    Ok(Request { head, args })
+    Ok(Request {
+        head,
+        pipeline,
+        args,
+    })
 }
 
-fn take_head(frame: &mut &[u8]) -> Result<Head, &'static str> {
+fn take_head<'f>(frame: &mut &'f [u8]) -> Result<(Head, &'f [u8]), &'static str> {
     let id = u64::from_le_bytes(array(frame)?);
     let shard = u16::from_le_bytes(array(frame)?);
     let [db_and_format, flags] = array(frame)?;
-    let format = format_of(db_and_format & 0xf)?;
+    let format = format_of(db_and_format & 0xf & !GUARDED)?;
     let mut number = || array(frame).map(u64::from_le_bytes);
     let request = match flags & NUMBERED {
         0 => None,
@@ -207,17 +244,28 @@ fn take_head(frame: &mut &[u8]) -> Result<Head, &'static str> {
             owner: number()?,
         }),
     };
-    if request.is_some_and(|id| id.number == u64::MAX) {
+    let guard = match db_and_format & GUARDED {
+        0 => None,
+        _ => Some(RequestId {
+            session: number()?,
+            number: number()?,
+            owner: 0,
+        }),
+    };
+    if request.iter().chain(&guard).any(|id| id.number == u64::MAX) {
         return Err(MALFORMED);
     }
-    Ok(Head {
+    let head = Head {
         id,
         shard,
         db: db_and_format >> 4,
         format,
         flags: flags & !NUMBERED,
         request,
-    })
+        guard,
+    };
+    let pipeline = head.has_pipeline().then(|| bytes(frame)).transpose()?;
+    Ok((head, pipeline.unwrap_or_default()))
 }
 
 /// Takes arguments off `frame`, at least one. `ranges` receives their positions.
@@ -249,7 +297,7 @@ pub type Beginning<'f> = (u8, [&'f [u8]; 2]);
 /// # Errors
 /// The frame is malformed.
 pub fn skim<'f>(frame: &mut &'f [u8]) -> Result<Option<Beginning<'f>>, &'static str> {
-    let db = take_head(frame)?.db;
+    let db = take_head(frame)?.0.db;
     let count = u32::from_le_bytes(array(frame)?);
     let mut first_two = [&[][..]; 2];
     for at in 0..count as usize {
@@ -274,6 +322,7 @@ pub fn take_response<'f>(frame: &mut &'f [u8]) -> Result<(u64, Response<'f>), &'
         [3] => Response::Waiting,
         [4] => Response::Ready,
         [6] => Response::Undecided,
+        [7] => Response::Invalidated(bytes(frame)?),
         [5] => Response::Served(u64::from_le_bytes(array(frame)?), bytes(frame)?),
         _ => return Err(MALFORMED),
     };
@@ -325,23 +374,30 @@ mod tests {
             shard: 3,
             db: 15,
             format: ReplyFormat::Line,
-            flags: NO_TOUCH,
+            flags: REPEATED,
             request: Some(RequestId::single(9)),
+            guard: Some(RequestId::single(8)),
         };
-        put_head(&mut frame, head);
+        put_head(&mut frame, head, &[9, 2]);
         frame.extend_from_slice(&encode_args(args.args()));
         for len in 0..frame.len() {
             let request = take_request(&mut &frame[..len], &mut Vec::new()).is_err();
             assert!(request && skim(&mut &frame[..len]).is_err(), "{len} bytes");
         }
         let (mut rest, mut ranges) = (&frame[..], Vec::new());
-        let Request { head, args } = take_request(&mut rest, &mut ranges).expect("a request");
+        let Request {
+            head,
+            pipeline,
+            args,
+        } = take_request(&mut rest, &mut ranges).expect("a request");
+        assert_eq!(pipeline, [9, 2]);
         assert!(rest.is_empty());
         assert_eq!(
             (head.id, head.shard, head.db, head.flags),
-            (7, 3, 15, NO_TOUCH)
+            (7, 3, 15, REPEATED)
         );
         assert_eq!(head.format, ReplyFormat::Line);
+        assert_eq!(head.guard, Some(RequestId::single(8)));
         let args: Vec<&[u8]> = args.iter().collect();
         assert_eq!(args, [&b"SET"[..], b"k", b""]);
         let mut rest = &frame[..];
@@ -355,6 +411,7 @@ mod tests {
             Response::Reply(b"+OK\r\n"),
             Response::NotLeader(9),
             Response::Retry,
+            Response::Invalidated(b"keys"),
             Response::Served(7, b":1\r\n"),
         ] {
             let mut frame = Vec::new();

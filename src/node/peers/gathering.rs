@@ -5,7 +5,7 @@ use crate::testing::failpoint::{self, Point};
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::reply::Reply;
 
-use super::request::PendingReply;
+use crate::node::clients::ticket::Ticket;
 
 /// Longest value in the reply to a part, in bytes.
 const TEXT_BYTES_MAX: usize = 2 << 30;
@@ -17,7 +17,7 @@ const IN_ONE_SHARD: &[u8] = b" in that shard; other shards may have executed the
 /// A split command whose parts are pending.
 pub struct Gathering {
     /// The client that waits.
-    pub reply: PendingReply,
+    pub reply: Ticket,
     /// The database of the command.
     pub db: u8,
     /// Flags of the requests.
@@ -57,8 +57,8 @@ pub enum Combined {
     Key(Vec<u64>, Option<Vec<u8>>),
 }
 
-impl AsRef<PendingReply> for Gathering {
-    fn as_ref(&self) -> &PendingReply {
+impl AsRef<Ticket> for Gathering {
+    fn as_ref(&self) -> &Ticket {
         &self.reply
     }
 }
@@ -89,7 +89,7 @@ impl Gathering {
     }
 
     /// The reply to the client.
-    pub fn finish(self) -> (PendingReply, Vec<u8>) {
+    pub fn finish(self) -> (Ticket, Vec<u8>) {
         let mut out = Vec::new();
         let mut reply = Reply::new(&mut out, self.reply.format);
         match self.error {

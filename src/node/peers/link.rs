@@ -21,7 +21,9 @@ use crate::shard::peer;
 use crate::store::HashSeed;
 use crate::topology::map::{Map, NodeId};
 
+use super::condition::Condition;
 use super::handshake::{Identity, Initiator};
+use crate::node::catalog::lease;
 use crate::node::pubsub::event_classes::EventClasses;
 
 /// Longest piece of a frame, in bytes.
@@ -32,6 +34,8 @@ pub const AHEAD_BYTES_MAX: usize = 256 << 10;
 const SHORT_BYTES_MAX: usize = 16 << 10;
 /// Bytes of waiting appends beyond which further ones are dropped; Raft repeats them.
 const APPEND_BYTES_MAX: usize = 64 << 20;
+/// They take at most this part of the memory of the process.
+const APPEND_DIVISOR: usize = 32;
 
 /// What has happened on a link, for the cluster to act on.
 pub enum LinkEvent {
@@ -40,13 +44,16 @@ pub enum LinkEvent {
     /// A frame of responses has arrived.
     Responses(Vec<u8>),
     /// The connection is closed.
-    Lost,
+    Lost {
+        /// Whether this node has not closed it itself, as it does with a silent one.
+        may_have_crashed: bool,
+    },
 }
 
 /// Failed attempts to connect to a node.
 #[derive(Debug, Default)]
 pub struct Failures {
-    /// Connections in a row that ended before the handshake.
+    /// Handshakes that have timed out since the last one succeeded.
     pub handshakes: u32,
     /// Why the last attempt failed.
     pub reason: Option<String>,
@@ -79,10 +86,14 @@ pub struct Announced {
     pub listening: Listening,
     /// Whether it has the numbers of all subscribers of this node.
     pub has_subscribers: bool,
-    /// Whether the disk of this node is impaired.
-    pub is_impaired: bool,
+    /// The state of this node's disk and memory.
+    pub condition: Condition,
+    /// How many members this node reaches.
+    pub reach: usize,
     /// The version of the format that this node's log entries may need.
     pub log_format: u16,
+    /// The state of the lease on the catalog.
+    pub lease: lease::Message,
 }
 
 /// What is to be sent, apart from the requests of this turn.
@@ -149,6 +160,8 @@ pub struct Link {
     pub handshake: Option<Initiator>,
     /// What the other node has been sent.
     pub announced: Announced,
+    /// The run of the other node that has been sent the loaded scripts.
+    pub supplied_run: String,
     /// Requests to send at the end of the turn.
     pub requests: Vec<u8>,
     /// What else is to be sent.
@@ -170,6 +183,7 @@ impl Link {
             suspect: None,
             handshake: None,
             announced: Announced::default(),
+            supplied_run: String::new(),
             requests: Vec::new(),
             outbox: Outbox::default(),
             events: VecDeque::new(),
@@ -191,8 +205,9 @@ impl Link {
         self.identity().is_some_and(|it| it.version >= version)
     }
 
-    /// Adds a Raft message, to be sent at the end of the turn. Returns false if it was dropped.
-    pub fn add_message(&mut self, shard: u16, message: &Message) -> bool {
+    /// Adds a Raft message, to be sent at the end of the turn. Returns false if it was dropped. `memory_bytes`: the
+    /// limit of the process.
+    pub fn add_message(&mut self, shard: u16, message: &Message, memory_bytes: usize) -> bool {
         let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
         let is_append = message.get_msg_type() == MessageType::MsgAppend;
         let outbox = &mut self.outbox;
@@ -201,7 +216,7 @@ impl Link {
             peer::encode(shard, message, &mut outbox.messages);
             return true;
         }
-        if outbox.append_bytes > APPEND_BYTES_MAX {
+        if outbox.append_bytes > APPEND_BYTES_MAX.min(memory_bytes / APPEND_DIVISOR) {
             return false;
         }
         let mut frame = Vec::new();

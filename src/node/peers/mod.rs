@@ -4,6 +4,8 @@
 //! - [`link`]: a link to another node; [`links`]: which of them leads to which member.
 //! - [`frames`]: the encoding of requests and responses.
 //! - [`clocks`]: the wall clocks of all members.
+//! - [`condition`]: their disks and memory.
+//! - [`reach`]: how many members each node reaches.
 //! - [`routes`]: the order of requests for each shard.
 //! - [`request`]: requests of this node's clients; [`gathering`]: the replies to their parts.
 //! - [`forwarded`]: commands of other nodes' clients.
@@ -13,6 +15,7 @@
 
 pub mod broadcast;
 pub mod clocks;
+pub mod condition;
 pub mod forwarded;
 pub mod frames;
 pub mod gathering;
@@ -20,6 +23,8 @@ pub mod handshake;
 pub mod identity;
 pub mod link;
 pub mod links;
+pub mod messages;
+pub mod reach;
 pub mod request;
 pub mod routes;
 pub mod secrets;
@@ -31,29 +36,31 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use slab::Slab;
 
-use crate::command::id::CommandId;
-use crate::command::spec::{CommandSpec, Group};
+use crate::command::feature::Feature;
+use crate::command::spec::CommandSpec;
 use crate::config::address::Address;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
-use crate::topology::map::{Map, Member, NodeId};
+use crate::topology::map::{LIBRARIES_VERSION, Map, Member, NodeId};
 use crate::wire::rdb::write;
 use crate::wire::request::Args;
 
 use broadcast::Broadcast;
 use clocks::MemberClocks;
+use condition::Conditions;
 use forwarded::Forwarded;
 use gathering::Gathering;
 use identity::SelfIdentity;
 use link::Link;
 use links::Links;
+use reach::Reach;
 use request::ForwardedRequest;
 use routes::Routes;
 use session::OwnSession;
 use snapshot_transfer::SnapshotTransfers;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
-pub const VERSION: u32 = 12;
+pub const VERSION: u32 = 13;
 /// The earliest version that this one works with.
 pub const OLDEST_VERSION: u32 = 10;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
@@ -88,81 +95,69 @@ pub const BUSY_VERSION: u32 = 11;
 pub const LOG_FORMAT_2_VERSION: u32 = 11;
 /// The first version whose nodes read files of format 3.
 pub const FORMAT_3_VERSION: u32 = 12;
-
-/// Whether the command gives fields of a hash an expiry, or may do so.
-fn sets_field_expiry(spec: &CommandSpec, args: Args<'_>) -> bool {
-    match spec.id {
-        CommandId::Hexpire
-        | CommandId::Hpexpire
-        | CommandId::Hexpireat
-        | CommandId::Hpexpireat
-        | CommandId::Hpersist
-        | CommandId::Hgetex
-        | CommandId::Hsetex
-        | CommandId::Hgetdel => true,
-        CommandId::Restore => args.get(3).is_some_and(write::has_field_expiry),
-        _ => false,
-    }
-}
-
-/// Whether a command came with [`REDIS_8_VERSION`].
-fn is_of_redis_8(id: CommandId) -> bool {
-    use CommandId as Id;
-    let on_strings = [Id::Delex, Id::Delifeq, Id::Digest, Id::Increx, Id::Msetex];
-    let on_streams = [
-        Id::Xackdel,
-        Id::Xcfgset,
-        Id::Xdelex,
-        Id::Xidmprecord,
-        Id::Xnack,
-    ];
-    let others = [Id::Migrate, Id::RestoreAsking, Id::Waitaof];
-    on_strings.contains(&id) || on_streams.contains(&id) || others.contains(&id)
-}
+/// The first version whose nodes know `REPL LEASE`.
+pub const CATALOG_LEASE_VERSION: u32 = 13;
+/// The version with fences, invalidations among the responses, the return of elements, and numbered changes of the
+/// catalog.
+pub const ORDER_VERSION: u32 = 13;
+/// The first version whose nodes announce how many members they reach.
+pub const REACH_VERSION: u32 = 13;
+/// The first version whose nodes are sent the memory that a snapshot takes.
+pub const SNAPSHOT_SIZE_VERSION: u32 = 13;
 
 /// The error of commands on libraries of functions, while members of the cluster do not know any.
 pub const NO_FUNCTIONS: &str =
     "ERR a node of the cluster has a version without functions: upgrade all nodes first";
+/// The error of FAILOVER, while members of the cluster do not know chosen leaders.
+pub const NO_FAILOVER: &str =
+    "ERR a node of the cluster has a version without FAILOVER: upgrade all nodes first";
 
 /// Why a command is rejected while members of the cluster have only reached this version: they would not understand its
 /// changes. `db`: the database of the client.
+#[inline]
 pub fn missing_feature(
     version: u32,
     db: u8,
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> Option<&'static str> {
-    let has_database = db > 0
-        || match spec.id {
-            CommandId::Select | CommandId::Swapdb | CommandId::Move => true,
-            CommandId::Copy => args.len() > 4,
-            _ => false,
-        };
-    if has_database && version < DATABASES_VERSION {
-        return Some(
+    if version >= VERSION {
+        return None;
+    }
+    let features = (db > 0)
+        .then_some(Feature::Databases)
+        .into_iter()
+        .chain([spec.feature]);
+    let mut needs = features.filter_map(|feature| requirement(feature, args));
+    needs.find_map(|(needed, error)| (version < needed).then_some(error))
+}
+
+/// The first version that supports a command with this feature and these arguments, and the error before it.
+fn requirement(feature: Feature, args: Args<'_>) -> Option<(u32, &'static str)> {
+    const NO_COMMAND: &str =
+        "ERR a node of the cluster has a version without this command: upgrade all nodes first";
+    let has_field_expiry = || args.get(3).is_some_and(write::has_field_expiry);
+    Some(match feature {
+        Feature::Base => return None,
+        Feature::CopyToDatabase if args.len() <= 4 => return None,
+        Feature::Databases | Feature::CopyToDatabase => (
+            DATABASES_VERSION,
             "ERR a node of the cluster has a version with one database: upgrade all nodes first",
-        );
-    }
-    let is_new = matches!(
-        spec.id,
-        CommandId::Sort | CommandId::SortRo | CommandId::Spublish | CommandId::ClientTracking
-    );
-    if is_new && version < SORT_VERSION || version < REDIS_8_VERSION && is_of_redis_8(spec.id) {
-        return Some(
-            "ERR a node of the cluster has a version without this command: upgrade all nodes first",
-        );
-    }
-    let is_collection = spec.id == CommandId::Restore
-        || spec.group == Group::HyperLogLog
-        || spec.group.is_collection();
-    if is_collection && version < TYPES_VERSION {
-        return Some(
+        ),
+        Feature::Payload if has_field_expiry() => return requirement(Feature::FieldExpiry, args),
+        Feature::Types | Feature::Payload => (
+            TYPES_VERSION,
             "ERR a node of the cluster has a version with strings only: upgrade all nodes first",
-        );
-    }
-    (version < FIELD_EXPIRY_VERSION && sets_field_expiry(spec, args)).then_some(
-        "ERR a node of the cluster has a version without expiring hash fields: upgrade all nodes first",
-    )
+        ),
+        Feature::FieldExpiry => (
+            FIELD_EXPIRY_VERSION,
+            "ERR a node of the cluster has a version without expiring hash fields: upgrade all nodes first",
+        ),
+        Feature::Sort => (SORT_VERSION, NO_COMMAND),
+        Feature::Functions => (LIBRARIES_VERSION, NO_FUNCTIONS),
+        Feature::Redis8 => (REDIS_8_VERSION, NO_COMMAND),
+        Feature::Failover => (FAILOVER_VERSION, NO_FAILOVER),
+    })
 }
 
 /// What remains to be done after the first replicas of a new cluster were created.
@@ -193,6 +188,8 @@ pub struct Health {
     pub received: BTreeMap<NodeId, u64>,
     /// Whether no shard has a majority of replicas that answer.
     pub is_isolated: bool,
+    /// For how many ticks a shard has had no leader that answers, although it has a majority.
+    pub leaderless_ticks: u64,
     /// Number of shards that lack a majority of their replicas.
     pub shards_without_majority: usize,
     /// Why this node waits for a cluster.
@@ -231,6 +228,8 @@ pub struct Membership {
     pub unreachable_checks: BTreeMap<u16, u32>,
     /// Shards whose leadership this node has lost with commands pending, and for how many ticks.
     pub lost_leadership: BTreeMap<u16, usize>,
+    /// Shards that it leads with commands pending: their commit index, and for how many ticks that has not moved.
+    pub stuck: BTreeMap<u16, (u64, usize)>,
 }
 
 /// The transfer of a shard's leadership.
@@ -270,23 +269,20 @@ pub struct LeaderTransfers {
     pub last_tick: u64,
     /// Number of failures in a row.
     pub failures: u32,
-    /// Nodes that should not lead because their disk is impaired, by their link.
-    pub impaired: BTreeMap<ConnId, NodeId>,
+    /// How many members each node reaches.
+    pub reach: Reach,
     /// The FAILOVER in progress.
     pub failover: Option<Failover>,
     /// The master that was last announced to clients of Sentinel.
     pub master: Option<Address>,
+    /// The members that were announced to them as down.
+    pub down: BTreeSet<NodeId>,
 }
 
 impl LeaderTransfers {
     /// Whether a client waits for a FAILOVER.
     pub fn is_failing_over(&self) -> bool {
         self.failover.as_ref().is_some_and(|it| it.conn.is_some())
-    }
-
-    /// Whether a node has announced that its disk is impaired.
-    pub fn is_impaired(&self, node: NodeId) -> bool {
-        self.impaired.values().any(|&impaired| impaired == node)
     }
 }
 
@@ -353,6 +349,8 @@ pub struct Peers {
     pub membership: Membership,
     /// Transfers of leadership.
     pub transfers: LeaderTransfers,
+    /// The disks and the memory of the other nodes.
+    pub conditions: Conditions,
     /// Snapshots on their way.
     pub snapshots: SnapshotTransfers,
     /// Wall clocks.
@@ -379,6 +377,7 @@ impl Peers {
             forwarded: Forwarded::default(),
             membership: Membership::default(),
             transfers: LeaderTransfers::default(),
+            conditions: Conditions::default(),
             snapshots: SnapshotTransfers::default(),
             clocks: MemberClocks::default(),
             busy: BTreeMap::new(),
@@ -419,6 +418,14 @@ impl Peers {
     /// Whether the link to a member is ready.
     pub fn is_reachable(&self, node: NodeId) -> bool {
         self.links.to(node).is_some_and(Link::is_ready)
+    }
+
+    /// Whether another member may be given the leadership of a shard.
+    pub fn may_lead(&self, node: NodeId) -> bool {
+        let transfers = &self.transfers;
+        self.is_reachable(node)
+            && !self.conditions.of(node).is_impaired
+            && !transfers.reach.is_member_behind(node)
     }
 
     /// The ready links to all other members.

@@ -1,34 +1,21 @@
 //! Requests that this node sends to others on behalf of its clients.
 
+use std::rc::Rc;
+
 use slab::Slab;
 
-use crate::command::id::CommandId;
 use crate::command::session::RequestId;
+use crate::node::clients::ticket::Ticket;
 use crate::reactor::id::ConnId;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
 use super::frames;
 
-/// A client's command whose reply is pending.
-#[derive(Debug, Clone, Copy)]
-pub struct PendingReply {
-    /// The client.
-    pub conn: ConnId,
-    /// Number of the reply among those of the client.
-    pub number: u64,
-    /// Whether the reply is not sent: CLIENT REPLY OFF or SKIP.
-    pub is_silent: bool,
-    /// The command.
-    pub command: CommandId,
-    /// Format of the reply.
-    pub format: ReplyFormat,
-}
-
 /// Where the response to a request goes.
 pub enum ReplyTo {
     /// To a client, unchanged.
-    Client(PendingReply),
+    Client(Ticket),
     /// To a gathering, as the reply to one of its parts.
     Part {
         /// Key of the gathering.
@@ -42,7 +29,7 @@ pub enum ReplyTo {
 
 impl ReplyTo {
     /// The client that waits for the response. `gatherings` has the client of each gathering.
-    pub fn client<G: AsRef<PendingReply>>(&self, gatherings: &Slab<G>) -> Option<ConnId> {
+    pub fn client<G: AsRef<Ticket>>(&self, gatherings: &Slab<G>) -> Option<ConnId> {
         match self {
             ReplyTo::Client(reply) => Some(reply.conn),
             ReplyTo::Part { gathering, .. } => Some(gatherings.get(*gathering)?.as_ref().conn),
@@ -69,6 +56,10 @@ pub struct ForwardedRequest {
     pub is_write: bool,
     /// The id with which it runs once.
     pub id: Option<RequestId>,
+    /// The guard of its client's connection, if it may write or has an id.
+    pub guard: Option<RequestId>,
+    /// With a guard, if a balancer repeats it: the encoded numbers of all that it repeats for the same client.
+    pub pipeline: Option<Rc<[u8]>>,
     /// Whether it is a read that needs an id if a write of its client follows.
     pub is_unnumbered_read: bool,
 }
@@ -76,15 +67,28 @@ pub struct ForwardedRequest {
 impl ForwardedRequest {
     /// A request without an id.
     pub fn new(reply_to: ReplyTo, db: u8, format: ReplyFormat, flags: u8, args: Args<'_>) -> Self {
+        Self::encoded(reply_to, db, format, flags, frames::encode_args(args))
+    }
+
+    /// A request without an id, for an [encoded](super::messages::Message::encode) message.
+    pub fn encoded(
+        reply_to: ReplyTo,
+        db: u8,
+        format: ReplyFormat,
+        flags: u8,
+        args: Box<[u8]>,
+    ) -> Self {
         ForwardedRequest {
             reply_to,
             db,
             format,
             flags,
-            args: frames::encode_args(args),
+            args,
             shard: 0,
             is_write: false,
             id: None,
+            guard: None,
+            pipeline: None,
             is_unnumbered_read: false,
         }
     }

@@ -16,8 +16,8 @@
 //!   each other for the leader are therefore not kept busy.
 //! - A request that is not answered for a long time is given up, but still counts as sent: it may still be executed.
 //! - A request whose link is lost may have crashed that node: it is sent to one more node only.
+//! - A fence is never given up, and nothing is sent after it until it is answered.
 //! - Every added request is removed exactly once.
-//! - Requests that this node had accepted as the leader and can no longer execute precede all others for their shard.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -33,8 +33,6 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// For how many ticks a former leader may leave requests unanswered.
 const SILENT_TICKS_MAX: u32 = 5;
-/// Positions of requests that this node had accepted before are below, all others above.
-const FIRST_POSITION: u64 = 1 << 63;
 /// Serials are counted up to this number and then from 1 again: the highest bit of an id has another use.
 const SERIAL_MAX: u32 = u32::MAX >> 1;
 
@@ -47,6 +45,8 @@ pub enum Kind {
     Write,
     /// It is sent again. It writes, but the next leader recognizes it.
     Repeatable,
+    /// It is sent again however often and long that takes.
+    Fence,
 }
 
 /// A request for the leader of a shard.
@@ -59,8 +59,10 @@ struct Entry<T> {
     kind: Kind,
     /// Whether a lost node may have executed it.
     is_repeated: bool,
-    /// Whether a link was closed while it was sent on it.
+    /// Whether it may have stopped a node before.
     was_lost: bool,
+    /// Whether the node that has it was busy meanwhile.
+    was_busy: bool,
     added: Nanos,
     /// The node that it was sent to; 0: it waits.
     node: NodeId,
@@ -79,6 +81,8 @@ struct Route {
     stale_ticks: u32,
     /// Whether that node has rejected one.
     is_rejecting: bool,
+    /// The key of the fence that was sent last, until it is answered or waits again.
+    fence: Option<usize>,
     /// Number of rejections in a row.
     rejections: u32,
     /// Waiting requests in order: position and key.
@@ -90,6 +94,12 @@ struct Route {
 }
 
 impl Route {
+    /// The request with this key is no longer sent.
+    fn on_returned(&mut self, key: usize) {
+        self.sent -= 1;
+        self.fence.take_if(|fence| *fence == key);
+    }
+
     fn wait(&mut self, position: u64, key: usize) {
         match self.waiting.back() {
             Some(&(last, _)) if last > position => {
@@ -107,8 +117,6 @@ pub struct Routes<T> {
     serial: u32,
     /// Position of the last added request.
     last_position: u64,
-    /// Position of the last request that this node had accepted before.
-    last_early_position: u64,
     routes: BTreeMap<u16, Route>,
 }
 
@@ -117,8 +125,7 @@ impl<T> Default for Routes<T> {
         Routes {
             all: Slab::new(),
             serial: 0,
-            last_position: FIRST_POSITION,
-            last_early_position: 0,
+            last_position: 0,
             routes: BTreeMap::new(),
         }
     }
@@ -157,8 +164,21 @@ impl<T> Routes<T> {
     /// Adds a request, which waits until [`send`](Self::send). Returns its position.
     pub fn add(&mut self, shard: u16, kind: Kind, now: Nanos, request: T) -> u64 {
         self.last_position += 1;
-        self.insert(self.last_position, shard, kind, now, request);
-        self.last_position
+        let position = self.last_position;
+        let key = self.all.insert(Entry {
+            serial: 0,
+            position,
+            shard,
+            kind,
+            is_repeated: false,
+            was_lost: false,
+            was_busy: false,
+            added: now,
+            node: 0,
+            request: Some(request),
+        });
+        self.routes.entry(shard).or_default().wait(position, key);
+        position
     }
 
     /// The request that was added last may have been executed before.
@@ -183,6 +203,20 @@ impl<T> Routes<T> {
         }
     }
 
+    /// The fences for a shard that wait.
+    pub fn waiting_fences(&mut self, shard: u16) -> impl Iterator<Item = &mut T> {
+        let entries = self.all.iter_mut().map(|(_, entry)| entry);
+        let fences =
+            entries.filter(move |it| (it.shard, it.kind, it.node) == (shard, Kind::Fence, 0));
+        fences.filter_map(|entry| entry.request.as_mut())
+    }
+
+    /// Whether the request that was sent with this id is a fence.
+    pub fn is_fence(&mut self, id: u64) -> bool {
+        self.sent(id)
+            .is_some_and(|(key, route)| route.fence == Some(key))
+    }
+
     /// The requests for a shard that are waiting or sent.
     pub fn of_shard(&self, shard: u16) -> impl Iterator<Item = &T> {
         let entries = self
@@ -190,27 +224,6 @@ impl<T> Routes<T> {
             .iter()
             .filter(move |(_, entry)| entry.shard == shard);
         entries.filter_map(|(_, entry)| entry.request.as_ref())
-    }
-
-    /// Adds a read that this node had accepted as the leader, before all others for the shard.
-    pub fn add_early(&mut self, shard: u16, now: Nanos, request: T) {
-        self.last_early_position += 1;
-        self.insert(self.last_early_position, shard, Kind::Read, now, request);
-    }
-
-    fn insert(&mut self, position: u64, shard: u16, kind: Kind, now: Nanos, request: T) {
-        let key = self.all.insert(Entry {
-            serial: 0,
-            position,
-            shard,
-            kind,
-            is_repeated: false,
-            was_lost: false,
-            added: now,
-            node: 0,
-            request: Some(request),
-        });
-        self.routes.entry(shard).or_default().wait(position, key);
     }
 
     /// Sends the waiting requests of a shard to its leader, if that is allowed now. `put` receives the id of each,
@@ -231,8 +244,9 @@ impl<T> Routes<T> {
             return;
         }
         (route.node, route.is_rejecting) = (leader, false);
-        for (_, key) in route.waiting.drain(..) {
+        while let Some((_, key)) = route.waiting.pop_front_if(|_| route.fence.is_none()) {
             let entry = &mut self.all[key];
+            route.fence = (entry.kind == Kind::Fence).then_some(key);
             // 0 is not a valid serial.
             self.serial = self.serial % SERIAL_MAX + 1;
             (entry.serial, entry.node) = (self.serial, leader);
@@ -259,7 +273,7 @@ impl<T> Routes<T> {
     /// Removes a request that was answered. Returns its shard, and the request unless it was given up.
     pub fn on_reply(&mut self, id: u64) -> Option<(u16, Option<T>)> {
         let (key, route) = self.sent(id)?;
-        route.sent -= 1;
+        route.on_returned(key);
         route.rejections = 0;
         let entry = self.all.remove(key);
         if let Some(route) = self.routes.get_mut(&entry.shard) {
@@ -272,7 +286,7 @@ impl<T> Routes<T> {
     /// shard.
     pub fn on_rejected(&mut self, id: u64, leader: Option<NodeId>) -> Option<u16> {
         let (key, route) = self.sent(id)?;
-        route.sent -= 1;
+        route.on_returned(key);
         route.hint = leader;
         if !std::mem::replace(&mut route.is_rejecting, true) {
             route.rejections += 1;
@@ -297,8 +311,8 @@ impl<T> Routes<T> {
     }
 
     /// The link to a node is closed. Returns the requests that are not sent again, in order.
-    pub fn on_link_lost(&mut self, node: NodeId) -> Vec<T> {
-        self.give_up(true, |entry| entry.node == node)
+    pub fn on_link_lost(&mut self, node: NodeId, may_have_crashed: bool) -> Vec<T> {
+        self.give_up(may_have_crashed, |entry| entry.node == node)
     }
 
     /// Shards with sent requests, and the node that has them.
@@ -325,9 +339,9 @@ impl<T> Routes<T> {
         given_up
     }
 
-    /// Requests that will not be answered: they wait again, or are removed and returned. `is_closed`: their node may
-    /// have crashed.
-    fn give_up(&mut self, is_closed: bool, is_lost: impl Fn(&Entry<T>) -> bool) -> Vec<T> {
+    /// Requests that will not be answered: they wait again, or are removed and returned. A request that may have
+    /// crashed two nodes, or kept them busy until they were given up, is not sent to a third one.
+    fn give_up(&mut self, may_have_crashed: bool, is_lost: impl Fn(&Entry<T>) -> bool) -> Vec<T> {
         let lost = self.all.iter().filter(|(_, entry)| is_lost(entry));
         let mut lost: Vec<(u64, usize)> = lost.map(|(key, entry)| (entry.position, key)).collect();
         lost.sort_unstable();
@@ -335,9 +349,11 @@ impl<T> Routes<T> {
         for (position, key) in lost {
             let entry = &mut self.all[key];
             let route = self.routes.entry(entry.shard).or_default();
-            route.sent -= 1;
+            route.on_returned(key);
             entry.node = 0;
-            let is_second = is_closed && std::mem::replace(&mut entry.was_lost, true);
+            let is_second = (std::mem::take(&mut entry.was_busy) || may_have_crashed)
+                && entry.kind != Kind::Fence
+                && std::mem::replace(&mut entry.was_lost, true);
             if entry.kind == Kind::Write || entry.request.is_none() || is_second {
                 unknown.extend(self.all.remove(key).request);
             } else {
@@ -351,7 +367,7 @@ impl<T> Routes<T> {
     /// Restarts the timeouts of the requests that were sent to a node, because it is busy.
     pub fn restart_timeouts(&mut self, node: NodeId, now: Nanos) {
         for (_, entry) in self.all.iter_mut().filter(|(_, entry)| entry.node == node) {
-            entry.added = now;
+            (entry.added, entry.was_busy) = (now, true);
         }
     }
 
@@ -363,7 +379,7 @@ impl<T> Routes<T> {
         for route in self.routes.values_mut() {
             let all = &mut self.all;
             route.waiting.retain(|&(_, key)| {
-                let stays = !is_older(all[key].added, WAIT_MAX);
+                let stays = all[key].kind == Kind::Fence || !is_older(all[key].added, WAIT_MAX);
                 if !stays {
                     let entry = all.remove(key);
                     match entry.is_repeated {
@@ -383,12 +399,34 @@ impl<T> Routes<T> {
                 let expired = match entry.kind {
                     Kind::Write | Kind::Repeatable => &mut unknown,
                     Kind::Read => &mut undone,
+                    Kind::Fence => continue,
                 };
                 expired.extend(entry.request.take());
             }
         }
         for route in self.routes.values_mut() {
             route.answered[1] = route.answered[0];
+        }
+        Expired { unknown, undone }
+    }
+
+    /// Removes the requests for which `condition` holds. Those that were sent are given up.
+    pub fn cancel(&mut self, condition: impl Fn(&T) -> bool) -> Expired<T> {
+        let (mut undone, mut unknown) = (Vec::new(), Vec::new());
+        for (_, entry) in &mut self.all {
+            let may_have_run = entry.is_repeated || entry.node != 0 && entry.kind != Kind::Read;
+            let list = if may_have_run {
+                &mut unknown
+            } else {
+                &mut undone
+            };
+            list.extend(entry.request.take_if(|request| condition(request)));
+        }
+        for route in self.routes.values_mut() {
+            let all = &mut self.all;
+            route
+                .waiting
+                .retain(|&(_, key)| all[key].request.is_some() || all.try_remove(key).is_none());
         }
         Expired { unknown, undone }
     }

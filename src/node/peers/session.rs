@@ -1,6 +1,6 @@
 //! The numbers that this node gives the requests which it forwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::session::{OF_BALANCER, RequestId};
 
@@ -16,6 +16,8 @@ pub struct OwnSession {
     last: BTreeMap<u16, u64>,
     /// By shard: bytes of the replies that have arrived since the last acknowledgement.
     unacknowledged: BTreeMap<u16, usize>,
+    /// The shards for which a request has ended with an unknown outcome since the last fence.
+    doubted: BTreeSet<u16>,
 }
 
 impl OwnSession {
@@ -43,6 +45,25 @@ impl OwnSession {
         if id.is_some_and(|id| id.session == self.id) {
             *self.unacknowledged.entry(shard).or_default() += bytes + REPLY_OVERHEAD;
         }
+    }
+
+    /// A request has ended with an unknown outcome.
+    pub fn on_unknown(&mut self, shard: u16, id: Option<RequestId>) {
+        if id.is_some_and(|id| id.session == self.id) {
+            self.doubt(shard);
+        }
+    }
+
+    /// A write to a shard has no receiver any more: later requests must follow it.
+    pub fn doubt(&mut self, shard: u16) {
+        self.doubted.insert(shard);
+    }
+
+    /// The shards that need a fence, each with its last number.
+    pub fn take_doubted(&mut self) -> Vec<(u16, u64)> {
+        let doubted = std::mem::take(&mut self.doubted).into_iter();
+        let last = |shard| self.last.get(&shard).copied().unwrap_or(0);
+        doubted.map(|shard| (shard, last(shard))).collect()
     }
 
     /// The shards with at least so many unacknowledged bytes, each with its last number. Their count restarts.

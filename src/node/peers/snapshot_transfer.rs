@@ -1,16 +1,16 @@
 //! Snapshots that are sent to and received from other nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
 use crate::data::files::{self, Files};
 use crate::disk::snapshot_file::write::SnapshotWriter;
-use crate::engine::snapshots::split_block;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
-use crate::shard::meta::{Meta, Part};
-use crate::shard::recovery::Recovery;
+use crate::shard::meta::{Meta, Part, split_block};
+use crate::shard::recovery::{Received, Recovery};
+use crate::shard::state::AppliedState;
 use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::NodeId;
@@ -41,8 +41,8 @@ pub struct Outgoing {
     pub part: Part,
     /// Its progress.
     pub stage: Stage,
-    /// Blocks sent.
-    pub sent: u64,
+    /// The length of each block that was sent, and that the receiver has not processed.
+    pub ahead: VecDeque<usize>,
     /// Blocks that the receiver has processed.
     pub acknowledged: u64,
     /// Whether the next slice is scheduled.
@@ -65,6 +65,8 @@ pub struct Incoming {
     pub blocks: Vec<Vec<u8>>,
     /// Blocks given to the worker.
     pub processed: u64,
+    /// If the snapshot is kept in its file only: the memory that its blocks so far will take, in bytes.
+    pub unloaded_bytes: Option<usize>,
     /// Whether the last block has arrived.
     pub has_ended: bool,
     /// Ticks for which the worker has waited for a block.
@@ -84,6 +86,10 @@ pub struct SnapshotTransfers {
     pub incoming: BTreeMap<NodeId, Incoming>,
     /// Number of snapshots received so far.
     pub received: u64,
+    /// The tick until which none is accepted, because the last one did not fit into the memory.
+    pub paused_until: u64,
+    /// By shard: the bytes of memory that the last snapshot for it has taken on its sender.
+    pub sizes: BTreeMap<u16, usize>,
 }
 
 impl SnapshotTransfers {
@@ -94,28 +100,34 @@ impl SnapshotTransfers {
     }
 }
 
-/// Builds a shard from the blocks of a snapshot, in memory and in a file.
+/// Builds a shard from the blocks of a snapshot: in memory, in a file, or both.
 pub struct Worker {
-    recovery: Recovery,
+    applied: AppliedState,
+    recovery: Option<Box<Recovery>>,
     writer: Option<SnapshotWriter>,
     keys: u64,
 }
 
 impl Worker {
-    /// A worker for the one shard in `meta`; without `files` it builds the shard in memory only.
+    /// A worker for the one shard in `meta`; without `files` it builds the shard in memory only, without the `seed`
+    /// of its hash tables in a file only.
     ///
     /// # Errors
     /// The file cannot be created.
-    pub fn new(files: Option<&Files>, seed: HashSeed, meta: &Meta) -> io::Result<Worker> {
+    pub fn new(files: Option<&Files>, seed: Option<HashSeed>, meta: &Meta) -> io::Result<Worker> {
         let part = &meta.parts[0];
-        let mut recovery = Recovery::new(part.shard, seed);
-        recovery.begin_load(part, part.keys.min(RESERVED_KEYS_MAX) as usize);
+        let recovery = seed.map(|seed| {
+            let mut recovery = Box::new(Recovery::new(part.shard, seed));
+            recovery.begin_load(part, part.keys.min(RESERVED_KEYS_MAX) as usize);
+            recovery
+        });
         let create = |files: &Files| {
             let name = files::snapshot_name(part.shard, part.applied.index);
             let (disk, key) = (Arc::clone(&files.disk), files.active_key());
             SnapshotWriter::create(disk, &name, key, &mut (files.entropy)(), &meta.encode())
         };
         Ok(Worker {
+            applied: part.applied,
             recovery,
             writer: files.map(create).transpose()?,
             keys: 0,
@@ -129,8 +141,9 @@ impl Worker {
     pub fn process(&mut self, shard: u16, blocks: Vec<Vec<u8>>) -> io::Result<()> {
         failpoint::reach(Point::BlocksReceived);
         for block in blocks {
-            let loaded = self.recovery.load(&block);
-            self.keys += loaded.map_err(io::Error::other)? as u64;
+            if let Some(recovery) = &mut self.recovery {
+                self.keys += recovery.load(&block).map_err(io::Error::other)? as u64;
+            }
             if let Some(writer) = &mut self.writer {
                 for (tag, block) in split_block(shard, block) {
                     writer.block(tag, &block)?;
@@ -144,14 +157,15 @@ impl Worker {
     ///
     /// # Errors
     /// Keys are missing, or the file cannot be written.
-    pub fn finish(mut self, keys: u64) -> io::Result<Recovery> {
-        if self.keys != keys {
+    pub fn finish(mut self, keys: u64) -> io::Result<Received> {
+        if self.recovery.is_some() && self.keys != keys {
             let text = format!("received {} of {keys} keys", self.keys);
             return Err(io::Error::other(text));
         }
         if let Some(writer) = self.writer.take() {
             writer.finish()?;
         }
-        Ok(self.recovery)
+        let in_file = Received::InFile(self.applied);
+        Ok(self.recovery.map_or(in_file, Received::Loaded))
     }
 }

@@ -1,24 +1,24 @@
 //! Messages of client-side caching: which keys a client has to remove from its cache.
 //!
 //! ```text
-//!   client ─ GET k ─▶ k is noted for the client ─▶ leader ─▶ reply ─────────────▶ client
-//!                     a change to k ─▶ replies that are pending ─▶ invalidate k ─▶ client
+//!   client ─ GET k ─▶ k is noted for the client ─▶ leader ─▶ reply ─▶ client
+//!   a change to k ─▶ invalidate k ─▶ the pending replies; after one that reads k: invalidate k
 //! ```
 //!
-//! A client must never keep a value that has changed. A read may be forwarded, and the news of a change may arrive
-//! before the reply that contains the former value. Therefore a key is noted when its read is requested, and a message
-//! follows all replies that are pending when it arises, also if another client gets it (REDIRECT). A blocking command
-//! does not delay messages: it may wait without end.
+//! A message precedes every reply that may depend on its change, so it is sent before all pending ones. One of those
+//! may still contain the former value. Therefore a key is noted when its read is requested, and such a reply is
+//! followed by the message once more. As in Redis, the message about a client's own write follows the reply to that.
 //!
 //! Changes are those of the shards that this node leads, and those that [other nodes](crate::cluster::broadcast)
 //! report. If such reports may be lost, every client has to empty its cache.
 //!
-//! Messages are sent at the end of a turn, so that none stands within a reply.
+//! Messages are sent while no session runs, so that none stands within a reply.
+
+use std::sync::Arc;
 
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
-use crate::command::table;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::wire::reply::{Reply, ReplyFormat};
@@ -32,39 +32,57 @@ use crate::node::clients::output;
 /// The channel of the messages to clients that use RESP2.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
-/// Notes that a client requests these keys, if it has enabled that.
+/// Notes that a client requests these keys, if it caches them.
 pub fn on_read<'k>(node: &mut Node, conn: ConnId, keys: impl Iterator<Item = &'k [u8]>) {
-    let client = node.clients.get(conn);
-    let tracking = client.and_then(|client| client.tracking.as_ref());
-    if tracking.is_some_and(|it| it.notes_reads()) {
-        keys.for_each(|key| node.listeners.tracking.on_read(conn, key));
+    let Some(client) = node.clients.get_mut(conn) else {
+        return;
+    };
+    let Some(tracking) = client
+        .tracking
+        .as_mut()
+        .filter(|it| it.notes_reads() || it.mode == Mode::Broadcast)
+    else {
+        return;
+    };
+    for key in keys {
+        tracking.on_requested(client.pending.queue.assigned(), key);
+        if tracking.notes_reads() {
+            node.listeners.tracking.on_read(conn, key);
+        }
     }
 }
 
-/// Notes the keys that a command or transaction of a client reads. A script counts when it has run, or when it is
-/// forwarded.
+/// Notes the keys that the next request of a client reads, and forgets those of the answered ones. A script counts when
+/// it has run, or when it is forwarded.
 pub fn on_request(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<'_>) {
-    let Some(client) = node.clients.get(conn) else {
+    let Some(client) = node.clients.get_mut(conn) else {
         return;
     };
-    if !client.tracking.as_ref().is_some_and(|it| it.notes_reads()) {
+    let Some(tracking) = &mut client.tracking else {
         return;
+    };
+    tracking.keep_requested(&client.pending.queue.pending());
+    let transaction = client
+        .transaction
+        .as_ref()
+        .filter(|_| spec.id == CommandId::Exec);
+    let queued = transaction.map(|transaction| Arc::clone(&transaction.queued));
+    on_command(node, conn, spec, args);
+    for args in queued
+        .iter()
+        .flat_map(|queued| queued.iter())
+        .map(OwnedArgs::args)
+    {
+        if let Some(spec) = resolve::command(args) {
+            on_command(node, conn, spec, args);
+        }
     }
-    let table = &mut node.listeners.tracking;
-    let mut note = |spec: &CommandSpec, args: Args<'_>| {
-        if spec.is(flag::READONLY) {
-            let positions = spec.keys.positions(args);
-            positions.for_each(|at| table.on_read(conn, args.at(at)));
-        }
-    };
-    note(spec, args);
-    if spec.id == CommandId::Exec {
-        let queued = client.transaction.iter().flat_map(|it| &it.queued);
-        for args in queued.map(OwnedArgs::args) {
-            if let Some(spec) = resolve::command(args) {
-                note(spec, args);
-            }
-        }
+}
+
+/// Notes the keys that one command of a client reads.
+pub fn on_command(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<'_>) {
+    if spec.is(flag::READONLY) {
+        on_read(node, conn, spec.keys.positions(args).map(|at| args.at(at)));
     }
 }
 
@@ -95,11 +113,11 @@ pub fn on_change(node: &mut Node, key: &[u8], writer: Writer) {
 }
 
 /// All keys of a shard that this node leads may have changed.
-pub fn on_all_changed(node: &mut Node) {
+pub fn on_all_changed(node: &mut Node, writer: Writer) {
     if let Some(peers) = &mut node.peers {
-        peers.broadcast.add_all_changed();
+        peers.broadcast.add_all_changed(writer);
     }
-    invalidate_all(node);
+    invalidate_all_by(node, writer);
 }
 
 /// Adds messages about a changed key.
@@ -122,7 +140,7 @@ pub fn invalidate(node: &mut Node, key: &[u8], writer: Writer) {
                 table.on_read(conn, key);
             }
         } else if tracking.mode != Mode::Broadcast {
-            tracking.add(Invalidation::Keys(vec![key.into()]));
+            tracking.add(Invalidation::Keys(vec![key.into()]), conn == writer.conn);
             table.with_messages.insert(conn);
         }
     }
@@ -130,18 +148,23 @@ pub fn invalidate(node: &mut Node, key: &[u8], writer: Writer) {
 
 /// Lets every client empty its cache.
 pub fn invalidate_all(node: &mut Node) {
+    invalidate_all_by(node, Writer::NONE);
+}
+
+/// Lets every client empty its cache, because of a command of this writer.
+pub fn invalidate_all_by(node: &mut Node, writer: Writer) {
     let table = &mut node.listeners.tracking;
     table.forget_all();
     for &conn in &table.clients {
         let client = node.clients.get_mut(conn);
         if let Some(tracking) = client.and_then(|client| client.tracking.as_mut()) {
-            tracking.add(Invalidation::All);
+            tracking.add(Invalidation::All, conn == writer.conn);
             table.with_messages.insert(conn);
         }
     }
 }
 
-/// At the end of each turn: sends the messages whose time has come.
+/// Sends the messages whose time has come: before replies that follow changes, and at the end of each turn.
 pub fn send(node: &mut Node, net: &mut Net<'_, Node>) {
     if node.listeners.tracking.is_empty() {
         return;
@@ -162,12 +185,27 @@ pub fn send(node: &mut Node, net: &mut Net<'_, Node>) {
             node.listeners.tracking.with_messages.insert(conn);
         }
         if !due.is_empty() {
-            // Replies that are finished, and precede the messages.
-            let mut corked = client.pending.queue.uncork();
-            output::send(&mut node.clients, net, conn, &mut corked, Vec::new());
+            send_due(node, net, conn, &due);
         }
-        due.iter()
-            .for_each(|message| send_message(node, net, conn, message));
+    }
+}
+
+/// Sends messages after the finished replies of their client and before its next ones, also on another connection.
+fn send_due(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, due: &[Invalidation]) {
+    let Some(client) = node.clients.get_mut(conn) else {
+        return;
+    };
+    let redirect = client.tracking.as_ref().map_or(0, |it| it.redirect);
+    let mut corked = client.pending.queue.uncork();
+    output::send(&mut node.clients, net, conn, &mut corked, Vec::new());
+    let other = node.clients.by_id(redirect).filter(|_| redirect != 0);
+    if other.is_some() {
+        net.send_now(conn);
+    }
+    due.iter()
+        .for_each(|message| send_message(node, net, conn, message));
+    if let Some(other) = other {
+        net.send_now(other);
     }
 }
 
@@ -180,7 +218,7 @@ fn limit_keys(node: &mut Node) {
             let client = node.clients.get_mut(conn);
             let tracking = client.and_then(|client| client.tracking.as_mut());
             if let Some(tracking) = tracking.filter(|it| it.mode != Mode::Broadcast) {
-                tracking.add(Invalidation::Keys(vec![key.clone()]));
+                tracking.add(Invalidation::Keys(vec![key.clone()]), true);
                 table.with_messages.insert(conn);
             }
         }
@@ -208,29 +246,42 @@ fn add_broadcasts(node: &mut Node) {
             let keys = keys.filter(|key| login.may_read(key)).cloned();
             let keys: Vec<Box<[u8]>> = keys.collect();
             if !keys.is_empty() {
-                tracking.add(Invalidation::Keys(keys));
+                tracking.add(
+                    Invalidation::Keys(keys),
+                    changed.values().all(|&writer| writer == conn),
+                );
                 table.with_messages.insert(conn);
             }
         }
     }
 }
 
-/// Gives the messages of this turn to a client their place among its replies.
+/// Gives the new messages to a client their places among its replies.
 fn place_new(node: &mut Node, conn: ConnId) {
     let Some(client) = node.clients.get_mut(conn) else {
         return;
     };
-    let blocked = node.waiting.blocked.commands.get(&conn);
-    let waiting = blocked.map(|it| it.reply).or(client.pending.wait);
-    // XREAD returns what has changed.
-    let reads = blocked.filter(|it| table::spec(it.reply.command).is(flag::READONLY));
-    let awaited = reads.map_or_else(Vec::new, |it| it.args.args().iter().collect());
-    let after = match waiting {
-        Some(reply) => reply.number,
-        None => client.pending.queue.assigned(),
+    let Some(tracking) = client.tracking.as_mut().filter(|it| it.has_new()) else {
+        return;
     };
-    if let Some(tracking) = &mut client.tracking {
-        tracking.place_new(after, &awaited);
+    // A blocking command delays no message: it may wait without end.
+    let blocked = node.waiting.blocked.commands.get(&conn).map(|it| it.ticket);
+    let queue = &mut client.pending.queue;
+    let own_after = blocked
+        .or(client.pending.wait)
+        .map_or(queue.assigned(), |it| it.number);
+    tracking.keep_requested(&queue.pending());
+    for (number, key) in tracking.place_new(own_after) {
+        let message = Invalidation::Keys(vec![key]);
+        match tracking.redirect {
+            0 => encode(
+                queue.following(number),
+                client.modes.format,
+                false,
+                &message,
+            ),
+            _ => tracking.place(number + 1, message),
+        }
     }
 }
 
@@ -249,7 +300,7 @@ fn send_message(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, message:
     let redirect = client.tracking.as_ref().map_or(0, |it| it.redirect);
     let receiver = match redirect {
         0 => Some(client),
-        id => receiver(&node.clients, id),
+        id => receiver(&node.clients, id).filter(|it| !net.is_disconnecting_of(it.conn)),
     };
     let mut out = Vec::new();
     let to = receiver.map_or(conn, |receiver| receiver.conn);

@@ -1,5 +1,6 @@
 //! MONITOR: every command as it runs, for the clients that asked for it.
 
+use crate::command::id::CommandId;
 use crate::command::redaction::redact;
 use crate::command::spec::{CommandSpec, flag};
 use crate::wire::quote;
@@ -10,13 +11,18 @@ use crate::node::clients::client::ClientAddress;
 use crate::node::context::Context;
 
 /// Sends a command to all monitors: `1339518083.107412 [0 127.0.0.1:60866] "keys" "*"`. As in Redis,
-/// administrative commands are left out.
+/// administrative commands are left out. So are the questions of a balancer, and a command that was reported at its
+/// first run.
 pub fn report(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) {
-    if ctx.node.listeners.monitors.is_empty() || spec.is(flag::ADMIN) {
+    if ctx.node.listeners.monitors.is_empty() || spec.is(flag::ADMIN) || !ctx.request.tally.counts()
+    {
         return;
     }
-    let at_ms = ctx.node.engine.unix_ms();
-    let (seconds, micros) = (at_ms / 1000, at_ms % 1000 * 1000);
+    if matches!(spec.id, CommandId::Info | CommandId::ClusterSlots) && ctx.client().modes.is_watch {
+        return;
+    }
+    let unix_us = ctx.node.engine.unix_us(ctx.net.clock());
+    let (seconds, micros) = (unix_us / 1_000_000, unix_us % 1_000_000);
     let in_script = ctx.in_script;
     let address = match &ctx.client().connection.peer {
         _ if in_script => "lua".to_owned(),

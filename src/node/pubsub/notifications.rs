@@ -21,6 +21,7 @@ use super::tracking::Writer;
 use crate::node::Node;
 use crate::node::clients::client::Clients;
 use crate::node::clients::held::Notice;
+use crate::node::clients::transaction::Watcher;
 use crate::node::context::Context;
 use crate::node::pubsub;
 
@@ -29,7 +30,7 @@ use crate::node::pubsub;
 pub fn collect(node: &mut Node, writer: Writer) {
     if std::mem::take(&mut node.engine.changes.has_flushed) {
         node.waiting.blocked.queues.on_all_changed();
-        node.listeners.notices.push(Notice::AllChanged);
+        node.listeners.notices.push(Notice::AllChanged(writer));
         for databases in std::mem::take(&mut node.engine.changes.swaps) {
             on_swap(node, databases);
         }
@@ -47,7 +48,7 @@ pub fn collect(node: &mut Node, writer: Writer) {
         if effect.is_modified() && !listeners.watches.is_empty() && has_existed() {
             listeners
                 .watches
-                .on_change(&key, |conn| break_watch(clients, conn));
+                .on_change(&key, |watcher| break_watch(clients, watcher));
         }
         if listeners.wants_changes {
             let has_writer = !effect.has(Event::Expired) && !effect.has(Event::Evicted);
@@ -70,7 +71,7 @@ pub fn invalidate(node: &mut Node, notices: &[Notice]) {
             Notice::Changed((_, key), effect, writer) if effect.is_modified() => {
                 invalidation::on_change(node, key, *writer);
             }
-            Notice::AllChanged => invalidation::on_all_changed(node),
+            Notice::AllChanged(writer) => invalidation::on_all_changed(node, *writer),
             Notice::Changed(..) | Notice::Fields(_) | Notice::Published(..) => {}
         }
     }
@@ -112,7 +113,7 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, notices: &[Notice]) {
                     send_event(ctx, event, key, names.map(|(_, names)| names.args()));
                 }
             }
-            Notice::Fields(_) | Notice::AllChanged => {}
+            Notice::Fields(_) | Notice::AllChanged(_) => {}
         }
     }
 }
@@ -163,12 +164,16 @@ pub fn break_watches(node: &mut Node, has_changed: impl Fn(&Node, &DbKey) -> boo
     {
         node.listeners
             .watches
-            .on_change(&key, |conn| break_watch(&mut node.clients, conn));
+            .on_change(&key, |watcher| break_watch(&mut node.clients, watcher));
     }
 }
 
-fn break_watch(clients: &mut Clients, conn: ConnId) {
-    if let Some(client) = clients.get_mut(conn) {
+/// Shows a broken watch in CLIENT LIST.
+fn break_watch(clients: &mut Clients, watcher: Watcher) {
+    if let Some(client) = clients
+        .get_mut(watcher.conn)
+        .filter(|it| it.id == watcher.id)
+    {
         client.watched.is_broken = true;
     }
 }

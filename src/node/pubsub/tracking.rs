@@ -7,8 +7,8 @@
 //!
 //! The keys of a closed connection are forgotten when they change, or when the table is full.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::{Bound, Range};
 
 use crate::reactor::id::ConnId;
 
@@ -79,8 +79,10 @@ pub struct ClientTracking {
     pub is_redirect_broken: bool,
     /// Its prefixes in the mode [`Broadcast`](Mode::Broadcast).
     pub prefixes: BTreeSet<Box<[u8]>>,
-    /// Messages of this turn.
-    new: Vec<Invalidation>,
+    /// Messages that have no place yet, each with whether the client has made the change itself.
+    new: Vec<(Invalidation, bool)>,
+    /// The keys that pending requests read, each after the number of the reply.
+    requested: VecDeque<(u64, Box<[u8]>)>,
     /// Earlier ones, by the number of the first reply that may follow them.
     waiting: BTreeMap<u64, Vec<Invalidation>>,
     /// Bytes of all these.
@@ -98,40 +100,70 @@ impl ClientTracking {
         }
     }
 
-    /// Adds a message.
-    pub fn add(&mut self, invalidation: Invalidation) {
-        if self.new.last() == Some(&Invalidation::All) && invalidation == Invalidation::All {
+    /// A request whose reply gets this number reads a key.
+    pub fn on_requested(&mut self, number: u64, key: &[u8]) {
+        self.requested.push_back((number, key.into()));
+    }
+
+    /// Forgets the keys of all requests except those whose replies have these numbers.
+    pub fn keep_requested(&mut self, pending: &Range<u64>) {
+        let is_over = |(number, _): &mut (u64, _)| !pending.contains(number);
+        while self.requested.pop_front_if(is_over).is_some() {}
+        while self.requested.pop_back_if(is_over).is_some() {}
+    }
+
+    /// Adds a message. `is_own`: the client has made the change itself.
+    pub fn add(&mut self, invalidation: Invalidation, is_own: bool) {
+        let message = (invalidation, is_own);
+        if message.0 == Invalidation::All && self.new.last() == Some(&message) {
             return;
         }
-        self.bytes += invalidation.bytes();
-        self.new.push(invalidation);
+        self.bytes += message.0.bytes();
+        self.new.push(message);
         if self.bytes > MESSAGE_BYTES_MAX {
             self.waiting.clear();
-            (self.new, self.bytes) = (vec![Invalidation::All], 0);
+            (self.new, self.bytes) = ([false, true].map(|it| (Invalidation::All, it)).into(), 0);
         }
     }
 
-    /// Lets the messages of this turn follow the replies before the number `after`. If the reply with that number will
-    /// contain what the client reads from the keys `awaited`, messages about them are sent after it once more.
-    pub fn place_new(&mut self, after: u64, awaited: &[&[u8]]) {
-        let new = std::mem::take(&mut self.new);
-        if new.is_empty() {
-            return;
+    /// Lets the new messages precede all pending replies, or follow those before the number `own_after` if they are
+    /// about the client's own changes. Returns the keys that later replies may contain with their former values, each
+    /// after the number of that reply: it must be followed by another message.
+    pub fn place_new(&mut self, own_after: u64) -> Vec<(u64, Box<[u8]>)> {
+        let (mut changed, mut all_from) = (BTreeMap::new(), u64::MAX);
+        let place = |is_own: bool| if is_own { own_after } else { 0 };
+        for (message, is_own) in self.new.iter().filter(|_| !self.requested.is_empty()) {
+            match message {
+                Invalidation::All => all_from = all_from.min(place(*is_own)),
+                Invalidation::Keys(keys) => keys.iter().for_each(|key| {
+                    let from = changed.entry(key).or_insert(u64::MAX);
+                    *from = place(*is_own).min(*from);
+                }),
+            }
         }
-        let is_among = |key: &[u8]| {
-            new.iter().any(|message| match message {
-                Invalidation::Keys(keys) => keys.iter().any(|it| **it == *key),
-                Invalidation::All => true,
-            })
+        let is_outdated = |(number, key): &(u64, Box<[u8]>)| {
+            *number
+                >= changed
+                    .get(key)
+                    .map_or(all_from, |&from| from.min(all_from))
         };
-        let repeated = awaited.iter().filter(|key| is_among(key));
-        let repeated: Vec<Box<[u8]>> = repeated.map(|&key| key.into()).collect();
-        if !repeated.is_empty() {
-            let repeated = Invalidation::Keys(repeated);
-            self.bytes += repeated.bytes();
-            self.waiting.entry(after + 1).or_default().push(repeated);
+        let (outdated, others): (Vec<_>, Vec<_>) = self.requested.drain(..).partition(is_outdated);
+        self.requested = others.into();
+        for (message, is_own) in std::mem::take(&mut self.new) {
+            self.waiting.entry(place(is_own)).or_default().push(message);
         }
-        self.waiting.entry(after).or_default().extend(new);
+        outdated
+    }
+
+    /// Whether messages have no place yet.
+    pub fn has_new(&self) -> bool {
+        !self.new.is_empty()
+    }
+
+    /// Lets a message follow the replies before the number `after`.
+    pub fn place(&mut self, after: u64, message: Invalidation) {
+        self.bytes += message.bytes();
+        self.waiting.entry(after).or_default().push(message);
     }
 
     /// Takes the messages that may be sent before the reply with this number.
@@ -331,15 +363,15 @@ mod tests {
     }
 
     #[test]
-    fn messages_follow_the_replies_that_were_pending() {
+    fn messages_about_own_changes_follow_the_replies_that_were_pending() {
         let mut client = ClientTracking::default();
-        client.add(keys(&["a"]));
-        client.place_new(3, &[]);
-        client.add(keys(&["b"]));
-        client.place_new(5, &[]);
+        client.add(keys(&["a"]), true);
+        client.place_new(3);
+        client.add(keys(&["b"]), true);
+        client.place_new(5);
         assert_eq!(client.take_before(2), []);
         assert_eq!(client.take_before(3), [keys(&["a"])]);
-        client.place_new(7, &[]);
+        client.place_new(7);
         assert_eq!(client.take_before(4), []);
         assert!(client.is_waiting());
         assert_eq!(client.take_before(5), [keys(&["b"])]);
@@ -347,27 +379,32 @@ mod tests {
     }
 
     #[test]
-    fn messages_about_awaited_keys_are_repeated_after_the_reply() {
+    fn other_messages_come_first_and_are_repeated_after_each_pending_read_of_their_keys() {
         let mut client = ClientTracking::default();
-        client.add(keys(&["a", "s"]));
-        client.place_new(3, &[b"XREAD", b"s"]);
-        assert_eq!(client.take_before(3), [keys(&["a", "s"])]);
-        client.add(keys(&["b"]));
-        client.place_new(3, &[b"XREAD", b"s"]);
-        assert_eq!(client.take_before(3), [keys(&["b"])]);
-        assert_eq!(client.take_before(4), [keys(&["s"])]);
+        for (number, key) in [(0, b"s"), (1, b"s"), (2, b"t"), (3, b"s"), (4, b"a")] {
+            client.on_requested(number, key);
+        }
+        client.keep_requested(&(1..4));
+        client.add(keys(&["a", "s"]), false);
+        assert_eq!(
+            client.place_new(4),
+            [(1, b"s"[..].into()), (3, b"s"[..].into())]
+        );
+        assert_eq!(client.take_before(1), [keys(&["a", "s"])]);
+        client.add(Invalidation::All, false);
+        assert_eq!(client.place_new(4), [(2, b"t"[..].into())]);
     }
 
     #[test]
-    fn too_many_keys_are_replaced_by_all() {
+    fn too_many_keys_are_replaced_by_all_before_and_after_the_pending_replies() {
         let mut client = ClientTracking::default();
         let key = "k".repeat(MESSAGE_BYTES_MAX / 2);
-        client.add(keys(&[&key]));
-        client.place_new(1, &[]);
-        client.add(keys(&[&key]));
-        client.add(Invalidation::All);
-        client.place_new(2, &[]);
-        assert_eq!(client.take_before(1), []);
+        client.add(keys(&[&key]), true);
+        client.place_new(1);
+        client.add(keys(&[&key]), true);
+        client.add(Invalidation::All, true);
+        client.place_new(2);
+        assert_eq!(client.take_before(1), [Invalidation::All]);
         assert_eq!(client.take_before(2), [Invalidation::All]);
         assert!(!client.is_waiting());
     }

@@ -78,6 +78,7 @@ pub fn submit(ctx: &mut Context<'_, '_, '_>, text: &[u8]) -> Flow {
         "format": format,
         "db": client.modes.db,
         "readers": readers(&client.connection.login),
+        "may_write": client.connection.login.may_write(),
         "tables": tables,
     });
     let query = Query {

@@ -29,6 +29,9 @@ const AHEAD_BYTES_MAX: usize = 1 << 20;
 const INLINE_BYTES_MAX: usize = 32 << 10;
 /// The error if this node does not lead the shard, or has lost the replica in between.
 pub const MOVED: &str = "TRYAGAIN another node leads the shard";
+/// The error of a scan that cannot keep the old values of changed keys.
+const NO_MEMORY: &str =
+    "OOM the node has no memory for the old values of keys that change during the query";
 
 /// REPL SQL FETCH: the next columns; an empty string after the last ones.
 pub fn fetch(ctx: &mut Context<'_, '_, '_>) -> Flow {
@@ -47,12 +50,12 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
         return;
     };
     let is_idle = scan.converter.is_some() && !scan.is_scheduled;
-    let has_more = !scan.is_complete && !scan.is_lost;
+    let has_more = !scan.is_complete && scan.loss.is_none();
     if scan.is_awaited && (!scan.batches.is_empty() || is_idle && !has_more) {
         scan.is_awaited = false;
-        let result = match scan.is_lost {
-            true => TaskResult::Error(MOVED.to_owned()),
-            false => TaskResult::Bulk(scan.batches.pop_front().unwrap_or_default()),
+        let result = match scan.loss {
+            Some(error) => TaskResult::Error(error.to_owned()),
+            None => TaskResult::Bulk(scan.batches.pop_front().unwrap_or_default()),
         };
         net.post(conn, Message::Done(result));
     }
@@ -67,7 +70,12 @@ fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
         return;
     };
     scan.is_scheduled = false;
-    let Some(mut converter) = scan.converter.take_if(|_| !scan.is_lost) else {
+    let keyspace = &mut cx.app.engine.keyspace;
+    if scan.loss.is_none() && keyspace.has_snapshot_failed(scan.shard) {
+        keyspace.abandon_snapshot(scan.shard);
+        scan.loss = Some(NO_MEMORY);
+    }
+    let Some(mut converter) = scan.converter.take_if(|_| scan.loss.is_none()) else {
         return advance(cx.app, &mut cx.net, conn);
     };
     let (block, is_last) = cx.app.engine.keyspace.next_scan_block(scan.shard);
@@ -89,7 +97,7 @@ fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
 
 /// Ends a scan that may be incomplete.
 pub fn abandon(node: &mut Node, scan: &Scan) {
-    if !scan.is_complete && !scan.is_lost {
+    if !scan.is_complete && scan.loss.is_none() {
         node.engine.keyspace.abandon_snapshot(scan.shard);
     }
 }
@@ -98,5 +106,5 @@ pub fn abandon(node: &mut Node, scan: &Scan) {
 pub fn forget(node: &mut Node, shard: u16) {
     let scans = node.waiting.queries.scans();
     let on_shard = scans.filter(|scan| scan.shard == shard && !scan.is_complete);
-    on_shard.for_each(|scan| scan.is_lost = true);
+    on_shard.for_each(|scan| scan.loss = Some(MOVED));
 }

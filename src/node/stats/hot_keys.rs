@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::spec::CommandSpec;
-use crate::node::process;
+use crate::machine::usage;
 use crate::reactor::timer::Nanos;
 use crate::slot;
 use crate::wire::request::Args;
@@ -102,7 +102,7 @@ impl HotKeys {
             total: [0; 2],
             selected: [0; 2],
             sampled: [0; 2],
-            started: (now, process::cpu_seconds()),
+            started: (now, usage::cpu_seconds()),
             stopped: None,
             rng: fastrand::Rng::with_seed(now),
         }
@@ -129,14 +129,12 @@ impl HotKeys {
     /// Stops it, unless it has stopped before.
     pub fn stop(&mut self, now: Nanos) {
         self.stopped
-            .get_or_insert_with(|| (now, process::cpu_seconds()));
+            .get_or_insert_with(|| (now, usage::cpu_seconds()));
     }
 
     /// Its duration, and the user and system CPU time of the process during it, in milliseconds.
     pub fn elapsed_ms(&self, now: Nanos) -> [u64; 3] {
-        let (end, cpu) = self
-            .stopped
-            .unwrap_or_else(|| (now, process::cpu_seconds()));
+        let (end, cpu) = self.stopped.unwrap_or_else(|| (now, usage::cpu_seconds()));
         let (start, before) = self.started;
         let ms = |seconds: f64| (seconds * 1e3) as u64;
         [

@@ -8,6 +8,9 @@ use crate::node::{Node, Stopping};
 /// Longest text with the load of another node.
 const STATE_BYTES_MAX: usize = 512;
 
+/// Ticks without a leader that answers, after which the node is not ready: longer than an election.
+const LEADERLESS_TICKS_MAX: u64 = 30;
+
 impl Node {
     /// Takes the sample of a second.
     pub fn take_sample(&mut self) {
@@ -63,6 +66,9 @@ impl Node {
                 .is_some_and(|health| health.shards_without_majority > 0 || health.is_isolated) =>
             {
                 Some("a shard lacks a majority of its replicas".to_owned())
+            }
+            () if health.is_some_and(|health| health.leaderless_ticks > LEADERLESS_TICKS_MAX) => {
+                Some("the leader of a shard cannot be reached".to_owned())
             }
             () => None,
         }

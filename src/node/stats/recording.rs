@@ -4,11 +4,11 @@ use crate::command::id::CommandId;
 use crate::command::redaction::redact;
 use crate::command::spec::{CommandSpec, flag};
 use crate::node::Node;
-use crate::node::context::Context;
+use crate::node::context::{Context, Tally};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::latency::Spike;
-use super::slowlog::{LogType, SlowCommand, shorten};
+use super::slowlog::{LogType, SlowCommand, shorten_to};
 
 /// Spikes kept for each event.
 const SPIKES_MAX: usize = 160;
@@ -46,7 +46,10 @@ impl Context<'_, '_, '_> {
     /// Counts a command that ran as part of the present run.
     #[inline]
     pub fn count(&mut self, command: CommandId) {
-        let command = (command, self.forwarded.is_none());
+        let Tally::First { is_own } = self.request.tally else {
+            return;
+        };
+        let command = (command, is_own);
         if self.node.metrics.run.command != Some(command) {
             self.end_run();
             self.node.metrics.run.command = Some(command);
@@ -81,11 +84,15 @@ pub fn slow_command(
     args: Args<'_>,
     amount: u64,
 ) {
-    let client = ctx.client();
-    let (address, client_name) = (client.connection.peer.to_string(), client.name().to_vec());
+    let (clients, conn) = (&ctx.node.clients, ctx.conn);
+    let client_name = clients
+        .get(conn)
+        .map_or_else(Vec::new, |client| client.name().to_vec());
+    let address = clients.address_of(conn);
     let at_seconds = (ctx.node.engine.unix_ms() / 1000).cast_signed();
     let redacted = redact(spec, args);
     let args = redacted.as_ref().map_or(args, OwnedArgs::args);
+    let args = shorten_to(args, ctx.node.metrics.command_logs.kept);
     let log = &mut ctx.node.metrics.command_logs[kind];
     let id = log.next_id;
     log.next_id += 1;
@@ -93,7 +100,7 @@ pub fn slow_command(
         id,
         at_seconds,
         amount,
-        args: shorten(args),
+        args,
         address,
         client_name,
     });

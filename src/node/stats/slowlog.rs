@@ -1,5 +1,4 @@
-//! The slow log and the logs of large requests and replies: the latest such commands, with at most [`ARGS_MAX`]
-//! arguments of [`ARG_BYTES_MAX`] bytes each.
+//! The slow log and the logs of large requests and replies: the latest such commands, shortened.
 
 use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
@@ -7,8 +6,8 @@ use std::ops::{Index, IndexMut};
 use crate::config::values::Values;
 use crate::wire::request::{Args, OwnedArgs};
 
-const ARGS_MAX: usize = 32;
-const ARG_BYTES_MAX: usize = 128;
+/// The arguments that are kept of a command by default, and the bytes of each.
+const KEPT: (usize, usize) = (32, 128);
 
 /// A slow or large command.
 #[derive(Debug)]
@@ -55,6 +54,8 @@ pub struct CommandLogs {
     pub request_bytes: usize,
     /// The size from which a reply is large.
     pub reply_bytes: usize,
+    /// The arguments that an entry keeps, and the bytes of each.
+    pub kept: (usize, usize),
 }
 
 impl Default for CommandLogs {
@@ -63,6 +64,7 @@ impl Default for CommandLogs {
             logs: Default::default(),
             request_bytes: usize::MAX,
             reply_bytes: usize::MAX,
+            kept: KEPT,
         }
     }
 }
@@ -73,6 +75,10 @@ impl CommandLogs {
         let number = |name| values.get(name).parse().unwrap_or(usize::MAX);
         self.request_bytes = number("commandlog-request-larger-than");
         self.reply_bytes = number("commandlog-reply-larger-than");
+        self.kept = (
+            number("slowlog-entry-max-argc"),
+            number("slowlog-entry-max-string-len"),
+        );
         self[LogType::Slow].len_max = number("slowlog-max-len");
         self[LogType::LargeRequest].len_max = number("commandlog-large-request-max-len");
         self[LogType::LargeReply].len_max = number("commandlog-large-reply-max-len");
@@ -93,23 +99,28 @@ impl IndexMut<LogType> for CommandLogs {
     }
 }
 
-/// The arguments as the slow log keeps them.
+/// The arguments as the slow log keeps them by default.
 pub fn shorten(args: Args<'_>) -> OwnedArgs {
-    let kept = match args.len() > ARGS_MAX {
-        true => ARGS_MAX - 1,
+    shorten_to(args, KEPT)
+}
+
+/// At most this many arguments, with this many bytes each.
+pub fn shorten_to(args: Args<'_>, (args_max, bytes_max): (usize, usize)) -> OwnedArgs {
+    let kept = match args.len() > args_max {
+        true => args_max - 1,
         false => args.len(),
     };
     let kept_args = args.take(kept);
     let bytes = kept_args
         .iter()
-        .map(|argument| argument.len().min(ARG_BYTES_MAX));
-    let mut short = OwnedArgs::with_capacity(args.len().min(ARGS_MAX), bytes.sum());
+        .map(|argument| argument.len().min(bytes_max));
+    let mut short = OwnedArgs::with_capacity(args.len().min(args_max), bytes.sum());
     for argument in kept_args.iter() {
-        match argument.len().checked_sub(ARG_BYTES_MAX) {
+        match argument.len().checked_sub(bytes_max) {
             None | Some(0) => short.push(argument),
             Some(more) => {
                 let tail = format!("... ({more} more bytes)");
-                short.push(&[&argument[..ARG_BYTES_MAX], tail.as_bytes()].concat());
+                short.push(&[&argument[..bytes_max], tail.as_bytes()].concat());
             }
         }
     }

@@ -89,11 +89,11 @@ impl Node {
     }
 
     /// A digest of the live keys of a shard as of the last applied time stamp. Replicas that have applied the same
-    /// entries return the same digest. `None` without a replica, and while it has uncommitted writes.
+    /// entries return the same digest. `None` without a replica, and while it is loaded or has uncommitted writes.
     pub fn digest(&self, shard: u16) -> Option<u64> {
         let mut replicas = self.engine.keyspace.replicas();
         let shard =
             replicas.find(|replica| replica.number() == shard && !replica.has_uncommitted())?;
-        Some(shard.store().digest(shard.applied().at_ms))
+        (!shard.is_loading()).then(|| shard.store().digest(shard.applied().at_ms))
     }
 }

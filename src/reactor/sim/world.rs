@@ -20,7 +20,8 @@
 //! Connection attempts are repeated and time out in the same way.
 //!
 //! Modules: [`socket`] implements the operations of a backend, [`faults`] the injected faults, [`clock`] the monotonic
-//! clock of a node, [`queue`] the event queue, [`sockets`] the table of sockets.
+//! clock of a node, [`queue`] the event queue, [`sockets`] the table of sockets, [`threads`] the time of turns and
+//! jobs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::ErrorKind;
@@ -41,6 +42,7 @@ mod faults;
 mod queue;
 mod socket;
 mod sockets;
+mod threads;
 
 /// A scheduled event.
 pub(super) enum Event {
@@ -86,6 +88,9 @@ pub(super) struct Link {
     pub(super) loss_percent: u8,
 }
 
+/// Threads of the pool, as in the process of a node.
+const POOL_THREADS: usize = 2;
+
 /// Retransmission timeout.
 const RETRANSMIT_NANOS: Nanos = 200_000_000;
 
@@ -121,8 +126,6 @@ struct Socket {
     fin_out: bool,
     /// Earliest time of the next delivery to this socket, because each direction keeps its order.
     not_before: Nanos,
-    /// When what a cut has held is retransmitted. What was sent during the cut arrives after it.
-    resumes_at: Nanos,
     /// A write was short or blocked: a writable edge must follow.
     blocked: bool,
     /// Edges since the last poll.
@@ -147,6 +150,15 @@ pub(super) struct Node {
     pub(super) job_delay_max_ns: Option<Nanos>,
     /// What is added to the random delay of each job on the disk thread.
     pub(super) disk_delay_ns: Nanos,
+    /// When each thread of its pool is no longer blocked.
+    pool_free_at: [Nanos; POOL_THREADS],
+    /// How long its next job blocks a thread.
+    next_job_blocks_ns: Nanos,
+    /// Maximum time between two readings of its clock in a turn.
+    pub(super) step_time_max_ns: Nanos,
+    pub(super) is_in_turn: bool,
+    /// The network time at which its last turn ends, if turns take time.
+    pub(super) busy_until: Nanos,
     pub(super) is_paused: bool,
     /// End of the current stall.
     stalled_until: Option<Nanos>,
@@ -165,6 +177,8 @@ pub(super) struct World {
     pub(super) faults: Faults,
     pub(super) nodes: Vec<Node>,
     pub(super) names: BTreeMap<String, Vec<SocketAddr>>,
+    /// After how long a lookup fails, while the name server is silent.
+    pub(super) lookup_timeout_ns: Option<Nanos>,
     pub(super) trace: u64,
     queue: Queue,
     sockets: Sockets,
@@ -206,6 +220,7 @@ impl World {
             faults,
             nodes: Vec::new(),
             names: BTreeMap::new(),
+            lookup_timeout_ns: None,
             trace: seed,
             queue: Queue::default(),
             sockets: Sockets::default(),
@@ -232,6 +247,11 @@ impl World {
             disk_free_at: 0,
             job_delay_max_ns: None,
             disk_delay_ns: 0,
+            pool_free_at: [0; POOL_THREADS],
+            next_job_blocks_ns: 0,
+            step_time_max_ns: 0,
+            is_in_turn: false,
+            busy_until: 0,
             is_paused: false,
             stalled_until: None,
             is_off: false,
@@ -249,6 +269,10 @@ impl World {
     }
 
     // Time.
+
+    pub(super) fn set_resolution(&mut self, resolution_ns: Nanos) {
+        self.queue.resolution_ns = resolution_ns;
+    }
 
     /// Time of the next event.
     pub(super) fn next_at(&self) -> Option<Nanos> {
@@ -310,7 +334,8 @@ impl World {
     /// Schedules a delivery to `to`, after earlier ones.
     fn deliver(&mut self, to: Raw, event: Event) {
         let from = self.sender(&event);
-        let mut at = self.now + self.delay_of(from, self.owner(to));
+        let sent_at = from.map_or(self.now, |node| self.now_of(node));
+        let mut at = sent_at + self.delay_of(from, self.owner(to));
         if let Some(sock) = self.sockets.get_mut(to) {
             at = at.max(sock.not_before);
             sock.not_before = at;
@@ -329,15 +354,6 @@ impl World {
     // Events.
 
     fn process(&mut self, event: Event) -> Option<(usize, Job)> {
-        // First, also on a link that is cut again: earlier data are still to be retransmitted.
-        let receiver = receiver(&event).and_then(|raw| self.sockets.get(raw));
-        if let Some(at) = receiver
-            .map(|sock| sock.resumes_at)
-            .filter(|at| *at > self.now)
-        {
-            self.queue.push(at, event);
-            return None;
-        }
         if let Some(why) = self.blocked_by(&event) {
             self.count(why);
             self.held.push((self.now, event));
@@ -399,10 +415,7 @@ impl World {
     }
 
     fn arrive(&mut self, from: Raw, to: Raw, bytes: &[u8]) {
-        let sum = bytes.iter().fold(bytes.len() as u64, |sum, byte| {
-            sum.wrapping_mul(31).wrapping_add(u64::from(*byte))
-        });
-        self.hash_event(1, to, sum);
+        self.hash_event(1, to, crc32c::crc32c(bytes).into());
         let is_off = self.is_off(to);
         match self.sockets.get_mut(to) {
             Some(sock) if sock.state == State::Up && sock.peer.is_some() => {

@@ -216,7 +216,11 @@ pub fn set_user(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         Ok(name) if user::is_name(name.as_bytes()) => name,
         _ => return ctx.error("ERR Usernames can't contain spaces or null characters"),
     };
-    let words: Vec<&[u8]> = args.skip(3).iter().collect();
+    let mut words: Vec<&[u8]> = args.skip(3).iter().collect();
+    if ctx.node.config.options.config_users.has_all_channels {
+        let is_known = name == DEFAULT || ctx.node.catalog.latest().users.contains_key(name);
+        words = user::with_all_channels(&words, !is_known);
+    }
     let rules = match user::join_selectors(&words) {
         Ok(rules) => rules,
         Err(begin) => {
@@ -282,8 +286,7 @@ pub fn delete_users(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         .filter(|name| users.remove(*name).is_some())
         .collect();
     if deleted.is_empty() {
-        ctx.reply.int(0);
-        return Flow::Continue;
+        return catalog::delete_no_user(ctx);
     }
     let mut request = frames::command(&[b"REPL", b"DELUSER"]);
     deleted

@@ -8,6 +8,7 @@ use crate::command::id::CommandId;
 use crate::command::table;
 use crate::exec::command::NO_CLUSTER;
 use crate::node::Node;
+use crate::node::clients::client::Labels;
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::peers::Peers;
 use crate::slot;
@@ -59,15 +60,25 @@ pub fn info(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     });
 }
 
-/// CLUSTER NODES.
-pub fn nodes(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    // This library sends it to every server, and a reply overrides the mode that it has read from INFO.
-    let is_stack_exchange = |label: &Vec<u8>| memchr::memmem::find(label, b"SE.Redis").is_some();
+/// Whether the client is to see one server, and has a library that sends this command to every server: a reply would
+/// override the mode in INFO.
+fn is_probe(it: &Observer<'_, '_>, is_library: impl FnOnce(&Labels) -> bool) -> bool {
     let client = it.node.clients.get(it.conn);
     let labels = client.and_then(|client| client.connection.labels.as_deref());
-    if labels.is_some_and(|it| is_stack_exchange(&it.library) || is_stack_exchange(&it.name))
-        && !it.node.shows_cluster(it.conn)
-    {
+    labels.is_some_and(is_library) && !it.node.shows_cluster(it.conn)
+}
+
+/// Whether the library is rueidis, or its fork valkey-go.
+fn is_rueidis(labels: &Labels) -> bool {
+    matches!(&labels.library[..], b"rueidis" | b"valkey")
+}
+
+/// CLUSTER NODES.
+pub fn nodes(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
+    let is_stack_exchange = |label: &[u8]| memchr::memmem::find(label, b"SE.Redis").is_some();
+    if is_probe(it, |it| {
+        is_stack_exchange(&it.library) || is_stack_exchange(&it.name)
+    }) {
         return reply.error(NO_CLUSTER);
     }
     let at_ms = it.node.engine.unix_ms();
@@ -78,12 +89,18 @@ pub fn nodes(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 
 /// CLUSTER SHARDS.
 pub fn shards(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    report(it, reply, |view, _, reply| view.shards(reply));
+    match is_probe(it, is_rueidis) {
+        true => reply.error(NO_CLUSTER),
+        false => report(it, reply, |view, _, reply| view.shards(reply)),
+    }
 }
 
 /// CLUSTER SLOTS.
 pub fn slots(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    report(it, reply, |view, _, reply| view.slots(reply));
+    match is_probe(it, is_rueidis) {
+        true => reply.error(NO_CLUSTER),
+        false => report(it, reply, |view, _, reply| view.slots(reply)),
+    }
 }
 
 /// CLUSTER KEYSLOT key.

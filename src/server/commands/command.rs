@@ -4,7 +4,7 @@ use crate::command::glob::Glob;
 use crate::command::parse::{self, SYNTAX};
 use crate::command::rows::ROWS;
 use crate::command::spec::{CommandSpec, Group, Keys};
-use crate::command::{docs, resolve, table};
+use crate::command::{key_access, resolve, table};
 use crate::node::context::Observer;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -44,8 +44,9 @@ fn write_spec(reply: &mut Reply<'_>, spec: &'static CommandSpec) {
     let flags: Vec<&str> = spec.flag_names().collect();
     reply.set(flags.len());
     flags.into_iter().for_each(|flag| reply.simple(flag));
-    let keys = docs::positions_of_slots(spec);
-    for position in [keys.first, keys.last, keys.step] {
+    let keys = spec.routing_arguments();
+    let step = if keys.first == 0 { 0 } else { keys.step };
+    for position in [keys.first, keys.last, step] {
         reply.int(position.into());
     }
     let categories = spec.categories();
@@ -53,9 +54,10 @@ fn write_spec(reply: &mut Reply<'_>, spec: &'static CommandSpec) {
     categories
         .into_iter()
         .for_each(|category| reply.simple(category));
-    let tips = docs::tips(spec.id);
-    reply.set(tips.len());
-    tips.iter().for_each(|tip| reply.bulk(tip.as_bytes()));
+    reply.set(spec.tips.len());
+    for tip in spec.tips {
+        reply.bulk(tip.name().as_bytes());
+    }
     key_specifications::write(spec, reply);
     let subcommands: Vec<&'static CommandSpec> = table::subcommands(spec).collect();
     reply.array(subcommands.len());
@@ -77,10 +79,7 @@ pub fn write_all_docs(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_
 
 fn write_docs(reply: &mut Reply<'_>, spec: &'static CommandSpec) {
     let subcommands: Vec<&'static CommandSpec> = table::subcommands(spec).collect();
-    let group = match spec.group {
-        Group::None => "server",
-        group => group.name(),
-    };
+    let group = table::group_of(spec).documented_name();
     reply.bulk(spec.name.as_bytes());
     reply.map(4 + usize::from(!spec.syntax.is_empty()) + usize::from(!subcommands.is_empty()));
     put_fields(
@@ -89,7 +88,7 @@ fn write_docs(reply: &mut Reply<'_>, spec: &'static CommandSpec) {
             ("summary", spec.summary.trim_end_matches('.')),
             ("since", spec.since),
             ("group", group),
-            ("complexity", docs::complexity(spec)),
+            ("complexity", spec.complexity),
         ],
     );
     if !spec.syntax.is_empty() {
@@ -146,7 +145,7 @@ pub fn get_keys(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
             reply.bulk(args.at(at));
             continue;
         }
-        let flags = docs::key_flags_of(spec, nth, args);
+        let flags = key_access::names(spec.key_access.of(nth, args));
         reply.array(2);
         reply.bulk(args.at(at));
         reply.set(flags.len());

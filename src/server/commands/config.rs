@@ -4,13 +4,12 @@ use crate::catalog::{Entries, settings};
 use crate::command::glob::Glob;
 use crate::config::Options;
 use crate::config::redis;
-use crate::config::renamed;
 use crate::config::table;
 use crate::config::values::{Origin, Values};
 use crate::node::context::{Context, Flow, Observer};
 
 use crate::node::stats::metrics::Stats;
-use crate::server::catalog;
+use crate::server::{catalog, certificates};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -24,26 +23,26 @@ pub fn get(it: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) {
     let is_clustered = it.node.is_clustered();
     let globs: Vec<Glob<'_>> = args.skip(2).iter().map(Glob::ignoring_case).collect();
     let is_wanted = |name: &str| globs.iter().any(|glob| glob.matches(name.as_bytes()));
-    let all = it.node.config.values.iter();
-    let wanted = all.filter(|(setting, ..)| is_wanted(setting.name));
+    let mut all = it.node.config.values.reported();
+    for (name, value) in &mut all {
+        match *name {
+            "notify-keyspace-events" => *value = &key_events,
+            "cluster-enabled" if is_clustered => *value = "yes",
+            _ => {}
+        }
+    }
+    let wanted = all.iter().filter(|(name, _)| is_wanted(name));
+    let mut found: Vec<(String, &str)> =
+        wanted.map(|&(name, value)| (name.into(), value)).collect();
     // As with the hidden options of Redis, no wildcard matches an old name.
-    let is_named = |name: &&str| {
-        args.skip(2)
-            .iter()
-            .any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()))
-    };
-    let old_names = renamed::OPTIONS
-        .iter()
-        .map(|&(old, _)| old)
-        .filter(is_named);
-    let found: Vec<(&str, &str)> = wanted
-        .map(|(setting, value, _)| match setting.name {
-            "notify-keyspace-events" => (setting.name, key_events.as_str()),
-            "cluster-enabled" if is_clustered => (setting.name, "yes"),
-            name => (name, value),
-        })
-        .chain(old_names.map(|name| (name, it.node.config.values.get(name))))
-        .collect();
+    for name in args.skip(2).iter() {
+        let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+        let current = redis::current_name(redis::tls_file_option(&name).unwrap_or(&name));
+        let known = all.iter().find(|(it, _)| *it == current);
+        if let Some(&(_, value)) = known.filter(|_| found.iter().all(|(it, _)| *it != name)) {
+            found.push((name, value));
+        }
+    }
     reply.map(found.len());
     for (name, value) in found {
         reply.bulk(name.as_bytes());
@@ -66,6 +65,14 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             Ok(changed) => changed,
             Err(text) => return ctx.error(&text),
         };
+    let mut names = pairs.iter().step_by(2).map(String::from_utf8_lossy);
+    if let Some(name) = names.find(|name| redis::tls_file_option(name).is_some()) {
+        match certificates::load_changed(&ctx.node.config.options, &options) {
+            Ok(Some(loaded)) => certificates::apply(ctx.node, ctx.net, loaded),
+            Ok(None) => {}
+            Err(reason) => return ctx.error(&failed(&name, &reason)),
+        }
+    }
     own.notes.log();
     ctx.node.apply_config(own, options);
     if let Some(password) = password {
@@ -91,6 +98,7 @@ fn changed(
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     for (name, value) in pairs.iter().step_by(2).zip(pairs.iter().skip(1).step_by(2)) {
         let (name, value) = (text(name), text(value));
+        let name = redis::tls_file_option(&name).map_or(name, str::to_owned);
         if table::find(&name).is_none() && !redis::is_setting(&name) {
             let text = "ERR Unknown option or number of arguments for CONFIG SET";
             return Err(format!("{text} - '{name}'"));

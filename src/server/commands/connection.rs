@@ -106,7 +106,8 @@ fn write_server_facts(ctx: &mut Context<'_, '_, '_>) {
             ": one line per reply. HELP lists the commands, QUIT ends"
         ));
     }
-    reply.map(7);
+    let zone = ctx.node.config.values.get("availability-zone");
+    reply.map(7 + usize::from(!zone.is_empty()));
     reply.bulk(b"server");
     reply.bulk(b"redis");
     reply.bulk(b"version");
@@ -125,6 +126,10 @@ fn write_server_facts(ctx: &mut Context<'_, '_, '_>) {
     reply.bulk(b"master");
     reply.bulk(b"modules");
     reply.array(0);
+    if !zone.is_empty() {
+        reply.bulk(b"availability_zone");
+        reply.bulk(zone.as_bytes());
+    }
 }
 
 /// Redis's name for a server that does or does not belong to a cluster.

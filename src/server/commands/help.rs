@@ -40,7 +40,7 @@ pub fn subcommands(_: &Observer<'_, '_>, args: Args<'_>, reply: &mut Reply<'_>) 
 
 fn overview() -> Vec<String> {
     let commands = Group::ALL.map(|group| {
-        let in_group = table::commands().filter(|spec| group_of(spec) == group);
+        let in_group = table::commands().filter(|spec| table::group_of(spec) == group);
         let names: Vec<String> = in_group.map(CommandSpec::typed_name).collect();
         format!("  @{}: {}", group.name(), names.join(" "))
     });
@@ -56,19 +56,8 @@ fn overview() -> Vec<String> {
     lines
 }
 
-/// The group of a command. A container has that of its first subcommand.
-fn group_of(spec: &'static CommandSpec) -> Group {
-    if !spec.is_container() {
-        return spec.group;
-    }
-    let mut groups = table::subcommands(spec).map(|sub| sub.group);
-    groups
-        .find(|group| *group != Group::None)
-        .unwrap_or(Group::Server)
-}
-
 fn group_lines(group: Group) -> Vec<String> {
-    let commands = table::commands().filter(|spec| group_of(spec) == group);
+    let commands = table::commands().filter(|spec| table::group_of(spec) == group);
     let lines = commands.flat_map(|spec| match spec.is_container() {
         true => table::subcommands(spec).map(summary_line).collect(),
         false => vec![summary_line(spec)],
@@ -89,7 +78,7 @@ fn command_lines(spec: &'static CommandSpec) -> Vec<String> {
     let subcommands = table::subcommands(spec);
     lines.extend(subcommands.map(|sub| format!("  {}", summary_line(sub))));
     if lines.len() == 1 {
-        let (group, since) = (group_of(spec).name(), spec.since);
+        let (group, since) = (table::group_of(spec).name(), spec.since);
         lines.push(format!("  group @{group}, since {since}"));
     }
     lines

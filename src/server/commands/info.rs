@@ -15,8 +15,8 @@ use crate::disk::encryption::require_private;
 use crate::node::context::Observer;
 
 use crate::engine::histogram;
+use crate::machine::{allocator, usage};
 use crate::node::clients::client_memory;
-use crate::node::process;
 use crate::store::sessions::Sessions;
 use crate::tls::expiry;
 use crate::wire::reply::Reply;
@@ -128,6 +128,10 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("redis_version", REDIS_VERSION);
     out.add("redis_mode", redis_mode(node.shows_cluster(it.conn)));
     out.add("server_name", "marline");
+    let zone = node.config.values.get("availability-zone");
+    if !zone.is_empty() {
+        out.add("availability_zone", zone.escape_debug());
+    }
     out.add("marline_version", env!("CARGO_PKG_VERSION"));
     out.add("os", std::env::consts::OS);
     out.add("arch_bits", usize::BITS);
@@ -138,7 +142,10 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_ready", u8::from(node.unready_reason().is_none()));
     out.add("marline_http_port", node.lifecycle.http_port);
     out.add("marline_proxy_protocol", 1);
-    out.add("server_time_usec", node.engine.unix_ms() * 1000);
+    out.add(
+        "server_time_usec",
+        node.engine.unix_us(node.metrics.clock()),
+    );
     out.add("marline_time_ahead_ms", node.engine.time().ahead_ms);
     out.add("uptime_in_seconds", uptime);
     out.add("uptime_in_days", uptime / 86_400);
@@ -179,8 +186,10 @@ fn clients(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 
 fn memory(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let keyspace = &it.node.engine.keyspace;
+    let account = &it.node.memory.account;
+    account.measure();
     let (used, reserved) = (it.node.used_bytes(), keyspace.reserved());
-    let [resident, resident_peak] = process::resident_bytes();
+    let [resident, resident_peak] = usage::resident_bytes();
     let ratio = resident as f64 / used.max(1) as f64;
     let peak = it.node.metrics.stats.memory_peak.max(used);
     out.add_bytes("used_memory", used);
@@ -207,9 +216,11 @@ fn memory(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         it.node.config.values.get("maxmemory-policy"),
     );
     out.add("mem_fragmentation_ratio", format!("{ratio:.2}"));
-    out.add("mem_allocator", process::ALLOCATOR_NAME);
+    out.add("mem_allocator", allocator::NAME);
     out.add("lazyfree_pending_objects", it.net.stats().jobs_pending);
     out.add("marline_value_bytes_max", VALUE_BYTES_MAX);
+    out.add("marline_memory_available", account.bytes_max());
+    out.add("marline_memory_left", account.room().max(0));
 }
 
 fn persistence(it: &Observer<'_, '_>, out: &mut InfoWriter) {
@@ -248,7 +259,7 @@ fn persistence(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_log_write_us_max", log.stats.max_ns / 1000);
     out.add("marline_disk_full", u8::from(log.is_full()));
     let free = node.config.options.data.as_deref();
-    if let Some(free) = free.and_then(process::free_bytes) {
+    if let Some(free) = free.and_then(usage::free_bytes) {
         out.add("marline_disk_free_bytes", free);
     }
     out.add("marline_pending_commands", engine.batches.len());
@@ -363,7 +374,7 @@ fn replication(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 }
 
 fn cpu(_: &Observer<'_, '_>, out: &mut InfoWriter) {
-    let (user, system) = process::cpu_seconds();
+    let (user, system) = usage::cpu_seconds();
     out.add("used_cpu_sys", format!("{system:.6}"));
     out.add("used_cpu_user", format!("{user:.6}"));
     out.add("used_cpu_sys_children", "0.000000");
@@ -383,11 +394,22 @@ fn command_stats(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 }
 
 fn latency_stats(it: &Observer<'_, '_>, out: &mut InfoWriter) {
+    let values = &it.node.config.values;
+    let percentiles = values
+        .get("latency-tracking-info-percentiles")
+        .split_whitespace();
+    let percentiles: Vec<f64> = percentiles.filter_map(|it| it.parse().ok()).collect();
+    if values.get("latency-tracking") == "no" || percentiles.is_empty() {
+        return;
+    }
     let used = it.node.metrics.stats.used();
     for (name, stats) in used.filter(|(_, stats)| stats.calls > 0) {
-        let field = |p: f64| format!("p{p}={:.3}", histogram::percentile_us(&stats.histogram, p));
+        let field = |&p: &f64| format!("p{p}={:.3}", histogram::percentile_us(&stats.histogram, p));
         let name = format!("latency_percentiles_usec_{name}");
-        out.add(&name, [50.0, 99.0, 99.9].map(field).join(","));
+        out.add(
+            &name,
+            percentiles.iter().map(field).collect::<Vec<_>>().join(","),
+        );
     }
 }
 

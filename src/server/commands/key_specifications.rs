@@ -1,7 +1,7 @@
 //! Redis 7's descriptions of where the keys of a command are, from which clients of a cluster derive its node.
 
-use crate::command::docs;
 use crate::command::id::CommandId;
+use crate::command::key_access;
 use crate::command::spec::{CommandSpec, Keys};
 use crate::wire::reply::Reply;
 
@@ -39,13 +39,21 @@ pub(super) fn write(spec: &CommandSpec, reply: &mut Reply<'_>) {
     let all = specifications(spec);
     reply.array(all.len());
     for (nth, begin, find) in all {
-        write_one(docs::key_flags(spec, nth), &begin, &find, reply);
+        // A search from the end misses keys if one of them is named like the word.
+        let is_incomplete = matches!(begin, Begin::Word(_, ..0));
+        let incomplete = if is_incomplete {
+            key_access::INCOMPLETE
+        } else {
+            0
+        };
+        let flags = key_access::names(spec.key_access.declared(nth) | incomplete);
+        write_one(&flags, &begin, &find, reply);
     }
 }
 
 /// The descriptions, each with the number of its first key.
 fn specifications(spec: &CommandSpec) -> Vec<(usize, Begin, Find)> {
-    let keys = docs::positions_of_slots(spec);
+    let keys = spec.routing_arguments();
     if keys == Keys::NONE {
         return Vec::new();
     }
@@ -95,7 +103,7 @@ fn specifications(spec: &CommandSpec) -> Vec<(usize, Begin, Find)> {
     let mut all = Vec::new();
     if keys.first > 0 {
         let has_second = keys.last != keys.first;
-        let is_equal = docs::key_flags(spec, 0) == docs::key_flags(spec, 1);
+        let is_equal = spec.key_access.declared(0) == spec.key_access.declared(1);
         let (begin, find) = match has_second && !is_equal {
             true => (Begin::Index(keys.first), Find::ONE),
             false => range(keys.first),

@@ -26,7 +26,8 @@ pub fn status(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
         let (term, commit, index) = (state.term, state.commit, shard.last_index());
         let mut line = format!(
             "shard={number} role={role} leader={leader} term={term} index={index} commit={commit} \
-             applied={applied} keys={keys}"
+             applied={applied} keys={keys} last_term={}",
+            shard.last_term()
         );
         for follower in shard.followers() {
             let node = ReplicaId(follower.replica).node();
@@ -44,7 +45,8 @@ pub fn status(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 /// entry. Reads every key; other clients wait meanwhile.
 pub fn digest(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     let keyspace = &mut ctx.node.engine.keyspace;
-    let numbers: Vec<u16> = keyspace.replicas().map(Shard::number).collect();
+    let loaded = keyspace.replicas().filter(|shard| !shard.is_loading());
+    let numbers: Vec<u16> = loaded.map(Shard::number).collect();
     let lines = numbers.into_iter().map(|number| {
         let shard = keyspace.shard_mut(number);
         let (index, digest) = (shard.applied().index, shard.digest());

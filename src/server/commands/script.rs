@@ -2,10 +2,10 @@
 
 use crate::cluster::{broadcast, busy};
 use crate::command::id::CommandId;
-use crate::command::parse;
+use crate::command::{parse, resolve, table};
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::long_script::state::busy_text;
-use crate::node::peers::ScriptKind;
+use crate::node::peers::{ScriptKind, frames};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -15,9 +15,44 @@ pub fn load(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         Ok(hash) => {
             let mut reply = Vec::new();
             Reply::new(&mut reply, ctx.reply.format()).bulk(hash.as_bytes());
-            broadcast::send_to_all(ctx, CommandId::ScriptLoad, args, 0, Some(reply))
+            broadcast::send_to_all(
+                ctx,
+                CommandId::ScriptLoad,
+                args,
+                (0, Vec::new()),
+                Some(reply),
+            )
         }
         Err(text) => ctx.error(&text),
+    }
+}
+
+/// REPL SCRIPT LOAD|EVAL script, any number of times before a command that names scripts: adds them, if the client
+/// could add them itself. Returns that command; `None` if the request is malformed.
+pub fn supply<'a>(ctx: &mut Context<'_, '_, '_>, mut args: Args<'a>) -> Option<Args<'a>> {
+    use CommandId::{
+        Eval, EvalRo, Evalsha, EvalshaRo, ReplOnce, ReplScript, ScriptExists, ScriptLoad,
+    };
+    let login = &ctx.client().connection.login;
+    let may = |id, words: [&[u8]; 3]| {
+        let args = frames::command(&words);
+        login.is_authenticated && login.check(table::spec(id), args.args()).is_ok()
+    };
+    let may_load = may(ScriptLoad, [b"SCRIPT", b"LOAD", b""]);
+    let may_add =
+        may_load || may(Eval, [b"EVAL", b"", b"0"]) || may(EvalRo, [b"EVAL_RO", b"", b"0"]);
+    loop {
+        match resolve::command(args)?.id {
+            ReplScript if args.len() > 4 => {}
+            Evalsha | EvalshaRo | ScriptExists | ReplOnce => return Some(args),
+            _ => return None,
+        }
+        if may_add && ctx.node.waiting.script.is_none() {
+            let is_loaded = may_load && parse::is(args.at(2), "LOAD");
+            // If it cannot be compiled, the command gets NOSCRIPT.
+            drop(ctx.node.scripts.add(args.at(3), !is_loaded));
+        }
+        args = args.skip(4);
     }
 }
 
@@ -30,7 +65,13 @@ pub fn flush(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     ctx.node.scripts.clear();
     let mut reply = Vec::new();
     Reply::new(&mut reply, ctx.reply.format()).ok();
-    broadcast::send_to_all(ctx, CommandId::ScriptFlush, args, 0, Some(reply))
+    broadcast::send_to_all(
+        ctx,
+        CommandId::ScriptFlush,
+        args,
+        (0, Vec::new()),
+        Some(reply),
+    )
 }
 
 /// SCRIPT EXISTS sha1 ...

@@ -11,13 +11,16 @@ use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
 const UNKNOWN_NAME: &str = "ERR No such master with that name";
-/// The channels of Sentinel. Clients subscribe to several of them in one command, although only the first has messages.
+/// The channels of Sentinel. Clients subscribe to several of them in one command, although only some have messages.
 const EVENTS: &str = "+switch-master +reset-master +slave +replica +sentinel -dup-sentinel +sdown -sdown +odown -odown \
     +new-epoch +try-failover +elected-leader +vote-for-leader +selected-slave +promoted-slave +convert-to-slave \
     +fix-slave-config +failover-detected +failover-state-select-slave +failover-state-send-slaveof-noone \
     +failover-state-reconf-slaves +failover-end +failover-end-for-timeout +slave-reconf-sent +slave-reconf-inprog \
     +slave-reconf-done +replica-reconf-done +config-update-from +role-change -role-change +reboot +monitor -monitor \
     +tilt -tilt";
+
+/// The patterns to which clients subscribe, besides the names of those channels.
+const PATTERNS: [&[u8]; 4] = [b"*", b"switch-master", b"[-+]sdown", b"[-+]odown"];
 
 /// A node as Sentinel reports it.
 struct Instance<'n> {
@@ -185,11 +188,17 @@ pub fn is_open(node: &Node, command: CommandId, args: Args<'_>) -> bool {
             | CommandId::Hello
             | CommandId::Ping
             | CommandId::Unsubscribe
+            | CommandId::Punsubscribe
             | CommandId::ClientSetinfo
             | CommandId::ClientSetname
     );
     let is_event = |channel: &[u8]| EVENTS.split_whitespace().any(|it| it.as_bytes() == channel);
-    let is_for_events = command == CommandId::Subscribe && args.skip(1).iter().all(is_event);
+    let mut names = args.skip(1).iter();
+    let is_for_events = match command {
+        CommandId::Subscribe => names.all(is_event),
+        CommandId::Psubscribe => names.all(|it| is_event(it) || PATTERNS.contains(&it)),
+        _ => false,
+    };
     (is_for_discovery || is_for_events) && node.config.values.get("sentinel-auth") == "no"
 }
 

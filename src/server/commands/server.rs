@@ -6,10 +6,10 @@ use crate::command::id::CommandId;
 use crate::command::parse::{self, SYNTAX};
 use crate::command::table;
 use crate::config::REDIS_VERSION;
+use crate::machine::{allocator, usage};
 use crate::node::Node;
 use crate::node::clients::client_memory;
 use crate::node::context::{Context, DelayedReply, Flow, Observer, Until, Wait};
-use crate::node::process;
 use crate::server::shutdown;
 use crate::topology::map::{ReplicaId, shard_name};
 use crate::wire::reply::Reply;
@@ -23,11 +23,13 @@ pub const SAVING_FAILED: &str = "ERR saving failed, see the log; acknowledged wr
 const SLEEP_SECONDS_MAX: f64 = 86_400.0;
 
 /// TIME.
-pub fn time(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    let unix_us = it.node.engine.unix_us();
+pub fn time(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
+    let unix_us = ctx.node.engine.unit_us(ctx.net.clock());
+    let reply = &mut ctx.reply;
     reply.array(2);
     reply.bulk((unix_us / 1_000_000).to_string().as_bytes());
     reply.bulk((unix_us % 1_000_000).to_string().as_bytes());
+    Flow::Continue
 }
 
 /// LOLWUT. Its arguments only select the artwork of Redis.
@@ -40,7 +42,7 @@ pub fn lolwut(_: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
 pub fn memory_doctor(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     let keyspace = &it.node.engine.keyspace;
     let (keys, data) = (keyspace.len(), keyspace.memory_bytes());
-    let [resident, _] = process::resident_bytes();
+    let [resident, _] = usage::resident_bytes();
     reply.verbatim(&match data.checked_div(keys) {
         None => "There are no keys; nothing to say about memory.\n".to_owned(),
         Some(each) => format!(
@@ -59,7 +61,7 @@ pub fn memory_stats(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     let keyspace = &it.node.engine.keyspace;
     let (keys, data) = (keyspace.len(), keyspace.memory_bytes());
     let clients = client_memory::total(it.node, it.net);
-    let (total, [resident, _]) = (process::allocated_bytes(), process::resident_bytes());
+    let (total, [resident, _]) = (allocator::requested_bytes(), usage::resident_bytes());
     let (_, scripts) = it.node.scripts.usage();
     let peak = it.node.metrics.stats.memory_peak.max(total);
     let unused = resident.saturating_sub(total);

@@ -9,13 +9,11 @@ use std::time::Duration;
 
 use crate::command::id::CommandId;
 use crate::command::parse::{INVALID_SLOT, SYNTAX, is};
-use crate::command::table;
 use crate::engine::keyspace::slots::SlotScan;
 use crate::exec::command::NO_CLUSTER;
-use crate::exec::later;
 use crate::node::Node;
 use crate::node::clients::answer;
-use crate::node::clients::held::Ticket;
+use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::stats::slots::SlotStats;
 use crate::reactor::net::Net;
@@ -153,7 +151,7 @@ pub fn slot_stats(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     };
     while !counting.advance(ctx.node) {
         if !ctx.in_transaction {
-            let ticket = later::reserve_reply(ctx, table::spec(CommandId::ClusterSlotStats));
+            let ticket = ctx.reserve_reply(CommandId::ClusterSlotStats, 0);
             schedule_slice(ctx.net, ticket, counting);
             return Flow::Barrier;
         }

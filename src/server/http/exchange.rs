@@ -32,6 +32,11 @@ const ATTEMPTS_MAX: u32 = 100;
 pub enum Action {
     /// This response.
     Respond(Response),
+    /// A long body, which is read only if the credentials are valid.
+    ReadBody {
+        /// Whether the client waits for `100 Continue`.
+        is_awaited: bool,
+    },
     /// A key.
     Key(KeyAction),
     /// Commands, and their replies as they are.
@@ -57,6 +62,8 @@ pub struct KeyAction {
     pub is_json: bool,
     /// Attempts so far.
     pub attempts: u32,
+    /// The version of the value that is being set.
+    pub version: Option<String>,
 }
 
 /// What to do with a key.
@@ -69,7 +76,7 @@ pub enum Change {
         /// The value.
         value: Vec<u8>,
         /// Seconds after which it expires; `None`: never.
-        ttl: Option<Vec<u8>>,
+        ttl: Option<u64>,
     },
     /// Delete it.
     Delete,
@@ -82,6 +89,11 @@ pub enum Step {
     Run(Vec<Command>),
     /// Send a line of the response, and continue after this time.
     Continue(Vec<u8>, Duration),
+    /// Read the body, after sending `100 Continue` if that is awaited.
+    ReadBody {
+        /// Whether it is.
+        is_awaited: bool,
+    },
     /// Send the response.
     Respond(Response),
 }
@@ -90,6 +102,8 @@ pub enum Step {
 enum Stage {
     /// The user is changed.
     Authenticate,
+    /// The database is selected.
+    Select,
     /// The commands of the action run.
     Run,
     /// The present version is read.
@@ -115,6 +129,8 @@ pub struct Exchange {
     pub is_old: bool,
     /// The header `Authorization`.
     pub authorization: Option<String>,
+    /// The database, unless it is 0.
+    pub db: Option<u64>,
     action: Action,
     stage: Stage,
 }
@@ -136,6 +152,7 @@ impl Exchange {
             keeps_alive: request.keeps_alive,
             is_old: request.is_old,
             authorization: request.headers.authorization.clone(),
+            db: None,
             action: found.unwrap_or_else(Action::Respond),
             stage: Stage::Run,
         }
@@ -178,8 +195,18 @@ impl Exchange {
 
     /// The first step.
     pub fn start(&mut self) -> Step {
+        let Some(db) = self.db.filter(|_| self.has_commands()) else {
+            return self.run();
+        };
+        self.stage = Stage::Select;
+        Step::Run(vec![command(&["SELECT", &db.to_string()])])
+    }
+
+    /// The first step in the right database.
+    fn run(&mut self) -> Step {
         self.stage = Stage::Run;
         match &mut self.action {
+            &mut Action::ReadBody { is_awaited } => Step::ReadBody { is_awaited },
             Action::Respond(response) => Step::Respond(std::mem::take(response)),
             Action::Commands(commands) if commands.is_empty() => {
                 Step::Respond(json::response(|reply| reply.array(0)))
@@ -214,6 +241,7 @@ impl Exchange {
                 None => self.start(),
             },
             (_, _) if let Some(text) = failed => Step::Respond(json::error(text)),
+            (Stage::Select, _) => self.run(),
             (Stage::Compare, Action::Key(action)) => {
                 let present = replies.last().and_then(bytes_of);
                 // Conditions do not apply to a request that fails without them (RFC 9110, section 13.2.1).
@@ -316,15 +344,25 @@ impl KeyAction {
         list.is_some_and(|list| matches(list, present, "W/"))
     }
 
-    fn command(&self) -> Command {
-        match &self.change {
+    /// The command. It takes the value, unless that may be needed for another attempt.
+    fn command(&mut self) -> Command {
+        let may_repeat = self.must_compare();
+        match &mut self.change {
             Change::None => command(&[b"GET", &self.key[..]]),
             Change::Delete => command(&[b"DEL", &self.key[..]]),
-            Change::Set { value, ttl: None } => command(&[b"SET", &self.key[..], value]),
-            Change::Set {
-                value,
-                ttl: Some(ttl),
-            } => command(&[b"SET", &self.key[..], value, b"EX", ttl]),
+            Change::Set { value, ttl } => {
+                self.version = version(value);
+                let mut words = command(&[b"SET", &self.key[..]]);
+                words.push(match may_repeat {
+                    true => value.clone(),
+                    false => std::mem::take(value),
+                });
+                words.extend(
+                    ttl.iter()
+                        .flat_map(|ttl| command(&["EX", &ttl.to_string()])),
+                );
+                words
+            }
         }
     }
 
@@ -340,7 +378,7 @@ impl KeyAction {
                 problem(404, &format!("there is no key '{key}'"))
             }
             Change::None => self.value(reply.and_then(bytes_of).unwrap_or_default()),
-            Change::Set { value, .. } => self.done(version(value)),
+            Change::Set { .. } => self.done(self.version.clone()),
             Change::Delete => self.done(None),
         }
     }

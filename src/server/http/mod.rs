@@ -12,6 +12,7 @@
 //!
 //! - [`routes`]: which commands a request stands for.
 //! - [`exchange`]: from the commands to the response.
+//! - `parameters`: the database and the expiry.
 //! - `state`: the login of a request, and the reset after it.
 //! - `read_only`: requests that must change nothing.
 //! - [`json`]: replies and errors as JSON.
@@ -22,14 +23,18 @@ pub mod exchange;
 pub mod json;
 pub mod metrics;
 pub mod page;
+mod parameters;
 mod read_only;
 pub mod routes;
 mod state;
 
 use std::time::Duration;
 
+use crate::command::session::RequestId;
+use crate::exec::admit;
 use crate::node::Node;
 use crate::node::clients::client::{ClientAddress, Unconverted};
+use crate::node::clients::client_memory;
 use crate::node::clients::message::Message;
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Protocol, Reason};
@@ -40,8 +45,8 @@ use crate::wire::http::{Parser, Progress, Rejection, Request, Response, date, pr
 use crate::wire::reply::ReplyFormat;
 
 use super::input::Input;
-use super::session::Session;
-use exchange::{Command, Exchange, Step};
+use super::session::{STRANGER_BYTES_MAX, Session};
+use exchange::{Action, Command, Exchange, Step};
 use state::Verified;
 
 /// Silence after which a connection is closed.
@@ -62,6 +67,17 @@ const WAITING_BYTES_MAX: usize = 64 << 10;
 pub(super) const UNAVAILABLE: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
 
+/// What is known about the long body of the present request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LongBody {
+    /// It has none, or its credentials were not checked yet.
+    Unchecked,
+    /// It is read.
+    Admitted,
+    /// It has its response, and is dropped. Many clients read no response before they have sent everything.
+    Rejected,
+}
+
 /// The protocol of an HTTP connection.
 pub(super) struct HttpSession {
     session: Session,
@@ -77,6 +93,7 @@ pub(super) struct HttpSession {
     verified: Option<Verified>,
     /// When the first byte of the present request arrived, and how many have since.
     began: (Nanos, u64),
+    long_body: LongBody,
     /// Whether the client has closed its side of the connection.
     has_ended: bool,
     /// Whether the response consists of lines without an end.
@@ -112,6 +129,7 @@ impl HttpSession {
             decoder: Decoder::new(Limits::default()),
             verified: None,
             began: (cx.net.now(), 0),
+            long_body: LongBody::Unchecked,
             has_ended: false,
             is_streaming: false,
         })
@@ -137,14 +155,24 @@ impl HttpSession {
                 return cx.net.pause_reading();
             }
             let (rest, parser) = self.input.rest();
-            let (used, progress) = match parser.next(rest, cx.app.config.options.argument_bytes_max)
-            {
+            let options = &cx.app.config.options;
+            let bytes_max = options.argument_bytes_max.min(options.request_bytes_max);
+            let (used, progress) = match parser.next(rest, bytes_max) {
                 Ok(parsed) => parsed,
                 Err(Rejection { status, reason }) => return self.reject(cx, status, reason),
             };
             self.input.advance(used);
+            let is_rejected = self.long_body == LongBody::Rejected;
+            if is_rejected {
+                self.input.parser.drop_body();
+            }
+            self.report_input(cx);
             match progress {
+                Progress::Request(_) if is_rejected => cx.net.lose_connection(),
                 Progress::Request(mut request) => self.begin(cx, &mut request),
+                _ if let Some(exchange) = self.check_head(cx, progress == Progress::Continue) => {
+                    self.start(cx, exchange);
+                }
                 Progress::Continue => cx.net.write(b"HTTP/1.1 100 Continue\r\n\r\n"),
                 Progress::Incomplete if self.has_ended => cx.net.lose_connection(),
                 Progress::Incomplete => return,
@@ -152,16 +180,55 @@ impl HttpSession {
         }
     }
 
+    /// Counts the incomplete request as memory of the client.
+    fn report_input(&self, cx: &mut Cx<'_, Node>) {
+        if let Some(client) = cx.app.clients.get_mut(cx.net.id()) {
+            client.connection.input_bytes = self.input.len() + self.input.parser.body_bytes();
+        }
+    }
+
+    /// Whether this node answers a request, whatever its path and its credentials are.
+    fn admit(&self, node: &Node, request: &Request) -> Result<(), Response> {
+        match self.refusal {
+            Some(reason) => Err(json::error(reason.as_bytes())),
+            None => routes::check_site(request, node),
+        }
+    }
+
+    /// The exchange that decides whether the body of the present request is read, if that is long.
+    fn check_head(&self, cx: &Cx<'_, Node>, is_awaited: bool) -> Option<Exchange> {
+        let is_unchecked = self.long_body == LongBody::Unchecked;
+        let head = self.input.parser.head().filter(|_| is_unchecked);
+        let (request, bytes) = head.filter(|&(_, bytes)| bytes > STRANGER_BYTES_MAX)?;
+        let found = self.admit(cx.app, request).and_then(|()| {
+            // The body is kept until it is complete, and then copied into a command.
+            let error = admit::length_error(cx.app, bytes + bytes / 2);
+            error.map_or(Ok(()), |text| Err(json::error(text.as_bytes())))
+        });
+        let action = found.map(|()| Action::ReadBody { is_awaited });
+        Some(Exchange::new(request, action))
+    }
+
     /// Begins to answer a request.
     fn begin(&mut self, cx: &mut Cx<'_, Node>, request: &mut Request) {
-        self.began = (cx.net.now(), 0);
-        let found = match self.refusal {
-            Some(reason) => Err(json::error(reason.as_bytes())),
-            None => routes::check_site(request, cx.app)
-                .and_then(|()| routes::route(request, cx.app, self.is_on_main_port))
-                .and_then(|action| read_only::check(request, action)),
-        };
-        self.start(cx, Exchange::new(request, found));
+        (self.began, self.long_body) = ((cx.net.now(), 0), LongBody::Unchecked);
+        if let (Some(client), Some(guard)) =
+            (cx.app.clients.get_mut(cx.net.id()), &request.headers.guard)
+        {
+            client.connection.guard = RequestId::parse(guard.as_bytes());
+        }
+        let mut db = None;
+        let found = self.admit(cx.app, request).and_then(|()| {
+            let action = routes::route(request, cx.app, self.is_on_main_port)?;
+            if request.path.starts_with("/v1/") {
+                db = parameters::database(request)?;
+            }
+            read_only::check(request, action)
+        });
+        request.body = Vec::new();
+        let mut exchange = Exchange::new(request, found);
+        exchange.db = db;
+        self.start(cx, exchange);
     }
 
     /// Takes the first step of a request, or of a round of a stream, as the user that its credentials name.
@@ -184,7 +251,14 @@ impl HttpSession {
                 exchange.replies.clear();
                 exchange.expected = commands.len();
                 self.exchange = Some(exchange);
-                self.send(cx, &commands);
+                self.send(cx, commands);
+            }
+            Step::ReadBody { is_awaited } => {
+                self.long_body = LongBody::Admitted;
+                if is_awaited {
+                    cx.net.write(b"HTTP/1.1 100 Continue\r\n\r\n");
+                }
+                cx.net.resume_reading();
             }
             Step::Continue(line, interval) => self.send_line(cx, exchange, &line, interval),
             // The credentials of a stream are no longer valid, and its status is already sent.
@@ -229,13 +303,13 @@ impl HttpSession {
     }
 
     /// Runs commands.
-    fn send(&mut self, cx: &mut Cx<'_, Node>, commands: &[Command]) {
+    fn send(&mut self, cx: &mut Cx<'_, Node>, commands: Vec<Command>) {
         if let Some(client) = cx.app.clients.get_mut(cx.net.id()) {
             client.modes.format = ReplyFormat::Resp3;
         }
         let mut bytes = Vec::new();
         for command in commands {
-            encode_request(command, &mut bytes);
+            encode_request(&command, &mut bytes);
         }
         self.session.data_received(cx, &bytes);
     }
@@ -266,6 +340,12 @@ impl HttpSession {
 
     fn respond(&mut self, cx: &mut Cx<'_, Node>, exchange: &Exchange, response: Response) {
         state::reset(cx);
+        // Only the check of a long body ends before its request.
+        if self.input.parser.head().is_some() {
+            self.long_body = LongBody::Rejected;
+            write(cx, response, !exchange.is_head, false);
+            return cx.net.resume_reading();
+        }
         let keeps_alive = exchange.keeps_alive && self.refusal.is_none();
         let response = response.with_keep_alive(keeps_alive && exchange.is_old);
         send(cx, response, !exchange.is_head, keeps_alive);
@@ -273,7 +353,10 @@ impl HttpSession {
 
     /// Answers a request that violates the protocol, and closes the connection.
     fn reject(&mut self, cx: &mut Cx<'_, Node>, status: u16, reason: &str) {
-        send(cx, problem(status, reason), true, false);
+        match self.long_body {
+            LongBody::Rejected => cx.net.lose_connection(),
+            _ => send(cx, problem(status, reason), true, false),
+        }
     }
 
     /// Whether the present request arrives too slowly.
@@ -284,13 +367,17 @@ impl HttpSession {
     }
 }
 
-/// Sends a response. The connection stays open or is closed afterwards.
-fn send(cx: &mut Cx<'_, Node>, mut response: Response, has_body: bool, keeps_alive: bool) {
+fn write(cx: &mut Cx<'_, Node>, mut response: Response, has_body: bool, keeps_alive: bool) {
     let head = response.head(&date(cx.net.wall_ms()), keeps_alive);
     cx.net.write(head.as_bytes());
     if has_body {
         cx.net.write_buf(&mut response.body);
     }
+}
+
+/// Sends a response. The connection stays open or is closed afterwards.
+fn send(cx: &mut Cx<'_, Node>, response: Response, has_body: bool, keeps_alive: bool) {
+    write(cx, response, has_body, keeps_alive);
     match keeps_alive {
         true => cx.net.resume_reading(),
         false => cx.net.lose_connection(),
@@ -313,6 +400,7 @@ impl Protocol<Node> for HttpSession {
             }
             false => self.run(cx),
         }
+        client_memory::evict(cx.app, &mut cx.net);
     }
 
     fn read_closed(&mut self, cx: &mut Cx<'_, Node>) {

@@ -13,24 +13,23 @@
 //! | `/openapi.json` | GET | this list for programs |
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde_json::value::RawValue;
 
-use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::config::address::Address;
 use crate::node::Node;
 use crate::text::to_utf8;
 use crate::wire::decode::Value;
-use crate::wire::http::{Method, Request, Response, parameter, percent_decoded, problem};
+use crate::wire::http::{Method, Request, Response, percent_decoded, problem, site};
 use crate::wire::quote::split_command;
 use crate::wire::reply::Reply;
 use crate::wire::request::OwnedArgs;
 
 use super::exchange::{Action, Change, Command, KeyAction, command, metrics};
+use super::parameters::{self, query};
 use super::{json, page};
 
 /// The description of all paths.
@@ -45,8 +44,7 @@ const KEYS_LIMIT: &[u8] = b"100";
 /// Paths that reveal no data. Load balancers and orchestrators request them under names that a node cannot know.
 const HEALTH_CHECKS: [&str; 4] = ["/health", "/healthz", "/livez", "/readyz"];
 
-/// Checks that a request is meant for this node, and was not sent by a page of another site. Such a page can give its
-/// own name the address of the node (*DNS rebinding*), so unknown names in the header `Host` are rejected.
+/// [Checks](site::check) that a request is meant for this node.
 ///
 /// # Errors
 /// The response.
@@ -54,30 +52,11 @@ pub fn check_site(request: &Request, node: &Node) -> Result<(), Response> {
     if HEALTH_CHECKS.contains(&request.path.as_str()) {
         return Ok(());
     }
-    let host = request.headers.host.as_deref().unwrap_or("localhost");
-    let name = host_name(host);
-    let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    let is_known = |known: &str| known == "*" || known.eq_ignore_ascii_case(name);
     let announced = node.config.options.announce.as_ref();
     let own = node.peers.as_ref().map(|peers| &peers.own.address);
     let own = own.or(announced).map(Address::host);
     let listed = node.config.options.http_hosts.iter().map(String::as_str);
-    if !is_address && !listed.chain(["localhost"]).chain(own).any(is_known) {
-        let reason = format!("this node is not called '{name}': see --http-hosts");
-        return Err(problem(421, &reason));
-    }
-    let origin = request.headers.origin.as_deref();
-    let site = origin.map(|origin| origin.split_once("://").map_or("", |(_, site)| site));
-    match site.is_none_or(|site| site.eq_ignore_ascii_case(host)) {
-        true => Ok(()),
-        false => Err(problem(403, "pages of other sites may not send requests")),
-    }
-}
-
-/// A host without its port.
-fn host_name(host: &str) -> &str {
-    let end = host.rfind(':').filter(|&at| !host[at..].contains(']'));
-    &host[..end.unwrap_or(host.len())]
+    site::check(request, "node", listed.chain(own))
 }
 
 /// What a request asks for.
@@ -125,7 +104,7 @@ pub fn route(
             allow(&get)?;
             Ok(Action::Report(vec![command(&["CLUSTER", "NODES"])], nodes))
         }
-        "/v1/keys" => allow(&get).and_then(|()| scan(&request.query)),
+        "/v1/keys" => allow(&get).and_then(|()| scan(request)),
         "/v1/commands" => {
             allow(&[(Post, "POST")])?;
             commands(&request.body).map(Action::Commands)
@@ -221,6 +200,7 @@ fn key_action(request: &Request, key: Vec<u8>, change: Change, is_json: bool) ->
         if_none_match: request.headers.if_none_match.clone(),
         is_json,
         attempts: 0,
+        version: None,
     })
 }
 
@@ -228,15 +208,7 @@ fn raw_key(request: &mut Request, key: Vec<u8>) -> Result<Action, Response> {
     let change = match request.method {
         Method::Put => Change::Set {
             value: std::mem::take(&mut request.body),
-            ttl: query(request, "ttl")?
-                .map(|text| match str::from_utf8(&text).map(str::parse) {
-                    Ok(Ok(1_u64..)) => Ok(text),
-                    _ => Err(problem(
-                        400,
-                        "'ttl' must be a number of seconds, at least 1",
-                    )),
-                })
-                .transpose()?,
+            ttl: parameters::ttl(request, std::iter::empty())?,
         },
         Method::Delete => Change::Delete,
         _ => Change::None,
@@ -256,11 +228,8 @@ fn json_key(request: &Request, key: Vec<u8>) -> Result<Action, Response> {
             let body = to_utf8(&request.body);
             let body: BTreeMap<String, &RawValue> =
                 serde_json::from_slice(&body).map_err(|_| invalid())?;
-            let ttl = match body.get("ttl").map(|ttl| ttl.get()) {
-                None | Some("null") => None,
-                Some(text) if matches!(text.parse(), Ok(1_u64..)) => Some(text.as_bytes().to_vec()),
-                Some(_) => return Err(invalid()),
-            };
+            let fields = body.iter().map(|(name, json)| (name.as_str(), json.get()));
+            let ttl = parameters::ttl(request, fields)?;
             let value = body.get("value").copied().and_then(argument);
             let value = value.ok_or_else(invalid)?;
             Change::Set { value, ttl }
@@ -284,11 +253,6 @@ fn argument(value: &RawValue) -> Option<Vec<u8>> {
     let encoded = fields.filter(|fields| fields.len() == 1);
     let decoded = encoded.and_then(|fields| STANDARD.decode(fields.get("base64")?).ok());
     Some(decoded.unwrap_or_else(|| text.as_bytes().to_vec()))
-}
-
-pub(super) fn query(request: &Request, name: &str) -> Result<Option<Vec<u8>>, Response> {
-    let value = parameter(&request.query, name);
-    value.map_err(|rejection| problem(rejection.status, rejection.reason))
 }
 
 /// The words of a command: an array of values, or a line, which is split as on any connection.
@@ -332,7 +296,7 @@ fn commands(body: &[u8]) -> Result<Vec<Command>, Response> {
             ));
         }
         if resolve::command(args.args())
-            .is_some_and(|spec| spec.is_between_nodes() || CONVERSATIONAL.contains(&spec.id))
+            .is_some_and(|spec| spec.is_between_nodes() || spec.effect.needs_lasting_connection())
         {
             return Err(invalid(
                 at,
@@ -361,32 +325,8 @@ fn watch(request: &Request) -> Result<Action, Response> {
     }
 }
 
-/// Commands that change the connection, or have no or many replies.
-const CONVERSATIONAL: [CommandId; 17] = [
-    CommandId::Auth,
-    CommandId::ClientCaching,
-    CommandId::ClientReply,
-    CommandId::ClientTracking,
-    CommandId::Hello,
-    CommandId::Monitor,
-    CommandId::Psubscribe,
-    CommandId::Punsubscribe,
-    CommandId::Quit,
-    CommandId::ReplTail,
-    CommandId::Replconf,
-    CommandId::Reset,
-    CommandId::Ssubscribe,
-    CommandId::Subscribe,
-    CommandId::Sunsubscribe,
-    CommandId::Sync,
-    CommandId::Unsubscribe,
-];
-
-fn scan(text: &str) -> Result<Action, Response> {
-    let query = |name: &str| {
-        let value = parameter(text, name);
-        value.map_err(|rejection| problem(rejection.status, rejection.reason))
-    };
+fn scan(request: &Request) -> Result<Action, Response> {
+    let query = |name: &str| query(request, name);
     let cursor = query("cursor")?.unwrap_or_else(|| b"0".to_vec());
     let limit = query("limit")?.unwrap_or_else(|| KEYS_LIMIT.to_vec());
     let mut pattern = Vec::new();

@@ -24,6 +24,7 @@ impl Group {
         let (own, leader) = (self.replica, self.leader());
         let is_before = |&&other: &&u64| other < own && Some(other) != leader;
         let rank = self.members().voters.iter().filter(is_before).count();
+        let abstains = self.lacks_entry() || self.is_loading;
         let raft = &mut self.raft.raft;
         raft.set_randomized_election_timeout(
             TIMEOUT_TICKS_MAX.min(ELECTION_TICKS + rank * RANK_TICKS),
@@ -31,6 +32,10 @@ impl Group {
         if self.promise.is_binding() {
             // The timer stops just before the timeout.
             raft.election_elapsed = raft.election_elapsed.min(ELECTION_TICKS - 2);
+        }
+        if abstains && raft.election_elapsed + 1 >= ELECTION_TICKS {
+            let term = raft.term;
+            return raft.become_follower(term, 0);
         }
         raft.tick();
         let is_repeated = (1..=REPEAT_TICKS).contains(&raft.election_elapsed);
@@ -50,6 +55,9 @@ impl Group {
     /// Whether raft may process a request for a vote or a pre-vote. A leader that transfers its leadership has ended
     /// its lease, so no promise hinders its transferee.
     pub(super) fn considers(&mut self, request: &Message) -> bool {
+        if !self.may_vote_for(request) {
+            return false;
+        }
         if self.promise.is_binding() {
             return request.context == CAMPAIGN_TRANSFER;
         }
@@ -58,7 +66,10 @@ impl Group {
             self.leader().is_some() && !self.is_leader() && raft.election_elapsed >= ELECTION_TICKS;
         let is_ahead = !raft.raft_log.is_up_to_date(request.index, request.log_term);
         // In a larger group, several replicas would campaign at the same moment.
-        let is_only_choice = self.members().voters.len() <= 3 && raft.promotable();
+        let is_only_choice = self.members().voters.len() <= 3
+            && raft.promotable()
+            && !self.lacks_entry()
+            && !self.is_loading;
         let is_pre_vote = request.get_msg_type() == MessageType::MsgRequestPreVote;
         if is_pre_vote && has_lost_leader && is_ahead && is_only_choice && !self.is_writing() {
             self.raft.raft.election_elapsed = 0;
@@ -71,6 +82,12 @@ impl Group {
     pub(in crate::shard) fn campaign(&mut self) {
         self.end_vote_delay();
         let _ = self.raft.campaign();
+    }
+
+    /// Stops leading.
+    pub(in crate::shard) fn step_down(&mut self) {
+        let term = self.raft.raft.term;
+        self.raft.raft.become_follower(term, 0);
     }
 
     /// Grants votes from now on. Only for a replica that has never promised anything to a leader.

@@ -255,9 +255,19 @@ pub fn term_of<T: Storage>(raft: &Raft<T>, index: u64) -> Option<u64> {
 /// Checks the commit index. It never exceeds what this replica has acknowledged, but the replica may have lost those
 /// entries: then its log ends earlier, where raft would panic, or has an entry there that was never committed.
 fn check_heartbeat<T: Storage>(message: &Message, raft: &Raft<T>) -> Result<(), Rejection> {
-    let is_new = message.commit > raft.raft_log.committed;
-    let is_there = term_of(raft, message.commit) == Some(message.commit_term);
-    require(!is_new || is_there, Rejection::MissingEntry)
+    let (index, term) = (message.commit, message.commit_term);
+    match index > raft.raft_log.committed {
+        true => require(term_of(raft, index) == Some(term), Rejection::MissingEntry),
+        false => require(may_be_committed(raft, index, term), Rejection::Committed),
+    }
+}
+
+/// Whether the committed entry `index` may have this term. One that has left the log has no later term than its base.
+pub fn may_be_committed<T: Storage>(raft: &Raft<T>, index: u64, term: u64) -> bool {
+    match term_of(raft, index) {
+        Some(known) => known == term,
+        None => term_of(raft, raft.raft_log.first_index() - 1).is_none_or(|base| term <= base),
+    }
 }
 
 /// Checks an append against the committed entries, which the log of every leader contains.
@@ -273,17 +283,16 @@ fn check_append<T: Storage>(message: &Message, raft: &Raft<T>) -> Result<(), Rej
     let mut places = std::iter::once(first)
         .chain(entries)
         .take_while(|(index, _)| *index <= committed);
-    let agrees = places.all(|(index, term)| term_of(raft, index).is_none_or(|it| it == term));
+    let agrees = places.all(|(index, term)| may_be_committed(raft, index, term));
     require(agrees, Rejection::Committed)
 }
 
 fn check_snapshot<T: Storage>(snapshot: &Snapshot, raft: &Raft<T>) -> Result<(), Rejection> {
     let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);
     let committed = raft.raft_log.committed;
-    let fits = match term_of(raft, index.min(committed)) {
-        None => true,
-        Some(known) if index > committed => term >= known,
-        Some(known) => term == known,
+    let fits = match index > committed {
+        true => term_of(raft, committed).is_none_or(|known| term >= known),
+        false => may_be_committed(raft, index, term),
     };
     require(fits, Rejection::Committed)
 }

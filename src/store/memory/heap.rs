@@ -27,6 +27,8 @@
 //! `available` of its class, at position `listed_at`, unless it is being emptied; a page without a live slot is freed,
 //! unless it is the only available one of its class.
 
+use std::collections::BTreeSet;
+
 use prefetch_index::prefetch_index;
 use slab::Slab;
 
@@ -54,6 +56,8 @@ const UNUSED: u8 = ALONE + 1;
 const LINE_BYTES: usize = 64;
 /// Bytes of an entry that are prefetched: a small collection is searched from its start to its end.
 const PREFETCH_BYTES_MAX: usize = 8 * LINE_BYTES;
+/// Strings from this length on are listed, so that the longest is found quickly.
+const HUGE_BYTES: usize = 8 << 20;
 /// First byte of a free slot.
 const FREE: u8 = 0xFF;
 /// End of the list of free slots; not a valid position.
@@ -94,6 +98,8 @@ pub(in crate::store) struct Heap {
     unused: Vec<u32>,
     sparse: Vec<u32>,
     outside: Slab<Long>,
+    /// Places in `outside` of the strings that have at least [`HUGE_BYTES`], and of some that had.
+    huge: BTreeSet<usize>,
     /// Removed values whose memory is freed on another thread.
     freed: Vec<Long>,
     bytes: usize,
@@ -111,6 +117,7 @@ impl Heap {
             unused: Vec::new(),
             sparse: Vec::new(),
             outside: Slab::new(),
+            huge: BTreeSet::new(),
             freed: Vec::new(),
             bytes: 0,
             free_bytes: 0,
@@ -127,6 +134,21 @@ impl Heap {
     /// Bytes of allocated pages that new entries can use.
     pub(in crate::store) fn free_bytes(&self) -> usize {
         self.free_bytes
+    }
+
+    /// Length of the longest string if it has megabytes; otherwise it may be 0.
+    pub(in crate::store) fn longest_string(&self) -> usize {
+        let strings = self.huge.iter().filter_map(|&it| self.outside.get(it));
+        strings.map(|it| it.bytes().len()).max().unwrap_or(0)
+    }
+
+    /// Lists a string if it is huge.
+    #[inline]
+    fn note_length(&mut self, place: usize) {
+        let is_huge = |it: &Long| it.bytes().len() >= HUGE_BYTES;
+        if is_huge(&self.outside[place]) && self.huge.insert(place) {
+            (self.huge).retain(|&it| self.outside.get(it).is_some_and(is_huge));
+        }
     }
 
     /// Whether no writes should be accepted that need memory.
@@ -424,7 +446,8 @@ impl Heap {
         self.bytes -= value.allocated();
         change(value.to_mut());
         self.bytes += value.allocated();
-        value.to_mut()
+        self.note_length(place);
+        self.outside[place].to_mut()
     }
 
     /// Takes the elements of a large collection, which [`give_large`](Self::give_large) returns.
@@ -446,7 +469,9 @@ impl Heap {
 
     pub(in crate::store) fn add_outside(&mut self, value: Long) -> usize {
         self.bytes += value.allocated();
-        self.outside.insert(value)
+        let place = self.outside.insert(value);
+        self.note_length(place);
+        place
     }
 
     pub(in crate::store) fn remove_outside(&mut self, place: usize) {

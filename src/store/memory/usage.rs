@@ -82,6 +82,23 @@ impl Tracking {
         }
     }
 
+    /// The record of a key that was last used this many seconds ago, or has this counter; `None` if the one that is
+    /// recorded is not given.
+    pub(in crate::store) fn record_of(
+        self,
+        (idle_seconds, counter): (Option<u64>, Option<u8>),
+        at_ms: u64,
+    ) -> Option<u32> {
+        match self {
+            Tracking::Frequency { .. } => Some(minute(at_ms) << 8 | u32::from(counter?)),
+            Tracking::Recency | Tracking::Modification => {
+                // A day below the end of the range, at which it wraps around to 0.
+                let idle = idle_seconds?.min(0xFF_FFFF - 86_400) as u32;
+                Some(second(at_ms).wrapping_sub(idle) & 0xFF_FFFF)
+            }
+        }
+    }
+
     /// How well a key can be missed: the seconds since its last access, or 255 minus its counter.
     pub(in crate::store) fn coldness(self, record: u32, at_ms: u64) -> u32 {
         match self {

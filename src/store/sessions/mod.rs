@@ -25,7 +25,7 @@ use crate::command::encode::{self, Change};
 use crate::command::session::{Replies, RequestId, decode_numbers, encode_numbers};
 
 use super::undo::undo_log::{COMMITTED, Mark};
-use session::{Found, Session};
+use session::{Found, Session, Undone};
 
 /// First byte of a block of a snapshot that holds sessions. No entry begins with it.
 pub(super) const BLOCK_MARK: u8 = 0x81;
@@ -39,6 +39,8 @@ const BYTES_MAX: usize = 256 << 20;
 const SESSIONS_MAX: usize = 100_000;
 /// Ranges of finished numbers beyond which a session may add only one that begins with its first number.
 const RANGES_MAX: usize = 100_000;
+/// Bytes of replies that outlast a batch without space. More could keep deletions out of the log.
+const UNDONE_BYTES_MAX: usize = 4 << 10;
 /// How long after its first attempt a request is repeated at most, in milliseconds.
 const REPEATED_MS_MAX: u64 = 60_000;
 /// The time of the last use of a session is updated in these steps, in milliseconds.
@@ -64,6 +66,8 @@ pub struct Sessions {
     freed_bytes: usize,
     /// Logged replies that are not committed, with the mark of their batch.
     uncommitted: VecDeque<(Mark, u64, u64)>,
+    /// The same for the sessions with logged acknowledgements.
+    uncommitted_acknowledged: VecDeque<(Mark, u64)>,
 }
 
 impl Sessions {
@@ -77,6 +81,22 @@ impl Sessions {
             }
             found => found.unwrap_or(Found::New),
         }
+    }
+
+    /// Whether a request has a reply that only the leader knows.
+    pub fn is_unlogged(&self, id: RequestId) -> bool {
+        let session = self.by_id.get(&id.session);
+        session.is_some_and(|session| session.is_unlogged(id.number))
+    }
+
+    /// Whether one of the `pipeline` of numbers that follows a request must not be executed any more.
+    pub fn is_overtaken(&self, id: RequestId, pipeline: &[Range<u64>]) -> bool {
+        let session = self.by_id.get(&id.session);
+        let later = pipeline
+            .iter()
+            .map(|it| it.start.max(id.number + 1)..it.end);
+        let mut later = later.filter(|it| !it.is_empty());
+        session.is_some_and(|session| later.any(|it| session.has_decided(it)))
     }
 
     /// Calls `change` with a session, which is created if necessary and counts as used.
@@ -98,19 +118,22 @@ impl Sessions {
     }
 
     /// Calls `change` with a session, if it exists.
-    fn edit(&mut self, id: u64, change: impl FnOnce(&mut Session)) {
-        if let Some(session) = self.by_id.get_mut(&id) {
-            self.bytes -= session.bytes();
-            change(session);
-            self.bytes += session.bytes();
-        }
+    fn edit<R>(&mut self, id: u64, change: impl FnOnce(&mut Session) -> R) -> Option<R> {
+        let session = self.by_id.get_mut(&id)?;
+        self.bytes -= session.bytes();
+        let result = change(session);
+        self.bytes += session.bytes();
+        Some(result)
     }
 
-    /// On the leader: keeps the reply to a request that it has just executed.
+    /// On the leader: keeps the reply to a request that it has just executed. One that `is_settled` depends on no write
+    /// of the open batch.
     #[inline]
-    pub fn keep(&mut self, id: RequestId, reply: &[u8], at_ms: u64) {
+    pub fn keep(&mut self, id: RequestId, reply: &[u8], is_settled: bool, at_ms: u64) {
         let before = self.bytes;
-        if self.update(id.session, at_ms, |session| session.keep(id, reply)) {
+        if self.update(id.session, at_ms, |session| {
+            session.keep(id, reply, is_settled)
+        }) {
             self.unlogged.push((id.session, id.number));
         }
         self.unlogged_bytes += self.bytes.saturating_sub(before);
@@ -131,6 +154,12 @@ impl Sessions {
             self.unlogged_bytes += session::record_bytes_max(ranges);
             self.acknowledged.insert(id);
         }
+    }
+
+    /// On the leader: as [`acknowledge`](Self::acknowledge), also for a session of which no request has arrived yet.
+    pub fn fence(&mut self, id: u64, numbers: &[Range<u64>], at_ms: u64) {
+        self.update(id, at_ms, |_| {});
+        self.acknowledge(id, numbers, at_ms);
     }
 
     /// Whether the leader has replies or acknowledgements that are not logged.
@@ -162,6 +191,7 @@ impl Sessions {
             if let Some(session) = self.by_id.get(&id) {
                 let numbers = encode_numbers(session.finished());
                 encode::encode(&Change::Finished(id, &numbers), entry);
+                self.uncommitted_acknowledged.push_back((mark, id));
             }
         }
         (self.unlogged_bytes, self.freed_bytes) = (0, 0);
@@ -176,6 +206,38 @@ impl Sessions {
         (self.unlogged_bytes, self.freed_bytes) = (0, 0);
     }
 
+    /// Removes the replies that depend on the open batch, which begins at `mark` and is undone. The others, or their
+    /// finished numbers, wait for the next entry: their requests must not run again behind later ones.
+    pub fn undo_open(&mut self, mark: Mark) {
+        let kept = self.uncommitted.partition_point(|(of, ..)| *of < mark);
+        let logged = self.uncommitted.drain(kept..);
+        let logged = logged.map(|(_, id, first)| (id, first));
+        let open: Vec<(u64, u64)> = logged.chain(self.unlogged.drain(..)).collect();
+        while let Some((_, id)) = (self.uncommitted_acknowledged).pop_back_if(|it| it.0 >= mark) {
+            self.acknowledged.insert(id);
+        }
+        (self.unlogged_bytes, self.freed_bytes) = (0, 0);
+        let mut too_long: BTreeMap<u64, Vec<Range<u64>>> = BTreeMap::new();
+        for (id, first) in open {
+            let bytes_max = UNDONE_BYTES_MAX - self.unlogged_bytes;
+            match self.edit(id, |session| session.undo_open(first, bytes_max)) {
+                None | Some(Undone::Removed) => {}
+                Some(Undone::Unlogged(bytes)) => {
+                    self.unlogged.push((id, first));
+                    self.unlogged_bytes += bytes;
+                }
+                Some(Undone::TooLong(numbers)) => too_long.entry(id).or_default().push(numbers),
+            }
+        }
+        for (id, numbers) in too_long {
+            self.edit(id, |session| session.finish(&numbers));
+            self.acknowledged.insert(id);
+        }
+        for session in self.acknowledged.iter().filter_map(|id| self.by_id.get(id)) {
+            self.unlogged_bytes += session::record_bytes_max(session.finished().len());
+        }
+    }
+
     /// Applies logged replies.
     pub(super) fn add(&mut self, replies: &Replies<'_>, mark: Mark, at_ms: u64) {
         let id = replies.first;
@@ -188,7 +250,8 @@ impl Sessions {
     /// Applies the reply to a request without a session. An empty one means that the request was undone.
     pub(super) fn add_single(&mut self, id: u64, reply: &[u8], mark: Mark, at_ms: u64) {
         if reply.is_empty() {
-            return self.edit(id, |session| session.remove(0));
+            self.edit(id, |session| session.remove(0));
+            return;
         }
         let mut texts = Vec::new();
         put_string(reply, &mut texts);
@@ -210,10 +273,13 @@ impl Sessions {
     pub(super) fn commit(&mut self, mark: Mark) {
         let count = self.uncommitted.partition_point(|(of, ..)| *of <= mark);
         self.uncommitted.drain(..count);
+        let acknowledged = &mut self.uncommitted_acknowledged;
+        while acknowledged.pop_front_if(|it| it.0 <= mark).is_some() {}
     }
 
     /// Removes the logged replies with this mark and later ones.
     pub(super) fn undo(&mut self, mark: Mark) {
+        self.uncommitted_acknowledged.retain(|it| it.0 < mark);
         while let Some((_, id, first)) = self.uncommitted.pop_back_if(|(of, ..)| *of >= mark) {
             self.edit(id, |session| session.remove(first));
         }
@@ -352,9 +418,9 @@ mod tests {
     fn equal_replies_of_a_batch_share_one_record() {
         let (mut leader, mut follower) = (Sessions::default(), Sessions::default());
         for (number, reply) in (1..).zip([":1", ":2"].into_iter().chain(["+OK"; 500])) {
-            leader.keep(id(number), reply.as_bytes(), 0);
+            leader.keep(id(number), reply.as_bytes(), false, 0);
         }
-        leader.keep(id(503), b":3", 0);
+        leader.keep(id(503), b":3", false, 0);
         assert!(replicate(&mut leader, &mut follower, 1) < 64);
         for (number, reply) in [(1, ":1"), (2, ":2"), (3, "+OK"), (502, "+OK"), (503, ":3")] {
             assert_eq!(find(&follower, number), Found::Reply(reply.as_bytes()));
@@ -367,8 +433,8 @@ mod tests {
     #[test]
     fn an_acknowledged_request_frees_its_reply_and_is_never_executed_again() {
         let (mut leader, mut follower) = (Sessions::default(), Sessions::default());
-        leader.keep(id(1), &[b'a'; 100_000], 0);
-        leader.keep(id(3), b":3", 0);
+        leader.keep(id(1), &[b'a'; 100_000], false, 0);
+        leader.keep(id(3), b":3", false, 0);
         replicate(&mut leader, &mut follower, 1);
         leader.acknowledge(7, &[1..2, 4..5], 0);
         replicate(&mut leader, &mut follower, 2);
@@ -385,11 +451,11 @@ mod tests {
     fn uncommitted_replies_are_in_no_snapshot_and_can_be_undone() {
         let mut leader = Sessions::default();
         for number in 1..=2 {
-            leader.keep(id(number), b"+OK", 0);
+            leader.keep(id(number), b"+OK", false, 0);
             leader.log(number, &mut Vec::new());
         }
         leader.commit(1);
-        leader.keep(id(3), b"+OK", 0);
+        leader.keep(id(3), b"+OK", false, 0);
         let snapshot = restored(&leader);
         leader.discard_unlogged();
         leader.undo(2);
@@ -400,10 +466,29 @@ mod tests {
     }
 
     #[test]
+    fn a_long_reply_leaves_room_for_deletions_after_a_batch_has_found_no_space() {
+        let (mut leader, mut follower) = (Sessions::default(), Sessions::default());
+        leader.keep(id(1), &[b'a'; 100_000], true, 0);
+        leader.keep(id(2), b"-NOSPACE", true, 0);
+        leader.keep(id(3), b":1", false, 0);
+        for mark in 1..=2 {
+            leader.log(mark, &mut Vec::new());
+            leader.undo_open(mark);
+            assert!(leader.unlogged_bytes() < 1_000);
+        }
+        replicate(&mut leader, &mut follower, 3);
+        for sessions in [&leader, &follower] {
+            let found = [1, 2, 3].map(|number| find(sessions, number));
+            let refused = Found::Reply(b"-NOSPACE");
+            assert_eq!(found, [Found::Unknown, refused, Found::New]);
+        }
+    }
+
+    #[test]
     fn an_expired_reply_is_unknown_and_other_numbers_stay_usable() {
         let mut sessions = Sessions::default();
-        sessions.keep(id(2), b"+OK", 0);
-        sessions.keep(id(4), &[NOTE, 1], 0);
+        sessions.keep(id(2), b"+OK", false, 0);
+        sessions.keep(id(4), &[NOTE, 1], false, 0);
         sessions.log(1, &mut Vec::new());
         sessions.expire(KEPT_MS + 1);
         let found = [1, 2, 4].map(|number| find(&sessions, number));
@@ -413,7 +498,7 @@ mod tests {
     #[test]
     fn a_sender_with_too_many_bytes_loses_its_own_replies() {
         let mut sessions = Sessions::default();
-        sessions.keep(id(1), b":1", 0);
+        sessions.keep(id(1), b":1", false, 0);
         let greedy = |number| RequestId {
             session: 8,
             ..id(number)
@@ -422,6 +507,7 @@ mod tests {
             sessions.keep(
                 greedy(number),
                 &vec![number as u8; BYTES_MAX / 4],
+                false,
                 USE_STEP_MS,
             );
             sessions.log(number, &mut Vec::new());
@@ -434,7 +520,7 @@ mod tests {
     #[test]
     fn acknowledgements_with_many_gaps_take_bounded_memory() {
         let mut sessions = Sessions::default();
-        sessions.keep(id(1), b":1", 0);
+        sessions.keep(id(1), b":1", false, 0);
         for part in 1..10 {
             let starts = (part << 20..).step_by(2).take(RANGES_MAX / 2);
             sessions.acknowledge(7, &starts.map(|it| it..it + 1).collect::<Vec<_>>(), 0);

@@ -28,6 +28,16 @@ pub enum Found<'s> {
     Unknown,
 }
 
+/// What has become of the replies of a batch that was undone.
+pub(super) enum Undone {
+    /// Their requests can run again.
+    Removed,
+    /// They stay, and take this many bytes in the next entry.
+    Unlogged(usize),
+    /// Their numbers have to be finished.
+    TooLong(Range<u64>),
+}
+
 /// The replies to consecutive requests; see [`Replies`].
 struct Run {
     owner: u64,
@@ -38,6 +48,8 @@ struct Run {
     /// Whether the last reply stands for several requests.
     is_repeating: bool,
     is_logged: bool,
+    /// Whether the replies depend on no write of the open batch, and so may have been sent.
+    is_settled: bool,
 }
 
 impl Run {
@@ -131,12 +143,26 @@ impl Session {
         }
     }
 
+    pub(super) fn is_unlogged(&self, number: u64) -> bool {
+        let run = self.runs.range(..=number).next_back();
+        run.is_some_and(|(first, run)| number - first < run.count && !run.is_logged)
+    }
+
+    /// Whether a request with one of these numbers has a reply, or is finished.
+    pub(super) fn has_decided(&self, numbers: Range<u64>) -> bool {
+        let at = self.finished.partition_point(|it| it.end <= numbers.start);
+        let runs = self.runs.range(..numbers.end).rev();
+        let mut runs = runs.take_while(|(first, run)| *first + run.count > numbers.start);
+        runs.any(|(&first, run)| !run.is_note(first))
+            || (self.finished.get(at)).is_some_and(|it| it.start < numbers.end)
+    }
+
     /// Adds a reply that is not logged. Returns true if it begins a run.
     #[inline]
-    pub(super) fn keep(&mut self, id: RequestId, reply: &[u8]) -> bool {
+    pub(super) fn keep(&mut self, id: RequestId, reply: &[u8], is_settled: bool) -> bool {
         if let Some((first, run)) = self.runs.range_mut(..id.number).next_back()
             && !run.is_logged
-            && (first + run.count, run.owner) == (id.number, id.owner)
+            && (first + run.count, run.owner, run.is_settled) == (id.number, id.owner, is_settled)
         {
             let before = run.bytes();
             if run.extend(reply) {
@@ -153,6 +179,7 @@ impl Session {
             last_len: reply.len(),
             is_repeating: false,
             is_logged: false,
+            is_settled,
         };
         self.insert(id.number, run);
         true
@@ -167,6 +194,7 @@ impl Session {
             last_len: 0,
             is_repeating: false,
             is_logged: true,
+            is_settled: false,
         };
         self.insert(replies.first.number, run);
     }
@@ -179,6 +207,21 @@ impl Session {
 
     pub(super) fn remove(&mut self, first: u64) {
         self.run_bytes -= self.runs.remove(&first).map_or(0, |run| run.bytes());
+    }
+
+    /// The open batch is undone. Removes a run, unless it is settled: up to `bytes_max`, it is then logged again.
+    pub(super) fn undo_open(&mut self, first: u64, bytes_max: usize) -> Undone {
+        match self.runs.get_mut(&first).filter(|run| run.is_settled) {
+            None => {
+                self.remove(first);
+                Undone::Removed
+            }
+            Some(run) if run.bytes() <= bytes_max => {
+                run.is_logged = false;
+                Undone::Unlogged(run.bytes())
+            }
+            Some(run) => Undone::TooLong(first..first + run.count),
+        }
     }
 
     /// Marks a run as logged and returns it, unless it is gone.

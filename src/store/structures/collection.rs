@@ -609,7 +609,9 @@ impl Collection {
             return;
         }
         self.is_changed = true;
-        if self.encoding == Encoding::SortedSetTree {
+        if self.encoding == Encoding::SortedSetTree && range.len() == self.names.len() {
+            self.names.remove(range.clone());
+        } else if self.encoding == Encoding::SortedSetTree {
             for record in self.items.items().iter(range.clone()) {
                 let member = &record[SCORE_BYTES..];
                 if let Ok((at, _)) = find_hashed(&self.names, ValueType::SortedSet, member) {

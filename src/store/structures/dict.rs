@@ -28,8 +28,9 @@ use crate::store::{Entry, HashSeed};
 /// A directory has at most 2^24 cells (64 MiB), enough for 3.7 billion keys, more than a heap can hold.
 const BITS_MAX: u8 = 24;
 const GROUP_TABLES: usize = 16;
-/// Planned keys per table in a reserved dictionary, so that few tables exceed their capacity and split.
-const RESERVED_PER_TABLE: usize = ENTRIES_MAX - 24;
+/// Most keys per table in a reserved dictionary. With more, nearly all tables would split. So loaded keys take no more
+/// tables than they had when they were written.
+const RESERVED_PER_TABLE: usize = ENTRIES_MAX + 24;
 
 /// The place of a key: its hash and the number of its table.
 #[derive(Clone, Copy)]

@@ -10,10 +10,8 @@ use std::ops::Range;
 
 use prefetch_index::prefetch_index;
 
-use super::records::{self, Parts, Records};
+use super::records::{self, LEAF_BYTES_MAX, Parts, Records};
 
-/// A leaf with more than one record splits when it gets longer.
-pub(super) const LEAF_BYTES_MAX: usize = 2048;
 const SHORTCUTS: usize = 8;
 /// Size of a line of the processor's cache.
 const LINE_BYTES: usize = 64;

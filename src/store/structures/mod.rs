@@ -4,7 +4,7 @@ pub(super) mod bulk;
 pub mod collection;
 pub(super) mod dict;
 pub mod large;
-mod leaf;
+pub(super) mod leaf;
 pub(super) mod records;
 pub(super) mod scan;
 pub(super) mod sequence;

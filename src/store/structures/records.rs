@@ -3,6 +3,9 @@
 use crate::command::operands::FIELD_EXPIRY_MARK;
 use crate::store::memory::entry::{varint, varint_len, write_varint};
 
+/// A leaf with more than one record splits when it gets longer.
+pub(in crate::store) const LEAF_BYTES_MAX: usize = 2048;
+
 /// A record in parts that follow each other.
 pub(in crate::store) type Parts<'p> = &'p [&'p [u8]];
 
@@ -115,14 +118,17 @@ pub(in crate::store) fn replace(
     new
 }
 
-/// Gives the `old` bytes at `at` the length `new`. The capacity grows by an eighth at least, and by half at the end:
-/// more records will follow, and the last leaf is the only one with so much unused memory.
+/// Gives the `old` bytes at `at` the length `new`. The capacity grows by an eighth. At the end, where more records
+/// will follow, it grows by half, but not beyond a full leaf: that would keep the unused memory.
 fn resize(bytes: &mut Vec<u8>, at: usize, old: usize, new: usize) {
     let end = bytes.len();
     if new > old {
         let more = new - old;
         if bytes.capacity() - end < more {
-            let growth = if at == end { end / 2 } else { end / 8 };
+            let growth = match at == end && end < LEAF_BYTES_MAX {
+                true => (end / 2).min(LEAF_BYTES_MAX - end),
+                false => end / 8,
+            };
             bytes.reserve_exact(more.max(growth));
         }
         bytes.resize(end + more, 0);

@@ -20,8 +20,9 @@ use std::sync::Arc;
 
 use prefetch_index::prefetch_index;
 
-use super::leaf::{LEAF_BYTES_MAX, Leaf};
-use super::records::{self, Parts, Records};
+use super::leaf::Leaf;
+use super::records::{self, LEAF_BYTES_MAX, Parts, Records};
+use crate::machine::account;
 use crate::pulse;
 
 /// The work of reading a leaf, for [`pulse`].
@@ -32,6 +33,8 @@ const OVERHEAD_DIVISOR: usize = 6;
 
 /// Before more records are removed at once, the tree is cloned for an undo instead of their being copied.
 const NOTED_RECORDS_MAX: usize = 256;
+/// The same for more bytes of long records, if memory for their copies is lacking: a clone shares their leaves.
+const NOTED_BYTES_MAX: usize = 1 << 20;
 /// Capacity that the buffer of edits keeps, in bytes.
 const NOTED_BYTES_KEPT: usize = 16 << 10;
 
@@ -282,7 +285,15 @@ impl Tree {
     /// Removes records.
     pub(in crate::store) fn remove(&mut self, range: Range<usize>) {
         pulse::tick(1);
-        if range.len() > NOTED_RECORDS_MAX && noted(&mut self.edits).is_some() {
+        let (len, bytes) = (self.len(), self.bytes);
+        let is_much = |noted: &mut Vec<u8>| {
+            let copied = || noted.len() + range.len() * (bytes / len);
+            range.len() > NOTED_RECORDS_MAX
+                || bytes > len * (LEAF_BYTES_MAX / 2)
+                    && copied() > NOTED_BYTES_MAX
+                    && !account::can_spare(4 * copied())
+        };
+        if noted(&mut self.edits).is_some_and(is_much) {
             let before = Some(self.clone());
             self.edits.get_or_insert_default().before = before;
         }

@@ -25,6 +25,7 @@ use crate::store::Entry;
 use crate::store::WRONG_TYPE;
 use crate::store::structures::collection::View;
 use crate::store::visit::Visit;
+use crate::store::working;
 use crate::wire::reply::Reply;
 
 const NO_MEMBER: &str = "ERR could not decode requested zset member";
@@ -205,11 +206,9 @@ fn find<'e>(all: View<'e>, search: &GeoSearch<'_>) -> Result<Vec<Place<'e>>, &'s
         })
     };
     let cells = cells(centre, &search.area).into_iter();
-    let mut found: Vec<Place<'e>> = cells
-        .flat_map(in_cell)
-        .filter_map(in_area)
-        .take(enough)
-        .collect();
+    let mut found = working::collect(cells.flat_map(in_cell).filter_map(in_area).take(enough))?;
+    // Sorting takes at most as much again.
+    working::ask(size_of_val(&found[..]))?;
     match search.order {
         GeoOrder::None => {}
         GeoOrder::Nearest => found.sort_by(|a, b| a.distance.total_cmp(&b.distance)),

@@ -4,8 +4,8 @@
 //! equal byte for byte. The table takes four bytes per pair of positions, at most [`TABLE_BYTES_MAX`].
 
 use crate::command::data::LcsAnswer;
-use crate::store::Entry;
-use crate::wire::reply::Reply;
+use crate::store::{Entry, working};
+use crate::wire::reply::{NO_MEMORY_LEFT, Reply};
 
 /// Most bytes of the table.
 const TABLE_BYTES_MAX: usize = crate::config::VALUE_BYTES_MAX;
@@ -82,6 +82,10 @@ pub fn reply_to(entries: [Option<Entry<'_>>; 2], answer: LcsAnswer, reply: &mut 
 
 /// Replies to LCS with what `answer` demands.
 pub fn reply(a: &[u8], b: &[u8], answer: LcsAnswer, reply: &mut Reply<'_>) {
+    let table_bytes = (a.len() + 1).saturating_mul(b.len() + 1).saturating_mul(4);
+    if table_bytes <= TABLE_BYTES_MAX && working::ask(table_bytes).is_err() {
+        return reply.error(NO_MEMORY_LEFT);
+    }
     let Some(common) = longest(a, b) else {
         return reply
             .error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");

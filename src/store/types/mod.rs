@@ -17,5 +17,6 @@ pub mod stream;
 mod stream_group_ops;
 pub mod stream_groups;
 mod stream_info;
+pub mod stream_nodes;
 pub(super) mod stream_ops;
 pub mod stream_producers;

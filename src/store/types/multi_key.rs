@@ -13,11 +13,14 @@ use crate::store::WRONG_TYPE;
 use crate::store::structures::bulk::{hash_order, sort_by_key};
 use crate::store::structures::collection::{Collection, INTEGERS_MAX, View, push_scored};
 use crate::store::structures::records;
+use crate::store::working;
 use crate::wire::number;
 use crate::wire::reply::Reply;
 
 /// Members that a union gathers before it first removes the repeated ones.
 const UNMERGED_MIN: usize = 1 << 16;
+/// Bytes of a popped element besides its text, in a vector that doubles.
+const POPPED_BYTES: usize = 112;
 
 /// Members with their scores. Those of a set have the score 1.
 pub type Members<'e> = Vec<(&'e [u8], f64)>;
@@ -38,7 +41,7 @@ fn weigh(score: &[u8], weight: f64) -> f64 {
 /// Combines the sets or sorted sets in `entries`, which are the sources of `combine` in order.
 ///
 /// # Errors
-/// One has another type.
+/// One has another type, or the process lacks the memory.
 pub fn combine<'e>(
     combine: &Combine<'_>,
     entries: &[Option<Entry<'e>>],
@@ -71,11 +74,11 @@ pub fn combine<'e>(
     let mut order: Vec<usize> = (0..entries.len()).collect();
     order.sort_by_key(len);
     let mut found: Members<'e> = match combine.operator {
-        SetOperator::Union => union(order.iter().copied().flat_map(all), combine.aggregate),
+        SetOperator::Union => union(order.iter().copied().flat_map(all), combine.aggregate)?,
         SetOperator::Difference => {
             let is_only_first =
                 |(member, _): &(&[u8], f64)| (1..entries.len()).all(|at| has(at, member).is_none());
-            all(0).filter(is_only_first).collect()
+            working::collect(all(0).filter(is_only_first))?
         }
         SetOperator::Intersection => {
             let (smallest, others) = order.split_first().expect("there is a source");
@@ -89,7 +92,7 @@ pub fn combine<'e>(
                 CombineAnswer::Count { limit } => limit,
                 _ => usize::MAX,
             };
-            all(*smallest).filter_map(of_all).take(limit).collect()
+            working::collect(all(*smallest).filter_map(of_all).take(limit))?
         }
     };
     if combine.is_sorted {
@@ -103,9 +106,13 @@ pub fn combine<'e>(
 }
 
 /// Each member once, with its scores aggregated in the order in which they come. A small result is sorted.
-fn union<'e>(members: impl Iterator<Item = (&'e [u8], f64)>, aggregate: Aggregate) -> Members<'e> {
+fn union<'e>(
+    members: impl Iterator<Item = (&'e [u8], f64)>,
+    aggregate: Aggregate,
+) -> Result<Members<'e>, &'static str> {
     // Large sets are in the order of the hashes already.
     let merge = |all: &mut Vec<(u64, &[u8], f64)>| {
+        working::ask(size_of_val(&all[..]))?;
         sort_by_key(all, |&(hash, member, _)| (hash, member));
         all.dedup_by(|(hash, member, score), (kept_hash, kept, sum)| {
             let is_repeated = hash == kept_hash && member == kept;
@@ -114,23 +121,22 @@ fn union<'e>(members: impl Iterator<Item = (&'e [u8], f64)>, aggregate: Aggregat
             }
             is_repeated
         });
+        Ok::<_, &'static str>(())
     };
     let (mut all, mut merged) = (Vec::new(), 0);
     for (member, score) in members {
         // Memory is bounded by the result, however much the sources overlap.
         if all.len() >= 2 * merged + UNMERGED_MIN {
-            merge(&mut all);
+            merge(&mut all)?;
             merged = all.len();
         }
-        all.push((hash_order(member), member, score));
+        working::push(&mut all, (hash_order(member), member, score))?;
     }
-    merge(&mut all);
+    merge(&mut all)?;
     if all.len() <= INTEGERS_MAX {
         all.sort_unstable_by_key(|&(_, member, _)| member);
     }
-    all.into_iter()
-        .map(|(_, member, score)| (member, score))
-        .collect()
+    working::collect(all.into_iter().map(|(_, member, score)| (member, score)))
 }
 
 /// Replies with the combination of `entries` or its size.
@@ -141,7 +147,7 @@ pub fn reply_combined(combine: &Combine<'_>, entries: &[Option<Entry<'_>>], repl
     };
     match combine.answer {
         CombineAnswer::Elements { with_scores } if combine.is_sorted => {
-            sorted_set::put_members(found.into_iter(), with_scores, reply);
+            sorted_set::put_members(found.len(), found.into_iter(), with_scores, reply);
         }
         CombineAnswer::Elements { .. } => {
             let is_integer = |(member, _): &(&[u8], f64)| number::parse_i64(member).is_some();
@@ -179,7 +185,7 @@ pub fn to_value(members: &Members<'_>, is_sorted: bool) -> (Encoding, Vec<u8>) {
 /// The members of a range of a sorted set.
 ///
 /// # Errors
-/// The entry has another type.
+/// The entry has another type, or the process lacks the memory.
 pub fn range<'e>(
     entry: Option<Entry<'e>>,
     range: SortedRange<'_>,
@@ -193,17 +199,14 @@ pub fn range<'e>(
     }
     let view = View::of(entry);
     let positions = sorted_set::page_of(view, range, page);
-    let found = members(view, positions, false);
-    Ok(found
-        .into_iter()
-        .map(|(member, score)| (member, score_of(score)))
-        .collect())
+    let found = view.elements(positions);
+    working::collect(found.map(|(member, score)| (member, score_of(score))))
 }
 
 /// The elements that a pop of up to `count` will remove, in the order of the reply.
 ///
 /// # Errors
-/// The entry has another type.
+/// The entry has another type, or the process lacks the memory.
 pub fn popped(entry: Entry<'_>, pop: Pop, count: usize) -> Result<Popped, &'static str> {
     let (kind, end) = match pop {
         Pop::List(end) => (ValueType::List, end),
@@ -215,10 +218,12 @@ pub fn popped(entry: Entry<'_>, pop: Pop, count: usize) -> Result<Popped, &'stat
     }
     let view = View::of(entry);
     let range = list::ends(view.len(), count, end);
-    let found = members(view, range, end == End::Right);
+    let found = || members(view, range.clone(), end == End::Right);
+    if range.len() > 1 {
+        working::ask(found().map(|(name, _)| name.len() + POPPED_BYTES).sum())?;
+    }
     let score = |score: &[u8]| (kind == ValueType::SortedSet).then(|| score_of(score));
-    Ok(found
-        .into_iter()
+    Ok(found()
         .map(|(name, value)| (name.into(), score(value)))
         .collect())
 }
@@ -246,7 +251,7 @@ mod tests {
     fn a_union_of_many_equal_sources_aggregates_each_member() {
         let names: Vec<String> = (0..1_000).map(|number| number.to_string()).collect();
         let members = (0..200).flat_map(|_| names.iter().map(|name| (name.as_bytes(), 0.5)));
-        let found = union(members, Aggregate::Sum);
+        let found = union(members, Aggregate::Sum).unwrap();
         assert_eq!(found.len(), names.len());
         assert!(found.iter().all(|&(_, score)| score == 100.0));
     }

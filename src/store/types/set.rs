@@ -7,8 +7,9 @@ use crate::command::operands::{ElementScan, PopCount, RandomChoice};
 use crate::command::strings::Strings;
 use crate::store::structures::collection::{Element, View};
 use crate::store::visit::Visit;
+use crate::store::working;
 use crate::wire::number;
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::{NO_MEMORY_LEFT, Reply, ReplyFormat};
 
 /// The longest reply of random elements that may repeat.
 const REPLY_BYTES_MAX: usize = 1 << 30;
@@ -16,6 +17,8 @@ const REPLY_BYTES_MAX: usize = 1 << 30;
 const ELEMENTS_UNCHECKED: usize = 1000;
 /// Bytes of a reply for each element besides its text.
 const ELEMENT_OVERHEAD: usize = 6;
+/// Bytes that choosing different elements takes for each.
+const CHOSEN_BYTES: usize = 32;
 
 pub(in crate::store) fn count(visit: &mut Visit<'_, '_>, reply: &mut Reply<'_>) {
     reply.count(visit.collection().map_or(0, View::len));
@@ -54,7 +57,12 @@ pub(in crate::store) fn scan(
 ) {
     let all = visit.collection();
     let (mut found, next) = all
-        .map(|all| all.scan(scan.cursor, scan.count))
+        .map(|all| {
+            all.scan(
+                scan.cursor,
+                working::scan_count(scan.count, all.items.len()),
+            )
+        })
         .unwrap_or_default();
     if all.is_some_and(|all| all.encoding == Encoding::Integers) {
         sort_integers(&mut found);
@@ -127,6 +135,9 @@ pub(in crate::store) fn random_elements(
                 ValueType::Hash => all.fields().for_each(|(element, _)| put(element, reply)),
                 _ => for_each_in_order(all, |element| put(element, reply)),
             };
+        }
+        Ok(count) if working::ask(count * CHOSEN_BYTES).is_err() => {
+            return reply.error(NO_MEMORY_LEFT);
         }
         Ok(count) => all.unexpired(different(all.items.len(), count, &mut random)),
         // The elements may repeat, so that there may be more than the collection has.
@@ -240,21 +251,20 @@ pub(in crate::store) fn pop(
         let len = set.view().len();
         // Mixed, because several commands of a turn may have similar numbers.
         let mut random = fastrand::Rng::with_seed(random ^ (len as u64) << 32);
-        let chosen = different(len, count.most().min(len), &mut random);
+        let is_all = count.most() >= len;
+        let chosen = different(len, if is_all { 0 } else { count.most() }, &mut random);
         if count.0.is_some() {
-            reply.set(chosen.len());
+            reply.set(count.most().min(len));
+        }
+        if is_all {
+            set.view().all().for_each(|(member, _)| reply.bulk(member));
+            return set.remove(0..len);
         }
         for &index in &chosen {
             let (items, set) = (set.view().items, set.view());
             reply.bulk(items.get(index).map_or(&[], |record| set.element(record).0));
         }
-        match chosen.len() == len {
-            true => set.remove(0..len),
-            false => chosen
-                .iter()
-                .rev()
-                .for_each(|&index| set.remove(index..index + 1)),
-        }
+        (chosen.iter().rev()).for_each(|&index| set.remove(index..index + 1));
     });
     visit.changed(Event::SPop);
 }

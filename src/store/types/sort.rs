@@ -9,7 +9,7 @@ use crate::command::sort::{Pattern, Sort};
 use crate::config::VALUE_BYTES_MAX;
 use crate::pulse;
 use crate::store::structures::collection::{Collection, View};
-use crate::store::{Entry, WRONG_TYPE};
+use crate::store::{Entry, WRONG_TYPE, working};
 use crate::wire::reply::Reply;
 
 const NOT_NUMBERS: &str = "ERR One or more scores can't be converted into double";
@@ -23,7 +23,8 @@ pub type Sorted<'e> = Vec<Option<&'e [u8]>>;
 /// Sorts. `lookup` finds a key at the time `at_ms`.
 ///
 /// # Errors
-/// The key has another type, a compared value is not a number, or the result is too large.
+/// The key has another type, a compared value is not a number, the result is too large, or the process lacks the
+/// memory.
 pub fn sorted<'e>(
     sort: &Sort<'_>,
     lookup: &dyn Fn(&[u8]) -> Option<Entry<'e>>,
@@ -41,10 +42,10 @@ pub fn sorted<'e>(
     }
     let view = View::of(entry);
     let page = match sort.by {
-        Pattern::Constant if kind != ValueType::Set => in_present_order(view, sort.page),
+        Pattern::Constant if kind != ValueType::Set => in_present_order(view, sort.page)?,
         _ => {
             let all = in_order(view, sort, lookup, at_ms)?.into_iter();
-            all.skip(sort.page.offset).take(sort.page.limit).collect()
+            working::collect(all.skip(sort.page.offset).take(sort.page.limit))?
         }
     };
     if page.len() * sort.get.len() > VALUES_MAX {
@@ -55,14 +56,14 @@ pub fn sorted<'e>(
             .iter()
             .map(move |&it| value(it, element, lookup, at_ms))
     };
-    Ok(match sort.get.is_empty() {
-        true => page.into_iter().map(Some).collect(),
-        false => page.into_iter().flat_map(values).collect(),
-    })
+    match sort.get.is_empty() {
+        true => working::collect(page.into_iter().map(Some)),
+        false => working::collect(page.into_iter().flat_map(values)),
+    }
 }
 
 /// The elements of a page in the order that they have in the collection.
-fn in_present_order(view: View<'_>, page: Page) -> Vec<&[u8]> {
+fn in_present_order(view: View<'_>, page: Page) -> Result<Vec<&[u8]>, &'static str> {
     let len = view.len();
     let begin = page.offset.min(len);
     let end = begin.saturating_add(page.limit).min(len);
@@ -70,11 +71,11 @@ fn in_present_order(view: View<'_>, page: Page) -> Vec<&[u8]> {
         true => len - end..len - begin,
         false => begin..end,
     };
-    let mut found: Vec<&[u8]> = view.elements(range).map(|(element, _)| element).collect();
+    let mut found = working::collect(view.elements(range).map(|(element, _)| element))?;
     if page.is_reversed {
         found.reverse();
     }
-    found
+    Ok(found)
 }
 
 /// All elements in the order of what BY names for them.
@@ -85,7 +86,7 @@ fn in_order<'e>(
     at_ms: u64,
 ) -> Result<Vec<&'e [u8]>, &'static str> {
     let is_reversed = sort.page.is_reversed;
-    let elements = view.all().map(|(element, _)| element);
+    let elements = view.elements(0..view.len()).map(|(element, _)| element);
     let (by, is_alphabetical) = match sort.by {
         // The order of a set means nothing. Redis sorts it too if the result is stored or read by a script.
         Pattern::Constant => (Pattern::Element, true),
@@ -93,16 +94,19 @@ fn in_order<'e>(
     };
     if is_alphabetical {
         let texts = elements.map(|it| (value(by, it, lookup, at_ms), it));
-        return Ok(ordered(texts.collect(), is_reversed, Ord::cmp));
+        return ordered(working::collect(texts)?, is_reversed, Ord::cmp);
     }
     // Elements with the same number are in the order of their bytes.
     let numbers = elements.map(|it| {
         let number = value(by, it, lookup, at_ms).map_or(Some(0.0), number)?;
         Some(((number, it), it))
     });
-    let numbers: Option<Vec<_>> = numbers.collect();
+    let numbers = working::collect(numbers.map_while(|number| number))?;
+    if numbers.len() < view.len() {
+        return Err(NOT_NUMBERS);
+    }
     let compare = |a: &(f64, _), b: &(f64, _)| a.partial_cmp(b).unwrap_or(Ordering::Equal);
-    Ok(ordered(numbers.ok_or(NOT_NUMBERS)?, is_reversed, compare))
+    ordered(numbers, is_reversed, compare)
 }
 
 /// Elements in the order of their keys. Those with equal keys keep their order.
@@ -110,7 +114,8 @@ fn ordered<K>(
     mut elements: Vec<(K, &[u8])>,
     is_reversed: bool,
     compare: impl Fn(&K, &K) -> Ordering,
-) -> Vec<&[u8]> {
+) -> Result<Vec<&[u8]>, &'static str> {
+    working::ask(size_of_val(&elements[..]))?;
     elements.sort_by(|(a, _), (b, _)| {
         pulse::tick(1);
         match is_reversed {
@@ -118,7 +123,7 @@ fn ordered<K>(
             false => compare(a, b),
         }
     });
-    elements.into_iter().map(|(_, element)| element).collect()
+    Ok(elements.into_iter().map(|(_, element)| element).collect())
 }
 
 /// What a pattern names for an element.
@@ -174,12 +179,13 @@ pub fn reply<'e>(
 /// The result as a list to store. Absent values become empty ones.
 ///
 /// # Errors
-/// The list would be longer than the longest value.
+/// The list would be longer than the longest value, or the process lacks the memory.
 pub fn to_list(found: &Sorted<'_>) -> Result<(Encoding, Vec<u8>), &'static str> {
     let bytes: usize = found.iter().flatten().map(|value| value.len()).sum();
     if bytes > VALUE_BYTES_MAX {
         return Err(TOO_LARGE);
     }
+    working::ask(4 * (bytes + found.len()))?;
     let mut list = Collection::empty(ValueType::List, Vec::new());
     let values = found.iter().map(|value| value.unwrap_or_default());
     values.for_each(|value| list.insert(usize::MAX, value));

@@ -78,25 +78,25 @@ pub(in crate::store) fn members(
     all: View<'_>,
     range: Range<usize>,
     is_reversed: bool,
-) -> Vec<Element<'_>> {
-    match is_reversed {
-        true => all
-            .items
-            .iter_back(range)
-            .map(|record| all.element(record))
-            .collect(),
-        false => all.elements(range).collect(),
-    }
+) -> impl Iterator<Item = Element<'_>> {
+    let forward = (!is_reversed).then(|| all.items.iter(range.clone()));
+    let back = is_reversed.then(|| all.items.iter_back(range));
+    let records = forward
+        .into_iter()
+        .flatten()
+        .chain(back.into_iter().flatten());
+    records.map(move |record| all.element(record))
 }
 
-/// Replies with members, and with their scores: in pairs, except in RESP2.
+/// Replies with `count` members, and with their scores: in pairs, except in RESP2.
 pub(in crate::store) fn put_members<'m>(
-    members: impl ExactSizeIterator<Item = (&'m [u8], f64)>,
+    count: usize,
+    members: impl Iterator<Item = (&'m [u8], f64)>,
     with_scores: bool,
     reply: &mut Reply<'_>,
 ) {
     let is_flat = reply.format() == ReplyFormat::Resp2;
-    reply.array(members.len() * if with_scores && is_flat { 2 } else { 1 });
+    reply.array(count * if with_scores && is_flat { 2 } else { 1 });
     for (member, score) in members {
         if with_scores && !is_flat {
             reply.array(2);
@@ -120,10 +120,17 @@ pub(in crate::store) fn range(
     };
     let positions = page_of(all, range, page);
     let scored = |(member, score)| (member, if with_scores { score_of(score) } else { 0.0 });
+    let count = positions.len();
     match page.is_reversed {
-        false => put_members(all.elements(positions).map(scored), with_scores, reply),
+        false => put_members(
+            count,
+            all.elements(positions).map(scored),
+            with_scores,
+            reply,
+        ),
         true => put_members(
-            members(all, positions, true).into_iter().map(scored),
+            count,
+            members(all, positions, true).map(scored),
             with_scores,
             reply,
         ),
@@ -306,7 +313,7 @@ pub(in crate::store) fn pop(
         let range = list::ends(len, count.most(), end);
         let popped = members(all.view(), range.clone(), end == End::Right);
         let is_nested = count.0.is_some() && reply.format() != ReplyFormat::Resp2;
-        reply.array(popped.len() * if is_nested { 1 } else { 2 });
+        reply.array(range.len() * if is_nested { 1 } else { 2 });
         for (member, score) in popped {
             if is_nested {
                 reply.array(2);

@@ -14,6 +14,7 @@ use super::stream::{
 };
 use crate::command::stream_id::{ID_BYTES, StreamId};
 use crate::store::Entry;
+use crate::wire::rdb::value::Times as Consumer;
 
 /// Set in the stored time of a pending entry that XNACK has released, which has no consumer.
 const RELEASED: u64 = 1 << 63;
@@ -28,15 +29,6 @@ pub(in crate::store) struct Group {
     pub(in crate::store) last: StreamId,
     /// How many entries that are, if it is known.
     pub(in crate::store) read: Option<u64>,
-}
-
-/// The times of a consumer, in Unix milliseconds.
-#[derive(Clone, Copy)]
-pub(in crate::store) struct Consumer {
-    /// Its last command.
-    pub(in crate::store) seen_ms: u64,
-    /// Its last delivery, if it had one.
-    pub(super) active_ms: Option<u64>,
 }
 
 /// An entry that a group has received and not acknowledged.
@@ -340,10 +332,11 @@ impl GroupMut<'_, '_> {
         self.stream.delete(&key(GROUP, &[self.name]))
     }
 
-    /// Sets one time for the last command and the last delivery of a consumer, which is created if necessary.
-    pub(in crate::store) fn set_consumer(&mut self, name: &[u8], seen_ms: u64) {
-        let key = key(CONSUMER, &[self.name, name]);
-        self.stream.put(&key, &seen_ms.to_be_bytes());
+    /// Sets the times of a consumer, which is created if necessary.
+    pub(in crate::store) fn set_consumer(&mut self, name: &[u8], times: Consumer) {
+        let both = [times.seen_ms, times.active_ms.unwrap_or(0)].map(u64::to_be_bytes);
+        let stored = &both[..if times.is_single() { 1 } else { 2 }];
+        (self.stream).put(&key(CONSUMER, &[self.name, name]), stored.as_flattened());
     }
 
     /// Records a command of a consumer, which `is_active` if it has got pending entries. Returns whether it is new.

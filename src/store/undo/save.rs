@@ -10,7 +10,7 @@ use crate::store::structures::dict::Dict;
 use crate::store::structures::large::Large;
 
 /// A longer string that is replaced moves to the undo log. A shorter one is copied, so that its memory is reused.
-const COPIED_BYTES_MAX: usize = 4 << 10;
+pub(in crate::store) const COPIED_BYTES_MAX: usize = 4 << 10;
 
 /// A write to one key.
 #[derive(Clone, Copy)]

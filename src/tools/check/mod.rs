@@ -9,8 +9,8 @@
 //! The digest covers the keys that are not expired at the latest time in the data, whether or not expired keys are
 //! still stored: directories with the same contents have the same digests.
 //!
-//! The tool writes only the lock file. An incomplete last record is reported, but is not damage: it was never
-//! acknowledged. It cannot be distinguished from damage to the last acknowledged record.
+//! The tool writes only the lock file. An incomplete last record is reported, but is not damage, unless the manifest
+//! shows that it was synced.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -31,13 +31,14 @@ use crate::disk::header;
 use crate::disk::publish::is_temporary;
 use crate::disk::snapshot_file::read;
 use crate::disk::wal::check::{Checked, Log};
+use crate::disk::wal::manifest::{Extent, MANIFEST, Manifest};
 use crate::disk::{Damage, Disk, FileInfo};
 use crate::shard::Shard;
 use crate::shard::fragment::Fragment;
 use crate::shard::meta::Meta;
 use crate::shard::recovery::Recovery;
 use crate::shard::section::{self, Section};
-use crate::shard::state::NO_REPLICA;
+use crate::shard::state::{NO_REPLICA, SOLE_REPLICA};
 use crate::store::HashSeed;
 use crate::topology::map::{META, shard_name};
 
@@ -117,6 +118,7 @@ impl Check {
             shards: None,
             seed: self.seed,
             latest: BTreeMap::new(),
+            manifest: None,
         };
         let listed = self.disk.list()?;
         self.identity(&listed, &mut findings);
@@ -128,7 +130,7 @@ impl Check {
         self.log(&mut findings)?;
         for file in &listed {
             match files::kind(&file.name) {
-                Kind::Identity | Kind::Segment | Kind::Snapshot(..) => {}
+                Kind::Identity | Kind::Segment | Kind::Manifest | Kind::Snapshot(..) => {}
                 Kind::Map | Kind::Catalog => {
                     if let Err(damage) = read::verify(Arc::clone(&self.disk), &file.name, None) {
                         findings.damage(&damage);
@@ -163,9 +165,25 @@ impl Check {
                 // Snapshots load faster with the seed that they were written with.
                 findings.seed = identity.seed;
                 findings.file(file, 0, &format!("{shards} shards, node {node}"));
+                self.manifest(listed, &node, findings);
             }
             Err(damage) => findings.damage(&damage),
         }
+    }
+
+    fn manifest(&self, listed: &[FileInfo], node: &str, findings: &mut Findings<'_>) {
+        let manifest = match Manifest::read(&*self.disk, node) {
+            Ok(manifest) => manifest,
+            Err(damage) => return findings.damage(&damage),
+        };
+        if let Some(file) = listed.iter().find(|file| file.name == MANIFEST) {
+            let text = match manifest.synced() {
+                Some(next) => format!("the log is synced up to record {}", next.saturating_sub(1)),
+                None => "not valid; the next start replaces it".to_owned(),
+            };
+            findings.other_file(file, &text);
+        }
+        findings.manifest = Some(manifest);
     }
 
     fn snapshot(&self, file: &FileInfo, shard: u16, index: u64, findings: &mut Findings<'_>) {
@@ -228,16 +246,30 @@ impl Check {
 
     fn log(&self, findings: &mut Findings<'_>) -> io::Result<()> {
         let log = Log::open(&*self.disk, &|id| self.secret(id))?;
+        // Sequence number and offset after the last record; `None` if the newest segment is damaged.
+        let mut end = Some((0, 0));
         for at in 0..log.len() {
             if let Some(damage) = log.missing_before(at) {
                 findings.damage(&damage);
             }
-            self.segment(&log, at, findings);
+            let checked = self.segment(&log, at, findings);
+            end = checked.map(|checked| (checked.next, checked.end));
+        }
+        if let (Some(manifest), Some((sequence, offset))) = (&findings.manifest, end) {
+            let (first, newest) = log.numbers();
+            let found = Extent {
+                first,
+                newest,
+                sequence,
+            };
+            if let Err(damage) = loading::check_extent(&*self.disk, manifest, (found, offset)) {
+                findings.damage(&damage);
+            }
         }
         Ok(())
     }
 
-    fn segment(&self, log: &Log, at: usize, findings: &mut Findings<'_>) {
+    fn segment(&self, log: &Log, at: usize, findings: &mut Findings<'_>) -> Option<Checked> {
         let (name, bytes) = log.file(at);
         let mut entries = Entries::default();
         let output = &mut *findings.output;
@@ -249,10 +281,7 @@ impl Check {
             }
             Ok(())
         });
-        let checked = match checked {
-            Ok(checked) => checked,
-            Err(damage) => return findings.damage(&damage),
-        };
+        let checked = checked.map_err(|damage| findings.damage(&damage)).ok()?;
         let contents = match checked.is_decrypted {
             true => entries.text(&checked),
             false => NOT_DECRYPTED.to_owned(),
@@ -266,6 +295,7 @@ impl Check {
             KeyStatus::NoKeyring => findings.not_decrypted += 1,
             KeyStatus::Missing(id) => findings.damage(&key_missing(&file.name, id)),
         }
+        Some(checked)
     }
 
     fn backups(&self, findings: &mut Findings<'_>) -> io::Result<()> {
@@ -310,7 +340,9 @@ impl Check {
         let snapshots: Vec<u64> = snapshots.collect();
         let keys = |id| self.secret(id);
         let replayed = loading::replay_log(&*self.disk, &keys, &mut shards, &mut |_, _| {});
-        if let Err(damage) = replayed {
+        let manifest = findings.manifest.take().unwrap_or_default();
+        if let Err(damage) = replayed.and_then(|_| loading::check_snapshots(&manifest, &mut shards))
+        {
             return findings.damage(&damage);
         }
         let at_ms = shards.iter().map(Recovery::at_ms).max().unwrap_or(0);
@@ -321,10 +353,12 @@ impl Check {
                 (findings.output)(&format!("shard {name}: not on this node"));
                 continue;
             }
+            let is_member = recovery.replica() != SOLE_REPLICA;
             // A standalone node has no meta shard.
             if number == META && last == 0 {
                 continue;
             }
+            let term = recovery.last_entry().term;
             let shard = apply_committed(recovery.finish());
             let mut keys = 0;
             shard.store().for_each(at_ms, &mut |_, _, _| keys += 1);
@@ -332,6 +366,11 @@ impl Check {
                 "shard {name}: snapshot {snapshot}, log to entry {last}, {keys} keys, digest {:016x}",
                 shard.store().digest(at_ms)
             ));
+            if is_member {
+                (findings.output)(&format!(
+                    "last entry of shard {name}: term {term}, index {last}"
+                ));
+            }
         }
         (findings.output)(&format!("data as of {}", date::format(at_ms)));
     }
@@ -376,6 +415,8 @@ struct Findings<'o> {
     seed: HashSeed,
     /// The latest snapshot of each shard.
     latest: BTreeMap<u16, Recovery>,
+    /// The manifest, if it and the identity file can be read.
+    manifest: Option<Manifest>,
 }
 
 impl Findings<'_> {

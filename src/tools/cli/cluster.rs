@@ -19,7 +19,6 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::tools::connection::{Connection, Target};
-use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::members::{self, Replica, TIMEOUT};
 use crate::tools::options::{Cluster, Options};
@@ -107,8 +106,8 @@ fn collect(target: &Target<'_>, known: Option<Map>) -> Result<Report, Failure> {
         if new.is_empty() {
             return Ok(Report { map, replicas });
         }
-        for (node, state) in query_all(target, &new) {
-            let state = state.map(|(other, replicas)| {
+        for (node, state) in members::query_all(target, &new) {
+            let state = state.ok().flatten().map(|(other, replicas)| {
                 map = latest(map.clone(), other);
                 replicas
             });
@@ -123,31 +122,6 @@ fn latest(map: Map, other: Map) -> Map {
         true => other,
         false => map,
     }
-}
-
-/// The cluster map and the replicas of a member; `None` if it does not reply, or another node has its address.
-type MemberState = Option<(Map, Vec<Replica>)>;
-
-fn query_all(target: &Target<'_>, members: &[(NodeId, Member)]) -> Vec<(NodeId, MemberState)> {
-    thread::scope(|scope| {
-        let queries: Vec<_> = members
-            .iter()
-            .map(|(node, member)| (*node, scope.spawn(move || query(target, member))))
-            .collect();
-        queries
-            .into_iter()
-            .map(|(node, query)| (node, query.join().ok().and_then(Result::ok).flatten()))
-            .collect()
-    })
-}
-
-fn query(target: &Target<'_>, member: &Member) -> Result<MemberState, ConnectionError> {
-    let mut connection = Connection::open(&target.with_address(member.address.clone()), None)?;
-    if members::name(&mut connection)? != member.name {
-        return Ok(None);
-    }
-    let map = members::map(&mut connection)?;
-    Ok(Some((map, members::replicas(&mut connection)?)))
 }
 
 /// The collected state of a cluster.

@@ -14,6 +14,7 @@ use super::failure::Failure;
 use super::members::{self, text};
 use super::options::Options;
 use super::output::print;
+use super::recover::survey::{self, Survey};
 use crate::data::recover;
 use crate::topology::map::Map;
 use crate::wire::decode::Value;
@@ -53,13 +54,19 @@ struct State {
     map: Option<Map>,
     /// Its name in the cluster.
     name: String,
+    /// What helps if the unreachable members are lost for good; only for a cluster without a majority.
+    advice: String,
 }
 
 /// Examines a node, prints the findings, and returns the exit code.
 pub(super) fn run(options: &Options) -> Result<i32, Failure> {
     let target = Target::new(options)?.with_default_timeout(members::TIMEOUT);
     let mut connection = Connection::open(&target, None)?;
-    let findings = examine(&query(&mut connection)?);
+    let mut state = query(&mut connection)?;
+    if let Some(map) = state.map.as_ref().filter(|_| !state.has_majority()) {
+        state.advice = recovery_advice(&target, &state, map);
+    }
+    let findings = examine(&state);
     let mut out = String::new();
     for Finding { level, text, fix } in &findings {
         let word = match level {
@@ -107,7 +114,60 @@ fn query(connection: &mut Connection) -> Result<State, ConnectionError> {
         users,
         map,
         name: name.unwrap_or_default(),
+        advice: String::new(),
     })
+}
+
+/// Compares the last entries of the members that remain, and names those that `marline recover` needs.
+fn recovery_advice(target: &Target<'_>, state: &State, map: &Map) -> String {
+    let (own, survey) = (
+        map.node_by_name(&state.name).unwrap_or_default(),
+        Survey::of(target, map),
+    );
+    let is_held = |shard| {
+        survey
+            .last_entries
+            .values()
+            .any(|it| it.contains_key(&shard))
+    };
+    let is_alone = survey
+        .last_entries
+        .keys()
+        .chain(survey.unknown.keys())
+        .all(|&node| node == own);
+    let (directory, keyring) = (state.config("data"), state.config("encryption-keys"));
+    if is_alone || directory == "none" || survey.unknown.is_empty() && !(0..map.shards).all(is_held)
+    {
+        return recover::advice(map, own, directory, keyring);
+    }
+    let Some((node, later)) = survey.best(own).filter(|_| survey.unknown.is_empty()) else {
+        return "stop the remaining nodes, copy their directories to one of them, and run there: marline recover DIR COPY ..."
+            .to_owned();
+    };
+    let target = target.with_address(map.nodes[&node].address.clone());
+    let best = Connection::open(&target, None).and_then(|mut connection| query(&mut connection));
+    let mut files = best
+        .as_ref()
+        .map_or("DIR", |it| it.config("data"))
+        .to_owned();
+    files.extend(later.keys().map(|node| format!(" COPY-OF-NODE-{node}")));
+    if let Some(keyring) = best
+        .iter()
+        .map(|it| it.config("encryption-keys"))
+        .find(|it| !it.is_empty())
+    {
+        files += &format!(" --encryption-keys {keyring}");
+    }
+    let node = survey::describe(map, node);
+    match later.is_empty() {
+        true => format!(
+            "stop {node}, which has the latest entries, and there run: marline recover {files}"
+        ),
+        false => format!(
+            "use {node}, but {}. Stop these nodes, copy their directories to the first, and there run: marline recover {files}",
+            survey::later_text(map, &later)
+        ),
+    }
 }
 
 fn strings(value: Value) -> Vec<String> {
@@ -128,6 +188,10 @@ impl State {
 
     fn config(&self, name: &str) -> &str {
         self.config.get(name).map_or("", String::as_str)
+    }
+
+    fn has_majority(&self) -> bool {
+        matches!(self.info("marline_shards_without_majority"), "" | "0")
     }
 
     /// Whether only processes of its own machine can reach the node.
@@ -216,7 +280,7 @@ fn examine_connections(state: &State, add: &mut Add<'_>) {
         }
     {
         let file = state.config("tls-cert");
-        let text = format!("the certificate {file} ends in {days} days");
+        let text = format!("the certificate {file} or its authority ends in {days} days");
         add(
             level,
             &text,
@@ -258,7 +322,7 @@ fn examine_files(state: &State, add: &mut Add<'_>) {
 
 fn examine_cluster(state: &State, map: &Map, add: &mut Add<'_>) {
     let shards = state.info("marline_shards_without_majority");
-    let has_majority = matches!(shards, "" | "0");
+    let has_majority = state.has_majority();
     for node in state
         .info("marline_unreachable_nodes")
         .split(',')
@@ -278,13 +342,7 @@ fn examine_cluster(state: &State, map: &Map, add: &mut Add<'_>) {
     if !has_majority {
         let text =
             format!("{shards} shards accept no writes: most of their replicas cannot be reached");
-        let node = map.node_by_name(&state.name).unwrap_or_default();
-        let advice = recover::advice(
-            map,
-            node,
-            state.config("data"),
-            state.config("encryption-keys"),
-        );
+        let advice = &state.advice;
         let fix = format!(
             "start the nodes that cannot be reached; only if they are lost for good, {advice}"
         );
@@ -343,8 +401,7 @@ mod tests {
             info: owned(info),
             config: owned(config),
             users: users.iter().map(|&user| user.to_owned()).collect(),
-            map: None,
-            name: String::new(),
+            ..State::default()
         }
     }
 
@@ -388,7 +445,7 @@ mod tests {
             let info = [("marline_certificate_days_left", days)];
             assert_found(
                 &state(&PROTECTED, &encrypted, &info),
-                &[(level, "node.pem ends in")],
+                &[(level, "node.pem or its authority ends in")],
             );
         }
     }

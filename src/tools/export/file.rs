@@ -97,6 +97,7 @@ pub(super) fn run(
         match event {
             Event::Key(key) if key.expires_ms.is_some_and(|at| at <= now_ms) => tally.expired += 1,
             Event::Key(key) if key.value.is_empty_collection() => {}
+            Event::Module(name) => tally.skip(format!("data of module {name}")),
             Event::Key(key) => match &key.value {
                 Value::Other(what) => tally.skip(what.to_string()),
                 value => {

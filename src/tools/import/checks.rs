@@ -2,6 +2,7 @@
 
 use super::marker;
 use super::replication::{self, Report, Status};
+use crate::config::file::quoted;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::options::Copying;
@@ -9,7 +10,12 @@ use crate::tools::output::print_warning;
 use crate::tools::transfer::guards::{self, refusal};
 use crate::tools::transfer::link::{Link, info_field};
 use crate::tools::transfer::slots::Slots;
-use crate::wire::rdb::value::Producers;
+use crate::wire::decode::Value;
+
+/// The settings on which the data or the clients of a server depend.
+const SETTINGS: &str = "maxmemory maxmemory-policy lfu-log-factor lfu-decay-time notify-keyspace-events timeout \
+    busy-reply-threshold proto-max-bulk-len acl-pubsub-default stream-idmp-duration stream-idmp-maxsize \
+    stream-node-max-entries stream-node-max-bytes";
 
 /// Checks that the import destroys no data of the target, and that the target can become equal to the sources.
 /// `slots` are those of all sources.
@@ -32,8 +38,8 @@ pub(super) fn before_import(
             "the target is the source itself, its master or its replica. Nothing was changed.",
         ));
     }
-    if let Some((source, _)) = sources.first().filter(|_| copying.follow) {
-        report_stream_defaults(source);
+    if let Some((source, _)) = sources.first() {
+        report_left_behind(source, target);
     }
     if copying.force {
         return Ok(());
@@ -76,23 +82,36 @@ fn require_no_remains(
     Ok(())
 }
 
-/// Warns if new streams have other settings on the source: it does not send those to its replicas.
-fn report_stream_defaults(source: &Target<'_>) {
-    let Ok(mut link) = Link::open(source) else {
+/// Names the users and settings of the source that the target lacks: a server sends neither to its replicas. What the
+/// tool may not read is not named.
+fn report_left_behind(source: &Target<'_>, target: &mut Link<'_>) {
+    let Ok(mut source) = Link::open(source) else {
         return;
     };
-    let own = Producers::default();
-    for (name, default) in [
-        ("stream-idmp-duration", own.duration_seconds),
-        ("stream-idmp-maxsize", own.messages_max),
-    ] {
-        if let Ok(Some(value)) = link.setting(name)
-            && value != default.to_string()
-        {
+    if let (Some(mut names), Some(known)) = (users(&mut source), users(target)) {
+        names.retain(|name| !known.contains(name));
+        if !names.is_empty() {
+            let names = names.join(", ");
             print_warning(&format!(
-                "the source has {name} {value}, but streams that are created after the snapshot get {default} in \
-                 Marline; XCFGSET changes that for a stream"
+                "the users {names} are not imported: ACL LIST on the source shows their rules"
             ));
         }
     }
+    for name in SETTINGS.split(' ') {
+        if let (Ok(Some(value)), Ok(Some(own))) = (source.setting(name), target.setting(name))
+            && value != own
+        {
+            let [value, own] = [value, own].map(|it| quoted(&it));
+            print_warning(&format!(
+                "the source has {name} {value}, the target {own}; settings are not imported: use CONFIG SET"
+            ));
+        }
+    }
+}
+
+fn users(link: &mut Link<'_>) -> Option<Vec<String>> {
+    let Ok(Value::Array(names)) = link.call(0, &[b"ACL", b"USERS"]) else {
+        return None;
+    };
+    Some(names.iter().filter_map(Value::text).map(quoted).collect())
 }

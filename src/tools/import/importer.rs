@@ -89,7 +89,7 @@ fn verify(
                 values.push(Some(Stored { value, expires_ms }));
             }
             Event::Library(code) => libraries.push(code),
-            Event::Key(_) | Event::Skipped(_) => {}
+            Event::Key(_) | Event::Skipped(_) | Event::Module(_) => {}
         }
         if keys.len() >= BATCH_KEYS || bytes >= BATCH_BYTES {
             bytes = 0;

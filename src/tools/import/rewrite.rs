@@ -2,6 +2,7 @@
 
 use super::expiries::Expiries;
 use crate::store::types::stream_producers::name_of_content;
+use crate::tools::unix_ms;
 use crate::wire::number::parse_i64;
 use crate::wire::rdb::write::{has_field_expiry, payload, read_payload};
 use crate::wire::request::{Args, OwnedArgs};
@@ -12,11 +13,10 @@ pub(super) fn rewrite(command: OwnedArgs, expiries: &mut Expiries) -> Vec<OwnedA
     let changed = match args.at(0).to_ascii_lowercase().as_slice() {
         // The source sends it only if its condition was met.
         b"pexpireat" => with_time(args.take(3), Some(2), |at| expiries.of_key(at)),
-        b"set" => with_time(args, after(args, 3, "PXAT"), |at| expiries.of_key(at)),
+        b"set" => with_expiry(args, 3, expiries),
         b"msetex" => {
             let count = args.get(1).and_then(parse_i64).unwrap_or(0).unsigned_abs() as usize;
-            let time = after(args, count.saturating_add(1).saturating_mul(2), "PXAT");
-            with_time(args, time, |at| expiries.of_key(at))
+            with_expiry(args, count.saturating_add(1).saturating_mul(2), expiries)
         }
         b"hpexpireat" => with_time(args, Some(2), |at| expiries.of_field(at)),
         b"hsetex" | b"hgetex" => with_time(args, field_time(args), |at| expiries.of_field(at)),
@@ -64,6 +64,26 @@ fn with_time(
 ) -> Option<OwnedArgs> {
     let at_ms = postpone(parse_i64(args.get(position?)?)?);
     Some(with_word(args, position?, at_ms.to_string().as_bytes()))
+}
+
+/// SET or MSETEX, whose options begin at `from`, with a postponed PXAT. The source does not rewrite every other form.
+fn with_expiry(args: Args<'_>, from: usize, expiries: &mut Expiries) -> Option<OwnedArgs> {
+    let forms = [
+        ("PXAT", 1, 0),
+        ("EXAT", 1000, 0),
+        ("PX", 1, unix_ms()),
+        ("EX", 1000, unix_ms()),
+    ];
+    forms.into_iter().find_map(|(word, unit, base_ms)| {
+        let at = after(args, from, word)?;
+        let postpone =
+            |time: i64| expiries.of_key(time.saturating_mul(unit).saturating_add(base_ms));
+        Some(with_word(
+            with_time(args, Some(at), postpone)?.args(),
+            at - 1,
+            b"PXAT",
+        ))
+    })
 }
 
 /// The position of the time of `HSETEX` or `HGETEX`, which may precede or follow the fields.
@@ -144,9 +164,11 @@ mod tests {
     #[test]
     fn times_are_postponed_and_options_of_replicas_removed() {
         let later = (5 + (1i64 << 45)).to_string();
+        let seconds = format!("MSETEX 1 EX 5 PXAT {}", 5_000 + (1i64 << 45));
         for (line, expected) in [
             ("SET PXAT PXAT", "SET PXAT PXAT"),
             ("SET k PXAT PXAT 5", "SET k PXAT PXAT T"),
+            ("MSETEX 1 EX 5 EXAT 5", &seconds),
             ("PEXPIREAT k 5 GT", "PEXPIREAT k T"),
             ("MSETEX 1 PXAT 5 NX PXAT 5", "MSETEX 1 PXAT 5 NX PXAT T"),
             (

@@ -2,7 +2,7 @@
 
 use getopts::{HasArg, Occur, ParsingStyle};
 
-/// Stands for every tool that connects to a node.
+/// Stands for every tool that connects to a given node.
 const CLIENTS: &str = "*";
 
 /// The tools that have an option, its short and its long name, its argument if it has one, and its help.
@@ -18,14 +18,14 @@ type Row = (
 const OPTIONS: &[Row] = &[
     (CLIENTS,         "h", "host",          "HOST",    "host of the node (default 127.0.0.1), or HOST:PORT,HOST:PORT to try several"),
     (CLIENTS,         "p", "port",          "PORT",    "port of the node (default 8001)"),
-    (CLIENTS,         "",  "user",          "NAME",    "user name for authentication"),
-    (CLIENTS,         "",  "password-file", "FILE",    "file that contains the password"),
-    (CLIENTS,         "",  "askpass",       "",        "ask for the password on the terminal"),
-    (CLIENTS,         "",  "tls",           "",        "encrypt the connection"),
-    (CLIENTS,         "",  "tls-ca",        "FILE",    "certificate authorities to trust (default: those of the system); implies --tls"),
-    (CLIENTS,         "",  "tls-cert",      "FILE",    "client certificate; implies --tls"),
-    (CLIENTS,         "",  "tls-key",       "FILE",    "key of the client certificate"),
-    (CLIENTS,         "",  "timeout",       "SECONDS", "timeout for connecting and for each reply"),
+    ("* recover",     "",  "user",          "NAME",    "user name for authentication"),
+    ("* recover",     "",  "password-file", "FILE",    "file that contains the password"),
+    ("* recover",     "",  "askpass",       "",        "ask for the password on the terminal"),
+    ("* recover",     "",  "tls",           "",        "encrypt the connection"),
+    ("* recover",     "",  "tls-ca",        "FILE",    "certificate authorities to trust (default: those of the system); implies --tls"),
+    ("* recover",     "",  "tls-cert",      "FILE",    "client certificate; implies --tls"),
+    ("* recover",     "",  "tls-key",       "FILE",    "key of the client certificate"),
+    ("* recover",     "",  "timeout",       "SECONDS", "timeout for connecting and for each reply"),
 
     ("cli",           "s", "socket",        "PATH",    "Unix socket of the node"),
     ("cli",           "u", "uri",           "URL",     "the node as redis://[USER@]HOST:PORT[/DB], or rediss:// with TLS"),
@@ -66,6 +66,7 @@ const OPTIONS: &[Row] = &[
     ("verify",        "",  "verify",        "",        "verify a backup instead of creating one"),
     ("check",         "",  "verbose",       "",        "print every change in the log"),
     ("restore",       "",  "data",          "DIR",     "the data directory to create"),
+    ("recover",       "",  "force",         "",        "continue although a running member has later entries"),
     ("restore",       "",  "force",         "",        "replace the data in the directory"),
     ("import export verify check restore recover", "", "encryption-keys", "FILE", "keyring of encrypted files"),
 

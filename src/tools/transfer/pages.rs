@@ -9,7 +9,7 @@ use crate::tools::failure::Failure;
 use crate::tools::output::print_warning;
 use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
-use crate::wire::rdb::value::{Group, Id, Pending, Producers, Stream, Value};
+use crate::wire::rdb::value::{Group, Id, Pending, Producers, Stream, Times, Value};
 use crate::wire::rdb::write::read_payload;
 use crate::wire::request::OwnedArgs;
 
@@ -293,10 +293,10 @@ impl Pages<'_, '_> {
     fn fill(&mut self, group: &mut Group) -> Result<(), Stop> {
         let time = |idle: &Reply| Some(unix_ms().unsigned_abs().saturating_sub(number(idle)?));
         let consumer = |info: &Reply| {
-            Some((
-                string(field(info, "name")?.clone())?,
-                time(field(info, "idle")?)?,
-            ))
+            let mut times = Times::single(time(field(info, "idle")?)?);
+            // Before Redis 7.2 there is no such field; -1 stands for none.
+            times.active_ms = field(info, "inactive").map_or(times.active_ms, time);
+            Some((string(field(info, "name")?.clone())?, times))
         };
         group.consumers = self.call("XINFO CONSUMERS", &[&group.name], |reply| {
             array(reply)?.iter().map(consumer).collect()
@@ -311,7 +311,7 @@ impl Pages<'_, '_> {
                 let known = consumers.iter().position(|(name, _)| *name == owner);
                 let is_new = known.is_none() && !owner.is_empty();
                 let consumer = known.or(is_new.then_some(consumers.len()));
-                consumers.extend(is_new.then_some((owner, 0)));
+                consumers.extend(is_new.then_some((owner, Times::single(0))));
                 Some(Pending {
                     id: id(&first)?,
                     delivered_ms: time(&idle).unwrap_or(0),

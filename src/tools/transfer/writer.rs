@@ -75,6 +75,11 @@ impl<'o> Writer<'o> {
     pub(in crate::tools) fn handle(&mut self, event: Event) -> Result<(), Failure> {
         match event {
             Event::Skipped(what) => self.tally.skip(what.into_owned()),
+            Event::Module(name) => self.bar.suspend(|| {
+                print_warning(&format!(
+                    "the source has the module {name}: its own state, such as indexes, is left out"
+                ));
+            }),
             Event::Library(code) => {
                 let mut words = vec![b"FUNCTION".as_slice(), b"LOAD"];
                 words.extend((!self.keep_existing).then_some(b"REPLACE".as_slice()));
@@ -130,6 +135,7 @@ impl<'o> Writer<'o> {
             }
             Value::ExpiringHash(..) => self.dialect()?,
             Value::Stream(stream) if stream.needs_redis_8_8() => self.dialect_of_streams()?,
+            Value::Stream(stream) if stream.has_two_times() => self.dialect()?,
             _ => Dialect::Redis,
         };
         let bytes = value.bytes();
@@ -153,7 +159,9 @@ impl<'o> Writer<'o> {
     /// The dialect for a stream with state of Redis 8.8. Warns once if the target cannot store that.
     fn dialect_of_streams(&mut self) -> Result<Dialect, Failure> {
         let dialect = self.dialect()?;
-        if dialect != Dialect::Redis && !std::mem::replace(&mut self.has_reduced_streams, true) {
+        if matches!(dialect, Dialect::Redis7 | Dialect::Valkey)
+            && !std::mem::replace(&mut self.has_reduced_streams, true)
+        {
             self.bar.suspend(|| print_warning(REDUCED_STREAMS));
         }
         Ok(dialect)
@@ -185,6 +193,7 @@ impl<'o> Writer<'o> {
         let dialect = match field("valkey_version") {
             Some(_) => Dialect::Valkey,
             None if version.lt([8, 8]) => Dialect::Redis7,
+            None if field("marline_version").is_some() => Dialect::Marline,
             None => Dialect::Redis,
         };
         Ok(*self.dialect.insert(dialect))

@@ -29,7 +29,7 @@ impl Encoder {
     /// Begins a dump.
     pub fn new(dialect: Dialect) -> Encoder {
         let header = match dialect {
-            Dialect::Redis | Dialect::Redis7 => b"REDIS0010",
+            Dialect::Marline | Dialect::Redis | Dialect::Redis7 => b"REDIS0010",
             Dialect::Valkey => b"VALKEY080",
         };
         Encoder {

@@ -24,7 +24,7 @@ use super::error::RdbError;
 use super::input::Input;
 use super::output::{length, string};
 use super::packed::{self, to_listpack};
-use super::value::{Group, Id, Message, Pending, Producers, Stream};
+use super::value::{Group, Id, Message, Pending, Producers, Stream, Times};
 use crate::wire::number::parse_i64;
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -33,7 +33,7 @@ const WITH_COUNTS: u8 = 19;
 /// The format that is written, unless a stream needs [`WITH_RELEASED`].
 pub(super) const STREAM: u8 = WITH_COUNTS;
 /// The first format with two times of each consumer.
-const WITH_TWO_TIMES: u8 = 21;
+pub(super) const WITH_TWO_TIMES: u8 = 21;
 /// The first format with the ids of producers.
 const WITH_PRODUCERS: u8 = 26;
 /// The first format with pending entries that have no consumer (`XNACK`).
@@ -69,7 +69,9 @@ pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Stream, Rd
         node_entries(&first, &node, &mut bytes_left, &mut stream.entries)
             .ok_or_else(|| input.error("a node of a stream is invalid"))?;
     }
-    let count = input.length()?;
+    // Versions of Redis have miscounted the length. The nodes are right.
+    input.length()?;
+    let count = stream.entries.len() as u64;
     stream.last = id(input)?;
     stream.added = count;
     if kind >= WITH_COUNTS {
@@ -88,7 +90,7 @@ pub(super) fn read<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Stream, Rd
         .entries
         .last()
         .is_none_or(|(id, _)| *id <= stream.last);
-    match is_sorted && is_last && stream.entries.len() as u64 == count {
+    match is_sorted && is_last {
         true => Ok(stream),
         false => Err(input.error("the entries of a stream are invalid")),
     }
@@ -203,10 +205,12 @@ fn group<R: Read>(kind: u8, input: &mut Input<R>) -> Result<Group, RdbError> {
     pending.sort_by_key(|entry| entry.id);
     let mut consumers = Vec::new();
     for index in 0..input.length()? {
-        consumers.push((input.string()?, u64::from_le_bytes(input.array()?)));
+        let name = input.string()?;
+        let mut times = Times::single(u64::from_le_bytes(input.array()?));
         if kind >= WITH_TWO_TIMES {
-            input.skip(8)?;
+            times.active_ms = Some(u64::from_le_bytes(input.array()?)).filter(|&ms| ms != u64::MAX);
         }
+        consumers.push((name, times));
         own_entries(&mut pending, input, |entry| {
             entry.consumer = Some(index as usize);
         })?;
@@ -334,11 +338,11 @@ fn write_group(kind: u8, group: &Group, out: &mut Vec<u8>) {
         }
     }
     length(group.consumers.len() as u64, out);
-    for ((name, seen_ms), own) in group.consumers.iter().zip(owned) {
+    for ((name, times), own) in group.consumers.iter().zip(owned) {
         string(name, out);
-        out.extend(seen_ms.to_le_bytes());
+        out.extend(times.seen_ms.to_le_bytes());
         if kind >= WITH_TWO_TIMES {
-            out.extend(seen_ms.to_le_bytes());
+            out.extend(times.active_ms.unwrap_or(u64::MAX).to_le_bytes());
         }
         length(own.len() as u64, out);
         own.into_iter().for_each(|id| put_raw_id(id, out));

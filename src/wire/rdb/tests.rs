@@ -324,7 +324,7 @@ fn values_of_all_types_are_read() {
         b"\x02\x01\x05\x01x\x00",
     ];
     let read = read(&dump(&module_data.concat())).unwrap();
-    assert_eq!(read, [Event::Skipped("data of module AbcdefG-_".into())]);
+    assert_eq!(read, [Event::Module("AbcdefG-_".into())]);
 }
 
 #[test]

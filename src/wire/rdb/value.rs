@@ -102,6 +102,17 @@ impl Stream {
     pub fn downgrade(&mut self) {
         self.producers = Producers::default();
         self.groups.iter_mut().for_each(Group::assign_released);
+        let consumers = self
+            .groups
+            .iter_mut()
+            .flat_map(|group| &mut group.consumers);
+        consumers.for_each(|(_, times)| *times = Times::single(times.seen_ms));
+    }
+
+    /// Whether a consumer has two different times, which the format of Redis 7.0 does not hold.
+    pub fn has_two_times(&self) -> bool {
+        let mut consumers = self.groups.iter().flat_map(|group| &group.consumers);
+        consumers.any(|(_, times)| !times.is_single())
     }
 }
 
@@ -144,6 +155,30 @@ pub struct Message {
     pub id: Id,
 }
 
+/// The times of a consumer, in Unix milliseconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Times {
+    /// Its last command.
+    pub seen_ms: u64,
+    /// Its last delivery, if it had one.
+    pub active_ms: Option<u64>,
+}
+
+impl Times {
+    /// The times in a format that has only one.
+    pub fn single(ms: u64) -> Times {
+        Times {
+            seen_ms: ms,
+            active_ms: Some(ms),
+        }
+    }
+
+    /// Whether such a format holds them.
+    pub fn is_single(self) -> bool {
+        self.active_ms == Some(self.seen_ms)
+    }
+}
+
 /// A group of consumers.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Group {
@@ -153,8 +188,8 @@ pub struct Group {
     pub last: Id,
     /// How many entries it has read, if that is known.
     pub read: Option<u64>,
-    /// The consumers, each with the Unix time in milliseconds of its last command.
-    pub consumers: Vec<(Vec<u8>, u64)>,
+    /// The consumers, each with its times.
+    pub consumers: Vec<(Vec<u8>, Times)>,
     /// Entries that were received and not acknowledged.
     pub pending: Vec<Pending>,
 }
@@ -167,7 +202,7 @@ impl Group {
         for entry in self.pending.iter_mut().filter(|it| it.consumer.is_none()) {
             (entry.consumer, entry.delivered_ms) = (Some(index), 0);
             if index == self.consumers.len() {
-                self.consumers.push((Vec::new(), 0));
+                self.consumers.push((Vec::new(), Times::single(0)));
             }
         }
     }

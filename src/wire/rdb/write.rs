@@ -10,6 +10,8 @@ use crate::wire::request::Args;
 
 /// The version of Redis 7.0.
 const VERSION: u16 = 10;
+/// The version of Redis 7.2, the first one with two times of a consumer.
+const VERSION_WITH_TWO_TIMES: u16 = 11;
 /// The version of Redis 7.4, the first one with fields that expire.
 const VERSION_WITH_FIELD_EXPIRY: u16 = 12;
 /// The version of Redis 8.8, the first one with released entries of streams.
@@ -22,6 +24,8 @@ const FOOTER_BYTES: usize = 10;
 /// [need Redis 8.8](super::value::Stream::needs_redis_8_8), differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
+    /// The same as Redis, and consumers always keep both of their times.
+    Marline,
     /// Redis 8.8 and later.
     Redis,
     /// Redis 7.4 to 8.6.
@@ -122,8 +126,9 @@ pub fn payload(value: &Value) -> Vec<u8> {
 pub fn payload_in(value: &Value, dialect: Dialect) -> Vec<u8> {
     let mut out = encoded(value, dialect);
     let version = match (value, dialect) {
-        (Value::ExpiringHash(..), Dialect::Redis | Dialect::Redis7) => VERSION_WITH_FIELD_EXPIRY,
         (Value::ExpiringHash(..), Dialect::Valkey) => VALKEY_VERSION,
+        (Value::ExpiringHash(..), _) => VERSION_WITH_FIELD_EXPIRY,
+        _ if out.first() == Some(&stream::WITH_TWO_TIMES) => VERSION_WITH_TWO_TIMES,
         _ if out.first() == Some(&stream::WITH_RELEASED) => VERSION_WITH_RELEASED,
         _ => VERSION,
     };
@@ -174,9 +179,12 @@ pub(super) fn encoded(value: &Value, dialect: Dialect) -> Vec<u8> {
             }
         }
         Value::Stream(stream) => {
-            let kind = match dialect == Dialect::Redis && stream.needs_redis_8_8() {
-                true => stream::WITH_RELEASED,
-                false => stream::STREAM,
+            let kind = match dialect {
+                Dialect::Marline | Dialect::Redis if stream.needs_redis_8_8() => {
+                    stream::WITH_RELEASED
+                }
+                Dialect::Marline if stream.has_two_times() => stream::WITH_TWO_TIMES,
+                _ => stream::STREAM,
             };
             out.push(kind);
             stream::write(kind, stream, &mut out);

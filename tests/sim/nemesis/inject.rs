@@ -76,6 +76,18 @@ impl Nemesis {
                 world.set_clock(wrong, rng.i64(0..most_ms));
                 return Some(Vec::new());
             }
+            FaultKind::OneWayLink
+            | FaultKind::LongRoundTrips
+            | FaultKind::SlowCpu
+            | FaultKind::Eviction
+            | FaultKind::Failover
+            | FaultKind::Outage
+            | FaultKind::SilentNameServer
+            | FaultKind::BalancerPause
+            | FaultKind::BalancerKill
+            | FaultKind::BalancerLinks => {
+                return self.start_surrounding_fault(world, rng, kind, node);
+            }
             _ => return self.start_disk_fault(world, rng, kind, node),
         }
         Some(vec![Step::Down(node)])
@@ -133,6 +145,7 @@ impl Nemesis {
                 world.rot(node, kind, ["", "wal-"][rng.usize(..2)], rng);
                 Step::Down(node)
             }
+            FaultKind::LostFiles => return self.begin_lag(world, rng),
             FaultKind::Restore => Step::Down(self.restore_backup(world, rng)?),
             _ => return self.start_link_fault(world, rng, kind, node),
         };
@@ -257,7 +270,7 @@ impl Nemesis {
     }
 
     /// Notes a fault that ends by itself after this time.
-    fn note_self_ending(&mut self, world: &World, time: Duration) {
+    pub(super) fn note_self_ending(&mut self, world: &World, time: Duration) {
         let end = world.net.now() + time.as_nanos() as u64;
         self.last_end = self.last_end.max(end);
     }
@@ -344,7 +357,7 @@ pub(super) fn number_of(world: &World, node: usize) -> Option<u32> {
 }
 
 /// Returns a node that may lose its disk: all others have its data, and no other disk is corrupted.
-fn expendable_node(world: &World, rng: &mut Rng) -> Option<usize> {
+pub(super) fn expendable_node(world: &World, rng: &mut Rng) -> Option<usize> {
     let members = world.members();
     let map = world.map()?;
     let is_allowed = members.len() >= 3

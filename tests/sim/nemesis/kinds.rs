@@ -29,7 +29,7 @@ pub enum FaultKind {
     DiskFailure,
     /// A disk is full.
     DiskFull,
-    /// One node or all exceed `maxmemory`, and evict nothing.
+    /// One node or all exceed `maxmemory` by far.
     MemoryFull,
     /// Some nodes have another election timeout.
     ElectionTimeout,
@@ -55,6 +55,8 @@ pub enum FaultKind {
     Rot,
     /// The disk of a machine is replaced by an old copy.
     Restore,
+    /// Files of a member are lost or damaged while the replicas differ.
+    LostFiles,
     /// A node has another cluster secret than the others.
     WrongSecret,
     /// A node joins.
@@ -63,6 +65,26 @@ pub enum FaultKind {
     Leave,
     /// A node stops at a failpoint.
     Halt,
+    /// One link is blocked in one direction.
+    OneWayLink,
+    /// Round trips between all nodes take up to half of the election timeout.
+    LongRoundTrips,
+    /// Commands and turns of a node take time.
+    SlowCpu,
+    /// All nodes slightly exceed `maxmemory`, and evict keys.
+    Eviction,
+    /// An operator moves leaders with FAILOVER.
+    Failover,
+    /// All nodes but one are down for longer than commands wait.
+    Outage,
+    /// A node is down, and lookups of names time out.
+    SilentNameServer,
+    /// The balancer is paused.
+    BalancerPause,
+    /// The balancer is killed.
+    BalancerKill,
+    /// Links of the balancer are blocked, clogged or reset.
+    BalancerLinks,
     /// A leader is partitioned from all other nodes.
     IsolateLeader,
     /// A leader is partitioned from a follower, and another follower restarts repeatedly.
@@ -79,7 +101,7 @@ pub enum FaultKind {
 
 impl FaultKind {
     /// The kinds that any cluster may have. The others are triggered, or drawn separately.
-    pub const ALL: [FaultKind; 30] = [
+    pub const ALL: [FaultKind; 39] = [
         FaultKind::Crash,
         FaultKind::Vanish,
         FaultKind::CrashInDiskCall,
@@ -104,13 +126,51 @@ impl FaultKind {
         FaultKind::Wipe,
         FaultKind::Rot,
         FaultKind::Restore,
+        FaultKind::LostFiles,
         FaultKind::Join,
         FaultKind::Leave,
         FaultKind::Halt,
         FaultKind::IsolateLeader,
         FaultKind::UnstableFollowers,
         FaultKind::LeaderClockJump,
+        FaultKind::OneWayLink,
+        FaultKind::LongRoundTrips,
+        FaultKind::SlowCpu,
+        FaultKind::Failover,
+        FaultKind::Outage,
+        FaultKind::BalancerPause,
+        FaultKind::BalancerKill,
+        FaultKind::BalancerLinks,
     ];
+
+    /// Whether the fault needs several nodes.
+    pub fn needs_peers(self) -> bool {
+        matches!(
+            self,
+            FaultKind::SlowLinks
+                | FaultKind::ClogLinks
+                | FaultKind::ResetConnections
+                | FaultKind::Partition
+                | FaultKind::FlapLinks
+                | FaultKind::Split
+                | FaultKind::IsolateLeader
+                | FaultKind::UnstableFollowers
+                | FaultKind::LeaderClockJump
+                | FaultKind::OneWayLink
+                | FaultKind::LongRoundTrips
+                | FaultKind::Failover
+                | FaultKind::ElectionTimeout
+                | FaultKind::WrongSecret
+        )
+    }
+
+    /// Whether the fault needs a balancer.
+    pub fn needs_balancer(self) -> bool {
+        matches!(
+            self,
+            FaultKind::BalancerPause | FaultKind::BalancerKill | FaultKind::BalancerLinks
+        )
+    }
 
     /// Whether the fault needs a running node.
     pub(super) fn needs_running_node(self) -> bool {
@@ -142,6 +202,9 @@ impl FaultKind {
 
     /// Whether a node loses acknowledged data.
     pub fn loses_disks(self) -> bool {
-        matches!(self, FaultKind::Wipe | FaultKind::Rot | FaultKind::Restore)
+        matches!(
+            self,
+            FaultKind::Wipe | FaultKind::Rot | FaultKind::Restore | FaultKind::LostFiles
+        )
     }
 }

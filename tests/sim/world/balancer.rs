@@ -1,4 +1,4 @@
-//! A balancer in front of the cluster, on a machine of its own whose links never fail.
+//! A balancer in front of the cluster, on a machine of its own.
 
 use std::net::SocketAddr;
 
@@ -12,20 +12,32 @@ use marline::reactor::limits::{Limits, ListenOptions};
 use marline::reactor::timer::Nanos;
 use simulation::net::SimBackend;
 
+use super::troubles::{BALANCER, Trouble};
 use super::{Client, World};
 
-/// The process of the balancer, and its number in the simulated network.
-pub(super) type BalancerMachine = (Reactor<SimBackend, Balancer>, usize);
+/// The machine of the balancer.
+pub(super) struct BalancerMachine {
+    process: Option<Reactor<SimBackend, Balancer>>,
+    /// Its number in the simulated network.
+    pub(super) at: usize,
+    is_paused: bool,
+}
 
 fn address() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 9000))
 }
 
 impl World {
-    /// Starts the balancer, with the addresses of the first nodes.
+    /// Starts the balancer, with the addresses of all nodes.
     pub fn start_balancer(&mut self) {
-        let addresses = (1..=self.plan.nodes).map(|node| self.address(node).into());
-        let (nodes, backend) = (Nodes::new(addresses.collect()), self.net.node());
+        self.log("balancer: start");
+        self.note(Trouble::Down(BALANCER), false);
+        let addresses = self.nodes().map(|node| self.address(node).into());
+        let backend = match &self.balancer {
+            Some(machine) => self.net.restart(machine.at),
+            None => self.net.node(),
+        };
+        let nodes = Nodes::new(addresses.collect());
         let (at, session) = (backend.node(), self.net.random());
         let balancer = Balancer::new(nodes, session, upstream::factory);
         let mut process = Reactor::new(backend, balancer, Limits::default());
@@ -34,13 +46,42 @@ impl World {
         process.listen(&options, factory).unwrap();
 
         process.with(watch::start);
-        self.balancer = Some((process, at));
+        self.balancer = Some(BalancerMachine {
+            process: Some(process),
+            at,
+            is_paused: false,
+        });
+    }
+
+    pub fn has_balancer(&self) -> bool {
+        self.balancer.is_some()
+    }
+
+    /// Whether the balancer runs and is not paused.
+    pub fn is_balancer_running(&self) -> bool {
+        let machine = self.balancer.as_ref();
+        machine.is_some_and(|it| it.process.is_some() && !it.is_paused)
+    }
+
+    /// Pauses or resumes the balancer.
+    pub fn pause_balancer(&mut self, is_paused: bool) {
+        self.log(["balancer: resume", "balancer: pause"][usize::from(is_paused)]);
+        self.note(Trouble::Paused(BALANCER), is_paused);
+        let machine = self.balancer.as_mut().unwrap();
+        machine.is_paused = is_paused;
+        match is_paused {
+            true => self.net.pause(machine.at),
+            false => self.net.resume(machine.at),
+        }
     }
 
     /// Ends the process of the balancer.
     pub fn stop_balancer(&mut self) {
-        if let Some((_, at)) = self.balancer.take() {
-            self.net.crash(at);
+        if let Some(machine) = &mut self.balancer {
+            machine.process = None;
+            self.net.crash(machine.at);
+            self.log("balancer: kill");
+            self.note(Trouble::Down(BALANCER), true);
         }
     }
 
@@ -51,7 +92,8 @@ impl World {
 
     /// Runs a turn of the balancer if it has events. Returns when it needs the next one.
     pub(super) fn step_balancer(&mut self, now: Nanos) -> Option<Nanos> {
-        let (process, at) = self.balancer.as_mut()?;
+        let machine = self.balancer.as_mut().filter(|it| !it.is_paused)?;
+        let (process, at) = (machine.process.as_mut()?, &machine.at);
         let due = |time: Option<Nanos>| time.map(|time| self.net.network_time_of(*at, time));
         if self.net.has_events(*at) || due(process.next_wake()).is_some_and(|time| time <= now) {
             assert!(process.turn(None).unwrap(), "the balancer has stopped");

@@ -4,49 +4,66 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use marline::reactor::backend::Backend;
-
 use marline::reactor::transport::{TlsConfig, Transport};
 
-use super::{Client, Connection, Counter, TIMEOUT, World};
-
-impl Connection {
-    /// Returns what is to be written next, encrypted if the connection is.
-    fn encrypt(&mut self) -> &mut Vec<u8> {
-        let Some(transport) = &mut self.transport else {
-            return &mut self.unsent;
-        };
-        if !transport.is_handshaking() && !self.unsent.is_empty() {
-            let taken = transport.encrypt(&self.unsent);
-            self.unsent.drain(..taken);
-        }
-        while transport.has_unsent() {
-            transport.write_to(&mut self.ciphertext).unwrap();
-        }
-        &mut self.ciphertext
-    }
-
-    /// Adds received bytes.
-    pub(super) fn receive(&mut self, bytes: &[u8]) {
-        match &mut self.transport {
-            Some(transport) => {
-                let received = transport.receive(bytes, &mut self.received);
-                self.is_closed |= received != Ok(false);
-            }
-            None => self.received.extend_from_slice(bytes),
-        }
-    }
-}
+use super::connection::Format;
+use super::connection::RespReader;
+use super::contract::Contract;
+use super::{Client, Connection, Counter, Entrance, TIMEOUT, World};
 
 impl World {
     /// Connects a client with replies in the format LINE.
     pub fn connect(&mut self, node: usize) -> Client {
         let client = self.connect_silently(node);
-        if let Some(connection) = self.connections.get_mut(&client) {
-            connection.ignored_lines = 2;
-        }
-        self.send(client, "HELLO LINE");
-        self.send(client, &format!("SELECT {}", self.plan.db));
+        self.greet(client, Format::Line);
         client
+    }
+
+    /// Connects a client whose errors, disconnects and silences are [checked](super::contract). Each line that it sends
+    /// must be a command with one reply.
+    pub fn open(&mut self, entrance: Entrance, format: Format) -> Client {
+        let client = match entrance {
+            Entrance::Balancer => self.connect_to_balancer(),
+            Entrance::Node(node) => self.connect_silently(node),
+        };
+        let contract = Contract::new(entrance, format, self.plan.replicas < 3, self.net.now());
+        self.connections.get_mut(&client).unwrap().contract = Some(contract);
+        self.greet(client, format);
+        client
+    }
+
+    /// Sets the format and the database of a new connection.
+    fn greet(&mut self, client: Client, format: Format) {
+        let hello = match format {
+            Format::Line => Some("HELLO LINE".to_owned()),
+            Format::Resp2 => None,
+            Format::Resp3 => Some("HELLO 3".to_owned()),
+        };
+        let select = (self.plan.db > 0).then(|| format!("SELECT {}", self.plan.db));
+        let lines: Vec<String> = hello.into_iter().chain(select).collect();
+        let connection = self.connections.get_mut(&client).unwrap();
+        connection.ignored_lines = lines.len();
+        connection.resp = (format != Format::Line).then(RespReader::default);
+        if !lines.is_empty() {
+            self.send(client, &lines.join("\n"));
+        }
+    }
+
+    /// A random entrance: the balancer, if there is one, or a running member. `None` if all are down.
+    pub fn any_entrance(&self) -> Option<Entrance> {
+        if self.balancer.is_some() && self.net.random().is_multiple_of(3) {
+            return Some(Entrance::Balancer);
+        }
+        let nodes = self.members();
+        let node = nodes.get(self.net.random() as usize % nodes.len().max(1));
+        node.map(|&node| Entrance::Node(node))
+    }
+
+    /// [Opens](Self::open) a connection to [any entrance](Self::any_entrance), in a format that has push messages.
+    pub fn open_any(&mut self) -> Option<Client> {
+        let entrance = self.any_entrance()?;
+        let format = [Format::Line, Format::Resp3][self.net.random() as usize % 2];
+        Some(self.open(entrance, format))
     }
 
     /// Connects a client that sends nothing yet.
@@ -58,11 +75,10 @@ impl World {
         let token = self.tokens.last_key_value().map_or(1, |(last, _)| last + 1);
         let client = Client(self.client_net.connect(address, token).unwrap());
         self.tokens.insert(token, client);
+        log::trace!("client {token} connects to {address}");
         let connect = |config: &TlsConfig| Transport::connect(&config.client, "localhost").unwrap();
-        let connection = Connection {
-            transport: self.tls.as_ref().map(connect),
-            ..Connection::default()
-        };
+        let mut connection = Connection::default();
+        (connection.token, connection.transport) = (token, self.tls.as_ref().map(connect));
         self.connections.insert(client, connection);
         client
     }
@@ -72,29 +88,60 @@ impl World {
         if !self.net.has_events(self.client_net.node()) {
             return;
         }
-        let mut piece = [0; 512];
-        self.ready.clear();
-        self.client_net.poll(None, &mut self.ready).unwrap();
-        for ready in std::mem::take(&mut self.ready) {
-            let Some(&client) = self.tokens.get(&ready.token) else {
-                continue;
-            };
-            self.flush(client);
-            let Some(connection) = self.connections.get_mut(&client) else {
-                continue;
-            };
-            self.has_received = true;
-            while !connection.is_closed {
-                match self.client_net.read(client.0, &mut piece) {
-                    Ok(0) => connection.is_closed = true,
-                    Ok(read) => connection.receive(&piece[..read]),
-                    Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
-                    Err(_) => connection.is_closed = true,
-                }
+        let mut ready = std::mem::take(&mut self.ready);
+        self.client_net.poll(None, &mut ready).unwrap();
+        for ready in ready.drain(..) {
+            if let Some(&client) = self.tokens.get(&ready.token) {
+                self.flush(client);
+                self.read(client);
+                // The next message of a TLS handshake.
+                self.flush(client);
             }
-            // The next message of a TLS handshake.
-            self.flush(client);
         }
+        self.ready = ready;
+    }
+
+    fn read(&mut self, client: Client) {
+        let connection = self.connections.get_mut(&client);
+        let Some(connection) = connection.filter(|it| !it.is_closed) else {
+            return;
+        };
+        let mut piece = [0; 512];
+        while !connection.is_closed {
+            match self.client_net.read(client.0, &mut piece) {
+                Ok(0) => connection.is_closed = true,
+                Ok(read) => connection.receive(&piece[..read]),
+                Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
+                Err(_) => connection.is_closed = true,
+            }
+        }
+        let (now, mut is_refused) = (self.net.now(), false);
+        connection.take_replies(|connection, reply| {
+            log::trace!("client {} < {reply:.200}", connection.token);
+            let is_push = reply.starts_with('>');
+            if let Some(contract) = connection.contract.as_mut().filter(|_| !is_push) {
+                contract.on_reply(&reply, &self.troubles, &mut self.late_results, now);
+            }
+            if connection.ignored_lines > 0 && !is_push {
+                connection.ignored_lines -= 1;
+                is_refused |= connection.contract.is_some() && reply.starts_with('-');
+            } else if !is_refused {
+                self.replies += u64::from(!is_push);
+                connection.lines.push_back(reply);
+            }
+        });
+        if let Some(contract) = connection
+            .contract
+            .as_ref()
+            .filter(|_| connection.is_closed)
+        {
+            contract.on_closed(&self.troubles, self.survives_loss, now);
+        }
+        if is_refused {
+            // Later commands would have another format or database.
+            (connection.is_closed, connection.contract) = (true, None);
+        }
+        self.has_received |= connection.is_closed || !connection.lines.is_empty();
     }
 
     /// Whether a client has received data since the last call.
@@ -102,9 +149,18 @@ impl World {
         std::mem::take(&mut self.has_received)
     }
 
-    /// Sends a line. It is lost if the connection is closed.
+    /// Sends one line or several. They are lost if the connection is closed.
     pub fn send(&mut self, client: Client, text: &str) {
-        self.send_bytes(client, format!("{text}\n").as_bytes());
+        let Some(connection) = self.connections.get_mut(&client) else {
+            return;
+        };
+        log::trace!("client {} > {text:.1000?}", connection.token);
+        if let Some(contract) = &mut connection.contract {
+            let now = self.net.now();
+            text.lines().for_each(|line| contract.on_sent(line, now));
+        }
+        connection.unsent.extend_from_slice(text.as_bytes());
+        self.send_bytes(client, b"\n");
     }
 
     /// Sends a command as RESP, whose arguments may have any length.
@@ -130,6 +186,9 @@ impl World {
         loop {
             let unsent = connection.encrypt();
             if unsent.is_empty() {
+                if connection.is_ending && connection.unsent.is_empty() {
+                    self.client_net.shutdown_write(client.0);
+                }
                 return;
             }
             match self.client_net.write(client.0, unsent) {
@@ -143,23 +202,30 @@ impl World {
         }
     }
 
+    /// Closes the sending side of a connection, after what was sent so far.
+    pub fn half_close(&mut self, client: Client) {
+        if let Some(connection) = self.connections.get_mut(&client) {
+            connection.is_ending = true;
+            let contract = connection.contract.iter_mut();
+            contract.for_each(|contract| contract.has_ended = true);
+            self.flush(client);
+        }
+    }
+
     /// Returns the next received line, if there is one. A text between two empty lines counts as one.
     pub fn line(&mut self, client: Client) -> Option<String> {
-        let connection = self.connections.get_mut(&client)?;
-        loop {
-            let received = &connection.received;
-            let end: &[u8] = if received.first() == Some(&b'\n') {
-                b"\n\n"
-            } else {
-                b"\n"
-            };
-            let end = memchr::memmem::find(received, end)? + end.len();
-            let line: Vec<u8> = connection.received.drain(..end).collect();
-            if connection.ignored_lines == 0 {
-                return Some(String::from_utf8(line).unwrap().trim_end().to_owned());
-            }
-            connection.ignored_lines -= 1;
-        }
+        self.connections.get_mut(&client)?.lines.pop_front()
+    }
+
+    /// Whether the process that has accepted a connection of [`open`](Self::open) has died.
+    pub fn has_lost_entrance(&self, client: Client) -> bool {
+        let contract = self.connections[&client].contract.as_ref();
+        contract.is_some_and(|contract| contract.has_lost_entrance(&self.troubles))
+    }
+
+    /// Whether a connection of [`open`](Self::open) was closed because its HELLO or SELECT was rejected.
+    pub fn was_refused(&self, client: Client) -> bool {
+        self.connections[&client].contract.is_none()
     }
 
     /// Closes the connections of [`request`](Self::request).
@@ -177,9 +243,9 @@ impl World {
     }
 
     pub fn close(&mut self, client: Client) {
-        if self.connections.remove(&client).is_some() {
+        if let Some(connection) = self.connections.remove(&client) {
             self.client_net.close(client.0, true);
-            self.tokens.retain(|_, other| *other != client);
+            self.tokens.remove(&connection.token);
         }
     }
 

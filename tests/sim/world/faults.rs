@@ -13,14 +13,27 @@ use simulation::disk::rot::Rot;
 use simulation::disk::{Crash, Fault, SimDisk};
 use simulation::net::SimNet;
 
+use super::troubles::{BALANCER, Trouble};
 use super::{Backup, World};
 
+/// How long a lookup waits for a silent name server: glibc's default of two attempts of five seconds.
+pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+
 impl World {
-    /// Blocks the link from one node to another, in this direction only.
+    /// The number of a node or of the [`BALANCER`] in the simulated network.
+    fn network_number(&self, machine: usize) -> usize {
+        match machine {
+            BALANCER => self.balancer.as_ref().unwrap().at,
+            node => self.machines[node - 1].at,
+        }
+    }
+
+    /// Blocks the link from one machine to another, in this direction only.
     pub fn cut(&mut self, from: usize, to: usize) {
         self.log_node(from, &format!("cut to {to}"));
+        self.note(Trouble::link(from, to), true);
         self.net
-            .cut(self.machines[from - 1].at, self.machines[to - 1].at);
+            .cut(self.network_number(from), self.network_number(to));
     }
 
     /// Sends a node SIGTERM.
@@ -34,6 +47,8 @@ impl World {
     /// Restores all links.
     pub fn heal(&mut self) {
         self.log("heal");
+        let is_of_link = |it| matches!(it, Trouble::Link(..) | Trouble::SlowLinks);
+        self.troubles.end(self.net.now(), is_of_link);
         self.net.heal();
         self.net.reset_links();
     }
@@ -41,16 +56,51 @@ impl World {
     /// Sets the latency (up to `most`) and the loss of a link.
     pub fn delay_link(&mut self, from: usize, to: usize, most: Duration, loss_percent: u8) {
         self.log_node(from, &format!("slow to {to}: {most:?}, {loss_percent} %"));
+        self.note(Trouble::SlowLinks, true);
         let most = most.as_nanos() as Nanos;
         let ends = (self.machines[from - 1].at, self.machines[to - 1].at);
         self.net
             .set_link(ends.0, ends.1, most / 2..=most, loss_percent);
     }
 
+    /// Lets a round trip between any two nodes take this long, or up to a tenth less.
+    pub fn set_round_trips(&mut self, time: Duration) {
+        self.log(&format!("round trips of {time:?}"));
+        self.note(Trouble::SlowLinks, true);
+        let most = time.as_nanos() as Nanos / 2;
+        for from in &self.machines {
+            for to in self.machines.iter().filter(|to| to.at != from.at) {
+                self.net
+                    .set_link(from.at, to.at, most - most / 10..=most, 0);
+            }
+        }
+    }
+
+    /// Lets the name server be silent, or answer again.
+    pub fn silence_names(&mut self, is_silent: bool) {
+        self.log(&format!("the name server is silent: {is_silent}"));
+        self.note(Trouble::Names, true);
+        if !is_silent {
+            // The last lookups still have to time out.
+            let until = self.net.now() + LOOKUP_TIMEOUT.as_nanos() as u64;
+            self.troubles.end(until, |it| it == Trouble::Names);
+        }
+        self.net.silence_names(is_silent.then_some(LOOKUP_TIMEOUT));
+    }
+
+    /// Lets the code of a node take up to this time between two readings of its clock.
+    pub fn slow_cpu(&mut self, node: usize, most: Duration) {
+        self.log_node(node, &format!("CPU: steps take up to {most:?}"));
+        self.note(Trouble::Flaky(node), !most.is_zero());
+        self.net
+            .set_step_time_max(self.machines[node - 1].at, most.as_nanos() as Nanos);
+    }
+
     /// Makes a disk call fail, `calls` calls from now, and all later ones if `is_sticky`. This may stop the node.
     pub fn fail_disk(&mut self, node: usize, calls: u64, fault: Fault, is_sticky: bool) {
         let text = format!("disk: {fault:?} in {calls} calls, sticky: {is_sticky}");
         self.log_node(node, &text);
+        self.note(Trouble::Disk(node), true);
         let machine = self.machine(node);
         machine.let_fail();
         machine
@@ -72,6 +122,7 @@ impl World {
             self.crash(node);
         }
         self.log_node(node, "disk: repaired");
+        self.note(Trouble::Disk(node), false);
         let machine = self.machine(node);
         machine.disk.heal();
         // The node may not have noticed the last error yet.
@@ -89,6 +140,7 @@ impl World {
     /// Suspends the machine of a node until [`resume`](World::resume). Its monotonic clock stands still.
     pub fn suspend(&mut self, node: usize) {
         self.log_node(node, "suspend");
+        self.note(Trouble::Paused(node), true);
         let machine = self.machine(node);
         machine.is_paused = true;
         let at = machine.at;
@@ -112,20 +164,23 @@ impl World {
     pub fn clog(&mut self, from: usize, to: usize, time: Duration) {
         self.log_node(from, &format!("clog to {to}: {time:?}"));
         let until = self.net.now() + time.as_nanos() as Nanos;
-        let ends = (self.machines[from - 1].at, self.machines[to - 1].at);
-        self.net.clog(ends.0, ends.1, until);
+        self.note_for(Trouble::link(from, to), time);
+        self.net
+            .clog(self.network_number(from), self.network_number(to), until);
     }
 
     /// Resets all connections between two nodes.
     pub fn reset_connections(&mut self, one: usize, other: usize) {
         self.log_node(one, &format!("reset with {other}"));
-        let ends = (self.machines[one - 1].at, self.machines[other - 1].at);
-        self.net.reset(ends.0, ends.1);
+        self.note_for(Trouble::link(one, other), Duration::ZERO);
+        self.net
+            .reset(self.network_number(one), self.network_number(other));
     }
 
     /// All disk calls of a node hang for this long.
     pub fn stall_disk(&mut self, node: usize, time: Duration) {
         self.log_node(node, &format!("disk: hangs {time:?}"));
+        self.note_for(Trouble::Disk(node), time);
         let until = self.net.now() + time.as_nanos() as Nanos;
         self.net.stall(self.machines[node - 1].at, until);
     }
@@ -161,6 +216,12 @@ impl World {
         let machine = self.machine(node);
         machine.disk.flip(name, offset, 1);
         machine.rot = Some(Rot::Bit);
+    }
+
+    /// Notes that the files of a stopped node were damaged, in a way that it notices as it would a flipped bit.
+    pub fn note_damage(&mut self, node: usize, what: &str) {
+        self.log_node(node, &format!("rot: {what}"));
+        self.machine(node).rot = Some(Rot::Bit);
     }
 
     /// Replaces a file of a stopped node.
@@ -273,6 +334,7 @@ impl World {
     /// Sets the longest duration of a disk call; `None`: as on the other nodes.
     pub fn slow_disk(&mut self, node: usize, most: Option<Duration>) {
         self.log_node(node, &format!("disk: calls take up to {most:?}"));
+        self.note(Trouble::Disk(node), most.is_some());
         let most = most.map(|most| most.as_nanos() as u64);
         self.net.set_job_delay_max(self.machines[node - 1].at, most);
     }
@@ -287,6 +349,7 @@ impl World {
     /// Limits the free space on the disk of a node; `None`: unlimited.
     pub fn limit_disk(&mut self, node: usize, bytes: Option<u64>) {
         self.log_node(node, &format!("disk: {bytes:?} bytes free"));
+        self.note(Trouble::Space(node), bytes.is_some());
         let disk = &self.machine(node).disk;
         let used: u64 = disk.contents().values().map(|it| it.len() as u64).sum();
         disk.limit(bytes.map_or(u64::MAX, |bytes| used + bytes));
@@ -295,6 +358,7 @@ impl World {
     /// Sets `maxmemory` of a running node until its next start; 0: unlimited.
     pub fn set_maxmemory(&mut self, node: usize, bytes: usize) {
         self.log_node(node, &format!("maxmemory {bytes}"));
+        self.note(Trouble::Memory(node), bytes > 0);
         if let Some(process) = &mut self.machine(node).process {
             process.with(|cx| cx.app.config.options.memory.bytes_max = bytes);
         }
@@ -303,6 +367,7 @@ impl World {
     /// Sets the election timeout of a running node, as if only this one had received the change.
     pub fn set_election_timeout(&mut self, node: usize, ms: u64) {
         self.log_node(node, &format!("election timeout {ms} ms"));
+        self.note(Trouble::Flaky(node), ms != 1_000);
         let timeout = Duration::from_millis(ms);
         if let Some(process) = &mut self.machine(node).process {
             process.with(|cx| cx.app.config.options.busy.election_timeout = timeout);

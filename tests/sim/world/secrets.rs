@@ -3,6 +3,7 @@
 use marline::cluster::handshake;
 use marline::node::peers::secrets::ClusterSecrets;
 
+use super::troubles::Trouble;
 use super::{World, entropy};
 
 /// Cluster secrets with these names.
@@ -15,6 +16,7 @@ impl World {
     /// Gives a node other cluster secrets. A running one uses them at once.
     pub fn set_secrets(&mut self, node: usize, names: &[&str]) {
         self.log_node(node, &format!("cluster secrets: {}", names.join(" ")));
+        self.note(Trouble::Flaky(node), names != ["right"]);
         let secrets = named(names);
         let machine = self.machine(node);
         machine.secrets = Some(secrets.clone());

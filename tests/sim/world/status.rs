@@ -13,6 +13,7 @@ use marline::topology::map::{Map, ReplicaId};
 use marline::topology::plan;
 
 use super::World;
+use super::troubles::Trouble;
 
 impl World {
     /// The files of a node.
@@ -76,6 +77,11 @@ impl World {
         self.nodes().filter(has_clocks).flat_map(of_node)
     }
 
+    /// Whether the clocks of a node may not show a recent pause, so that its leases last too long.
+    pub fn has_hidden_pause(&self, node: usize) -> bool {
+        self.machines[node - 1].hidden_until > self.net.now()
+    }
+
     /// Whether a running node knows of an unfinished membership change.
     pub fn is_reconfiguring(&self) -> bool {
         self.nodes().any(|node| {
@@ -87,7 +93,8 @@ impl World {
     /// Whether all shards have leaders.
     pub fn has_leaders(&self) -> bool {
         let shards = self.shards();
-        shards.len() > usize::from(self.plan.shards)
+        let meta = usize::from(!self.plan.is_standalone);
+        shards.len() >= usize::from(self.plan.shards) + meta
             && shards.iter().all(|&shard| self.leader(shard).is_some())
     }
 
@@ -124,6 +131,37 @@ impl World {
         })
     }
 
+    /// Records that members which have left a map are not ready: the others may close their links before they know.
+    pub(super) fn note_left(&mut self, members: &[u32]) {
+        const NOTICED_NS: u64 = 5_000_000_000;
+        let now = self.net.now();
+        for node in self.nodes() {
+            let place = self.node(node).and_then(Node::place);
+            if place.is_some_and(|(_, number)| members.contains(&number)) {
+                (self.troubles).add(Trouble::Unready(node), now, now + NOTICED_NS);
+            }
+        }
+    }
+
+    /// Removes the members that no node is any more, as the log of the others advises: a wiped node has joined by
+    /// another address than its former name. Returns whether there were any.
+    pub fn forget_replaced(&mut self) -> bool {
+        let members = self.members();
+        let number = |&node: &usize| Some(self.node(node)?.place()?.1);
+        let Some(present) = members.iter().map(number).collect::<Option<Vec<u32>>>() else {
+            return false;
+        };
+        let mut replaced = self.map().map(Map::active_nodes).unwrap_or_default();
+        replaced.retain(|it| !present.contains(it));
+        for number in &replaced {
+            let client = self.connect(members[0]);
+            self.send(client, &format!("CLUSTER FORGET {number}"));
+            self.run_for(Duration::from_secs(1));
+            self.close(client);
+        }
+        !replaced.is_empty()
+    }
+
     /// The running nodes that are members or may become members.
     pub fn members(&self) -> Vec<usize> {
         let map = self.map();
@@ -141,6 +179,10 @@ impl World {
 
     /// Describes why the placement of the replicas is not final; `None`: it is.
     pub fn placement_error(&self) -> Option<String> {
+        if self.plan.is_standalone {
+            let is_loaded = self.node(1).is_some_and(|node| !node.is_loading());
+            return (!is_loaded).then(|| "the node has not loaded its data".to_owned());
+        }
         let Some(map) = self.map() else {
             return Some("no node has a map".to_owned());
         };

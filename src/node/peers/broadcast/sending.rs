@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::command::notification::Notification;
 use crate::engine::keyspace::DbKey;
-use crate::node::peers::frames::Head;
+use crate::node::peers::frames::{Head, Response};
 use crate::node::peers::link::{Link, Listening};
-use crate::node::peers::{Peers, frames};
+use crate::node::peers::{ORDER_VERSION, Peers, frames};
 use crate::node::pubsub::tracking::Writer;
 use crate::reactor::id::ConnId;
 use crate::topology::map::NodeId;
@@ -61,25 +61,44 @@ impl Peers {
     /// Sends the changes of this turn to the nodes whose clients cache keys. Unlike events, none may be missed.
     pub fn send_changed(&mut self) {
         let changed = std::mem::take(&mut self.broadcast.changed);
-        if changed.keys.is_empty() && !changed.has_all {
+        if changed.keys.is_empty() && changed.all.is_none() {
             return;
         }
         let listeners = self.broadcast.listeners.iter();
         let listeners = listeners.filter(|(_, (_, listening))| listening.has_caches);
         let listeners: Vec<_> = listeners.map(|(&link, &(node, _))| (link, node)).collect();
         for (link, node) in listeners {
-            self.send_invalidation(node, &invalidation(&changed.keys, link));
+            let flush = changed
+                .all
+                .filter(|writer| writer.conn == link)
+                .map_or(0, |writer| writer.request);
+            self.send_invalidation((link, node), flush, &invalidation(&changed.keys, link));
         }
     }
 
-    /// Lets the clients of a node empty their caches: it may have missed changes.
-    pub fn invalidate_all_of(&mut self, node: NodeId) {
-        self.send_invalidation(node, &invalidation(&BTreeMap::new(), ConnId::NONE));
+    /// Lets the clients of a node, which listens on this link, empty their caches: it may have missed changes.
+    pub fn invalidate_all_of(&mut self, link: ConnId, node: NodeId) {
+        self.send_invalidation((link, node), 0, &invalidation(&BTreeMap::new(), link));
     }
 
-    /// Without a link, the node does the same when it gets a new one.
-    fn send_invalidation(&mut self, node: NodeId, message: &OwnedArgs) {
-        if let Some(link) = self.link_to(node) {
+    /// The message precedes this turn's responses to that node, which may depend on the changes. `flush`: its request
+    /// that has changed all keys, or 0. An earlier version gets it on the other link; without one, it empties its
+    /// caches when it gets a new one.
+    fn send_invalidation(
+        &mut self,
+        (link, node): (ConnId, NodeId),
+        flush: u64,
+        message: &OwnedArgs,
+    ) {
+        if self
+            .map
+            .as_ref()
+            .is_some_and(|map| map.version >= ORDER_VERSION)
+        {
+            let message = frames::encode_args(message.args());
+            self.forwarded
+                .respond_first(link, flush, Response::Invalidated(&message));
+        } else if let Some(link) = self.link_to(node) {
             frames::put_request(&mut link.requests, Head::of_node(0), message.args());
         }
     }

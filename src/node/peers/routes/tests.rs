@@ -143,7 +143,7 @@ impl World {
         let arriving = self.random.usize(..4);
         (0..arriving).for_each(|_| self.execute_next(node));
         *self.peer(node) = Peer::default();
-        for request in self.routes.on_link_lost(node) {
+        for request in self.routes.on_link_lost(node, true) {
             // A read is given up at the second loss.
             self.unknown.insert(request);
             self.remove(request);
@@ -246,21 +246,48 @@ fn a_request_that_two_nodes_reject_is_retried_at_the_next_tick() {
 }
 
 #[test]
+fn a_request_is_sent_again_after_any_number_of_silent_links() {
+    let mut routes = Routes::default();
+    routes.add(0, Kind::Read, 0, "read");
+    for node in 1..=3 {
+        let mut sent = 0;
+        routes.send(0, node, false, |_, _, _| sent += 1);
+        assert_eq!((sent, routes.on_link_lost(node, false)), (1, vec![]));
+    }
+    assert_eq!(routes.expire(u64::MAX).undone, ["read"]);
+}
+
+#[test]
+fn a_request_that_has_kept_two_nodes_busy_until_they_fell_silent_is_given_up() {
+    let mut routes = Routes::default();
+    routes.add(0, Kind::Read, 0, "read");
+    for (node, given_up) in [(1, &[][..]), (2, &["read"])] {
+        routes.send(0, node, false, |_, _, _| {});
+        routes.restart_timeouts(node, 0);
+        assert_eq!(routes.on_link_lost(node, false), given_up);
+    }
+}
+
+#[test]
 fn a_write_with_an_id_is_sent_to_one_more_leader() {
     let mut routes = Routes::default();
     routes.add(0, Kind::Repeatable, 0, "write");
     routes.send(0, 1, false, |_, marks, _| assert_eq!(marks, [true, false]));
-    assert!(routes.on_link_lost(1).is_empty());
+    assert!(routes.on_link_lost(1, true).is_empty());
     let mut sent = 0;
     routes.send(0, 2, false, |_, marks, _| {
         assert_eq!(marks, [true, true]);
         sent += 1;
     });
     assert_eq!(sent, 1);
-    assert_eq!(routes.on_link_lost(2), ["write"], "it may crash its nodes");
+    assert_eq!(
+        routes.on_link_lost(2, true),
+        ["write"],
+        "it may crash its nodes"
+    );
     routes.add(0, Kind::Repeatable, 0, "write");
     routes.send(0, 1, false, |_, _, _| {});
-    assert!(routes.on_link_lost(1).is_empty());
+    assert!(routes.on_link_lost(1, true).is_empty());
     let expired = routes.expire(u64::MAX);
     assert_eq!((expired.unknown, expired.undone), (vec!["write"], vec![]));
 }
@@ -292,4 +319,43 @@ fn a_request_does_not_time_out_while_those_before_it_are_answered() {
     assert_eq!(routes.on_reply(ids[2]), Some((0, Some("second"))));
     assert!(routes.expire(3 * limit).unknown.is_empty());
     assert_eq!(routes.expire(4 * limit + 1).unknown, ["last"]);
+}
+
+#[test]
+fn a_fence_outlasts_links_and_timeouts_and_nothing_passes_it() {
+    let mut routes = Routes::default();
+    routes.add(0, Kind::Fence, 0, "fence");
+    let send = |routes: &mut Routes<&'static str>, node| {
+        let mut sent = Vec::new();
+        routes.send(0, node, true, |id, _, request| sent.push((id, *request)));
+        sent
+    };
+    for node in 1..=3 {
+        assert_eq!(send(&mut routes, node).len(), 1);
+        assert!(routes.expire(u64::MAX).unknown.is_empty());
+        assert!(routes.on_link_lost(node, true).is_empty());
+        assert!(routes.expire(u64::MAX).undone.is_empty());
+    }
+    routes.add(0, Kind::Read, 0, "read");
+    let [(id, "fence")] = send(&mut routes, 1)[..] else {
+        panic!("more than the fence was sent");
+    };
+    assert!(send(&mut routes, 1).is_empty());
+    assert_eq!(routes.on_reply(id), Some((0, Some("fence"))));
+    assert!(matches!(send(&mut routes, 1)[..], [(_, "read")]));
+}
+
+#[test]
+fn a_cancelled_write_is_unknown_once_it_was_sent() {
+    let mut routes = Routes::default();
+    routes.add(0, Kind::Write, 0, "sent");
+    routes.send(0, 1, false, |_, _, _| {});
+    routes.add(0, Kind::Write, 0, "waiting");
+    routes.add(0, Kind::Write, 0, "kept");
+    let ended = routes.cancel(|&request| request != "kept");
+    assert_eq!(
+        (ended.unknown, ended.undone),
+        (vec!["sent"], vec!["waiting"])
+    );
+    assert_eq!(routes.of_shard(0).collect::<Vec<_>>(), [&"kept"]);
 }

@@ -20,8 +20,8 @@ pub struct Scan {
     pub(super) is_scheduled: bool,
     /// Whether the engine waits for the next columns.
     pub(super) is_awaited: bool,
-    /// Whether the replica was replaced: the rest is lost.
-    pub is_lost: bool,
+    /// The error, if it cannot be completed.
+    pub loss: Option<&'static str>,
 }
 
 pub(super) struct Converter {
@@ -83,7 +83,7 @@ impl Scan {
             is_complete: false,
             is_scheduled: false,
             is_awaited: false,
-            is_lost: false,
+            loss: None,
         }
     }
 }

@@ -8,6 +8,7 @@
 //! sends nothing. A reset between two nodes reaches both ends; data in flight on such a connection finds no peer and is
 //! dropped.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -73,13 +74,18 @@ impl World {
         self.release();
     }
 
-    /// Drops what a socket that was reset has sent over a cut link: it is not retransmitted any more.
+    /// Drops what a socket that was reset has sent over a cut link: it is not retransmitted any more. Later data are
+    /// dropped too, because the receiver would wait for the gap to be filled.
     pub(super) fn forget_held(&mut self, raw: Raw) {
-        self.held.retain(|(_, event)| match event {
-            Event::Arrive { from, .. } | Event::Fin { from, .. } => *from != raw,
-            Event::Syn { client, .. } => *client != raw,
-            _ => true,
-        });
+        let is_own = |event: &Event| match event {
+            Event::Arrive { from, .. } | Event::Fin { from, .. } => *from == raw,
+            Event::Syn { client, .. } => *client == raw,
+            _ => false,
+        };
+        if self.held.iter().any(|(_, event)| is_own(event)) {
+            self.held.retain(|(_, event)| !is_own(event));
+            self.queue.extract(is_own);
+        }
     }
 
     /// Pauses or resumes a node.
@@ -93,6 +99,8 @@ impl World {
 
     /// Schedules the held events that nothing holds any more, in order.
     fn release(&mut self) {
+        // When the first held segment for each socket is retransmitted. All others for it follow that one.
+        let (mut resumed, mut released) = (BTreeMap::new(), Vec::new());
         for (since, event) in std::mem::take(&mut self.held) {
             if self.blocked_by(&event).is_some() {
                 self.held.push((since, event));
@@ -106,15 +114,20 @@ impl World {
                 Event::Job { .. } => self.now,
                 _ => next_retransmission(since, first_nanos, self.now),
             };
-            let receiver = receiver(&event).and_then(|raw| self.sockets.get_mut(raw));
-            let at = receiver.map_or(at, |sock| {
-                if sock.resumes_at <= self.now {
-                    sock.resumes_at = at;
-                    // What is sent from now on arrives after what is on its way.
-                    sock.not_before = sock.not_before.max(at + 1);
-                }
-                sock.resumes_at
-            });
+            let at = receiver(&event).map_or(at, |raw| *resumed.entry(raw).or_insert(at));
+            released.push((at, event));
+        }
+        let resumes_at = |event: &Event| resumed.get(&receiver(event)?).copied();
+        // Later jobs of the disk may be due at this very moment.
+        let is_job = |event: &Event| matches!(event, Event::Job { .. });
+        let has_jobs = released.iter().any(|(_, event)| is_job(event));
+        let follows = |event: &Event| resumes_at(event).is_some() || has_jobs && is_job(event);
+        let on_their_way = self.queue.extract(follows);
+        for (at, event) in released.into_iter().chain(on_their_way) {
+            let at = resumes_at(&event).map_or(at, |first| first.max(at));
+            if let Some(sock) = receiver(&event).and_then(|raw| self.sockets.get_mut(raw)) {
+                sock.not_before = sock.not_before.max(at);
+            }
             self.queue.push(at, event);
         }
     }
@@ -199,14 +212,15 @@ impl World {
 
     /// Clears the state of a process that has ended.
     fn end_process(&mut self, number: usize) {
-        let node = &mut self.nodes[number];
+        let (now, node) = (self.now_of(number), &mut self.nodes[number]);
+        node.pool_free_at.fill(0);
         node.edges.clear();
         node.stale.clear();
         node.woken.store(false, Ordering::Release);
         node.incarnation += 1;
         node.disk_free_at = node.stalled_until.map_or(0, |until| until + 1);
         node.is_paused = false;
-        node.clock.set_stopped(self.now, false);
+        node.clock.set_stopped(now, false);
         // The process is gone, so its held deliveries are never retransmitted.
         let held = std::mem::take(&mut self.held).into_iter();
         let of_others = |(_, event): &(Nanos, Event)| self.sender(event) != Some(number);
@@ -388,7 +402,8 @@ impl World {
 
     /// Stops the monotonic clock of a node or lets it go on.
     pub(crate) fn stop_clock(&mut self, node: usize, is_stopped: bool) {
-        self.nodes[node].clock.set_stopped(self.now, is_stopped);
+        let now = self.now_of(node);
+        self.nodes[node].clock.set_stopped(now, is_stopped);
     }
 
     /// Changes the drift of a node's clock.
@@ -398,8 +413,7 @@ impl World {
             "drift of {parts_per_million} ppm exceeds {DRIFT_MAX_PPM}"
         );
         self.count("drift");
-        self.nodes[node]
-            .clock
-            .set_drift(self.now, parts_per_million);
+        let now = self.now_of(node);
+        self.nodes[node].clock.set_drift(now, parts_per_million);
     }
 }

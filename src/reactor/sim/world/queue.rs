@@ -19,6 +19,8 @@ pub(super) struct Queue {
     keys: BinaryHeap<Key>,
     events: Slab<Event>,
     next: u64,
+    /// Events are delayed until a multiple of this time; 0: they are not.
+    pub(super) resolution_ns: Nanos,
 }
 
 impl Queue {
@@ -29,6 +31,9 @@ impl Queue {
 
     /// Schedules an event after all others of the same time.
     pub(super) fn push(&mut self, at: Nanos, event: Event) {
+        let at = at
+            .checked_next_multiple_of(self.resolution_ns)
+            .unwrap_or(at);
         let place = self.events.insert(event);
         self.keys.push(Reverse((at, self.next, place)));
         self.next += 1;
@@ -41,6 +46,19 @@ impl Queue {
         }
         let Reverse((_, _, place)) = self.keys.pop()?;
         Some(self.events.remove(place))
+    }
+
+    /// Removes the events that match, and returns them in order, with their times.
+    pub(super) fn extract(&mut self, is_match: impl Fn(&Event) -> bool) -> Vec<(Nanos, Event)> {
+        let mut found = Vec::new();
+        self.keys.retain(|&Reverse(key)| {
+            let is_found = is_match(&self.events[key.2]);
+            found.extend(is_found.then_some(key));
+            !is_found
+        });
+        found.sort_unstable();
+        let take = |(at, _, place)| (at, self.events.remove(place));
+        found.into_iter().map(take).collect()
     }
 
     /// The first event that matches.

@@ -15,7 +15,8 @@ impl World {
     pub(crate) fn has_events(&self, node: usize) -> bool {
         let node = &self.nodes[node];
         let has_edges = !node.edges.is_empty() || !node.stale.is_empty();
-        !node.is_paused && (has_edges || node.woken.load(Ordering::Acquire))
+        let is_idle = !node.is_paused && node.busy_until <= self.now;
+        is_idle && (has_edges || node.woken.load(Ordering::Acquire))
     }
 
     /// Reports a node's edges, in random order.
@@ -62,7 +63,6 @@ impl World {
             fin_in: false,
             fin_out: false,
             not_before: 0,
-            resumes_at: 0,
             blocked: false,
             readable: false,
             writable: false,

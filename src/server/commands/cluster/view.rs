@@ -3,12 +3,13 @@
 //! In Redis Cluster a node is the master of its slots or the replica of one master. Here each shard has a leader and
 //! followers, and a node may lead some shards and follow in others. The replies map this as follows:
 //!
-//! | reply | leader of a shard | its other replicas | a node that leads no shard |
-//! |---|---|---|---|
-//! | `CLUSTER SLOTS` | master of its slots | replicas, if reachable | |
-//! | `CLUSTER SHARDS` | role `master` | role `replica`, `fail` if unreachable | |
-//! | `CLUSTER NODES` | `master`, with all its ranges of slots | | `slave` of the node that leads most of its shards |
+//! | reply | a node that leads shards | a node that leads none |
+//! |---|---|---|
+//! | `CLUSTER NODES` | `master`, with all its ranges of slots | `slave` of the node that leads most of its shards |
+//! | `CLUSTER SHARDS` | one entry, with the role `master` | a `replica` in that node's entry, `fail` if unreachable |
+//! | `CLUSTER SLOTS` | master of its slots | a replica of that node's slots, if reachable |
 //!
+//! - Client libraries reject a node in two roles. People and HTTP get each shard with all of its replicas instead.
 //! - Every node accepts commands for every key. While the leader of a shard is unknown or unreachable, its first
 //!   reachable replica is reported as the master: it keeps commands until there is a leader.
 //! - A node that is unreachable *from here* is `fail` and leads no shard.
@@ -25,7 +26,7 @@ use crate::config::address::Address;
 use crate::config::renamed;
 use crate::slot::{self, SLOTS};
 use crate::topology::map::{Map, NodeId};
-use crate::wire::reply::Reply;
+use crate::wire::reply::{Reply, ReplyFormat};
 
 /// A node as clients see it.
 struct NodeView {
@@ -228,15 +229,38 @@ impl View {
         most.map(|(master, _)| master)
     }
 
+    /// The nodes that have replicas, lead no shard, and count as the replicas of each master.
+    fn replicas_by_master(&self) -> BTreeMap<NodeId, Vec<NodeId>> {
+        let masters = self.runs_by_master().into_keys();
+        let mut replicas: BTreeMap<NodeId, Vec<NodeId>> =
+            masters.map(|it| (it, Vec::new())).collect();
+        for &node in self.nodes.keys() {
+            let follows = self.shards.iter().any(|it| it.followers.contains(&node));
+            if follows
+                && !replicas.contains_key(&node)
+                && let Some(master) = self.followed(node)
+            {
+                replicas.entry(master).or_default().push(node);
+            }
+        }
+        replicas
+    }
+
     /// CLUSTER SLOTS.
     pub fn slots(&self, reply: &mut Reply<'_>) {
+        let by_master = is_for_libraries(reply).then(|| self.replicas_by_master());
         let mut ranges: Vec<(RangeInclusive<u16>, Vec<NodeId>)> = Vec::new();
         for shard_view in &self.shards {
             let Some(master) = shard_view.master else {
                 continue;
             };
-            let followers = shard_view.followers.iter().copied();
-            let followers = followers.filter(|&node| self.is_reachable(node));
+            let followers = by_master
+                .as_ref()
+                .map_or(&shard_view.followers, |it| &it[&master]);
+            let followers = followers
+                .iter()
+                .copied()
+                .filter(|&node| self.is_reachable(node));
             let nodes: Vec<NodeId> = [master].into_iter().chain(followers).collect();
             match ranges.last_mut() {
                 Some((last, same))
@@ -265,35 +289,58 @@ impl View {
 
     /// CLUSTER SHARDS.
     pub fn shards(&self, reply: &mut Reply<'_>) {
-        reply.array(self.shards.len());
-        for (number, shard_view) in self.shards.iter().enumerate() {
-            reply.map(2);
-            reply.bulk(b"slots");
-            reply.array(2);
-            reply.int((*shard_view.slots.start()).into());
-            reply.int((*shard_view.slots.end()).into());
-            reply.bulk(b"nodes");
-            let nodes: Vec<NodeId> = shard_view
-                .master
-                .iter()
-                .chain(&shard_view.followers)
-                .copied()
-                .collect();
-            reply.array(nodes.len());
-            for node in nodes {
-                let role = match Some(node) == shard_view.master {
-                    true => "master",
-                    false => "replica",
-                };
-                self.replica(number, node, role, reply);
+        if !is_for_libraries(reply) {
+            reply.array(self.shards.len());
+            for (number, it) in self.shards.iter().enumerate() {
+                let slots = std::slice::from_ref(&it.slots);
+                self.entry(slots, &[number], (it.master, &it.followers), reply);
             }
+            return;
+        }
+        let (ranges, replicas) = (self.runs_by_master(), self.replicas_by_master());
+        let mut ranges: Vec<_> = ranges.into_iter().collect();
+        ranges.sort_by_key(|(_, slots)| *slots[0].start());
+        reply.array(ranges.len());
+        for (master, slots) in ranges {
+            let is_led = |number: &usize| self.shards[*number].master == Some(master);
+            let shards: Vec<usize> = (0..self.shards.len()).filter(is_led).collect();
+            self.entry(&slots, &shards, (Some(master), &replicas[&master]), reply);
         }
     }
 
-    fn replica(&self, shard: usize, node: NodeId, role: &str, reply: &mut Reply<'_>) {
+    /// An entry of CLUSTER SHARDS. The offset of a node is the sum of those in `shards`.
+    fn entry(
+        &self,
+        slots: &[RangeInclusive<u16>],
+        shards: &[usize],
+        (master, replicas): (Option<NodeId>, &[NodeId]),
+        reply: &mut Reply<'_>,
+    ) {
+        reply.map(2);
+        reply.bulk(b"slots");
+        reply.array(2 * slots.len());
+        for range in slots {
+            reply.int((*range.start()).into());
+            reply.int((*range.end()).into());
+        }
+        reply.bulk(b"nodes");
+        reply.array(usize::from(master.is_some()) + replicas.len());
+        for &node in master.iter().chain(replicas) {
+            let offsets = shards
+                .iter()
+                .filter_map(|&it| self.offsets.get(&(it, node)));
+            let role = if Some(node) == master {
+                "master"
+            } else {
+                "replica"
+            };
+            self.replica(node, role, offsets.sum(), reply);
+        }
+    }
+
+    fn replica(&self, node: NodeId, role: &str, offset: u64, reply: &mut Reply<'_>) {
         let known = self.nodes.get(&node);
         let (ip, port) = known.map_or_else(|| (String::new(), 0), NodeView::endpoint);
-        let offset = self.offsets.get(&(shard, node)).copied().unwrap_or(0);
         let health = match self.is_reachable(node) {
             true => "online",
             false => "fail",
@@ -358,6 +405,10 @@ impl NodeView {
     }
 }
 
+fn is_for_libraries(reply: &Reply<'_>) -> bool {
+    matches!(reply.format(), ReplyFormat::Resp2 | ReplyFormat::Resp3)
+}
+
 /// A range of slots in Redis's format.
 fn range_text(range: &RangeInclusive<u16>) -> String {
     match range.start() == range.end() {
@@ -369,7 +420,6 @@ fn range_text(range: &RangeInclusive<u16>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::reply::ReplyFormat;
 
     const MAP: &str = "cluster 00c0ffee00c0ffee\nepoch 12\nshards 4\nreplicas 3\nnext-node 5\n\
         node 1 1111111111111111111111111111111111111111 127.0.0.1:8001\n\
@@ -486,24 +536,31 @@ mod tests {
                 health.len()
             )
         };
-        let second = [
-            "*4 $5 slots *2 :4096 :8191 $5 nodes *3 ",
+        let first = [
+            "*2 *4 $5 slots *2 :0 :8191 $5 nodes *2 ",
             &node('2', 8002, "127.0.0.1", "master", 42, "online"),
             &node('1', 8001, "127.0.0.1", "replica", 0, "fail"),
-            &node('3', 8003, "fd00::3", "replica", 0, "online"),
+            "*4 $5 slots *2 :8192 :16383 $5 nodes *1 ",
+            &node('3', 8003, "fd00::3", "master", 0, "online"),
         ];
-        assert!(
-            shards.starts_with("*4 ") && shards.contains(&second.concat()),
-            "{shards}"
-        );
+        assert_eq!(shards, first.concat());
         let slots = written(|reply| view.slots(reply));
-        let name = |digit: char| digit.to_string().repeat(40);
         let first = format!(
-            "*2 *4 :0 :8191 *4 $9 127.0.0.1 :8002 $40 {} *0 *4 $7 fd00::3 :8003 $40 {} *0 ",
-            name('2'),
-            name('3')
+            "*2 *3 :0 :8191 *4 $9 127.0.0.1 :8002 $40 {} *0 *3 ",
+            "2".repeat(40)
         );
         assert!(slots.starts_with(&first), "{slots}");
+    }
+
+    #[test]
+    fn libraries_get_one_entry_for_each_master() {
+        let view = view([Some(1), Some(3), Some(1), Some(1)], &[1, 2, 3]);
+        let shards = written(|reply| view.shards(reply));
+        assert!(
+            shards.starts_with("*2 *4 $5 slots *4 :0 :4095 :8192 :16383 $5 nodes *2 "),
+            "{shards}"
+        );
+        assert_eq!(shards.matches("$4 port").count(), 3, "each node once");
     }
 
     #[test]

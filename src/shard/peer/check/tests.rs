@@ -289,7 +289,8 @@ fn heartbeats_that_commit_an_entry_of_another_term_are_rejected() {
     // This entry is committed here already.
     let mut old = heartbeat(3, 2);
     old.commit_term = 2;
-    assert_accepted(follower(), &old);
+    assert_rejected(follower(), &old, Rejection::Committed);
+    assert_accepted(follower(), &heartbeat(3, 2));
     let mut no_term = heartbeat(3, 5);
     no_term.commit_term = 0;
     assert_rejected(follower(), &no_term, Rejection::Position);

@@ -1,0 +1,93 @@
+# shellcheck shell=bash disable=SC2034
+# Sourced by the other scripts: paths, steps with their duration, and required programs.
+
+ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)"
+cd "$ROOT" || exit
+PYTHON="$ROOT/.venv/bin/python"
+TARGET="${CARGO_TARGET_DIR:-$ROOT/target}"
+# The SQL engine is built once per machine, outside of the checkout.
+SQL_TARGET="${XDG_CACHE_HOME:-$HOME/.cache}/marline/sql"
+# Recent versions of Redis and Valkey for benchmarks, each in a directory of its own.
+export MARLINE_PEERS="${MARLINE_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/marline/peers}"
+
+# Exports MARLINE_BIN. Unless it names a binary already, the release build is made.
+release_binary() {
+    [ -z "${MARLINE_BIN:-}" ] || return 0
+    cargo build --release --locked --quiet || return 1
+    export MARLINE_BIN="$TARGET/release/marline"
+}
+
+# Builds the Rust tests, and with them $TARGET/debug/marline with the test profile.
+build_tests() {
+    cargo test --locked --workspace --no-run --quiet
+}
+
+passed=0 failed=0 failed_steps=()
+
+# step NAME COMMAND...: runs a command under a heading, and remembers a failure for `finish`.
+step() {
+    local name="$1" start=$SECONDS
+    shift
+    printf '\n== %s\n' "$name"
+    if "$@"; then
+        printf -- '-- %s: ok (%d s)\n' "$name" $((SECONDS - start))
+        passed=$((passed + 1))
+    else
+        printf -- '-- %s: FAILED (%d s)\n' "$name" $((SECONDS - start))
+        failed=$((failed + 1))
+        failed_steps+=("$name")
+        return 1
+    fi
+}
+
+# logged FILE COMMAND...: copies the output of a command to a file.
+logged() {
+    "${@:2}" | tee "$1"
+    return "${PIPESTATUS[0]}"
+}
+
+# Prints how many tests have passed and failed: by the last line of its input, or else by the totals of cargo test.
+count_tests() {
+    awk '/^test result: / { totals = totals " " $0 }
+        NF { last = $0 }
+        END {
+            if (last !~ /^test result: / && last ~ /[0-9] (passed|failed|error)/) totals = last
+            for (at = split(totals, words); at > 1; at--) {
+                if (words[at] ~ /^passed/) passed += words[at - 1]
+                if (words[at] ~ /^(failed|error)/) failed += words[at - 1]
+            }
+            print passed + 0, failed + 0
+        }'
+}
+
+# suite NAME COMMAND...: a step that counts as the tests that it reports. If it fails or reports none, one has failed.
+suite() {
+    local log status=0 good bad passed_before=$passed failed_before=$failed
+    log="$(mktemp)"
+    step "$1" logged "$log" "${@:2}" || status=1
+    read -r good bad < <(count_tests < "$log")
+    rm "$log"
+    if [ $((good + status)) -eq 0 ]; then
+        status=1 && failed_steps+=("$1: no test has run")
+    fi
+    passed=$((passed_before + good)) failed=$((failed_before + (bad > status ? bad : status)))
+    return $status
+}
+
+# Prints the totals of all steps as the last line. Exits with 1 if a step has failed.
+finish() {
+    local steps=${#failed_steps[@]}
+    printf '\ntook %d s\n' "$SECONDS"
+    [ "$steps" -eq 0 ] || printf 'failed: %s\n' "${failed_steps[@]}"
+    printf '%d passed, %d failed\n' "$passed" $((failed > steps ? failed : steps))
+    exit $((steps > 0))
+}
+
+# quietly COMMAND...: prints the output only if the command fails.
+quietly() {
+    local output
+    output="$("$@" 2>&1)" || { printf '%s\n' "$output" >&2; return 1; }
+}
+
+# Tests with 10,000 connections need both ends of each as open files.
+ulimit -n "$(ulimit -Hn)" 2> /dev/null || true

@@ -1,0 +1,67 @@
+//! A request without a reply.
+
+use crate::order;
+
+use super::super::kind::Kind;
+use super::super::scripts::Use;
+
+/// What is known of a request besides its text.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Request {
+    pub(super) bytes: usize,
+    pub(super) arguments: usize,
+    pub(super) kind: Kind,
+    pub(super) script: Option<Use>,
+    /// Its number in the session; 0: it has none.
+    pub(super) number: u64,
+    /// Whether that does not follow the number which the present node has got before it.
+    pub(super) begins_range: bool,
+    /// Whether a node may have executed it.
+    pub(super) is_repeated: bool,
+    /// Whether a node was lost while it had the request.
+    pub(super) was_lost: bool,
+    /// Whether it removes an element that can be put back.
+    pub(super) is_pop: bool,
+    /// Whether a node has reported that it waits for an element.
+    pub(super) has_waited: bool,
+    /// How often a deposed leader has returned it.
+    pub(super) undecided: u8,
+    /// If it only restores the state of the client: whether its reply is to be an error.
+    pub(super) hidden: Option<bool>,
+    /// Confirmations of subscriptions that the client has got for it.
+    pub(super) confirmed: usize,
+}
+
+impl Request {
+    pub(super) fn new(bytes: usize, kind: Kind) -> Request {
+        Request {
+            bytes,
+            arguments: 0,
+            kind,
+            script: None,
+            number: 0,
+            begins_range: false,
+            is_repeated: false,
+            was_lost: false,
+            is_pop: false,
+            has_waited: false,
+            undecided: 0,
+            hidden: None,
+            confirmed: 0,
+        }
+    }
+
+    /// What it is for the order of its connection, if it is a unit.
+    pub(super) fn order_kind(&self, is_numbered: bool) -> Option<order::Kind> {
+        match self.kind {
+            kind if kind.is_read() && is_numbered => Some(order::Kind::NumberedRead),
+            kind if kind.is_read() => Some(order::Kind::Read),
+            Kind::Blocking => Some(order::Kind::Blocking),
+            kind => kind.is_write().then_some(order::Kind::Write),
+        }
+    }
+
+    pub(super) fn can_be_repeated(&self) -> bool {
+        self.kind != Kind::Once && (self.number > 0 || !self.kind.is_write())
+    }
+}

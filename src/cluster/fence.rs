@@ -1,0 +1,172 @@
+//! Fences: a write that was given up with an unknown outcome does not arrive late.
+//!
+//! ```text
+//!   sender gives up a write ─▶ fence: its number ─▶ leader: committed ─▶ the sender's later requests for that shard
+//!   the write, if it still arrives ───────────────▶ leader: its number is finished, so it is not executed
+//! ```
+//!
+//! A node gives up a write when its leader is lost for too long, and when it disconnects its client.
+//! It fences the numbers of its own [session](super::sessions). Because the fence is committed, later reads also see
+//! the writes that were executed and not committed yet.
+//!
+//! The writes that a balancer only passes on have no numbers, so each of its connections has one: its *guard*, which
+//! the writes of that connection carry to their leader. The balancer sends every node the guards of its closed
+//! connections before it sends that node anything else.
+//!
+//! A fence is an acknowledgement that is committed, so the log has no change of its own for it.
+
+use std::time::Duration;
+
+use crate::command::id::CommandId;
+use crate::command::session::{OF_BALANCER, RequestId, decode_numbers, united_numbers};
+use crate::exec::run;
+use crate::node::Node;
+use crate::node::context::{Context, Flow};
+use crate::node::peers::ORDER_VERSION;
+use crate::node::peers::messages::{self, Message};
+use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::node::peers::routes::Kind;
+use crate::reactor::app::Cx;
+use crate::reactor::timer::Nanos;
+use crate::topology::map::META;
+use crate::wire::number;
+use crate::wire::reply::ReplyFormat;
+use crate::wire::request::Args;
+
+/// Time between two attempts of a fence that has found no space.
+const NO_SPACE_PAUSE: Duration = Duration::from_millis(100);
+/// Length of the numbers in REPL GUARD. Each repeated request carries them to its leader.
+const PIPELINE_BYTES_MAX: usize = 4 << 10;
+/// The error of REPL FENCE with other arguments.
+const MALFORMED: &str = "ERR REPL FENCE needs a session and ranges of numbers";
+
+/// REPL GUARD session:number \[numbers\]. Returns the limits that the balancer has to know.
+pub fn guard(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    let (connection, guard) = (&mut ctx.client().connection, RequestId::parse(args.at(2)));
+    let pipeline = args.get(3);
+    let is_malformed = args.len() > 4
+        || pipeline.is_some_and(|it| it.len() > PIPELINE_BYTES_MAX || decode_numbers(it).is_err());
+    if guard.is_none() || connection.guard.is_some() || is_malformed {
+        return ctx.error("ERR REPL GUARD needs session:number, once for each connection");
+    }
+    (connection.guard, connection.pipeline) = (guard, pipeline.map(Into::into));
+    let (needs_login, options) = (!connection.login.is_authenticated, &ctx.node.config.options);
+    ctx.reply.simple(&format!(
+        "OK {} {} {} {}",
+        options.argument_bytes_max,
+        options.request_bytes_max,
+        options.client_memory_max,
+        u8::from(needs_login)
+    ));
+    Flow::Continue
+}
+
+/// REPL FENCE session numbers. Returns the node's [doubts](crate::node::clients::fences::Fences::doubts).
+pub fn receive(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    let (Some(session), Ok(numbers)) = (number::parse_u64(args.at(2)), decode_numbers(args.at(3)))
+    else {
+        return ctx.error(MALFORMED);
+    };
+    ctx.client().modes.is_watch = true;
+    let (fences, clients) = (&mut ctx.node.waiting.fences, &ctx.node.clients);
+    if !numbers.is_empty() {
+        fences.add(ctx.conn, session | OF_BALANCER, args.at(3), |conn| {
+            clients.get(conn).is_some()
+        });
+    }
+    ctx.reply.int(fences.doubts.cast_signed());
+    Flow::Continue
+}
+
+/// Before a unit is routed: passes the waiting fences of its balancer on to all shards.
+#[cold]
+pub fn activate(ctx: &mut Context<'_, '_, '_>) {
+    let (node, now) = (&mut *ctx.node, ctx.net.now());
+    let is_ready =
+        !node.is_loading() && node.peers.as_ref().is_none_or(|peers| peers.map.is_some());
+    let Some(RequestId { session, .. }) = ctx.request.guard.filter(|_| is_ready) else {
+        return;
+    };
+    let Some(numbers) = node.waiting.fences.take(session) else {
+        return;
+    };
+    if node.peers.is_none() {
+        // A restart closes all connections, so the fence need not be committed.
+        finish(node, 0, session, &numbers);
+        node.waiting.fences.batches_left = node.engine.batches.unfinished();
+    } else if node.common_version() >= ORDER_VERSION {
+        for shard in (0..node.engine.keyspace.count()).chain([META]) {
+            send(node, now, shard, session, &numbers);
+        }
+    }
+}
+
+/// Sends a fence to the leader of a shard. Later requests for that shard wait until it is committed. It joins a waiting
+/// fence of the same session: they would be committed one after the other.
+pub fn send(node: &mut Node, now: Nanos, shard: u16, session: u64, numbers: &[u8]) {
+    let version = node.common_version();
+    let Some(peers) = &mut node.peers else { return };
+    for waiting in peers.requests.waiting_fences(shard) {
+        let (id, earlier) = decode(waiting);
+        if id == session {
+            waiting.args =
+                Message::Fence(session, &united_numbers(&earlier, numbers)).encode(version);
+            return;
+        }
+    }
+    let message = Message::Fence(session, numbers).encode(version);
+    let request = ForwardedRequest::encoded(ReplyTo::None, 0, ReplyFormat::Resp2, 0, message);
+    peers.requests.add(shard, Kind::Fence, now, request);
+}
+
+/// The session and the numbers of a fence that this node has sent.
+fn decode(request: &ForwardedRequest) -> (u64, Vec<u8>) {
+    let args = messages::arguments(&request.args).unwrap_or_default();
+    let Ok((_, Message::Fence(session, numbers))) = Message::decode(args.args(), 0) else {
+        unreachable!("the node has built the message");
+    };
+    (session, numbers.to_vec())
+}
+
+/// The fence with this id has got an error, and is sent again. If the disk of its leader is full, the requests behind
+/// it go first: reads must work then, and deletions may make room.
+pub fn on_error(cx: &mut Cx<'_, Node>, id: u64, error: &[u8]) {
+    let Some(peers) = &mut cx.app.peers else {
+        return;
+    };
+    if !error.starts_with(b"-NOSPACE ") {
+        return peers.requests.on_undecided(id);
+    }
+    if let Some((shard, Some(request))) = peers.requests.on_reply(id) {
+        cx.net.call_later(NO_SPACE_PAUSE, move |cx| {
+            let (session, numbers) = decode(&request);
+            send(cx.app, cx.net.now(), shard, session, &numbers);
+        });
+    }
+}
+
+/// A fence for a shard that this node leads. The response follows its commit.
+pub fn serve(ctx: &mut Context<'_, '_, '_>, shard: u16, session: u64, numbers: &[u8]) -> Flow {
+    if decode_numbers(numbers).is_err() {
+        return ctx.error(MALFORMED);
+    }
+    if !ctx.node.lifecycle.stopping.accepts_writes() {
+        return Flow::Locked;
+    }
+    run::effect(ctx, CommandId::ReplFence, shard, |ctx| {
+        finish(ctx.node, shard, session, numbers);
+        let engine = &mut ctx.node.engine;
+        engine.keyspace.confirm(shard, engine.at_ms());
+        ctx.reply.ok();
+    })
+}
+
+fn finish(node: &mut Node, shard: u16, session: u64, numbers: &[u8]) {
+    let numbers = decode_numbers(numbers).expect("they were checked when they arrived");
+    let at_ms = node.engine.at_ms();
+    node.engine
+        .keyspace
+        .shard_mut(shard)
+        .sessions_mut()
+        .fence(session, &numbers, at_ms);
+}

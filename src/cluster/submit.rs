@@ -1,0 +1,71 @@
+//! The one way in: every unit of a client, of another node, or that runs again, is submitted here.
+//!
+//! ```text
+//!   client ─┐                      ┌─ here ──▶ admit ─▶ execute ─▶ hold ─▶ wake blocked clients
+//!   peer   ─┼─▶ Unit ─▶ submit ─▶ route
+//!   retry  ─┘                      └─ elsewhere ─▶ message ─▶ submit there
+//! ```
+
+use crate::command::spec::{CommandSpec, flag};
+use crate::exec::command::{self, Handle, Step};
+use crate::exec::run::Place;
+use crate::exec::unit::{self, Unit};
+use crate::exec::{account, wake};
+use crate::node::context::{Context, Flow};
+use crate::node::peers::messages::Attempt;
+use crate::wire::request::Args;
+
+use super::fence;
+use super::route::{self, Destination, Route};
+
+/// Runs a unit on this node, or forwards it.
+#[inline]
+pub fn submit(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    to: Destination,
+    handle: Handle,
+) -> Flow {
+    if ctx.request.guard.is_some() && !ctx.node.waiting.fences.is_empty() {
+        fence::activate(ctx);
+    }
+    let place = match ctx.node.peers {
+        None => Place::Leader(0),
+        Some(_) => match route::route(ctx, unit, to) {
+            Route::Here(place) => place,
+            Route::Done(flow) => return flow,
+        },
+    };
+    let flow = unit.run(ctx, place, handle);
+    // A read that runs again serves no blocked command: further reads may precede one in its pipeline.
+    if ctx.node.waiting.blocked.queues.has_ready()
+        && !flow.is_retried()
+        && ctx.request.attempt != Attempt::Withdraw
+    {
+        wake::serve(ctx.node, ctx.net, handle);
+    }
+    flow
+}
+
+/// Parses a command, and submits it if it is on keys or a script. Any other one runs on this node.
+#[inline]
+pub fn command(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    to: Destination,
+    handle: Handle,
+) -> Flow {
+    unit::advance_time(ctx);
+    let step = Step::parse(ctx, spec, args);
+    if !matches!(step, Step::Server) {
+        return submit(ctx, &Unit::command(spec, args, &step), to, handle);
+    }
+    if spec.is(flag::WRITE | flag::READONLY)
+        && let Some(text) = route::feature_error(ctx.node, ctx.db, spec, args)
+    {
+        account::reject(ctx, Some(spec), text.as_bytes());
+        return Flow::Continue;
+    }
+    command::execute(ctx, spec, args, &step, handle)
+}

@@ -1,0 +1,210 @@
+//! Blocked clients whose keys have elements run again, each as a unit of its own with the ordinary steps.
+//!
+//! They are served directly after the unit that has made their key ready, in the order in which they began to wait. The
+//! cost does not depend on the number of clients that go on waiting.
+
+use crate::command::data::{Command, Many};
+use crate::command::op::ValueType;
+use crate::command::{parse, table};
+use crate::engine::keyspace::DbKey;
+use crate::node::Node;
+use crate::node::clients::answer;
+use crate::node::clients::blocked::{Ending, Interest, Serving, State, Waiter};
+use crate::node::clients::ticket::Ticket;
+use crate::node::peers::frames::Response;
+use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
+use crate::store::Entry;
+use crate::store::types::{stream, stream_groups};
+use crate::wire::request::Args;
+
+use super::command::{Handle, Step};
+use super::run::{self, Place};
+use super::unit::Unit;
+use super::{blocking, once};
+
+/// No element is removed for a node that has been silent for longer. Nodes send their clocks every second.
+const SILENCE_NANOS_MAX: Nanos = 1_200_000_000;
+/// How long the command of a notified node is kept.
+const NOTIFIED_NANOS_MAX: Nanos = 60_000_000_000;
+
+/// Serves the clients of all keys that may have elements now.
+pub fn serve(node: &mut Node, net: &mut Net<'_, Node>, handle: Handle) {
+    for (ticket, args) in std::mem::take(&mut node.waiting.blocked.unseen) {
+        touch_consumer(node, net, &ticket, args.args());
+    }
+    while let Some((key, interests)) = node.waiting.blocked.queues.take_ready() {
+        let shard = node.engine.keyspace.shard_of(&key.1);
+        // The keys are checked again at the next tick.
+        if !blocking::can_write(node, shard) || node.waiting.pause.is_some() {
+            continue;
+        }
+        for interest in interests {
+            let mut after = 0;
+            while is_ready(node, &key, &interest)
+                && let Some((number, waiter)) =
+                    node.waiting.blocked.queues.next(&key, &interest, after)
+            {
+                after = number;
+                if interest != Interest::Entries || has_entries(node, waiter, &key) {
+                    serve_waiter(node, net, number, handle);
+                }
+            }
+        }
+    }
+    while let Some((number, waiter)) = node.waiting.blocked.queues.take_decided() {
+        let Ticket { shard, id, .. } = waiter.ticket;
+        if node.engine.keyspace.can_execute(shard)
+            && id.is_some_and(|id| once::is_decided(node, shard, id))
+        {
+            serve_waiter(node, net, number, handle);
+        }
+    }
+}
+
+/// Records the consumer of an XREADGROUP that waits.
+fn touch_consumer(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, args: Args<'_>) {
+    let Ticket {
+        command, db, shard, ..
+    } = *ticket;
+    let parsed = parse::data(table::spec(command), args, node.engine.time(), db);
+    if let Some(Ok(Command::Many(Many::ReadGroup(read)))) = parsed
+        && blocking::can_write(node, shard)
+    {
+        run::resume(node, net, Ticket::of_node(command, db, shard), |ctx| {
+            run::effect(ctx, command, shard, |ctx| {
+                ctx.interpreter().0.touch_consumer(&read);
+            })
+        });
+    }
+}
+
+fn lookup<'n>(node: &'n Node, (db, key): &DbKey, kind: ValueType) -> Option<Entry<'n>> {
+    let entry = node.engine.keyspace.lookup(*db, key, node.engine.at_ms());
+    entry.filter(|entry| entry.encoding.value_type() == kind)
+}
+
+/// Whether the next client with this interest in a key may get a reply. XREADGROUP fails if its stream is gone.
+fn is_ready(node: &Node, key: &DbKey, interest: &Interest) -> bool {
+    match interest {
+        Interest::List => lookup(node, key, ValueType::List).is_some(),
+        Interest::SortedSet => lookup(node, key, ValueType::SortedSet).is_some(),
+        Interest::Entries => lookup(node, key, ValueType::Stream).is_some(),
+        Interest::Group(group, claim_ms) => lookup(node, key, ValueType::Stream)
+            .is_none_or(|it| stream_groups::has_result(it, group, *claim_ms, node.engine.at_ms())),
+    }
+}
+
+fn parsed<'w>(node: &Node, waiter: &'w Waiter) -> Option<Command<'w>> {
+    let spec = table::spec(waiter.ticket.command);
+    parse::data(
+        spec,
+        waiter.args.args(),
+        node.engine.time(),
+        waiter.ticket.db,
+    )?
+    .ok()
+}
+
+/// Whether a stream has entries that a client of XREAD does not know.
+fn has_entries(node: &Node, waiter: &Waiter, key: &DbKey) -> bool {
+    let (Some(Command::Many(Many::ReadStreams { keys, after, .. })), Some(entry)) =
+        (parsed(node, waiter), lookup(node, key, ValueType::Stream))
+    else {
+        return false;
+    };
+    let mut streams = keys.iter().zip(after);
+    streams.any(|(name, after)| *name == *key.1 && stream::has_news(entry, after))
+}
+
+/// Whether the command of a client may be executed now.
+fn may_serve(node: &Node, now: Nanos, waiter: &Waiter) -> bool {
+    match waiter.serving {
+        Serving::Always => true,
+        Serving::InTerm(term) => {
+            let link = node.clients.get(waiter.ticket.conn);
+            link.is_some_and(|link| now.saturating_sub(link.connection.active) < SILENCE_NANOS_MAX)
+                && term == node.engine.keyspace.term(waiter.ticket.shard)
+        }
+        Serving::Never => false,
+    }
+}
+
+/// Lets the node of a client send its command again.
+fn notify(node: &mut Node, now: Nanos, waiter: Waiter) {
+    answer::respond(
+        node,
+        waiter.ticket.conn,
+        waiter.ticket.number,
+        Response::Ready,
+    );
+    node.waiting.blocked.queues.keep_notified(waiter, now);
+}
+
+/// Runs the command of a waiting client.
+fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, handle: Handle) {
+    let Some(waiter) = node.waiting.blocked.queues.take(number) else {
+        return;
+    };
+    let ticket = waiter.ticket;
+    if !may_serve(node, net.now(), &waiter) {
+        return notify(node, net.now(), waiter);
+    }
+    if net.is_disconnecting_of(ticket.conn) && blocking::end(node, net, ticket.conn, Ending::Left) {
+        return;
+    }
+    let Some(mut command) = parsed(node, &waiter) else {
+        return;
+    };
+    // One unit may have filled several of its keys, and others may have another type meanwhile.
+    if let Command::Many(Many::PopFirst { keys, .. }) = &mut command {
+        let first = (keys.iter())
+            .position(|name| is_ready(node, &(ticket.db, name.into()), &waiter.interest));
+        *keys = keys.skip(first.unwrap_or(0)).take(1);
+    }
+    if let Some(command) = node.waiting.blocked.commands.get_mut(&ticket.conn) {
+        debug_assert_eq!(command.state, State::Here);
+        command.state = State::Running;
+    }
+    let step = Step::Data(Ok(command));
+    let mut unit = Unit::command(table::spec(ticket.command), waiter.args.args(), &step);
+    unit.needs.is_due = true;
+    let flow = run::resume(node, net, ticket, |ctx| {
+        (ctx.request.client, ctx.request.guard) = (waiter.client.id, waiter.guard);
+        unit.run(ctx, Place::Leader(ticket.shard), handle)
+    });
+    debug_assert!(
+        !flow.is_retried(),
+        "a leader that can execute admits a unit that is due"
+    );
+}
+
+/// At every tick: ends the commands of clients that are being disconnected, runs those again that had to wait for
+/// admission, notifies the nodes of clients that began to wait in another term, and checks all keys.
+pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
+    let (now, commands) = (net.now(), node.waiting.blocked.commands.iter());
+    let leaving =
+        commands.filter(|(conn, it)| it.ending.is_none() && net.is_disconnecting_of(**conn));
+    for conn in leaving.map(|(&conn, _)| conn).collect::<Vec<ConnId>>() {
+        blocking::end(node, net, conn, Ending::Left);
+    }
+    let (keyspace, blocked) = (&node.engine.keyspace, &mut node.waiting.blocked);
+    let due = blocked
+        .commands
+        .iter()
+        .filter(|(_, it)| it.state == State::Due);
+    blocked.due.extend(due.map(|(&conn, _)| conn));
+    blocked.queues.on_all_changed();
+    blocked
+        .queues
+        .forget_notified(now.saturating_sub(NOTIFIED_NANOS_MAX));
+    let is_stale = |it: &Waiter| matches!(it.serving, Serving::InTerm(term) if term != keyspace.term(it.ticket.shard));
+    for number in blocked.queues.select(is_stale) {
+        let waiter = node.waiting.blocked.queues.take(number);
+        waiter
+            .into_iter()
+            .for_each(|waiter| notify(node, now, waiter));
+    }
+    node.update_recording();
+}

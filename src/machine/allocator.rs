@@ -1,0 +1,110 @@
+//! The allocator of the binary: what it has handed out, what that takes, and returning the rest to the system.
+
+use std::sync::OnceLock;
+
+use cap::Cap;
+
+/// The allocator of the binary.
+#[cfg(feature = "jemalloc")]
+pub type Allocator = tikv_jemallocator::Jemalloc;
+/// The allocator of the binary.
+#[cfg(not(feature = "jemalloc"))]
+pub type Allocator = std::alloc::System;
+
+/// Its name in `INFO`.
+pub const NAME: &str = match cfg!(feature = "jemalloc") {
+    true => "jemalloc",
+    false => "system",
+};
+
+/// The variables with which allocators keep no address space that they do not use. They read them before `main`.
+pub const SPARING_VARIABLES: [(&str, &str); 2] = [
+    (
+        "_RJEM_MALLOC_CONF",
+        "retain:false,narenas:1,max_background_threads:1",
+    ),
+    ("MALLOC_ARENA_MAX", "1"),
+];
+
+static ALLOCATOR: OnceLock<&'static Cap<Allocator>> = OnceLock::new();
+
+/// What the allocator holds besides the requested bytes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Excess {
+    /// Bytes by which it has rounded allocations up: as much as a quarter of each.
+    pub rounding: usize,
+    /// Bytes of free pages that it has not returned yet.
+    pub free: usize,
+}
+
+/// Registers the global allocator, which counts the requested bytes. The binary declares it: a library that did would
+/// force it on every program that only wants the client.
+pub fn register(allocator: &'static Cap<Allocator>) {
+    ALLOCATOR.get_or_init(|| allocator);
+}
+
+/// Bytes that were requested and are not freed; 0 if no allocator is registered.
+#[inline]
+pub fn requested_bytes() -> usize {
+    ALLOCATOR.get().map_or(0, |allocator| allocator.allocated())
+}
+
+/// Bytes that this thread has freed so far. The allocator of the C library reports nothing.
+pub fn freed_bytes() -> u64 {
+    #[cfg(feature = "jemalloc")]
+    if ALLOCATOR.get().is_some() {
+        return jemalloc::FREED
+            .with(|counter| counter.map_or(0, tikv_jemalloc_ctl::thread::ThreadLocal::get));
+    }
+    0
+}
+
+/// Asks the allocator, which takes some tens of microseconds. The allocator of the C library reports nothing.
+pub fn excess() -> Excess {
+    #[cfg(feature = "jemalloc")]
+    if let Some(Ok(excess)) = ALLOCATOR.get().map(|_| jemalloc::excess()) {
+        return excess;
+    }
+    Excess::default()
+}
+
+/// Returns free pages to the system now, instead of within ten seconds.
+pub fn return_free_pages() {
+    #[cfg(feature = "jemalloc")]
+    if let Some(Err(error)) = ALLOCATOR.get().map(|_| jemalloc::purge()) {
+        log::warn!("cannot return free memory to the system: {error}");
+    }
+}
+
+#[cfg(feature = "jemalloc")]
+mod jemalloc {
+    use tikv_jemalloc_ctl::{Access, AsName, Result, arenas, epoch, stats, thread};
+
+    thread_local! {
+        pub(super) static FREED: Option<thread::ThreadLocal<u64>> = thread::deallocatedp::read().ok();
+    }
+
+    pub(super) fn excess() -> Result<super::Excess> {
+        // Other threads allocate and free meanwhile.
+        let before = super::requested_bytes();
+        epoch::advance()?;
+        let requested = before.max(super::requested_bytes());
+        let used = stats::active::read()? + stats::metadata::read()?;
+        Ok(super::Excess {
+            rounding: stats::allocated::read()?.saturating_sub(requested),
+            free: stats::resident::read()?.saturating_sub(used),
+        })
+    }
+
+    /// An arena whose decay time is set to 0 returns all of its free pages. One that was never used has no settings.
+    pub(super) fn purge() -> Result<()> {
+        let usual: isize = "opt.dirty_decay_ms\0".name().read()?;
+        for arena in 0..arenas::narenas::read()? {
+            let name = format!("arena.{arena}.dirty_decay_ms\0");
+            if name.name().write(0_isize).is_ok() {
+                name.name().write(usual)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,8 @@
+//! This process on its machine.
+//!
+//! - [`usage`]: its memory, CPU time and disk space, and their limits.
+//! - [`allocator`]: what it has allocated. [`account`]: how much more it may.
+
+pub mod account;
+pub mod allocator;
+pub mod usage;

@@ -1,0 +1,145 @@
+//! The state of each node's disk and memory, which it announces to the others.
+//!
+//! ```text
+//!   DISK <ok|impaired> [is_failing lacks_memory spare_bytes log_bytes wants_snapshots]
+//! ```
+//!
+//! Earlier versions know only the first word.
+
+use std::collections::BTreeMap;
+
+use crate::reactor::id::ConnId;
+use crate::topology::map::NodeId;
+use crate::wire::number;
+use crate::wire::request::{Args, OwnedArgs};
+
+/// A number of bytes that no request reaches.
+pub const PLENTY: usize = 4 << 30;
+
+/// What a node announces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Condition {
+    /// Whether it should lead no shard: it is failing, or its disk was recently.
+    pub is_impaired: bool,
+    /// Whether it could not lead now: its disk is full or slow, it loads a snapshot, or it stops.
+    pub is_failing: bool,
+    /// Whether it has no memory for more data.
+    pub lacks_memory: bool,
+    /// The memory that it has for a while, up to [`PLENTY`].
+    pub spare_bytes: usize,
+    /// What its log can still take; [`PLENTY`] unless its disk is full.
+    pub log_bytes: usize,
+    /// Whether it has had no memory for log entries for a while: a snapshot may be smaller than its data.
+    pub wants_snapshots: bool,
+}
+
+impl Default for Condition {
+    fn default() -> Condition {
+        Condition {
+            is_impaired: false,
+            is_failing: false,
+            lacks_memory: false,
+            spare_bytes: PLENTY,
+            log_bytes: PLENTY,
+            wants_snapshots: false,
+        }
+    }
+}
+
+impl Condition {
+    /// The request that announces it.
+    pub fn encode(&self) -> OwnedArgs {
+        let state = if self.is_impaired { "impaired" } else { "ok" };
+        let (is_failing, lacks_memory) = (u8::from(self.is_failing), u8::from(self.lacks_memory));
+        let (spare, log, wants) = (
+            self.spare_bytes,
+            self.log_bytes,
+            u8::from(self.wants_snapshots),
+        );
+        let text = format!("DISK {state} {is_failing} {lacks_memory} {spare} {log} {wants}");
+        text.split(' ').map(str::as_bytes).collect()
+    }
+
+    /// The condition in such a request.
+    pub fn decode(args: Args<'_>) -> Condition {
+        let is_impaired = args.get(1) == Some(b"impaired");
+        let number = |at| Some(number::parse_u64(args.get(at)?)? as usize);
+        Condition {
+            is_impaired,
+            is_failing: number(2).map_or(is_impaired, |it| it > 0),
+            lacks_memory: number(3).is_some_and(|it| it > 0),
+            spare_bytes: number(4).unwrap_or(PLENTY),
+            log_bytes: number(5).unwrap_or(PLENTY),
+            wants_snapshots: number(6).is_some_and(|it| it > 0),
+        }
+    }
+}
+
+/// What no majority of a shard's replicas has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shortage {
+    /// Space on the disk.
+    Disk,
+    /// Memory for more data.
+    Memory,
+}
+
+/// What the other nodes have announced.
+#[derive(Debug, Default)]
+pub struct Conditions {
+    /// By the link on which it has arrived, unless it is the default.
+    announced: BTreeMap<ConnId, (NodeId, Condition)>,
+    /// By shard, as of the last tick.
+    pub shortages: BTreeMap<u16, Shortage>,
+    /// For how many ticks the memory of this node has been critical.
+    pub critical_ticks: u64,
+    /// The condition that this node has announced last.
+    pub own: Condition,
+}
+
+impl Conditions {
+    /// Records the condition that has arrived on a link; `None`: it is closed, or not that of a member.
+    pub fn note(&mut self, conn: ConnId, announced: Option<(NodeId, Condition)>) {
+        match announced.filter(|(_, it)| *it != Condition::default()) {
+            Some(announced) => self.announced.insert(conn, announced),
+            None => self.announced.remove(&conn),
+        };
+    }
+
+    /// The condition of another node.
+    pub fn of(&self, node: NodeId) -> Condition {
+        let found = self.announced.values().find(|(of, _)| *of == node);
+        found.map(|(_, it)| *it).unwrap_or_default()
+    }
+
+    /// Whether another node lacks memory or disk space.
+    pub fn has_full(&self) -> bool {
+        let mut all = self.announced.values();
+        all.any(|(_, it)| it.lacks_memory || it.log_bytes < PLENTY)
+    }
+
+    /// The memory that each of the other nodes has for a while.
+    pub fn spare_bytes(&self) -> usize {
+        let all = self.announced.values().map(|(_, it)| it.spare_bytes);
+        all.filter(|&bytes| bytes < PLENTY)
+            .min()
+            .unwrap_or(usize::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_condition_is_read_back_and_an_impaired_node_of_an_earlier_version_is_failing() {
+        let condition = Condition {
+            is_impaired: true,
+            lacks_memory: true,
+            log_bytes: 0,
+            ..Condition::default()
+        };
+        assert_eq!(Condition::decode(condition.encode().args()), condition);
+        assert!(Condition::decode(condition.encode().args().take(2)).is_failing);
+    }
+}

@@ -1,0 +1,369 @@
+//! Requests for the leader of a shard, and their encoding as the arguments of a [frame](super::frames).
+//!
+//! ```text
+//!   a command          as the client has sent it
+//!   a script           EVAL mode rules text count key ... argument ...
+//!   a function         FCALL mode rules name count epoch key ... argument ...
+//!   an invalid call    EVAL e error
+//!   a blocking command as the client has sent it, then: client u64 | token u64 | withdrawn u8     with `WAITS`
+//!   a transaction      EXEC client watched[token] part ...       each part a command or a call, encoded
+//!   watches            WATCH client key ...      UNWATCH client
+//!   the end of a wait  UNWATCH client B
+//!   numbers            REPL ACK session numbers
+//!   a fence            REPL FENCE session numbers                 since version 13
+//!   an element         RETURN command                             since version 13
+//!   a revocation       REVOKE command                             since version 13
+//! ```
+//!
+//! `client` is the id of a client on its node, 8 bytes; in EXEC it is empty without watches. `watched` has 4 bytes.
+//! Integers are little-endian. `mode` is `r` for a script that may only read, otherwise `w`; since version 11, the
+//! client's command and the name of its user follow, each after a blank. Version 10 sends no byte `withdrawn`. Before
+//! version 12, `token` is the id with which a command or a transaction is repeated.
+
+use std::borrow::Cow;
+
+use crate::command::id::CommandId;
+use crate::command::spec::CommandSpec;
+use crate::command::{resolve, table};
+use crate::wire::number;
+use crate::wire::request::{Args, OwnedArgs};
+
+use super::frames::{self, WAITS};
+use super::{ORDER_VERSION, TRANSFERS_VERSION};
+
+/// What the leader does for a blocking command without an element.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Attempt {
+    /// It waits, and executes the command when there is one.
+    #[default]
+    Wait,
+    /// It waits, and notifies the node of the client, which is of an earlier version.
+    Notify,
+    /// It replies with nil, and executes nothing: the command has waited long enough, or EXEC has lost its watches.
+    Withdraw,
+    /// The same, and it puts back the element that an earlier attempt has removed: the client has left.
+    Revoke,
+}
+
+/// A call of a script or a function.
+#[derive(Debug, Clone)]
+pub struct ScriptCall<'a> {
+    /// The command of the client.
+    pub spec: &'static CommandSpec,
+    /// The text of the script, or the name of the function.
+    pub program: &'a [u8],
+    /// For a function: the epoch of the sender's cluster map. The leader may not have the library yet.
+    pub epoch: Option<u64>,
+    /// Whether it may only read.
+    pub is_readonly: bool,
+    /// The name of the client's user.
+    pub user: Cow<'a, str>,
+    /// The rules of that user and of its token, a line for each; empty if the commands need no check.
+    pub rules: Cow<'a, str>,
+    /// Its keys.
+    pub keys: Args<'a>,
+    /// Its other arguments.
+    pub arguments: Args<'a>,
+}
+
+/// A request for the leader of a shard.
+#[derive(Debug, Clone)]
+pub enum Message<'a> {
+    /// A command of a client, or a request about the cluster.
+    Command(Args<'a>),
+    /// A call, or the error that the client's node has found in it. An earlier attempt may have a reply all the same.
+    Script(Result<ScriptCall<'a>, Cow<'a, str>>),
+    /// A command that may wait for elements.
+    Blocking {
+        /// The command.
+        args: Args<'a>,
+        /// The id of its client.
+        client: u64,
+        /// The [token](crate::command::session::RequestId::token) of its id.
+        token: u64,
+        /// What happens without an element.
+        attempt: Attempt,
+    },
+    /// EXEC with its commands.
+    Transaction {
+        /// The id of its client, if that watches keys.
+        client: Option<u64>,
+        /// How many: a new leader does not know those that were watched before its election.
+        watched: u32,
+        /// Its id among nodes without sessions.
+        token: Option<u64>,
+        /// Its commands, each [encoded](Message::encode).
+        parts: Args<'a>,
+    },
+    /// The client with this id watches these keys.
+    Watch(u64, Args<'a>),
+    /// The client with this id watches no keys any more.
+    Unwatch(u64),
+    /// The client with this id no longer waits for elements.
+    Unblock(u64),
+    /// The sender of this session needs the replies with these encoded numbers no more.
+    Acknowledge(u64, &'a [u8]),
+    /// No request of this session with one of these encoded numbers is executed any more.
+    Fence(u64, &'a [u8]),
+    /// This command puts back an element whose client has left. No limit rejects it.
+    Return(Args<'a>),
+    /// The client of this blocking command has left the balancer.
+    Revoke(Args<'a>),
+}
+
+fn joined(head: &[&[u8]], rest: Args<'_>) -> OwnedArgs {
+    let mut args = frames::command(head);
+    rest.iter().for_each(|argument| args.push(argument));
+    args
+}
+
+fn fixed(bytes: &[u8]) -> Option<u64> {
+    bytes.try_into().ok().map(u64::from_le_bytes)
+}
+
+impl<'a> Message<'a> {
+    /// Its arguments, [encoded](frames::encode_args) for members that all speak this version.
+    pub fn encode(&self, version: u32) -> Box<[u8]> {
+        let args = match *self {
+            Message::Return(args) if version >= ORDER_VERSION => joined(&[b"RETURN"], args),
+            Message::Revoke(args) => joined(&[b"REVOKE"], args),
+            Message::Command(args) | Message::Return(args) => return frames::encode_args(args),
+            Message::Script(Ok(ref call)) => call.encode(version),
+            Message::Script(Err(ref text)) => frames::command(&[b"EVAL", b"e", text.as_bytes()]),
+            Message::Blocking {
+                args,
+                client,
+                token,
+                attempt,
+            } => {
+                let (mut args, ids) =
+                    (OwnedArgs::copy(args), [client, token].map(u64::to_le_bytes));
+                args.push(&[ids.as_flattened(), &[(attempt == Attempt::Withdraw).into()]].concat());
+                args
+            }
+            Message::Transaction {
+                client,
+                watched,
+                token,
+                parts,
+            } => {
+                let bytes =
+                    |id: Option<u64>| id.map_or_else(Vec::new, |id| id.to_le_bytes().into());
+                let numbers = [&watched.to_le_bytes()[..], &bytes(token)].concat();
+                joined(&[b"EXEC", &bytes(client), &numbers], parts)
+            }
+            Message::Watch(client, keys) => joined(&[b"WATCH", &client.to_le_bytes()], keys),
+            Message::Unwatch(client) => frames::command(&[b"UNWATCH", &client.to_le_bytes()]),
+            Message::Unblock(client) => frames::command(&[b"UNWATCH", &client.to_le_bytes(), b"B"]),
+            Message::Fence(session, numbers) => {
+                frames::command(&[b"REPL", b"FENCE", session.to_string().as_bytes(), numbers])
+            }
+            Message::Acknowledge(session, numbers) => {
+                frames::command(&[b"REPL", b"ACK", session.to_string().as_bytes(), numbers])
+            }
+        };
+        frames::encode_args(args.args())
+    }
+
+    /// The message in a request with these flags, and its command.
+    ///
+    /// # Errors
+    /// The text of the error reply: the command is unknown, or the message is malformed.
+    #[inline]
+    pub fn decode(
+        args: Args<'a>,
+        flags: u8,
+    ) -> Result<(&'static CommandSpec, Message<'a>), Vec<u8>> {
+        let Some(spec) = resolve::command(args) else {
+            let rest = Some(args.skip(1)).filter(|rest| !rest.is_empty());
+            let found = rest.and_then(|rest| match args.at(0) {
+                b"RETURN" => Some((resolve::command(rest)?, Message::Return(rest))),
+                b"REVOKE" => Some((resolve::command(rest)?, Message::Revoke(rest))),
+                _ => None,
+            });
+            return found.ok_or_else(|| resolve::unknown(args));
+        };
+        let client = || args.get(1).and_then(fixed);
+        let message = match spec.id {
+            _ if flags & WAITS != 0 => decode_blocking(args),
+            _ if spec.is_script() => decode_script(spec, args).map(Message::Script),
+            CommandId::Exec => decode_transaction(args),
+            CommandId::Watch => client().map(|client| Message::Watch(client, args.skip(2))),
+            CommandId::Unwatch if args.len() > 2 => client().map(Message::Unblock),
+            CommandId::Unwatch => client().map(Message::Unwatch),
+            CommandId::ReplAck => number::parse_u64(args.at(2))
+                .map(|session| Message::Acknowledge(session, args.at(3))),
+            CommandId::ReplFence => {
+                number::parse_u64(args.at(2)).map(|session| Message::Fence(session, args.at(3)))
+            }
+            _ => Some(Message::Command(args)),
+        };
+        let malformed = || format!("ERR malformed {} from another node", spec.typed_name());
+        Ok((spec, message.ok_or_else(malformed)?))
+    }
+
+    /// The message in a part of a transaction, and its command; `None` if that is unknown.
+    pub fn decode_part(args: Args<'a>) -> Option<(&'static CommandSpec, Message<'a>)> {
+        let spec = resolve::command(args)?;
+        let message = match spec.is_script() {
+            true => Message::Script(decode_script(spec, args)?),
+            false => Message::Command(args),
+        };
+        Some((spec, message))
+    }
+}
+
+fn decode_blocking(args: Args<'_>) -> Option<Message<'_>> {
+    let last = Some(args.len() - 1).filter(|&last| last > 0)?;
+    let ([client, token], rest) = args.at(last).as_chunks() else {
+        return None;
+    };
+    Some(Message::Blocking {
+        args: args.take(last),
+        client: u64::from_le_bytes(*client),
+        token: u64::from_le_bytes(*token),
+        attempt: match rest {
+            [0] => Attempt::Wait,
+            [_] => Attempt::Withdraw,
+            _ => Attempt::Notify,
+        },
+    })
+}
+
+fn decode_transaction(args: Args<'_>) -> Option<Message<'_>> {
+    let (watched, token) = args.get(2)?.split_first_chunk()?;
+    Some(Message::Transaction {
+        client: fixed(args.at(1)),
+        watched: u32::from_le_bytes(*watched),
+        token: fixed(token),
+        parts: args.skip(3),
+    })
+}
+
+fn decode_script<'a>(
+    spec: &'static CommandSpec,
+    args: Args<'a>,
+) -> Option<Result<ScriptCall<'a>, Cow<'a, str>>> {
+    let (mode, rules) = (args.get(1)?, String::from_utf8_lossy(args.get(2)?));
+    if mode == b"e" {
+        return Some(Err(rules));
+    }
+    let mut words = mode.splitn(3, |&byte| byte == b' ');
+    let is_readonly = words.next() == Some(b"r");
+    let sent = words.next().and_then(table::find);
+    let count = usize::try_from(number::parse_u64(args.get(4)?)?).ok()?;
+    let epoch = match spec.id == CommandId::Fcall {
+        true => Some(number::parse_u64(args.get(5)?)?),
+        false => None,
+    };
+    let values =
+        Some(args.skip(5 + usize::from(epoch.is_some()))).filter(|it| count <= it.len())?;
+    Some(Ok(ScriptCall {
+        spec: sent.unwrap_or(spec),
+        program: args.at(3),
+        epoch,
+        is_readonly,
+        user: String::from_utf8_lossy(words.next().unwrap_or_default()),
+        rules,
+        keys: values.take(count),
+        arguments: values.skip(count),
+    }))
+}
+
+impl ScriptCall<'_> {
+    fn encode(&self, version: u32) -> OwnedArgs {
+        let mut mode = String::from(if self.is_readonly { "r" } else { "w" });
+        if version >= TRANSFERS_VERSION {
+            mode.extend([" ", self.spec.name, " ", &self.user]);
+        }
+        let name = self.epoch.map_or("EVAL", |_| "FCALL");
+        let [name, mode, rules] = [name, &mode, &self.rules].map(str::as_bytes);
+        let count = self.keys.len().to_string();
+        let mut args = frames::command(&[name, mode, rules, self.program, count.as_bytes()]);
+        if let Some(epoch) = self.epoch {
+            args.push(epoch.to_string().as_bytes());
+        }
+        let values = self.keys.iter().chain(self.arguments.iter());
+        values.for_each(|value| args.push(value));
+        args
+    }
+}
+
+/// The arguments in the result of [`Message::encode`]; `None` if they are malformed.
+pub fn arguments(mut encoded: &[u8]) -> Option<OwnedArgs> {
+    frames::take_args(&mut encoded, &mut Vec::new())
+        .ok()
+        .map(OwnedArgs::copy)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::peers::VERSION;
+
+    /// The arguments as releases send them.
+    const SENT: [(&[&[u8]], u8); 13] = [
+        (&[b"SET", b"k", b"v"], 0),
+        (
+            &[
+                b"EVAL",
+                b"w evalsha app",
+                b"on ~k +get",
+                b"return 1",
+                b"1",
+                b"k",
+                b"a",
+            ],
+            0,
+        ),
+        (
+            &[b"FCALL", b"r fcall_ro ", b"", b"name", b"0", b"7", b"a"],
+            0,
+        ),
+        (&[b"EVAL", b"e", b"NOSCRIPT No matching script."], 0),
+        (&[b"BLPOP", b"q", b"0", b"clientidtoken123\x01"], WAITS),
+        (&[b"EXEC", b"clientid", b"\x02\0\0\0", b"part"], 0),
+        (&[b"EXEC", b"", b"\0\0\0\0token123", b"part"], 0),
+        (&[b"WATCH", b"clientid", b"a", b"b"], 0),
+        (&[b"UNWATCH", b"clientid", b"B"], 0),
+        (&[b"REPL", b"ACK", b"7", b"\x01\x02"], 0),
+        (&[b"RETURN", b"LPUSH", b"q", b"job"], 0),
+        (&[b"REPL", b"FENCE", b"7", b"\x01\x02"], 0),
+        (&[b"REVOKE", b"BLPOP", b"q", b"0"], 0),
+    ];
+
+    #[test]
+    fn a_decoded_message_is_encoded_as_it_was_sent() {
+        for (words, flags) in SENT {
+            let args = frames::command(words);
+            let (_, message) = Message::decode(args.args(), flags).expect("a message");
+            assert_eq!(
+                message.encode(VERSION),
+                frames::encode_args(args.args()),
+                "{message:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_message_without_its_fixed_arguments_is_an_error() {
+        for (at, len) in [
+            (1, 4),
+            (1, 5),
+            (2, 5),
+            (3, 2),
+            (4, 3),
+            (5, 2),
+            (7, 1),
+            (8, 1),
+            (9, 3),
+            (10, 1),
+        ] {
+            let (words, flags) = SENT[at];
+            assert!(
+                Message::decode(frames::command(&words[..len]).args(), flags).is_err(),
+                "{at}"
+            );
+        }
+    }
+}

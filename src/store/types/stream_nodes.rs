@@ -1,0 +1,116 @@
+//! What trimming with `~` removes: the entries that would be whole nodes in Redis.
+//!
+//! Redis begins a node when the last one has `stream-node-max-entries` entries, or the next entry would bring its
+//! listpack to `stream-node-max-bytes`. Trimming leaves the first entry at the beginning of a node, so counting from
+//! there finds the same nodes, unless single entries were deleted.
+
+use crate::command::stream_id::{StreamId, Trim};
+use crate::config::streams::StreamSettings;
+use crate::store::Entry;
+use crate::store::structures::records::Records;
+use crate::wire::number::parse_i64;
+
+use super::stream::Stream;
+
+/// The head and the end of a listpack, and the four numbers around the fields of its first entry.
+const NODE_BYTES: usize = 15;
+/// The flags of an entry, and its number of words.
+const ENTRY_BYTES: usize = 4;
+
+fn integer_bytes(number: i64) -> usize {
+    match number {
+        0..=127 => 2,
+        -4096..=4095 => 3,
+        -32_768..=32_767 => 4,
+        -8_388_608..=8_388_607 => 5,
+        -2_147_483_648..=2_147_483_647 => 6,
+        _ => 10,
+    }
+}
+
+fn word_bytes(word: &[u8]) -> usize {
+    match (parse_i64(word), word.len()) {
+        (Some(number), _) => integer_bytes(number),
+        (None, len @ ..64) => len + 2,
+        (None, len @ ..126) => len + 3,
+        (None, len @ ..4096) => len + 4,
+        (None, len) => len + 7,
+    }
+}
+
+/// A node that is being filled.
+struct Node<'a> {
+    first: (StreamId, Records<'a>),
+    entries: usize,
+    bytes: usize,
+}
+
+impl<'a> Node<'a> {
+    fn new(id: StreamId, words: Records<'a>) -> Node<'a> {
+        Node {
+            bytes: NODE_BYTES + words.step_by(2).map(word_bytes).sum::<usize>(),
+            first: (id, words),
+            entries: 0,
+        }
+    }
+
+    fn has_room(&self, words: Records<'_>, settings: StreamSettings) -> bool {
+        let bytes = self.bytes + words.map(<[u8]>::len).sum::<usize>();
+        (settings.node_entries == 0 || self.entries < settings.node_entries)
+            && (settings.node_bytes == 0 || bytes < settings.node_bytes)
+    }
+
+    fn add(&mut self, id: StreamId, words: Records<'_>) {
+        let (first, first_words) = self.first;
+        let differences = [
+            id.ms.wrapping_sub(first.ms),
+            id.number.wrapping_sub(first.number),
+        ];
+        let id_bytes: usize = differences
+            .map(|it| integer_bytes(it.cast_signed()))
+            .iter()
+            .sum();
+        let has_same_fields = words.step_by(2).eq(first_words.step_by(2));
+        let stored = match has_same_fields {
+            true => words.skip(1).step_by(2).map(word_bytes).sum(),
+            false => 2 + words.map(word_bytes).sum::<usize>(),
+        };
+        (self.entries, self.bytes) = (
+            self.entries + 1,
+            self.bytes + ENTRY_BYTES + id_bytes + stored,
+        );
+    }
+}
+
+/// The length of a stream, and how many entries trimming removes. `limit`: that of the command. `None`: no stream.
+pub fn trimmed(
+    entry: Entry<'_>,
+    (trim, limit): (Trim, Option<u64>),
+    settings: StreamSettings,
+) -> Option<(usize, usize)> {
+    let stream = Stream::of_entry(entry).ok()?;
+    let len = stream.entries.len();
+    let excess = match trim {
+        Trim::None => 0,
+        Trim::MaxLen { len: kept, .. } => len.saturating_sub(usize::try_from(kept).unwrap_or(len)),
+        Trim::MinId { id, .. } => stream.position(id),
+    };
+    let most = match (limit, settings.node_entries) {
+        (Some(0), _) => excess,
+        (Some(limit), _) => excess.min(usize::try_from(limit).unwrap_or(len)),
+        (None, 0) => excess.min(10_000),
+        (None, entries) => excess.min(100 * entries.min(10_000)),
+    };
+    if most == 0 || most == len {
+        return Some((len, most));
+    }
+    let (mut count, mut node) = (0, None::<Node<'_>>);
+    for (at, (id, words)) in stream.entries_at(0..most + 1).enumerate() {
+        if node.take_if(|it| !it.has_room(words, settings)).is_some() {
+            count = at;
+        }
+        node.get_or_insert_with(|| Node::new(id, words))
+            .add(id, words);
+    }
+    Some((len, count))
+}

@@ -1,0 +1,111 @@
+//! The memory that a command takes while it runs: it asks first, and fails before it has changed a key.
+//!
+//! A replica cannot fail an operation of the log. So reads and the interpreter ask as their results grow, and the
+//! leader asks for a write before it executes it; see [`undo_bytes`].
+
+use super::Entry;
+use super::structures::collection::View;
+use super::structures::records::LEAF_BYTES_MAX;
+use super::types::sorted_set;
+use super::undo::save::COPIED_BYTES_MAX;
+use crate::command::op::{Action, ValueType};
+use crate::command::operands::SortedRange;
+use crate::machine::account;
+use crate::wire::reply::NO_MEMORY_LEFT;
+
+/// So many bytes are always granted: a full node still runs small commands.
+const UNCHECKED_BYTES_MAX: usize = 1 << 20;
+/// Elements that a scan examines if there is no memory for as many as its `COUNT` asks for.
+const SCAN_COUNT_MIN: usize = 1_000;
+/// Bytes of an undo record, or of a noted edit, besides the data.
+const RECORD_BYTES: usize = 64;
+
+/// Asks for so many bytes.
+///
+/// # Errors
+/// The process cannot spare them.
+#[inline]
+pub fn ask(bytes: usize) -> Result<(), &'static str> {
+    match bytes <= UNCHECKED_BYTES_MAX || account::can_spare(bytes) {
+        true => Ok(()),
+        false => Err(NO_MEMORY_LEFT),
+    }
+}
+
+/// Appends an item, and asks for the memory if the vector has to grow.
+#[inline]
+pub(in crate::store) fn push<T>(all: &mut Vec<T>, item: T) -> Result<(), &'static str> {
+    if all.len() == all.capacity() {
+        ask(2 * size_of_val(&all[..]))?;
+    }
+    all.push(item);
+    Ok(())
+}
+
+/// Collects items, and asks for their memory.
+pub(in crate::store) fn collect<T>(
+    mut items: impl Iterator<Item = T>,
+) -> Result<Vec<T>, &'static str> {
+    let least = items.size_hint().0;
+    ask(least.saturating_mul(size_of::<T>()))?;
+    let mut all = Vec::with_capacity(least);
+    items.try_for_each(|item| push(&mut all, item))?;
+    Ok(all)
+}
+
+/// The `count` of a scan over `len` elements, or a lower one: its cursor lets the client continue.
+pub fn scan_count(count: usize, len: usize) -> usize {
+    // Two slices for each element, in a vector that doubles.
+    let bytes = count.min(len) * 3 * size_of::<[&[u8]; 2]>();
+    ask(bytes).map_or(SCAN_COUNT_MIN, |()| count)
+}
+
+/// Bytes that storing a flat collection of `count` elements takes: its copies for the log, sorting, and its trees.
+pub fn stored_bytes(kind: ValueType, count: usize, flat_bytes: usize) -> usize {
+    match kind {
+        ValueType::SortedSet => 5 * flat_bytes + 80 * count,
+        ValueType::Set => 4 * flat_bytes + 56 * count,
+        _ => 4 * flat_bytes,
+    }
+}
+
+/// Bytes that serializing a value takes: its elements, the payload, and the reply.
+pub fn serialized_bytes(entry: Entry<'_>) -> usize {
+    let Some(large) = entry.large else {
+        return 3 * entry.value.len();
+    };
+    let each = match entry.encoding.value_type() {
+        ValueType::Stream => 256,
+        _ => 64,
+    };
+    4 * large.items.allocated() + each * large.items.len()
+}
+
+/// Bytes that the undo log takes for a removal of this entry, or of many of its elements.
+pub fn undo_bytes(entry: Entry<'_>, action: &Action<'_>) -> usize {
+    let Some(large) = entry.large else {
+        let copied = Some(entry.value.len()).filter(|&len| len <= COPIED_BYTES_MAX);
+        return 3 * (copied.unwrap_or(0) + RECORD_BYTES);
+    };
+    let (view, len) = (View::of(entry), large.items.len());
+    if action.value_type() != Some(entry.encoding.value_type()) {
+        return 0;
+    }
+    let within = |range| sorted_set::positions(view, range).len();
+    let count = match *action {
+        Action::SPop { count, .. } | Action::ZPopMin { count } | Action::ZPopMax { count } => {
+            count.most().min(len)
+        }
+        Action::ZRemRangeByRank { start, stop } => within(SortedRange::Rank { start, stop }),
+        Action::ZRemRangeByScore { min, max } => within(SortedRange::Score { min, max }),
+        Action::ZRemRangeByLex { min, max } => within(SortedRange::Lex { min, max }),
+        _ => 0,
+    };
+    // The trees move to the undo log as they are.
+    if count == len {
+        return 0;
+    }
+    // Elements that are removed one by one are noted, in a buffer that doubles. The leaves of the names are copied.
+    let noted = 3 * count * (RECORD_BYTES + large.items.allocated() / len);
+    noted + large.names.allocated().min(count * LEAF_BYTES_MAX)
+}

@@ -1,0 +1,1 @@
+"""Real nodes under load, with injected faults."""

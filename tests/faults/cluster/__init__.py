@@ -1,0 +1,1 @@
+"""Three nodes: kills, pauses, restarts and partitions."""

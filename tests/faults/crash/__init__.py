@@ -1,0 +1,1 @@
+"""One node: kills, power failures, and disks that fail."""

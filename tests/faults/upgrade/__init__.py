@@ -1,0 +1,1 @@
+"""A rolling upgrade, and the recording of releases."""

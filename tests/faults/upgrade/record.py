@@ -1,0 +1,212 @@
+"""Records what a release writes and offers in tests/golden/releases/COMMIT, for the Rust tests in tests/releases.
+
+python3 tests/faults/upgrade/record.py COMMIT [BINARY]
+
+single/ encrypted/ node-1/ ...   data directories after kill -9: half of the keys in snapshots, half in the log
+*.backup, keyring                a backup of each; the keys of the encrypted one, which protect nothing else
+sizes.txt                        the length of each of these files: they are stored without their trailing zeros
+reads.txt, replies.resp          commands that read all data, and the replies of the release
+names.txt                        its flags, options, commands, reply fields, routes and metrics
+"""
+
+import json
+import pathlib
+import re
+import shutil
+import subprocess
+import sys
+import urllib.request
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
+
+from faults.upgrade import release
+from support.cluster import Cluster
+from support.resp import ErrorReply
+from support.server import Server
+
+# The stored cluster map makes nodes connect to this address, on which no test listens.
+HOST = "127.0.0.25"
+FUTURE_MS = 4102444800000
+LIBRARY = "#!lua name=golden\nredis.register_function('answer', function() return 42 end)"
+REPORTS = ["INFO ALL", "CLIENT INFO", "HELLO", "REPL STATUS", "REPL DIGEST"]
+
+
+def repeat(template, count):
+    return " ".join(template.format(number) for number in range(count))
+
+
+# Writes, and the reads that show their result. `@` is a prefix of the keys.
+STRINGS = [
+    ([f"SET @{number} v{number}" for number in range(150)], ["MGET " + repeat("@{}", 150)]),
+    ([r'SET @binary "\x00\xff\r\n"', 'SET @empty ""'], ["MGET @binary @empty"]),
+    (["INCRBY @int 41", "INCR @int", "INCRBYFLOAT @float 1.5"], ["MGET @int @float", "OBJECT ENCODING @int"]),
+    (["SETRANGE @long 70000 end", "APPEND @long !"], ["STRLEN @long", "GETRANGE @long -6 -1"]),
+    (["SETBIT @bits 9 1", "BITFIELD @bits INCRBY u8 16 200"], ["GET @bits"]),
+    ([f"SET @expiring v PXAT {FUTURE_MS}", "SET @gone v", "DEL @gone"], ["PEXPIRETIME @expiring", "EXISTS @gone"]),
+    (["MULTI", "SET {@}a 1", "RENAME {@}a {@}b", "EXEC"], ["MGET {@}a {@}b"]),
+]
+COLLECTIONS = [
+    (["HSET @hash a 1 b 2 c 3", "HDEL @hash c", "HINCRBY @hash a 5"], ["HGETALL @hash"]),
+    (["HSET @ttl a 1 b 2", f"HPEXPIREAT @ttl {FUTURE_MS} FIELDS 1 a"], ["HPEXPIRETIME @ttl FIELDS 2 a b"]),
+    (["HSET @big-hash " + repeat("f{0} {0}", 150)], ["HMGET @big-hash " + repeat("f{}", 151)]),
+    (["RPUSH @list a b c d", "BLPOP @list 1", "LSET @list 0 x"], ["LRANGE @list 0 -1"]),
+    (["RPUSH @big-list " + repeat("{:060}", 150)], ["LLEN @big-list", "LRANGE @big-list 147 -1"]),
+    (["SADD @set a b c", "SREM @set b", "SADD @ints 3 1 2"], ["SORT_RO @set ALPHA", "SMEMBERS @ints"]),
+    (["SADD @big-set " + repeat("m{}", 150)], ["SORT_RO @big-set ALPHA"]),
+    (["ZADD @zset 1.5 a -inf b 3 c", "ZPOPMAX @zset"], ["ZRANGE @zset 0 -1 WITHSCORES"]),
+    (["ZADD @big-zset " + repeat("{0} m{0}", 150)], ["ZRANGE @big-zset 0 -1 WITHSCORES"]),
+    (["GEOADD @geo 13.4 52.5 berlin", "PFADD @hll a b c"], ["GEOHASH @geo berlin", "PFCOUNT @hll"]),
+    (["XADD @stream 1-1 a 1", "XADD @stream 2-1 b 2", "XGROUP CREATE @stream g 0"], ["XRANGE @stream - +"]),
+    (["XREADGROUP GROUP g c STREAMS @stream >", "XACK @stream g 1-1"], ["XPENDING @stream g"]),
+    (["EVAL \"return redis.call('set', KEYS[1], 'lua')\" 1 @script"], ["GET @script", "FCALL answer 0"]),
+    (["SELECT 3", "SET @db three", "SELECT 0"], ["SELECT 3", "GET @db", "DBSIZE", "SELECT 0"]),
+]
+
+
+def checked(reply):
+    assert not isinstance(reply, ErrorReply), reply
+    return reply
+
+
+def run(*args):
+    return subprocess.run(args, capture_output=True, text=True, check=True).stdout
+
+
+def fields(reply):
+    """The names in a report: of `name:value` lines, of `name=value` words, and of flat maps."""
+    if isinstance(reply, bytes):
+        return set(re.findall(r"(?m)^[a-z]\w+(?=:)|(?<!\S)[a-z][\w-]*(?==)", reply.decode()))
+    if not isinstance(reply, list):
+        return set()
+    keys = {key.decode() for key in reply[::2] if isinstance(key, bytes) and re.fullmatch(rb"[a-z_-]+", key)}
+    return keys.union(*map(fields, reply))
+
+
+class Recording:
+    def __init__(self, binary, folder):
+        self.binary, self.folder = binary, folder
+        self.help = run(binary, "--help")
+        self.has_only_strings = "--databases" not in self.help
+        self.cases = STRINGS if self.has_only_strings else STRINGS + COLLECTIONS
+        self.sizes, self.names, self.replies = [], set(), set()
+
+    def keep(self, path, name):
+        if path.is_dir():
+            for child in sorted(path.iterdir()):
+                self.keep(child, f"{name}/{child.name}")
+            return
+        self.sizes.append(f"{name} {path.stat().st_size}\n")
+        if content := path.read_bytes().rstrip(b"\0"):
+            (self.folder / name).parent.mkdir(exist_ok=True)
+            (self.folder / name).write_bytes(content)
+
+    def lines(self, column, prefix):
+        return [line.replace("@", prefix) + "\n" for case in self.cases for line in case[column]]
+
+    def write(self, node, prefix):
+        with node.connect() as connection:
+            for line in self.lines(0, prefix):
+                connection.send(line.encode())
+                checked(connection.read_reply())
+
+    def fill(self, nodes):
+        if not self.has_only_strings:
+            checked(nodes[0].call("FUNCTION", "LOAD", LIBRARY))
+            checked(nodes[0].call("ACL", "SETUSER", "app", "on", ">golden", "~*", "+get"))
+        self.write(nodes[0], "saved:")
+        for node in nodes:
+            checked(node.call("SAVE"))
+        self.write(nodes[0], "logged:")
+        reads = "".join([*self.lines(1, "saved:"), *self.lines(1, "logged:"), "DBSIZE\n", "QUIT\n"])
+        (self.folder / "reads.txt").write_text(reads)
+        with nodes[0].connect() as connection:
+            connection.send(reads.encode())
+            self.replies.add(connection.read_to_end())
+
+    def back_up(self, node, name):
+        run(self.binary, "backup", node.address, node.home / "backup")
+        self.keep(node.home / "backup", f"{name}.backup")
+
+    def standalone(self, name, options):
+        with Server(self.binary, ["--shards", 2, *options], data="data", host=HOST) as node:
+            if options:
+                checked(node.call("KEY", "ROTATE"))
+                self.keep(node.home / "keyring", "keyring")
+            self.fill([node])
+            self.back_up(node, name)
+            node.kill()
+            self.keep(node.data, name)
+
+    def cluster(self):
+        cluster = Cluster(places=[(HOST, ())] * 3, shards=3, secret=None if self.has_only_strings else "5e" * 32)
+        for node in cluster.nodes:
+            node.binary = self.binary
+        with cluster:
+            self.fill(cluster.nodes)
+            cluster.wait_until_equal()
+            self.reports(cluster.nodes[0], ["CLUSTER INFO", "CLUSTER SHARDS"])
+            self.back_up(cluster.nodes[0], "cluster")
+            for node in cluster.nodes:
+                node.kill()
+            for node in cluster.nodes:
+                self.keep(node.data, f"node-{node.number}")
+
+    def flags(self):
+        tools = set(re.findall(r"(?m)^ +marline (backup --verify|tls init|[a-z]+)", self.help)) | {"node"}
+        for tool in tools:
+            self.names.add(f"tool {tool}")
+            text = "" if tool == "manual" else run(self.binary, *tool.split(), "--help")
+            for flags, value in re.findall(r"(?m)^ {4,8}(-\w, --[\w-]+|--?\w[\w-]*)( [A-Z\[])?", text):
+                for flag in flags.split(", "):
+                    suffix = ("=1" if flag.startswith("--") else " 1") if value else ""
+                    self.names.add(f"flag {tool} {flag}{suffix}")
+
+    def reports(self, node, commands):
+        for command in commands:
+            names = fields(checked(node.call(*command.split())))
+            self.names |= {f"field {name} {command}" for name in names if not re.match("cmdstat|errorstat", name)}
+
+    def interface(self, keyring):
+        with Server(self.binary, keyring, data="data", host=HOST) as node:
+            self.names |= {f"option {name.decode()}" for name in node.call("CONFIG", "GET", "*")[::2]}
+            self.names |= {f"command {name.decode()}" for name in node.call("COMMAND", "LIST")}
+            self.reports(node, [*REPORTS, "KEY STATUS", *([] if self.has_only_strings else ["MEMORY STATS"])])
+            if "--http-port" in self.help:
+                self.http(f"http://{HOST}:{node.port + 100}")
+
+    def http(self, url):
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        paths = json.load(opener.open(f"{url}/openapi.json"))["paths"]
+        for path, methods in {"/": ["get"], "/openapi.json": ["get"], "/livez": ["get"], **paths}.items():
+            self.names |= {f"route {method.upper()} {path}" for method in methods if method != "parameters"}
+        metrics = opener.open(f"{url}/metrics").read().decode()
+        self.names |= {f"metric {name}" for name in re.findall(r"(?m)^# TYPE (\w+)", metrics)}
+
+    def record(self):
+        keyring = ["--seal-keys" if "--seal-keys" in self.help else "--encryption-keys", "keyring"]
+        self.flags()
+        self.interface(keyring)
+        self.standalone("single", [])
+        self.standalone("encrypted", keyring)
+        self.cluster()
+        replies = self.replies.pop()
+        assert not self.replies, "a node and a cluster reply differently"
+        assert not re.search(rb"\n-[A-Z]", replies), "a read has failed"
+        (self.folder / "replies.resp").write_bytes(replies)
+        (self.folder / "sizes.txt").write_text("".join(self.sizes))
+        (self.folder / "names.txt").write_text("".join(f"{name}\n" for name in sorted(self.names)))
+
+
+def main():
+    if len(sys.argv) not in (2, 3) or not re.fullmatch("[0-9a-f]{7,40}", sys.argv[1]):
+        sys.exit(__doc__)
+    commit = sys.argv[1]
+    binary = str(pathlib.Path(sys.argv[2]).resolve()) if sys.argv[2:] else release.build(commit)
+    folder = release.ROOT / "tests/golden/releases" / commit
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir(parents=True)
+    Recording(binary, folder).record()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,518 @@
+//! The architecture as a test. `src/lib.rs` declares the modules from the lowest layer to the highest: this test reads
+//! the sources and fails if a module imports from its own layer or a higher one, or if files import each other in a
+//! cycle. It also checks what keeps the sources readable: the length of files, lines and functions.
+//!
+//! It reads text, not syntax trees: comments are removed, then every path that begins with `crate`, `super` or a
+//! submodule is followed to the module that it names. Each error is `file:line: what is wrong`, with the rule.
+
+#![allow(clippy::unwrap_used, reason = "a failure shows what is missing")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const LINE_CHARS_MAX: usize = 120;
+/// For lines with a string or the arguments of a macro, which rustfmt does not break.
+const UNBROKEN_LINE_CHARS_MAX: usize = 150;
+const FILE_LINES_MAX: usize = 720;
+const FUNCTION_LINES_MAX: usize = 70;
+/// Imports that close a cycle on purpose. One that closes none must be removed from this list.
+const INTENDED_CYCLES: &[(&str, &str)] = &[
+    // A context holds the application and the network, which is generic over the application.
+    ("reactor::app", "reactor::net"),
+];
+
+/// The reactor's modules and their own submodules import each other. Such imports are ignored there.
+const CYCLES_WITH_PARENTS: &str = "src/reactor/";
+
+/// One source file.
+struct Source {
+    /// Relative to the root of the repository.
+    path: String,
+    text: String,
+    /// Its module, without `crate`: `["reactor", "timer"]`.
+    module: Vec<String>,
+}
+
+/// By importing and imported module: the `file:line` of the import.
+type Edges = BTreeMap<Vec<String>, BTreeMap<Vec<String>, String>>;
+
+#[derive(Debug)]
+struct Import {
+    line: usize,
+    /// The importing module: the file's, or one declared inside the file.
+    from: Vec<String>,
+    /// The imported path, from the root of the crate.
+    to: Vec<String>,
+}
+
+fn root() -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// Adds all Rust files below `folder` to `found`, in order.
+fn files(folder: &Path, found: &mut Vec<PathBuf>) {
+    let entries = fs::read_dir(folder).unwrap();
+    let mut entries: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
+    entries.sort();
+    for path in entries {
+        match path.is_dir() {
+            true => files(&path, found),
+            false if path.extension().is_some_and(|ext| ext == "rs") => found.push(path),
+            false => {}
+        }
+    }
+}
+
+fn sources(folder: &str) -> Vec<Source> {
+    let mut paths = Vec::new();
+    files(&root().join(folder), &mut paths);
+    let source = |path: &PathBuf| {
+        let relative = path.strip_prefix(root()).unwrap();
+        let parts = path
+            .strip_prefix(root().join(folder))
+            .unwrap()
+            .with_extension("");
+        let parts = parts.iter().map(|part| part.to_str().unwrap().to_owned());
+        Source {
+            path: relative.to_str().unwrap().to_owned(),
+            text: fs::read_to_string(path).unwrap(),
+            module: parts
+                .filter(|part| !matches!(part.as_str(), "mod" | "lib" | "main"))
+                .collect(),
+        }
+    };
+    paths.iter().map(source).collect()
+}
+
+/// The layer of each module, as `src/lib.rs` declares them: `// L1`, then its modules.
+fn layers(lib: &str) -> BTreeMap<String, u32> {
+    let mut layers = BTreeMap::new();
+    let mut layer = None;
+    for (number, line) in lib.lines().enumerate() {
+        let line = line.trim();
+        if let Some(digits) = line.strip_prefix("// L") {
+            let next = digits.parse().unwrap();
+            assert!(
+                Some(next) > layer,
+                "src/lib.rs:{}: layers are declared from the lowest up",
+                number + 1
+            );
+            layer = Some(next);
+        } else if let Some(rest) = line.strip_prefix("pub mod ") {
+            let layer = layer.expect("a line `// Ln` precedes the first module");
+            layers.insert(rest.trim_end_matches(';').to_owned(), layer);
+        }
+    }
+    assert!(layers.len() > 5, "src/lib.rs declares modules");
+    layers
+}
+
+fn layers_of(sources: &[Source]) -> BTreeMap<String, u32> {
+    let lib = sources.iter().find(|source| source.path == "src/lib.rs");
+    layers(&lib.unwrap().text)
+}
+
+/// The text without comments; strings that end on their line are replaced by blanks.
+fn code(text: &str) -> String {
+    let mut code = String::with_capacity(text.len());
+    for line in text.lines() {
+        let mut quoted = false;
+        let mut before = ' ';
+        let mut chars = line.chars().peekable();
+        while let Some(c) = chars.next() {
+            if !quoted && c == '/' && chars.peek() == Some(&'/') {
+                break;
+            }
+            let is_quote =
+                c == '"' && before != '\\' && !(before == '\'' && chars.peek() == Some(&'\''));
+            quoted ^= is_quote;
+            code.push(if quoted { ' ' } else { c });
+            before = if before == '\\' { ' ' } else { c };
+        }
+        code.push('\n');
+    }
+    code
+}
+
+fn is_ident(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
+}
+
+/// The identifier at the start of `text`.
+fn ident(text: &str) -> &str {
+    &text[..text.find(|c| !is_ident(c)).unwrap_or(text.len())]
+}
+
+/// The first identifier of each item of a group: `{self, a::b, c}` -> `a`, `c`.
+fn group_items(group: &str) -> Vec<&str> {
+    let mut items = Vec::new();
+    let (mut depth, mut begin) = (0, true);
+    for (at, c) in group.char_indices() {
+        match c {
+            '{' => {
+                depth += 1;
+                begin = depth == 1;
+            }
+            '}' => depth -= 1,
+            ',' => begin = depth == 1,
+            c if is_ident(c) && begin => {
+                items.push(ident(&group[at..]));
+                begin = false;
+            }
+            _ => {}
+        }
+        if depth == 0 {
+            break;
+        }
+    }
+    items.retain(|item| *item != "self");
+    items
+}
+
+/// The paths in `text`, which follows `crate::` or `super::`, relative to the module `base`.
+fn paths(text: &str, base: &[String]) -> Vec<Vec<String>> {
+    let mut path = base.to_vec();
+    let mut rest = text;
+    loop {
+        if rest.starts_with('{') {
+            return group_items(rest)
+                .into_iter()
+                .map(|item| [path.as_slice(), &[item.to_owned()]].concat())
+                .collect();
+        }
+        let name = ident(rest);
+        if name.is_empty() {
+            return vec![path];
+        }
+        path.push(name.to_owned());
+        match rest[name.len()..].strip_prefix("::") {
+            Some(more) => rest = more,
+            None => return vec![path],
+        }
+    }
+}
+
+/// Everything that a file imports or names by a path. Modules declared inside the file (`mod tests {`) end with their
+/// indentation, which rustfmt guarantees.
+fn imports(source: &Source) -> Vec<Import> {
+    let code = code(&source.text);
+    let declared = code
+        .lines()
+        .filter_map(|line| line.strip_suffix(';')?.rsplit_once("mod "));
+    let children: Vec<&str> = declared.map(|(_, name)| name).collect();
+    let mut found = Vec::new();
+    let mut inner: Vec<(usize, String)> = Vec::new();
+    let mut offset = 0;
+    for (number, line) in code.lines().enumerate() {
+        let indent = line.len() - line.trim_start().len();
+        if line.trim() == "}" && inner.last().is_some_and(|(at, _)| *at == indent) {
+            inner.pop();
+        }
+        let names = inner.iter().map(|(_, name)| name.clone());
+        let from: Vec<String> = source.module.iter().cloned().chain(names).collect();
+        for (at, base) in anchors(line, &from, &children) {
+            for to in paths(&code[offset + at..], &base) {
+                let (line, from) = (number + 1, from.clone());
+                found.push(Import { line, from, to });
+            }
+        }
+        let declared = line.trim().trim_start_matches("pub ").strip_prefix("mod ");
+        if let Some(rest) = declared.filter(|rest| rest.ends_with('{')) {
+            inner.push((indent, ident(rest).to_owned()));
+        }
+        offset += line.len() + 1;
+    }
+    found
+}
+
+/// The positions after `crate::` and `super::` and before the name of one of `children` on a line, each with the module
+/// that the path starts from. A visibility such as `pub(in crate::store)` is no import.
+fn anchors(line: &str, from: &[String], children: &[&str]) -> Vec<(usize, Vec<String>)> {
+    let mut anchors = Vec::new();
+    let mut at = 0;
+    while at < line.len() {
+        let rest = &line[at..];
+        let begins = !line[..at].ends_with(|c: char| is_ident(c) || ":$.".contains(c))
+            && !line[..at].ends_with("(in ");
+        let name = ident(rest);
+        if begins && children.contains(&name) && rest[name.len()..].starts_with("::") {
+            anchors.push((at, from.to_vec()));
+            at += name.len();
+        } else if begins && rest.starts_with("crate::") {
+            at += "crate::".len();
+            anchors.push((at, Vec::new()));
+        } else if begins && rest.starts_with("super::") {
+            let mut base = from.to_vec();
+            while line[at..].starts_with("super::") {
+                base.pop();
+                at += "super::".len();
+            }
+            anchors.push((at, base));
+        } else {
+            at += rest.chars().next().map_or(1, char::len_utf8);
+        }
+    }
+    anchors
+}
+
+#[test]
+fn modules_import_only_from_lower_layers() {
+    let sources = sources("src");
+    let layers = layers_of(&sources);
+    let mut errors = Vec::new();
+    for source in &sources {
+        let Some(module) = source.module.first() else {
+            continue;
+        };
+        let Some(&layer) = layers.get(module) else {
+            errors.push(format!(
+                "{}:1: src/lib.rs does not declare {module}",
+                source.path
+            ));
+            continue;
+        };
+        for import in imports(source) {
+            let other = import.to.first().map_or("", String::as_str);
+            let reason = match layers.get(other) {
+                _ if other == module => continue,
+                None => "not declared in src/lib.rs".to_owned(),
+                Some(above) if *above > layer => format!("in a higher layer, L{above}"),
+                Some(same) if *same == layer => "in the same layer".to_owned(),
+                Some(_) => continue,
+            };
+            let (path, line) = (&source.path, import.line);
+            errors.push(format!(
+                "{path}:{line}: {module} (L{layer}) imports {other}, which is {reason}; a module imports only from lower layers"
+            ));
+        }
+    }
+    assert!(errors.is_empty(), "\n{}", errors.join("\n"));
+}
+
+/// The longest prefix of `path` that is a module.
+fn module_of(path: &[String], modules: &BTreeSet<Vec<String>>) -> Option<Vec<String>> {
+    let prefixes = (0..=path.len()).rev().map(|len| path[..len].to_vec());
+    prefixes.into_iter().find(|prefix| modules.contains(prefix))
+}
+
+/// The imports between the files of a crate.
+fn edges(sources: &[Source]) -> Edges {
+    let modules: BTreeSet<Vec<String>> = sources.iter().map(|it| it.module.clone()).collect();
+    let mut edges: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
+    for source in sources
+        .iter()
+        .filter(|source| !source.path.ends_with("/tests.rs"))
+    {
+        for import in imports(source) {
+            let is_in_tests = import.from.len() > source.module.len();
+            let Some(to) = module_of(&import.to, &modules).filter(|_| !is_in_tests) else {
+                continue;
+            };
+            let is_related = to.starts_with(&source.module) || source.module.starts_with(&to);
+
+            if to != source.module && !(is_related && source.path.starts_with(CYCLES_WITH_PARENTS))
+            {
+                let place = format!("{}:{}", source.path, import.line);
+                let from = edges.entry(source.module.clone()).or_default();
+                from.entry(to).or_insert(place);
+            }
+        }
+    }
+    edges
+}
+
+/// A chain of imports that leads from one module to another.
+fn chain(
+    from: &[String],
+    to: &[String],
+    edges: &Edges,
+    seen: &mut BTreeSet<Vec<String>>,
+) -> Option<Vec<String>> {
+    if !seen.insert(from.to_vec()) {
+        return None;
+    }
+    for (next, place) in edges.get(from).into_iter().flatten() {
+        let step = format!("{place} imports {}", next.join("::"));
+        if next == to {
+            return Some(vec![step]);
+        }
+        if let Some(rest) = chain(next, to, edges, seen) {
+            return Some([vec![step], rest].concat());
+        }
+    }
+    None
+}
+
+/// Removes the imports that may close a cycle.
+fn remove_intended_cycles(edges: &mut Edges, errors: &mut BTreeSet<String>) {
+    let module = |path: &str| -> Vec<String> { path.split("::").map(str::to_owned).collect() };
+    for &(from, to) in INTENDED_CYCLES {
+        let is_cycle = chain(&module(to), &module(from), edges, &mut BTreeSet::new()).is_some();
+        let imports = edges.get_mut(&module(from));
+        let removed = imports.and_then(|imports| imports.remove(&module(to)));
+        if removed.is_none() || !is_cycle {
+            errors.insert(format!(
+                "{from} -> {to} closes no cycle: remove it from INTENDED_CYCLES"
+            ));
+        }
+    }
+}
+
+#[test]
+fn files_do_not_import_each_other_in_cycles() {
+    let mut errors = BTreeSet::new();
+    for folder in ["src", "sql/src"] {
+        let sources = sources(folder);
+        let mut edges = edges(&sources);
+        if folder == "src" {
+            remove_intended_cycles(&mut edges, &mut errors);
+        }
+        for module in edges.keys() {
+            if let Some(mut cycle) = chain(module, module, &edges, &mut BTreeSet::new()) {
+                cycle.sort();
+                errors.insert(format!("a cycle of imports: {}", cycle.join(", ")));
+            }
+        }
+    }
+    let errors: Vec<String> = errors.into_iter().collect();
+    assert!(errors.is_empty(), "\n{}", errors.join("\n"));
+}
+
+#[test]
+fn source_files_are_readable() {
+    let mut errors = Vec::new();
+    let product = sources("src");
+    for source in product.iter().chain(&sources("tests")) {
+        let mut report =
+            |line: usize, text: &str| errors.push(format!("{}:{line}: {text}", source.path));
+        if !source.text.starts_with("//!") {
+            report(1, "a file starts with `//!` and its purpose");
+        }
+        let lines = source.text.lines().count();
+        if lines > FILE_LINES_MAX {
+            report(lines, &format!("a file has at most {FILE_LINES_MAX} lines"));
+        }
+        check_lines(&source.text, &mut report);
+        if source.path.starts_with("src") {
+            check_blocks(&source.text, &mut report);
+        }
+        for (number, line) in code(&source.text).lines().enumerate() {
+            if line.trim_start().starts_with("pub use ") {
+                report(number + 1, "one path for each name: no re-exports");
+            }
+        }
+    }
+    assert!(errors.is_empty(), "\n{}", errors.join("\n"));
+}
+
+/// Checks the length of lines, except in tables, which are marked as such for rustfmt too.
+fn check_lines(text: &str, report: &mut dyn FnMut(usize, &str)) {
+    let mut in_table = false;
+    for (number, line) in text.lines().enumerate() {
+        in_table |= line.trim() == "#[rustfmt::skip]";
+        let is_comment = line.trim_start().starts_with("//");
+        let is_unbroken = ["\"", "!(", "$("].iter().any(|mark| line.contains(mark));
+        let max = match !is_comment && is_unbroken {
+            true => UNBROKEN_LINE_CHARS_MAX,
+            false => LINE_CHARS_MAX,
+        };
+        if !in_table && line.chars().count() > max {
+            report(number + 1, &format!("a line has at most {max} characters"));
+        }
+        in_table &= line != "];" && line != "}";
+    }
+}
+
+/// Checks the length of functions that are not tables. A block starts with the first line that ends with a brace,
+/// and ends with a brace that has the indentation of its first line.
+fn check_blocks(text: &str, report: &mut dyn FnMut(usize, &str)) {
+    let lines: Vec<&str> = text.lines().collect();
+    for (start, line) in lines.iter().enumerate() {
+        let words: Vec<&str> = line.split_whitespace().take(4).collect();
+        let is_function = words.contains(&"fn");
+        let is_table = start > 0 && lines[start - 1].trim() == "#[rustfmt::skip]";
+        if !is_function || is_table || line.trim_start().starts_with("//") {
+            continue;
+        }
+        let indent = &line[..line.len() - line.trim_start().len()];
+        let end = format!("{indent}}}");
+        let rest = &lines[start..];
+        let first = rest
+            .iter()
+            .position(|line| line.ends_with('{'))
+            .unwrap_or(0);
+        let last = rest.iter().position(|line| *line == end).unwrap_or(0);
+        let block = rest.get(first + 1..last).unwrap_or_default();
+        if block.len() > FUNCTION_LINES_MAX {
+            let lines = block.len();
+            report(
+                start + 1,
+                &format!("a function has at most {FUNCTION_LINES_MAX} lines, not {lines}"),
+            );
+        }
+    }
+}
+
+/// Cargo does not discover tests here (`autotests = false`), so a file that nothing declares would never run.
+#[test]
+fn every_test_file_is_declared() {
+    let read = |path: &Path| fs::read_to_string(root().join(path)).unwrap_or_default();
+    let roots = ["Cargo.toml", "tests/rust/main.rs"].map(|path| read(Path::new(path)));
+    let roots = roots.concat().replace("\"../", "\"tests/");
+    for Source { path, .. } in sources("tests") {
+        // The fuzz targets and the simulated devices are crates of their own.
+        if path.contains("/src/") || roots.contains(&format!("path = \"{path}\"")) {
+            continue;
+        }
+        let module = Path::new(path.trim_end_matches("/mod.rs").trim_end_matches(".rs"));
+        let (folder, name) = (module.parent().unwrap(), module.file_name().unwrap());
+        let declaration = format!("mod {};", name.display());
+        let parents = [
+            folder.with_extension("rs"),
+            folder.join("mod.rs"),
+            folder.join("main.rs"),
+        ];
+        let in_kernel = format!(
+            "mod {} {{\n    {declaration}",
+            folder.file_name().unwrap().display()
+        );
+        let is_declared = parents
+            .iter()
+            .any(|parent| read(parent).contains(&declaration))
+            || read(Path::new("tests/rust/kernel.rs")).contains(&in_kernel);
+        assert!(is_declared, "{path}:1: declare it in its parent module");
+    }
+}
+
+#[test]
+fn imports_and_layers_are_parsed() {
+    let source = Source {
+        path: "src/a/b.rs".to_owned(),
+        text: "//! crate::not\nuse crate::{x, y::{z, w}};\nuse super::c::D;\nlet s = \"crate::no\";\n\
+               mod tests {\n    use super::super::e;\n    use super::*;\n}\nfn f() { super::super::g::h() }\n\
+               pub mod k;\npub(in crate::a) use k::L;\n"
+            .to_owned(),
+        module: vec!["a".to_owned(), "b".to_owned()],
+    };
+    let read: Vec<String> = imports(&source)
+        .iter()
+        .map(|import| format!("{} {}", import.line, import.to.join("::")))
+        .collect();
+    assert_eq!(
+        read,
+        [
+            "2 x",
+            "2 y",
+            "3 a::c::D",
+            "6 a::e",
+            "7 a::b",
+            "9 g::h",
+            "11 a::b::k::L"
+        ]
+    );
+    let layers = layers(
+        "// L0\npub mod a;\npub mod b;\n// L1\npub mod c;\npub mod d;\n// L2\npub mod e;\npub mod f;\n",
+    );
+    assert_eq!((layers["a"], layers["d"], layers["f"]), (0, 1, 2));
+}

@@ -1,0 +1,6 @@
+//! Whole nodes: client sessions, durability, and real processes.
+
+mod cluster;
+mod durable;
+mod process;
+mod session;

@@ -1,0 +1,7 @@
+//! The event loop, on the real and on a simulated network. `contract` is a module of `kernel.rs`.
+
+mod descriptors;
+mod faults;
+mod lines;
+mod sim;
+mod twisted;

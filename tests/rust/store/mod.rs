@@ -1,0 +1,10 @@
+//! The store: replies, changes, snapshots and undo. `measure` is a program of its own.
+
+mod cases;
+mod encode;
+mod fields;
+mod model;
+mod redis;
+mod snapshot;
+mod streams;
+mod undo;

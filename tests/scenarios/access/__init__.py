@@ -1,0 +1,1 @@
+"""Users, permissions, credentials, secrets and TLS."""

@@ -1,0 +1,1 @@
+"""Clusters and the balancer: failover, backups, repair, deployment and monitoring."""

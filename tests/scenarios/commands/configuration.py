@@ -1,0 +1,440 @@
+"""The configuration file, its checks, and the settings of Redis in it and in CONFIG SET."""
+
+import contextlib
+import hashlib
+import os
+import pathlib
+import signal
+import ssl
+import subprocess
+
+from support.cluster import Cluster
+from support.deployment import Error, expect, transaction
+from support.harness import Skip, check, contains, equal, run, scenario
+from support.server import REDIS, REDIS_8, VALKEY, Connection, Server, eventually, marline_binary, patience
+
+DEBIAN = pathlib.Path("/etc/redis/redis.conf")
+SECRET = "a-cluster-secret-of-32-characters"
+# Only the line that a node logs at its start has this text.
+STARTED = " (seed "
+NOAUTH = Error("NOAUTH")
+
+
+def write(home, text, name="node.conf"):
+    path = home / name
+    path.write_text(text)
+    path.chmod(0o600)
+    return str(path)
+
+
+def marline(home, *args, **variables):
+    """The exit code, output and messages of a command that starts no node."""
+    environment = {**os.environ, **variables}
+    command = [marline_binary(), *map(str, args)]
+    done = subprocess.run(command, cwd=home, env=environment, capture_output=True, text=True, timeout=patience(20))
+    return done.returncode, done.stdout, done.stderr
+
+
+def printed(home, text, *args):
+    """The options that a configuration results in, and the messages about it."""
+    code, output, messages = marline(home, "--config", write(home, text), "--print-config", *args)
+    equal(code, 0, messages)
+    lines = [line.rpartition(" # ")[0].split(None, 1) for line in output.splitlines() if " # " in line]
+    return {name: value.strip() for name, value in lines if name != "#"}, messages
+
+
+class Configured(Server):
+    """A node whose options are all in its file."""
+
+    def __init__(self, text):
+        super().__init__()
+        self.text = text.replace("PORT", str(self.port))
+
+    def command(self):
+        if not (self.home / "node.conf").exists():
+            write(self.home, self.text)
+        return [self.binary, "--config", "node.conf"]
+
+    def answers(self):
+        return STARTED in self.whole_log() and (self.tls or self.call("PING") in ("PONG", NOAUTH))
+
+    def whole_log(self):
+        return (self.home / "log").read_text()
+
+    def accepts(self, *login):
+        return self.call("AUTH", *login) == "OK"
+
+
+@scenario(only_marline=True)
+def a_comment_is_no_part_of_the_data_directory(_server):
+    """Unless an earlier release has created the directory under that name."""
+    with Configured("port PORT\ndata store # the fast disk\n") as node:
+        equal(node.call("SET", "k", "v"), "OK")
+        node.terminate()
+        equal([path.name for path in node.home.iterdir() if path.is_dir()], ["store"])
+        (node.home / "store").rename(node.home / "store # the fast disk")
+        node.launch()
+        eventually(lambda: node.whole_log().count(STARTED) == 2, "the node does not start")
+        node.wait_until_ready()
+        equal(node.call("GET", "k"), b"v")
+        contains(node.log_text(), "put the path in quotes")
+
+
+@scenario(only_marline=True)
+def the_printed_configuration_has_the_same_effect(_server):
+    """Also for a data directory with several shards, and with a password, which is not printed."""
+    with Configured('port PORT\ndata "my #1 \\"store\\""\nshards 4\n') as node:
+        equal(node.call("SET", "k", "v"), "OK")
+        node.terminate()
+        text = node.text.replace("shards 4", "requirepass 'canary 1'\nuser app on >canary-2 ~a:* (+get ~b:*)\nsave 9 1")
+        code, output, _ = marline(node.home, "--config", write(node.home, text), "--print-config", MARLINE_TIMEOUT="7")
+        equal(code, 0)
+        check("canary" not in output, "a password is printed")
+        equal(printed(node.home, output)[0], printed(node.home, text, "--timeout", "7")[0])
+        write(node.home, output)
+        node.launch()
+        eventually(lambda: node.whole_log().count(STARTED) == 2, "the node does not start")
+        equal(node.call("GET", "k"), NOAUTH)
+        check(node.accepts("app", "canary-2"), "the user is missing")
+        with Connection(node.port, login=["canary 1"]) as client:
+            eventually(lambda: client.call("GET", "k") == b"v", "the key is missing")
+
+
+@scenario(only_marline=True)
+def check_config_names_every_missing_file_and_creates_none(_server):
+    with Server(data="data") as node:
+        node.terminate()
+        options = (
+            "users cluster-secret-file token-keys encryption-keys sql-engine sql-directories sql-output unix-socket"
+        )
+        options = [*options.split(), "tls-key"]
+        text = "data data\ntls-cert certificate\n" + "".join(f"{name} missing/{name}\n" for name in options)
+        configuration = write(node.home, text)
+        engine = ("--sql-engine", "missing/sql-engine")
+        before = sorted(node.home.rglob("*"))
+        code, output, messages = marline(node.home, "--config", configuration, "--check-config", *engine)
+        equal((code, output, len(messages.splitlines())), (78, "", len(options)), messages)
+        for name in options:
+            contains(messages, name)
+        for args, reason in (
+            (("--password-file", "missing"), "missing"),
+            (("--data", "log/data"), "no such directory"),
+        ):
+            code, _, messages = marline(node.home, *args, "--check-config")
+            equal(code, 78)
+            contains(messages, reason)
+        valid = marline(node.home, "--data", "new/data", "--encryption-keys", "new/keys", "--check-config")
+        equal(valid, (0, "the configuration is valid\n", ""))
+        equal(sorted(node.home.rglob("*")), before)
+
+
+@scenario(only_marline=True)
+def misspelt_names_are_reported_and_kubernetes_variables_are_not(server):
+    home, valid = server.home, "the configuration is valid\n"
+    code, output, messages = marline(home, "--check-config", MARLINE_MAX_MEMORY="canary", MARLINE_DATA_DIR="x")
+    equal((code, output), (0, valid))
+    contains(messages, "MARLINE_MAX_MEMORY: ignored, because there is no such option; did you mean MARLINE_MAXMEMORY?")
+    contains(messages, "MARLINE_DATA_DIR: ignored")
+    check("canary" not in messages, "the value is logged")
+    contains(marline(home, "--config", write(home, "cluster-secret-fiel x"))[2], "did you mean cluster-secret-file?")
+    ping = ("cli", "-p", server.port, "ping")
+    warning = "marline: MARLINE_PROT is ignored; did you mean MARLINE_PORT?\n"
+    equal(marline(home, *ping, MARLINE_PROT="1", MARLINE_URL="x"), (0, "PONG\n", warning))
+    link = "tcp://127.0.0.1:8001"
+    service = {"MARLINE_PORT": link, "MARLINE_PORT_8001_TCP": link, "MARLINE_SERVICE_HOST": "127.0.0.1"}
+    equal(marline(home, "--check-config", "--maxmemory", "512Mi", **service), (0, valid, ""))
+    equal(marline(home, "cli", "-h", server.address, "ping", **service), (0, "PONG\n", ""))
+    equal(marline(home, "cli", "ping", MARLINE_PORT=f"{server.port}\r"), (0, "PONG\n", ""))
+
+
+@scenario(only_marline=True)
+def the_file_of_debian_starts_a_durable_node(_server):
+    """Each of its settings is applied or reported, once, also after SIGHUP."""
+    if not os.access(DEBIAN, os.R_OK):
+        raise Skip(f"{DEBIAN} cannot be read")
+    names = {line.split()[0] for line in DEBIAN.read_text().splitlines() if line.strip() and line[0] != "#"}
+    with Configured(f"include {DEBIAN}\nport PORT\ndir .\n") as node:
+        equal(node.call("CONFIG", "GET", "sync"), [b"sync", b"always"])
+        write(node.home, node.text + "maxclients 99\n")
+        node.process.send_signal(signal.SIGHUP)
+        eventually(lambda: "changed the configuration: maxclients 99" in node.whole_log(), "SIGHUP has no effect")
+        notes = [line.split("redis.conf: ")[1] for line in node.whole_log().splitlines() if "redis.conf: " in line]
+        reported = [name for note in notes for name in note.split(": ")[0].split(", ")]
+        applied = "port dir protected-mode tcp-backlog timeout tcp-keepalive databases notify-keyspace-events"
+        applied += " slowlog-log-slower-than slowlog-max-len latency-monitor-threshold"
+        applied += " acllog-max-len stream-node-max-bytes stream-node-max-entries"
+        equal(sorted(reported), sorted(names - set(applied.split())))
+        equal(node.call("SET", "k", "v"), "OK")
+        node.kill()
+        node.launch()
+        eventually(lambda: node.whole_log().count(STARTED) == 2, "the node does not start")
+        node.wait_until_ready()
+        equal(node.call("GET", "k"), b"v")
+
+
+@scenario(only_marline=True)
+def every_setting_of_redis_is_accepted_with_its_default(server):
+    with Server(binary=REDIS) as redis:
+        words = [word.decode() for word in redis.call("CONFIG", "GET", "*")]
+    settings = {**dict(zip(words[::2], words[1::2], strict=True)), "bind": "127.0.0.1", "dir": str(server.home)}
+    check(len(settings) > 150, f"{len(settings)} settings")
+    printed(server.home, "".join(f'{name} "{value}"\n' for name, value in settings.items()))
+
+
+@scenario(only_marline=True)
+def a_file_that_a_peer_has_rewritten_starts_a_node(_server):
+    """Sentinel runs CONFIG REWRITE at each failover."""
+    for environment in (REDIS_8, VALKEY):
+        node = Configured("")
+        path = write(node.home, f"port {node.port}\nbind 127.0.0.1\nuser app on >secret ~a* +get (+set ~b*)\n")
+        with subprocess.Popen([environment["REDIS_SERVER"], path], cwd=node.home, stdout=subprocess.DEVNULL) as peer:
+            try:
+                eventually(lambda node=node: Server.answers(node), "the peer does not start")
+                equal(node.call("CONFIG", "REWRITE"), "OK")
+            finally:
+                peer.kill()
+        with node, Connection(node.port, login=["app", "secret"]) as client:
+            expect(client, ("GET a", None), ("SET b 1", "OK"), ("SET a 1", Error("NOPERM")))
+            equal(node.call("ACL", "SETUSER", "other", "db=0,1"), Error("restricted to databases"))
+
+
+@scenario(only_marline=True)
+def config_set_checks_the_values_of_settings_without_effect(server):
+    """It accepts the defaults of the peers, and rejects a text where they have a number or a truth value."""
+    checked = set()
+    for environment in (REDIS_8, VALKEY):
+        with Server(REDIS, environment=environment) as peer, peer.connect() as theirs, server.connect() as ours:
+            words = [word.decode() for word in theirs.call("CONFIG", "GET", "*")]
+            options = printed(server.home, "")[0]
+            for name, value in zip(words[::2], words[1::2], strict=True):
+                # The second one is a list in Redis, and a truth value in Valkey.
+                if name in options or name in ("unixsocketperm", "cluster-slot-stats-enabled"):
+                    continue
+                check(ours.call("CONFIG", "SET", name, value) != Error("must be a number"), f"{name} {value}")
+                reply = theirs.call("CONFIG", "SET", name, "junk")
+                if reply in (Error("an integer"), Error("memory value"), Error("'yes' or 'no'")):
+                    equal(ours.call("CONFIG", "SET", name, "junk"), Error(), name)
+                    checked.add(name)
+    check("repl-backlog-size" in checked and len(checked) > 50, f"{len(checked)} settings")
+
+
+@scenario(only_marline=True)
+def a_percentage_of_maxmemory_uses_the_value_in_effect(server):
+    text = "maxmemory-clients 10%\nmaxmemory 5"
+    equal(printed(server.home, text, "--maxmemory", "1g")[0]["maxmemory-clients"], "100000000")
+    contains(printed(server.home, "maxmemory-clients 10%")[1], "clients have no limit")
+    with server.connect() as client:
+        for change, expected in (
+            ("maxmemory-clients 10% maxmemory 1g", b"100000000"),
+            ("maxmemory-clients 20%", b"200000000"),
+        ):
+            expect(client, (f"CONFIG SET {change}", "OK"))
+            equal(client.call("CONFIG", "GET", "maxmemory-clients")[1], expected)
+        expect(client, ("CONFIG SET maxmemory-clients 101%", Error("memory value")))
+
+
+@scenario(only_marline=True)
+def settings_of_redis_become_options(server):
+    home, certificate = server.home, "tls-cert-file c\ntls-key-file k\ntls-ca-cert-file /a\n"
+    (home / "dump.rdb").touch()
+    os.chmod(write(home, "requirepass x", "public"), 0o644)
+    write(home, "maxmemory 1gb\n", "a.inc")
+    write(home, "maxmemory 100MB\nmaxmemory-clients 50%\n", "b.inc")
+    (home / "sub[1]").mkdir()
+    write(home, "maxclients 7\n", "sub[1]/inner.conf")
+    limits = "client-output-buffer-limit normal 64mb 0 0\nclient-output-buffer-limit normal 0 0 0"
+    for text, expected, note in (
+        ("dir sub[1]\ninclude inner.conf", {"maxclients": "7"}, ""),
+        ("dir sub[1]\ninclude inn*.conf\ninclude a.inc", {"maxclients": "7", "maxmemory": "1073741824"}, ""),
+        ("include inn*.conf", {}, "no file matches inn*.conf"),
+        ("port 0\nsave ''", {"port": "0"}, "always listens on TCP"),
+        ("bind -192.0.2.1 127.0.0.1", {"bind": "127.0.0.1"}, "one address: 127.0.0.1"),
+        (f"client-output-limit 5mb\n{limits}", {"client-output-limit": "5242880"}, ""),
+        ("include *.inc", {"maxmemory": "104857600", "maxmemory-clients": "52428800"}, ""),
+        (
+            "dir /srv\naclfile u\nunixsocket /s",
+            {"data": "/srv/marline-data", "users": "/srv/u", "unix-socket": "/s"},
+            "",
+        ),
+        ("dir .", {"data": "./marline-data"}, "dump.rdb is not loaded"),
+        ("unixsocketperm 770\ntcp-backlog 65536", {"unix-socket-perm": "770", "tcp-backlog": "65535"}, "in Redis 6379"),
+        ("bind 127.0.0.1 -::1", {"bind": "127.0.0.1"}, "one address"),
+        ("bind ::1 10.0.0.5\nrequirepass x", {"bind": "10.0.0.5", "insecure": "no"}, "one address: 10.0.0.5"),
+        ("bind * -::*\nprotected-mode no", {"bind": "0.0.0.0", "insecure": "yes"}, "has no password"),
+        ("protected-mode no\nprotected-mode yes", {"insecure": "no"}, ""),
+        ("include public", {}, "public has mode 0644"),
+        ("client-output-buffer-limit normal 64mb 0 0", {"client-output-limit": "67108864"}, ""),
+        ("client-output-buffer-limit pubsub 1gb 0 0", {}, "32 MiB"),
+        ("appendonly no\nsave ''\nappendfsync no", {"sync": "always", "data": "marline-data"}, "no effect"),
+        ("appendonly yes\ndata none", {}, "appendonly: nothing is stored"),
+        ("appendfsync always\nsync 1s", {}, "appendfsync: writes are synced later"),
+        (f"{certificate}tls-port 7\nport 6", {"port": "7", "tls-ca": "/a", "tls-auth-clients": "yes"}, "need TLS"),
+        (f"{certificate}tls-protocols TLSv1.3\ntls-auth-clients no", {"tls-min-version": "1.3"}, "need TLS"),
+        (f"{certificate}tls-port 0", {"tls-cert": '""', "tls-auth-clients": "no"}, "tls-port is 0"),
+        ("cluster 127.0.0.1:1\ncluster-enabled yes\nmin-slaves-to-write 1", {}, "Raft"),
+    ):
+        options, messages = printed(home, text)
+        equal({name: options[name] for name in expected}, expected, text)
+        contains(messages, note)
+
+
+@scenario(only_marline=True)
+def settings_that_cannot_be_ignored_are_refused(server):
+    for text, reason in (
+        ("replicaof 127.0.0.1 6379", "node.conf:1: replicaof: a node cannot be a replica"),
+        ("SLAVEOF 127.0.0.1 6379", "cannot be a replica"),
+        ('rename-command FLUSHALL ""', "ACL"),
+        ("loadmodule x.so", "no modules"),
+        ("tls-port 6380", "tls-cert-file"),
+        ("tls-key-file-pass canary", "decrypt"),
+        ("tls-protocols TLSv1.1", "TLSv1.2"),
+        ("port 0\nunixsocket s", "always listens on TCP"),
+        ("bind 0.0.0.0", "reachable from other hosts"),
+        ("min-replicas-to-write 1", "when 0 other nodes"),
+        ("cluster 127.0.0.1:1\nmin-replicas-to-write 2", "when 1 other nodes"),
+        ("cluster-enabled yes", "option cluster"),
+        ("cluster 127.0.0.1:1\nrequirepass canary", "cluster-secret-file"),
+        ("requirepass canary canary", "quotes"),
+        ("requirepass=canary", "blank"),
+        ("requirepass", "expected one password"),
+        ("requirepass canary\nuser default on nopass +@all", "nopass"),
+        ("user a on\nuser a off", "node.conf:2: user a is defined twice"),
+        ("include node.conf", "include each other"),
+        ("include missing.conf", "missing.conf"),
+        ("save 900", "Invalid save"),
+    ):
+        code, _, messages = marline(server.home, "--config", write(server.home, text), "--check-config")
+        equal(code, 78, text)
+        contains(messages, reason)
+        check("canary" not in messages, messages)
+
+
+@scenario(only_marline=True)
+def a_redis_conf_with_tls_demands_certificate_and_password(_server):
+    node = Configured(
+        "port 0\ntls-port PORT\ntls-cert-file tls/127.0.0.1.pem\ntls-key-file tls/127.0.0.1-key.pem\n"
+        "tls-ca-cert-file tls/ca.pem\nrequirepass canary\nmasterauth canary\nmaxmemory 256mb\n"
+    )
+    files = node.home / "tls"
+    run(node.binary, "tls", "init", files, "--nodes", node.host)
+    node.tls = ssl.create_default_context(cafile=files / "ca.pem")
+    with node:
+        replies = []
+        with contextlib.suppress(OSError):
+            replies.append(node.call("PING"))
+        equal(replies, [], "replies without a certificate")
+        node.tls.load_cert_chain(files / "127.0.0.1.pem", files / "127.0.0.1-key.pem")
+        with node.connect() as client:
+            expect(client, ("PING", NOAUTH), ("AUTH canary", "OK"))
+            expect(client, ("CONFIG GET maxmemory", [b"maxmemory", b"268435456"]))
+            check("canary" not in repr(client.call("CONFIG", "GET", "*")) + node.whole_log(), "the password is shown")
+
+
+@scenario(only_marline=True)
+def sighup_changes_the_users_of_the_configuration(_server):
+    hashed = hashlib.sha256(b"two words").hexdigest()
+    with Configured(f"port PORT\ndata none\nrequirepass one\nuser app on #{hashed} +@all # the shop\n") as node:
+        check(node.accepts("one") and node.accepts("app", "two words"), "a user is missing")
+        write(node.home, node.text.replace("one\nuser app", "two\nuser other"))
+        node.process.send_signal(signal.SIGHUP)
+        eventually(lambda: node.accepts("two"), "the password is unchanged")
+        with Connection(node.port, login=["two"]) as client:
+            expect(client, ("CONFIG SET requirepass three", Error("defined in a file")), ("ACL LOAD", "OK"))
+            expect(client, ("ACL USERS", [b"default", b"other"]))
+        write(node.home, node.text.replace("requirepass one", "bogus 1"))
+        node.process.send_signal(signal.SIGHUP)
+        eventually(lambda: "the configuration is unchanged" in node.whole_log(), "the error is not logged")
+        equal((node.call("PING"), node.accepts("one"), node.accepts("two")), (NOAUTH, False, True))
+
+
+@scenario(only_marline=True)
+def config_set_accepts_the_settings_of_set_up_scripts(deployment):
+    client = deployment.connect()
+    settings = {"save": "", "appendonly": "yes", "hash-max-ziplist-entries": "1", "list-max-ziplist-size": "5"}
+    settings |= {"set-max-intset-entries": "0", "zset-max-listpack-value": "256"}
+    for name, value in [("save", "900 1"), *settings.items(), *settings.items()]:
+        expect(client, (("CONFIG", "SET", name, value), "OK"), (f"CONFIG GET {name}", [name.encode(), value.encode()]))
+    expect(
+        client,
+        ("HSET h a 1 b 2", 2),
+        ("OBJECT ENCODING h", b"listpack"),
+        ("CONFIG SET appendfsync everysec lazyfree-lazy-expire yes", "OK"),
+        ("CONFIG GET sync", [b"sync", b"always"]),
+        ("CONFIG SET appendonly no timeout never", Error("timeout")),
+        ("CONFIG GET appendonly", [b"appendonly", b"yes"]),
+        ("CONFIG SET appendonly maybe", Error("'yes' or 'no'")),
+        ("CONFIG SET set-max-intset-entries many", Error("set-max-intset-entries")),
+        ("CONFIG SET min-replicas-to-write 2", Error("other nodes")),
+        ("CONFIG SET dir /tmp", Error("immutable")),
+        ("CONFIG SET protected-mode no", Error("immutable")),
+        (("CONFIG", "SET", "client-output-buffer-limit", "normal 8mb 0 0 replica 0 0 0"), "OK"),
+    )
+    equal(transaction(client, "CONFIG SET appendonly no"), ["OK"])
+    expect(client, ("CONFIG GET client-output-limit", [b"client-output-limit", b"8388608"]))
+    expect(client, (("CONFIG", "SET", "client-output-buffer-limit", "normal 0 0 0"), "OK"))
+    check(int(client.call("CONFIG", "GET", "client-output-limit")[1]) > 8388608, "the limit remains")
+    log = deployment.front.home / "log"
+    eventually(lambda: "CONFIG SET: client-output-buffer-limit: " in log.read_text(), "the last note is missing")
+    for name in ("save", "hash-max-listpack-entries", "set-max-intset-entries"):
+        equal(log.read_text().count(f"CONFIG SET: {name}: no effect"), 1, name)
+
+
+@scenario(only_marline=True, options=("--sync", "1s"))
+def config_set_promises_no_durability_that_the_node_lacks(server):
+    with server.connect() as client:
+        expect(
+            client,
+            ("CONFIG SET appendonly yes", Error("nothing is stored")),
+            (("CONFIG", "SET", "save", "60 1"), Error("nothing is stored")),
+            ("CONFIG SET appendfsync always", Error("synced later")),
+            (("CONFIG", "SET", "save", "", "appendonly", "no", "appendfsync", "everysec"), "OK"),
+        )
+
+
+@scenario(only_marline=True)
+def config_set_requirepass_protects_every_node(_server):
+    """Also over HTTP, after a restart, and on a node that was down."""
+
+    def wait_until_protected(nodes):
+        def is_protected(node):
+            with contextlib.suppress(OSError):
+                return node.call("GET", "k") == NOAUTH
+
+        for node in nodes:
+            eventually(lambda node=node: is_protected(node), f"{node} is not protected", 30)
+
+    with Cluster(secret=SECRET) as cluster:
+        first = cluster.busiest_leader()
+        second, absent = (node for node in cluster.nodes if node is not first)
+        with second.connect() as client:
+            expect(client, ("SET k v", "OK"), ("CONFIG SET requirepass canary timeout 5", Error("separate commands")))
+            equal(transaction(client, "CONFIG SET requirepass canary"), [Error("MULTI")])
+            equal((first.call("GET", "k"), absent.terminate()), (b"v", 0))
+            expect(client, (("CONFIG", "SET", "requirepass", b"canary \xff", "masterauth", "canary"), "OK"))
+            expect(client, ("CONFIG GET requirepass", [b"requirepass", b""]))
+        equal([node.call("GET", "k") for node in (first, second)], [NOAUTH] * 2)
+        contains(run("curl", "-si", f"http://127.0.0.1:{first.port + 100}/v1/k"), " 401 ")
+        absent.launch()
+        wait_until_protected([absent])
+        for node in cluster.nodes:
+            node.kill()
+        for node in cluster.nodes:
+            node.launch()
+        wait_until_protected(cluster.nodes)
+        with Connection(absent.port, patience(40), login=[b"canary \xff"]) as client:
+            eventually(lambda: client.call("GET", "k") == b"v", "the key is missing", 30)
+            expect(client, (("CONFIG", "SET", "requirepass", ""), "OK"))
+        for node in cluster.nodes:
+            eventually(lambda node=node: node.call("GET", "k") == b"v", f"{node} needs a password")
+            check(b"canary" not in (node.home / "log").read_bytes(), "the log has the password")
+
+
+@scenario(only_marline=True)
+def config_set_requirepass_is_durable_on_one_node(_server):
+    with Server(data="data") as node, node.connect() as client:
+        expect(client, ("CONFIG SET requirepass one", "OK"), ("CONFIG SET REQUIREPASS two", "OK"), ("PING", "PONG"))
+        node.kill()
+        node.launch()
+        eventually(lambda: STARTED in node.log_text(), "the node does not start")
+        with node.connect() as other:
+            expect(other, ("PING", NOAUTH), ("AUTH one", Error("WRONGPASS")), ("AUTH two", "OK"))

@@ -1,0 +1,102 @@
+"""The page of a node in Chromium. With SCREENSHOTS=FOLDER, pictures of it are stored there."""
+
+import os
+import subprocess
+
+from support.cluster import Cluster
+from support.harness import PROGRAMS, equal, run, scenario
+from support.jobs import Worker, start
+from support.server import eventually
+from support.sql import sql_cluster
+
+BINARY = b"\x00\xff\r\n\\x41"
+MARKUP = "<img src=x onerror=alert(1)>"
+
+
+def browser(node, part):
+    return ["node", PROGRAMS / "node/page.mjs", str(node.port + 100), part, os.environ.get("SCREENSHOTS", "")]
+
+
+def fill(node):
+    with node.connect() as client:
+        commands = [
+            ["SET", "text", "hello", "EX", 5000],
+            ["SET", b"bin\xff", BINARY],
+            ["SET", "lines", "a\r\nb"],
+            ["SET", "long", "x" * 300_000],
+            ["SET", MARKUP, MARKUP],
+            ["HSET", "user:1", "name", "Zoë", b"\xfe", BINARY],
+            ["SADD", "user:tags", "red", "green"],
+            ["RPUSH", "queue", *(f"item {number % 120}" for number in range(150))],
+            ["ZADD", "scores", 1.5, "ann", "inf", "bob"],
+            *(["XADD", "events", f"{number}-0", "kind", MARKUP] for number in range(1, 6)),
+            ["XGROUP", "CREATE", "events", "billing", 0],
+            ["XREADGROUP", "GROUP", "billing", "first", "COUNT", 2, "STREAMS", "events", ">"],
+            ["SELECT", 1],
+            ["MSET", *(word for number in range(700) for word in (f"page:{number}", number))],
+        ]
+        list(client.pipeline(commands))
+
+
+@scenario(only_marline=True, seconds=180)
+def page_shows_and_changes_every_type(server):
+    """The browser checks what it shows; the values that it leaves are checked here."""
+    fill(server)
+    run(*browser(server, "keys"), timeout=150)
+    for command, expected in [
+        (["GET", b"bin\xff"], BINARY + b"\x80"),
+        (["GET", "lines"], b"a\r\nb"),
+        (["MGET", "text", "renamed", MARKUP], [None, b"changed <b>", None]),
+        (["TTL", "renamed"], -1),
+        (["HMGET", "user:1", "name", "first name", b"\xfe", "city"], [None, "Zoë".encode(), BINARY, b"Oslo"]),
+        (["SMEMBERS", "user:tags"], [b"blue"]),
+        (["LRANGE", "queue", 119, 121], [b"item 119", b"edited", b"item 2"]),
+        (["LRANGE", "queue", 0, 1], [b"item 0", b"item 1"]),
+        (["ZRANGE", "scores", 0, -1, "WITHSCORES"], [b"ann", b"7", b"bob", b"inf"]),
+        (["XLEN", "events"], 4),
+        (["LRANGE", "made", 0, -1], [b"one"]),
+        (["EXISTS", "typed"], 0),
+    ]:
+        equal(server.call(*command), expected, command)
+    with server.connect() as client:
+        equal(list(client.pipeline([["SELECT", 1], ["GET", "typed"]])), ["OK", b"a b\xff"])
+
+
+@scenario(only_marline=True, seconds=180)
+def page_shows_a_cluster_and_its_jobs():
+    """Also on a phone and without JavaScript; then a node is killed."""
+    # The task with the line `slow` runs until its worker is stopped.
+    program = ["sh", "-c", "grep -q slow && exec sleep 170; true"]
+    with Cluster() as cluster, Worker(cluster.nodes[:1], "count", *program, options=["--slots", "2"]) as worker:
+        first = cluster.nodes[0]
+        fill(first)
+        first.call("MSET", "in:1", "fast", "in:2", "slow", "in:3", "fast")
+        job = start([first], "count", "--input", "keys:in:", "--split", "1")
+        try:
+            pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+            with subprocess.Popen(browser(first, "cluster"), **pipes) as page:
+                line = page.stdout.readline().strip()
+                cluster.nodes[2].kill()
+                rest = page.stdout.read()
+            equal((line, page.returncode), ("kill", 0), rest)
+        finally:
+            job.kill()
+            job.communicate()
+            worker.process.terminate()
+
+
+@scenario(only_marline=True)
+def a_worker_without_tasks_is_a_consumer(server):
+    """The page lists it by that."""
+    consumers = ["XINFO", "CONSUMERS", "marline:tasks:{cat}", "workers"]
+    with Worker([server], "cat", "cat", options=["--slots", "2"]):
+        eventually(lambda: len(server.call(*consumers)) == 2, "the slots are not listed")
+    equal(server.call(*consumers), [])
+
+
+@scenario(only_marline=True, seconds=180)
+def page_shows_sql_results_as_a_table(tmp_path):
+    """The quotes of the query reach the engine."""
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        fill(cluster.nodes[0])
+        run(*browser(cluster.nodes[0], "sql"), timeout=120)

@@ -1,0 +1,117 @@
+"""The database and the expiry of a request, and the limits on its body."""
+
+import json
+import socket
+from types import SimpleNamespace
+
+from support.balancer import Balancer
+from support.deployment import info
+from support.harness import check, contains, equal, scenario
+from support.http import Client, basic
+from support.server import eventually
+
+
+def head(server, length, *headers):
+    """A connection that has sent the head of a PUT."""
+    client = socket.create_connection((server.host, server.port + 100), timeout=20)
+    framing = f"Content-Length: {length}" if length else "Transfer-Encoding: chunked"
+    client.sendall("\r\n".join(["PUT /v1/kv/k HTTP/1.1", "Host: localhost", framing, *headers, "", ""]).encode())
+    return client
+
+
+def status(client):
+    return int(client.recv(1 << 16).split()[1])
+
+
+@scenario(only_marline=True)
+def an_expiry_is_obeyed_or_rejected_under_any_name(server):
+    client = Client(server)
+    for query, fields, expected in [
+        ("ttl=600", {}, 600),
+        ("EX=600", {}, 600),
+        ("", {"TTL": 600}, 600),
+        ("", {"expire": 600, "ttl": None}, 600),
+        ("ttl=600", {"ttl": 600}, 600),
+        ("text=1", {"example": 1, "expired": False, "expires_at": None}, -1),
+        ("ttl=600", {"ttl": 5}, -2),
+        ("ttl=600&ttl=5", {}, -2),
+        ("px=600", {}, -2),
+        ("ttl=", {}, -2),
+        ("", {"expires_in": 600}, -2),
+        ("", {"ttlMs": 600}, -2),
+        ("", {"ex": 0}, -2),
+    ]:
+        requests = [("POST", "/v1/k", json.dumps({"value": "x", **fields}))] + [("PUT", "/v1/kv/k", "x")] * (not fields)
+        for method, path, body in requests:
+            server.call("DEL", "k")
+            code, ttl = client.send(method, f"{path}?{query}", body)[0], server.call("TTL", "k")
+            equal((code == 400, 600 if ttl > 500 else ttl), (expected == -2, expected), f"{method} {query} {fields}")
+
+
+@scenario(only_marline=True)
+def a_request_selects_its_database(server):
+    client = Client(server)
+    equal(client.send("PUT", "/v1/kv/k?db=2", "two", If_None_Match="*")[0], 204)
+    equal(client.json("GET", "/v1/k?db=2"), (200, {"key": "k", "value": "two"}))
+    equal(client.json("GET", "/v1/keys?db=2")[1]["keys"], ["k"])
+    equal(client.json("POST", "/v1/commands?db=2&readonly=true", [["GET", "k"]]), (200, ["two"]))
+    equal([client.send("DELETE", f"/v1/kv/k?db={db}")[0] for db in (0, 16, "x", -1, "2&db=1")], [404, *[400] * 4])
+    equal(client.send("GET", "/v1/kv/k")[0], 404)
+    equal(server.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-select"), "OK")
+    limited = Client(server, basic("app", "secret"))
+    equal([limited.send("PUT", f"/v1/kv/k?db={db}", "x")[0] for db in (2, 0)], [403, 204])
+    equal(client.send("GET", "/v1/kv/k?db=2")[1], b"two")
+
+
+@scenario(only_marline=True)
+def a_long_body_is_read_only_with_valid_credentials(server):
+    equal(server.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all"), "OK")
+    right, wrong = (f"Authorization: {basic('app', word)}" for word in ("secret", "wrong"))
+    with server.connect() as admin:
+        equal(admin.call("ACL", "SETUSER", "default", ">other"), "OK")
+        for headers in ([], [wrong], [wrong, "Expect: 100-continue"]):
+            with head(server, 400 << 20, *headers) as client:
+                equal(status(client), 401)
+        with head(server, None) as client:
+            client.sendall(b"10000000\r\n")
+            equal(status(client), 401)
+        with head(server, 3 << 20, right, "Expect: 100-continue") as client:
+            equal(status(client), 100)
+            client.sendall(bytes(3 << 20))
+            equal(status(client), 204)
+        with Balancer([server]) as balancer:
+            for target in (server, SimpleNamespace(host=server.host, port=balancer.port)):
+                equal(Client(target).send("PUT", "/v1/kv/k", bytes(30 << 20))[0], 401)
+                equal(Client(target, basic("app", "secret")).send("PUT", "/v1/kv/k", bytes(2 << 20))[0], 204)
+        client = Client(server, basic("app", "secret"))
+        equal([client.send("PUT", "/v1/kv/k", bytes(size << 20))[0] for size in (4, 5)], [204, 204])
+        equal(admin.call("STRLEN", "k"), 5 << 20)
+        equal(admin.call("ACL", "SETUSER", "default", "nopass"), "OK")
+
+
+@scenario(only_marline=True)
+def a_body_is_limited_like_the_input_of_other_clients(server):
+    equal(server.call("CONFIG", "SET", "client-query-buffer-limit", "10mb", "maxmemory-clients", "6mb"), "OK")
+    with head(server, 11 << 20) as client:
+        equal(status(client), 413)
+    with head(server, 9 << 20) as one, head(server, 9 << 20) as other:
+        one.sendall(bytes(4 << 20))
+        eventually(lambda: int(info(server)["mem_clients_normal"]) > 4 << 20, "the body is not counted")
+        other.sendall(bytes(3 << 20))
+        eventually(lambda: info(server)["evicted_clients"] == "1", "no client is evicted")
+        other.sendall(bytes(1 << 20))
+
+
+@scenario(only_marline=True)
+def the_balancer_lists_its_nodes_only_under_known_names(server):
+    def get(path, host):
+        with socket.create_connection(("127.0.0.1", balancer.port), timeout=20) as client:
+            client.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+            return b"".join(iter(lambda: client.recv(1 << 16), b"")).decode()
+
+    with Balancer([server], ["--http-hosts", "store.example"]) as balancer:
+        for path, host in (("/", "localhost"), ("/", "Store.example:9000"), ("/health", "other.example")):
+            contains(get(path, host), server.address)
+        refused = get("/", "other.example")
+        check(refused.startswith("HTTP/1.1 421 ") and server.address not in refused, refused)
+        contains(get("/metrics", "other.example"), "HTTP/1.1 200 ")

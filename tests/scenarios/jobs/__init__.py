@@ -1,0 +1,1 @@
+"""Batch jobs and live data: `marline map`, `work` and `feed`."""

@@ -1,0 +1,1 @@
+"""`marline import` and `marline export`."""

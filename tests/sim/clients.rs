@@ -1,0 +1,132 @@
+//! All clients of a run. Each kind checks its own replies.
+
+use std::time::Duration;
+
+use super::caches::Caches;
+use super::invalidations::Invalidations;
+use super::models::ModelWorkload;
+use super::order::Order;
+use super::rights::Rights;
+use super::scan;
+use super::swarm::{Losses, Swarm};
+use super::workload::{Counts, Workload};
+use super::world::World;
+
+/// Timeout for the last replies.
+const LAST_REPLIES: Duration = Duration::from_secs(5);
+/// Clients run until this many commands of the workload have succeeded, or else of the order clients.
+const COMMANDS: u64 = 1_000;
+/// Fewer successful commands mean that nothing was tested: of these clients, and of the model.
+const COMMANDS_MIN: u64 = 100;
+const MODEL_COMMANDS_MIN: u64 = 20;
+
+/// The clients. Those whose checks do not allow for the [`Losses`] of a seed are absent.
+pub struct Clients {
+    order: Order,
+    caches: Caches,
+    workload: Option<Workload>,
+    invalidations: Option<Invalidations>,
+    model: Option<ModelWorkload>,
+    rights: Option<Rights>,
+}
+
+impl Clients {
+    /// Prepares a bootstrapped cluster. `count`: the number of clients of the workload, if not the one that was drawn.
+    pub fn start(swarm: &Swarm, count: Option<usize>, world: &mut World) -> Clients {
+        let keeps_all = swarm.losses == Losses::None;
+        scan::write_keys(world);
+        if swarm.has_balancer {
+            world.start_balancer();
+        }
+        Clients {
+            order: Order::new(swarm),
+            caches: Caches::default(),
+            workload: keeps_all.then(|| Workload::new(swarm, count.unwrap_or(swarm.clients))),
+            invalidations: keeps_all.then(Invalidations::default),
+            model: (swarm.losses != Losses::Evicted).then(|| ModelWorkload::draw(swarm)),
+            rights: (swarm.losses != Losses::Unsynced).then(Rights::default),
+        }
+    }
+
+    /// Checks the replies that have arrived, and sends the commands that are due.
+    pub fn run(&mut self, world: &mut World) {
+        self.order.run(world);
+        self.caches.run(world);
+        self.workload.iter_mut().for_each(|it| it.run(world));
+        self.invalidations.iter_mut().for_each(|it| it.run(world));
+        self.model.iter_mut().for_each(|it| it.run(world));
+        self.rights.iter_mut().for_each(|it| it.run(world));
+    }
+
+    /// When [`run`](Self::run) is due, if no reply arrives before. The other clients need no exact times.
+    pub fn next_at(&self) -> u64 {
+        let of_workload = self.workload.as_ref().map_or(u64::MAX, Workload::next_at);
+        self.order.next_at().min(of_workload)
+    }
+
+    /// The outcomes of the commands of the workload.
+    pub fn counts(&self) -> Counts {
+        self.workload
+            .as_ref()
+            .map_or_else(Counts::default, |it| it.counts)
+    }
+
+    /// Whether enough commands have succeeded to end the run.
+    pub fn have_enough(&self) -> bool {
+        let (workload, model) = (self.workload.as_ref(), self.model.as_ref());
+        workload.map_or(self.order.checked, |it| it.counts.ok) >= COMMANDS
+            && model.is_none_or(|it| it.replies >= MODEL_COMMANDS_MIN)
+    }
+
+    /// Checks the last replies, when all faults have ended.
+    pub fn wait_for_replies(&mut self, world: &mut World) {
+        world.run_within(LAST_REPLIES, |world| {
+            self.order.receive_all(world)
+                & self
+                    .workload
+                    .as_mut()
+                    .is_none_or(|it| it.receive_all(world))
+        });
+        world.check_silences();
+    }
+
+    /// Checks the caches, and disconnects all clients.
+    pub fn disconnect_all(&mut self, world: &mut World) {
+        self.caches.check(world);
+        self.order.disconnect_all(world);
+        self.workload
+            .iter_mut()
+            .for_each(|it| it.disconnect_all(world));
+        self.invalidations
+            .iter_mut()
+            .for_each(|it| it.disconnect_all(world));
+        self.model
+            .iter_mut()
+            .for_each(|it| it.disconnect_all(world));
+    }
+
+    /// Checks the data and the histories, when the replicas are equal.
+    pub fn check(&mut self, world: &mut World) {
+        self.order.check(world);
+        self.rights.iter_mut().for_each(|it| it.check(world));
+        self.model.iter_mut().for_each(|it| it.check(world));
+        if let Some(Err(why)) = self.workload.as_mut().map(|it| it.check(world)) {
+            panic!("{why}");
+        }
+    }
+
+    /// Fails if so few commands have succeeded that nothing was tested.
+    pub fn check_activity(&self) {
+        let (of_order, counts) = (
+            self.order.checked,
+            self.workload.as_ref().map(|it| it.counts),
+        );
+        let of_model = self.model.as_ref().map(|it| it.replies);
+        assert!(
+            of_order >= COMMANDS_MIN
+                && counts.is_none_or(|it| it.ok >= COMMANDS_MIN)
+                && of_model.is_none_or(|it| it >= MODEL_COMMANDS_MIN),
+            "nothing was tested: order {of_order}, workload {counts:?}, model {of_model:?}"
+        );
+    }
+}

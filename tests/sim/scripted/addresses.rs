@@ -1,0 +1,198 @@
+//! Addresses that change: a member is its name, wherever it is.
+
+use std::time::Duration;
+
+use marline::cluster::health;
+
+use super::script::{play_bootstrapped, play_in};
+use super::seed;
+use super::world::World;
+use super::world::plan::Plan;
+
+/// A cluster whose nodes run in containers.
+fn containers(seed: u64) -> World {
+    World::bootstrapped(Plan {
+        has_containers: true,
+        ..Plan::new(seed)
+    })
+}
+
+#[test]
+fn a_node_that_returns_at_another_address_takes_part_again() {
+    for node in 1..=3 {
+        let text = format!(
+            "node 1: SET a 1 -> OK
+             kill {node}
+             move {node} to 127.0.0.1:9001
+             all have leaders within 4 s
+             start {node}
+             sleep 3 s
+             node {node}: INCR a -> 2
+             replicas are equal",
+        );
+        let world = play_bootstrapped(seed(), &text);
+        let map = world.map().unwrap().encode();
+        assert!(map.contains(" 127.0.0.1:9001\n"), "{map}");
+    }
+}
+
+#[test]
+fn nodes_that_exchange_their_addresses_form_a_cluster_again() {
+    for seed in seed()..seed() + 10 {
+        play_bootstrapped(
+            seed,
+            "node 1: SET a 1 -> OK
+             power off
+             exchange 1 and 2
+             start all
+             all have leaders within 5 s
+             node 1: INCR a -> 2
+             # While the third one runs.
+             kill 1
+             kill 2
+             exchange 1 and 2
+             start 1 2
+             all have leaders within 5 s
+             node 3: INCR a -> 3
+             kill 3
+             all have leaders within 5 s
+             node 1: INCR a -> 4
+             start 3
+             sleep 3 s
+             replicas are equal",
+        );
+    }
+}
+
+/// The leader knows one of the others only, which knows them all.
+#[test]
+fn two_of_three_nodes_may_move_at_once() {
+    for seed in seed()..seed() + 10 {
+        play_bootstrapped(
+            seed,
+            "node 1: SET a 1 -> OK
+             old is leader of a
+             other is follower of a
+             power off
+             move old to 127.0.0.1:9001
+             move other to 127.0.0.1:9002
+             start all
+             all have leaders within 5 s
+             sleep 3 s
+             node 1: INCR a -> 2
+             node 2: INCR a -> 3
+             node 3: INCR a -> 4
+             replicas are equal",
+        );
+    }
+}
+
+#[test]
+fn containers_may_all_get_new_addresses() {
+    for seed in seed()..seed() + 10 {
+        play_in(
+            containers(seed),
+            "node 1: SET a 1 -> OK
+             power off
+             move 1 to 10.0.0.2:8001
+             move 2 to 10.0.0.3:8001
+             move 3 to 10.0.0.9:8001
+             start all
+             all have leaders within 8 s
+             node 1: INCR a -> 2
+             kill 2
+             move 2 to 10.0.0.10:8001
+             start 2
+             sleep 3 s
+             node 2: INCR a -> 3
+             replicas are equal",
+        );
+    }
+}
+
+/// The copy has the name and the log of a member, at another address.
+#[test]
+fn a_copy_of_a_running_member_stops_and_the_cluster_does_not_notice() {
+    for seed in seed()..seed() + 5 {
+        let mut world = World::bootstrapped(Plan {
+            joiners: 1,
+            ..Plan::new(seed)
+        });
+        assert_eq!(world.request(1, "SET a 1"), "OK");
+        world.wait_until_replicas_are_equal();
+        let backup = world.back_up(1);
+        world.restore(4, &backup);
+        world.start(4);
+        world.let_stop(4);
+        let has_stopped = world.run_within(Duration::from_secs(5), |world| !world.is_up(4));
+        assert!(has_stopped, "seed {seed}");
+        for (node, count) in (1..=3).zip(2..) {
+            assert_eq!(world.request(node, "INCR a"), count.to_string());
+        }
+        let health = |node| {
+            &world
+                .node(node)
+                .unwrap()
+                .peers
+                .as_ref()
+                .unwrap()
+                .membership
+                .health
+        };
+        assert!(
+            (1..=3).all(|node| health(node).outages.is_empty()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn unreachable_members_and_shards_without_a_majority_are_known() {
+    let mut world = World::bootstrapped(Plan::new(seed()));
+    let health = |world: &World| {
+        let health = &world
+            .node(1)
+            .unwrap()
+            .peers
+            .as_ref()
+            .unwrap()
+            .membership
+            .health;
+        let reported = health.outages.values().filter(|outage| outage.is_reported);
+        (reported.count(), health.shards_without_majority)
+    };
+    world.kill(2);
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(health(&world), (1, 0));
+    world.kill(3);
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(health(&world), (2, 2));
+    world.start(2);
+    world.start(3);
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(health(&world), (0, 0));
+}
+
+#[test]
+fn a_node_that_waits_knows_why() {
+    let reason = |world: &World| health::waiting_reason(world.node(1).unwrap());
+    let mut world = World::new(Plan::new(seed()));
+    world.start(1);
+    world.start(2);
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(
+        reason(&world),
+        "no link to 127.0.0.1:8003: connection refused"
+    );
+    let mut world = World::new(Plan {
+        has_containers: true,
+        ..Plan::new(seed())
+    });
+    world.start(1);
+    world.start(2);
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(
+        reason(&world),
+        "no link to node-3:8001: its name cannot be resolved"
+    );
+}

@@ -1,0 +1,88 @@
+//! The election timeout: how long a shard has no leader, and leases while the timeout changes.
+
+use std::time::Duration;
+
+use super::script::play_in;
+use super::seed;
+use super::world::World;
+use super::world::plan::Plan;
+
+/// A cluster of one shard with this timeout, whose nodes were started at different moments.
+fn cluster(seed: u64, timeout_ms: u64) -> World {
+    let mut world = World::new(Plan {
+        shards: 1,
+        ..Plan::new(seed)
+    });
+    for node in world.nodes() {
+        world.start(node);
+        world.run_for(Duration::from_millis(world.net.random() % 100));
+    }
+    let steps = format!(
+        "all have leaders within 5 s
+         node 1: CONFIG SET election-timeout {timeout_ms} -> OK
+         sleep 2 s"
+    );
+    play_in(world, &steps)
+}
+
+/// The first candidate may lack the last entry, and the other follower may still be bound by its promise.
+#[test]
+fn write_waits_little_longer_than_the_timeout_after_the_death_of_the_leader() {
+    for (timeout_ms, pause_ms_max) in [(300, 400), (1_000, 1_150)] {
+        for seed in seed()..seed() + 12 {
+            let mut world = cluster(seed, timeout_ms);
+            let leader = world.leader(0).unwrap();
+            let (lagging, other) = match seed % 2 {
+                0 => (leader % 3 + 1, (leader + 1) % 3 + 1),
+                _ => ((leader + 1) % 3 + 1, leader % 3 + 1),
+            };
+            assert_eq!(world.request(leader, "GET a"), "(nil)");
+            world.cut(leader, lagging);
+            assert_eq!(world.request(leader, "SET a 1"), "OK");
+            world.kill(leader);
+            let killed = world.net.now();
+            world.run_until("another node leads", |world| world.leader(0).is_some());
+            assert_eq!(world.request(other, "INCR a"), "2");
+            let pause_ms = (world.net.now() - killed) / 1_000_000;
+            assert!(
+                pause_ms <= pause_ms_max,
+                "{pause_ms} ms instead of {timeout_ms}"
+            );
+        }
+    }
+}
+
+#[test]
+fn long_timeout_keeps_a_leader_that_is_silent_for_three_seconds() {
+    let mut world = cluster(seed(), 5_000);
+    let leader = world.leader(0).unwrap();
+    world.pause(leader);
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(world.leader(0), Some(leader));
+    world.run_for(Duration::from_secs(4));
+    assert_ne!(world.leader(0), Some(leader));
+}
+
+/// The followers get the short timeout, or restart with it, while the isolated leader has a lease of the long one.
+#[test]
+fn no_leader_is_elected_during_a_lease_while_the_timeout_gets_shorter() {
+    for (seed, restarts) in (seed()..seed() + 4).zip([false, true].into_iter().cycle()) {
+        let mut world = cluster(seed, 1_000);
+        let old = world.leader(0).unwrap();
+        assert_eq!(world.request(old, "GET a"), "(nil)");
+        world.isolate(old);
+        for node in world.nodes().filter(|&node| node != old) {
+            if restarts {
+                world.kill(node);
+                world.start(node);
+                world.run_for(Duration::from_millis(50));
+            }
+            world.set_election_timeout(node, 300);
+        }
+        assert!(world.readers().any(|reader| reader == (old, 0)));
+        world.run_until("another node leads", |world| {
+            world.leader(0).is_some_and(|it| it != old)
+        });
+        assert!(!world.readers().any(|reader| reader == (old, 0)));
+    }
+}

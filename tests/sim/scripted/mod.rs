@@ -1,0 +1,40 @@
+//! Whole clusters in one simulated network and clock: acknowledged writes are kept, reads are linearizable, and
+//! replicas are equal, whatever fails.
+//!
+//! [`world`] contains the nodes and their clients, [`script`] the language of the scenarios. Random faults are tested
+//! by `tests/sim`, which [`world`] belongs to.
+//!
+//! `MARLINE_SEED` is the first seed (default: 1). With `CLUSTER_LOG`, the log of the nodes is printed.
+
+#![allow(unreachable_pub, clippy::unwrap_used, reason = "a test")]
+
+mod addresses;
+mod batches;
+mod bootstrap;
+mod catalog;
+mod catalog_lease;
+mod clients;
+mod clocks;
+mod disks;
+mod elections;
+mod exactly_once;
+mod failover;
+mod formats;
+mod leaders;
+mod losses;
+mod machines;
+mod membership;
+mod once;
+mod order;
+mod power;
+mod races;
+mod recover;
+mod repair;
+mod scans;
+mod script;
+mod secrets;
+mod sessions;
+mod users;
+
+use crate::settings::seed;
+use crate::sim::world;

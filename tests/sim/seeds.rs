@@ -1,0 +1,29 @@
+//! Fixed seeds of the simulator. `scripts/sim` runs any others.
+
+use std::ops::RangeInclusive;
+
+use crate::sim::campaign::{self, Seeds, Settings};
+use crate::sim::run::RunOptions;
+
+fn check(seeds: RangeInclusive<u64>) {
+    let (seeds, options) = (Seeds::Range(seeds), RunOptions::new(0));
+    let code = campaign::run_many(&seeds, &options, Settings::default());
+    assert_eq!(code, 0, "a seed failed");
+}
+
+#[test]
+fn the_first_seeds_pass() {
+    check(1..=12);
+}
+
+#[test]
+#[ignore = "takes minutes; .ci/run runs it"]
+fn the_other_seeds_up_to_500_pass() {
+    check(13..=500);
+}
+
+#[test]
+fn the_largest_random_seed_passes_twice_with_the_same_trace() {
+    let options = RunOptions::new((1 << 48) - 1);
+    assert_eq!(campaign::run_one(&options, false), 0, "the seed failed");
+}

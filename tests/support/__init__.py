@@ -1,0 +1,1 @@
+"""What scenarios, fault tests and benchmarks share: servers, clusters, clients and assertions."""

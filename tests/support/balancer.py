@@ -1,0 +1,72 @@
+"""`marline balance` in front of a cluster."""
+
+import contextlib
+import json
+import subprocess
+import urllib.error
+import urllib.request
+
+from support.cluster import Cluster
+from support.server import Connection, eventually, free_port, marline_binary
+
+
+class Balancer:
+    """A process that is ended with `with`."""
+
+    def __init__(self, nodes, options=(), tls=None, host="127.0.0.1"):
+        self.port, self.tls, self.host = free_port(), tls, host
+        self.command = [
+            marline_binary(),
+            "balance",
+            "--nodes",
+            ",".join(node.address for node in nodes),
+            "--port",
+            str(self.port),
+            "--http-port",
+            str(self.port + 100),
+            *map(str, options),
+        ]
+
+    def __enter__(self):
+        self.process = subprocess.Popen(self.command, stderr=subprocess.PIPE, text=True)
+        eventually(self.answers, "the balancer does not answer")
+        return self
+
+    def answers(self):
+        with contextlib.suppress(OSError), Connection(self.port, host=self.host, tls=self.tls) as connection:
+            connection.call("PING")
+            return True
+        return False
+
+    def connect(self):
+        return Connection(self.port, host=self.host, tls=self.tls)
+
+    def get(self, path, **headers):
+        """(status, body) of an HTTP request."""
+        request = urllib.request.Request(f"http://127.0.0.1:{self.port + 100}{path}", headers=headers)
+        try:
+            with urllib.request.urlopen(request, timeout=20) as response:
+                return response.status, response.read().decode()
+        except urllib.error.HTTPError as error:
+            return error.code, error.read().decode()
+
+    def knows_leaders(self):
+        status, text = self.get("/health")
+        return status == 200 and sum(node["slots"] for node in json.loads(text)["nodes"]) == 16384
+
+    def __exit__(self, *_):
+        self.process.terminate()
+        self.process.communicate(timeout=20)
+
+
+def has_sessions(node):
+    return node.call("REPL", "ACK", 1, "") == 1
+
+
+@contextlib.contextmanager
+def balanced_cluster(**options):
+    with Cluster(**options) as cluster:
+        eventually(lambda: all(map(has_sessions, cluster.nodes)), "the nodes have no sessions")
+        with Balancer(cluster.nodes) as balancer:
+            eventually(balancer.knows_leaders, "the balancer does not know the leaders")
+            yield cluster, balancer
