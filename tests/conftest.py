@@ -63,7 +63,7 @@ def pytest_collect_file(file_path, parent):
     if not is_scenario_module(file_path) or parent.session.isinitpath(file_path):
         return None
     # The other modules import libraries that scripts/test does not install.
-    if parent.config.option.markexpr == "core" and file_path.stem not in CORE:
+    if parent.config.option.markexpr.split(" and ")[0] == "core" and file_path.stem not in CORE:
         return None
     return None if file_path.match("test_*") else pytest.Module.from_parent(parent, path=file_path)
 
@@ -81,6 +81,10 @@ def pytest_pycollect_makeitem(collector, name, obj):
         item.add_marker(pytest.mark.skipif(only_marline and is_redis(), reason="only for Marline"))
         if module in CORE and name not in CORE[module]:
             item.add_marker("core")
+        if obj.scenario.quick:
+            item.add_marker("quick")
+        if obj.scenario.counts_writes:
+            item.add_marker("counts_writes")
         if module in ("sql", "sql_files") or "sql_cluster" in obj.__code__.co_names:
             item.add_marker("sql")
         items.append(item)

@@ -9,6 +9,8 @@ TARGET="${CARGO_TARGET_DIR:-$ROOT/target}"
 SQL_TARGET="${XDG_CACHE_HOME:-$HOME/.cache}/marline/sql"
 # Recent versions of Redis and Valkey for benchmarks, each in a directory of its own.
 export MARLINE_PEERS="${MARLINE_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/marline/peers}"
+# The Rust tests that start real clusters. They belong to scripts/verify.
+RUST_CLUSTER_TESTS=node::cluster::
 
 # Exports MARLINE_BIN. Unless it names a binary already, the release build is made.
 release_binary() {
@@ -72,6 +74,13 @@ suite() {
     fi
     passed=$((passed_before + good)) failed=$((failed_before + (bad > status ? bad : status)))
     return $status
+}
+
+# scenario_suites NAME MARKS: runs the scenarios with these marks in parallel, with a second try after a failure. Those
+# that count writes get no second try, so they run one at a time.
+scenario_suites() {
+    suite "$1" scripts/scenarios --second-try -m "$2 and not counts_writes"
+    suite "$1 that count writes" scripts/scenarios --numprocesses=0 -m "$2 and counts_writes"
 }
 
 # Prints the totals of all steps as the last line. Exits with 1 if a step has failed.

@@ -17,7 +17,7 @@ fn the_first_seeds_pass() {
 }
 
 #[test]
-#[ignore = "takes minutes; .ci/run runs it"]
+#[ignore = "takes minutes; scripts/verify runs it"]
 fn the_other_seeds_up_to_500_pass() {
     check(13..=500);
 }

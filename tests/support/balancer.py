@@ -6,6 +6,7 @@ import subprocess
 import urllib.error
 import urllib.request
 
+from support import incidents
 from support.cluster import Cluster
 from support.server import Connection, eventually, free_port, marline_binary
 
@@ -55,8 +56,10 @@ class Balancer:
         return status == 200 and sum(node["slots"] for node in json.loads(text)["nodes"]) == 16384
 
     def __exit__(self, *_):
+        code = self.process.poll()
         self.process.terminate()
-        self.process.communicate(timeout=20)
+        _, log = self.process.communicate(timeout=20)
+        incidents.note_end("the balancer", code, log)
 
 
 def has_sessions(node):

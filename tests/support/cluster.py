@@ -6,6 +6,7 @@ import shutil
 import ssl
 import subprocess
 
+from support import incidents
 from support.resp import ErrorReply
 from support.server import LOG_CHARS, Connection, Server, Timeout, free_ports, wait_while
 
@@ -50,7 +51,8 @@ class Node(Server):
     def check_not_exited(self):
         """Fails if the process has ended without having been killed or terminated by the test."""
         if self.process and self.process.poll() is not None:
-            code, self.process = self.process.returncode, None
+            code = self.process.returncode
+            self.kill()
             raise AssertionError(f"{self} exited by itself with code {code}; its log ends:\n{self.log_text()}")
 
     def shards(self, command="STATUS", timeout=2):
@@ -238,4 +240,8 @@ class Cluster:
                 if len(set(replicas.values())) > 1 or len(replicas) < len(digests):
                     return f"shard {shard} differs; (applied, digest) by node: {replicas}"
             return None
-        wait_while(problem, EQUAL_SECONDS, interval=0.1)
+        try:
+            wait_while(problem, EQUAL_SECONDS, interval=0.1)
+        except Timeout:
+            incidents.seen.append("replicas differ")
+            raise

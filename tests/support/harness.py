@@ -35,12 +35,15 @@ class Scenario:
     survives: bool
     seconds: int
     prefix: tuple
+    quick: bool
+    counts_writes: bool
 
 
-def scenario(only_marline=False, options=(), survives=True, seconds=120, prefix=()):
-    """Marks a scenario; `options` are the server's. `prefix`: the command that starts each node of a `deployment`."""
+def scenario(only_marline=False, options=(), survives=True, seconds=120, prefix=(), quick=False, counts_writes=False):
+    """Marks a scenario; `options` are the server's. `prefix`: the command that starts each node of a `deployment`.
+    `quick` and `counts_writes` are the marks of tests/pytest.ini."""
     def register(function):
-        function.scenario = Scenario(only_marline, options, survives, seconds, prefix)
+        function.scenario = Scenario(only_marline, options, survives, seconds, prefix, quick, counts_writes)
         return function
     return register
 

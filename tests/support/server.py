@@ -17,6 +17,7 @@ import subprocess
 import tempfile
 import time
 
+from support import incidents
 from support.resp import encode, parse
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -165,9 +166,13 @@ class Server:
         except (OSError, ValueError):
             return False
 
+    def process_log(self):
+        """What the last process has logged."""
+        return (self.home / "log").read_bytes()[self.log_start:].decode(errors="replace")
+
     def log_text(self):
         """The end of what the last process has logged."""
-        return (self.home / "log").read_bytes()[self.log_start:].decode(errors="replace")[-LOG_CHARS:]
+        return self.process_log()[-LOG_CHARS:]
 
     @property
     def is_running(self):
@@ -176,9 +181,11 @@ class Server:
     def kill(self):
         """kill -9; nothing if the process has ended."""
         if self.process:
+            code = self.process.poll()
             self.process.kill()
             self.process.wait()
             self.process = None
+            incidents.note_end(f"the node at {self.address}", code, self.process_log())
 
     def terminate(self):
         """SIGTERM; returns the exit code."""

@@ -4,6 +4,8 @@ import pytest
 
 from faults.cluster import scenarios
 
+pytestmark = pytest.mark.counts_writes
+
 CORE = (scenarios.killed_leader_rejoins_without_losing_writes, scenarios.rolling_restart_loses_no_write)
 
 

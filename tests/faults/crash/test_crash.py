@@ -6,6 +6,8 @@ from faults.crash import canary, faults, selftest
 from faults.crash.cycles import Statistics, kill_cycles, power_cycles
 from support.node import Node
 
+pytestmark = pytest.mark.counts_writes
+
 
 @pytest.fixture
 def options(request):

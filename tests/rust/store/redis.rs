@@ -337,7 +337,7 @@ fn counted(bytes: &[u8]) -> Events {
 }
 
 #[test]
-#[ignore = "needs a Redis 7 at MARLINE_REDIS; .ci/run runs it"]
+#[ignore = "needs a Redis 7 at MARLINE_REDIS; scripts/verify runs it"]
 fn random_commands_answer_as_redis_does() {
     let address = std::env::var("MARLINE_REDIS").expect("MARLINE_REDIS names a Redis 7");
     let seed = crate::settings::seed();

@@ -57,7 +57,7 @@ def password_file_protects_a_node(_server):
         secret_file(server, "password", "secret\n")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def users_survive_a_crash(_server):
     """ACL SETUSER is durable when it has replied."""
     with Protected() as server:

@@ -21,7 +21,7 @@ from support.tools import secret_file
 NOBODY = 65534
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def secrets_of_root_are_accepted_if_only_a_group_may_read_them():
     """The node runs as another user, who is in the group of the file."""
     if os.geteuid() != 0:
@@ -110,7 +110,7 @@ def restart_with_keys(server, lines):
     equal(server.call("ACL", "SETUSER", "app", "on", "~*", "+@all"), "OK")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def tokens_of_identity_providers_are_accepted(server):
     """RS256 and ES256, without nbf and jti, and with foreign scopes."""
     providers = [Provider(server.home, name.lower(), name) for name in ("RS256", "ES256")]
@@ -140,7 +140,7 @@ def tokens_of_identity_providers_are_accepted(server):
             contains(outcome(server, token), "revoked")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_key_set_is_read_again_on_sighup(server):
     """Keys for other purposes are skipped, and an invalid set changes nothing."""
     old, new, other = (Provider(server.home, *it) for it in (("old", "RS256"), ("new", "ES256"), ("other", "ES256")))
@@ -161,7 +161,7 @@ def a_key_set_is_read_again_on_sighup(server):
     contains(outcome(server, old.token()), "no key has its kid")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_line_names_the_claim_with_the_user_and_a_default_scope(server):
     """One key set serves two issuers, each with the options of its own line."""
     provider = Provider(server.home, "key", "ES256")
@@ -182,7 +182,7 @@ def a_line_names_the_claim_with_the_user_and_a_default_scope(server):
         contains(outcome(server, token), expected)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_key_that_is_replaced_under_its_id_closes_its_connections(server):
     kept, old = Provider(server.home, "kept", "ES256"), Provider(server.home, "key", "ES256")
     restart_with_keys(server, kept.line() + old.line())
@@ -196,7 +196,7 @@ def a_key_that_is_replaced_under_its_id_closes_its_connections(server):
     equal(outcome(server, new.token()), "None NOPERM")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_reload_that_waits_for_a_file_does_not_delay_sigterm(server):
     line = Provider(server.home, "key", "ES256").line()
     restart_with_keys(server, line)
@@ -211,7 +211,7 @@ def a_reload_that_waits_for_a_file_does_not_delay_sigterm(server):
     server.start()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_certificate_of_version_1_gets_a_remedy(server):
     key, certificate = server.home / "key.pem", server.home / "certificate.pem"
     request = openssl("req", "-new", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-subj", "/CN=localhost")
@@ -245,7 +245,7 @@ def files(directory, name, prefix="tls"):
     return [f"--{prefix}-cert", directory / f"{name}.pem", f"--{prefix}-key", directory / f"{name}-key.pem"]
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def versions_and_client_certificates_follow_the_options(server):
     """At a node, and at a balancer in front of a node without TLS."""
     own, other = server.home / "own", server.home / "other"
@@ -274,7 +274,7 @@ def versions_and_client_certificates_follow_the_options(server):
         run(server.binary, "balance", "--nodes", server.address, *options, fails=True)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def nodes_tools_and_the_balancer_present_client_certificates(server):
     """To a cluster that requires them."""
     cluster = Cluster(options=["--tls-auth-clients", "yes"], secret="s" * 40)
@@ -318,7 +318,7 @@ def import_reads_a_redis_with_tls_1_2_and_client_certificates(server):
     equal(server.call("GET", "k"), b"v")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def config_set_loads_other_certificates_and_their_files_are_watched(server):
     def days_left():
         return round(int(info(node)["marline_certificate_days_left"]), -1)

@@ -53,7 +53,7 @@ def encrypted_clients(server):
     equal(run(*cli, "get", "a").strip(), "2")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def connections_that_do_not_fit_get_a_reason(server):
     """Plain text on the encrypted port, TLS on the other one, another authority, an expired certificate."""
     context = ssl.create_default_context()

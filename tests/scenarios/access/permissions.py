@@ -23,7 +23,7 @@ def is_denied(connection, line):
     return "NOPERM" in str(connection.call(*line.split()))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def names_that_equal_options_hide_no_key(server):
     """Groups, consumers and keys that are called STREAMS, GROUP or STORE."""
     for line, keys in {
@@ -42,7 +42,7 @@ def names_that_equal_options_hide_no_key(server):
         check(not is_denied(app, "XREADGROUP GROUP streams c STREAMS stream1 >"), "its own stream is denied")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def acl_categories_have_the_members_of_redis(server):
     """For all commands that both servers have."""
     with log_in(server, "~* +@all -@blocking") as app:
@@ -61,7 +61,7 @@ def acl_categories_have_the_members_of_redis(server):
     equal(sorted(differences), [])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_token_for_some_keys_allows_no_data_command_without_keys(server):
     """Every such command of the command table, FUNCTION LOAD and FUNCTION FLUSH among them."""
     secret = secret_file(server, "keys", "id HS256 issuer a-secret-with-more-than-32-characters\n")
@@ -81,7 +81,7 @@ def a_token_for_some_keys_allows_no_data_command_without_keys(server):
             equal([line for line in lines if not is_denied(app, line)], allowed)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def the_log_needs_more_than_the_permission_for_info(server):
     """INFO LOG contains the audit log."""
     for rules in ("+info +multi", "+@all -@admin", "+info|server +multi"):
@@ -96,7 +96,7 @@ def the_log_needs_more_than_the_permission_for_info(server):
             contains(app.call("INFO", "LOG"), b"# Log")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def weak_tables_are_returned_as_whole_replies(server):
     """The garbage collector empties them while they are encoded. The next reply must not become a part of this one."""
     script = """
@@ -141,7 +141,7 @@ def jobs_read_keys_with_the_permissions_of_the_submitter(server):
     contains(result_of_stored_task("cat-second", "--read-keys"), "hidden")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_job_cannot_read_the_password_of_its_worker(server):
     log_in(server, "~* +@all").close()
     password = secret_file(server, "password", "any\n")
@@ -152,7 +152,7 @@ def a_job_cannot_read_the_password_of_its_worker(server):
     contains(messages, "credentials of the worker")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def the_id_of_another_user_reveals_no_reply():
     """REPL ONCE returns a kept reply only to the user that has sent the first attempt, on any node."""
     with Cluster() as cluster:
@@ -169,7 +169,7 @@ def the_id_of_another_user_reveals_no_reply():
             equal(list(replies), ["OK", "QUEUED", ["OK"]])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_denied_command_is_not_available_under_another_name(server):
     for rules, command in (
         ("+config", "CONFIG SET requirepass mine"),

@@ -35,7 +35,7 @@ def is_ready(node):
         return False
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def secrets_stay_in_their_files(_server):
     """With the most verbose log, a slow log of every command, and a client that monitors."""
     cluster = Cluster(secret=f"{CANARY}-cluster-secret-of-32-characters")
@@ -75,7 +75,7 @@ def secrets_stay_in_their_files(_server):
         cluster.close()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def secrets_are_refused_on_the_command_line(server):
     """The error names the alternative and not the secret."""
     def refused(*args, environment=()):
@@ -100,7 +100,7 @@ def doctor(server, *options):
     return done.returncode, done.stdout
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def doctor_names_the_command_that_fixes_a_finding(server):
     """With the exit codes of monitoring plugins."""
     code, output = doctor(server)
@@ -121,7 +121,7 @@ def doctor_names_the_command_that_fixes_a_finding(server):
         equal(doctor(other, "--password-file", password)[0], 1, "exit code after the fix")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def cli_asks_for_a_password(server):
     """On the terminal, which does not show it."""
     equal(server.call("ACL", "SETUSER", "app", "on", f">{CANARY}", "+@all"), "OK")

@@ -123,7 +123,7 @@ def a_node_with_another_secret_is_refused(_server):
             eventually(lambda: len(members(first)) == 4, "the node does not join", 20)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def the_secret_is_replaced_without_failed_commands(_server):
     """In the steps that docs/security.md describes, while a client writes through each node."""
     with Cluster(secret=OLD) as cluster:

@@ -22,7 +22,7 @@ def run_in_threads(count, function):
         thread.join()
 
 
-@scenario()
+@scenario(quick=True)
 def redis_py_strings(server):
     """Strings, counters, ranges, expiry options, MGET and MSET."""
     for r in clients(server):
@@ -52,7 +52,7 @@ def redis_py_strings(server):
         equal(r.get("bytes"), bytes(range(256)))
 
 
-@scenario()
+@scenario(quick=True)
 def redis_py_bits(server):
     """SETBIT, GETBIT, BITCOUNT, BITPOS, BITOP and the BITFIELD builder."""
     for r in clients(server):
@@ -66,7 +66,7 @@ def redis_py_bits(server):
         equal(field.set("u8", 0, 250).incrby("u8", 0, 10).get("u4", 0).execute(), [0, 255, 15])
 
 
-@scenario()
+@scenario(quick=True)
 def redis_py_pipelines(server):
     """A pipeline of 10,000 commands, and one in MULTI that contains an error."""
     for r in clients(server):
@@ -82,7 +82,7 @@ def redis_py_pipelines(server):
         check(isinstance(replies[1], redis.ResponseError), replies)
 
 
-@scenario()
+@scenario(quick=True, counts_writes=True)
 def redis_py_watch_detects_concurrent_changes(server):
     """Four threads increment a counter 100 times each, in optimistic transactions."""
     for r in clients(server):
@@ -107,7 +107,7 @@ def redis_py_watch_detects_concurrent_changes(server):
         equal(r.get("sum"), b"changed")
 
 
-@scenario()
+@scenario(quick=True)
 def redis_py_pubsub_delivers_messages_in_order(server):
     """SUBSCRIBE, PSUBSCRIBE, PUBSUB and unsubscribing."""
     for r in clients(server):
@@ -134,7 +134,7 @@ def redis_py_pubsub_delivers_messages_in_order(server):
         p.close()
 
 
-@scenario()
+@scenario(quick=True)
 def redis_py_receives_messages_of_shard_channels(server):
     for protocol in (2, 3):
         with redis.Redis(port=server.port, protocol=protocol) as r, r.pubsub() as p:
@@ -169,7 +169,7 @@ def redis_py_scan_finds_every_key_while_others_change(server):
         equal(r.dbsize(), len(r.keys("*")))
 
 
-@scenario()
+@scenario(quick=True)
 def redis_py_client_commands(server):
     """CLIENT SETNAME, GETNAME, ID, LIST, INFO and KILL."""
     for r in clients(server, client_name="lookout"):
@@ -210,7 +210,7 @@ def redis_py_client_pause_delays_commands_until_unpause(server):
         other.close()
 
 
-@scenario()
+@scenario(quick=True)
 def redis_py_server_commands(server):
     """INFO, CONFIG, TIME, COMMAND, OBJECT, MEMORY USAGE, SLOWLOG, ECHO and WAIT."""
     for r in clients(server):
@@ -235,7 +235,7 @@ def redis_py_server_commands(server):
         equal(r.wait(0, 10), 0)
 
 
-@scenario()
+@scenario(counts_writes=True)
 def redis_py_counter_is_exact_with_many_threads(server):
     """Twenty threads, each with its own connection, increment a counter 500 times."""
     for r in clients(server):
@@ -247,35 +247,35 @@ def run_node(server, library, part):
     run("node", PROGRAMS / f"node/{library}.mjs", server.port, part, timeout=60)
 
 
-@scenario()
+@scenario(quick=True)
 def ioredis_commands(server):
     """Strings, buffers, counters and errors, after HELLO 3 and INFO until loading:0."""
     run_node(server, "ioredis", "commands")
 
 
-@scenario()
+@scenario(quick=True)
 def ioredis_pipelines(server):
     """Pipelines, automatic pipelining and MULTI."""
     run_node(server, "ioredis", "pipelines")
 
 
-@scenario()
+@scenario(quick=True)
 def ioredis_subscribe(server):
     run_node(server, "ioredis", "subscribe")
 
 
-@scenario()
+@scenario(quick=True)
 def ioredis_scan(server):
     run_node(server, "ioredis", "scan")
 
 
-@scenario()
+@scenario(quick=True)
 def node_redis_commands(server):
     """Strings, buffers, counters and errors."""
     run_node(server, "node-redis", "commands")
 
 
-@scenario()
+@scenario(quick=True)
 def node_redis_pipelines(server):
     """Automatic pipelining, MULTI and WATCH."""
     run_node(server, "node-redis", "pipelines")
@@ -286,6 +286,6 @@ def node_redis_subscribe(server):
     run_node(server, "node-redis", "subscribe")
 
 
-@scenario()
+@scenario(quick=True)
 def node_redis_scan(server):
     run_node(server, "node-redis", "scan")

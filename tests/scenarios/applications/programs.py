@@ -51,7 +51,7 @@ def celery_runs_tasks_and_chords(server):
         equal([list(reply.values()) for reply in app.control.ping(timeout=60, limit=1)], [[{"ok": "pong"}]])
 
 
-@scenario()
+@scenario(quick=True)
 def rq_runs_jobs(server):
     """Jobs that succeed, fail, succeed after others, and are scheduled."""
     with redis.Redis(port=server.port) as client, rq_worker(server.port, "--with-scheduler"):
@@ -85,13 +85,13 @@ def limited_site(port):
     return site.test_client()
 
 
-@scenario()
+@scenario(quick=True)
 def flask_limiter_refuses_the_fourth_request(server):
     with limited_site(server.port) as client:
         equal([client.get("/").status_code for _ in range(5)], [200, 200, 200, 429, 429])
 
 
-@scenario()
+@scenario(quick=True)
 def locks_of_redis_py_are_exclusive(server):
     """Threads that hold the lock increment a counter by GET and SET."""
     def count():
@@ -107,23 +107,23 @@ def locks_of_redis_py_are_exclusive(server):
     equal(server.call("GET", "n"), b"100")
 
 
-@scenario()
+@scenario(quick=True)
 def bullmq_runs_jobs(server):
     run("node", PROGRAMS / "node/bullmq.mjs", server.port)
 
 
-@scenario()
+@scenario(quick=True)
 def express_redlock_and_bull_work(server):
     """Sessions and a rate limit; locks; jobs."""
     run("node", PROGRAMS / "node/web.mjs", server.port)
 
 
-@scenario()
+@scenario(quick=True)
 def nextjs_caches_and_revalidates_pages(server):
     run("node", PROGRAMS / "nextjs/cache.mjs", server.port)
 
 
-@scenario()
+@scenario(quick=True)
 def sidekiq_runs_jobs(server):
     """One of them fails, and is kept to be retried; one is scheduled."""
     if not shutil.which("sidekiq"):
@@ -135,7 +135,7 @@ def sidekiq_runs_jobs(server):
         eventually(lambda: server.call("ZCARD", "retry") == 1, "the failed job is lost")
 
 
-@scenario()
+@scenario(quick=True)
 def laravel_has_a_cache_locks_sessions_and_queues(server):
     if not shutil.which("php"):
         raise Skip("PHP is not installed")
@@ -170,7 +170,7 @@ def check_jobs_survive(enqueue, leader, *errors):
         wait_while(lambda: f"missing jobs: {missing()}" if missing() else None, 40)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def celery_loses_no_task_when_a_node_is_killed(_server):
     with balanced_cluster() as (port, leader), celery_worker(port), celery_tasks.create_app(port):
         check_jobs_survive(celery_tasks.record.delay, leader, kombu.exceptions.OperationalError)
@@ -206,14 +206,14 @@ def stream_readers_survive_a_killed_node(_server):
             equal(reader.read_reply(), [[b"events", [[b"1-1", [b"number", b"1"]]]]])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def rq_loses_no_job_when_a_node_is_killed(_server):
     with balanced_cluster() as (port, leader), rq_worker(port), redis.Redis(port=port) as client:
         queue = Queue(connection=client)
         check_jobs_survive(lambda *job: queue.enqueue("jobs.record", *job, retry=Retry(3)), leader, redis.RedisError)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def bullmq_loses_no_job_when_a_node_is_killed(_server):
     with balanced_cluster() as (port, leader):
         run("node", PROGRAMS / "node/bullmq.mjs", port, leader.process.pid)
@@ -253,7 +253,7 @@ def flask_limiter_and_redis_py_keep_limits_and_locks_when_a_node_is_killed(_serv
             equal([site.get("/").status_code for _ in range(2)], [200, 429])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def sidekiq_loses_no_job_when_a_node_is_killed(tmp_path):
     executed, enqueued = tmp_path / "executed", tmp_path / "enqueued"
 

@@ -29,7 +29,7 @@ def fill(server, count):
             equal(reply, "OK")
 
 
-@scenario()
+@scenario(quick=True)
 def redis_cli_prints_the_reply_to_its_arguments(server):
     """Statuses, strings, numbers, nil, arrays and errors."""
     equal(cli(server, "SET", "k", "two words"), "OK\n")
@@ -45,14 +45,14 @@ def redis_cli_prints_the_reply_to_its_arguments(server):
     equal(cli(server, "-r", "3", "INCR", "n"), "2\n3\n4\n")
 
 
-@scenario()
+@scenario(quick=True)
 def redis_cli_prints_resp3_nulls_and_maps(server):
     """`redis-cli -3` sends HELLO 3 first."""
     equal(cli(server, "-3", "--no-raw", "GET", "nothing"), "(nil)\n")
     equal(cli(server, "-3", "--json", "CONFIG", "GET", "maxmemory"), '{"maxmemory":"0"}\n')
 
 
-@scenario()
+@scenario(quick=True)
 def redis_cli_reads_commands_from_a_pipe(server):
     """One reply per command, with MULTI and errors among them."""
     output = cli(server, input='SET a "x y"\nGET a\nMULTI\nINCR n\nINCR n\nEXEC\nNOSUCH\nGET a\n')
@@ -62,13 +62,13 @@ def redis_cli_reads_commands_from_a_pipe(server):
     equal(lines[-1], "x y", "last line")
 
 
-@scenario()
+@scenario(quick=True)
 def redis_cli_works_on_a_terminal(server):
     """It requests COMMAND DOCS first. Typed lines, hints, the prompt of MULTI, SUBSCRIBE and Ctrl-C."""
     run("expect", PROGRAMS / "expect/redis-cli.exp", server.port)
 
 
-@scenario()
+@scenario(quick=True)
 def redis_cli_scan_prints_every_key_once(server):
     fill(server, 3000)
     keys = cli(server, "--scan").split()
@@ -78,7 +78,7 @@ def redis_cli_scan_prints_every_key_once(server):
     equal(cli(server, "--scan", "--pattern", "the-*"), "the-biggest\n")
 
 
-@scenario()
+@scenario(quick=True)
 def redis_cli_bigkeys_finds_the_longest_string(server):
     """It runs SCAN, TYPE and STRLEN."""
     fill(server, 500)
@@ -87,7 +87,7 @@ def redis_cli_bigkeys_finds_the_longest_string(server):
     check(re.search(r'Biggest string found .?"the-biggest".? has 5000 bytes', output), output)
 
 
-@scenario()
+@scenario(quick=True)
 def redis_cli_memkeys_finds_the_key_with_most_memory(server):
     """It runs MEMORY USAGE."""
     fill(server, 500)
@@ -117,7 +117,7 @@ def redis_cli_latency_prints_four_numbers(server):
     check_time(int(numbers[3]) > 10, output)
 
 
-@scenario()
+@scenario(quick=True)
 def redis_cli_pipe_counts_errors_and_exits_with_1(server):
     """The valid commands are run."""
     output = cli(server, "--pipe", input="SET a 1\nINCR a\nNOSUCH\nGET\nINCR a\n", fails=True)
@@ -125,7 +125,7 @@ def redis_cli_pipe_counts_errors_and_exits_with_1(server):
     equal(cli(server, "GET", "a"), "3\n")
 
 
-@scenario()
+@scenario(quick=True)
 def redis_cli_monitor_prints_commands_of_other_clients(server):
     """Quoted, with time, database and address."""
     with printing_cli(server, "MONITOR") as lines:

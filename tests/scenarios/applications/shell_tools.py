@@ -80,7 +80,7 @@ def netcat_half_close_gets_every_reply(server):
         equal(int(count), 100_000, f"replies of attempt {attempt + 1}")
 
 
-@scenario()
+@scenario(quick=True)
 def netcat_last_line_without_newline_is_not_executed(server):
     replies = shell(f"printf 'SET a 1\\nSET a 2' | nc -N 127.0.0.1 {server.port}")
     error = "-ERR Protocol error: the last request does not end in a newline and was not executed\r\n"
@@ -88,21 +88,21 @@ def netcat_last_line_without_newline_is_not_executed(server):
     equal(server.call("GET", "a"), b"1")
 
 
-@scenario()
+@scenario(quick=True)
 def netcat_lines_may_end_in_lf_or_crlf(server):
     """Empty lines are ignored, and commands are case-insensitive."""
     replies = shell(f"printf 'set a \"x y\"\\r\\n\\r\\n\\nGeT a\\nPING\\r\\n' | nc -N 127.0.0.1 {server.port}")
     equal(replies, "+OK\r\n$3\r\nx y\r\n+PONG\r\n")
 
 
-@scenario()
+@scenario(quick=True)
 def netcat_quit_closes_after_all_earlier_replies(server):
     replies = shell(f"(printf 'SET a 1\\nQUIT\\nSET a 2\\n'; sleep 1) | timeout 20 nc 127.0.0.1 {server.port}")
     equal(replies, "+OK\r\n+OK\r\n")
     equal(server.call("GET", "a"), b"1", "value after a SET that follows QUIT")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def marline_cli_exit_code_depends_on_the_reply(server):
     """0 success, 1 error reply, 3 nil, 4 cannot connect; strings are printed as they are."""
     def check_cli(*args, port=server.port, code=0, output=None):

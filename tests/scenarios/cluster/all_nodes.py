@@ -35,7 +35,7 @@ def wait_until_closed(*clients):
             equal(client.read_to_end(), b"")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def subscribers_of_all_nodes_are_counted(deployment):
     count, subscribers = len(deployment.nodes), [deployment.connect(node) for node in deployment.nodes]
     for number, subscriber in enumerate(subscribers):
@@ -61,7 +61,7 @@ def subscribers_of_all_nodes_are_counted(deployment):
     soon(client, "PUBSUB CHANNELS", [])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def clients_of_all_nodes_are_listed_unblocked_and_killed(deployment):
     admin, clients = deployment.connect(), [deployment.connect(node) for node in deployment.nodes]
     ids = [client.call("CLIENT", "ID") for client in clients]
@@ -90,7 +90,7 @@ def clients_of_all_nodes_are_listed_unblocked_and_killed(deployment):
     wait_until_closed(last, admin)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def client_ids_are_unique_after_restarts_without_cluster_options(_server):
     with Cluster() as cluster:
         for node in cluster.nodes:
@@ -126,7 +126,7 @@ def socket_io_and_bullmq_find_their_peers_on_all_nodes(_server):
         run("node", PROGRAMS / "node/all_nodes.mjs", *cluster.ports)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def filters_select_clients(server):
     """The replies are those of Valkey 9.1, and of Redis 8.8 where it has the filter."""
     with server.connect() as a, server.connect() as b, server.connect() as c:

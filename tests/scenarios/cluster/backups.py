@@ -103,7 +103,7 @@ def keys_and_expiries_survive_backup_and_import(_server):
                         check_keys(client, keys | more)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def backup_under_load_is_consistent(_server):
     """While clients transfer amounts between accounts of all shards in MULTI/EXEC, the accounts in every backup add up
     to the same sum, and contain all transfers that were acknowledged before the backup began."""
@@ -278,7 +278,7 @@ def backup_without_a_quorum_names_the_shard(_server):
             check_keys(client, keys)
 
 
-@scenario(only_marline=True, seconds=200)
+@scenario(only_marline=True, seconds=200, counts_writes=True)
 def import_continues_while_leaders_change(_server):
     """The leader is killed while a data directory is imported into a running cluster, which keeps its other keys."""
     with temporary_directory() as files:

@@ -88,7 +88,7 @@ def lose_no_job(nodes, balancer, pusher, is_stopped):
     expect(pusher, ("FLUSHALL", "OK"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def no_job_is_lost_to_a_worker_that_has_left_the_balancer(_server):
     for shards in (1, 4):
         with balanced_cluster(shards=shards) as (cluster, balancer):
@@ -98,7 +98,7 @@ def no_job_is_lost_to_a_worker_that_has_left_the_balancer(_server):
             lose_no_job(cluster.nodes, balancer, cluster.nodes[0].connect(), is_stopped=True)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True, counts_writes=True)
 def an_element_is_put_back_once_and_only_for_its_user(deployment):
     client, other = deployment.connect(), deployment.connect()
     eventually(lambda: client.call("REPL", "ACK", 1, "") == 1, "the nodes have no sessions")
@@ -115,7 +115,7 @@ def an_element_is_put_back_once_and_only_for_its_user(deployment):
     expect(other, ("LRANGE q 0 -1", [b"b"]))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def no_job_is_lost_to_a_worker_that_leaves_during_a_slow_sync(_server):
     with Deployment(True, ["--slow-disk-time", 0]) as nodes, Balancer(nodes.nodes) as balancer:
         with balancer.connect() as client:
@@ -141,7 +141,7 @@ def a_stopping_balancer_waits_as_long_as_replies_arrive(server):
     equal(server.call("GET", "n"), b"4")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_last_line_without_a_newline_gets_the_error_of_a_node(server):
     def replies(port, text):
         with socket.create_connection(("127.0.0.1", port), 20) as connection:
@@ -155,7 +155,7 @@ def a_last_line_without_a_newline_gets_the_error_of_a_node(server):
     expect(server.connect(), ("GET b", None))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_client_that_closes_its_side_at_once_gets_its_element(_server):
     with balanced_cluster() as (cluster, balancer):
         for _ in range(20):
@@ -182,7 +182,7 @@ def a_read_does_not_wait_for_the_sync_of_another_client(_server):
         equal(writer.read_reply(), "OK")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_transaction_that_only_reads_is_not_logged(_server):
     with balanced_cluster(shards=3) as (cluster, balancer):
         clients = [balancer.connect() for _ in range(3)] + [node.connect() for node in cluster.nodes]
@@ -217,7 +217,7 @@ def a_monitor_does_not_see_the_questions_of_the_balancer(server):
         equal([monitor.read_reply().partition("] ")[2] for _ in range(2)], ['"INFO" "SERVER" "NODES"', '"ECHO" "end"'])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_request_beyond_the_memory_of_the_balancer_is_refused(server):
     balancer = Balancer([server])
     balancer.command = ["prlimit", f"--data={800 << 20}", *balancer.command]
@@ -256,7 +256,7 @@ def the_limits_of_a_node_hold_through_the_balancer(server):
         expect(admin, ("CONFIG SET maxclients 100", "OK"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_subscriber_that_does_not_read_is_disconnected_as_on_a_node(server):
     with Balancer([server]) as balancer, balancer.connect() as subscriber, server.connect() as publisher:
         subscriber.call("SUBSCRIBE", "c")
@@ -285,7 +285,7 @@ def a_cut_between_the_leader_and_a_follower_causes_no_error(_server):
     hosts.run_program_in_hub("from scenarios.cluster import balancer_parity; balancer_parity.cut_one_link()")
 
 
-@scenario(only_marline=True, seconds=1800)
+@scenario(only_marline=True, seconds=1800, counts_writes=True)
 def bullmq_flows_run_through_kills_and_a_rolling_restart(request, tmp_path):
     """The leader is killed once for every 10 of --cycles."""
     added, done, log = tmp_path / "added", tmp_path / "done", tmp_path / "log"

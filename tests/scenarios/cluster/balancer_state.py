@@ -21,7 +21,7 @@ def wait_counts_the_copies_of_a_write_that_took_another_connection(_server):
                 expect(balancer.connect(), *((f"SET {key} 1", "OK") for key in keys), (wait, copies))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True, counts_writes=True)
 def a_repeated_transaction_without_keys_publishes_once(_server):
     with Cluster() as cluster:
         eventually(lambda: all(map(has_sessions, cluster.nodes)), "the nodes have no sessions")
@@ -36,7 +36,7 @@ def a_repeated_transaction_without_keys_publishes_once(_server):
         equal([subscriber.read_reply()[2] for _ in range(4)], [b"first"] + [b"next"] * 3)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True, counts_writes=True)
 def a_repeated_transaction_gets_its_reply_above_maxmemory(_server):
     with Server(options=["--maxmemory", "5mb"]) as node:
         for attempt in (1, 2):
@@ -47,7 +47,7 @@ def a_repeated_transaction_gets_its_reply_above_maxmemory(_server):
         expect(client, ("MULTI", "OK"), ("INCR n", "QUEUED"), ("EXEC", Error("EXECABORT")), ("GET n", b"1"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def client_kill_disconnects_a_client_of_the_balancer(_server):
     with Server() as node, Balancer([node]) as balancer:
         subscriber, worker = balancer.connect(), balancer.connect()
@@ -74,7 +74,7 @@ def a_write_waits_at_a_balancer_that_starts_before_its_cluster(_server):
             equal([client.read_reply(), client.read_reply()], [1, 2])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def the_slow_log_hides_the_session_of_a_balancer(server):
     expect(server.connect(), ("CONFIG SET slowlog-log-slower-than 0", "OK"), (("REPL", "ACK", 4711, ""), 1))
     logged = [entry[3] for entry in server.call("SLOWLOG", "GET")]

@@ -225,7 +225,7 @@ def reads_through_the_balancer_survive_a_killed_leader(_server):
         return f"{sum(reads)} reads, {sum(written)} writes"
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def requests_that_were_given_up_while_a_node_stood_still_are_not_executed(_server):
     """The client, which resets the connection, may have repeated them at another node. Without a standstill they count."""
     with Cluster() as cluster:

@@ -118,7 +118,7 @@ def lettuce_gets_the_events_of_a_failover_for_its_pattern(_server):
         eventually(lambda: lettuce.read_reply()[2] == b"-sdown", "the node is not reported as back")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_pattern_without_a_login_gets_no_message_of_applications(server):
     admin = server.connect()
     expect(admin, ("CONFIG SET sentinel-auth no notify-keyspace-events KEA", "OK"), ("ACL SETUSER default >x", "OK"))

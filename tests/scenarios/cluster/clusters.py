@@ -152,7 +152,7 @@ def redis_cli_cluster(shards):
         equal(run("redis-cli", "-c", "-p", second, input=gets), values)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def cluster_with_one_shard_is_one_redis(_server):
     """redis-py without support for clusters: commands and transactions on any keys, through every node."""
     with Cluster() as cluster:

@@ -244,7 +244,7 @@ def units_run_a_node_a_balancer_and_a_worker(_server):
     run_program_in_hub("from scenarios.cluster import containers; containers.play_units()")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def dockerfile_copies_the_workspace_and_runs_the_node_like_the_packaged_image(tmp_path):
     allowed = (ROOT / ".dockerignore").read_text().split()
     for keyword, rest in instructions(ROOT / "Dockerfile", 1):

@@ -161,7 +161,7 @@ def fail_leader(cluster, balancer, fault, network=None):
     return load.longest
 
 
-@scenario(only_marline=True, seconds=1200)
+@scenario(only_marline=True, seconds=1200, counts_writes=True)
 def clients_of_every_kind_notice_only_a_pause(request):
     """The leader is killed, stopped and restarted: once each for every 25 of --cycles."""
     with balanced_cluster() as (cluster, balancer):
@@ -171,7 +171,7 @@ def clients_of_every_kind_notice_only_a_pause(request):
         return f"longest pauses in seconds: {pauses}"
 
 
-@scenario(only_marline=True, seconds=240)
+@scenario(only_marline=True, seconds=240, counts_writes=True)
 def a_leader_that_stops_without_a_successor_causes_only_a_pause(_server):
     """Followers whose disks were slow recently are not given the leadership."""
     with Deployment(is_cluster=True, options=SLOW_DISKS) as deployment:
@@ -235,14 +235,14 @@ def partition_leaders(count):
     print(f"longest pauses in seconds: {pauses}")
 
 
-@scenario(only_marline=True, seconds=1200)
+@scenario(only_marline=True, seconds=1200, counts_writes=True)
 def clients_of_every_kind_notice_a_partition_as_a_pause(request):
     """The leader is cut off from the other nodes, but not from the balancer: once for every 25 of --cycles."""
     count = max(1, request.config.option.cycles // 25)
     return hosts.run_program_in_hub(f"from scenarios.cluster import failover; failover.partition_leaders({count})")
 
 
-@scenario(only_marline=True, seconds=1200)
+@scenario(only_marline=True, seconds=1200, counts_writes=True)
 def clients_of_every_kind_notice_a_rolling_restart_as_a_short_pause(request):
     """All nodes are restarted behind the balancer: once for every 100 of --cycles."""
     with balanced_cluster() as (cluster, balancer), Load([balancer]) as load:
@@ -256,7 +256,7 @@ def clients_of_every_kind_notice_a_rolling_restart_as_a_short_pause(request):
     return f"longest pause: {load.longest:.2f} s"
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def xread_from_the_last_entry_misses_nothing_in_a_failover(_server):
     with balanced_cluster() as (cluster, balancer):
         leader = cluster.busiest_leader()
@@ -273,7 +273,7 @@ def xread_from_the_last_entry_misses_nothing_in_a_failover(_server):
             equal(reader.read_reply(), [[b"s", [[b"2-0", [b"a", b"b"]]]]])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True, counts_writes=True)
 def a_repeated_request_gets_its_first_reply_after_snapshots_and_restarts(deployment):
     """Only its own user gets it. After its acknowledgement it is still not executed again."""
     front = deployment.connect()
@@ -294,7 +294,7 @@ def a_repeated_request_gets_its_first_reply_after_snapshots_and_restarts(deploym
     expect(front, ("REPL ONCE 1 5:1 INCR a", Error("UNKNOWN")), ("MGET a b", [b"2", b"1"]))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True, counts_writes=True)
 def a_late_first_attempt_neither_takes_nor_returns_an_element(deployment):
     """The first attempts come from a node that has stood still, after the balancer has repeated them elsewhere."""
     eventually(lambda: has_sessions(deployment.front), "the node has no sessions")
@@ -313,7 +313,7 @@ def a_late_first_attempt_neither_takes_nor_returns_an_element(deployment):
     expect(other, ("REPL ONCE 1 5:2 SETNX q x", 0), ("EXISTS q", 0))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def an_attempt_whose_connection_ends_does_not_decide_for_the_next_one(deployment):
     """The balancer leaves a node that stops just after it has sent the command."""
     eventually(lambda: has_sessions(deployment.front), "the node has no sessions")
@@ -325,7 +325,7 @@ def an_attempt_whose_connection_ends_does_not_decide_for_the_next_one(deployment
     expect(deployment.connect(deployment.leader), ("RPUSH q x", 1), ("REPL ONCE 2 5:1 BLPOP q 0", [b"q", b"x"]))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def acknowledged_replies_are_freed_on_all_replicas(_server):
     with balanced_cluster() as (cluster, balancer):
         follower = next(node for node in cluster.nodes if node is not cluster.busiest_leader())
@@ -419,7 +419,7 @@ def readonly_on_a_restarted_replica_returns_what_was_written_meanwhile(_server):
         eventually(first_answer, "the node does not answer", 30, interval=0.001)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def the_restart_of_a_standalone_node_behind_the_balancer_is_a_pause(_server):
     """Its clients get neither LOADING nor the error of a node that stops."""
     with Server(data="data") as node, Balancer([node]) as balancer:

@@ -53,7 +53,7 @@ def write_without(lagging, leader, follower):
     follower.kill()
 
 
-@scenario(only_marline=True, seconds=240)
+@scenario(only_marline=True, seconds=240, counts_writes=True)
 def write_survives_a_follower_that_has_lost_synced_records_and_starts_first(_server):
     for lose in LOSSES:
         with Cluster() as cluster:

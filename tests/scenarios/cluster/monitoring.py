@@ -66,7 +66,7 @@ def prometheus_watches_a_cluster(_server):
                 prometheus.terminate()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def demo_loses_nothing_and_leaves_nothing(tmp_path):
     """Ctrl-C ends it."""
     command = [marline_binary(), "demo"]

@@ -59,7 +59,7 @@ def debian_package_is_installed_and_removed(tmp_path):
     equal([path for path in root.rglob("*") if path.is_file() and "var/lib/dpkg" not in str(path)], [], "files that are left")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def systemd_is_notified(server):
     """READY=1 when the data are loaded, STOPPING=1 at a signal."""
     path = server.home / "notify"
@@ -78,7 +78,7 @@ def systemd_is_notified(server):
         server.start()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def systemd_is_notified_through_an_abstract_socket(server):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as supervisor:
         supervisor.bind(f"\0{server.home}")

@@ -100,7 +100,7 @@ def a_lost_machine_is_replaced(_server):
         check(second.address not in first.call("CLUSTER", "NODES").decode(), "the lost member is still listed")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def restore_drill(server):
     """The backup has all keys, and nothing of the drill is left."""
     port = free_port()

@@ -127,7 +127,7 @@ def remote_clients_of_a_balancer_are_not_local():
     in_namespace(check_balancer_beside_a_node)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def only_trusted_proxies_name_their_clients():
     """And no proxy names a local one. The main port of such a node answers no HTTP by default."""
     in_namespace(check_trust_in_headers)
@@ -148,7 +148,7 @@ def a_client_whose_login_cannot_be_repeated_is_disconnected(_server):
         equal(client.read_to_end(), b"")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def no_request_runs_behind_a_login_that_has_failed(server):
     equal(server.call("ACL", "SETUSER", "app", "on", ">password", "~*", "+@read"), "OK")
     with Balancer([server]) as balancer, balancer.connect() as client:
@@ -159,7 +159,7 @@ def no_request_runs_behind_a_login_that_has_failed(server):
     equal(server.call("EXISTS", "k"), 0)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def settings_before_a_login_are_repeated_before_it(server):
     equal(server.call("ACL", "SETUSER", "app", "on", ">password", "~*", "+@read", "+@write"), "OK")
     with Balancer([server]) as balancer, balancer.connect() as client:
@@ -168,7 +168,7 @@ def settings_before_a_login_are_repeated_before_it(server):
     contains(server.call("INFO", "keyspace").decode(), "db1:keys=1")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True, counts_writes=True)
 def a_blocked_client_that_has_left_takes_no_element_on_any_path(server):
     def wait_until_blocked(count):
         eventually(lambda: f"blocked_clients:{count}" in server.call("INFO").decode(), f"not {count} blocked clients")

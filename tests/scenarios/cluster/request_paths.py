@@ -16,7 +16,7 @@ from support.server import eventually
 TAKE_JOB = "local id = redis.call('LPOP', KEYS[1]) return redis.%s('GET', 'job:' .. id)"
 
 
-@scenario()
+@scenario(quick=True, counts_writes=True)
 def reads_after_watch_are_current_after_readonly(deployment):
     def increment(client):
         client.call("READONLY")
@@ -32,7 +32,7 @@ def reads_after_watch_are_current_after_readonly(deployment):
     expect(deployment.connect(), ("GET k", b"%d" % commits))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True, counts_writes=True)
 def script_that_meets_a_key_of_another_shard_is_undone():
     with Cluster(shards=16) as cluster:
         for node in cluster.nodes:
@@ -47,7 +47,7 @@ def script_that_meets_a_key_of_another_shard_is_undone():
                         expect(client, ("LRANGE {q}jobs 0 -1", [b"%d" % number]), ("GET {q}n", None))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def client_that_closes_its_side_gets_the_element_of_a_blocking_command(deployment):
     for hello, replies in (
         (b"", b"*2\r\n$1\r\nq\r\n$3\r\njob\r\n:0\r\n"),
@@ -62,7 +62,7 @@ def client_that_closes_its_side_gets_the_element_of_a_blocking_command(deploymen
             equal(client.read_to_end()[-len(replies) :], replies)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def client_that_closes_its_side_gets_the_replies_before_a_command_that_would_wait(deployment):
     client = deployment.connect()
     client.send(b"SET a 1\nINCR a\nBLPOP q 0\nINCR a\n")
@@ -71,7 +71,7 @@ def client_that_closes_its_side_gets_the_replies_before_a_command_that_would_wai
     expect(deployment.connect(), ("RPUSH q job", 1), ("LLEN q", 1), ("GET a", b"2"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def element_of_a_client_that_has_left_is_put_back_in_every_format(deployment):
     producer, element = deployment.connect(deployment.leader), b"\xff" * 100_000
     for hello in (b"HELLO JSON\n", b"HELLO LINE\n", b"HELLO 3\n"):
@@ -105,7 +105,7 @@ def messages_before(client, reply):
     return keys
 
 
-@scenario()
+@scenario(quick=True)
 def invalidation_precedes_the_reply_that_depends_on_its_write(deployment):
     client, writer = caching_client(deployment), deployment.connect(deployment.leader)
     for price in range(30):
@@ -119,7 +119,7 @@ def invalidation_precedes_the_reply_that_depends_on_its_write(deployment):
         check(b"price" in keys or None in keys, f"the job has arrived after {keys}")
 
 
-@scenario()
+@scenario(quick=True)
 def woken_command_is_checked_and_counted_like_any_other(deployment):
     client, leader = deployment.connect(), deployment.leader
     expect(client, ("SET target text", "OK"))
@@ -144,7 +144,7 @@ def http_put(balancer, value):
         return connection.getresponse().status
 
 
-@scenario(only_marline=True, seconds=240)
+@scenario(only_marline=True, seconds=240, counts_writes=True)
 def write_of_a_client_that_the_balancer_has_given_up_does_not_arrive_late():
     with balanced_cluster() as (cluster, balancer):
         relayed = [(opening, b"SET k old\n") for opening in (b"HELLO LINE\n", b"CLIENT REPLY ON\n")]

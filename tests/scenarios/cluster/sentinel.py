@@ -93,7 +93,7 @@ def every_node_names_the_leader_and_announces_the_next_one(_server):
         equal(asked.call("SENTINEL", "CKQUORUM", "jobs"), Error("NOQUORUM 1 usable"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def standalone_node_answers_with_the_fields_of_a_real_sentinel(server, tmp_path):
     if not shutil.which("redis-server"):
         raise Skip("there is no redis-server")
@@ -121,7 +121,7 @@ def standalone_node_answers_with_the_fields_of_a_real_sentinel(server, tmp_path)
     equal(server.call("FAILOVER"), Error("FAILOVER requires connected replicas"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def sentinel_auth_no_opens_discovery_and_nothing_else(server):
     with server.connect() as admin:
         expect(admin, ("ACL SETUSER default >secret", "OK"))
@@ -175,7 +175,7 @@ def redis_py_follows_the_master(_server):
         equal(replica.scard("numbers"), len(added))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def clients_that_require_a_replica_connect_with_sentinel_roles(_server):
     with Cluster(["--sentinel-roles=yes"]) as cluster:
         leader = cluster.busiest_leader()

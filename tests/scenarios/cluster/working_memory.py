@@ -105,7 +105,7 @@ def a_result_that_does_not_fit_is_not_stored():
         expect(client, *[(command, OOM) for command in commands], ("EXISTS b", 0), ("ZRANGESTORE b a 0 9999", 10_000))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_transaction_that_lacks_memory_is_undone_in_every_format():
     with container(128) as prefix, Server(prefix=prefix) as node:
         for name in ("2", "3", "LINE", "JSON"):

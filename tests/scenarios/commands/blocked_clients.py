@@ -17,7 +17,7 @@ def entries(*ids):
     return [[b"s", [[id.encode(), [b"f", b"v"]] for id in ids]]]
 
 
-@scenario()
+@scenario(quick=True)
 def blocked_client_is_served_before_the_next_command_of_a_pipeline(deployment):
     client = deployment.connect()
     expect(client, ("XGROUP CREATE s g $ MKSTREAM", "OK"))
@@ -41,7 +41,7 @@ def blocked_client_is_served_before_the_next_command_of_a_pipeline(deployment):
         equal(blocked.read_reply(), served, command)
 
 
-@scenario()
+@scenario(quick=True)
 def every_command_that_creates_a_key_serves_its_blocked_client(deployment):
     client = deployment.connect()
     expect(client, ("RPUSH source x", 1))
@@ -64,7 +64,7 @@ def every_command_that_creates_a_key_serves_its_blocked_client(deployment):
     equal(blocked.read_reply(), [b"z", b"a", b"1"])
 
 
-@scenario()
+@scenario(quick=True)
 def blocked_client_is_served_after_a_whole_transaction_or_script(deployment):
     client = deployment.connect()
 
@@ -91,7 +91,7 @@ def blocked_client_is_served_after_a_whole_transaction_or_script(deployment):
     equal(blocked.read_reply(), [b"q", b"x"], "BLPOP after a script that has failed")
 
 
-@scenario()
+@scenario(quick=True)
 def blocked_clients_are_served_in_order_and_in_chains(deployment):
     client = deployment.connect()
     expect(client, ("XGROUP CREATE s g $ MKSTREAM", "OK"), ("SET text x", "OK"))
@@ -125,7 +125,7 @@ def blocked_clients_are_served_in_order_and_in_chains(deployment):
         equal([one.read_reply() for one in blocked], served, str(commands))
 
 
-@scenario()
+@scenario(counts_writes=True)
 def timeouts_lose_no_element(deployment):
     """The timeouts are shorter than a sync, so that many expire while a served client waits for its reply."""
     producer, elements, is_produced = deployment.connect(), [b"%d" % number for number in range(60)], False
@@ -151,7 +151,7 @@ def timeouts_lose_no_element(deployment):
     equal(sorted(producer.call("LRANGE", "moved", 0, -1)), sorted(received[2] + received[5]), "moved elements")
 
 
-@scenario()
+@scenario(quick=True, counts_writes=True)
 def client_that_has_left_takes_no_element(deployment):
     client = deployment.connect()
     expect(client, ("XGROUP CREATE s g $ MKSTREAM", "OK"))
@@ -170,7 +170,7 @@ def client_that_has_left_takes_no_element(deployment):
     expect(client, ("BLPOP q 0.01", None), ("RPUSH q x", 1), ("LLEN q", 1), ("LLEN to", 1))
 
 
-@scenario()
+@scenario(counts_writes=True)
 def client_that_has_left_after_a_slow_pipeline_takes_no_element(deployment):
     client, leaving = deployment.connect(), deployment.connect()
     leaving.send(encode(script("for i = 1, 3e6 do end return 1")) * 3 + encode(["BLPOP", "q", 0]))
@@ -181,7 +181,7 @@ def client_that_has_left_after_a_slow_pipeline_takes_no_element(deployment):
     expect(client, ("RPUSH q x", 1), ("LLEN q", 1))
 
 
-@scenario()
+@scenario(quick=True)
 def slow_pipeline_may_be_sent_whole_before_its_replies_are_read(deployment):
     client, value = deployment.connect(), b"x" * 100_000
     slow = encode(script("for i = 1, 3e6 do end return 1"))
@@ -197,7 +197,7 @@ def block_many(deployment, commands):
     return clients
 
 
-@scenario()
+@scenario(counts_writes=True)
 def each_write_serves_one_of_1000_blocked_clients(deployment):
     client, terms, figures = deployment.connect(), deployment.terms(), []
     expect(client, ("XGROUP CREATE s g $ MKSTREAM", "OK"))
@@ -221,14 +221,14 @@ def each_write_serves_one_of_1000_blocked_clients(deployment):
     return ", ".join(figures)
 
 
-@scenario()
+@scenario(quick=True)
 def one_entry_serves_1000_readers_before_it_is_trimmed(deployment):
     blocked = block_many(deployment, ["XREAD BLOCK 0 STREAMS s $"] * WAITERS)
     equal(pipeline(deployment.connect(), "XADD s 1-1 f v", "XTRIM s MAXLEN 0"), [b"1-1", 1])
     equal([one.read_reply() for one in blocked], [entries("1-1")] * WAITERS)
 
 
-@scenario()
+@scenario(quick=True)
 def blocked_client_gets_the_first_of_its_keys_that_one_transaction_fills(deployment):
     client = deployment.connect()
     for command, served in (("BLPOP q r 0", [b"q", b"2"]), ("BLMPOP 0 2 q r LEFT", [b"q", [b"2"]])):
@@ -238,7 +238,7 @@ def blocked_client_gets_the_first_of_its_keys_that_one_transaction_fills(deploym
         expect(client, ("DEL r", 1))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def blocked_client_gets_no_element_after_its_permission_is_revoked(deployment):
     client, blocked = deployment.connect(), deployment.connect()
     expect(client, ("ACL SETUSER u on >p ~q +@all", "OK"))
@@ -252,7 +252,7 @@ def blocked_client_gets_no_element_after_its_permission_is_revoked(deployment):
     expect(client, ("RPUSH q secret", 1), ("LLEN q", 1))
 
 
-@scenario()
+@scenario(counts_writes=True)
 def blocked_client_that_leaves_after_long_input_takes_no_element(deployment):
     client, blocked = deployment.connect(), deployment.connect()
     blocked.send(encode(["BLMPOP", 0, 1, "q", "LEFT"]) + encode(["SET", "r", "x" * 300_000]))
@@ -262,7 +262,7 @@ def blocked_client_that_leaves_after_long_input_takes_no_element(deployment):
     expect(client, ("RPUSH q j", 1), ("LLEN q", 1))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def blocking_commands_do_not_wait_in_a_script(deployment):
     client = deployment.connect()
     for command in ("BLPOP q 0", "BRPOP q 0", "BZPOPMIN z 0", "BRPOPLPUSH q r 0", "BLMOVE q r LEFT LEFT 0"):

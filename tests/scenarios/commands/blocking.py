@@ -139,7 +139,7 @@ def a_server_stops_while_clients_wait(server):
         return f"after {time.monotonic() - start:.1f} s"
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def clients_of_all_nodes_wait_in_one_queue_and_survive_the_leader(_server):
     """No element is lost or delivered twice while leaders are killed."""
     with Cluster() as cluster:
@@ -187,7 +187,7 @@ def succeeds(call):
     return False
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def what_has_an_id_is_executed_once(_server):
     """Repeated on another node after the leader was killed, as the balancer does, BLPOP and EXEC return their first reply."""
     with Cluster() as cluster:
@@ -211,7 +211,7 @@ def what_has_an_id_is_executed_once(_server):
         contains(str(other.call("REPL", "ONCE", 1, 4, "PING")), "needs the number of the attempt")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def an_element_is_put_back_if_its_client_has_left(_server):
     """The connection breaks after its BRPOP has arrived, and before the removal is replicated."""
     with Cluster() as cluster:

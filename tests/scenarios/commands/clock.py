@@ -18,7 +18,7 @@ def micros(reply):
     return int(reply[0]) * 1_000_000 + int(reply[1])
 
 
-@scenario()
+@scenario(quick=True)
 def pipelined_scripts_that_name_requests_by_time_admit_exactly_the_limit(deployment):
     client = deployment.connect()
     library = f"#!lua name=limits\nredis.register_function('admit', function(KEYS) {ADMIT} end)"
@@ -27,14 +27,14 @@ def pipelined_scripts_that_name_requests_by_time_admit_exactly_the_limit(deploym
         equal(sum(pipeline(client, *[call] * 1000)), 100, call[-1])
 
 
-@scenario()
+@scenario(quick=True)
 def time_rises_through_a_long_pipeline_of_scripts_that_write(deployment):
     call = ["EVAL", "redis.call('INCR', KEYS[1]) return redis.call('TIME')", 1, "counter"]
     times = [micros(reply) for reply in pipeline(deployment.connect(), *[call] * 2000)]
     equal([pair for pair in itertools.pairwise(times) if pair[0] >= pair[1]], [], "times that do not rise")
 
 
-@scenario()
+@scenario(quick=True)
 def time_advances_between_pipelined_units(deployment):
     """Twenty writes take more than a microsecond, and usually much less than a millisecond."""
     client = deployment.connect(deployment.leader)
@@ -47,7 +47,7 @@ def time_advances_between_pipelined_units(deployment):
     equal(len({micros(reply) for reply in local}), 50, "different times between commands without keys")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def time_stands_still_within_a_unit(deployment):
     """As in Redis 8.8."""
     client = deployment.connect()
@@ -57,7 +57,7 @@ def time_stands_still_within_a_unit(deployment):
     equal([inner, last], [first, first])
 
 
-@scenario()
+@scenario(quick=True)
 def monitor_and_info_have_microseconds(server):
     with server.connect() as monitor, server.connect() as client:
         monitor.call("MONITOR")

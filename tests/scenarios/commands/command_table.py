@@ -46,7 +46,7 @@ def in_both(server, parse, *command):
     return common
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def no_command_claims_constant_time_unless_it_does_in_redis(server):
     constant = {
         name
@@ -64,14 +64,14 @@ def is_constant(text):
     return text.rstrip(b".") == b"O(1)"
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def versions_and_groups_of_commands_equal_those_of_redis(server):
     for name, ours, theirs in in_both(server, documents, "COMMAND", "DOCS"):
         own_groups = [group.encode() for group, names in REGROUPED.items() if name.split("|")[0] in names]
         equal([ours["since"], ours["group"]], [theirs["since"], (own_groups or [theirs["group"]])[0]], name)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def key_flags_and_tips_on_replies_equal_those_of_redis(server):
     def facts(row):
         flags = [fields(specification)["flags"] for specification in row[8]]
@@ -85,7 +85,7 @@ def key_flags_and_tips_on_replies_equal_those_of_redis(server):
     equal(different, [])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_comparison_needs_the_permission_to_read(server):
     with server.connect() as client:
         expect(client, ("ACL SETUSER writer on >secret %W~* +@all", "OK"), ("AUTH writer secret", "OK"))
@@ -94,7 +94,7 @@ def a_comparison_needs_the_permission_to_read(server):
             expect(client, (command, Error("NOPERM")))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def scripts_reset_statistics_but_change_neither_connection_nor_cluster(deployment):
     client = deployment.connect()
     for command in ("SLOWLOG RESET", "COMMANDLOG RESET SLOW"):

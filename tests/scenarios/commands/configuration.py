@@ -65,7 +65,7 @@ class Configured(Server):
         return self.call("AUTH", *login) == "OK"
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_comment_is_no_part_of_the_data_directory(_server):
     """Unless an earlier release has created the directory under that name."""
     with Configured("port PORT\ndata store # the fast disk\n") as node:
@@ -80,7 +80,7 @@ def a_comment_is_no_part_of_the_data_directory(_server):
         contains(node.log_text(), "put the path in quotes")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def the_printed_configuration_has_the_same_effect(_server):
     """Also for a data directory with several shards, and with a password, which is not printed."""
     with Configured('port PORT\ndata "my #1 \\"store\\""\nshards 4\n') as node:
@@ -100,7 +100,7 @@ def the_printed_configuration_has_the_same_effect(_server):
             eventually(lambda: client.call("GET", "k") == b"v", "the key is missing")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def check_config_names_every_missing_file_and_creates_none(_server):
     with Server(data="data") as node:
         node.terminate()
@@ -128,7 +128,7 @@ def check_config_names_every_missing_file_and_creates_none(_server):
         equal(sorted(node.home.rglob("*")), before)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def misspelt_names_are_reported_and_kubernetes_variables_are_not(server):
     home, valid = server.home, "the configuration is valid\n"
     code, output, messages = marline(home, "--check-config", MARLINE_MAX_MEMORY="canary", MARLINE_DATA_DIR="x")
@@ -147,7 +147,7 @@ def misspelt_names_are_reported_and_kubernetes_variables_are_not(server):
     equal(marline(home, "cli", "ping", MARLINE_PORT=f"{server.port}\r"), (0, "PONG\n", ""))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def the_file_of_debian_starts_a_durable_node(_server):
     """Each of its settings is applied or reported, once, also after SIGHUP."""
     if not os.access(DEBIAN, os.R_OK):
@@ -172,7 +172,7 @@ def the_file_of_debian_starts_a_durable_node(_server):
         equal(node.call("GET", "k"), b"v")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def every_setting_of_redis_is_accepted_with_its_default(server):
     with Server(binary=REDIS) as redis:
         words = [word.decode() for word in redis.call("CONFIG", "GET", "*")]
@@ -181,7 +181,7 @@ def every_setting_of_redis_is_accepted_with_its_default(server):
     printed(server.home, "".join(f'{name} "{value}"\n' for name, value in settings.items()))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_file_that_a_peer_has_rewritten_starts_a_node(_server):
     """Sentinel runs CONFIG REWRITE at each failover."""
     for environment in (REDIS_8, VALKEY):
@@ -198,7 +198,7 @@ def a_file_that_a_peer_has_rewritten_starts_a_node(_server):
             equal(node.call("ACL", "SETUSER", "other", "db=0,1"), Error("restricted to databases"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def config_set_checks_the_values_of_settings_without_effect(server):
     """It accepts the defaults of the peers, and rejects a text where they have a number or a truth value."""
     checked = set()
@@ -218,7 +218,7 @@ def config_set_checks_the_values_of_settings_without_effect(server):
     check("repl-backlog-size" in checked and len(checked) > 50, f"{len(checked)} settings")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_percentage_of_maxmemory_uses_the_value_in_effect(server):
     text = "maxmemory-clients 10%\nmaxmemory 5"
     equal(printed(server.home, text, "--maxmemory", "1g")[0]["maxmemory-clients"], "100000000")
@@ -233,7 +233,7 @@ def a_percentage_of_maxmemory_uses_the_value_in_effect(server):
         expect(client, ("CONFIG SET maxmemory-clients 101%", Error("memory value")))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def settings_of_redis_become_options(server):
     home, certificate = server.home, "tls-cert-file c\ntls-key-file k\ntls-ca-cert-file /a\n"
     (home / "dump.rdb").touch()
@@ -278,7 +278,7 @@ def settings_of_redis_become_options(server):
         contains(messages, note)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def settings_that_cannot_be_ignored_are_refused(server):
     for text, reason in (
         ("replicaof 127.0.0.1 6379", "node.conf:1: replicaof: a node cannot be a replica"),
@@ -309,7 +309,7 @@ def settings_that_cannot_be_ignored_are_refused(server):
         check("canary" not in messages, messages)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_redis_conf_with_tls_demands_certificate_and_password(_server):
     node = Configured(
         "port 0\ntls-port PORT\ntls-cert-file tls/127.0.0.1.pem\ntls-key-file tls/127.0.0.1-key.pem\n"
@@ -330,7 +330,7 @@ def a_redis_conf_with_tls_demands_certificate_and_password(_server):
             check("canary" not in repr(client.call("CONFIG", "GET", "*")) + node.whole_log(), "the password is shown")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def sighup_changes_the_users_of_the_configuration(_server):
     hashed = hashlib.sha256(b"two words").hexdigest()
     with Configured(f"port PORT\ndata none\nrequirepass one\nuser app on #{hashed} +@all # the shop\n") as node:
@@ -347,7 +347,7 @@ def sighup_changes_the_users_of_the_configuration(_server):
         equal((node.call("PING"), node.accepts("one"), node.accepts("two")), (NOAUTH, False, True))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def config_set_accepts_the_settings_of_set_up_scripts(deployment):
     client = deployment.connect()
     settings = {"save": "", "appendonly": "yes", "hash-max-ziplist-entries": "1", "list-max-ziplist-size": "5"}
@@ -379,7 +379,7 @@ def config_set_accepts_the_settings_of_set_up_scripts(deployment):
         equal(log.read_text().count(f"CONFIG SET: {name}: no effect"), 1, name)
 
 
-@scenario(only_marline=True, options=("--sync", "1s"))
+@scenario(only_marline=True, options=("--sync", "1s"), quick=True)
 def config_set_promises_no_durability_that_the_node_lacks(server):
     with server.connect() as client:
         expect(
@@ -429,7 +429,7 @@ def config_set_requirepass_protects_every_node(_server):
             check(b"canary" not in (node.home / "log").read_bytes(), "the log has the password")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def config_set_requirepass_is_durable_on_one_node(_server):
     with Server(data="data") as node, node.connect() as client:
         expect(client, ("CONFIG SET requirepass one", "OK"), ("CONFIG SET REQUIREPASS two", "OK"), ("PING", "PONG"))

@@ -74,7 +74,7 @@ def contents(connection):
     return {key: content(connection, key) for key in connection.call("KEYS", "*")}
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def values_of_all_types_survive_restarts_snapshots_and_copies(_server):
     """From the log, from a snapshot, and from a snapshot with a log after it."""
     with Server(options=["--shards", 3], data="data") as server:
@@ -104,7 +104,7 @@ def values_of_all_types_survive_restarts_snapshots_and_copies(_server):
                 equal(contents(connection), expected)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def values_of_all_types_move_between_marline_and_redis(server):
     """By DUMP and RESTORE, and with `marline import`."""
     with Server(REDIS) as other, other.connect() as redis, server.connect() as marline:

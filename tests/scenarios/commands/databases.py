@@ -122,7 +122,7 @@ def a_request_over_http_begins_with_database_0(server):
     equal(client.send("GET", "/v1/kv/k")[1], b"zero")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def databases_are_on_disk(_server):
     """After a kill they come from the log, then from a snapshot, then from a backup."""
     with Server(data="data") as server:

@@ -16,7 +16,7 @@ def large_commands(client):
     return [[(entry[2], entry[3][0]) for entry in log] for log in logs]
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def commandlog_has_the_large_commands_that_valkey_logs(server):
     with Server(REDIS, environment=VALKEY) as valkey, valkey.connect() as theirs, server.connect() as ours:
         for client in (theirs, ours):
@@ -48,7 +48,7 @@ def commandlog_has_the_large_commands_that_valkey_logs(server):
         equal(ours.call("COMMANDLOG", "GET", 1, "slow")[0][3], [b"SLOWLOG", b"RESET"])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def absent_debugging_aids_name_the_reason(server):
     with server.connect() as client:
         expect(
@@ -64,7 +64,7 @@ def hot_keys(client):
     return pairs(client.call("HOTKEYS", "GET")[0])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def hotkeys_has_the_fields_and_bytes_of_redis(server):
     with Server(REDIS, environment=REDIS_8) as redis, redis.connect() as theirs, server.connect() as ours:
         starts = ["3 CPU NET x", "1 x", "1 CPU COUNT 65", "1 CPU DURATION 0", "1 CPU SAMPLE 0", "1 CPU SLOTS 1 1"]
@@ -84,7 +84,7 @@ def hotkeys_has_the_fields_and_bytes_of_redis(server):
         equal(hot_keys(ours)[b"collection-duration-ms"], 1000)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def the_leader_reports_the_commands_that_a_follower_forwards(_server):
     with Cluster() as cluster:
         leader = cluster.busiest_leader()

@@ -43,7 +43,7 @@ def each_expired_field_is_named_once(deployment):
             equal([client.call("HLEN", "h"), messages(deployment, subscriber)], [len(others), []])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def fields_that_a_write_finds_expired_are_reported_before_it(deployment):
     subscriber, client = subscribe(deployment, "__subkeyspace@0__:h", "__keyspace@0__:h"), deployment.connect()
     created = [b"hset", b"hset|1:a", b"hexpire", b"hexpire|1:a", b"hexpired", b"hexpired|1:a"]
@@ -52,7 +52,7 @@ def fields_that_a_write_finds_expired_are_reported_before_it(deployment):
         equal(messages(deployment, subscriber), [*created, *deleted, b"hincrby", b"hincrby|1:b"])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def fields_of_an_undone_script_are_not_reported(deployment):
     subscriber, client = subscribe(deployment, "__subkeyspace@0__:h"), deployment.connect()
     deployment.configure("script-time-limit", 50)

@@ -59,7 +59,7 @@ def fields_expire(server):
         eventually(lambda: call("EXISTS", "h") == 0, "the hash disappears with its last field")
 
 
-@scenario()
+@scenario(quick=True)
 def expired_fields_are_removed_and_notified(server):
     with connect(server) as connection, server.connect() as listener:
         connection.call("CONFIG", "SET", "notify-keyspace-events", "Kh")
@@ -90,7 +90,7 @@ def a_transaction_fails_if_a_field_of_a_watched_hash_expires(server):
             equal(connection.call("EXEC"), expected)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def field_expiry_survives_restarts_copies_and_serialization(_server):
     with Server(data="data") as durable:
         with connect(durable) as connection:
@@ -135,7 +135,7 @@ def field_expiry_survives_backups_and_the_loss_of_a_replica(server):
         cluster.wait_until_equal()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def expiring_fields_move_between_marline_and_redis(server):
     """By DUMP and RESTORE."""
     with Server(REDIS, environment=REDIS_8) as other, connect(other) as redis, server.connect() as marline:
@@ -146,7 +146,7 @@ def expiring_fields_move_between_marline_and_redis(server):
                 equal(content(target, key), expected[key])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def import_reads_dumps_of_redis_8(server):
     """The recorded dump has values of all types, hashes with fields that expire, an array and a vector set."""
     summary = run_import(server, GOLDEN / "redis-8.rdb", fails=True)

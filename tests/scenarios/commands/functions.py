@@ -63,7 +63,7 @@ INVALID_LIBRARIES = [
 ]
 
 
-@scenario()
+@scenario(quick=True)
 def functions_are_called_like_scripts(server):
     with server.connect() as client:
         equal(client.call("FUNCTION", "LOAD", COUNTERS), b"counters")
@@ -88,7 +88,7 @@ def functions_are_called_like_scripts(server):
         equal(results, [7, b"7"])
 
 
-@scenario()
+@scenario(quick=True)
 def libraries_are_listed_replaced_and_deleted(server):
     with server.connect() as client:
         def call(*args):
@@ -108,7 +108,7 @@ def libraries_are_listed_replaced_and_deleted(server):
               ["NOTBUSY No scripts in execution right now.", "ERR FUNCTION FLUSH only supports SYNC|ASYNC option", "OK", []])
 
 
-@scenario()
+@scenario(quick=True)
 def invalid_libraries_are_rejected(server):
     with server.connect() as client:
         for code, error in INVALID_LIBRARIES:
@@ -120,7 +120,7 @@ def invalid_libraries_are_rejected(server):
         equal(client.call("FUNCTION", "LIST"), [])
 
 
-@scenario()
+@scenario(quick=True)
 def dumped_libraries_are_restored(server):
     """Also in redis-server, and its libraries here."""
     with server.connect() as client, Server(REDIS) as other, other.connect() as redis:
@@ -144,7 +144,7 @@ def dumped_libraries_are_restored(server):
             equal(restore(payload=target.call("DUMP", "k")), "ERR given type is not a function")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def functions_survive_restarts_backups_and_imports(server):
     """A backup, a data directory and an RDB file are imported."""
     with Server(data="data") as node, Server(REDIS) as source:
@@ -165,7 +165,7 @@ def functions_survive_restarts_backups_and_imports(server):
             contains(run_import(server, path, "--no-overwrite"), "existing: 2, ")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_function_has_the_rights_of_its_caller(server):
     with server.connect() as admin, server.connect() as client:
         equal(admin.call("FUNCTION", "LOAD", COUNTERS), b"counters")

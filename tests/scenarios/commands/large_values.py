@@ -78,7 +78,7 @@ def long_commands_do_not_stop_other_clients(server):
         equal(sorted(keys), sorted(b"%d" % key for key in range(200_000) if "7" in str(key)))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_pipeline_keeps_its_order_around_long_commands(server):
     """The replies to LCS, KEYS and BITOP arrive in their places, and BITOP sees the writes before it only."""
     with server.connect() as client:
@@ -110,7 +110,7 @@ def no_node_builds_a_reply_that_repeats_a_value_without_limit(_server):
             check(node.memory("VmHWM") < 256 * MIB, f"{node} has used {node.memory('VmHWM') // MIB} MiB")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_script_gets_an_error_for_a_reply_above_its_memory(server):
     server.call("SETRANGE", "k", 8 * MIB, "x")
     contains(str(server.call("EVAL", "return redis.call('MGET', unpack(KEYS))", 100, *["k"] * 100)), "reply is too long")

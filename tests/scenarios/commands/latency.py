@@ -55,7 +55,7 @@ def a_write_that_waits_for_its_replicas_has_their_latency():
         eventually(has_slow_sample, "no sample has the latency")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def each_request_has_one_latency_unless_it_blocks(server):
     """A paused request has that of its pause."""
     with server.connect() as client:

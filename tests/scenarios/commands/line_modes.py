@@ -6,13 +6,13 @@ from support.harness import PROGRAMS, check, contains, equal, run, scenario, she
 from support.server import is_redis
 
 
-@scenario()
+@scenario(quick=True)
 def telnet_session_gets_its_replies(server):
     """Quotes, an unknown command, Ctrl-C (IAC bytes) and QUIT."""
     run("expect", PROGRAMS / "expect/telnet.exp", server.port)
 
 
-@scenario()
+@scenario(quick=True)
 def telnet_control_bytes_are_no_command(server):
     """Ctrl-C sends IAC IP, IAC DO TIMING-MARK. telnet shows output again once the mark is refused."""
     with server.connect() as client:
@@ -22,7 +22,7 @@ def telnet_control_bytes_are_no_command(server):
         equal(client.read_reply(), b"1")
 
 
-@scenario()
+@scenario(quick=True)
 def netcat_lines_are_answered_in_resp(server):
     replies = shell("printf '%s\\n' 'SET a \"tab\\there\"' 'GET a' 'INCR n' 'MGET a none' 'GET none' 'EXISTS a' "
                     f"'STRLEN' | nc -N 127.0.0.1 {server.port}")
@@ -53,7 +53,7 @@ def json_value(expected):
     return lambda reply: json.loads(reply) == expected
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def hello_line_gives_one_line_per_command(server):
     check_conversation(server, "HELLO LINE", [
         ("SET greeting hello", "OK"),
@@ -86,7 +86,7 @@ def hello_line_gives_one_line_per_command(server):
     ])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def hello_line_strings_can_be_pasted_into_commands(server):
     """For each byte value, SET accepts the text that GET prints."""
     with server.connect() as client:
@@ -104,13 +104,13 @@ def hello_line_strings_can_be_pasted_into_commands(server):
         equal(client.call("GET", "b"), b"x\xff y\xff")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def hello_line_comments_and_empty_lines_get_no_reply(server):
     output = run("nc", "-N", "127.0.0.1", server.port, input="HELLO LINE\n# a comment\n\nPING\n")
     equal(output.splitlines()[1:], ["PONG"])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def hello_json_gives_one_json_value_per_command(server):
     check_conversation(server, "HELLO JSON", [
         ("SET greeting \"two words\"", json_value("OK")),
@@ -125,7 +125,7 @@ def hello_json_gives_one_json_value_per_command(server):
     ])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def hello_line_push_messages_begin_with_an_angle_bracket(server):
     with server.connect() as client, server.connect() as other:
         client.send(b"HELLO LINE\nSUBSCRIBE news\n")
@@ -136,7 +136,7 @@ def hello_line_push_messages_begin_with_an_angle_bracket(server):
         check(line.startswith(">") and line.endswith('message news "ship ahoy"'), line)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def help_describes_commands_and_groups(server):
     with server.connect() as client:
         check(len(client.call("HELP")) > 5, "HELP is short")
@@ -148,7 +148,7 @@ def help_describes_commands_and_groups(server):
         contains(client.read_line(), "GET")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def misspelt_command_gets_a_suggestion(server):
     """The suggestion follows the error of Redis."""
     reply = server.call("GTE", "k")

@@ -40,7 +40,7 @@ def is_reported_busy(node):
     return b"is_busy=1" in node.call("INFO", "NODES")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_reply_that_exceeds_the_available_memory_is_refused():
     limit = 700 << 20
     with (
@@ -58,7 +58,7 @@ def a_reply_that_exceeds_the_available_memory_is_refused():
         equal(client.call("SRANDMEMBER", "s", -2), [b"x" * 1000] * 2)
 
 
-@scenario(only_marline=True, options=("--lua-time-limit", 20))
+@scenario(only_marline=True, options=("--lua-time-limit", 20), quick=True)
 def a_long_script_makes_others_busy_and_can_be_killed(server):
     equal(server.call("CONFIG", "GET", "busy-reply-threshold")[1], b"20")
     equal(server.call("FUNCTION", "LOAD", LIBRARY), b"long")
@@ -104,7 +104,7 @@ def clients_wait_for_a_script_until_it_is_stopped_and_undone(server):
         equal(client.call("GET", "k"), None)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def shutdown_nosave_ends_a_long_script():
     with Server(options=("--busy-reply-threshold", 20), data="data") as server, server.connect() as runner:
         equal(runner.call("SET", "k", "before"), "OK")
@@ -202,7 +202,7 @@ def expiry_counts_from_its_own_command_after_a_slow_script(deployment):
     check(expires - 100_000 >= before_ms + took_us // 1000 - 10, "the expiry counts from before the script")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def script_that_exhausts_the_memory_of_lua_is_undone(deployment):
     greedy = "local t, s = {}, ('x'):rep(2 ^ 24) for i = 1, 20 do t[i] = s .. i end"
     text = f"local job = redis.call('LPOP', 'todo') {greedy} return redis.call('RPUSH', 'doing', job)"

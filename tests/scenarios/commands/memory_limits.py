@@ -12,7 +12,7 @@ LRU = ("--maxmemory-policy", "allkeys-lru")
 KEYS = 1000
 
 
-@scenario(options=("--maxmemory", "100mb"), prefix=SMALL_MACHINE)
+@scenario(options=("--maxmemory", "100mb"), prefix=SMALL_MACHINE, quick=True)
 def only_the_first_of_twelve_large_bitmaps_is_created(deployment):
     days = [f"day{number}" for number in range(12)]
     replies = pipeline(deployment.connect(), *(f"SETBIT {day} 840000000 1" for day in days))
@@ -21,7 +21,7 @@ def only_the_first_of_twelve_large_bitmaps_is_created(deployment):
     expect(deployment.connect(), ("KEYS *", [b"day0"]), ("GETBIT day0 840000000", 1), ("DEL day0", 1))
 
 
-@scenario(options=("--maxmemory", "20mb"))
+@scenario(options=("--maxmemory", "20mb"), quick=True)
 def pipelined_commands_that_allocate_much_stop_at_maxmemory(deployment):
     client, size = deployment.connect(), 25_000_000
     for command, reply in (
@@ -91,7 +91,7 @@ def check_nothing_is_evicted(deployment, client):
     equal(info(deployment.leader, "stats")["evicted_keys"], "0", "evicted_keys")
 
 
-@scenario(options=("--maxmemory", "50mb", *LRU))
+@scenario(options=("--maxmemory", "50mb", *LRU), quick=True)
 def memory_of_a_script_evicts_no_key(deployment):
     client = deployment.connect()
     set_small_keys(client)
@@ -99,7 +99,7 @@ def memory_of_a_script_evicts_no_key(deployment):
     check_nothing_is_evicted(deployment, client)
 
 
-@scenario(options=("--maxmemory", "5mb", *LRU))
+@scenario(options=("--maxmemory", "5mb", *LRU), quick=True)
 def buffers_of_the_node_evict_no_key_at_a_small_maxmemory(deployment):
     client = deployment.connect()
     set_small_keys(client)

@@ -56,7 +56,7 @@ def check_keys_remain(client, target, tag="t", error=OWN_TARGET, timeout_ms=30_0
     expect(client, (["RESTORE", one, 0, client.call("DUMP", one), "REPLACE"], "OK"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True, counts_writes=True)
 def migrate_to_any_address_of_the_same_server_keeps_the_keys(deployment):
     client = deployment.connect()
     for node in deployment.nodes:
@@ -68,7 +68,7 @@ def migrate_to_any_address_of_the_same_server_keeps_the_keys(deployment):
     check_keys_remain(client, (LOOPBACK, http_port), error=Error("IOERR"), timeout_ms=50)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def migrate_to_the_same_server_is_recognized_without_further_permissions(server):
     with server.connect() as client:
         expect(client, ("ACL SETUSER mover on >secret ~* +select +restore", "OK"), ("SET k v", "OK"))
@@ -85,7 +85,7 @@ def migrate_to_the_own_balancer_keeps_the_keys_of_every_shard(_server):
                     check_keys_remain(client, (LOOPBACK, target.port), tag)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def migrate_moves_keys_to_another_database_or_another_marline(deployment):
     client = deployment.connect()
     expect(client, ("SET k v", "OK"), (["MIGRATE", LOOPBACK, deployment.front.port, "k", 2, 30_000], "OK"))
@@ -96,7 +96,7 @@ def migrate_moves_keys_to_another_database_or_another_marline(deployment):
         expect(peer, ("GET k", b"v"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def migrate_keeps_a_key_that_another_leader_has_restored_meanwhile(_server):
     with Deployment(True) as nodes, socket.create_server((LOOPBACK, 0)) as listener:
         client, other = nodes.connect(nodes.leader), nodes.connect()

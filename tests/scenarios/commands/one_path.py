@@ -12,7 +12,7 @@ from support.resp import encode
 NOT_IN_SCRIPTS = Error("not allowed from script")
 
 
-@scenario()
+@scenario(quick=True)
 def transaction_mixes_keys_with_commands_about_the_node(deployment):
     client, text = deployment.connect(), "return redis.call('GET', 'k')"
     sha = hashlib.sha1(text.encode()).hexdigest().encode()
@@ -35,7 +35,7 @@ def transaction_mixes_keys_with_commands_about_the_node(deployment):
     expect(client, ("EXEC", None), ("GET n", b"2"))
 
 
-@scenario()
+@scenario(quick=True)
 def script_runs_the_commands_about_the_node_that_redis_allows(deployment):
     client, subscriber = deployment.connect(), deployment.connect(deployment.leader)
     expect(subscriber, ("SUBSCRIBE news", [b"subscribe", b"news", 1]))
@@ -56,7 +56,7 @@ def script_runs_the_commands_about_the_node_that_redis_allows(deployment):
     )
 
 
-@scenario()
+@scenario(quick=True)
 def publish_in_a_script_returns_its_receivers(deployment):
     client, channel, pattern = deployment.connect(), *(deployment.connect(deployment.leader) for _ in range(2))
     expect(channel, ("SUBSCRIBE news", [b"subscribe", b"news", 1]))
@@ -74,7 +74,7 @@ def publish_in_a_script_returns_its_receivers(deployment):
         equal(pattern.read_reply(), [b"pmessage", b"n*", b"news", text])
 
 
-@scenario()
+@scenario(quick=True)
 def script_sees_microseconds_and_its_own_writes(deployment):
     client, start = deployment.connect(), time.time()
     times = [client.call(*script("redis.call('INCR', 'n') return redis.call('TIME')")) for _ in range(10)]
@@ -104,7 +104,7 @@ def send_from_each_origin(client):
     expect(client, (script("return redis.call('INCR', 'scripted')"), 1), ("GET marker", None))
 
 
-@scenario()
+@scenario(quick=True)
 def monitor_shows_commands_of_every_origin(deployment):
     monitor, lines = deployment.connect(deployment.leader), []
     expect(monitor, ("MONITOR", "OK"))
@@ -124,7 +124,7 @@ def monitor_shows_commands_of_every_origin(deployment):
     equal(commands, expected, "(whether from a script, command) in MONITOR")
 
 
-@scenario()
+@scenario(quick=True)
 def slowlog_records_commands_of_every_origin(deployment):
     deployment.configure("slowlog-log-slower-than", 0)
     send_from_each_origin(deployment.connect())
@@ -134,7 +134,7 @@ def slowlog_records_commands_of_every_origin(deployment):
     equal(sum(command[0] == b"EVAL" for command in commands), 1, "entries of EVAL")
 
 
-@scenario()
+@scenario(quick=True)
 def statistics_count_commands_and_errors_of_every_origin(deployment):
     client = deployment.connect()
     expect(client, ("SET text x", "OK"))
@@ -155,7 +155,7 @@ def statistics_count_commands_and_errors_of_every_origin(deployment):
     equal(fields.get("errorstat_WRONGTYPE"), "count=4", "errorstat_WRONGTYPE")
 
 
-@scenario()
+@scenario(quick=True)
 def acl_log_records_denials_of_every_origin(deployment):
     """A denial is logged by the node that detects it: that of the client, or for a script the leader."""
     client = deployment.connect()
@@ -215,12 +215,12 @@ def client_pause_all_delays_reads_of_every_origin(deployment):
     equal([client.read_reply() for client in clients], [b"v", [b"v"], b"v"])
 
 
-@scenario()
+@scenario(quick=True)
 def read_only_scripts_cannot_publish(deployment):
     expect(deployment.connect(), (("EVAL_RO", "return redis.call('PUBLISH', 'news', 'x')", 0), Error("read-only")))
 
 
-@scenario()
+@scenario(quick=True)
 def scripts_return_big_numbers_and_verbatim_strings(server):
     equal(server.call(*script("return {big_number='123456789012345678901234567890'}")), b"1234567890" * 3)
     equal(server.call(*script("return {verbatim_string={format='txt', string='hi'}}")), b"hi")

@@ -14,7 +14,7 @@ from support.server import REDIS, REDIS_8, VALKEY, Server, eventually, free_port
 LOOPBACK = "127.0.0.1"
 
 
-@scenario()
+@scenario(quick=True)
 def cursors_of_large_collections_fit_a_double(server):
     names = [b"%d" % number for number in range(1000, 3000)]
     pairs = [word for name in names for word in (name, name)]
@@ -43,7 +43,7 @@ def writes_that_set_repl_excludes_survive_a_restart_as_in_redis(deployment):
     expect(deployment.connect(), ("GET n", b"1"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def denials_have_the_words_of_redis(server):
     with Server(REDIS, environment=REDIS_8) as redis, redis.connect() as theirs, server.connect() as ours:
         denied = [["SET", "a", 1], ["GET", "b"], ["PUBLISH", "b", 1]]
@@ -53,7 +53,7 @@ def denials_have_the_words_of_redis(server):
             equal(ours.call(*command), theirs.call(*command), command)
 
 
-@scenario(seconds=120)
+@scenario(seconds=120, quick=True)
 def a_command_may_have_more_than_a_million_arguments(deployment):
     client = deployment.connect()
     expect(client, (["RPUSH", "k", "a"], 1), (["LREM", "k", 0, "b"], 0))
@@ -61,7 +61,7 @@ def a_command_may_have_more_than_a_million_arguments(deployment):
     equal(client.read_reply(), Error("WRONGTYPE"))
 
 
-@scenario()
+@scenario(quick=True)
 def a_blocked_consumer_is_created_and_claims_idle_entries(deployment):
     client = deployment.connect()
     pipeline(client, "XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g lost STREAMS s >")
@@ -77,7 +77,7 @@ def a_blocked_consumer_is_created_and_claims_idle_entries(deployment):
     expect(client, ("XPENDING s g", [1, b"1-0", b"1-0", [[b"third", b"1"]]]))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def new_writes_survive_a_restart_from_the_log_and_from_a_snapshot(deployment):
     writes = "XADD s 1 f v,XADD s 2 f v,XADD s 3 f v,XADD s 99999999999999-0 f v,XGROUP CREATE s g 0"
     writes += ",XCFGSET s IDMP-MAXSIZE 5,XREADGROUP GROUP g c STREAMS s >,XREADGROUP GROUP g c STREAMS s 0"
@@ -94,7 +94,7 @@ def new_writes_survive_a_restart_from_the_log_and_from_a_snapshot(deployment):
     expect(deployment.connect(), ("XADD s IDMP p m * f v", b"99999999999999-1"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def waitaof_counts_the_synced_copies(deployment):
     client, others = deployment.connect(), len(deployment.nodes) - 1
     expect(client, ("SET k v", "OK"), (f"WAITAOF 1 {others} 0", [1, others]), ("WAITAOF 1 5 20", [1, others]))
@@ -104,7 +104,7 @@ def waitaof_counts_the_synced_copies(deployment):
     expect(client, (script("return redis.call('WAITAOF', 1, 0, 0)"), [1, 0]))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def waitaof_syncs_a_log_that_is_never_synced_otherwise(server):
     equal(server.call("WAITAOF", 0, 0, 0), [0, 0])
     equal(server.call("WAITAOF", 1, 0, 0), Error("appendonly is disabled"))
@@ -119,7 +119,7 @@ def waitaof_syncs_a_log_that_is_never_synced_otherwise(server):
         check(syncs() != before, "the log was not synced")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def migrate_moves_keys_to_redis_and_back(deployment):
     client = deployment.connect()
     with Server(REDIS, environment=REDIS_8) as other, other.connect() as peer:
@@ -144,7 +144,7 @@ def migrate_moves_keys_to_redis_and_back(deployment):
         expect(client, ("LRANGE l 0 -1", [b"a", b"b"]))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def migrate_keeps_a_key_that_changes_or_is_not_accepted(deployment):
     client, other = deployment.connect(), deployment.connect()
     expect(client, ("MSET k 1 same 1", "OK"))
@@ -160,7 +160,7 @@ def migrate_keeps_a_key_that_changes_or_is_not_accepted(deployment):
     check(all("secret" not in str(node.call("SLOWLOG", "GET", -1)) for node in deployment.nodes), "a password is shown")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def migrate_is_not_repeated_after_the_loss_of_its_leader(_server):
     for through_balancer in (False, True):
         with (
@@ -208,14 +208,14 @@ def rare_cases(server):
         return [*replies, fields, flags, b" watch=2 " in client.call("CLIENT", "INFO")]
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def rare_options_and_counters_equal_those_of_redis(server):
     with Server(REDIS, environment=REDIS_8) as other:
         for ours, theirs in zip(rare_cases(server), rare_cases(other), strict=True):
             equal(ours, theirs)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def client_list_selects_by_capability(server):
     with server.connect() as client, server.connect() as other:
         expect(client, ("CLIENT CAPA redirect", "OK"), ("CLIENT SETNAME w", "OK"))
@@ -223,7 +223,7 @@ def client_list_selects_by_capability(server):
         check(b" name=w " not in other.call("CLIENT", "LIST", "NOT-CAPA", "r"), "NOT-CAPA selects the client")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def hexadecimal_scores_are_logged_in_decimal(deployment):
     client, tail = deployment.connect(), deployment.connect(deployment.leader)
     tail.call("REPL", "TAIL")
@@ -237,7 +237,7 @@ def hexadecimal_scores_are_logged_in_decimal(deployment):
     expect(deployment.connect(), ("ZRANGE z -0x10 (0x3 BYSCORE WITHSCORES", [b"c", b"-10", b"b", b"1.5"]))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def scripts_use_the_server_object_as_in_valkey(server):
     text = "server.call('SET', KEYS[1], 1) return {server == redis, server.pcall('INCR', KEYS[1])}"
     library = "#!lua name=l\nserver.register_function('f', function(keys) return server.call('GET', keys[1]) end)"
@@ -249,7 +249,7 @@ def scripts_use_the_server_object_as_in_valkey(server):
                 equal(client.call("SCRIPT", "SHOW", client.call("SCRIPT", "LOAD", text)), text.encode())
 
 
-@scenario()
+@scenario(quick=True)
 def redis_py_reads_latency_percentiles(server):
     with redis.Redis(port=server.port) as client:
         client.set("k", 1)
@@ -257,7 +257,7 @@ def redis_py_reads_latency_percentiles(server):
         check(0 < percentiles["p50"] <= percentiles["p99"] <= percentiles["p99.9"], percentiles)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def requests_that_only_redis_rejects_keep_working(server):
     expect(
         server.connect(),

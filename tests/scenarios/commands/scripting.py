@@ -15,7 +15,7 @@ from support.resp import ErrorReply
 COMPARE_AND_DELETE = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
 
 
-@scenario()
+@scenario(quick=True)
 def a_script_changes_keys_or_nothing(server):
     """Its commands see the changes before them. What it did before an error stays, as in Redis."""
     with server.connect() as client:
@@ -48,7 +48,7 @@ def a_script_changes_keys_or_nothing(server):
         equal(client.call("KEYS", "*"), [b"k"])
 
 
-@scenario()
+@scenario(quick=True)
 def transactions_may_contain_scripts(server):
     with server.connect() as client:
         hash = client.call("SCRIPT", "LOAD", "return redis.call('INCRBY', KEYS[1], ARGV[1])")
@@ -66,7 +66,7 @@ def transactions_may_contain_scripts(server):
         check(str(unknown).startswith("NOSCRIPT"), unknown)
 
 
-@scenario()
+@scenario(quick=True)
 def scripts_are_known_by_their_hash(server):
     with server.connect() as client, server.connect() as other:
         hash = client.call("SCRIPT", "LOAD", "return ARGV[1]")
@@ -81,7 +81,7 @@ def scripts_are_known_by_their_hash(server):
         subscriber.close()
 
 
-@scenario(only_marline=True, options=("--script-time-limit", 300))
+@scenario(only_marline=True, options=("--script-time-limit", 300), quick=True)
 def a_script_has_the_rights_of_its_user(server):
     """And one that runs for too long is stopped."""
     with server.connect() as admin, server.connect() as client:
@@ -115,7 +115,7 @@ def use_libraries(port):
         equal([limiter.hit(RateLimitItemPerMinute(3), "user") for _ in range(5)], [True] * 3 + [False] * 2)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def libraries_with_scripts_run_on_a_node_and_on_a_cluster(server):
     use_libraries(server.port)
     with Cluster() as cluster, Balancer(cluster.nodes) as balancer:
@@ -151,7 +151,7 @@ def scripts_are_atomic_on_every_node_of_a_cluster(_server):
                 contains(str(node.call("EVAL", "return redis.call('MGET', 'a', 'b', 'c', 'd')", 0)), "non local key")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def replicas_have_the_changes_of_scripts(_server):
     with Cluster() as cluster, cluster.nodes[0].connect() as client:
         text = "for i = 1, 100 do redis.call('SET', 'k' .. i, math.random()) end redis.call('SELECT', 1) redis.call('SET', 'k', 1)"
@@ -160,7 +160,7 @@ def replicas_have_the_changes_of_scripts(_server):
         cluster.wait_until_equal()
 
 
-@scenario()
+@scenario(quick=True)
 def scripts_receive_and_return_the_types_of_resp3(server):
     server.call("SADD", "s", "m")
     server.call("ZADD", "z", 2, "m")
@@ -174,7 +174,7 @@ def scripts_receive_and_return_the_types_of_resp3(server):
         equal(server.call("EVAL", f"redis.setresp(3) return {text}", 0), expected, text)
 
 
-@scenario()
+@scenario(quick=True)
 def a_script_can_check_the_rights_of_its_user(server):
     equal(server.call("ACL", "SETUSER", "app", "on", ">secret", "~a*", "+eval", "+get"), "OK")
     with server.connect() as client:

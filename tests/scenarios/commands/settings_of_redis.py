@@ -21,7 +21,7 @@ def fields(reply):
     return dict(zip(reply[::2], reply[1::2], strict=True))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def new_streams_get_the_configured_limits_for_producers(deployment):
     client = deployment.connect()
     expect(client, ("XADD old 1-1 a b", b"1-1"), ("CONFIG SET stream-idmp-maxsize 500 stream-idmp-duration 900", "OK"))
@@ -35,7 +35,7 @@ def new_streams_get_the_configured_limits_for_producers(deployment):
     equal(found, [(300, 500, 900, 300), (0, 500, 900, 0), (1, 500, 900, 1), (1, 100, 100, 0)])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def approximate_trimming_keeps_as_many_entries_as_redis(server, seed):
     rng = random.Random(seed)
     with peer(REDIS_8) as redis, server.connect() as ours, redis.connect() as theirs:
@@ -48,7 +48,7 @@ def approximate_trimming_keeps_as_many_entries_as_redis(server, seed):
             same(ours, theirs, "XTRIM s MAXLEN ~ 5 LIMIT 120", "XTRIM s MINID ~ 17000", "XTRIM s MAXLEN ~ 0")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def config_get_returns_what_config_set_accepts(server):
     with peer(REDIS_8) as redis, server.connect() as ours, redis.connect() as theirs:
         for name, value in (
@@ -74,7 +74,7 @@ def config_get_returns_what_config_set_accepts(server):
         contains(info(ours)["latency_percentiles_usec_config|get"], ",p99.99=")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def settings_for_users_and_logs_are_obeyed(server):
     with peer(REDIS_8) as redis, server.connect() as ours, redis.connect() as theirs:
         same(ours, theirs, "CONFIG SET acl-pubsub-default allchannels", "ACL SETUSER a on nopass +@all (+get ~x)")
@@ -91,7 +91,7 @@ def settings_for_users_and_logs_are_obeyed(server):
         equal([info(ours)["availability_zone"], info(ours, "latencystats")], ["north", {}])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_file_of_redis_has_quotes_in_rules_and_the_group_of_its_socket(tmp_path):
     config, socket = tmp_path / "redis.conf", tmp_path / "socket"
     group = grp.getgrgid(1 if os.geteuid() == 0 else os.getegid())
@@ -104,7 +104,7 @@ def a_file_of_redis_has_quotes_in_rules_and_the_group_of_its_socket(tmp_path):
         equal(socket.stat().st_gid, group.gr_gid)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def restore_keeps_the_use_of_a_key(server):
     client = server.connect()
     payload = pipeline(client, "SET k v", "DUMP k")[1]
@@ -115,7 +115,7 @@ def restore_keeps_the_use_of_a_key(server):
     expect(client, (("RESTORE", "both", 0, payload, "FREQ", 1, "IDLETIME", 1), Error("syntax")))
 
 
-@scenario()
+@scenario(quick=True)
 def a_message_to_its_publisher_follows_the_reply(deployment):
     client = deployment.connect()
     pipeline(client, "HELLO 3", "SUBSCRIBE c")
@@ -123,7 +123,7 @@ def a_message_to_its_publisher_follows_the_reply(deployment):
     equal([client.read_reply(), list(client.read_reply())], [1, [b"message", b"c", b"m"]])
 
 
-@scenario()
+@scenario(quick=True)
 def tracking_reports_a_target_that_has_quit(server):
     client, target = server.connect(), server.connect()
     number = target.call("CLIENT", "ID")
@@ -133,7 +133,7 @@ def tracking_reports_a_target_that_has_quit(server):
     equal(list(client.read_reply()), [b"tracking-redir-broken", number])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def scripts_may_pass_other_values_than_strings(server):
     with peer(REDIS_8) as redis, server.connect() as ours, redis.connect() as theirs:
         for text in (
@@ -145,7 +145,7 @@ def scripts_may_pass_other_values_than_strings(server):
         expect(ours, (script("rawget(_G, 'redis').call = nil"), Error("readonly")))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def commands_of_absent_families_say_so(server):
     for command, family in (
         ("JSON.GET", "JSON"),
@@ -156,7 +156,7 @@ def commands_of_absent_families_say_so(server):
         equal(server.call(command, "k"), Error("unknown command", f"Marline has no {family}"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def migrate_from_a_node_with_tls_reaches_targets_with_and_without(_server):
     source, encrypted = Server(), Server()
     encrypt(source, encrypted)

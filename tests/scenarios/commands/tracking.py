@@ -65,7 +65,7 @@ def info(client, *names):
     return [int(lines[f"tracking_{name}"]) for name in names]
 
 
-@scenario()
+@scenario(quick=True)
 def a_client_hears_once_that_a_key_has_changed(server):
     """Whatever changes it, also its own commands, in every database."""
     with tracking(server) as client, server.connect() as other:
@@ -91,7 +91,7 @@ def a_client_hears_once_that_a_key_has_changed(server):
         expect_messages(client, [invalidated("k")], "no database has keys of its own")
 
 
-@scenario()
+@scenario(quick=True)
 def expired_and_evicted_keys_and_flushed_databases_are_invalidated(server):
     with tracking(server) as client, server.connect() as other:
         other.call("SET", "k", 1, "PX", 3000)
@@ -118,7 +118,7 @@ def expired_and_evicted_keys_and_flushed_databases_are_invalidated(server):
         other.call("CONFIG", "SET", "maxmemory", 0)
 
 
-@scenario()
+@scenario(quick=True)
 def tracking_that_a_transaction_enables_covers_its_later_reads(server):
     with server.connect() as client, server.connect() as other:
         client.call("HELLO", 3)
@@ -128,7 +128,7 @@ def tracking_that_a_transaction_enables_covers_its_later_reads(server):
         expect_messages(client, [invalidated("after")])
 
 
-@scenario()
+@scenario(quick=True)
 def messages_follow_the_reply_of_a_transaction_or_script(server):
     with tracking(server) as client, server.connect() as other:
         equal(list(client.pipeline([["MULTI"], ["GET", "k"], ["SET", "k", 1], ["GET", "other"], ["EXEC"]]))[-1], [None, "OK", None])
@@ -149,7 +149,7 @@ def messages_follow_the_reply_of_a_transaction_or_script(server):
         expect_messages(client, [invalidated("k")])
 
 
-@scenario()
+@scenario(quick=True)
 def clients_choose_keys_with_optin_and_optout(server):
     with tracking(server, "OPTIN") as client, server.connect() as other:
         def is_tracked(*commands):
@@ -172,7 +172,7 @@ def clients_choose_keys_with_optin_and_optout(server):
         equal([is_tracked(get), is_tracked(no, get), is_tracked(get)], [True, False, True])
 
 
-@scenario()
+@scenario(quick=True)
 def with_bcast_a_client_hears_of_all_keys_with_its_prefixes(server):
     with tracking(server, "BCAST", "PREFIX", "b", "PREFIX", "a") as client, tracking(server, "BCAST") as all_keys, \
             server.connect() as other:
@@ -187,7 +187,7 @@ def with_bcast_a_client_hears_of_all_keys_with_its_prefixes(server):
         equal([client.call("CLIENT", "TRACKING", "OFF"), info(other, "clients", "total_prefixes")], ["OK", [1, 1]])
 
 
-@scenario()
+@scenario(quick=True)
 def with_noloop_a_client_does_not_hear_of_its_own_changes(server):
     with tracking(server, "NOLOOP") as client, tracking(server, "NOLOOP", "BCAST") as broadcast, server.connect() as other:
         equal([client.call("GET", "k"), client.call("SET", "k", 1), read_messages(client)], [None, "OK", []])
@@ -197,7 +197,7 @@ def with_noloop_a_client_does_not_hear_of_its_own_changes(server):
         equal([broadcast.call("SET", "k", 1), read_messages(broadcast)], ["OK", []])
 
 
-@scenario()
+@scenario(quick=True)
 def messages_can_be_redirected_to_a_subscriber(server):
     """For RESP2; if that client is gone, one with RESP3 is informed."""
     def message(key):
@@ -224,7 +224,7 @@ def messages_can_be_redirected_to_a_subscriber(server):
         equal(client.call("CLIENT", "TRACKINGINFO")[0], (b"flags", [b"on", b"broken_redirect"]))
 
 
-@scenario()
+@scenario(quick=True)
 def the_number_of_tracked_keys_is_limited(server):
     """A client removes what the server forgets."""
     with tracking(server) as client, server.connect() as other:
@@ -241,7 +241,7 @@ def the_number_of_tracked_keys_is_limited(server):
         equal({keys[0] for _, keys in messages_before_ping(client)}, names - gone)
 
 
-@scenario()
+@scenario(quick=True)
 def tracking_ends_with_reset_and_pauses_with_resp2(server):
     with tracking(server) as client, server.connect() as other:
         def messages():
@@ -259,7 +259,7 @@ def tracking_ends_with_reset_and_pauses_with_resp2(server):
         equal([messages(), client.call("CLIENT", "GETREDIR"), info(other, "clients")], [[], -1, [0]])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_client_gets_no_names_of_keys_that_it_may_not_read(server):
     with server.connect() as client, server.connect() as other:
         rules = "on", ">secret", "+@all", "~own:*", "%W~written:*"
@@ -270,7 +270,7 @@ def a_client_gets_no_names_of_keys_that_it_may_not_read(server):
         expect_messages(client, [invalidated("own:a")])
 
 
-@scenario()
+@scenario(quick=True)
 def redis_py_uses_its_cache(server):
     with redis.Redis(port=server.port, protocol=3, cache_config=CacheConfig()) as client, server.connect() as other:
         client.set("k", "1")

@@ -21,7 +21,7 @@ SYNC_MS = 400
 BULLMQ_JOBS = 40
 
 
-@scenario()
+@scenario(quick=True)
 def script_without_flags_continues_at_maxmemory_after_its_first_write(deployment):
     client = deployment.connect()
     expect(client, ("RPUSH todo a b c", 3), ("SET k old", "OK"))
@@ -45,7 +45,7 @@ def script_without_flags_continues_at_maxmemory_after_its_first_write(deployment
     )
 
 
-@scenario()
+@scenario(quick=True)
 def flags_decide_whether_a_script_starts_at_maxmemory(deployment):
     client = deployment.connect()
     expect(
@@ -79,7 +79,7 @@ def flags_decide_whether_a_script_starts_at_maxmemory(deployment):
     )
 
 
-@scenario()
+@scenario(quick=True)
 def flags_decide_whether_a_function_starts_at_maxmemory(deployment):
     functions = {
         "move": (MOVE_JOB, ""),
@@ -111,7 +111,7 @@ def flags_decide_whether_a_function_starts_at_maxmemory(deployment):
     )
 
 
-@scenario()
+@scenario(quick=True)
 def transaction_is_whole_or_absent_at_maxmemory(deployment):
     client, growing, shrinking, scripted = (deployment.connect() for _ in range(4))
     expect(client, ("RPUSH todo a b c d", 4))
@@ -129,7 +129,7 @@ def transaction_is_whole_or_absent_at_maxmemory(deployment):
     expect(client, ("LRANGE todo 0 -1", [b"c", b"d"]), ("LRANGE doing 0 -1", [b"b"]))
 
 
-@scenario(options=("--maxmemory", "20mb"))
+@scenario(options=("--maxmemory", "20mb"), quick=True)
 def unit_that_exceeds_maxmemory_is_completed(deployment):
     client, size = deployment.connect(), 25_000_000
     expect(client, ("RPUSH todo a b c", 3))
@@ -141,7 +141,7 @@ def unit_that_exceeds_maxmemory_is_completed(deployment):
         expect(client, (script(text), count), ("SET k v", OOM), ("DEL large", 1))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def units_are_whole_or_absent_on_a_full_disk(deployment):
     """Each unit moves a job and stores its result. The results grow until the rest of the log is too short."""
     client, jobs, done = deployment.connect(), [b"%d" % number for number in range(20)], []
@@ -199,13 +199,13 @@ def run_bullmq(deployment, limit, lift):
         return f"{len(lines('error'))} errors, {len(lines('executed'))} executions"
 
 
-@scenario()
+@scenario(quick=True, counts_writes=True)
 def bullmq_loses_no_job_at_maxmemory(deployment):
     limit, lift = (lambda size=size: deployment.configure("maxmemory", size) for size in (1, 0))
     return run_bullmq(deployment, limit, lift)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def bullmq_loses_no_job_on_a_full_disk(deployment):
     return run_bullmq(deployment, deployment.fill_disks, deployment.free_disks)
 

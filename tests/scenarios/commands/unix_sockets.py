@@ -8,7 +8,7 @@ from support.harness import check, contains, equal, run, scenario
 from support.server import Server, eventually, marline_binary
 
 
-@scenario(only_marline=True, options=["--unix-socket", "marline.sock", "--unix-socket-perm", "700"])
+@scenario(only_marline=True, options=["--unix-socket", "marline.sock", "--unix-socket-perm", "700"], quick=True)
 def clients_connect_through_a_unix_socket(server):
     """redis-cli, redis-py and marline cli; CLIENT LIST and MONITOR show the path as Redis does."""
     path = server.home / "marline.sock"
@@ -30,7 +30,7 @@ def clients_connect_through_a_unix_socket(server):
         equal(client.client_kill_filter(addr="marline.sock:0", skipme=False), 2, "killed")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_unix_socket_is_removed_at_exit_and_replaced_after_a_crash(_server):
     """A socket in use stops the start of a second node, with the reason."""
     with Server(options=["--unix-socket", "marline.sock"]) as first:

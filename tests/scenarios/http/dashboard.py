@@ -85,7 +85,7 @@ def page_shows_a_cluster_and_its_jobs():
             worker.process.terminate()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_worker_without_tasks_is_a_consumer(server):
     """The page lists it by that."""
     consumers = ["XINFO", "CONSUMERS", "marline:tasks:{cat}", "workers"]

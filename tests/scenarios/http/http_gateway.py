@@ -19,7 +19,7 @@ def path_of(key):
     return f"/v1/kv/{quote(key, safe='')}"
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def keys_over_http(server):
     """Any bytes in keys and values, conditions, expiry, JSON, and lists of keys and commands."""
     client = Client(server)
@@ -54,7 +54,7 @@ def keys_over_http(server):
     equal(client.json("GET", "/v1/p:1")[1]["value"], "2")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def large_values_over_http(server):
     """A client that waits for `100 Continue`, chunks, and a value beyond the limit."""
     (server.home / "value").write_bytes(b"0123456789" * 2_000_000)
@@ -69,7 +69,7 @@ def large_values_over_http(server):
     contains(done.stdout, "413")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def documented_http_requests(server):
     """The commands of docs/http.md and their output."""
     page = (ROOT / "docs/http.md").read_text().replace(":8101", f":{server.port + 100}")
@@ -80,7 +80,7 @@ def documented_http_requests(server):
         equal(run("sh", "-c", line.replace("curl", "curl -sS", 1)).strip(), output.strip(), line)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def malformed_http_requests_get_a_status(server):
     """And the next request of another client is answered. All requests before the malformed one are."""
     host = b"Host: localhost\r\n"
@@ -107,7 +107,7 @@ def malformed_http_requests_get_a_status(server):
     equal(server.call("GET", "a"), None)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def users_have_the_same_rights_over_http(server):
     """Basic authentication and tokens; one connection with several users, as proxies have."""
     secret = secret_file(server, "keys", "id HS256 issuer a-secret-with-more-than-32-characters\n")
@@ -142,7 +142,7 @@ def users_have_the_same_rights_over_http(server):
         equal(admin.call("ACL", "SETUSER", "default", "on"), "OK")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def http_over_tls(server):
     """curl with the certificate of the authority."""
     server.terminate()
@@ -222,7 +222,7 @@ def commands_are_repeated(server):
         equal(Client(server).json("POST", path, body)[0], 400)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def http_port_is_optional(server):
     """A taken default port is only a warning, a chosen one an error; 0 disables HTTP."""
     with socket.create_server((server.host, free_port() + 100)) as taken:

@@ -26,7 +26,7 @@ def watch(client, *lines):
     return client.connection.getresponse()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def each_http_request_starts_from_a_fresh_state(server):
     """Database, transaction, watches, modes and name end with the request."""
     client = Client(server)
@@ -44,7 +44,7 @@ def each_http_request_starts_from_a_fresh_state(server):
         equal(replies, ["OK", "QUEUED", [0]])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def the_reset_after_an_http_request_needs_no_permission(server):
     """The user may not run UNWATCH, DISCARD or SELECT 0."""
     set_user(server, "app on >password ~* +@all -unwatch -discard -select +select|1")
@@ -69,7 +69,7 @@ def each_round_of_a_watch_is_a_request_of_its_own(server):
     check(any(response.readline() == b"" for _ in range(30)), "the response continues for a disabled user")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def an_http_request_never_runs_with_the_login_of_another(server):
     """All sequences of a valid login and two further requests on one connection."""
     statuses = {APP: 200, None: 401, "Negotiate x": 401, "Basic !": 401, basic("app", "wrong"): 401}
@@ -89,7 +89,7 @@ def an_http_request_never_runs_with_the_login_of_another(server):
             set_user(admin, "default on")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def an_old_password_fails_on_kept_http_connections(server):
     """At the node, and at the balancer, which keeps connections to the node."""
     equal(server.call("SET", "k", "v"), "OK")
@@ -102,7 +102,7 @@ def an_old_password_fails_on_kept_http_connections(server):
                 equal(client.send("GET", "/v1/kv/k")[0], status)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def read_only_http_requests_change_nothing(server):
     """Every command with the flag `write`, and those that change something without it."""
     client, query = Client(server), "?readonly=true"
@@ -136,7 +136,7 @@ def read_only_http_requests_change_nothing(server):
     equal(commands(client, "SQL SELECT 1 AS into_it", "TABLE LIST", "TABLE SCHEMA keys", query=query)[0], 200)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def watches_on_another_node_end_with_the_http_request():
     """A follower's watches are kept by the leader."""
     with Cluster() as cluster:
@@ -147,7 +147,7 @@ def watches_on_another_node_end_with_the_http_request():
             equal(commands(client, "WATCH k", "MULTI", "SET k 2", "EXEC"), (200, ["OK", "OK", "QUEUED", ["OK"]]))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def json_values_are_stored_as_sent(server):
     """Numbers keep their digits, and objects their order."""
     client = Client(server)

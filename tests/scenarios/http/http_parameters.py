@@ -23,7 +23,7 @@ def status(client):
     return int(client.recv(1 << 16).split()[1])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def an_expiry_is_obeyed_or_rejected_under_any_name(server):
     client = Client(server)
     for query, fields, expected in [
@@ -48,7 +48,7 @@ def an_expiry_is_obeyed_or_rejected_under_any_name(server):
             equal((code == 400, 600 if ttl > 500 else ttl), (expected == -2, expected), f"{method} {query} {fields}")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_request_selects_its_database(server):
     client = Client(server)
     equal(client.send("PUT", "/v1/kv/k?db=2", "two", If_None_Match="*")[0], 204)
@@ -63,7 +63,7 @@ def a_request_selects_its_database(server):
     equal(client.send("GET", "/v1/kv/k?db=2")[1], b"two")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_long_body_is_read_only_with_valid_credentials(server):
     equal(server.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all"), "OK")
     right, wrong = (f"Authorization: {basic('app', word)}" for word in ("secret", "wrong"))
@@ -89,7 +89,7 @@ def a_long_body_is_read_only_with_valid_credentials(server):
         equal(admin.call("ACL", "SETUSER", "default", "nopass"), "OK")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_body_is_limited_like_the_input_of_other_clients(server):
     equal(server.call("CONFIG", "SET", "client-query-buffer-limit", "10mb", "maxmemory-clients", "6mb"), "OK")
     with head(server, 11 << 20) as client:
@@ -102,7 +102,7 @@ def a_body_is_limited_like_the_input_of_other_clients(server):
         other.sendall(bytes(1 << 20))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def the_balancer_lists_its_nodes_only_under_known_names(server):
     def get(path, host):
         with socket.create_connection(("127.0.0.1", balancer.port), timeout=20) as client:

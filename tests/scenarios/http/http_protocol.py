@@ -10,7 +10,7 @@ from support.server import Connection, Server
 HOST = b"Host: localhost\r\n"
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def conditions_are_evaluated_as_rfc_9110_demands(server):
     """Strong and weak comparison, the order of the conditions, and missing keys."""
     client = Client(server)
@@ -35,7 +35,7 @@ def conditions_are_evaluated_as_rfc_9110_demands(server):
     contains(exchange(server, b"GET /v1/kv/k HTTP/1.1\r\n" + HOST + lines + b"\r\n"), b"HTTP/1.1 304 ")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def messages_are_framed_as_rfc_9112_demands(server):
     """At a node and through the balancer."""
     equal(server.call("SET", "k", "v"), "OK")
@@ -73,7 +73,7 @@ def first_bytes(port, request):
         return client.read_bytes(12)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def the_main_port_answers_http(server):
     """With the checks of the gateway, and without changing what commands do."""
     with Balancer([server]) as balancer:
@@ -100,7 +100,7 @@ def the_main_port_answers_http(server):
         equal(admin.call("ACL", "SETUSER", "default", "on"), "OK")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def http_on_the_main_port_follows_the_options(server):
     """A balancer without it does not hand HTTP to the main port of a node either."""
     for options, expected in [
@@ -118,7 +118,7 @@ def http_on_the_main_port_follows_the_options(server):
             equal(first_bytes(balancer.port, request), expected, options)
 
 
-@scenario(only_marline=True, options=("--announce", "db1:8001"))
+@scenario(only_marline=True, options=("--announce", "db1:8001"), quick=True)
 def a_standalone_node_answers_to_its_announced_name(server):
     equal(server.call("SET", "k", "v"), "OK")
     for host, status in ((b"db1", 200), (b"db2", 421)):

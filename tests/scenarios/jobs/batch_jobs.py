@@ -54,7 +54,7 @@ def words_in_a_directory_are_counted_like_sort_and_uniq(_server):
             equal(cluster.nodes[1].call("GET", f"words:{word}"), number.encode(), word)
 
 
-@scenario(only_marline=True, seconds=90)
+@scenario(only_marline=True, seconds=90, counts_writes=True)
 def killed_workers_and_leaders_change_no_result(_server):
     """One worker is killed, one is stopped and continues after its tasks were taken over, and the leader is killed."""
     files = {f"{number:03}": f"{number}\n" * 50 for number in range(60)}
@@ -200,7 +200,7 @@ def programs_end_with_a_killed_worker(server):
         process.communicate()
 
 
-@scenario(only_marline=True, seconds=60)
+@scenario(only_marline=True, seconds=60, quick=True)
 def stdin_keys_and_streams_are_inputs(server):
     with Worker([server], "cat", "cat") as _:
         lines = "".join(f"{number} {'x' * (number % 90)}\n" for number in range(30_000))
@@ -246,7 +246,7 @@ def the_second_signal_ends_running_programs(server):
             process.communicate()
 
 
-@scenario(only_marline=True, seconds=60)
+@scenario(only_marline=True, seconds=60, quick=True)
 def examples_in_the_documentation_have_the_output_that_it_shows(server):
     """The blocks of shell commands in docs/processing.md, in their order. Programs in the background continue until the end."""
     text = (ROOT / "docs/processing.md").read_text()
@@ -270,7 +270,7 @@ def kill_group(group):
         os.killpg(group, signal.SIGKILL)
 
 
-@scenario(only_marline=True, seconds=60)
+@scenario(only_marline=True, seconds=60, quick=True)
 def workers_and_jobs_authenticate(server):
     """With the rights that docs/processing.md recommends."""
     rule = re.search("ACL SETUSER (.*)", (ROOT / "docs/processing.md").read_text())[1]

@@ -41,7 +41,7 @@ def running(function):
     check(not failures, f"the other thread has failed: {failures}")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def a_rotated_file_is_fed_exactly_once(server):
     """The file is renamed, or copied and truncated, while lines are added; the tool is killed again and again."""
     path = server.home / "app.log"
@@ -110,7 +110,7 @@ def feed_continues_after_rotations_while_it_was_stopped(server):
     equal(entries(server, "{a}log"), [{b"line": b"%d" % number, b"from": b"web"} for number in range(1, 7)])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def lines_of_many_connections_survive_a_restart_of_the_server(_server):
     """Each client receives the number of its lines when all of them are stored."""
     port, clients, count = free_port(), 20, 500
@@ -141,7 +141,7 @@ def lines_of_many_connections_survive_a_restart_of_the_server(_server):
         equal(server.call("KEYS", "marline:*"), [], "keys that remain")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def feed_reports_long_lines_and_other_errors(server):
     def feed(text, *args):
         command = [marline_binary(), "feed", "-h", server.address, *args]
@@ -174,7 +174,7 @@ def windows_of(server, stream):
     return results
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def each_window_has_one_result_if_workers_and_a_leader_are_killed(_server):
     """A window counts its lines, while lines are added, and workers and a node are killed or stopped for some time."""
     with Cluster() as cluster:
@@ -215,7 +215,7 @@ def each_window_has_one_result_if_workers_and_a_leader_are_killed(_server):
             workers[2].stop()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def a_failed_window_is_repeated_and_late_entries_are_not_lost(server):
     marker = server.home / "repaired"
     for entry in ("1000-1", "1999-1", "5000-1"):
@@ -235,7 +235,7 @@ def a_failed_window_is_repeated_and_late_entries_are_not_lost(server):
         contains(worker.messages, "the windows of copy have 1 s")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def workers_share_a_stream_and_repeat_the_lines_of_a_killed_one(server):
     """Every line is processed at least once, and only those of the killed worker twice."""
     results, count = server.home / "results", 2000
@@ -273,7 +273,7 @@ def workers_share_a_stream_and_repeat_the_lines_of_a_killed_one(server):
         check(len(found()) < count + 1000, f"{len(found()) - count} lines were repeated")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_program_that_fails_receives_its_lines_again(server):
     """Its output is appended to another stream."""
     script = 'while read -r line; do echo "got $line"; [ "$line" != bad ] || [ -e repaired ] || exit 3; done'
@@ -335,7 +335,7 @@ def documented_commands_count_the_requests_of_a_web_server(server):
         eventually(lambda: server.call("XLEN", "errors") == log.counts[500], "the numbers of errors differ")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def documented_program_stores_rows_in_postgresql_once(server):
     """Its worker is killed when it has stored rows and the window is not acknowledged."""
     with postgresql() as database:

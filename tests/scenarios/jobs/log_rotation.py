@@ -73,7 +73,7 @@ def feeding(logs):
         yield [stack.enter_context(log.feed()) for log in logs]
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def late_lines_of_a_quiet_log_are_fed_and_other_logs_are_not(server):
     """The program writes to its old file after the rotation, and another process has a log with a similar name."""
     logs = [Log(server, style) for style in STYLES]
@@ -108,7 +108,7 @@ def rotated_and_compressed_files_are_fed_after_a_pause(server):
         each(logs, Log.check)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def a_log_that_its_program_has_compressed_is_not_repeated(server):
     """Unlike logrotate, logging libraries give the compressed file the current time."""
     log = Log(server, "create")

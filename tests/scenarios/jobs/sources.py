@@ -38,7 +38,7 @@ def exit_code(server, line, **environment):
         return process.wait(patience(60))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_postgresql_table_is_summed_in_parts(server):
     """Its texts have line ends and quotes. An export that fails in the middle gives no result."""
     count, result = 25_000, server.home / "total.txt"
@@ -52,7 +52,7 @@ def a_postgresql_table_is_summed_in_parts(server):
         equal(result.read_text(), f"{count * (count + 1) // 2}\n")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def new_rows_of_postgresql_are_fed_once(_server):
     """A transaction commits after a later one, and the program and the node are killed."""
     program = recipe(ROWS, "bash")
@@ -99,7 +99,7 @@ def mosquitto(home):
         yield port, log.read_text
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def mqtt_messages_are_fed_once_and_counted(_server):
     """Messages are published while the tool, the node, and then the subscriber are dead."""
     with Server(data="data") as server, mosquitto(server.home) as (port, broker_log):

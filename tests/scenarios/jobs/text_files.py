@@ -81,7 +81,7 @@ def the_files_of_a_node_are_read_in_every_form(_server):
             server.close()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def nodes_and_the_balancer_agree_on_secrets_in_different_forms(_server):
     cluster = Cluster(secret=SECRET)
     for node, form in zip(cluster.nodes, ("mark", "powershell", "crlf"), strict=True):
@@ -94,7 +94,7 @@ def nodes_and_the_balancer_agree_on_secrets_in_different_forms(_server):
             eventually(lambda: b"user=balancer" in node.call("CLIENT", "LIST"), "the balancer has not logged in")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def a_file_in_a_legacy_code_page_is_rejected_with_its_line(server):
     path = save(server.home / "marline.conf", "port 1\ndata café\n".encode("cp1252"))
     done = subprocess.run([server.binary, "--config", path, "--check-config"], capture_output=True, text=True)
@@ -102,7 +102,7 @@ def a_file_in_a_legacy_code_page_is_rejected_with_its_line(server):
     contains(done.stderr, "marline.conf: line 2 is neither UTF-8 nor UTF-16")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def scripts_and_json_bodies_are_read_in_every_form(server):
     def post(path, body):
         connection = http.client.HTTPConnection(server.host, server.port + 100)
@@ -132,7 +132,7 @@ def scripts_and_json_bodies_are_read_in_every_form(server):
     equal(server.call("GET", "exact"), b"\xef\xbb\xbfa\r\n")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def map_decodes_files_and_stdin(server):
     """A compressed file has two parts, and is also recognised without its extension."""
     text = "".join(f"{number}\tZoë {number}\n" for number in range(300))
@@ -150,7 +150,7 @@ def map_decodes_files_and_stdin(server):
         equal(output.encode(), inputs["crlf"])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def map_names_damaged_files_and_archives(server):
     noise = random.randbytes(20_000).hex().encode()
     damaged = {}
@@ -172,7 +172,7 @@ def map_names_damaged_files_and_archives(server):
         contains(messages, "download: an archive")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def map_warns_of_hidden_files_legacy_encodings_and_keys_without_values(server):
     files = {"a.csv": b"a,1\n", "_SUCCESS": b"", "latin.txt": b"M\xfcller\t1\n"}
     with directory(files) as path, Worker([server], "cat", "cat"):
@@ -182,7 +182,7 @@ def map_warns_of_hidden_files_legacy_encodings_and_keys_without_values(server):
         equal(server.call("MGET", "n:a,1", b"n:M\xfcller"), [b"", b"1"])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def map_stores_keys_without_marks_and_line_ends(server):
     """Also if the file changes its line ends, or the program prints CRLF."""
     files = {"windows.tsv": FORMS["mark"]("a\t1\r\nb\t2\r\n\r\n"), "mixed.tsv": "c\t3\nd\t4\r\n  \n"}
@@ -194,7 +194,7 @@ def map_stores_keys_without_marks_and_line_ends(server):
             equal(server.call("MGET", *keys), [b"1", b"2", b"3", b"4"])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def map_repeats_a_csv_header_for_each_task(server):
     """Python's reader finds each row once, although the fields have line ends."""
     rows = [(str(number), f'first\n"{number}";\nthird') for number in range(12)]
@@ -219,7 +219,7 @@ def map_repeats_a_csv_header_for_each_task(server):
             contains(finish(start([server], "rows", *options), code=2)[1], "--header")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def each_entry_and_file_is_in_exactly_one_task(server):
     """Streams with the lowest and highest ids and entries of several lines; a directory with symbolic links."""
     highest = 2**64 - 1
@@ -242,7 +242,7 @@ def each_entry_and_file_is_in_exactly_one_task(server):
             equal(finish(start([server], "join", "--input", path))[0], "a \n")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def feed_decodes_stdin_connections_and_files(server):
     text, port = "abc\nZoë \u010a\n\nlast\n", free_port()
     expected = text.encode().splitlines()

@@ -37,7 +37,7 @@ def wait_for_master(replica):
     eventually(lambda: info(replica).get("master_link_status") == "up", "the replica has no master", 30)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def replace_deletes_nothing_after_a_wrong_address(server):
     hosted = peer(REDIS_8, "--rename-command", "PSYNC", "", "--rename-command", "SYNC", "")
     with peer(REDIS_8) as redis, peer(VALKEY) as empty, hosted, Server() as new:
@@ -90,7 +90,7 @@ def follow_after_a_rehearsal_requires_replace(server):
         compare(server, source)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def replace_and_verify_cover_function_libraries(server):
     with peer(REDIS_8) as source:
         fill(source)
@@ -175,7 +175,7 @@ def import_of_a_cluster_fails_if_one_master_is_restarted_or_has_a_replica(server
         equal(content(server), {(0, key): (b"1", -1) for key in (b"{a}", b"{b}")})
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def export_fails_if_a_replica_replaces_its_target(server):
     fill(server)
     with peer(REDIS_8) as master, peer(REDIS_8) as replica:
@@ -224,7 +224,7 @@ def export_keeps_its_target_if_the_source_loses_its_data():
             equal(content(target), expected)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def export_copies_all_keys_again_after_a_flush_of_its_target(server):
     """Its summary counts each key once."""
     fill(server)
@@ -288,7 +288,7 @@ def a_terminated_import_restores_the_expiries(server):
         compare(server, source)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def users_with_few_permissions_can_copy(server):
     """Those that the manual lists for an export, and a user that may only write."""
     reads = "+@read +select +function|dump +cluster|map +repl|status +repl|tail +sentinel|myid"
@@ -314,7 +314,7 @@ def ctrl_c_ends_a_verification(server):
         compare(server, source)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def an_append_only_file_is_refused_with_advice(server):
     for environment in (DEBIAN, VALKEY):
         with peer(environment) as source, source.connect() as redis:
@@ -331,7 +331,7 @@ def an_append_only_file_is_refused_with_advice(server):
             equal(server.call("GETDEL", "a"), b"1")
 
 
-@scenario(only_marline=True, seconds=240)
+@scenario(only_marline=True, seconds=240, quick=True)
 def producers_of_a_large_stream_are_exported(server):
     """In one command and in parts. A target without producers causes a warning."""
     message = ("XADD", "s", "IDMP", "producer", "message", "*", "a", "b")
@@ -347,7 +347,7 @@ def producers_of_a_large_stream_are_exported(server):
         contains(tool("export", server.address, url(target)), "the producers are left out")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def limits_of_a_format_and_other_defaults_of_streams_are_reported():
     with Server(data="data") as server:
         report_limits(server)

@@ -101,7 +101,7 @@ def redis_cli_saves_an_rdb_file(deployment):
     expect(deployment.connect(), ("SYNC", refused), ("REPLCONF listening-port 1", refused))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def sync_is_a_snapshot_and_ends_with_its_client(server):
     """The client reads slowly while keys change. Another one that leaves early does not block the next one."""
     values = {f"key:{number}": random.randbytes(100_000) for number in range(200)}
@@ -141,7 +141,7 @@ def check_idempotent(server):
         equal(len(client.call("XINFO", "CONSUMERS", "s", "g")), 1, "consumers")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def idempotent_producers_and_released_entries_move_to_redis_and_back(tmp_path):
     with Server(data=tmp_path / "data") as server:
         move_idempotent(server)
@@ -203,13 +203,13 @@ def export_with_faults(targets):
         compare(targets[0], cluster.nodes[0])
 
 
-@scenario(only_marline=True, seconds=200 + 30 * FAULTS)
+@scenario(only_marline=True, seconds=200 + 30 * FAULTS, counts_writes=True)
 def random_writes_are_exported_to_redis_despite_faults():
     with peer(REDIS_8) as target:
         export_with_faults([target])
 
 
-@scenario(only_marline=True, seconds=200 + 30 * FAULTS)
+@scenario(only_marline=True, seconds=200 + 30 * FAULTS, counts_writes=True)
 def random_writes_are_exported_to_valkey_despite_faults():
     with peer(VALKEY) as target:
         export_with_faults([target])
@@ -243,7 +243,7 @@ def export_fills_a_target_again_that_restarts_without_data(server):
         compare(target, server)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def export_changes_a_used_target_only_with_replace_and_fails_on_errors(server):
     with peer(DEBIAN) as target, target.connect() as redis, server.connect() as marline:
         pipeline(marline, "SET key new")
@@ -298,7 +298,7 @@ def collections_above_the_limit_of_a_request_are_copied_in_parts():
                 check(content(target) == expected, "the export differs")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def cli_selects_a_database_and_lists_keys(server):
     """-n, -u and --scan, as redis-cli has them."""
     with server.connect() as marline:

@@ -70,12 +70,12 @@ def import_with_faults(environment):
         compare(cluster.nodes[0], source)
 
 
-@scenario(only_marline=True, seconds=200 + 20 * FAULTS)
+@scenario(only_marline=True, seconds=200 + 20 * FAULTS, counts_writes=True)
 def random_writes_of_redis_are_imported_despite_faults():
     import_with_faults(REDIS_8)
 
 
-@scenario(only_marline=True, seconds=200 + 20 * FAULTS)
+@scenario(only_marline=True, seconds=200 + 20 * FAULTS, counts_writes=True)
 def random_writes_of_valkey_are_imported_despite_faults():
     import_with_faults(VALKEY)
 
@@ -119,7 +119,7 @@ def expiries_that_change_while_the_import_is_late_are_exact(server):
             compare(server, source)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, counts_writes=True)
 def a_write_whose_reply_is_lost_takes_effect_once(server):
     """Its keys are copied again, and those that have received their elements meanwhile."""
     with peer(REDIS_8) as source, source.connect() as redis, Tunnel(server) as tunnel:
@@ -167,7 +167,7 @@ def import_fails_if_its_target_restarts_without_data(server):
             contains(running.interrupt(1), "the target has lost keys")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def verify_names_each_key_that_differs(server):
     with peer(VALKEY) as source, source.connect() as redis, server.connect() as marline:
         pipeline(redis, "RPUSH value a", "SET missing 1", "SET expiry 1", "SET same 1")
@@ -184,7 +184,7 @@ def verify_names_each_key_that_differs(server):
         compare(server, source)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def empty_collections_in_a_dump_are_left_out(server):
     """Old versions of Redis have written them, and later ones load such a file."""
     dump = server.home / "empty.rdb"

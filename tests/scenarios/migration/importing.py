@@ -39,7 +39,7 @@ def check_strings(server, redis, strings):
             equal(marline.call("PEXPIRETIME", name), redis.call("PEXPIRETIME", name), f"expiry of {name!r}")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def import_restores_strings_and_functions(server):
     """RDB files with and without compression and with the metadata of LRU and LFU eviction."""
     with Server(REDIS) as source, source.connect() as redis:
@@ -88,7 +88,7 @@ def import_reads_the_output_of_redis_cli(server):
         contains(run_import(server, dump), f"imported: {len(strings)}, ")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def import_reads_dumps_of_valkey(server):
     """The recorded dump of Valkey 9 has two strings, one of them with an expiry, values of other types, and a hash with an expiring field."""
     equal(run_import(server, GOLDEN / "valkey-9.rdb"), SUMMARY.format(8, 0, 0, 0))
@@ -97,7 +97,7 @@ def import_reads_dumps_of_valkey(server):
         equal(marline.call("PEXPIRETIME", "b"), 4_000_000_000_000)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def import_of_a_damaged_file_sets_no_key(server):
     """Truncated, changed, or followed by other bytes."""
     with Server(REDIS) as source, source.connect() as redis, server.connect() as marline:

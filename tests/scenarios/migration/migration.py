@@ -153,7 +153,7 @@ def configure(server, **settings):
         equal(server.call("CONFIG", "SET", name.replace("_", "-"), value), "OK")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def import_from_a_running_server_copies_all_types_and_databases(server):
     """Both forms of the transfer: from a file of known length, and without a disk."""
     with Server(REDIS) as source:
@@ -265,7 +265,7 @@ def import_fails_if_its_source_is_killed_during_the_snapshot(server):
         contains(output(server), "The import is incomplete")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def import_reports_commands_that_the_target_rejects(server):
     """One message for each command, their number, and exit code 1."""
     with Server(REDIS) as source, source.connect() as redis:
@@ -284,7 +284,7 @@ def import_reports_commands_that_the_target_rejects(server):
         equal(server.call("GET", "other"), b"1")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def import_authenticates_at_its_source(server):
     """With the password in a file or in the address, which no message repeats."""
     with Server(REDIS) as source, tempfile.NamedTemporaryFile("w") as file:
@@ -307,7 +307,7 @@ def import_authenticates_at_its_source(server):
             check("cret" not in text, "the password is in the output")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def import_reads_from_a_replica(server):
     """Its stream continues in the database that its master has selected."""
     with Server(REDIS) as master, Server(REDIS) as source, master.connect() as redis:
@@ -353,7 +353,7 @@ class OldServer(threading.Thread):
                 client.send(self.replies.get(name, b"-ERR unknown command\r\n"))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def import_reads_from_servers_without_partial_resynchronization(server):
     """Servers before 2.8 know only SYNC. Empty lines precede the snapshot."""
     with Server(REDIS) as redis:

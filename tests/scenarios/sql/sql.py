@@ -158,7 +158,7 @@ def engines_use_renewed_certificates_without_a_restart(tmp_path):
         equal(engines(cluster), before, "processes")
 
 
-@scenario(only_marline=True, seconds=240)
+@scenario(only_marline=True, seconds=240, quick=True)
 def only_users_who_may_write_create_files(tmp_path):
     with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
         for user, rules, may_write in (("reader", ["+@read"], False), ("writer", ["(+set ~own:*)"], True)):
@@ -231,7 +231,7 @@ def check_lost_engine(cluster, by_day, expected):
     eventually(lambda: engines(cluster)[1] not in (None, lost), "the engine is not started again")
 
 
-@scenario(only_marline=True, options=("--sql-engine", "none"))
+@scenario(only_marline=True, options=("--sql-engine", "none"), quick=True)
 def without_an_engine_sql_names_what_is_missing(server):
     contains(str(server.call("SQL", "SELECT 1")), "scripts/install sql builds it")
     equal(server.call("PING"), "PONG")
@@ -494,7 +494,7 @@ def keys_are_complete_in_every_kind_of_plan(tmp_path):
                     equal(rows(ask(node, f"SELECT count(*) FROM {source}")), [[count]], f"{shards} shards, {source}")
 
 
-@scenario(only_marline=True, seconds=120)
+@scenario(only_marline=True, seconds=120, quick=True)
 def errors_of_queries_reveal_no_files_of_other_directories(tmp_path):
     home = tmp_path / "files"
     home.mkdir()
@@ -505,7 +505,7 @@ def errors_of_queries_reveal_no_files_of_other_directories(tmp_path):
             equal(str(reply), f"ERR {pattern} is in no directory of --sql-directories")
 
 
-@scenario(only_marline=True, seconds=120)
+@scenario(only_marline=True, seconds=120, quick=True)
 def results_and_definitions_are_kept_exactly(tmp_path):
     with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
         node = cluster.nodes[0]

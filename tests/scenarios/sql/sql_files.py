@@ -627,7 +627,7 @@ def a_late_row_on_another_node_widens_the_type(tmp_path):
         equal(result(cluster.nodes[0], both), [[2.5]], "a column that other nodes convert")
 
 
-@scenario(only_marline=True, seconds=240)
+@scenario(only_marline=True, seconds=240, quick=True)
 def files_are_joined_and_declared_by_the_names_of_their_columns(tmp_path):
     (tmp_path / "columns").mkdir()
     cases = [
@@ -669,7 +669,7 @@ def files_are_joined_and_declared_by_the_names_of_their_columns(tmp_path):
         equal(result(node, "SELECT * FROM 'columns/' ORDER BY a"), [[1, 2, 2025], [3, 4, 2026]])
 
 
-@scenario(only_marline=True, seconds=240)
+@scenario(only_marline=True, seconds=240, quick=True)
 def values_of_keys_are_queried_as_json_numbers_and_bytes(tmp_path):
     users, orders = "FROM keys WHERE key LIKE 'user:%'", "FROM hashes WHERE"
     queries = {
@@ -701,7 +701,7 @@ def values_of_keys_are_queried_as_json_numbers_and_bytes(tmp_path):
             (contains if isinstance(expected, Error) else equal)(result(node, query), expected)
 
 
-@scenario(only_marline=True, seconds=120)
+@scenario(only_marline=True, seconds=120, quick=True)
 def texts_stay_texts_in_results_for_spreadsheets(tmp_path):
     import openpyxl  # scripts/test collects this module without having it
 

@@ -12,7 +12,7 @@ def number(draw):
     return f"{draw.choice(['', '-'])}{draw.randrange(10 ** draw.randrange(12))}{'.' * bool(fraction)}{fraction}"
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, quick=True)
 def numbers_and_dates_keep_their_values_at_any_position_in_a_row(tmp_path):
     draw = random.Random(1)
     numbers = ["0", "-0.00", "0.0001", "99999999999.9999", "-99999999999", *(number(draw) for _ in range(400))]
