@@ -9,10 +9,15 @@
 //!
 //! No client sees an error. One shard is transferred at a time, when the transferee has nearly all of its log.
 //!
-//! A leader with an impaired disk does not wait for pending commands, because it may take seconds to persist them: the
-//! next leader commits their entries. Each node announces its [condition](crate::node::peers::condition), so that no
-//! leadership is transferred to an impaired one. A node that cannot go on accepts one whose disk works again.
+//! A leader with an impaired disk may take seconds to persist pending commands, so it only waits until the transferee
+//! has their entries, which that commits. If its disk is stuck, it undoes those that it has not proposed: only then do
+//! its own clients get an error.
+//!
+//! Each node announces its [condition](crate::node::peers::condition), so that no leadership is transferred to an
+//! impaired one. A node that cannot go on accepts one whose disk works again.
 
+use crate::engine::Engine;
+use crate::node::clients::held::Held;
 use crate::node::context::Context;
 use crate::node::peers::frames::{self, Head};
 use crate::node::peers::{Peers, REACH_VERSION, Transfer};
@@ -166,7 +171,7 @@ pub fn on_reach(ctx: &mut Context<'_, '_, '_>, count: &[u8]) {
 
 /// At every tick and at the end of every turn: moves the present transfer on.
 pub fn advance(node: &mut Node) {
-    let timeout = election::timeout_ticks(node);
+    let (timeout, is_impaired) = (election::timeout_ticks(node), is_impaired(node));
     let (engine, Some(peers)) = (&mut node.engine, &mut node.peers) else {
         return;
     };
@@ -174,7 +179,12 @@ pub fn advance(node: &mut Node) {
         return;
     };
     let ticks = peers.ticks;
-    if ticks > started + timeout + GRACE_TICKS || !engine.keyspace.is_leader(shard) {
+    let is_requested = engine.keyspace.is_transferring(shard);
+    // Disks that stall together are announced one after the other.
+    let is_pointless =
+        is_impaired && !is_requested && peers.conditions.of(ReplicaId(to).node()).is_failing;
+    if is_pointless || ticks > started + timeout + GRACE_TICKS || !engine.keyspace.is_leader(shard)
+    {
         // Raft gives up a transfer after an election timeout; a successful one takes much less.
         let has_succeeded = ticks < started + timeout;
         failpoint::reach(Point::LeaderTransferEnded);
@@ -191,10 +201,19 @@ pub fn advance(node: &mut Node) {
         }
         return;
     }
-    let can_begin = engine.is_idle(shard) || engine.is_disk_impaired();
-    if can_begin && !engine.keyspace.is_transferring(shard) {
+    if !is_requested && (engine.is_idle(shard) || can_leave_pending(engine, shard, to)) {
         engine.keyspace.transfer_leader(shard, to);
     }
+}
+
+/// Whether the pending commands of a shard are left to the transferee. Raft accepts no entries during a transfer, and
+/// one that fails costs the shard its leader.
+fn can_leave_pending(engine: &Engine<Held>, shard: u16, to: u64) -> bool {
+    let replica = &engine.keyspace.shards()[engine.keyspace.index_of(shard)];
+    let mut followers = replica.followers().into_iter();
+    engine.is_disk_impaired()
+        && (!replica.has_open_entry() || engine.is_disk_stuck())
+        && followers.any(|it| it.replica == to && it.matched == replica.last_index())
 }
 
 /// Begins the next transfer of a node that stops. With one in each tick, it would stop while it leads many shards.

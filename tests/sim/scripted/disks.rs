@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::script::play_in;
 use super::seed;
-use super::world::World;
 use super::world::plan::Plan;
+use super::world::{Client, World};
 
 /// A cluster with short log segments and a key `a`, and the leader of its shard.
 fn with_leader(seed: u64) -> (World, usize) {
@@ -62,6 +62,69 @@ fn another_node_leads_within_10_s_if_the_disk_of_the_leader_is_slow() {
         write_for(&mut world, Duration::from_secs(10));
         let longest = write_for(&mut world, Duration::from_secs(60));
         assert!(longest < Duration::from_secs(1), "a write took {longest:?}");
+    }
+}
+
+/// Sends a write that the stalled disk of the leader delays, and another one that waits for the next batch.
+fn stall_with_two_writes(world: &mut World, leader: usize, time: Duration) -> [Client; 2] {
+    let clients = [(); 2].map(|()| world.connect(leader));
+    world.stall_disk(leader, time);
+    for client in clients {
+        world.send(client, "INCR a");
+        world.run_for(Duration::from_millis(100));
+    }
+    clients
+}
+
+#[test]
+fn own_clients_get_no_error_when_a_leader_hands_over_after_a_stall() {
+    for seed in seed()..seed() + 3 {
+        let (mut world, old) = with_leader(seed);
+        let clients = stall_with_two_writes(&mut world, old, Duration::from_millis(1_600));
+        let replies = clients.map(|it| world.wait_for_line(it, Duration::from_secs(5)));
+        assert_eq!(replies, ["2", "3"].map(|it| Some(it.to_owned())));
+        world.run_for(Duration::from_secs(2));
+        assert!(
+            world
+                .leader(world.shard_of("a"))
+                .is_some_and(|it| it != old)
+        );
+    }
+}
+
+#[test]
+fn another_node_leads_within_3_s_if_writes_wait_for_a_disk_that_hangs() {
+    for seed in seed()..seed() + 3 {
+        let (mut world, old) = with_leader(seed);
+        let [_, later] = stall_with_two_writes(&mut world, old, Duration::from_secs(60));
+        let reply = world.wait_for_line(later, Duration::from_secs(3));
+        assert!(reply.is_some_and(|it| it.starts_with("-TRYAGAIN")));
+        world.run_for(Duration::from_millis(300));
+        assert!(
+            world
+                .leader(world.shard_of("a"))
+                .is_some_and(|it| it != old)
+        );
+        assert_eq!(world.request(old % 3 + 1, "GET a"), "2");
+    }
+}
+
+#[test]
+fn a_leader_stays_if_all_disks_stall_together() {
+    for seed in seed()..seed() + 8 {
+        let (mut world, leader) = with_leader(seed);
+        let shard = world.shard_of("a");
+        let terms =
+            |world: &World| Vec::from_iter(world.replicas(shard).iter().map(|it| it.1.term));
+        // The followers begin to write later, so the leader is the first to notice its disk.
+        for node in (1..=3).filter(|&node| node != leader) {
+            world.delay_link(leader, node, Duration::from_millis(150), 0);
+        }
+        let before = terms(&world);
+        (1..=3).for_each(|node| world.stall_disk(node, Duration::from_secs(4)));
+        assert_eq!(world.request(leader % 3 + 1, "INCR a"), "2");
+        world.run_for(Duration::from_secs(5));
+        assert_eq!(terms(&world), before, "seed {seed}");
     }
 }
 
