@@ -290,7 +290,7 @@ pub fn on_end_of_input(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
 }
 
 /// The command of a client has found no element or no leader. It ends if the client has closed its side. A balancer is
-/// told: from now on, the end of its client's input means that the client has left.
+/// notified: from now on, the end of its client's input means that the client has left.
 pub fn on_waiting(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     let Some(command) = node.waiting.blocked.commands.get(&conn) else {
         return;

@@ -31,7 +31,7 @@
 //! [`SimNet::network_time_of`] converts. Without drift both are equal. In a [suspended](SimNet::suspend) machine the
 //! monotonic clock stands still. Wall clocks neither drift nor stop; they have an [offset](SimNet::set_wall_skew_ms).
 //!
-//! **CPU time.** Code takes no time, unless [`SimNet::set_step_time_max`] says so. Then a node's clocks run ahead of
+//! **CPU time.** Code takes no time, unless [`SimNet::set_step_time_max`] is set. Then a node's clocks run ahead of
 //! the network during its turn; what it sends leaves at its own time, and it has no events until the network has caught
 //! up.
 //!

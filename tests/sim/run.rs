@@ -270,7 +270,7 @@ fn wait_until_balanced(world: &mut World) {
     world.redirect_joining_nodes();
     world.forget_replaced();
     world.wait_until_balanced(PLACEMENT);
-    // The command fails, or is still under way, while the meta shard has no leader.
+    // The command fails, or is still pending, while the meta shard has no leader.
     for _ in 0..FORGET_ATTEMPTS {
         if !world.forget_replaced() {
             return;

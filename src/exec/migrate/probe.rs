@@ -12,7 +12,7 @@ use crate::reactor::protocol::{ClientFactory, Factory, Protocol};
 
 type Then = Box<dyn FnOnce(&mut Net<'_, Node>, bool)>;
 
-/// Whether `host:port` is on this machine. Only then can nobody else answer in place of a server with TLS.
+/// Whether `host:port` is on this machine. Only then can no other host answer in place of a server with TLS.
 pub(super) fn is_local(target: &str) -> bool {
     let host = target.rsplit_once(':').map_or(target, |(host, _)| host);
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
@@ -60,7 +60,7 @@ impl Protocol<Node> for Probe {
     }
 
     fn data_received(&mut self, cx: &mut Cx<'_, Node>, data: &[u8]) {
-        // A node with TLS says so in an error.
+        // A node with TLS returns an error that names it.
         let is_reply = matches!(data.first(), Some(b'+' | b'-'));
         self.0
             .set(is_reply && memchr::memmem::find(data, b"TLS").is_none());

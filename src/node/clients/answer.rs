@@ -313,8 +313,8 @@ pub fn disconnect_at(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket) 
     disconnect(node, net, ticket.conn);
 }
 
-/// Closes the connection of a client that has exceeded a limit. A balancer is told, so that it does not continue on
-/// another one.
+/// Closes the connection of a client that has exceeded a limit. A balancer is notified, so that it does not continue
+/// on another one.
 pub fn dismiss(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     let is_told = |it: &Client| it.is_guarded() && it.pending.count == 0;
     if node.clients.get(conn).is_some_and(is_told) {

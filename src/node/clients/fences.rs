@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::command::session::united_numbers;
 use crate::reactor::id::ConnId;
 
-/// Bytes of one balancer's fence beyond which it begins anew. A later fence contains the earlier ones.
+/// Bytes of one balancer's fence beyond which it is reset. A later fence contains the earlier ones.
 const BYTES_MAX: usize = 256 << 10;
 /// Balancers beyond which the fences of closed connections are dropped.
 const SENDERS_MAX: usize = 64;
