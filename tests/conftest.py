@@ -6,24 +6,12 @@ import random
 
 import pytest
 
+from support import alone
 from support.balancer import Balancer
 from support.deployment import Deployment
 from support.harness import check
 from support.server import ROOT, Server, is_redis, marline_binary, patience
 
-# The modules whose scenarios scripts/test runs, and the exceptions, which need system packages or much time.
-CORE = {
-    "access": (),
-    "backups": ("lost_cluster_is_restored_into_a_new_one", "documented_commands_restore_lost_data"),
-    "bad_input": ("ten_thousand_idle_connections_are_served",),
-    "blocking": (),
-    "catalog": (),
-    "data_types": ("values_of_all_types_move_between_marline_and_redis",),
-    "databases": (),
-    "eviction": (),
-    "lifecycle": (),
-    "trust": (),
-}
 # Most scenarios wait for elections and timeouts rather than compute. A worker may need 1 GB of memory.
 WORKERS_PER_CPU, WORKERS_MAX = 3, 12
 # The ends of the names of the two tests that a scenario with a `deployment` becomes.
@@ -63,7 +51,7 @@ def pytest_collect_file(file_path, parent):
     if not is_scenario_module(file_path) or parent.session.isinitpath(file_path):
         return None
     # The other modules import libraries that scripts/test does not install.
-    if parent.config.option.markexpr.split(" and ")[0] == "core" and file_path.stem not in CORE:
+    if parent.config.option.markexpr.split(" and ")[0] == "core" and "core=True" not in file_path.read_text():
         return None
     return None if file_path.match("test_*") else pytest.Module.from_parent(parent, path=file_path)
 
@@ -79,12 +67,8 @@ def pytest_pycollect_makeitem(collector, name, obj):
         item.add_marker(pytest.mark.timeout(patience(obj.scenario.seconds)))
         only_marline = obj.scenario.only_marline or variant == FOLLOWER
         item.add_marker(pytest.mark.skipif(only_marline and is_redis(), reason="only for Marline"))
-        if module in CORE and name not in CORE[module]:
-            item.add_marker("core")
-        if obj.scenario.quick:
-            item.add_marker("quick")
-        if obj.scenario.counts_writes:
-            item.add_marker("counts_writes")
+        for mark in obj.scenario.marks:
+            item.add_marker(mark)
         if module in ("sql", "sql_files") or "sql_cluster" in obj.__code__.co_names:
             item.add_marker("sql")
         items.append(item)
@@ -92,11 +76,17 @@ def pytest_pycollect_makeitem(collector, name, obj):
 
 
 def pytest_collection_modifyitems(config, items):
-    """Long tests begin first, so that the workers end together: by time limit, then clusters before single nodes."""
+    """Long tests begin first, so that the workers end together: by time limit, then clusters before single nodes.
+    Those that run alone come last."""
     for item in items:
         if not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(max(600, 20 * config.option.cycles)))
+        marks = {mark.name for mark in item.iter_markers()}
+        # The gate gives these no second try.
+        if "counts_writes" in marks and marks & {"core", "quick"}:
+            item.add_marker("alone")
     items.sort(key=lambda item: (-item.get_closest_marker("timeout").args[0], "server" in item.fixturenames))
+    items.sort(key=alone.is_alone)
 
 
 def pytest_pyfunc_call(pyfuncitem):

@@ -24,22 +24,27 @@ build_tests() {
     cargo test --locked --workspace --no-run --quiet
 }
 
-passed=0 failed=0 failed_steps=()
+# rust_tests ARGUMENTS OF CARGO TEST: runs the Rust tests that build_tests has built, each with a time limit.
+rust_tests() {
+    python3 scripts/lib/time_limit.py cargo test --locked --workspace --no-fail-fast "$@"
+}
+
+passed=0 failed=0 failed_steps=() table=()
 
 # step NAME COMMAND...: runs a command under a heading, and remembers a failure for `finish`.
 step() {
-    local name="$1" start=$SECONDS
+    local name="$1" start=$SECONDS result=ok
     shift
     printf '\n== %s\n' "$name"
     if "$@"; then
-        printf -- '-- %s: ok (%d s)\n' "$name" $((SECONDS - start))
         passed=$((passed + 1))
     else
-        printf -- '-- %s: FAILED (%d s)\n' "$name" $((SECONDS - start))
-        failed=$((failed + 1))
+        result=FAILED failed=$((failed + 1))
         failed_steps+=("$name")
-        return 1
     fi
+    printf -- '-- %s: %s (%d s)\n' "$name" "$result" $((SECONDS - start))
+    table+=("$(printf '%-14s %5d s  %s' "$name" $((SECONDS - start)) "$result")")
+    [ "$result" = ok ]
 }
 
 # logged FILE COMMAND...: copies the output of a command to a file.
@@ -62,25 +67,31 @@ count_tests() {
         }'
 }
 
+# Prints the names of the failed tests in the output of pytest or of cargo test.
+failed_tests() {
+    sed -En 's/^(FAILED|ERROR) (tests\/[^ ]+).*/    \2/p; s/^test ([^ ]+) \.\.\. FAILED.*/    \1/p' | sort -u
+}
+
 # suite NAME COMMAND...: a step that counts as the tests that it reports. If it fails or reports none, one has failed.
 suite() {
     local log status=0 good bad passed_before=$passed failed_before=$failed
     log="$(mktemp)"
     step "$1" logged "$log" "${@:2}" || status=1
     read -r good bad < <(count_tests < "$log")
-    rm "$log"
     if [ $((good + status)) -eq 0 ]; then
-        status=1 && failed_steps+=("$1: no test has run")
+        status=1 && failed_steps+=("$1: no test has run") && table[-1]="${table[-1]%ok}FAILED"
     fi
+    table[-1]+=", $good passed"
+    mapfile -t -O ${#table[@]} table < <(failed_tests < "$log")
+    rm "$log"
     passed=$((passed_before + good)) failed=$((failed_before + (bad > status ? bad : status)))
     return $status
 }
 
-# scenario_suites NAME MARKS: runs the scenarios with these marks in parallel, with a second try after a failure. Those
-# that count writes get no second try, so they run one at a time.
-scenario_suites() {
-    suite "$1" scripts/scenarios --second-try -m "$2 and not counts_writes"
-    suite "$1 that count writes" scripts/scenarios --numprocesses=0 -m "$2 and counts_writes"
+# Prints each step with its time, its result and its failed tests.
+print_table() {
+    printf '\n'
+    printf '%s\n' "${table[@]}"
 }
 
 # Prints the totals of all steps as the last line. Exits with 1 if a step has failed.

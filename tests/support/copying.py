@@ -253,23 +253,27 @@ def wait_for_short_expiries():
 
 
 class Writer(threading.Thread):
-    """Writes to any of the nodes that runs, until the end of a `with` block."""
+    """Writes to any of the nodes that runs, until the end of a `with` block. It rests `LEAD_MAX` writes after the last
+    `wait_for_writes`, so that a tool can catch up on a slow machine too."""
+
+    LEAD_MAX = 5_000
 
     def __init__(self, nodes, has_new_formats=True):
         super().__init__(daemon=True)
         self.nodes, self.has_new_formats, self.rng = nodes, has_new_formats, random.Random(random.random())
-        self.is_stopped, self.count = False, 0
+        self.is_stopped, self.count, self.goal = False, 0, 0
 
     def run(self):
         while not self.is_stopped:
-            with contextlib.suppress(OSError), self.rng.choice(self.nodes).connect() as connection:
-                write(connection, self.rng, 50, self.has_new_formats)
-                self.count += 50
+            if self.count < self.goal + self.LEAD_MAX:
+                with contextlib.suppress(OSError), self.rng.choice(self.nodes).connect() as connection:
+                    write(connection, self.rng, 50, self.has_new_formats)
+                    self.count += 50
             time.sleep(0.03)
 
     def wait_for_writes(self, count=200):
-        goal = self.count + count
-        eventually(lambda: self.count >= goal, "the writer makes no progress", 60)
+        self.goal = self.count + count
+        eventually(lambda: self.count >= self.goal, "the writer makes no progress", 60)
 
     def __enter__(self):
         self.start()

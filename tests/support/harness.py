@@ -35,15 +35,14 @@ class Scenario:
     survives: bool
     seconds: int
     prefix: tuple
-    quick: bool
-    counts_writes: bool
+    marks: list
 
 
-def scenario(only_marline=False, options=(), survives=True, seconds=120, prefix=(), quick=False, counts_writes=False):
+def scenario(only_marline=False, options=(), survives=True, seconds=120, prefix=(), **marks):
     """Marks a scenario; `options` are the server's. `prefix`: the command that starts each node of a `deployment`.
-    `quick` and `counts_writes` are the marks of tests/pytest.ini."""
+    `marks`: those of tests/pytest.ini, such as `quick=True`."""
     def register(function):
-        function.scenario = Scenario(only_marline, options, survives, seconds, prefix, quick, counts_writes)
+        function.scenario = Scenario(only_marline, options, survives, seconds, prefix, [it for it in marks if marks[it]])
         return function
     return register
 

@@ -41,7 +41,7 @@ class Worker:
             print(f"the log of the worker ends:\n{self.text()[-1500:]}", flush=True)
         self.process.terminate()
         try:
-            code = self.process.wait(10)
+            code = self.process.wait(patience(10))
         except subprocess.TimeoutExpired:
             self.process.kill()
             code = self.process.wait()

@@ -10,7 +10,7 @@ import tempfile
 import time
 
 from support.harness import Skip, equal
-from support.server import eventually, marline_binary
+from support.server import eventually, marline_binary, patience
 
 
 class Tool:
@@ -39,7 +39,7 @@ class Tool:
     def stop(self):
         """SIGTERM; the tool has to succeed."""
         self.process.send_signal(signal.SIGTERM)
-        equal(self.process.wait(20), 0, "exit code")
+        equal(self.process.wait(patience(20)), 0, "exit code")
 
     def __enter__(self):
         return self

@@ -193,7 +193,10 @@ def increments_are_applied_exactly_once(seed, shards):
     rng = random.Random(seed)
     with Cluster(shards=shards) as cluster:
         with Load(cluster, seed) as load:
-            for _ in range(5):
+            # A slow machine needs more than five kills for enough increments.
+            for kills in range(50):
+                if kills >= 5 and sum(map(len, list(load.model.counters.values()))) >= 200:
+                    break
                 load.run(rng.uniform(0.3, 1))
                 node = rng.choice(cluster.nodes)
                 node.kill()

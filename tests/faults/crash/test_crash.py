@@ -33,7 +33,13 @@ def test_power_failure_loses_no_acknowledged_write(options, encrypted):
     print(total)
 
 
-@pytest.mark.parametrize("scenario", [*faults.ALL, canary.encrypted_files_contain_no_plaintext])
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        pytest.param(it, marks=[pytest.mark.alone] if it is faults.slow_sync_does_not_delay_reads else [])
+        for it in (*faults.ALL, canary.encrypted_files_contain_no_plaintext)
+    ],
+)
 def test_disk(options, scenario):
     print(scenario(options))
 

@@ -1,24 +1,38 @@
-"""The binaries of earlier releases, built from git."""
+"""The binaries of earlier releases, built from git into the user's cache. As a program, it builds `UPGRADED`."""
 
+import os
 import pathlib
 import shutil
 import subprocess
 import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
+CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "marline/releases"
+# The releases whose clusters are upgraded under load: the first with clusters, and the last with an earlier protocol.
+UPGRADED = ("1480b58", "4d173b0")
+
+
+def binary(commit: str) -> str:
+    return str(CACHE / f"marline-{commit}")
 
 
 def build(commit: str) -> str:
-    """The path of the binary of `commit`, which is built into target/releases unless it is there."""
-    cache = ROOT / "target/releases"
-    binary = cache / f"marline-{commit}"
-    if not binary.exists():
+    """The path of the binary of `commit`, which is built unless it is there."""
+    if not os.path.exists(binary(commit)):
         archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=False)
         if archive.returncode:
             raise SystemExit(f"this clone lacks the commit {commit}; try: git fetch --unshallow")
-        cache.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=cache) as source:
-            subprocess.run(["tar", "-x"], input=archive.stdout, cwd=source, check=True)
-            subprocess.run(["cargo", "build", "--release", "--locked", "--target-dir", "out"], cwd=source, check=True)
-            shutil.move(f"{source}/out/release/marline", binary)
-    return str(binary)
+        print(f"building release {commit} into {CACHE}", flush=True)
+        CACHE.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=CACHE) as source:
+            # The releases share their dependencies. With -m, Cargo sees that their own files are new.
+            subprocess.run(["tar", "-xm"], input=archive.stdout, cwd=source, check=True)
+            cargo = ["cargo", "build", "--quiet", "--release", "--locked", "--target-dir", CACHE / "target"]
+            subprocess.run(cargo, cwd=source, check=True)
+            shutil.move(CACHE / "target/release/marline", binary(commit))
+    return binary(commit)
+
+
+if __name__ == "__main__":
+    for upgraded in UPGRADED:
+        build(upgraded)

@@ -1,20 +1,18 @@
 """Upgrades three nodes one by one under load: no acknowledged write may be lost, and the replicas must be equal.
 
-MARLINE_BIN names the new binary. MARLINE_OLD_BIN names the old one; without it, release 1480b58 is built from git.
+MARLINE_OLD_BIN names an old binary instead of those of the earlier releases.
 """
 
 import os
-import pathlib
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2]))
+import pytest
 
 from faults.upgrade import release
 from faults.upgrade.upgrade_load import Load
 from support.cluster import Cluster
 from support.server import marline_binary
 
-OLD_RELEASE = "1480b58"
+OLD_BINARY = os.environ.get("MARLINE_OLD_BIN")
 # Acknowledged writes of each client between two restarts.
 WRITES = 50
 
@@ -32,7 +30,17 @@ def restart(cluster, load, node, binary, is_killed):
     load.advance(WRITES)
 
 
-def upgrade(old, shards, order, is_killed):
+@pytest.mark.counts_writes
+@pytest.mark.parametrize("commit", ["given"] if OLD_BINARY else release.UPGRADED)
+# With one shard, the two orders make a new node lead old ones, and the reverse.
+@pytest.mark.parametrize(
+    ("shards", "order", "is_killed"),
+    [(1, [0, 1, 2], False), (1, [2, 1, 0], True), (4, [1, 2, 0], False)],
+    ids=["stopped", "killed", "4-shards"],
+)
+def test_upgrade(commit, shards, order, is_killed):
+    old = os.path.abspath(OLD_BINARY) if OLD_BINARY else release.binary(commit)
+    assert os.path.exists(old), f"{old} does not exist; scripts/install releases builds the earlier releases"
     cluster = Cluster(shards=shards)
     nodes = [cluster.nodes[index] for index in order]
     for node in nodes:
@@ -48,20 +56,4 @@ def upgrade(old, shards, order, is_killed):
         cluster.wait_until_equal()
         for node in nodes:
             load.verify(node)
-    acknowledged = sum(len(client.acknowledged) for client in load.clients)
-    stop = "kill -9" if is_killed else "SIGTERM"
-    print(f"ok: --shards {shards}, {stop}: {acknowledged} acknowledged writes, none lost, equal digests", flush=True)
-
-
-def main():
-    if sys.argv[1:]:
-        sys.exit(__doc__)
-    old = os.path.abspath(os.environ.get("MARLINE_OLD_BIN") or release.build(OLD_RELEASE))
-    # With one shard, the two orders make a new node lead old ones, and the reverse.
-    upgrade(old, shards=1, order=[0, 1, 2], is_killed=False)
-    upgrade(old, shards=1, order=[2, 1, 0], is_killed=True)
-    upgrade(old, shards=4, order=[1, 2, 0], is_killed=False)
-
-
-if __name__ == "__main__":
-    main()
+    print(f"{sum(len(client.acknowledged) for client in load.clients)} acknowledged writes")

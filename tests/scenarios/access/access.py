@@ -38,7 +38,7 @@ class Protected(Server):
             return False
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def password_file_protects_a_node(_server):
     """Without the password only AUTH, HELLO, QUIT, RESET and HELP are answered."""
     with Protected() as server:
@@ -57,7 +57,7 @@ def password_file_protects_a_node(_server):
         secret_file(server, "password", "secret\n")
 
 
-@scenario(only_marline=True, counts_writes=True)
+@scenario(only_marline=True, counts_writes=True, core=True)
 def users_survive_a_crash(_server):
     """ACL SETUSER is durable when it has replied."""
     with Protected() as server:
@@ -76,7 +76,7 @@ def users_survive_a_crash(_server):
         raises(redis.RedisError, app.ping)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def denials_and_administrative_commands_are_recorded(_server):
     """In the audit log and in ACL LOG, each once, and without secrets."""
     with Protected(environment={"MARLINE_LOG": "info,audit=debug"}) as server, server.connect() as client:
@@ -107,7 +107,7 @@ def denials_and_administrative_commands_are_recorded(_server):
         check("canary" not in server.log_text(), "the log contains a secret")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def users_file_is_checked_at_the_start(server):
     def start(text, mode=0o600, bind="127.0.0.1"):
         path = secret_file(server, "users", text)
@@ -119,7 +119,7 @@ def users_file_is_checked_at_the_start(server):
     contains(start("user default off\n", mode=0o644), "chmod 600")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def users_are_the_same_on_all_nodes(_server):
     """Whichever node receives the change; also after all nodes were restarted."""
     with Cluster(shards=4) as cluster:
@@ -155,7 +155,7 @@ def users_are_the_same_on_all_nodes(_server):
             raises(redis.AuthenticationError, login(node, "app", "pw").ping)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def nodes_of_a_cluster_need_no_password(_server):
     """Links between nodes work although clients must authenticate; forwarded commands do too."""
     cluster = Cluster(shards=4, secret="a secret with more than 32 characters")
@@ -179,7 +179,7 @@ def nodes_of_a_cluster_need_no_password(_server):
         cluster.close()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def tokens_replace_passwords(_server):
     """`marline token` creates them; their keys are replaced while clients are connected."""
     old, new = (f"{name} HS256 issuer {name}-secret-with-more-than-32-characters\n" for name in ("old", "new"))

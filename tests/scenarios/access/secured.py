@@ -76,9 +76,12 @@ def scripts_cluster_starts_a_secured_cluster(tmp_path):
     environment = {**os.environ, "MARLINE_CLUSTER_PORT": str(port), "MARLINE_CLUSTER_DIR": str(tmp_path / "cluster"),
                    "MARLINE_BIN": marline_binary()}
 
-    def cluster(*words):
-        done = subprocess.run([ROOT / "scripts/cluster", *words], env=environment, timeout=60, text=True, stdout=subprocess.PIPE,
+    def attempt(*words):
+        return subprocess.run([ROOT / "scripts/cluster", *words], env=environment, timeout=60, text=True, stdout=subprocess.PIPE,
                               stderr=subprocess.STDOUT)
+
+    def cluster(*words):
+        done = attempt(*words)
         equal(done.returncode, 0, f"scripts/cluster {' '.join(words)}: {done.stdout}")
         return done.stdout
     try:
@@ -87,7 +90,12 @@ def scripts_cluster_starts_a_secured_cluster(tmp_path):
             equal(subprocess.run(f"{line} {command}", shell=True, capture_output=True, text=True).stdout, reply)
         cluster("kill", "1")
         cluster("restart", "1")
-        contains(cluster("status"), "every shard has a leader")
+
+        # A shard has no leader for a moment while its leadership returns to the restarted node.
+        def is_healthy():
+            status = attempt("status")
+            return status.returncode == 0 and "every shard has a leader" in status.stdout
+        eventually(is_healthy, "a shard has no leader")
         cluster("stop")
         # As in a cluster of an earlier release.
         (tmp_path / "cluster/secret").unlink()

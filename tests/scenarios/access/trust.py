@@ -37,7 +37,7 @@ def prove(secret, role, transcript):
     return hmac.new(secret.encode(), message, hashlib.sha256).hexdigest()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def a_stranger_is_refused_under_the_name_of_a_member(_server):
     """It can send no command between nodes. With the secret, the same handshake succeeds, but no replay of it."""
     with Cluster(secret=OLD) as cluster:
@@ -68,7 +68,7 @@ def verbs(node):
             yield words + {"SETUSER": ["evil", "on", "nopass", "+@all"]}.get(words[1], ["1"] * (abs(arity) - 2))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def no_command_between_nodes_runs_without_the_secret(_server):
     """For strangers, for an administrator, in the middle of a handshake, after a recorded one, and in MULTI."""
     with Cluster(secret=OLD) as cluster:
@@ -99,7 +99,7 @@ def no_command_between_nodes_runs_without_the_secret(_server):
         eventually(lambda: node.is_ready(unreachable=0), "the cluster is disturbed")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def a_node_with_another_secret_is_refused(_server):
     """Both logs have the reason within five seconds, once."""
     with Cluster(secret=OLD) as cluster:
@@ -123,7 +123,7 @@ def a_node_with_another_secret_is_refused(_server):
             eventually(lambda: len(members(first)) == 4, "the node does not join", 20)
 
 
-@scenario(only_marline=True, counts_writes=True)
+@scenario(only_marline=True, counts_writes=True, core=True)
 def the_secret_is_replaced_without_failed_commands(_server):
     """In the steps that docs/security.md describes, while a client writes through each node."""
     with Cluster(secret=OLD) as cluster:
@@ -145,7 +145,7 @@ def the_secret_is_replaced_without_failed_commands(_server):
         cluster.wait_until_ready()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def an_unsafe_secret_file_is_rejected(server):
     for mode, secret, reason in ((0o644, OLD, "run: chmod 600"), (0o600, "short", "at least 32 characters"),
                                  (0o600, "", "contains no cluster secret")):
@@ -175,7 +175,7 @@ def knows(node, addresses):
     return {line.split()[1] for line in lines} == set(addresses)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def nodes_can_have_a_port_of_their_own(_server):
     """They bootstrap, join, and find a member at its new ports. Clients and nodes are refused on each other's port."""
     cluster = Cluster(secret=OLD)
@@ -203,7 +203,7 @@ def nodes_can_have_a_port_of_their_own(_server):
                 check(node.call("INCR", "counter") > 0, "a write")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def a_running_cluster_moves_to_peer_ports(_server):
     """One node after the other is restarted; the others continue."""
     with Cluster(secret=OLD) as cluster:

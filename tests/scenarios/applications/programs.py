@@ -149,7 +149,7 @@ def balanced_cluster():
         eventually(balancer.knows_leaders, "the balancer does not know the leaders")
         leader = cluster.busiest_leader()
         yield balancer.port, leader
-        equal(leader.process.wait(10), -signal.SIGKILL, "exit code of the killed node")
+        equal(leader.process.wait(patience(10)), -signal.SIGKILL, "exit code of the killed node")
 
 
 def check_jobs_survive(enqueue, leader, *errors):

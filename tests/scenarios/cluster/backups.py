@@ -71,7 +71,7 @@ def check_keys(connection, keys):
                 equal(reply, keys[name][field], f"{command} {name!r}")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def keys_and_expiries_survive_backup_and_import(_server):
     """From a backup and from a data directory, into nodes with other numbers of shards; encrypted and not."""
     for is_encrypted in (False, True):
@@ -103,7 +103,7 @@ def keys_and_expiries_survive_backup_and_import(_server):
                         check_keys(client, keys | more)
 
 
-@scenario(only_marline=True, counts_writes=True)
+@scenario(only_marline=True, counts_writes=True, core=True)
 def backup_under_load_is_consistent(_server):
     """While clients transfer amounts between accounts of all shards in MULTI/EXEC, the accounts in every backup add up
     to the same sum, and contain all transfers that were acknowledged before the backup began."""
@@ -152,7 +152,7 @@ def backup_under_load_is_consistent(_server):
         check(before[2] > before[0], f"no transfers between the backups: {before}")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def damaged_snapshot_is_reported_and_not_loaded(_server):
     """`marline check` reports the file and the offset of a flipped bit, and a node does not start from it. A new
     node gets the keys of the backup."""
@@ -180,7 +180,7 @@ def damaged_snapshot_is_reported_and_not_loaded(_server):
             check_keys(client, keys)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def failed_backup_leaves_no_file(server):
     """No node at the address, a node without a data directory, and a path that does not exist."""
     with temporary_directory() as files:
@@ -255,7 +255,7 @@ def lost_cluster_is_restored_into_a_new_one(_server):
                     check_keys(client, keys)
 
 
-@scenario(only_marline=True, seconds=200)
+@scenario(only_marline=True, seconds=200, core=True)
 def backup_without_a_quorum_names_the_shard(_server):
     """Two of three nodes are lost. The third has no leader, so there is no backup; its directory can be imported."""
     with temporary_directory() as files, Cluster(shards=1) as cluster:
@@ -278,7 +278,7 @@ def backup_without_a_quorum_names_the_shard(_server):
             check_keys(client, keys)
 
 
-@scenario(only_marline=True, seconds=200, counts_writes=True)
+@scenario(only_marline=True, seconds=200, counts_writes=True, core=True)
 def import_continues_while_leaders_change(_server):
     """The leader is killed while a data directory is imported into a running cluster, which keeps its other keys."""
     with temporary_directory() as files:

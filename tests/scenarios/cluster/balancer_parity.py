@@ -15,7 +15,7 @@ from support.deployment import Deployment, Error, expect, has_reply, info, pipel
 from support.harness import PROGRAMS, check, check_time, equal, scenario
 from support.programs import worker
 from support.resp import encode
-from support.server import Server, eventually
+from support.server import Server, eventually, patience
 
 COUNT = "return redis.call('INCR', KEYS[1])"
 
@@ -137,7 +137,7 @@ def a_stopping_balancer_waits_as_long_as_replies_arrive(server):
         eventually(lambda: server.call("GET", "n") == b"1", "nothing is executed")
         client.send(b"INCR n\r\n")
         equal(client.read_to_end(), b"".join(b"*-1\r\n:%d\r\n" % n for n in (1, 2, 3, 4)))
-        equal(balancer.process.wait(20), 0)
+        equal(balancer.process.wait(patience(20)), 0)
     equal(server.call("GET", "n"), b"4")
 
 
@@ -167,7 +167,7 @@ def a_client_that_closes_its_side_at_once_gets_its_element(_server):
         equal(cluster.nodes[0].call("LLEN", "q"), 0)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, alone=True)
 def a_read_does_not_wait_for_the_sync_of_another_client(_server):
     with Deployment(True, ["--slow-disk-time", 0]) as nodes, Balancer(nodes.nodes) as balancer:
         writer, reader = balancer.connect(), balancer.connect()

@@ -98,7 +98,7 @@ def a_node_that_stops_refuses_a_script_before_it_begins(_server):
         expect(client, (script("redis.pcall('INCR', 'n') return 1"), Error("ERR the node is stopping")))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, alone=True)
 def a_paused_node_keeps_its_clients_and_their_watches(_server):
     with Deployment(True) as cluster, Balancer(cluster.nodes) as balancer, balancer.connect() as client:
         expect(client, ("WATCH w", "OK"))

@@ -14,7 +14,7 @@ import redis
 from support.balancer import Balancer
 from support.cluster import Cluster, encrypt
 from support.harness import check, check_time, contains, equal, run, scenario
-from support.server import Connection, eventually
+from support.server import Connection, eventually, patience
 
 
 def calls(node, command):
@@ -257,6 +257,6 @@ def a_stopping_balancer_lets_clients_get_their_replies(_server):
             os.kill(balancer.process.pid, signal.SIGTERM)
             replies = connection.read_to_end()
             equal(replies.count(b"\r\n"), int(cluster.nodes[0].call("GET", "n")), "replies of executed commands")
-        equal(balancer.process.wait(20), 0)
+        equal(balancer.process.wait(patience(20)), 0)
         with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", balancer.port)):
             check(False, "a stopped balancer accepts clients")

@@ -25,7 +25,7 @@ def marline(*arguments, fails=False):
     return run(marline_binary(), *arguments, fails=fails)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def shared_settings_hold_on_all_nodes_and_over_restarts(deployment):
     count, client = len(deployment.nodes), deployment.connect()
     expect(
@@ -49,7 +49,7 @@ def shared_settings_hold_on_all_nodes_and_over_restarts(deployment):
     equal(settings(deployment.nodes, "timeout"), ["0"] * count)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def key_events_continue_after_a_failover(_server):
     with Cluster() as cluster:
         leader = cluster.busiest_leader()
@@ -67,7 +67,7 @@ def key_events_continue_after_a_failover(_server):
                 equal(subscriber.read_reply(), [b"message", b"__keyevent@0__:set", b"k"])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def own_maxmemory_is_a_ceiling_unless_it_is_changed_on_that_node(_server):
     def limits():
         return [int(value) // MB for value in settings(cluster.nodes, "maxmemory")]
@@ -88,7 +88,7 @@ def own_maxmemory_is_a_ceiling_unless_it_is_changed_on_that_node(_server):
             equal(limits(), expected)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def a_full_disk_rejects_changes_of_the_catalog(_server):
     with Deployment(is_cluster=False) as deployment:
         deployment.disks[0].free_bytes, deployment.disks[0].limited = 0, 1
@@ -102,7 +102,7 @@ def a_full_disk_rejects_changes_of_the_catalog(_server):
         )
 
 
-@scenario()
+@scenario(core=True)
 def libraries_are_not_loaded_at_maxmemory(deployment):
     client = deployment.connect()
     expect(client, (("FUNCTION", "LOAD", LIBRARY), b"same"))
@@ -158,7 +158,7 @@ def check_catalog(node, users):
     backup_of(node, node.home / "again.backup")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def backups_and_directories_restore_the_whole_catalog(server):
     with Cluster() as cluster:
         with cluster.nodes[0].connect() as client:
@@ -187,7 +187,7 @@ def backups_and_directories_restore_the_whole_catalog(server):
         restored.close()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def a_target_in_use_keeps_its_users_and_settings(server):
     with Server(data="data") as source, source.connect() as client:
         fill_catalog(client)
@@ -210,7 +210,7 @@ def is_closed(client):
         return True
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def clients_without_a_password_keep_nothing_when_their_node_joins(_server):
     with Cluster() as cluster, cluster.nodes[0].connect() as admin:
         expect(admin, ("SET k v", "OK"), ("ACL SETUSER default >secret", "OK"))
@@ -235,7 +235,7 @@ def clients_without_a_password_keep_nothing_when_their_node_joins(_server):
                 eventually(lambda client=client: is_closed(client), "a client without a password still listens")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def links_between_nodes_do_not_count_as_clients(_server):
     def admitted(node):
         # The refused connections stay open: they must not take the place either.
@@ -257,7 +257,7 @@ def links_between_nodes_do_not_count_as_clients(_server):
                 equal(info(client, "clients")["cluster_connections"], "3")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def a_node_starts_without_the_stored_settings_that_it_ignores(deployment):
     expect(deployment.connect(), ("CONFIG SET timeout 600 lua-time-limit 7000 lfu-log-factor 3", "OK"))
     node, count = deployment.nodes[0], len(deployment.nodes)
@@ -275,7 +275,7 @@ def a_node_starts_without_the_stored_settings_that_it_ignores(deployment):
     marline("--check-config", "--data", "none", "--ignore-settings", "port", fails=True)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def import_never_raises_the_maxmemory_of_its_target(_server):
     with Server(data="data") as source:
         kept = "kept the target's"

@@ -186,7 +186,7 @@ def a_leader_that_stops_without_a_successor_causes_only_a_pause(_server):
             load.wait_for_progress()
 
 
-@scenario(only_marline=True, seconds=120)
+@scenario(only_marline=True, seconds=120, alone=True)
 def leaders_do_not_return_to_a_disk_that_was_slow_while_the_cluster_formed(_server):
     """The other nodes hear of it before they have a map."""
     deployment = Deployment(is_cluster=True, options=SLOW_DISKS, shards=3)
@@ -208,7 +208,7 @@ def leaders_do_not_return_to_a_disk_that_was_slow_while_the_cluster_formed(_serv
         check(returns <= 3, f"the leadership has returned {returns} times")
 
 
-@scenario(only_marline=True, seconds=120)
+@scenario(only_marline=True, seconds=120, alone=True)
 def a_slow_disk_loses_the_leadership_only_after_its_limit(_server):
     with Deployment(is_cluster=True) as deployment:
         leader, terms = deployment.leader, deployment.terms()

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from support.cluster import Cluster
 from support.harness import check, contains, equal, run, scenario
-from support.server import ROOT, Connection, eventually, free_port, marline_binary
+from support.server import ROOT, Connection, eventually, free_port, marline_binary, patience
 
 FOLDER = ROOT / "scripts/monitoring"
 CONFIGURATION = """
@@ -23,7 +23,7 @@ scrape_configs:
 """
 
 
-@scenario(only_marline=True, seconds=180)
+@scenario(only_marline=True, seconds=180, alone=True)
 def prometheus_watches_a_cluster(_server):
     """All expressions of the dashboard have values, and an alert fires after a node was killed."""
     rules = FOLDER / "alerts.yml"
@@ -84,5 +84,5 @@ def demo_loses_nothing_and_leaves_nothing(tmp_path):
             with Connection(int(port)) as client:
                 check(client.call("CONFIG", "GET", "cluster-secret-file")[1], "a node has no cluster secret")
         demo.send_signal(signal.SIGINT)
-        equal(demo.wait(30), 0, "exit code")
+        equal(demo.wait(patience(30)), 0, "exit code")
     equal(list(tmp_path.glob("marline-demo-*")), [], "files")

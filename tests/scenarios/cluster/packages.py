@@ -11,7 +11,7 @@ import socket
 import subprocess
 
 from support.harness import Skip, check, contains, equal, run, scenario
-from support.server import ROOT, free_port, marline_binary
+from support.server import ROOT, free_port, marline_binary, patience
 
 
 @contextlib.contextmanager
@@ -74,7 +74,7 @@ def systemd_is_notified(server):
         process = server.process
         process.send_signal(signal.SIGTERM)
         equal(supervisor.recv(100).strip(), b"STOPPING=1")
-        check(process.wait(20) == 0, "exit code")
+        check(process.wait(patience(20)) == 0, "exit code")
         server.start()
 
 

@@ -11,7 +11,7 @@ import time
 from support.balancer import Balancer
 from support.cluster import Cluster, Node
 from support.harness import check, check_time, contains, equal, run, scenario
-from support.server import ROOT, Connection, eventually, free_port, marline_binary
+from support.server import ROOT, Connection, eventually, free_port, marline_binary, patience
 
 
 def commands(title):
@@ -67,7 +67,7 @@ def rolling_upgrade_without_an_error(_server):
             for node in cluster.nodes:
                 # systemctl restart: SIGTERM, and a new process.
                 node.process.send_signal(signal.SIGTERM)
-                equal(node.process.wait(20), 0)
+                equal(node.process.wait(patience(20)), 0)
                 node.launch()
                 contains(shell(wait.replace("node-1:8001", node.address)), "every shard has a leader")
         equal(load.errors, [], "errors of clients")

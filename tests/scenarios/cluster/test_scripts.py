@@ -1,11 +1,24 @@
 """The scripts that run clusters and tests."""
 
+import re
 import shutil
+import sys
 
 import pytest
 
 from support.harness import run
 from support.server import LOCAL_CLUSTER_OFFSETS, ROOT, free_port, marline_binary
+
+ALONE = """
+import pathlib, time, pytest
+
+@pytest.mark.parametrize("signs", ["()", pytest.param("[]", marks=pytest.mark.alone)] * 3)
+def test_signs(signs):
+    for sign in signs:
+        with pathlib.Path(__file__).with_name("events").open("a") as events:
+            events.write(sign)
+        time.sleep(0.1)
+"""
 
 
 def test_cluster_demo_ends_with_equal_replicas_without_the_tests_directory(tmp_path):
@@ -32,3 +45,38 @@ def test_cluster_demo_ends_with_equal_replicas_without_the_tests_directory(tmp_p
 def test_last_line_counts_all_steps(steps, passed, failed):
     output = run("bash", "-c", f"source scripts/lib/common.sh; {steps}; finish", fails=failed > 0)
     assert output.splitlines()[-1] == f"{passed} passed, {failed} failed"
+
+
+@pytest.mark.core
+def test_table_has_each_step_and_its_failed_tests():
+    python = r"printf 'FAILED tests/a.py::b[1] - error\n== 1 failed, 2 passed in 1.0s ==\n'; false"
+    rust = r"printf 'test c::d ... FAILED\ntest result: FAILED. 3 passed; 1 failed\n'; false"
+    steps = f'step one true; suite two sh -c "{python}"; suite three sh -c "{rust}"; suite four true'
+    output = run("bash", "-c", f"source scripts/lib/common.sh; {steps}; print_table")
+    assert [re.sub(r" +\d+ s ", "", line) for line in output.splitlines()[-6:]] == [
+        "one ok",
+        "two FAILED, 2 passed",
+        "    tests/a.py::b[1]",
+        "three FAILED, 3 passed",
+        "    c::d",
+        "four FAILED, 0 passed",
+    ]
+
+
+@pytest.mark.core
+def test_rust_test_that_hangs_is_named_and_ended():
+    lines = [f"test {name} has been running for over 60 seconds" for name in ("slow", "hanging")] + ["test slow ... ok"]
+    # The run ends only when no process has its standard error any more.
+    tests = "sh", "-c", 'printf "%s\\n" "$@"; sleep 1000 & wait', "sh", *lines
+    output = run("env", "TEST_SECONDS=2", sys.executable, "scripts/lib/time_limit.py", *tests, fails=True)
+    assert output.splitlines() == [*lines[:2], "test hanging ... FAILED: no result after 2 s"]
+
+
+@pytest.mark.core
+def test_no_test_runs_beside_one_that_is_marked_alone(tmp_path):
+    (tmp_path / "test_sample.py").write_text(ALONE)
+    settings = "-c", ROOT / "tests/pytest.ini", f"--rootdir={tmp_path}", "--numprocesses=2"
+    run(sys.executable, "-P", "-m", "pytest", *settings, tmp_path)
+    events = (tmp_path / "events").read_text()
+    assert (len(events), events.count("[]")) == (12, 3), events
+    assert all(before.count("(") == before.count(")") for before in events.split("[]")), events

@@ -38,7 +38,7 @@ def wait_until_alone(client):
     eventually(lambda: b"connected_clients:1\r\n" in client.call("INFO", "clients"), "connections were leaked")
 
 
-@scenario()
+@scenario(core=True)
 def unbalanced_quotes_close_the_connection(server):
     error = "ERR Protocol error: unbalanced quotes in request"
     check_error_and_close(server, b'SET k "abc\r\n', error)
@@ -46,14 +46,14 @@ def unbalanced_quotes_close_the_connection(server):
     check_error_and_close(server, b'SET k "abc"def\n', error)
 
 
-@scenario()
+@scenario(core=True)
 def inline_line_over_64_kib_closes_the_connection(server):
     before = server.memory()
     check_error_and_close(server, b"x" * 70_000, "ERR Protocol error: too big inline request")
     check_memory(server, before, 20 * MIB)
 
 
-@scenario()
+@scenario(core=True)
 def invalid_multibulk_length_closes_the_connection(server):
     """Huge and malformed array lengths are errors; a negative one is an empty request."""
     error = "ERR Protocol error: invalid multibulk length"
@@ -64,7 +64,7 @@ def invalid_multibulk_length_closes_the_connection(server):
         equal(client.read_reply(), "PONG")
 
 
-@scenario()
+@scenario(core=True)
 def invalid_bulk_length_closes_the_connection(server):
     for size in (b"$-1", b"$536870913", b"$99999999999999999999", b"$abc", b"$", b"$+4", b"$-"):
         check_error_and_close(server, b"*1\r\n" + size + b"\r\nPING\r\n", "ERR Protocol error: invalid bulk length")
@@ -72,7 +72,7 @@ def invalid_bulk_length_closes_the_connection(server):
     check_error_and_close(server, b"*1\r\nPING\r\n", "ERR Protocol error: expected '$', got 'P'")
 
 
-@scenario()
+@scenario(core=True)
 def announced_strings_and_arrays_take_no_memory(server):
     """Memory follows the bytes that have arrived, not the lengths that clients announce."""
     for count, data in ((50, b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$500000000\r\n" + b"x" * 100),
@@ -87,7 +87,7 @@ def announced_strings_and_arrays_take_no_memory(server):
             client.close()
 
 
-@scenario()
+@scenario(core=True)
 def keys_and_values_are_binary_safe(server):
     """All byte values, empty keys and keys of 64 KiB work in RESP and in inline commands."""
     all_bytes = bytes(range(256))
@@ -102,7 +102,7 @@ def keys_and_values_are_binary_safe(server):
         equal(client.call("GET", b"a\x00\xff\r\n"), b'\x01"\\')
 
 
-@scenario()
+@scenario(core=True)
 def wrong_arity_is_an_error_with_the_command_name(server):
     with server.connect() as client:
         for line, name in (("GET", "get"), ("GET a b", "get"), ("SET k", "set"), ("MSET a", "mset"),
@@ -117,7 +117,7 @@ def wrong_arity_is_an_error_with_the_command_name(server):
                                               f"'{name}'. Try {container} HELP.", line)
 
 
-@scenario()
+@scenario(core=True)
 def unknown_commands_get_the_error_of_redis(server):
     """Long names and arguments are cut in the error, and line breaks replaced."""
     with server.connect() as client:
@@ -133,7 +133,7 @@ def unknown_commands_get_the_error_of_redis(server):
         equal(client.call("PING"), "PONG")
 
 
-@scenario()
+@scenario(core=True)
 def http_requests_are_rejected_before_their_body(server):
     """A web page that makes a browser send a request to this port cannot run commands in its body."""
     body = b"SET hacked 1\r\n"
@@ -146,7 +146,7 @@ def http_requests_are_rejected_before_their_body(server):
     equal(server.call("EXISTS", "hacked"), 0)
 
 
-@scenario()
+@scenario(core=True)
 def tls_client_hello_gets_an_error_or_is_closed(server):
     hello = bytes.fromhex("16030100c8010000c40303") + bytes(range(32)) + bytes.fromhex("20") + bytes(range(32, 64)) \
         + bytes.fromhex("0008130213031301 00ff0100") + b"\0\x0a" * 40
@@ -157,7 +157,7 @@ def tls_client_hello_gets_an_error_or_is_closed(server):
         check(len(reply) < 2000 and (not reply or reply.startswith(b"-")), reply)
 
 
-@scenario()
+@scenario(core=True)
 def random_bytes_do_no_harm(server):
     """500 connections send random bytes, half of them assembled from pieces of RESP."""
     rng = random.Random(8001)
@@ -178,7 +178,7 @@ def random_bytes_do_no_harm(server):
     check_memory(server, before, 50 * MIB)
 
 
-@scenario()
+@scenario(core=True)
 def session_in_segments_of_one_byte_gets_the_same_replies(server):
     with server.connect() as client:
         session = SESSION + b"\r\n\nPING\r\n"
@@ -190,7 +190,7 @@ def session_in_segments_of_one_byte_gets_the_same_replies(server):
         equal(client.read_to_end(), SESSION_REPLIES + b"+PONG\r\n")
 
 
-@scenario()
+@scenario(core=True)
 def session_cut_at_any_byte_gets_the_same_replies(server):
     session = SESSION + b"PING\r\n"
     for cut in range(1, len(session)):
@@ -202,7 +202,7 @@ def session_cut_at_any_byte_gets_the_same_replies(server):
             equal(client.read_to_end(), SESSION_REPLIES + b"+PONG\r\n", f"replies when cut at {cut}")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def client_that_never_reads_takes_bounded_memory(server):
     """A client requests 1 MB 5,000 times without reading: memory stays below 200 MB, and others are served."""
     with server.connect() as other:
@@ -221,7 +221,7 @@ def client_that_never_reads_takes_bounded_memory(server):
                 time.sleep(0.05)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def slow_reader_gets_every_reply_in_order(server):
     """A client requests 1 MB 500 times before it starts to read."""
     with server.connect(timeout=60) as client:
@@ -235,7 +235,7 @@ def slow_reader_gets_every_reply_in_order(server):
             equal(client.read_reply(), b"%d" % number)
 
 
-@scenario()
+@scenario(core=True)
 def a_million_pipelined_commands_get_a_million_replies(server):
     with server.connect() as client:
         chunk = b"INCR n\r\n" * 10_000
@@ -256,7 +256,7 @@ def a_million_pipelined_commands_get_a_million_replies(server):
         equal(client.call("GET", "n"), b"1000000")
 
 
-@scenario()
+@scenario(core=True)
 def reset_connections_are_not_leaked(server):
     """200 clients send half a command or a pipeline, then reset the connection."""
     for number in range(200):
@@ -267,7 +267,7 @@ def reset_connections_are_not_leaked(server):
         wait_until_alone(other)
 
 
-@scenario()
+@scenario(core=True)
 def end_of_stream_within_a_command_closes_the_connection(server):
     with server.connect(timeout=10) as client:
         client.send(b"SET k v\r\n*3\r\n$3\r\nSET\r\n$1\r\n")
@@ -277,7 +277,7 @@ def end_of_stream_within_a_command_closes_the_connection(server):
         wait_until_alone(other)
 
 
-@scenario()
+@scenario(core=True)
 def slow_senders_do_not_delay_others(server):
     """200 clients send one byte every 0.3 s; each gets its reply when its command is complete."""
     slow = [server.connect() for _ in range(200)]
@@ -318,7 +318,7 @@ def ten_thousand_idle_connections_are_served(server):
         wait_until_alone(other)
 
 
-@scenario()
+@scenario(core=True)
 def subscribers_of_resp2_may_only_run_pubsub_commands(server):
     with server.connect() as client:
         client.send(b"SUBSCRIBE c\r\n")
@@ -329,7 +329,7 @@ def subscribers_of_resp2_may_only_run_pubsub_commands(server):
         equal(client.call("GET", "k"), None)
 
 
-@scenario()
+@scenario(core=True)
 def subscriber_that_never_reads_takes_bounded_memory(server):
     before = server.memory()
     with server.connect() as subscriber, server.connect() as publisher:

@@ -197,7 +197,7 @@ def block_many(deployment, commands):
     return clients
 
 
-@scenario(counts_writes=True)
+@scenario(counts_writes=True, alone=True)
 def each_write_serves_one_of_1000_blocked_clients(deployment):
     client, terms, figures = deployment.connect(), deployment.terms(), []
     expect(client, ("XGROUP CREATE s g $ MKSTREAM", "OK"))

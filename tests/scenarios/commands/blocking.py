@@ -37,7 +37,7 @@ def waiting(connections, *command):
             client.close()
 
 
-@scenario()
+@scenario(core=True)
 def clients_get_elements_in_the_order_in_which_they_began_to_wait(server):
     with server.connect() as other, waiting([server.connect] * 4, "BLPOP", "nothing", "queue", 0) as clients:
         equal(other.call("RPUSH", "queue", "a", "b", "c"), 3)
@@ -49,7 +49,7 @@ def clients_get_elements_in_the_order_in_which_they_began_to_wait(server):
         equal(other.call("EXISTS", "nothing", "queue"), 0)
 
 
-@scenario()
+@scenario(core=True)
 def every_blocking_command_waits_and_returns_what_it_removes(server):
     with server.connect() as other:
         for command, push, expected in (
@@ -71,7 +71,7 @@ def every_blocking_command_waits_and_returns_what_it_removes(server):
             equal(client.read_reply(), [b"l", b"b"])
 
 
-@scenario()
+@scenario(core=True)
 def a_wait_ends_after_its_time_by_request_or_with_the_connection(server):
     with server.connect() as client, server.connect() as other:
         start = time.monotonic()
@@ -101,7 +101,7 @@ def a_wait_ends_after_its_time_by_request_or_with_the_connection(server):
         contains(str(other.call("BLPOP", "s", "0")), "WRONGTYPE")
 
 
-@scenario()
+@scenario(core=True)
 def a_wait_continues_while_the_key_has_another_type(server):
     """But XREADGROUP ends with its stream."""
     with server.connect() as other:
@@ -114,7 +114,7 @@ def a_wait_continues_while_the_key_has_another_type(server):
             contains(str(client.read_reply()), "NOGROUP")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def waiting_clients_do_not_stop_others(_server):
     """On the leader: short waits, transactions, and commands on all keys."""
     commands = [[["MULTI"], ["SET", "a", 1], ["EXEC"]], [["BLPOP", "l", "m", "0.001"]], [["SWAPDB", 0, 1]]]
@@ -130,7 +130,7 @@ def waiting_clients_do_not_stop_others(_server):
             sent.result()
 
 
-@scenario(survives=False)
+@scenario(survives=False, core=True)
 def a_server_stops_while_clients_wait(server):
     with waiting([server.connect] * 3, "BLPOP", "l", 0), server.connect() as other:
         start = time.monotonic()
@@ -139,7 +139,7 @@ def a_server_stops_while_clients_wait(server):
         return f"after {time.monotonic() - start:.1f} s"
 
 
-@scenario(only_marline=True, counts_writes=True)
+@scenario(only_marline=True, counts_writes=True, core=True)
 def clients_of_all_nodes_wait_in_one_queue_and_survive_the_leader(_server):
     """No element is lost or delivered twice while leaders are killed."""
     with Cluster() as cluster:
@@ -187,7 +187,7 @@ def succeeds(call):
     return False
 
 
-@scenario(only_marline=True, counts_writes=True)
+@scenario(only_marline=True, counts_writes=True, core=True)
 def what_has_an_id_is_executed_once(_server):
     """Repeated on another node after the leader was killed, as the balancer does, BLPOP and EXEC return their first reply."""
     with Cluster() as cluster:
@@ -211,7 +211,7 @@ def what_has_an_id_is_executed_once(_server):
         contains(str(other.call("REPL", "ONCE", 1, 4, "PING")), "needs the number of the attempt")
 
 
-@scenario(only_marline=True, counts_writes=True)
+@scenario(only_marline=True, counts_writes=True, core=True)
 def an_element_is_put_back_if_its_client_has_left(_server):
     """The connection breaks after its BRPOP has arrived, and before the removal is replicated."""
     with Cluster() as cluster:

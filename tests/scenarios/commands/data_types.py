@@ -49,7 +49,7 @@ def content(connection, key):
     return kind, sorted(value) if kind == "set" else value, connection.call("PEXPIRETIME", key)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def a_reply_that_no_memory_can_hold_is_refused(server):
     with server.connect() as connection:
         equal((connection.call("SADD", "s", "a"), connection.call("HSET", "h", "a", "b")), (1, 1))
@@ -58,7 +58,7 @@ def a_reply_that_no_memory_can_hold_is_refused(server):
             check("out of range" in str(connection.call(*command)), "the reply")
 
 
-@scenario()
+@scenario(core=True)
 def a_stream_that_is_read_twice_by_one_command_continues(server):
     with server.connect() as connection:
         for number in (1, 2, 3):
@@ -74,7 +74,7 @@ def contents(connection):
     return {key: content(connection, key) for key in connection.call("KEYS", "*")}
 
 
-@scenario(only_marline=True, counts_writes=True)
+@scenario(only_marline=True, counts_writes=True, core=True)
 def values_of_all_types_survive_restarts_snapshots_and_copies(_server):
     """From the log, from a snapshot, and from a snapshot with a log after it."""
     with Server(options=["--shards", 3], data="data") as server:
@@ -132,7 +132,7 @@ def values_of_all_types_move_between_marline_and_redis(server):
         equal(contents(marline), expected)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def values_of_all_types_are_restored_from_backups_and_directories(server):
     with Server(options=["--shards", 3], data="data") as source:
         with source.connect() as connection:
@@ -150,7 +150,7 @@ def values_of_all_types_are_restored_from_backups_and_directories(server):
                 equal(contents(connection), expected)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def a_replica_that_has_lost_its_data_receives_values_of_all_types(_server):
     with Cluster(shards=2) as cluster:
         node = cluster.nodes[0]
@@ -174,7 +174,7 @@ def a_replica_that_has_lost_its_data_receives_values_of_all_types(_server):
 NOT_NUMBERS = ErrorReply("ERR One or more scores can't be converted into double")
 
 
-@scenario()
+@scenario(core=True)
 def sort_compares_what_its_patterns_name(server):
     """Numbers and texts, of strings and of fields; in MULTI and in Lua."""
     with server.connect() as client:
@@ -204,7 +204,7 @@ def sort_compares_what_its_patterns_name(server):
         equal([client.call("SORT", "none", "STORE", "d"), client.call("EXISTS", "d")], [0, 0])
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def sort_stores_the_values_of_one_moment(_server):
     """While a transaction changes two keys that a pattern names, and each write waits for the disk."""
     with Server(data="data") as server, server.connect() as client, server.connect() as writer:
@@ -230,7 +230,7 @@ def sort_stores_the_values_of_one_moment(_server):
         return f"{count} times"
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def sort_uses_keys_of_one_shard(_server):
     for shards in (1, 16):
         with Cluster(shards=shards) as cluster:

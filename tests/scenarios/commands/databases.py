@@ -18,7 +18,7 @@ def error(client, *command):
     return str(reply)
 
 
-@scenario()
+@scenario(core=True)
 def databases_have_their_own_keys(server):
     """Also DBSIZE, KEYS, SCAN, RANDOMKEY, INFO, CLIENT LIST and MONITOR."""
     with server.connect() as client, server.connect() as other, server.connect() as monitor:
@@ -43,7 +43,7 @@ def databases_have_their_own_keys(server):
         equal(client.call("DBSIZE"), 2)
 
 
-@scenario()
+@scenario(core=True)
 def keys_move_between_databases(server):
     with server.connect() as client, server.connect() as three:
         equal(three.call("SELECT", 3), "OK")
@@ -63,7 +63,7 @@ def keys_move_between_databases(server):
         equal([client.call("DBSIZE"), three.call("DBSIZE")], [0, 0])
 
 
-@scenario()
+@scenario(core=True)
 def transactions_and_watches_know_their_database(server):
     """SELECT inside MULTI lasts, and a watched key of another database does not break the watch."""
     with server.connect() as client, server.connect() as other:
@@ -83,7 +83,7 @@ def transactions_and_watches_know_their_database(server):
         equal(attempt("SWAPDB", 1, 2), None)
 
 
-@scenario()
+@scenario(core=True)
 def notifications_name_their_database(server):
     with server.connect() as client, server.connect() as subscriber:
         equal(client.call("CONFIG", "SET", "notify-keyspace-events", "KEA"), "OK")
@@ -113,7 +113,7 @@ def contents(client):
 FULL = {db: (b"%d" % db, [b"k", b"only:%d" % db]) for db in (0, 7, 15)}
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def a_request_over_http_begins_with_database_0(server):
     """Although the connection stays open."""
     client = Client(server)
@@ -122,7 +122,7 @@ def a_request_over_http_begins_with_database_0(server):
     equal(client.send("GET", "/v1/kv/k")[1], b"zero")
 
 
-@scenario(only_marline=True, counts_writes=True)
+@scenario(only_marline=True, counts_writes=True, core=True)
 def databases_are_on_disk(_server):
     """After a kill they come from the log, then from a snapshot, then from a backup."""
     with Server(data="data") as server:
@@ -146,7 +146,7 @@ def databases_are_on_disk(_server):
             equal(contents(client), FULL, "the backup")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def databases_of_a_cluster_are_on_every_node(_server):
     """Through each node and the balancer, also after the leader was killed; shards cannot exchange databases."""
     with Cluster() as cluster, Balancer(cluster.nodes) as balancer:
@@ -176,7 +176,7 @@ def databases_of_a_cluster_are_on_every_node(_server):
         equal(sorted(contents(client)), [0, 15])
 
 
-@scenario(options=("--databases", "2"))
+@scenario(options=("--databases", "2"), core=True)
 def the_option_databases_limits_every_command_that_names_one(server):
     with server.connect() as client:
         equal(pipeline(client, [["SET", "5", "v"], ["COPY", "5", "6", "DB", 1], ["SELECT", 1]]), ["OK", 1, "OK"])
@@ -185,7 +185,7 @@ def the_option_databases_limits_every_command_that_names_one(server):
             contains(error(client, *command), "DB index is out of range")
 
 
-@scenario()
+@scenario(core=True)
 def select_in_a_pipeline_changes_only_the_later_commands(deployment):
     client, commands, replies = deployment.connect(), [], []
     for count in range(1, 101):

@@ -28,12 +28,13 @@ def fill(connection, name, count, *options):
 
 
 def fill_until_evicted(connection, keys):
-    """Sets new keys until so many are evicted. How many fit before that depends on the buffers of the server."""
+    """Sets 2,500 new keys, and more until so many are evicted. How many fit depends on the buffers of the server."""
     goal = int(info(connection, "evicted_keys")) + keys
+    equal(fill(connection, "new", 2500), [])
     for batch in range(100):
-        equal(fill(connection, f"new{batch}:", 100), [])
         if int(info(connection, "evicted_keys")) >= goal:
             return
+        equal(fill(connection, f"new{batch}:", 100), [])
     raise AssertionError(f"fewer than {keys} keys are evicted")
 
 
@@ -41,7 +42,7 @@ def count(connection, name, number):
     return connection.call("EXISTS", *(f"{name}{at}" for at in range(number)))
 
 
-@scenario()
+@scenario(core=True)
 def writes_beyond_maxmemory_are_rejected(server):
     with server.connect() as connection:
         connection.call("RPUSH", "l", "a", "b")
@@ -59,7 +60,7 @@ def writes_beyond_maxmemory_are_rejected(server):
         equal(connection.call("SET", "n", 2), "OK")
 
 
-@scenario()
+@scenario(core=True)
 def keys_that_are_used_are_evicted_last(server):
     for policy, pause in (("allkeys-lru", 1.1), ("allkeys-lfu", 0)):
         with server.connect() as connection:
@@ -76,7 +77,7 @@ def keys_that_are_used_are_evicted_last(server):
             connection.call("CONFIG", "SET", "maxmemory", 0)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def lrm_evicts_keys_that_are_only_read_before_modified_ones(server):
     with server.connect() as connection:
         limit(connection, "allkeys-lrm", 9 * MEBIBYTE // 2)
@@ -92,7 +93,7 @@ def lrm_evicts_keys_that_are_only_read_before_modified_ones(server):
         check(min(left[:2]) > 225 and left[2] < 1400, f"{left} of 250, 250 and 1500 keys are left")
 
 
-@scenario()
+@scenario(core=True)
 def volatile_policies_evict_only_keys_with_an_expiry(server):
     for policy in ("volatile-lru", "volatile-lrm", "volatile-lfu", "volatile-random", "volatile-ttl"):
         with server.connect() as connection:
@@ -109,7 +110,7 @@ def volatile_policies_evict_only_keys_with_an_expiry(server):
             connection.call("CONFIG", "SET", "maxmemory", 0)
 
 
-@scenario()
+@scenario(core=True)
 def frequencies_are_counted_with_an_lfu_policy_only(server):
     with server.connect() as connection:
         connection.call("SET", "k", 1)
@@ -123,7 +124,7 @@ def frequencies_are_counted_with_an_lfu_policy_only(server):
         contains(str(connection.call("CONFIG", "SET", "maxmemory-policy", "lru")), "ERR")
 
 
-@scenario()
+@scenario(core=True)
 def evicted_keys_are_reported(server):
     with server.connect() as connection, server.connect() as listener, server.connect() as watching:
         connection.call("CONFIG", "SET", "notify-keyspace-events", "Ee")
@@ -138,7 +139,7 @@ def evicted_keys_are_reported(server):
         equal(watching.call("EXEC"), None)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def all_replicas_evict_the_same_keys(_server):
     """Also after the leader was killed."""
     with Cluster(shards=4, options=("--maxmemory", "5mb", "--maxmemory-policy", "allkeys-lru")) as cluster:

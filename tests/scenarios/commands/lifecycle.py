@@ -21,7 +21,7 @@ def block_shutdown(server, client):
     server.process.send_signal(signal.SIGTERM)
 
 
-@scenario(survives=False)
+@scenario(survives=False, core=True)
 def sigterm_closes_clients_and_exits_with_0(server):
     """Replies are complete: none is cut in the middle."""
     with server.connect() as idle, server.connect() as busy:
@@ -34,7 +34,7 @@ def sigterm_closes_clients_and_exits_with_0(server):
         equal(exit_code(server), 0, "exit code")
 
 
-@scenario(survives=False)
+@scenario(survives=False, core=True)
 def sigint_exits_with_0(server):
     with server.connect() as idle:
         equal(idle.call("PING"), "PONG")
@@ -42,7 +42,7 @@ def sigint_exits_with_0(server):
         equal(exit_code(server), 0, "exit code")
 
 
-@scenario(survives=False)
+@scenario(survives=False, core=True)
 def second_sigterm_exits_at_once(server):
     """Even while a client that does not read delays the shutdown."""
     with server.connect() as greedy:
@@ -55,14 +55,14 @@ def second_sigterm_exits_at_once(server):
         check_time(time.monotonic() - start < 1.5, "the process ended too late after the second SIGTERM")
 
 
-@scenario(survives=False)
+@scenario(survives=False, core=True)
 def client_that_never_reads_cannot_prevent_shutdown(server):
     with server.connect() as greedy:
         block_shutdown(server, greedy)
         equal(exit_code(server, 30), 0, "exit code")
 
 
-@scenario(survives=False)
+@scenario(survives=False, core=True)
 def shutdown_command_exits_with_0_and_without_a_reply(server):
     with server.connect() as client:
         client.send(b"SHUTDOWN NOSAVE\r\n")
@@ -70,7 +70,7 @@ def shutdown_command_exits_with_0_and_without_a_reply(server):
         equal(exit_code(server), 0, "exit code")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def sighup_reads_the_configuration_again(server):
     """Options that can change take effect, others are named in the log. An invalid file changes nothing."""
     file = server.home / "marline.conf"
@@ -93,14 +93,14 @@ def sighup_reads_the_configuration_again(server):
     check(any(line["level"] == "warn" and "tcp-backlog" in line["message"] for line in lines), "the log is no JSON")
 
 
-@scenario()
+@scenario(core=True)
 def port_in_use_is_reported(server):
     _, output = run_binary(server, server.command())
     contains(output, str(server.port))
     contains(output.lower(), "in use")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def binding_to_other_hosts_requires_insecure(server):
     """The error names the options. (This test sends nothing to that address.)"""
     _, output = run_binary(server, server.command(port=free_port(), bind="0.0.0.0"))
@@ -108,20 +108,20 @@ def binding_to_other_hosts_requires_insecure(server):
     contains(output, "--cluster-secret-file")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def unknown_option_exits_with_2(server):
     code, output = run_binary(server, [server.binary, "--no-such-option"])
     equal(code, 2, "exit code")
     contains(output, "no-such-option")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, core=True)
 def help_and_version_exit_with_0(server):
     contains(run(server.binary, "--help"), "--port")
     contains(run(server.binary, "--version"), "arline")
 
 
-@scenario()
+@scenario(core=True)
 def expired_key_is_absent_when_read(server):
     with server.connect() as client:
         equal(client.call("SET", "k", "v", "PX", 100_000), "OK")
@@ -134,7 +134,7 @@ def expired_key_is_absent_when_read(server):
         equal(client.call("DBSIZE"), 0)
 
 
-@scenario()
+@scenario(core=True)
 def expired_keys_are_removed_without_being_read(server):
     with server.connect() as client:
         for reply in client.pipeline([["SET", f"k{n}", "v", "PX", 200] for n in range(10_000)]):
@@ -144,7 +144,7 @@ def expired_keys_are_removed_without_being_read(server):
         contains(client.call("INFO", "stats").decode(), "expired_keys:10000")
 
 
-@scenario()
+@scenario(core=True)
 def keyspace_notifications_arrive_on_both_channels(server):
     """With notify-keyspace-events KEA: set, expire, del and expired."""
     with server.connect() as listener, server.connect() as client:
@@ -160,7 +160,7 @@ def keyspace_notifications_arrive_on_both_channels(server):
             equal(listener.read_reply(), [b"pmessage", b"__key*__:*", b"__keyevent@0__:" + event, key])
 
 
-@scenario()
+@scenario(core=True)
 def monitor_prints_commands_in_order(server):
     """Arguments are quoted."""
     with server.connect() as monitor, server.connect() as client:
@@ -172,7 +172,7 @@ def monitor_prints_commands_in_order(server):
             check(line.endswith(f'"SET" "k{number}" "\\x00\\xff\\"\\n"'), line)
 
 
-@scenario(only_marline=True, options=("--client-output-limit", "50mb"))
+@scenario(only_marline=True, options=("--client-output-limit", "50mb"), core=True)
 def monitor_that_never_reads_is_closed_at_the_output_limit(server):
     """200 MB of commands are logged to it; the client that sends them is not affected."""
     before = server.memory()

@@ -7,7 +7,7 @@ from support.cluster import Cluster, encrypt
 from support.deployment import Error, expect, pipeline, script
 from support.harness import check, contains, equal, scenario
 from support.resp import ErrorReply, encode
-from support.server import Server, eventually
+from support.server import Server, eventually, patience
 
 ENDLESS = "redis.call('SET', 'k', 'changed') while true do end"
 LIBRARY = f"#!lua name=long\nredis.register_function('endless', function() {ENDLESS} end)"
@@ -114,12 +114,12 @@ def shutdown_nosave_ends_a_long_script():
             client.send(encode(["SHUTDOWN", "NOSAVE"]))
             equal(runner.read_reply(), KILLED)
         runner.close()
-        equal(server.process.wait(60), 0, "exit code")
+        equal(server.process.wait(patience(60)), 0, "exit code")
         server.start()
         equal(server.call("GET", "k"), b"before")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, alone=True)
 def a_forwarded_script_can_be_killed_on_every_node():
     cluster = Cluster(options=("--busy-reply-threshold", 2500))
     encrypt(*cluster.nodes)
@@ -136,7 +136,7 @@ def a_forwarded_script_can_be_killed_on_every_node():
         cluster.wait_until_equal()
 
 
-@scenario(only_marline=True, seconds=300)
+@scenario(only_marline=True, seconds=300, alone=True)
 def long_commands_and_scripts_cause_no_election():
     fill = "for i = 1, ARGV[2] do redis.call('SADD', KEYS[1], ARGV[1] .. i) end"
     delete = """local cursor, count = '0', 0
@@ -178,7 +178,7 @@ def a_busy_leader_is_replaced_if_it_stops_or_exceeds_the_limit():
                 equal(follower.call("GET", "k"), None)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, alone=True)
 def the_balancer_waits_for_a_busy_node():
     with Cluster(options=("--busy-reply-threshold", 4500)) as cluster:
         leader, _ = roles(cluster)

@@ -70,7 +70,7 @@ def small_changes_of_a_60_mb_string_take_constant_time(deployment):
     return ", ".join(figures)
 
 
-@scenario()
+@scenario(alone=True)
 def pipeline_of_1000_short_scripts_causes_no_election(deployment):
     """Together they take several election timeouts."""
     client, terms = deployment.connect(), deployment.terms()

@@ -11,7 +11,7 @@ import time
 from support.cluster import Cluster
 from support.harness import check, contains, equal, run, scenario
 from support.jobs import Worker, addresses, directory, finish, start
-from support.server import ROOT, eventually, marline_binary
+from support.server import ROOT, eventually, marline_binary, patience
 
 WORDS = "the marline is a line of two strands which sailors wind around a rope".split()
 # Seconds of a `sleep` that is found by its command line, also while other scenarios run.
@@ -76,7 +76,7 @@ def killed_workers_and_leaders_change_no_result(_server):
         contains(jobs(cluster.nodes, "show", job), "finished: 60\n")
 
 
-@scenario(only_marline=True, seconds=60)
+@scenario(only_marline=True, seconds=60, alone=True)
 def programs_that_fail_are_named_and_do_not_stop_the_others(server):
     """Each input is a script that fails in its own way; the results of the others arrive."""
     scripts = {
@@ -182,7 +182,7 @@ def a_worker_that_stops_leaves_a_task_of_which_it_does_not_know(server):
             entry = server.call("XREADGROUP", "GROUP", "workers", consumer, "COUNT", 1, "BLOCK", 60_000, "STREAMS", tasks, ">")[0][1][0][0]
             worker.send(signal.SIGTERM)
             worker.send(signal.SIGCONT)
-            equal(worker.process.wait(10), 0, "exit code")
+            equal(worker.process.wait(patience(10)), 0, "exit code")
         equal([entry], [pending[0] for pending in server.call("XPENDING", tasks, "workers", "-", "+", 10)], "pending tasks")
         server.call("XCLAIM", tasks, "workers", consumer, 0, entry, "IDLE", 10_001, "JUSTID")
         with Worker([server], "cat", "cat"):
@@ -240,7 +240,7 @@ def the_second_signal_ends_running_programs(server):
             worker.send(signal.SIGTERM)
             eventually(lambda: "a second signal" in worker.text(), "the first signal has no effect")
             worker.send(signal.SIGTERM)
-            equal(worker.process.wait(10), 0, "exit code")
+            equal(worker.process.wait(patience(10)), 0, "exit code")
             check(not processes(f"sleep {LONG}"), "the program is still running")
             process.kill()
             process.communicate()
@@ -260,7 +260,7 @@ def examples_in_the_documentation_have_the_output_that_it_shows(server):
                 process = subprocess.Popen(["bash", "-e", "-o", "pipefail", "-c", commands], cwd=path, env=environment,
                                            stdin=subprocess.DEVNULL, stdout=output, stderr=messages, start_new_session=True)
             stack.callback(kill_group, process.pid)
-            equal(process.wait(30), 0, f"exit code of {commands}; {(path / 'messages').read_text()}")
+            equal(process.wait(patience(30)), 0, f"exit code of {commands}; {(path / 'messages').read_text()}")
             equal((path / "output").read_text().strip(), expected.strip(), commands)
         check(len(examples) > 3, "the examples were not found")
 

@@ -194,7 +194,7 @@ def each_window_has_one_result_if_workers_and_a_leader_are_killed(_server):
                 elif step == 40:
                     nodes[0].kill()
             feed.process.stdin.close()
-            equal(feed.process.wait(30), 0, "exit code")
+            equal(feed.process.wait(patience(30)), 0, "exit code")
             server = nodes[1]
             expected = {}
             for entry, _ in server.call("XRANGE", "log", "-", "+"):
@@ -231,7 +231,7 @@ def a_failed_window_is_repeated_and_late_entries_are_not_lost(server):
         equal(windows_of(server, "copies"), {5: [b"5000-1", b"late"], 1: [b"1000-1", b"1999-1"]})
         worker.stop()
     with Tool(server, "work", "copy", "--stream", "log", "--window", "2s", "--", "cat") as worker:
-        equal(worker.process.wait(20), 1, "exit code")
+        equal(worker.process.wait(patience(20)), 1, "exit code")
         contains(worker.messages, "the windows of copy have 1 s")
 
 
@@ -253,7 +253,7 @@ def workers_share_a_stream_and_repeat_the_lines_of_a_killed_one(server):
                 if number == count // 2:
                     workers[0].kill()
             feed.process.stdin.close()
-            equal(feed.process.wait(20), 0, "exit code")
+            equal(feed.process.wait(patience(20)), 0, "exit code")
 
         def found():
             return [int(line) for path in results.iterdir() for line in path.read_text().splitlines()]

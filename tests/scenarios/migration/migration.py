@@ -11,7 +11,7 @@ import threading
 import time
 
 from support.harness import check, contains, equal, scenario
-from support.server import REDIS, Connection, Server, eventually, marline_binary
+from support.server import REDIS, Connection, Server, eventually, marline_binary, patience
 
 READS = {"string": ["GET"], "list": ["LRANGE", 0, -1], "set": ["SMEMBERS"], "hash": ["HGETALL"],
          "zset": ["ZRANGE", 0, -1, "WITHSCORES"], "stream": ["XRANGE", "-", "+"]}
@@ -33,7 +33,7 @@ def output(server):
 def run_import(server, source, *options, code=0):
     """Runs an import to its end; returns its output."""
     process = start_import(server, source, *options)
-    equal(process.wait(60), code, f"exit code; the output is {output(server)!r}")
+    equal(process.wait(patience(60)), code, f"exit code; the output is {output(server)!r}")
     return output(server)
 
 
@@ -45,7 +45,7 @@ def following(server, source, *options):
         yield process
         if process.poll() is None:
             process.send_signal(signal.SIGINT)
-        equal(process.wait(60), 0, f"exit code; the output is {output(server)!r}")
+        equal(process.wait(patience(60)), 0, f"exit code; the output is {output(server)!r}")
     finally:
         process.kill()
         process.wait()
@@ -200,7 +200,7 @@ def import_keeps_keys_that_are_extended_while_it_is_late(server):
         eventually(lambda: redis.call("EXISTS", "expired", "last") == 0, "the keys do not expire", 20)
         process.send_signal(signal.SIGCONT)
         process.send_signal(signal.SIGINT)
-        equal(process.wait(30), 0, "exit code")
+        equal(process.wait(patience(30)), 0, "exit code")
         compare(server, source)
         equal(server.call("MGET", "session", "written", "expired"), [b"x", b"y", None])
 
@@ -234,7 +234,7 @@ def import_explains_the_output_buffer_limit_of_its_source(server):
             equal(redis.call("SET", f"big:{number}", bytes(1_000_000)), "OK")
         eventually(lambda: b"connected_slaves:0" in redis.call("INFO", "replication"), "the import is still connected")
         process.send_signal(signal.SIGCONT)
-        equal(process.wait(30), 1, "exit code")
+        equal(process.wait(patience(30)), 1, "exit code")
         contains(output(server), 'CONFIG SET client-output-buffer-limit "replica 0 0 0"')
 
 
@@ -248,7 +248,7 @@ def import_ends_when_its_source_is_shut_down(server):
         for reply in redis.pipeline([["RPUSH", "list", number] for number in range(20000)]):
             check(reply > 0, "the reply to RPUSH")
         redis.send(b"SHUTDOWN NOSAVE\r\n")
-        equal(process.wait(30), 0, f"exit code; the output is {output(server)!r}")
+        equal(process.wait(patience(30)), 0, f"exit code; the output is {output(server)!r}")
         contains(output(server), "the source has stopped")
         equal(server.call("LLEN", "list"), 20000)
 
@@ -261,7 +261,7 @@ def import_fails_if_its_source_is_killed_during_the_snapshot(server):
         process = start_import(server, source)
         eventually(lambda: server.call("DBSIZE") > 0, "no key arrives", 30)
         source.kill()
-        equal(process.wait(30), 1, "exit code")
+        equal(process.wait(patience(30)), 1, "exit code")
         contains(output(server), "The import is incomplete")
 
 
@@ -277,7 +277,7 @@ def import_reports_commands_that_the_target_rejects(server):
             redis.call("RPUSH", "key", number)
         equal(redis.call("SET", "other", 1), "OK")
         process.send_signal(signal.SIGINT)
-        equal(process.wait(30), 1, "exit code")
+        equal(process.wait(patience(30)), 1, "exit code")
         text = output(server)
         equal(text.count('RPUSH "key": WRONGTYPE'), 1, "messages")
         contains(text, "failed 3: RPUSH\ncommands executed: ")
@@ -325,7 +325,7 @@ def import_reads_from_a_replica(server):
         equal(redis.call("SET", "after", 2), "OK")
         eventually(lambda: b"keys=2" in source.call("INFO", "keyspace"), "the write is not replicated")
         process.send_signal(signal.SIGINT)
-        equal(process.wait(30), 0, f"exit code; the output is {output(server)!r}")
+        equal(process.wait(patience(30)), 0, f"exit code; the output is {output(server)!r}")
         compare(server, source)
 
 

@@ -21,7 +21,7 @@ use marline::config::address::Address;
 use marline::slot;
 use marline::topology::map::Map;
 
-use processes::{Client, Cluster};
+use processes::{Client, Cluster, TIMEOUT};
 
 const SHARDS: u16 = 16;
 
@@ -335,10 +335,20 @@ fn keyspace_events(cluster: &mut Cluster) {
         >3 psubscribe __keyspace@0__:* 1
         3e> SUBSCRIBE __keyevent@0__:del
         >3 subscribe __keyevent@0__:del 1
+        1p> SUBSCRIBE last
+        >3 subscribe last 1
+        3p> SUBSCRIBE last
+        >3 subscribe last 1
         ",
     );
-    thread::sleep(Duration::from_millis(300));
     for key in ["a", "b", "c", "d"] {
+        // A script counts the subscribers that the other nodes have announced to the leader of its key.
+        let count = format!("EVAL \"return redis.call('PUBLISH', 'last', 'x')\" 1 {key}");
+        let until = Instant::now() + TIMEOUT;
+        while cluster.client("2").request(&count) != "2" {
+            assert!(Instant::now() < until, "a subscriber is not announced");
+            thread::sleep(Duration::from_millis(10));
+        }
         let before = "
             2> SET K 1
             OK
@@ -364,7 +374,7 @@ fn keyspace_events(cluster: &mut Cluster) {
         }
     }
     cluster.play("1> CONFIG SET notify-keyspace-events \"\"\nOK");
-    for name in ["1e", "3e", "1s", "2s", "2t"] {
+    for name in ["1e", "3e", "1p", "3p", "1s", "2s", "2t"] {
         cluster.clients.remove(name);
     }
 }

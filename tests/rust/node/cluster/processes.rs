@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream, UdpSocket};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
 /// Timeout for every line and condition.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+/// Ports below those of outgoing connections, which could take the port of a node that has not started yet.
+const PORTS: Range<u16> = 10_200..31_500;
 
 /// A process, killed when dropped.
 pub(crate) struct Process(Child);
@@ -71,14 +74,24 @@ pub(crate) struct Cluster {
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) nodes: Vec<Option<Process>>,
     pub(crate) clients: BTreeMap<String, Client>,
+    _reservations: Vec<Vec<UdpSocket>>,
+}
+
+/// Reserves a free port, and those for HTTP and SQL, as the scenarios do: by UDP sockets with the same numbers.
+fn reserve(port: u16) -> Option<Vec<UdpSocket>> {
+    let bind = |offset| {
+        let address = ("127.0.0.1", port + offset);
+        let reservation = UdpSocket::bind(address).ok()?;
+        // A process that another test forks could keep a listener open, so a connection shows that the port is free.
+        TcpStream::connect(address).is_err().then_some(reservation)
+    };
+    [0, 100, 200].into_iter().map(bind).collect()
 }
 
 impl Cluster {
     pub(crate) fn start(name: &str, shards: u16) -> Cluster {
-        let listeners: Vec<TcpListener> = (0..3)
-            .map(|_| TcpListener::bind("127.0.0.1:0").unwrap())
-            .collect();
-        let addresses = listeners.iter().map(|one| one.local_addr().unwrap());
+        let reservations: Vec<_> = PORTS.filter_map(reserve).take(3).collect();
+        let addresses = reservations.iter().map(|it| it[0].local_addr().unwrap());
         let home = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("cluster-{name}"));
         let _ = fs::remove_dir_all(&home);
         let mut cluster = Cluster {
@@ -87,8 +100,8 @@ impl Cluster {
             addresses: addresses.collect(),
             nodes: Vec::new(),
             clients: BTreeMap::new(),
+            _reservations: reservations,
         };
-        drop(listeners);
         for node in 0..3 {
             let process = cluster.launch(node);
             cluster.nodes.push(Some(process));
