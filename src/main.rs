@@ -22,6 +22,7 @@
 //! marline token [options]      creates a token with which clients authenticate
 //! ```
 
+use std::ffi::OsString;
 use std::process::exit;
 
 use cap::Cap;
@@ -32,6 +33,7 @@ use marline::machine::allocator::{self, Allocator};
 use marline::process::log_output;
 use marline::process::manual;
 use marline::process::{self, EXIT_USAGE};
+use marline::tools::output::print_error_line;
 use marline::tools::{self, Tool};
 
 /// Counts the bytes that are allocated.
@@ -40,17 +42,24 @@ static ALLOCATOR: Cap<Allocator> = Cap::new(Allocator {}, usize::MAX);
 
 fn main() {
     allocator::register(&ALLOCATOR);
-    let args: Vec<String> = std::env::args().skip(1).collect();
+    let raw: Vec<OsString> = std::env::args_os().skip(1).collect();
+    if let Some((first, rest)) = raw.split_first()
+        && first == "cli"
+    {
+        warn_of_misspellings();
+        exit(tools::subcommands::run_cli(rest));
+    }
+    let args = tools::subcommands::as_text(&raw);
+    let args = args.unwrap_or_else(|error| process::fail(EXIT_USAGE, error));
     let (command, rest) = match args.split_first() {
         Some((first, rest)) if !first.starts_with('-') => (first.as_str(), rest),
         _ => ("node", args.as_slice()),
     };
     if command != "node" {
-        environment::misspellings().for_each(|warning| eprintln!("marline: {warning}"));
+        warn_of_misspellings();
     }
     exit(match command {
         "node" => process::run(rest),
-        "cli" => tools::subcommands::run(Tool::Cli, rest),
         "import" => tools::subcommands::run(Tool::Import, rest),
         "export" => tools::subcommands::run(Tool::Export, rest),
         "backup" if rest.iter().any(|arg| arg == "--verify") => tools::backup::verify::run(rest),
@@ -84,6 +93,12 @@ fn main() {
             process::fail(EXIT_USAGE, error)
         }
     })
+}
+
+fn warn_of_misspellings() {
+    for warning in environment::misspellings() {
+        print_error_line(format!("marline: {warning}").as_bytes());
+    }
 }
 
 /// An argument as it is typed in a shell.

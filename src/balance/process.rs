@@ -1,6 +1,7 @@
 //! The process of `marline balance`: its command line and signals.
 
 use std::fmt::Display;
+use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::process::exit;
 use std::time::Duration;
@@ -73,7 +74,7 @@ pub fn run(args: &[String]) -> i32 {
     let grammar = grammar();
     let config = match grammar.parse(args) {
         Ok(matches) if matches.opt_present("help") => {
-            println!("{}", grammar.usage(USAGE).trim_end());
+            let _ = writeln!(io::stdout(), "{}", grammar.usage(USAGE).trim_end());
             return 0;
         }
         Ok(matches) => configuration(&matches),
@@ -82,7 +83,10 @@ pub fn run(args: &[String]) -> i32 {
     match config {
         Ok(config) => serve(config),
         Err(error) => {
-            eprintln!("marline balance: {error}\nTry: marline balance --help");
+            let _ = writeln!(
+                io::stderr(),
+                "marline balance: {error}\nTry: marline balance --help"
+            );
             EXIT_USAGE
         }
     }

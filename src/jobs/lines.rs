@@ -1,6 +1,6 @@
 //! Lines from a pipe or a connection, in blocks.
 
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::text;
@@ -10,6 +10,8 @@ pub(super) const LINE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of lines in a batch: a node executes no other command while it appends them.
 pub(super) const LINES_MAX: usize = 2000;
 const READ_BYTES: usize = 64 << 10;
+/// Longest write to a pipe that no write of another process interrupts, on Linux.
+const ATOMIC_BYTES_MAX: usize = 4096;
 
 /// The error for a line that is too long. `place`: where it begins.
 pub(super) fn too_long(place: &str) -> io::Error {
@@ -26,6 +28,19 @@ pub(super) fn first_lines(bytes: &[u8]) -> usize {
     end.map_or(bytes.len(), |at| at + 1)
 }
 
+/// Writes complete lines to stdout, each in one piece: other threads and processes may write there too.
+pub(super) fn print_lines(mut lines: &[u8]) -> io::Result<()> {
+    let mut stdout = io::stdout().lock();
+    while !lines.is_empty() {
+        let end = memchr::memrchr(b'\n', &lines[..lines.len().min(ATOMIC_BYTES_MAX)]);
+        let end = end.or_else(|| memchr::memchr(b'\n', lines));
+        let first;
+        (first, lines) = lines.split_at(end.map_or(lines.len(), |at| at + 1));
+        stdout.write_all(first)?;
+    }
+    stdout.flush()
+}
+
 /// Cuts bytes that arrive in pieces into blocks of complete lines.
 #[derive(Debug, Default)]
 pub(super) struct Splitter {
@@ -33,6 +48,8 @@ pub(super) struct Splitter {
     rest: Vec<u8>,
     /// Number of lines that were returned.
     pub(super) count: u64,
+    /// Whether a line may be longer than [`LINE_BYTES_MAX`].
+    pub(super) is_unlimited: bool,
 }
 
 impl Splitter {
@@ -42,7 +59,7 @@ impl Splitter {
     /// The first of these lines is too long. It begins after the lines that were returned.
     pub(super) fn push(&mut self, bytes: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let first = memchr::memchr(b'\n', bytes).unwrap_or(bytes.len());
-        if self.rest.len() + first > LINE_BYTES_MAX {
+        if self.rest.len() + first > LINE_BYTES_MAX && !self.is_unlimited {
             return Err(too_long(&format!("line {}", self.count + 1)));
         }
         let Some(last) = memchr::memrchr(b'\n', bytes) else {

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use super::Failure;
 use super::appender::{Appender, Target};
 use super::entries::{Entry, delivered, entries};
-use super::lines::Splitter;
+use super::lines::{Splitter, print_lines};
 use super::program::{Input, Outcome};
 use super::retry::RetryingClient;
 use super::stream_worker::{Pause, StreamWorker};
@@ -92,7 +92,7 @@ fn run_program(worker: &StreamWorker, consumer: &str) -> Result<(Progress, Outco
     let finished = worker
         .program
         .run(&environment, input, add, &AtomicBool::new(false));
-    output.finish()?;
+    output.finish(finished.outcome == Outcome::Success)?;
     let progress = std::mem::take(&mut *lock(&progress));
     Ok((progress, finished.outcome))
 }
@@ -307,57 +307,59 @@ impl Feeder {
     }
 }
 
-/// Where the output of the program goes.
-enum Output {
-    Stdout,
-    Stream(Splitter, Box<Appender>),
-    /// It cannot be written any more.
-    Broken(Failure),
+/// Passes on the complete lines that a program prints.
+struct Output {
+    splitter: Splitter,
+    /// For the stream that gets them; `None`: stdout does.
+    appender: Option<Appender>,
+    /// Why they cannot be written any more.
+    failure: Option<Failure>,
 }
 
 impl Output {
     fn new(worker: &StreamWorker) -> Result<Output, Failure> {
-        let Some(stream) = worker.into.clone() else {
-            return Ok(Output::Stdout);
-        };
-        let target = Target {
-            stream,
-            length_max: None,
-            from: None,
-        };
-        let appender = Appender::begin(worker.client(), target)?;
-        Ok(Output::Stream(Splitter::default(), Box::new(appender)))
+        let appender = worker.into.clone().map(|stream| {
+            let target = Target {
+                stream,
+                length_max: None,
+                from: None,
+            };
+            Appender::begin(worker.client(), target)
+        });
+        let mut splitter = Splitter::default();
+        splitter.is_unlimited = appender.is_none();
+        Ok(Output {
+            splitter,
+            appender: appender.transpose()?,
+            failure: None,
+        })
     }
 
     fn add(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let result = match self {
-            Output::Stdout => {
-                let mut stdout = io::stdout().lock();
-                let written = stdout.write_all(bytes).and_then(|()| stdout.flush());
-                written.map_err(|error| Failure::error(format!("cannot write to stdout: {error}")))
-            }
-            Output::Stream(splitter, appender) => match splitter.push(bytes) {
-                Ok(Some(lines)) => appender.append_next(&lines),
-                Ok(None) => Ok(()),
-                Err(error) => return Err(format!("output: {error}")),
-            },
-            Output::Broken(_) => Ok(()),
-        };
-        result.map_err(|failure| {
-            *self = Output::Broken(failure);
+        let lines = self.splitter.push(bytes);
+        let lines = lines.map_err(|error| format!("output: {error}"))?;
+        self.write(&lines.unwrap_or_default()).map_err(|failure| {
+            self.failure = Some(failure);
             "its output cannot be written".to_owned()
         })
     }
 
-    /// Writes the last line if it has no end.
-    fn finish(self) -> Result<(), Failure> {
-        match self {
-            Output::Stdout => Ok(()),
-            Output::Stream(mut splitter, mut appender) => {
-                appender.append_next(&splitter.finish().unwrap_or_default())?;
-                appender.finish()
-            }
-            Output::Broken(failure) => Err(failure),
+    fn write(&mut self, lines: &[u8]) -> Result<(), Failure> {
+        let failed = |error| Failure::error(format!("cannot write to stdout: {error}"));
+        match &mut self.appender {
+            Some(appender) => appender.append_next(lines),
+            None => print_lines(lines).map_err(failed),
         }
+    }
+
+    /// A last line without an end is complete only if the program `has_succeeded`.
+    fn finish(mut self, has_succeeded: bool) -> Result<(), Failure> {
+        self.failure.take().map_or(Ok(()), Err)?;
+        match self.splitter.finish() {
+            Some(line) if has_succeeded => self.write(&line)?,
+            Some(_) => log::warn!("the program has failed within a line, which is dropped"),
+            None => {}
+        }
+        self.appender.map_or(Ok(()), Appender::finish)
     }
 }

@@ -11,6 +11,9 @@
 //! that writes a rotated file may not have opened the new one yet, so the reader continues with the next file only when
 //! that has content, and nothing was added to the rotated one for [`ROTATION_TIME`] since. Files that were rotated
 //! while nothing read them are read in the order of their modification.
+//!
+//! A truncated log may have the same content again; its [`copies`] show that. If its program does not append, it begins
+//! with a hole as long as its former content, which is skipped.
 
 use std::fmt;
 use std::fs::{self, Metadata};
@@ -21,6 +24,7 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use super::compression::Compression;
+use super::copies;
 use super::lines::{LINE_BYTES_MAX, LINES_MAX, too_long};
 use super::rotation::{self, Candidate, Content, modified_ns};
 use crate::text::Encoding;
@@ -99,6 +103,13 @@ impl Position {
         Ok(self.is_identified_by(&bytes))
     }
 
+    /// Moves from the beginning of a file to the end of its zeros.
+    fn skip_hole(&mut self, file: &mut Content) -> io::Result<()> {
+        self.offset = file.skip_zeros(0, CHECKED_BYTES)?;
+        self.checksum = crc32c::crc32c(&vec![0; (self.offset - self.checked_from()) as usize]);
+        Ok(())
+    }
+
     /// The position after `count` more bytes; `bytes` ends there and begins at the bytes that identify this position.
     fn after(&self, count: usize, bytes: &[u8]) -> Position {
         let checked = bytes.len().min(CHECKED_BYTES as usize);
@@ -121,6 +132,12 @@ pub(super) struct LogFile {
     unfinished: usize,
     /// When the file was last seen to grow, or to have no successor.
     current_at: Instant,
+    /// The beginning of the next line, which was in the former file.
+    begun: Vec<u8>,
+    /// When the last copy was modified that has proved to be no rotation.
+    copied_ns: i128,
+    /// Whether the warning about lines that repeat was printed.
+    has_warned: bool,
 }
 
 impl LogFile {
@@ -135,6 +152,9 @@ impl LogFile {
             position: position.unwrap_or_default(),
             unfinished: 0,
             current_at: Instant::now(),
+            begun: Vec::new(),
+            copied_ns: 0,
+            has_warned: false,
         };
         log.find()?;
         Ok(log)
@@ -150,6 +170,15 @@ impl LogFile {
     /// # Errors
     /// The file cannot be read or is compressed, or a line is too long.
     pub(super) fn read(&mut self) -> io::Result<Option<Vec<u8>>> {
+        self.continue_in_copy()?;
+        let lines = self.read_file()?;
+        Ok(lines.map(|lines| match self.begun.is_empty() {
+            true => lines,
+            false => [std::mem::take(&mut self.begun), lines].concat(),
+        }))
+    }
+
+    fn read_file(&mut self) -> io::Result<Option<Vec<u8>>> {
         let Some(file) = &mut self.file else {
             self.find()?;
             return Ok(None);
@@ -163,6 +192,9 @@ impl LogFile {
             return Err(io::Error::new(ErrorKind::InvalidData, reason));
         }
         let (encoding, _) = Encoding::detect(&head);
+        if self.position.offset == 0 && encoding == Encoding::Utf8 && head.first() == Some(&0) {
+            self.position.skip_hole(file)?;
+        }
         let from = self.position.checked_from();
         let checked = (self.position.offset - from) as usize;
         let mut size = READ_BYTES;
@@ -216,20 +248,67 @@ impl LogFile {
         {
             return Ok(None);
         }
-        let Some(file) = Content::open(&next)? else {
+        let Some(mut file) = Content::open(&next)? else {
             return Ok(None);
         };
         let path = next.path.display();
         log::info!("{path}: continuing with the next file after rotation");
-        self.file = Some(file);
+        let end = self.position.offset + unfinished.len() as u64;
         self.position = Position::beginning(&next.metadata);
+        if file.head()?.starts_with(&[0; 2]) {
+            self.position.skip_hole(&mut file)?;
+        }
+        self.file = Some(file);
         (self.unfinished, self.current_at) = (0, Instant::now());
-        if unfinished.is_empty() {
-            return self.read();
+        // After a hole as long as the former file, the program has continued its line.
+        if unfinished.is_empty() || self.position.offset == end {
+            self.begun.append(&mut unfinished);
+            return self.read_file();
         }
         // The last line of the rotated file has no end.
         unfinished.push(b'\n');
         Ok(Some(unfinished))
+    }
+
+    /// If the log has changed and still has the position: continues in a new copy of it that precedes a truncation.
+    fn continue_in_copy(&mut self) -> io::Result<()> {
+        let (position, Some(log)) = (self.position, &mut self.file) else {
+            return Ok(());
+        };
+        let metadata = log.metadata()?;
+        let is_log = || fs::metadata(&self.path).is_ok_and(|it| it.ino() == metadata.ino());
+        if modified_ns(&metadata) == position.modified_ns || !is_log() || !position.is_in(log)? {
+            return Ok(());
+        }
+        // A file that is older than the log is its predecessor, which a program may still write.
+        let is_new_copy = |file: &Candidate| {
+            file.path != self.path
+                && file.may_be_copy()
+                && file.metadata.len() > 0
+                && modified_ns(&file.metadata) > position.modified_ns.max(self.copied_ns)
+                && file.metadata.created().ok() >= metadata.created().ok()
+        };
+        let files = rotation::list(&self.path, position.inode)?;
+        for copy in files.into_iter().filter(is_new_copy).collect::<Vec<_>>() {
+            let has_position = Content::open(&copy)?.map(|mut it| position.is_in(&mut it));
+            if has_position.transpose()? != Some(true) {
+                continue;
+            }
+            match copies::was_truncated(log, &copy)? {
+                Some(true) => return self.continue_in(&copy).map(drop),
+                Some(false) => self.copied_ns = modified_ns(&copy.metadata),
+                None => {}
+            }
+        }
+        let checked = (position.offset - position.checked_from()) as usize;
+        if !self.has_warned && copies::repeats(&log.read(position.checked_from(), checked)?) {
+            self.has_warned = true;
+            let path = self.path.display();
+            log::warn!(
+                "{path}: its lines repeat, so a truncation may be missed unless a copy is beside it"
+            );
+        }
+        Ok(())
     }
 
     /// The content before the position has changed: the file was truncated, and perhaps copied before.
@@ -257,13 +336,11 @@ impl LogFile {
     fn find(&mut self) -> io::Result<()> {
         let position = self.position;
         let is_same = |file: &Candidate| file.metadata.ino() == position.inode;
-        let mut files = rotation::list(&self.path)?;
+        let mut files = rotation::list(&self.path, position.inode)?;
         files.retain(|file| {
             file.path == self.path || modified_ns(&file.metadata) >= position.modified_ns
         });
-        // Of the numbered names, only `app.1.log` is used for copies.
-        let may_be_copy =
-            |file: &Candidate| position.offset > 0 && matches!(file.number_mark, None | Some('.'));
+        let may_be_copy = |file: &Candidate| position.offset > 0 && file.may_be_copy();
         let mut likely: Vec<&Candidate> = files
             .iter()
             .filter(|it| is_same(it) || may_be_copy(it))
@@ -310,7 +387,7 @@ impl LogFile {
         if fs::metadata(&self.path).is_ok_and(|metadata| metadata.ino() == inode) {
             return Ok(None);
         }
-        let files = rotation::list(&self.path)?;
+        let files = rotation::list(&self.path, inode)?;
         let current = files.iter().position(|file| file.metadata.ino() == inode);
         let mark = current.and_then(|at| files[at].number_mark);
         let is_next = |(at, file): &(usize, Candidate)| {

@@ -2,8 +2,7 @@
 //!
 //! One thread adds the tasks while another one reads the results, so that stdin may be endless.
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter, ErrorKind, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +23,8 @@ use super::submit::{NewJob, POLL_INTERVAL, Plan, finished, start_reduce};
 use super::{EXIT_CONNECT, EXIT_INTERRUPTED, Failure, arguments, texts};
 use crate::client::builder::Builder;
 use crate::client::error::Error;
-use crate::tools::output::{counted, progress_bar};
+use crate::tools::files::Replacement;
+use crate::tools::output::{counted, print_error_line, progress_bar};
 
 /// How long a cluster that does not answer is waited for.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -37,8 +37,7 @@ const TEMPLATE: &str = "{bar:30} {pos}/{len} tasks, {elapsed}, {eta} left  {msg}
 /// Where the results go.
 enum Target {
     Stdout(io::Stdout),
-    /// A file that is renamed when it is complete.
-    File(BufWriter<File>, PathBuf),
+    File(Replacement, PathBuf),
     Keys(Box<KeyWriter>),
 }
 
@@ -66,27 +65,18 @@ impl Target {
             (Some(_), Some(_)) => Err(Failure::usage("--output cannot be combined with --into")),
             (Some(path), None) => {
                 let path = PathBuf::from(path);
-                let file =
-                    File::create(temporary(&path)).map_err(|error| unwritable(&path, &error))?;
-                Ok(Target::File(BufWriter::new(file), path))
+                let file = Replacement::begin(&path).map_err(|error| unwritable(&path, &error))?;
+                Ok(Target::File(file, path))
             }
             (None, Some(prefix)) => Ok(Target::Keys(Box::new(KeyWriter::new(&prefix, config)?))),
             (None, None) => Ok(Target::Stdout(io::stdout())),
         }
     }
 
-    /// Keeps a file if the results are complete, and removes it otherwise.
-    fn close(self, is_complete: bool) -> Result<(), Failure> {
+    /// The results are complete: gives a file its content.
+    fn finish(self) -> Result<(), Failure> {
         match self {
-            Target::File(file, path) if is_complete => {
-                let file = file.into_inner().map_err(io::IntoInnerError::into_error);
-                let renamed = file.and_then(|_| fs::rename(temporary(&path), &path));
-                renamed.map_err(|error| unwritable(&path, &error))
-            }
-            Target::File(_, path) => {
-                let _ = fs::remove_file(temporary(&path));
-                Ok(())
-            }
+            Target::File(file, path) => file.finish().map_err(|error| unwritable(&path, &error)),
             Target::Stdout(_) | Target::Keys(_) => Ok(()),
         }
     }
@@ -96,27 +86,16 @@ fn unwritable(path: &Path, error: &io::Error) -> Failure {
     Failure::error(format!("cannot write {}: {error}", path.display()))
 }
 
-fn temporary(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".tmp");
-    PathBuf::from(name)
-}
-
 /// Runs `marline map`.
 pub(super) fn run(args: &[String]) -> Result<(), Failure> {
     let matches = arguments::parse(args, &texts::MAP)?;
     let request = Request::new(&matches)?;
-    let interrupt = interrupt_flag().map_err(|error| Failure::error(error.to_string()))?;
     let config = arguments::client(&matches)?;
-    let mut queue = Queue::open(&config, &interrupt, PATIENCE)?;
+    // Before Ctrl-C is caught: a named pipe waits for its reader.
     let mut target = Target::new(&matches, &config)?;
-    let (job, submission) = match start(request, &config, &interrupt, &mut queue) {
-        Ok(started) => started,
-        Err(failure) => {
-            target.close(false)?;
-            return Err(failure);
-        }
-    };
+    let interrupt = interrupt_flag().map_err(|error| Failure::error(error.to_string()))?;
+    let mut queue = Queue::open(&config, &interrupt, PATIENCE)?;
+    let (job, submission) = start(request, &config, &interrupt, &mut queue)?;
     let mut map = Map {
         job,
         queue,
@@ -127,10 +106,15 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
     };
     let result = map.run(&mut target);
     map.bar.finish_and_clear();
-    target.close(result.is_ok())?;
     result.map_err(|failure| match failure {
         Failure::Exit(EXIT_CONNECT, reason) => {
             Failure::Exit(EXIT_CONNECT, format!("{reason}\n{}", continues(&map.job)))
+        }
+        failure => failure,
+    })?;
+    target.finish().map_err(|failure| match failure {
+        Failure::Exit(code, reason) => {
+            Failure::Exit(code, format!("{reason}. {}", continues(&map.job)))
         }
         failure => failure,
     })?;
@@ -394,7 +378,8 @@ impl Map {
 
     /// Prints a message above the progress bar.
     fn print(&self, message: &str) {
-        self.bar.suspend(|| eprintln!("marline map: {message}"));
+        let line = format!("marline map: {message}");
+        self.bar.suspend(|| print_error_line(line.as_bytes()));
     }
 
     fn undelivered(&self, error: &io::Error) -> Failure {

@@ -9,8 +9,8 @@
 //! - `input`: the inputs of tasks. `files` and the `blocks` of stdin are cut between lines or CSV `records`, after
 //!   their `compression` is undone. `source` writes the input of a task to its program.
 //! - `results`: the results of a job in the order of its tasks. `keys` stores them as keys.
-//! - `feed`: the lines of stdin, of connections, or of a `log_file` with its `rotation`. `appender` stores `lines`
-//!   exactly once.
+//! - `feed`: the lines of stdin, of connections, or of a `log_file` with its `rotation` and `copies`. `appender`
+//!   stores `lines` exactly once.
 //! - `streams`: programs on a stream. `live` runs one program for all `entries`, `windows` one for each period of time;
 //!   both have a `stream_worker`.
 //! - `retry`: a client that repeats commands until the cluster has executed them.
@@ -26,6 +26,7 @@ mod appender;
 mod arguments;
 mod blocks;
 mod compression;
+mod copies;
 mod entries;
 mod feed;
 mod files;

@@ -5,16 +5,25 @@
 //! | `app.log.1`, `app.log-20261224`, `app-2026-12-24.log` | always |
 //! | `app.1.log`, `app-2.log` | if the log was rotated to such a name; otherwise it is the log of another process |
 //! | one of these with `.gz`, `.bz2`, `.xz` or `.zst` | likewise, when the uncompressed file is gone |
+//! | any other | if it is the file that was being read |
+//!
+//! If the log is a symbolic link, as in Kubernetes, the names beside its target count too.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::compression::{Compression, MAGIC_BYTES};
 
 /// Digits of a date. A shorter number before the extension may be that of a process.
 const DATE_DIGITS: usize = 8;
+/// The [mark](Candidate::number_mark) of a file that only has the inode of the one that was being read.
+const OTHER_NAME: char = '?';
+/// Symbolic links that are followed.
+const LINKS_MAX: usize = 40;
+/// Bytes that are read at once in order to find the end of a hole.
+const ZEROS_READ_BYTES: usize = 64 << 10;
 
 /// The log itself, or a file that may be a rotated one.
 #[derive(Debug)]
@@ -26,49 +35,44 @@ pub(super) struct Candidate {
     pub(super) compression: Option<Compression>,
 }
 
+impl Candidate {
+    /// Whether its name is one that copies get. Of the numbered names, that is only `app.1.log`.
+    pub(super) fn may_be_copy(&self) -> bool {
+        matches!(self.number_mark, None | Some('.'))
+    }
+}
+
 /// When a file was last modified, in nanoseconds since the Unix epoch.
 pub(super) fn modified_ns(metadata: &Metadata) -> i128 {
     i128::from(metadata.mtime()) * 1_000_000_000 + i128::from(metadata.mtime_nsec())
 }
 
-/// The candidates from the oldest, then the log itself if it exists. Rotation does not interrupt this.
-pub(super) fn list(log: &Path) -> io::Result<Vec<Candidate>> {
-    let name = log.file_name().unwrap_or_default().to_string_lossy();
-    let directory = match log.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    };
+/// The candidates from the oldest, then the log itself if it exists. `read`: the inode of the file that was being read.
+/// Rotation does not interrupt this.
+pub(super) fn list(log: &Path, read: u64) -> io::Result<Vec<Candidate>> {
     let inode = fs::metadata(log).ok().map(|it| it.ino());
-    let mut files = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let path = entry.path();
-        let compression = Compression::of_name(&path);
-        let plain = compression.map_or_else(|| path.clone(), |_| path.with_extension(""));
-        let Some(version) = version(
-            &plain.file_name().unwrap_or_default().to_string_lossy(),
-            &name,
-        ) else {
-            continue;
-        };
-        // It may have been renamed since, or may not be compressed completely.
-        let metadata = entry.metadata().ok().filter(Metadata::is_file);
-        if let Some(metadata) = metadata.filter(|_| compression.is_none() || !plain.exists()) {
-            files.push(Candidate {
-                path,
-                metadata,
-                number_mark: version.number_mark,
-                compression,
-            });
-        }
+    let mut files = beside(log, read)?;
+    if let Some(target) = link_target(log) {
+        let mut others = beside(&target, read).unwrap_or_default();
+        others.retain(|it| {
+            files
+                .iter()
+                .all(|file| file.metadata.ino() != it.metadata.ino())
+        });
+        files.append(&mut others);
     }
+    files.retain(|file| Some(file.metadata.ino()) != inode);
     let latest = match fs::metadata(log) {
         Ok(metadata) => Some(metadata),
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         Err(error) => return Err(error),
     };
     if latest.as_ref().map(MetadataExt::ino) != inode {
-        return list(log);
+        return list(log, read);
+    }
+    if latest.as_ref().is_some_and(|it| !it.is_file()) {
+        let reason = "it is not a regular file; pass its content on stdin instead of with --file";
+        return Err(io::Error::new(ErrorKind::InvalidInput, reason));
     }
     files.sort_by_key(|file| modified_ns(&file.metadata));
     files.extend(latest.map(|metadata| Candidate {
@@ -77,6 +81,49 @@ pub(super) fn list(log: &Path) -> io::Result<Vec<Candidate>> {
         number_mark: None,
         compression: None,
     }));
+    Ok(files)
+}
+
+/// Where a chain of symbolic links ends, also if no file is there at the moment.
+fn link_target(path: &Path) -> Option<PathBuf> {
+    let follow = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
+    let chain = std::iter::successors(Some(path.to_owned()), follow);
+    chain.skip(1).take(LINKS_MAX).last()
+}
+
+/// The candidates in the directory of a log.
+fn beside(log: &Path, read: u64) -> io::Result<Vec<Candidate>> {
+    let name = log.file_name().unwrap_or_default().to_string_lossy();
+    let directory = match log.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    };
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let path = entry.path();
+        let compression = Compression::of_name(&path);
+        let plain = compression.map_or_else(|| path.clone(), |_| path.with_extension(""));
+        let version = version(
+            &plain.file_name().unwrap_or_default().to_string_lossy(),
+            &name,
+        );
+        let number_mark = match version {
+            Some(version) => version.number_mark,
+            None if entry.ino() == read => Some(OTHER_NAME),
+            None => continue,
+        };
+        // It may have been renamed since, or may not be compressed completely.
+        let metadata = entry.metadata().ok().filter(Metadata::is_file);
+        if let Some(metadata) = metadata.filter(|_| compression.is_none() || !plain.exists()) {
+            files.push(Candidate {
+                path,
+                metadata,
+                number_mark,
+                compression,
+            });
+        }
+    }
     Ok(files)
 }
 
@@ -154,6 +201,26 @@ impl Content {
 
     pub(super) fn metadata(&self) -> io::Result<Metadata> {
         self.file.metadata()
+    }
+
+    /// The offset of the first byte from `offset` on that is not zero, or of the end. So many bytes before it are
+    /// `kept` for [`read`](Self::read).
+    pub(super) fn skip_zeros(&mut self, mut offset: u64, kept: u64) -> io::Result<u64> {
+        #[cfg(target_os = "linux")]
+        if self.decompressed.is_none() {
+            let data = rustix::fs::seek(&self.file, rustix::fs::SeekFrom::Data(offset));
+            offset = data.unwrap_or(offset);
+        }
+        loop {
+            let from = offset.saturating_sub(kept);
+            let bytes = self.read(from, (offset - from) as usize + ZEROS_READ_BYTES)?;
+            let later = bytes.get((offset - from) as usize..).unwrap_or_default();
+            let count = later.iter().take_while(|&&byte| byte == 0).count();
+            offset += count as u64;
+            if count < ZEROS_READ_BYTES {
+                return Ok(offset);
+            }
+        }
     }
 
     /// The first [`MAGIC_BYTES`].

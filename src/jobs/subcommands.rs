@@ -3,6 +3,8 @@
 use std::io;
 use std::io::{ErrorKind, Write};
 
+use crate::tools::output::print_error_line;
+
 use super::{EXIT_ERROR, EXIT_USAGE, Failure, feed, manage, map, work};
 
 /// Runs `marline work`, `map`, `jobs` or `feed` with the arguments after that word, and returns the exit code.
@@ -20,9 +22,9 @@ pub fn run(command: &str, args: &[String]) -> i32 {
             _ => 0,
         },
         Err(Failure::Exit(code, reason)) => {
-            eprintln!("marline {command}: {reason}");
+            print_error_line(format!("marline {command}: {reason}").as_bytes());
             if code == EXIT_USAGE {
-                eprintln!("Try: marline {command} --help");
+                print_error_line(format!("Try: marline {command} --help").as_bytes());
             }
             code
         }

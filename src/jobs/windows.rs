@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use super::Failure;
 use super::entries::entries;
-use super::lines::Splitter;
+use super::lines::{Splitter, print_lines};
 use super::program::{Input, Outcome};
 use super::retry::{RetryingClient, companion};
 use super::stream_worker::{Pause, StreamWorker};
@@ -315,9 +315,7 @@ impl<'w> Slot<'w> {
             let lines = output.split(|byte| *byte == b'\n');
             args.extend(lines.take(memchr::memchr_iter(b'\n', output).count()));
         } else {
-            io::stdout()
-                .write_all(output)
-                .map_err(|error| Failure::error(error.to_string()))?;
+            print_lines(output).map_err(|error| Failure::error(error.to_string()))?;
         }
         self.eval(FINISH, &args, client)?;
         Ok(())

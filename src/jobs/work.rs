@@ -31,6 +31,8 @@ const PART_BYTES: usize = 1 << 20;
 const OUTPUT_BYTES_MAX: u64 = 256 << 20;
 /// Default time without progress.
 const STALL_SECONDS: u64 = 600;
+/// Most programs at the same time. Each takes five threads.
+const SLOTS_MAX: u64 = 4096;
 /// A worker waits for its cluster until it is stopped.
 const PATIENCE: Duration = Duration::MAX;
 
@@ -86,7 +88,12 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
     };
     program.check().map_err(Failure::usage)?;
     let processors = thread::available_parallelism().map_or(1, usize::from) as u64;
-    let slots = arguments::number(&matches, "slots")?;
+    let slots = arguments::number(&matches, "slots")?.map(|slots| slots.max(1));
+    if slots > Some(SLOTS_MAX) {
+        return Err(Failure::usage(format!(
+            "--slots: at most {SLOTS_MAX} programs can run"
+        )));
+    }
     if let Some(source) = streams::options(&matches)? {
         if matches.opt_present("read-keys") {
             return Err(Failure::usage("--read-keys has no effect with --stream"));
@@ -104,7 +111,7 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
         is_stopped: Arc::default(),
         running: Mutex::default(),
     };
-    worker.serve(slots.max(1))
+    worker.serve(slots)
 }
 
 impl Worker {

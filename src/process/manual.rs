@@ -5,6 +5,7 @@ use std::fmt::Write;
 use crate::command::spec::{CommandSpec, Group};
 use crate::command::table::{commands, subcommands};
 use crate::config::table::{Mutability, SETTINGS};
+use crate::tools::output::print_error_line;
 
 use super::{EXIT_USAGE, USAGE};
 
@@ -44,12 +45,11 @@ pub fn run(args: &[String]) -> i32 {
         [shell] if shell == "zsh" => format!("{ZSH}{}", completions(BASH)),
         [shell] if shell == "fish" => completions(FISH),
         _ => {
-            eprintln!("Usage: marline manual [bash|zsh|fish]");
+            print_error_line(b"Usage: marline manual [bash|zsh|fish]");
             return EXIT_USAGE;
         }
     };
-    print!("{text}");
-    0
+    super::print_and_exit(&text)
 }
 
 fn completions(template: &str) -> String {

@@ -91,7 +91,7 @@ const POOL_THREADS: usize = 2;
 /// Prints an error and ends the process.
 pub fn fail(code: i32, error: impl Display) -> ! {
     log_output::flush();
-    eprintln!("marline: {error}");
+    let _ = writeln!(io::stderr(), "marline: {error}");
     exit(code);
 }
 
@@ -144,7 +144,10 @@ fn spare_address_space() {
             command.args(args).envs(variables).exec()
         },
     );
-    eprintln!("marline: cannot adapt the allocator to ulimit: {error}");
+    let _ = writeln!(
+        io::stderr(),
+        "marline: cannot adapt the allocator to ulimit: {error}"
+    );
 }
 
 /// Reads the configuration and starts the log. Ends the process if it is invalid, or was only to be printed or

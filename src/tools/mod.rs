@@ -26,7 +26,7 @@
 //! - `transfer`: reads, writes and compares the keys of servers.
 //! - `prompt`: asks for a password.
 //! - `members`: queries the members of a cluster.
-//! - [`output`]: replies, errors and progress as text.
+//! - [`output`]: replies, errors and progress as text. [`files`]: temporary files, and files that are replaced.
 //! - [`offline`]: keyrings and verdicts, for the tools that read files.
 //!
 //! The tools speak RESP and work with any Redis; only `--json` and `HELP` require Marline. Deliberately different from
@@ -47,6 +47,7 @@ pub mod demo;
 mod doctor;
 mod export;
 mod failure;
+pub mod files;
 mod import;
 mod leave;
 mod members;

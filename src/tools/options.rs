@@ -3,6 +3,7 @@
 //! The options of `marline cli` end at the first word that is not an option. The rest belongs to the command, so that
 //! `marline cli incrby k -5` needs no quotes. No option takes a secret, except as a part of a URL.
 
+pub(super) mod command;
 pub(super) mod table;
 #[cfg(test)]
 mod tests;
@@ -16,10 +17,11 @@ use std::time::Duration;
 
 use getopts::{Fail, Matches};
 
+use self::command::Once;
 use super::Tool;
 use crate::config::table::secret_file;
 use crate::config::{DATABASES, renamed};
-use crate::wire::number::{parse_i64, parse_u64};
+use crate::wire::number::parse_u64;
 use crate::wire::rdb::write::Dialect;
 
 const DEFAULT_HOST: &str = "127.0.0.1";
@@ -199,18 +201,6 @@ pub(super) enum Destination {
     /// An RDB file, and its dialect.
     File(PathBuf, Dialect),
     Server(Box<Options>),
-}
-
-/// One command.
-#[derive(Debug)]
-pub(super) struct Once {
-    pub(super) args: Vec<String>,
-    /// stdin is the last argument.
-    pub(super) stdin_last: bool,
-    /// Number of runs; `None`: until interrupted.
-    pub(super) times: Option<u64>,
-    /// Time between two runs.
-    pub(super) interval: Duration,
 }
 
 /// Parses the arguments after the name of the tool. `environment` returns the value of a variable.
@@ -622,7 +612,7 @@ fn cli_mode(matches: &Matches) -> Result<Mode, String> {
         return scan_mode(matches);
     }
     reject(matches, "pattern count", "requires --scan")?;
-    let mut args = matches.free.clone();
+    let args = &matches.free;
     let pipe = matches.opt_present("pipe");
     if matches.opt_present("cluster") {
         if !args.is_empty() || ["pipe", "x", "r"].iter().any(|it| matches.opt_present(it)) {
@@ -643,44 +633,7 @@ fn cli_mode(matches: &Matches) -> Result<Mode, String> {
             None => Ok(Mode::Session),
         };
     }
-    let mut stdin_last = matches.opt_present("x");
-    if args.len() > 1 && args.last().is_some_and(|last| last == "-") {
-        args.pop();
-        stdin_last = true;
-    }
-    if has_password(&args) {
-        return Err(format!(
-            "{}: every user of this machine can read a password on the command line; send the command through stdin: \
-             marline cli < FILE",
-            args[0]
-        ));
-    }
-    let times = match matches.opt_str("r") {
-        None => Some(1),
-        Some(text) => match parse_i64(text.as_bytes()) {
-            Some(-1) => None,
-            Some(times) if times > 0 => Some(times.unsigned_abs()),
-            _ => return Err(format!("-r: '{text}' is not a positive number or -1")),
-        },
-    };
-    Ok(Mode::Once(Once {
-        args,
-        stdin_last,
-        times,
-        interval: seconds(matches, "i")?.unwrap_or_default(),
-    }))
-}
-
-/// Whether a command contains a password.
-fn has_password(args: &[String]) -> bool {
-    let is = |at: usize, word: &str| args.get(at).is_some_and(|it| it.eq_ignore_ascii_case(word));
-    match () {
-        () if is(0, "auth") => args.len() > 1,
-        () if is(0, "acl") && is(1, "setuser") => {
-            args.iter().any(|rule| rule.starts_with(['>', '<']))
-        }
-        () => is(0, "hello") && (1..args.len()).any(|at| is(at, "auth")),
-    }
+    command::parse(matches, seconds(matches, "i")?.unwrap_or_default()).map(Mode::Once)
 }
 
 fn port(text: &str) -> Result<u16, String> {

@@ -43,7 +43,7 @@ pub(super) fn print_warning(message: &str) {
 }
 
 /// Prints a line to stderr unchanged. A failure is ignored: there is no other place to report it.
-pub(super) fn print_error_line(line: &[u8]) {
+pub fn print_error_line(line: &[u8]) {
     let mut stderr = io::stderr().lock();
     let _ = stderr
         .write_all(line)

@@ -1,7 +1,8 @@
 //! From a tool and its arguments to its exit code.
 
-use std::io;
-use std::io::IsTerminal;
+use std::ffi::OsString;
+use std::io::{self, IsTerminal};
+use std::os::unix::ffi::OsStrExt;
 
 use crate::config::environment;
 
@@ -13,7 +14,46 @@ use super::{EXIT_ERROR, EXIT_OK, EXIT_USAGE, Tool, backup, doctor, export, leave
 
 /// Runs a tool with the arguments after its name, and returns the exit code.
 pub fn run(tool: Tool, args: &[String]) -> i32 {
-    let options = match options::parse(tool, args, environment::variable) {
+    run_parsed(tool, options::parse(tool, args, environment::variable))
+}
+
+/// Runs `marline cli`, the words of whose command may be any bytes.
+pub fn run_cli(raw: &[OsString]) -> i32 {
+    let args: Vec<String> = raw.iter().map(|it| it.to_string_lossy().into()).collect();
+    let parsed = options::parse(Tool::Cli, &args, environment::variable).and_then(|mut parsed| {
+        let mut others = raw;
+        if let Parsed::Run(options) = &mut parsed
+            && let Mode::Once(once) = &mut options.mode
+        {
+            let words;
+            (others, words) = raw.split_at(raw.len() - once.typed);
+            let words = words.iter().map(|word| word.as_bytes().to_vec());
+            once.args = words.take(once.args.len()).collect();
+        }
+        as_text(others).map(|_| parsed)
+    });
+    run_parsed(Tool::Cli, parsed)
+}
+
+/// The arguments of a command as text.
+///
+/// # Errors
+/// One is not UTF-8.
+pub fn as_text(raw: &[OsString]) -> Result<Vec<String>, String> {
+    let text = |arg: &OsString| {
+        let error = || {
+            format!(
+                "the argument '{}' is not UTF-8",
+                arg.as_bytes().escape_ascii()
+            )
+        };
+        arg.to_str().map(str::to_owned).ok_or_else(error)
+    };
+    raw.iter().map(text).collect()
+}
+
+fn run_parsed(tool: Tool, parsed: Result<Parsed, String>) -> i32 {
+    let options = match parsed {
         Ok(Parsed::Run(options)) => options,
         Ok(Parsed::Help(text)) => {
             return print(text.as_bytes()).map_or(EXIT_ERROR, |()| EXIT_OK);

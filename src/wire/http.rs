@@ -88,6 +88,12 @@ pub struct Headers {
     pub if_none_match: Option<String>,
     /// The value of [`GUARD_HEADER`].
     pub guard: Option<String>,
+    /// Why a write cannot be done as the other headers demand.
+    pub unsupported: Option<Rejection>,
+    /// Whether it has `If-Unmodified-Since`, which `If-Match` overrides.
+    pub has_date_condition: bool,
+    /// Whether it has `Idempotency-Key`.
+    pub is_to_run_once: bool,
 }
 
 /// The header in which a balancer names the guard of its connection, as in `REPL GUARD`.
@@ -389,7 +395,12 @@ impl Headers {
             GUARD_HEADER => &mut self.guard,
             "if-match" => &mut self.if_match,
             "if-none-match" => &mut self.if_none_match,
-            _ => return Ok(()),
+            _ => {
+                self.unsupported = self.unsupported.or(unsupported(name, value));
+                self.has_date_condition |= name == "if-unmodified-since";
+                self.is_to_run_once |= name == "idempotency-key";
+                return Ok(());
+            }
         };
         match place {
             None => *place = Some(value.to_owned()),
@@ -401,6 +412,27 @@ impl Headers {
         }
         Ok(())
     }
+}
+
+/// The error for a header that would give a write another meaning.
+fn unsupported(name: &str, value: &str) -> Option<Rejection> {
+    Some(match name {
+        // RFC 9110, section 14.5.
+        "content-range" | "range" | "x-update-range" | "upload-offset" => reject(
+            400,
+            "a part of a value cannot be written with a range: use SETRANGE or APPEND",
+        ),
+        "content-encoding" if !value.is_empty() && !value.eq_ignore_ascii_case("identity") => {
+            reject(
+                415,
+                "the body is not decoded: send it without Content-Encoding",
+            )
+        }
+        "x-http-method-override" | "x-http-method" | "x-method-override" => {
+            reject(400, "the method cannot be overridden by a header")
+        }
+        _ => return None,
+    })
 }
 
 /// Parses request line and headers. Returns the request without its body, what follows, and whether the client waits
@@ -538,6 +570,7 @@ pub fn title(status: u16) -> &'static str {
         409 => "Conflict",
         412 => "Precondition Failed",
         413 => "Content Too Large",
+        415 => "Unsupported Media Type",
         421 => "Misdirected Request",
         429 => "Too Many Requests",
         431 => "Request Header Fields Too Large",

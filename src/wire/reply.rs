@@ -16,9 +16,10 @@
 //!
 //! Invariant: no aggregate is open between two top-level values ([`Reply::is_complete`]).
 
+mod json;
 mod limit;
 
-use base64::Engine;
+use json::{json_string, object_to_pairs};
 
 use super::{number, quote};
 use crate::shared::{Insertion, SharedSlice};
@@ -48,6 +49,19 @@ pub enum ReplyFormat {
 enum Shape {
     List,
     Map,
+    /// A map in JSON with a key that is no text: an array of pairs.
+    Pairs,
+}
+
+/// What a JSON value becomes as the key of a map.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AsKey {
+    /// It is a string.
+    Same,
+    /// A string with its text: it is a number, a boolean or null.
+    Quoted,
+    /// The first element of a pair.
+    Pair,
 }
 
 /// An aggregate with missing elements (one-line formats only).
@@ -56,6 +70,8 @@ struct Open {
     shape: Shape,
     left: usize,
     first: bool,
+    /// Where it begins in the buffer.
+    start: usize,
 }
 
 /// Appends reply values to a buffer.
@@ -265,7 +281,9 @@ impl<'o> Reply<'o> {
                 self.line_item(|out| quote::double_quoted(text.as_bytes(), out));
             }
             ReplyFormat::Line => self.line_item(|out| out.extend_from_slice(text.as_bytes())),
-            ReplyFormat::Json => self.json_item(|out| json_string(text.as_bytes(), out), true),
+            ReplyFormat::Json => {
+                self.json_item(|out| json_string(text.as_bytes(), out), AsKey::Same)
+            }
         }
     }
 
@@ -282,7 +300,10 @@ impl<'o> Reply<'o> {
                 self.end_line();
             }
             ReplyFormat::Line => self.line_item(|out| quote::quoted(value, out)),
-            ReplyFormat::Json => self.json_item(|out| json_string(value, out), true),
+            ReplyFormat::Json => {
+                let as_key = str::from_utf8(value).map_or(AsKey::Pair, |_| AsKey::Same);
+                self.json_item(|out| json_string(value, out), as_key);
+            }
         }
     }
 
@@ -375,7 +396,7 @@ impl<'o> Reply<'o> {
                 self.end_line();
             }
             ReplyFormat::Line => self.line_item(|out| out.extend_from_slice(digits)),
-            ReplyFormat::Json => self.json_item(|out| out.extend_from_slice(digits), false),
+            ReplyFormat::Json => self.json_item(|out| out.extend_from_slice(digits), AsKey::Quoted),
         }
     }
 
@@ -403,9 +424,11 @@ impl<'o> Reply<'o> {
             }
             ReplyFormat::Line => self.line_item(|out| out.extend_from_slice(text.as_bytes())),
             ReplyFormat::Json if text.ends_with(|end: char| end.is_ascii_digit()) => {
-                self.json_item(|out| out.extend_from_slice(text.as_bytes()), false);
+                self.json_item(|out| out.extend_from_slice(text.as_bytes()), AsKey::Quoted);
             }
-            ReplyFormat::Json => self.json_item(|out| json_string(text.as_bytes(), out), true),
+            ReplyFormat::Json => {
+                self.json_item(|out| json_string(text.as_bytes(), out), AsKey::Same)
+            }
         }
     }
 
@@ -419,7 +442,7 @@ impl<'o> Reply<'o> {
             }
             ReplyFormat::Json => {
                 let text: &[u8] = if value { b"true" } else { b"false" };
-                self.json_item(|out| out.extend_from_slice(text), false);
+                self.json_item(|out| out.extend_from_slice(text), AsKey::Quoted);
             }
         }
     }
@@ -430,7 +453,9 @@ impl<'o> Reply<'o> {
             ReplyFormat::Resp2 => self.out.extend_from_slice(b"$-1\r\n"),
             ReplyFormat::Resp3 => self.out.extend_from_slice(b"_\r\n"),
             ReplyFormat::Line => self.line_item(|out| out.extend_from_slice(b"(nil)")),
-            ReplyFormat::Json => self.json_item(|out| out.extend_from_slice(b"null"), false),
+            ReplyFormat::Json => {
+                self.json_item(|out| out.extend_from_slice(b"null"), AsKey::Quoted)
+            }
         }
     }
 
@@ -476,7 +501,7 @@ impl<'o> Reply<'o> {
                     json_string(String::from_utf8_lossy(text).as_bytes(), out);
                     out.push(b'}');
                 },
-                false,
+                AsKey::Pair,
             ),
         }
     }
@@ -541,17 +566,20 @@ impl<'o> Reply<'o> {
                     shape: Shape::List,
                     left: len,
                     first: false,
+                    start: 0,
                 });
                 self.close_finished();
             }
             ReplyFormat::Json => {
-                self.json_separator(false);
+                self.json_separator(AsKey::Pair);
+                let start = self.out.len();
                 self.out.push(if shape == Shape::Map { b'{' } else { b'[' });
                 let left = if shape == Shape::Map { len * 2 } else { len };
                 self.open.push(Open {
                     shape,
                     left,
                     first: true,
+                    start,
                 });
                 self.close_finished();
             }
@@ -597,23 +625,26 @@ impl<'o> Reply<'o> {
 
     /// Writes the separator before a JSON value. Returns true if the value needs quotes: a map key that is not a
     /// string.
-    fn json_separator(&mut self, is_string: bool) -> bool {
+    fn json_separator(&mut self, as_key: AsKey) -> bool {
         let Some(open) = self.open.last_mut() else {
             return false;
         };
-        let is_key = open.shape == Shape::Map && open.left % 2 == 0;
-        let is_value = open.shape == Shape::Map && !is_key;
-        if is_value {
-            self.out.push(b':');
-        } else if !open.first {
-            self.out.push(b',');
+        let is_key = open.left % 2 == 0;
+        if open.shape == Shape::Map && is_key && as_key == AsKey::Pair {
+            object_to_pairs(self.out, open.start);
+            open.shape = Shape::Pairs;
         }
-        open.first = false;
-        is_key && !is_string
+        self.out.extend_from_slice(match (open.shape, is_key) {
+            _ if std::mem::take(&mut open.first) => b"",
+            (Shape::Map, false) => b":",
+            (Shape::Pairs, true) => b"],[",
+            _ => b",",
+        });
+        open.shape == Shape::Map && is_key && as_key == AsKey::Quoted
     }
 
-    fn json_item(&mut self, write: impl FnOnce(&mut Vec<u8>), is_string: bool) {
-        let bare_key = self.json_separator(is_string);
+    fn json_item(&mut self, write: impl FnOnce(&mut Vec<u8>), as_key: AsKey) {
+        let bare_key = self.json_separator(as_key);
         if bare_key {
             self.out.push(b'"');
         }
@@ -639,32 +670,16 @@ impl<'o> Reply<'o> {
         while let Some(open) = self.open.last().copied().filter(|open| open.left == 0) {
             self.open.pop();
             if self.format == ReplyFormat::Json {
-                self.out
-                    .push(if open.shape == Shape::Map { b'}' } else { b']' });
+                self.out.extend_from_slice(match open.shape {
+                    Shape::List => b"]",
+                    Shape::Map => b"}",
+                    Shape::Pairs => b"]]",
+                });
             }
             match self.open.last_mut() {
                 Some(outer) => outer.left -= 1,
                 None => self.out.push(b'\n'),
             }
-        }
-    }
-}
-
-/// A JSON string, or `{"base64":"…"}` when `value` is not UTF-8.
-fn json_string(value: &[u8], out: &mut Vec<u8>) {
-    match std::str::from_utf8(value) {
-        Ok(text) => {
-            // Serialising a &str into memory cannot fail.
-            out.extend_from_slice(serde_json::Value::from(text).to_string().as_bytes());
-        }
-        Err(_) => {
-            out.extend_from_slice(b"{\"base64\":\"");
-            out.extend_from_slice(
-                base64::engine::general_purpose::STANDARD
-                    .encode(value)
-                    .as_bytes(),
-            );
-            out.extend_from_slice(b"\"}");
         }
     }
 }

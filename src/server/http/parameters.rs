@@ -1,8 +1,9 @@
 //! The parameters that decide where a request reads and writes, and when its key expires.
 //!
-//! Unknown parameters are ignored. One that looks like an expiry is not: the key would stay for ever.
+//! Unknown parameters and headers are ignored. A parameter that looks like an expiry is not, because the key would stay
+//! for ever; nor is a header that changes what a write means.
 
-use crate::wire::http::{Request, Response, pairs, parameter, percent_decoded, problem};
+use crate::wire::http::{Method, Request, Response, pairs, parameter, percent_decoded, problem};
 use crate::wire::number::parse_u64;
 
 /// The names of an expiry in seconds, in any case.
@@ -12,6 +13,38 @@ const OTHERS: [&str; 3] = ["px", "exat", "pxat"];
 const OTHER_PREFIXES: [&str; 4] = ["ttl", "pttl", "expir", "pexpir"];
 /// A name with such a beginning that is no expiry.
 const NO_EXPIRY: &str = "expired";
+
+/// Rejects a write whose headers cannot be obeyed.
+pub(super) fn check_headers(request: &Request) -> Result<(), Response> {
+    let headers = &request.headers;
+    match headers.unsupported {
+        _ if matches!(request.method, Method::Get | Method::Head) => Ok(()),
+        Some(rejection) => Err(problem(rejection.status, rejection.reason)),
+        None if headers.has_date_condition && headers.if_match.is_none() => Err(problem(
+            400,
+            "keys have no time of modification: use If-Match instead of If-Unmodified-Since",
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The same for commands, which have no version and run again if the request is repeated.
+pub(super) fn check_command_headers(request: &Request) -> Result<(), Response> {
+    let headers = &request.headers;
+    if headers.if_match.is_some() || headers.if_none_match.is_some() {
+        return Err(problem(
+            400,
+            "commands have no version: use CAS or a script for a condition",
+        ));
+    }
+    if headers.is_to_run_once {
+        return Err(problem(
+            400,
+            "Idempotency-Key is not supported: a repeated request runs again",
+        ));
+    }
+    check_headers(request)
+}
 
 /// The decoded value of a parameter of the query.
 pub(super) fn query(request: &Request, name: &str) -> Result<Option<Vec<u8>>, Response> {

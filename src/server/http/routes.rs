@@ -107,7 +107,7 @@ pub fn route(
         "/v1/keys" => allow(&get).and_then(|()| scan(request)),
         "/v1/commands" => {
             allow(&[(Post, "POST")])?;
-            commands(&request.body).map(Action::Commands)
+            commands(request).map(Action::Commands)
         }
         "/v1/watch" => {
             allow(&[(Post, "POST")])?;
@@ -205,6 +205,7 @@ fn key_action(request: &Request, key: Vec<u8>, change: Change, is_json: bool) ->
 }
 
 fn raw_key(request: &mut Request, key: Vec<u8>) -> Result<Action, Response> {
+    parameters::check_headers(request)?;
     let change = match request.method {
         Method::Put => Change::Set {
             value: std::mem::take(&mut request.body),
@@ -217,6 +218,7 @@ fn raw_key(request: &mut Request, key: Vec<u8>) -> Result<Action, Response> {
 }
 
 fn json_key(request: &Request, key: Vec<u8>) -> Result<Action, Response> {
+    parameters::check_headers(request)?;
     let change = match request.method {
         Method::Post => {
             let invalid = || {
@@ -274,9 +276,10 @@ fn words(json: &RawValue) -> Result<Command, &'static str> {
         .collect())
 }
 
-fn commands(body: &[u8]) -> Result<Vec<Command>, Response> {
+fn commands(request: &Request) -> Result<Vec<Command>, Response> {
+    parameters::check_command_headers(request)?;
     let invalid = |at: usize, reason: &str| problem(400, &format!("command {at}: {reason}"));
-    let body = to_utf8(body);
+    let body = to_utf8(&request.body);
     let parsed: Result<Vec<&RawValue>, _> = serde_json::from_slice(&body);
     let parsed = parsed.map_err(|error| {
         let reason = format!(
@@ -310,7 +313,7 @@ fn commands(body: &[u8]) -> Result<Vec<Command>, Response> {
 
 /// Commands that are repeated until the client leaves.
 fn watch(request: &Request) -> Result<Action, Response> {
-    let commands = commands(&request.body)?;
+    let commands = commands(request)?;
     let text = query(request, "every")?.unwrap_or_else(|| b"1".to_vec());
     let seconds = str::from_utf8(&text)
         .ok()

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   BACKUP name [shard ...]   each leader creates a backup of its shards, in its data directory
-//!   BACKUP READ name …        copies them in pieces to FILE.tmp, one after the other
-//!   verify FILE.tmp           all checksums, and that no shard is missing
+//!   BACKUP READ name …        copies them in pieces to a temporary file, one after the other
+//!   verify that file          all checksums, and that no shard is missing
 //!   sync, rename, sync        FILE exists and is complete
 //!   BACKUP REMOVE name        deletes the backups from the nodes
 //! ```
@@ -11,7 +11,7 @@
 //! A leader without a quorum creates none, so that a backup contains every acknowledged write. The tool waits a while
 //! for leaders to be elected, and fails if a shard has none.
 //!
-//! After a failure there is neither FILE nor FILE.tmp. An existing file is never replaced. An encrypted backup is
+//! After a failure there is no new file. An existing file is never replaced. An encrypted backup is
 //! verified without its keys, which the tool does not need.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,11 +26,12 @@ use indicatif::ProgressBar;
 
 use crate::data::backup::{self, Backup};
 use crate::data::opening;
+use crate::disk::Disk;
 use crate::disk::real::RealDisk;
-use crate::disk::{DIRECTORY, Disk};
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
+use crate::tools::files::Temporary;
 use crate::tools::options::Options;
 use crate::tools::output::{counted, print, print_error, progress_bar};
 use crate::tools::{EXIT_OK, Tool, interrupt_flag, members, unix_time};
@@ -55,18 +56,18 @@ pub(in crate::tools) fn run(options: &Options, path: &Path) -> Result<i32, Failu
 
 /// As [`run`], without a summary.
 pub(in crate::tools) fn fetch(options: &Options, path: &Path) -> Result<Backup, Failure> {
-    let (disk, file) = opening::open_parent(path).map_err(Failure::error)?;
+    let (disk, _) = opening::open_parent(path).map_err(Failure::error)?;
     require_absent(path)?;
     let mut fetch = Fetch {
         sections: Vec::new(),
         interrupt: interrupt_flag(),
         disk: Arc::new(disk),
-        temporary: format!("{file}.tmp"),
+        temporary: Temporary::beside(path),
         bar: progress_bar(None, "{spinner} {msg} {bytes} · {bytes_per_sec}"),
     };
-    let result = fetch.run(&Target::new(options)?, path, &file);
+    let result = fetch.run(&Target::new(options)?, path);
     fetch.bar.finish_and_clear();
-    fetch.clean_up(result.is_err());
+    fetch.clean_up();
     result
 }
 
@@ -105,13 +106,13 @@ struct Fetch {
     interrupt: Arc<AtomicBool>,
     /// Directory of the file.
     disk: Arc<RealDisk>,
-    /// Name of the file until it is complete.
-    temporary: String,
+    /// The file until it is complete.
+    temporary: Temporary,
     bar: ProgressBar,
 }
 
 impl Fetch {
-    fn run(&mut self, target: &Target<'_>, path: &Path, file: &str) -> Result<Backup, Failure> {
+    fn run(&mut self, target: &Target<'_>, path: &Path) -> Result<Backup, Failure> {
         let failed = |error: io::Error| Failure::error(error.to_string());
         self.bar.set_message("creating the backup");
         let mut connection = Connection::open(target, Some(&self.interrupt))?;
@@ -124,29 +125,29 @@ impl Fetch {
             Err(error) => return Err(error.into()),
         }
         self.bar.set_message("fetching");
-        if self.has_temporary().map_err(failed)? {
-            self.disk.remove(&self.temporary).map_err(failed)?;
-        }
         let mut end = 0;
         for at in 0..self.sections.len() {
             end = self.copy(at, end)?;
         }
-        self.disk.sync(&self.temporary).map_err(failed)?;
+        self.disk.sync(&self.temporary.name).map_err(failed)?;
         self.bar.set_message("verifying");
         let disk = Arc::clone(&self.disk) as Arc<dyn Disk>;
-        let verified = backup::read(&disk, &self.temporary, &[], &mut |_| {}, &mut |_, _, _| {
-            true
-        });
-        let backup = verified.map_err(|damage| {
+        let verified = backup::read(
+            &disk,
+            &self.temporary.name,
+            &[],
+            &mut |_| {},
+            &mut |_, _, _| true,
+        );
+        let backup = verified.map_err(|mut damage| {
+            damage.file = path.display().to_string();
             Failure::error(format!(
                 "the fetched backup is damaged: {damage}; try again"
             ))
         })?;
         // Another process may have created the file in the meantime.
         require_absent(path)?;
-        (self.disk.rename(&self.temporary, file))
-            .and_then(|()| self.disk.sync(DIRECTORY))
-            .map_err(failed)?;
+        self.temporary.publish(path).map_err(failed)?;
         Ok(backup)
     }
 
@@ -251,23 +252,14 @@ impl Fetch {
             if bytes.is_empty() {
                 return Ok(offset);
             }
-            (self.disk.write(&self.temporary, offset, &bytes)).map_err(failed)?;
+            (self.disk.write(&self.temporary.name, offset, &bytes)).map_err(failed)?;
             offset += bytes.len() as u64;
             self.bar.set_position(offset);
         }
     }
 
-    fn has_temporary(&self) -> io::Result<bool> {
-        let files = self.disk.list()?;
-        Ok(files.iter().any(|file| file.name == self.temporary))
-    }
-
-    /// Removes the temporary file after a failure, and the backups from the nodes.
-    fn clean_up(&mut self, has_failed: bool) {
-        if has_failed && self.has_temporary().unwrap_or(true) {
-            // If this fails, the next backup to the same file removes it.
-            let _ = self.disk.remove(&self.temporary);
-        }
+    /// Removes the backups from the nodes.
+    fn clean_up(&mut self) {
         for section in &mut self.sections {
             let args = words(&["BACKUP", "REMOVE", &section.name]);
             let removed = section.connection.call(&args);

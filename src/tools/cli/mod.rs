@@ -4,7 +4,7 @@
 //! - `script`: the lines of stdin, pipelined and in order.
 //! - `pipe`: stdin sent unchanged at full speed; replies are counted.
 //! - `scan`: lists the keys.
-//! - `shell`, `hints`, `history`: the interactive shell.
+//! - `shell`, `hints`, `history`, `state`: the interactive shell.
 //! - `sql`: queries of several lines, and their results as tables.
 //! - `cluster`: the state of a cluster as a table.
 
@@ -17,3 +17,4 @@ pub(super) mod scan;
 pub(super) mod script;
 pub(super) mod shell;
 mod sql;
+mod state;

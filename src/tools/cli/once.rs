@@ -10,7 +10,8 @@ use super::sql;
 use crate::tools::connection::{Connection, Expected, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
-use crate::tools::options::{Once, Options};
+use crate::tools::options::Options;
+use crate::tools::options::command::Once;
 use crate::tools::output::{Style, print, print_error_line, write_reply};
 use crate::tools::{EXIT_ERROR, EXIT_NIL, EXIT_OK, EXIT_USAGE};
 use crate::wire::decode::Value;
@@ -40,8 +41,7 @@ pub(in crate::tools) fn run(options: &Options, command: &Once) -> Result<i32, Fa
 }
 
 fn arguments(command: &Once) -> Result<Vec<Vec<u8>>, Failure> {
-    let args = command.args.iter().map(|arg| arg.as_bytes().to_vec());
-    let mut args: Vec<Vec<u8>> = args.collect();
+    let mut args = command.args.clone();
     if command.stdin_last {
         let mut last = Vec::new();
         io::stdin()
@@ -102,7 +102,7 @@ impl Printer {
     fn new(options: &Options, command: &Once, is_query: bool) -> Printer {
         let (style, is_terminal) = (Style::of(options), io::stdout().is_terminal());
         let name = command.args.first();
-        let is_get = name.is_some_and(|name| name.eq_ignore_ascii_case("get"));
+        let is_get = name.is_some_and(|name| name.eq_ignore_ascii_case(b"get"));
         Printer {
             style,
             is_terminal,

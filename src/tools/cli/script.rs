@@ -35,6 +35,8 @@ enum Line {
     Command(u64, Expected),
     /// The quotes of this line are unbalanced.
     Unbalanced(u64),
+    /// The input has ended within the transaction that began in this line.
+    Unfinished(u64),
     /// stdin cannot be read.
     Failed(io::Error),
 }
@@ -90,6 +92,13 @@ impl Printer {
                 Line::Unbalanced(number) => {
                     self.code = EXIT_ERROR;
                     print_error_line(format!("line {number}: unbalanced quotes").as_bytes());
+                }
+                Line::Unfinished(number) => {
+                    self.code = EXIT_ERROR;
+                    let text = format!(
+                        "line {number}: MULTI without EXEC: its commands were not executed"
+                    );
+                    print_error_line(text.as_bytes());
                 }
                 Line::Failed(error) => return Err(Failure::Stdin(error)),
             }
@@ -148,6 +157,7 @@ impl Printer {
 fn send_lines(mut stream: Stream, sender: &SyncSender<Line>) {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, lines(io::stdin()));
     let (mut requests, mut text, mut number) = (Vec::new(), Vec::new(), 0);
+    let mut multi = None;
     loop {
         text.clear();
         let mut limited = (&mut input).take(LINE_BYTES_MAX);
@@ -167,7 +177,12 @@ fn send_lines(mut stream: Stream, sender: &SyncSender<Line>) {
             Ok(args) => match args.first().map(|name| name.to_ascii_lowercase()) {
                 None => None,
                 Some(name) if matches!(name.as_slice(), b"quit" | b"exit") => break,
-                Some(_) => {
+                Some(name) => {
+                    multi = match name.as_slice() {
+                        b"multi" => multi.or(Some(number)),
+                        b"exec" | b"discard" | b"reset" => None,
+                        _ => multi,
+                    };
                     encode_request(&args, &mut requests);
                     Some(Line::Command(number, Expected::after(&args)))
                 }
@@ -186,6 +201,9 @@ fn send_lines(mut stream: Stream, sender: &SyncSender<Line>) {
         }
     }
     flush(&mut stream, &mut requests);
+    if let Some(number) = multi {
+        let _ = sender.send(Line::Unfinished(number));
+    }
 }
 
 /// Reports a line to the printer. Before waiting for a full channel, it sends the collected requests. Returns false if

@@ -4,6 +4,8 @@
 //! again automatically, because it may have been executed. Ctrl-C clears the line, ends a stream (SUBSCRIBE, MONITOR)
 //! or stops waiting for a reply. The connection is then replaced, since the reply may still arrive. Ctrl-D ends the
 //! shell.
+//!
+//! A new connection gets the [`State`] of the old one. Until it has that, only commands that change settings are sent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +18,8 @@ use rustyline::{Config, Editor};
 use super::hints::Hints;
 use super::history::{History, is_secret};
 use super::sql::{self, Typed};
-use crate::tools::connection::{Connection, Expected, Target};
+use super::state::{State, is_setting};
+use crate::tools::connection::{Connection, Expected, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::options::Options;
@@ -44,6 +47,7 @@ pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
         options,
         target: Target::new(options)?,
         connection: None,
+        state: State::default(),
         interrupt: interrupt_flag(),
     };
     let terminal_error =
@@ -97,6 +101,7 @@ struct Shell<'o> {
     options: &'o Options,
     target: Target<'o>,
     connection: Option<Connection>,
+    state: State,
     interrupt: Arc<AtomicBool>,
 }
 
@@ -127,21 +132,52 @@ impl Shell<'_> {
         Ok(true)
     }
 
-    /// Connects unless the connection is open. Prints the error if that fails.
-    fn connect(&mut self) {
+    /// Connects unless the connection is open. Prints the error if that fails. Returns false if that has ended a
+    /// transaction or a watch.
+    fn connect(&mut self) -> bool {
         let connection = self.connection.as_mut();
         if connection.is_some_and(|connection| !connection.is_closed()) {
-            return;
+            return true;
+        }
+        let has_lost = self.state.on_replaced();
+        if has_lost {
+            print_error(
+                Tool::Cli,
+                "the connection was closed: MULTI and WATCH have ended",
+            );
         }
         self.interrupt.store(false, Ordering::Relaxed);
         self.connection = Connection::open(&self.target, Some(&self.interrupt))
             .inspect_err(|error| print_error(Tool::Cli, &error.message_with_hint(self.options)))
             .ok();
+        !has_lost
+    }
+
+    /// The connection, if the command has the same meaning there as on the earlier ones.
+    fn take_connection(&mut self, args: &[Vec<u8>]) -> Option<Connection> {
+        let is_whole = self.connect();
+        let mut connection = self.connection.take()?;
+        match self.state.restore(&mut connection) {
+            Ok(failed) if is_whole && (failed.is_none() || is_setting(args)) => {
+                return Some(connection);
+            }
+            Ok(failed) => {
+                if let Some(error) = failed {
+                    let message = format!(
+                        "the new connection rejects {error}\nRepeat it with other arguments, or RESET."
+                    );
+                    print_error(Tool::Cli, &message);
+                }
+                self.connection = Some(connection);
+            }
+            Err(error) => print_error(Tool::Cli, &error.message_with_hint(self.options)),
+        }
+        print_error(Tool::Cli, "the command was not sent");
+        None
     }
 
     fn run_command(&mut self, args: &[Vec<u8>]) -> Result<(), Failure> {
-        self.connect();
-        let Some(mut connection) = self.connection.take() else {
+        let Some(mut connection) = self.take_connection(args) else {
             return Ok(());
         };
         self.interrupt.store(false, Ordering::Relaxed);
@@ -153,7 +189,10 @@ impl Shell<'_> {
             Err(error) => Err(error.into()),
         };
         match result {
-            Ok(()) => self.connection = Some(connection),
+            Ok(reply) => {
+                self.state.note(args, &reply);
+                self.connection = Some(connection);
+            }
             Err(Failure::Connection(ConnectionError::Interrupted)) => {
                 print(b"\n")?;
                 self.connect();
@@ -173,13 +212,13 @@ impl Shell<'_> {
         Ok(())
     }
 
-    /// Prints the reply to a command, push messages before it, and the messages of a stream.
+    /// Prints the reply to a command, push messages before it, and the messages of a stream. Returns that reply.
     fn print_replies(
         &self,
         connection: &mut Connection,
         expected: &Expected,
         is_query: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<Reply, Failure> {
         let mut timeout = self.options.timeout;
         loop {
             let reply = match is_query {
@@ -196,7 +235,7 @@ impl Shell<'_> {
             print(&out)?;
             let is_stream = expected.is_stream && reply.error().is_none();
             if expected.is_reply(&reply) && !is_stream {
-                return Ok(());
+                return Ok(reply);
             }
             timeout = self.options.timeout.filter(|_| !is_stream);
         }

@@ -4,15 +4,14 @@
 //! written under a temporary name, and renamed when it is durable. An existing file is never replaced.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use crate::tools::backup::fetch;
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
+use crate::tools::files::Temporary;
 use crate::tools::import::source::Source;
 use crate::tools::options::{Export, Import, Options};
 use crate::tools::output::{print_error, progress_bar};
@@ -28,24 +27,6 @@ const FIELD_EXPIRY: &str = "hash fields with an expiry have no common format: Re
     --format valkey writes one for Valkey 9";
 const NEW_STREAMS: &str = "streams have idempotent producers or released entries: Redis 8.8 and later load this file; \
     --format redis7 and --format valkey leave that state out";
-
-/// A file that is removed when this is dropped.
-struct Temporary(PathBuf);
-
-impl Temporary {
-    fn beside(path: &Path, suffix: &str) -> Temporary {
-        let mut name = path.as_os_str().to_owned();
-        name.push(format!(".{:08x}.{suffix}", fastrand::u32(..)));
-        Temporary(name.into())
-    }
-}
-
-impl Drop for Temporary {
-    fn drop(&mut self) {
-        // It does not exist after an early failure, or after it was renamed.
-        let _ = fs::remove_file(&self.0);
-    }
-}
 
 /// The note about a value that not all servers load in this format, or that loses state in it.
 fn version_note(value: &Value, dialect: Dialect) -> Option<&'static str> {
@@ -67,16 +48,8 @@ pub(super) fn run(
     fetch::require_absent(path)?;
     let failed =
         |error: io::Error| Failure::error(format!("cannot write {}: {error}", path.display()));
-    let (temporary, backup) = (
-        Temporary::beside(path, "tmp"),
-        Temporary::beside(path, "backup"),
-    );
-    let created = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&temporary.0);
-    let mut file = created.map_err(failed)?;
+    let (temporary, backup) = (Temporary::beside(path), Temporary::beside(path));
+    let mut file = temporary.create(0o600).map_err(failed)?;
     let (interrupt, bar) = (
         interrupt_flag(),
         progress_bar(None, "{msg} {wide_bar} {percent}%, {eta}"),
@@ -84,9 +57,9 @@ pub(super) fn run(
     let source = match &export.stored {
         Some(stored) => Source::open(stored, &bar)?,
         None => {
-            fetch::fetch(options, &backup.0)?;
+            fetch::fetch(options, &backup.path)?;
             Source::open(
-                &Import::of_backup(backup.0.clone(), export.keyrings.clone()),
+                &Import::of_backup(backup.path.clone(), export.keyrings.clone()),
                 &bar,
             )?
         }
@@ -122,17 +95,10 @@ pub(super) fn run(
         .map_err(failed)?;
     // Another process may have created the file in the meantime.
     fetch::require_absent(path)?;
-    publish(&temporary.0, path).map_err(failed)?;
+    temporary.publish(path).map_err(failed)?;
     for note in notes {
         print_error(Tool::Export, note);
     }
     tally.print("exported")?;
     Ok(tally.is_complete())
-}
-
-/// Renames a file durably.
-fn publish(temporary: &Path, path: &Path) -> io::Result<()> {
-    fs::rename(temporary, path)?;
-    let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
-    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }

@@ -10,7 +10,7 @@ use super::expiries::Expiries;
 use super::marker::Marker;
 use super::masters::SLOTS_MOVE;
 use super::repair::{Repair, keys_of};
-use super::rewrite::rewrite;
+use super::rewrite::{is_script_with_expiry, rewrite};
 use crate::client::error::{ErrorClass, classify};
 use crate::command::resolve;
 use crate::command::spec::CommandSpec;
@@ -26,6 +26,9 @@ use crate::wire::decode::Value;
 use crate::wire::number::parse_u64;
 use crate::wire::quote::double_quoted;
 use crate::wire::request::{Args, OwnedArgs};
+
+const WHOLE_SCRIPT: &str = "the source has sent a script with an expiry instead of its effects, which would let keys \
+    expire early: run CONFIG SET lua-replicate-commands yes there";
 
 /// Why an import has ended early.
 pub(super) enum Stop {
@@ -132,6 +135,9 @@ impl<'o> Applier<'o> {
             self.tally.skipped += 1;
             return Ok(());
         };
+        if is_script_with_expiry(command.args()) {
+            return Err(Failure::error(WHOLE_SCRIPT).into());
+        }
         let mut commands = rewrite(command, &mut self.expiries).into_iter();
         commands.try_for_each(|command| self.add_rewritten((&name, has_db), db, command))
     }

@@ -7,13 +7,17 @@
 //! Until the end of the import, every time before the year 3084 is postponed by 2^45 ms, about 1,115 years. This keeps
 //! their order, on which `GT` and `LT` depend, and needs no memory: a postponed time is recognized by its size. At the
 //! end, a scan of the target sets the exact times.
+//!
+//! A relative time, as Redis 6.2 sends it, counts from the arrival of its command. The source corrects it at the end.
 
 use std::collections::BTreeSet;
 
+use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::transfer::link::{Batch, Link};
 use crate::tools::transfer::reader::{self, Name, Scan, Stored};
 use crate::tools::transfer::slots::Slots;
+use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::Value;
 
@@ -25,6 +29,8 @@ const DELAY_MS: i64 = 1 << 45;
 pub(super) struct Expiries {
     has_keys: bool,
     has_fields: bool,
+    /// Whether some times may be too late.
+    pub(super) has_estimates: bool,
     /// Times of the source that look as if they were postponed.
     exact: BTreeSet<i64>,
 }
@@ -62,15 +68,24 @@ impl Expiries {
         }
     }
 
-    /// The exact time as text, if `at_ms` is a postponed one.
-    fn restored(&self, at_ms: i64) -> Option<String> {
+    /// The exact time, if `at_ms` is a postponed one.
+    fn restored(&self, at_ms: i64) -> Option<i64> {
         let is_postponed =
             (DELAY_MS..2 * DELAY_MS).contains(&at_ms) && !self.exact.contains(&at_ms);
-        is_postponed.then(|| (at_ms - DELAY_MS).to_string())
+        is_postponed.then(|| at_ms - DELAY_MS)
     }
 
     /// Sets the exact expiry of all keys and fields in `slots` that have a postponed one.
-    pub(super) fn restore(&self, target: &mut Link<'_>, slots: &Slots) -> Result<(), Failure> {
+    pub(super) fn restore(
+        &self,
+        source: &Target<'_>,
+        target: &mut Link<'_>,
+        slots: &Slots,
+    ) -> Result<(), Failure> {
+        let mut source = self
+            .has_estimates
+            .then(|| Link::open(source).ok())
+            .flatten();
         let mut scan = Scan::of_type("hash");
         while self.has_fields
             && let Some(keys) = slots.next_keys(&mut scan, target)?
@@ -89,14 +104,17 @@ impl Expiries {
             && let Some(keys) = slots.next_keys(&mut scan, target)?
         {
             let mut batch = Batch::default();
-            for ((db, key), time) in
-                keys.iter()
-                    .zip(reader::for_each_key(target, "PEXPIRETIME", &keys)?)
-            {
+            let times = reader::for_each_key(target, "PEXPIRETIME", &keys)?;
+            let limits = source
+                .as_mut()
+                .and_then(|source| latest_times(source, &keys));
+            source = source.filter(|_| limits.is_some());
+            for (nth, ((db, key), time)) in keys.iter().zip(times).enumerate() {
                 if let Reply::Int(at_ms) = time
                     && let Some(time) = self.restored(at_ms)
                 {
-                    batch.push(*db, &[b"PEXPIREAT", key, time.as_bytes()]);
+                    let time = limits.as_ref().map_or(time, |limits| time.min(limits[nth]));
+                    batch.push(*db, &[b"PEXPIREAT", key, time.to_string().as_bytes()]);
                 }
             }
             execute(target, "PEXPIREAT", &batch)?;
@@ -112,11 +130,31 @@ impl Expiries {
             if let Some(time) = time.and_then(|time| self.restored(time.cast_signed())) {
                 batch.push(
                     *db,
-                    &[b"HPEXPIREAT", key, time.as_bytes(), b"FIELDS", b"1", field],
+                    &[
+                        b"HPEXPIREAT",
+                        key,
+                        time.to_string().as_bytes(),
+                        b"FIELDS",
+                        b"1",
+                        field,
+                    ],
                 );
             }
         }
     }
+}
+
+/// By when each key expires on the source; `None` if that does not answer.
+fn latest_times(source: &mut Link<'_>, keys: &[Name]) -> Option<Vec<i64>> {
+    let mut batch = Batch::default();
+    keys.iter()
+        .for_each(|(db, key)| batch.push(*db, &[b"PTTL", key]));
+    let (replies, now_ms) = (source.try_all(&batch).ok()??, unix_ms());
+    let time = |reply| match reply {
+        Reply::Int(left_ms @ 0..) => now_ms.saturating_add(left_ms),
+        _ => i64::MAX,
+    };
+    Some(replies.into_iter().map(time).collect())
 }
 
 fn execute(target: &mut Link<'_>, command: &'static str, batch: &Batch) -> Result<(), Failure> {
@@ -141,10 +179,7 @@ mod tests {
         ] {
             let sent = expiries.of_key(at_ms);
             assert!(sent >= DELAY_MS, "{at_ms}");
-            assert_eq!(
-                expiries.restored(sent).unwrap_or(sent.to_string()),
-                at_ms.to_string()
-            );
+            assert_eq!(expiries.restored(sent).unwrap_or(sent), at_ms);
         }
         assert_eq!(
             expiries.restored(1_800_000_000_000),

@@ -183,7 +183,9 @@ impl<'o> Migrator<'_, 'o> {
         let copied = copied.and_then(|end| self.confirm_master(end, slots));
         // Also after a failure: the source does not delete expired keys from now on.
         self.bar.set_message("setting the expiry of keys");
-        let restored = applier.expiries.restore(&mut applier.writer.link, slots);
+        let restored = applier
+            .expiries
+            .restore(self.source, &mut applier.writer.link, slots);
         copied.map_err(|failure| failure.followed_by(START_AGAIN))?;
         restored?;
         let checked = applier.check_target();

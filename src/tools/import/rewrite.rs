@@ -7,19 +7,95 @@ use crate::wire::number::parse_i64;
 use crate::wire::rdb::write::{has_field_expiry, payload, read_payload};
 use crate::wire::request::{Args, OwnedArgs};
 
+/// How a command states a time. Redis 6.2 replicates all forms as they are, later versions most as Unix milliseconds.
+#[derive(Clone, Copy)]
+struct Form {
+    unit_ms: i64,
+    is_relative: bool,
+}
+
+impl Form {
+    const SECONDS: Form = Form::new(1000, true);
+    const MILLISECONDS: Form = Form::new(1, true);
+    const UNIX_SECONDS: Form = Form::new(1000, false);
+    const UNIX_MILLISECONDS: Form = Form::new(1, false);
+    /// The options that name them.
+    const OPTIONS: [(&str, Form); 4] = [
+        ("PXAT", Form::UNIX_MILLISECONDS),
+        ("EXAT", Form::UNIX_SECONDS),
+        ("PX", Form::MILLISECONDS),
+        ("EX", Form::SECONDS),
+    ];
+
+    const fn new(unit_ms: i64, is_relative: bool) -> Form {
+        Form {
+            unit_ms,
+            is_relative,
+        }
+    }
+
+    /// A time in Unix milliseconds. A relative one is late by the time that its command has taken to arrive.
+    fn unix_ms(self, time: &[u8], expiries: &mut Expiries) -> Option<i64> {
+        let base_ms = if self.is_relative { unix_ms() } else { 0 };
+        expiries.has_estimates |= self.is_relative;
+        Some(
+            parse_i64(time)?
+                .saturating_mul(self.unit_ms)
+                .saturating_add(base_ms),
+        )
+    }
+
+    /// The postponed time of a key.
+    fn of_key(self, time: &[u8], expiries: &mut Expiries) -> Option<Vec<u8>> {
+        let at_ms = self.unix_ms(time, expiries)?;
+        Some(expiries.of_key(at_ms).to_string().into())
+    }
+
+    /// The postponed time of fields.
+    fn of_field(self, time: &[u8], expiries: &mut Expiries) -> Option<Vec<u8>> {
+        let at_ms = self.unix_ms(time, expiries)?;
+        Some(expiries.of_field(at_ms).to_string().into())
+    }
+}
+
+/// Whether a command is a script that may set or read an expiry. Its times cannot be postponed.
+pub(super) fn is_script_with_expiry(args: Args<'_>) -> bool {
+    const WORDS: &str =
+        "expire pexpire expireat pexpireat setex psetex getex ex px exat pxat ttl pttl restore";
+    let words = args
+        .get(1)
+        .unwrap_or_default()
+        .split(|it| !it.is_ascii_alphanumeric());
+    let is_listed = |word: &[u8]| {
+        WORDS
+            .split(' ')
+            .any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
+    };
+    is(args, 0, "EVAL") && { words }.any(is_listed)
+}
+
 /// The commands to execute instead.
 pub(super) fn rewrite(command: OwnedArgs, expiries: &mut Expiries) -> Vec<OwnedArgs> {
     let args = command.args();
     let changed = match args.at(0).to_ascii_lowercase().as_slice() {
-        // The source sends it only if its condition was met.
-        b"pexpireat" => with_time(args.take(3), Some(2), |at| expiries.of_key(at)),
+        // The source sends these only if their condition was met.
+        b"expire" => expire(args, Form::SECONDS, expiries),
+        b"pexpire" => expire(args, Form::MILLISECONDS, expiries),
+        b"expireat" => expire(args, Form::UNIX_SECONDS, expiries),
+        b"pexpireat" => expire(args, Form::UNIX_MILLISECONDS, expiries),
+        b"setex" => set_ex(args, Form::SECONDS, expiries),
+        b"psetex" => set_ex(args, Form::MILLISECONDS, expiries),
+        b"getex" => with_expiry(args, 2, expiries),
         b"set" => with_expiry(args, 3, expiries),
         b"msetex" => {
             let count = args.get(1).and_then(parse_i64).unwrap_or(0).unsigned_abs() as usize;
             with_expiry(args, count.saturating_add(1).saturating_mul(2), expiries)
         }
-        b"hpexpireat" => with_time(args, Some(2), |at| expiries.of_field(at)),
-        b"hsetex" | b"hgetex" => with_time(args, field_time(args), |at| expiries.of_field(at)),
+        b"hexpire" => expire_fields(args, Form::SECONDS, expiries),
+        b"hpexpire" => expire_fields(args, Form::MILLISECONDS, expiries),
+        b"hexpireat" => expire_fields(args, Form::UNIX_SECONDS, expiries),
+        b"hpexpireat" => expire_fields(args, Form::UNIX_MILLISECONDS, expiries),
+        b"hsetex" | b"hgetex" => with_field_expiry(args, expiries),
         b"restore" => restore(args, expiries),
         b"xadd" | b"xtrim" => return stream_commands(args),
         // Each master of a cluster sends the same library, and the command may be repeated.
@@ -57,49 +133,71 @@ fn with_word(args: Args<'_>, position: usize, word: &[u8]) -> OwnedArgs {
     joined(words.map(|(at, own)| if at == position { word } else { own }))
 }
 
-fn with_time(
-    args: Args<'_>,
-    position: Option<usize>,
-    postpone: impl FnOnce(i64) -> i64,
-) -> Option<OwnedArgs> {
-    let at_ms = postpone(parse_i64(args.get(position?)?)?);
-    Some(with_word(args, position?, at_ms.to_string().as_bytes()))
+/// EXPIRE and its relatives as PEXPIREAT.
+fn expire(args: Args<'_>, form: Form, expiries: &mut Expiries) -> Option<OwnedArgs> {
+    let time = form.of_key(args.get(2)?, expiries)?;
+    Some(joined([b"PEXPIREAT", args.at(1), &time]))
 }
 
-/// SET or MSETEX, whose options begin at `from`, with a postponed PXAT. The source does not rewrite every other form.
+/// HEXPIRE and its relatives as HPEXPIREAT.
+fn expire_fields(args: Args<'_>, form: Form, expiries: &mut Expiries) -> Option<OwnedArgs> {
+    let time = form.of_field(args.get(2)?, expiries)?;
+    Some(with_word(
+        with_word(args, 2, &time).args(),
+        0,
+        b"HPEXPIREAT",
+    ))
+}
+
+/// SETEX or PSETEX as SET.
+fn set_ex(args: Args<'_>, form: Form, expiries: &mut Expiries) -> Option<OwnedArgs> {
+    let time = form.of_key(args.get(2)?, expiries)?;
+    Some(joined([b"SET", args.at(1), args.get(3)?, b"PXAT", &time]))
+}
+
+/// The position and the form of the time among the options from `from` on.
+fn time_option(args: Args<'_>, from: usize) -> Option<(usize, Form)> {
+    let mut options = Form::OPTIONS.into_iter();
+    options.find_map(|(word, form)| Some((after(args, from, word)?, form)))
+}
+
+/// The command with PXAT and this time in place of the option whose time is at `at`.
+fn with_time(args: Args<'_>, at: usize, time: &[u8]) -> OwnedArgs {
+    with_word(with_word(args, at, time).args(), at - 1, b"PXAT")
+}
+
+/// SET, GETEX or MSETEX, whose options begin at `from`.
 fn with_expiry(args: Args<'_>, from: usize, expiries: &mut Expiries) -> Option<OwnedArgs> {
-    let forms = [
-        ("PXAT", 1, 0),
-        ("EXAT", 1000, 0),
-        ("PX", 1, unix_ms()),
-        ("EX", 1000, unix_ms()),
-    ];
-    forms.into_iter().find_map(|(word, unit, base_ms)| {
-        let at = after(args, from, word)?;
-        let postpone =
-            |time: i64| expiries.of_key(time.saturating_mul(unit).saturating_add(base_ms));
-        Some(with_word(
-            with_time(args, Some(at), postpone)?.args(),
-            at - 1,
-            b"PXAT",
-        ))
-    })
+    let (at, form) = time_option(args, from)?;
+    Some(with_time(args, at, &form.of_key(args.get(at)?, expiries)?))
 }
 
-/// The position of the time of `HSETEX` or `HGETEX`, which may precede or follow the fields.
-fn field_time(args: Args<'_>) -> Option<usize> {
+/// HSETEX or HGETEX, whose time may precede or follow the fields.
+fn with_field_expiry(args: Args<'_>, expiries: &mut Expiries) -> Option<OwnedArgs> {
     let fields = after(args, 2, "FIELDS")?;
     let width = if is(args, 0, "HSETEX") { 2 } else { 1 };
     let count = parse_i64(args.get(fields)?)?.unsigned_abs() as usize;
     let end = count.saturating_mul(width).saturating_add(fields + 1);
-    after(args.take(fields), 2, "PXAT").or_else(|| after(args, end, "PXAT"))
+    let (at, form) = time_option(args.take(fields), 2).or_else(|| time_option(args, end))?;
+    Some(with_time(
+        args,
+        at,
+        &form.of_field(args.get(at)?, expiries)?,
+    ))
 }
 
 fn restore(args: Args<'_>, expiries: &mut Expiries) -> Option<OwnedArgs> {
-    let time = after(args, 4, "ABSTTL")
-        .filter(|_| !is(args, 2, "0"))
-        .map(|_| 2);
-    let postponed = with_time(args, time, |at| expiries.of_key(at));
+    let form = Form::new(1, after(args, 4, "ABSTTL").is_none());
+    let time = args.get(2).filter(|&time| time != b"0");
+    let postponed = time
+        .and_then(|time| form.of_key(time, expiries))
+        .map(|time| {
+            let mut changed = with_word(args, 2, &time);
+            if form.is_relative {
+                changed.push(b"ABSTTL");
+            }
+            changed
+        });
     let hash = args.get(3).filter(|bytes| has_field_expiry(bytes));
     let Some(mut value) = hash.and_then(|bytes| read_payload(bytes).ok()) else {
         return postponed;
@@ -170,6 +268,12 @@ mod tests {
             ("SET k PXAT PXAT 5", "SET k PXAT PXAT T"),
             ("MSETEX 1 EX 5 EXAT 5", &seconds),
             ("PEXPIREAT k 5 GT", "PEXPIREAT k T"),
+            ("EXPIREAT k 0", &format!("PEXPIREAT k {}", 1i64 << 45)),
+            ("GETEX k PXAT 5", "GETEX k PXAT T"),
+            (
+                "HEXPIREAT h 0 FIELDS 1 a",
+                &format!("HPEXPIREAT h {} FIELDS 1 a", 1i64 << 45),
+            ),
             ("MSETEX 1 PXAT 5 NX PXAT 5", "MSETEX 1 PXAT 5 NX PXAT T"),
             (
                 "HPEXPIREAT h 5 GT FIELDS 1 a",

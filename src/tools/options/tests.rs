@@ -36,14 +36,17 @@ fn a_command_begins_at_the_first_word_that_is_no_option() {
     let Mode::Once(once) = options(Tool::Cli, "-p 1 incrby k -5 --json", &[]).mode else {
         panic!("one command");
     };
-    assert_eq!(once.args, ["incrby", "k", "-5", "--json"]);
+    assert_eq!(
+        once.args,
+        ["incrby", "k", "-5", "--json"].map(str::as_bytes)
+    );
     assert_eq!((once.times, once.stdin_last), (Some(1), false));
     let Mode::Once(once) = options(Tool::Cli, "-r -1 -i 0.5 set k -", &[]).mode else {
         panic!("one command");
     };
     assert_eq!(
         (once.args, once.times),
-        (vec!["set".to_owned(), "k".to_owned()], None)
+        (vec![b"set".to_vec(), b"k".to_vec()], None)
     );
     assert!(once.stdin_last);
     assert_eq!(once.interval, Duration::from_millis(500));

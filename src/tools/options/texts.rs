@@ -29,6 +29,11 @@ prints each reply as a line of JSON, including errors and nil. Error replies are
 to stderr.
 
 Last argument from stdin: -x, or - as the last argument:  marline cli set photo - < photo.jpg
+The bound of a range, as in xrevrange s + -, is literal, and so is every word after --:
+marline cli -- set sign -
+
+The shell restores the user, the database and other settings on a new connection. If that fails, or
+a transaction was lost, it does not send the next command.
 
 -u takes the address as a URL; without a port, that is 6379. Every user of this machine can read a
 password in it. -n replaces its database.
@@ -43,8 +48,9 @@ disable colors. --wait SECONDS waits until all members are up and their replicas
 stop the next node.
 
 Exit codes: 0 success · 1 error reply · 2 usage · 3 nil reply (prints nothing) · 4 cannot connect,
-or connection lost. Lines from stdin and --pipe: 1 if any reply is an error. --cluster: 1 if a shard
-has no leader, the node is not in a cluster, or --wait has expired.
+or connection lost. Lines from stdin and --pipe: 1 if any reply is an error; lines also if MULTI
+lacks its EXEC. --cluster: 1 if a shard has no leader, the node is not in a cluster, or --wait has
+expired.
 
 Passwords are read from a file, or from the terminal with --askpass. A command that contains one, such
 as ACL SETUSER, is typed in the shell or sent through stdin.

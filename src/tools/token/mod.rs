@@ -1,11 +1,12 @@
 //! `marline token`: creates a token with which clients authenticate.
 
 use std::fmt::Write;
+use std::io::Write as _;
 use std::path::Path;
 
 use jiff::Timestamp;
 
-use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
+use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print_error, usage_error};
 use super::options::table;
 use crate::access::revoked::LIFETIME_MAX;
 use crate::access::token::{Grant, TokenKeys};
@@ -54,10 +55,13 @@ pub fn run(args: &[String]) -> i32 {
     };
     let keys = TokenKeys::read(Path::new(&file));
     match keys.and_then(|keys| keys.sign(given("key").as_deref(), &grant)) {
-        Ok(token) => {
-            print(&format!("{token}\n"));
-            EXIT_OK
-        }
+        Ok(token) => match writeln!(std::io::stdout(), "{token}") {
+            Ok(()) => EXIT_OK,
+            Err(error) => {
+                print_error(TOOL, &format!("cannot write to stdout: {error}"));
+                EXIT_ERROR
+            }
+        },
         Err(error) => {
             print_error(TOOL, &error);
             EXIT_ERROR

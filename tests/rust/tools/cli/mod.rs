@@ -575,9 +575,10 @@ impl Fetching {
     fn names(&self) -> Vec<String> {
         let entries = std::fs::read_dir(&self.home).expect("a directory");
         let name = |entry: std::io::Result<std::fs::DirEntry>| entry.expect("an entry").file_name();
-        entries
-            .map(|entry| name(entry).to_string_lossy().into_owned())
-            .collect()
+        let names = entries.map(|entry| name(entry).to_string_lossy().into_owned());
+        let mut names: Vec<String> = names.collect();
+        names.sort();
+        names
     }
 }
 
@@ -590,7 +591,7 @@ impl Drop for Fetching {
 #[test]
 fn backup_fetches_a_file_and_never_replaces_one() {
     let fetching = Fetching::new("backup-fetched");
-    // Left by an interrupted run.
+    // It belongs to the user.
     std::fs::write(fetching.home.join("file.tmp"), [b'x'; 9000]).expect("a file");
     let (port, requests) = fetching.node(&fetching.backup);
     let outcome = fetching.run(port, &[]);
@@ -601,7 +602,9 @@ fn backup_fetches_a_file_and_never_replaces_one() {
             .contains("440 bytes, 1 shard, encrypted with key 2, "),
         "{outcome:?}"
     );
-    assert_eq!(fetching.names(), ["file"]);
+    assert_eq!(fetching.names(), ["file", "file.tmp"]);
+    let other = std::fs::read(fetching.home.join("file.tmp")).expect("a file");
+    assert_eq!(other, [b'x'; 9000]);
     let fetched = std::fs::read(fetching.home.join("file")).expect("a file");
     assert_eq!(fetched, fetching.backup);
     let requests: Vec<String> = requests.try_iter().collect();
@@ -623,7 +626,7 @@ fn a_failed_backup_leaves_no_files() {
     let mut changed = fetching.backup.clone();
     changed[300] ^= 1;
     let (port, requests) = fetching.node(&changed);
-    (fetching.run(port, &[])).expect(1, "", "the fetched backup is damaged: file.tmp at byte");
+    (fetching.run(port, &[])).expect(1, "", "/file at byte");
     assert_eq!(fetching.names().len(), 0);
     assert!(
         requests

@@ -1,0 +1,124 @@
+"""`marline feed --file` with logs as logrotate and Kubernetes leave them."""
+
+import gzip
+import os
+import shutil
+import time
+
+from support.harness import contains, equal, scenario
+from support.live_data import Tool, lines
+from support.server import eventually, patience
+
+
+def numbered(first, last):
+    return b"".join(b"line %d\n" % number for number in range(first, last))
+
+
+def append(path, text):
+    # The times of files have a resolution of some milliseconds.
+    time.sleep(0.02)
+    with open(path, "ab") as file:
+        file.write(text)
+
+
+def copy_and_truncate(path):
+    time.sleep(0.02)
+    copy = path.with_name(path.name + ".1")
+    if copy.exists():
+        copy.rename(copy.with_suffix(".2"))
+    shutil.copyfile(path, copy)
+    os.truncate(path, 0)
+
+
+def feed(server, path, expected):
+    """Runs feed until the stream has as many lines as this text, and compares them. Returns its messages."""
+    with Tool(server, "feed", "log", "--file", path) as tool:
+        eventually(lambda: server.call("XLEN", "log") >= expected.count(b"\n"), "lines are missing", 20)
+        tool.stop()
+    equal(lines(server, "log"), expected.splitlines())
+    return tool.messages
+
+
+@scenario(only_marline=True, counts_writes=True)
+def the_hole_of_a_program_that_does_not_append_is_skipped(server):
+    """The program has a buffer, so that rotations cut its lines."""
+    path, text = server.home / "app.log", numbered(0, 300)
+    with open(path, "wb", buffering=0) as program:
+        program.write(text[:700])
+        feed(server, path, text[: text.rindex(b"\n", 0, 700) + 1])
+        for part in (text[700:1400], text[1400:]):
+            copy_and_truncate(path)
+            program.write(part)
+        feed(server, path, text)
+        copy_and_truncate(path)
+        program.seek(40 << 20)
+        program.write(b"after a hole that is longer than any line\n")
+        feed(server, path, text + b"after a hole that is longer than any line\n")
+
+
+@scenario(only_marline=True, quick=True)
+def a_file_that_begins_with_a_hole_is_fed_from_its_first_line(server):
+    (server.home / "app.log").write_bytes(bytes(100_000) + b"first\n")
+    feed(server, server.home / "app.log", b"first\n")
+
+
+@scenario(only_marline=True, counts_writes=True)
+def a_copy_shows_the_truncation_of_a_log_with_equal_lines(server):
+    path = server.home / "app.log"
+    append(path, b"ok\n" * 50)
+    feed(server, path, b"ok\n" * 50)
+    append(path, b"ok\n")
+    copy_and_truncate(path)
+    append(path, b"ok\n" * 100)
+    feed(server, path, b"ok\n" * 151)
+    append(path, b"last\n")
+    feed(server, path, b"ok\n" * 151 + b"last\n")
+
+
+@scenario(only_marline=True, quick=True)
+def equal_lines_without_a_copy_cause_a_warning(server):
+    path = server.home / "app.log"
+    append(path, b"ok\n" * 50)
+    feed(server, path, b"ok\n" * 50)
+    os.truncate(path, 0)
+    append(path, b"ok\n" * 100)
+    contains(feed(server, path, b"ok\n" * 100), "a truncation may be missed")
+
+
+@scenario(only_marline=True, quick=True)
+def a_copy_without_a_truncation_repeats_no_line(server):
+    path = server.home / "app.log"
+    append(path, numbered(0, 50))
+    feed(server, path, numbered(0, 50))
+    append(path, numbered(50, 60))
+    shutil.copyfile(path, server.home / "app.log.1")
+    append(path, numbered(60, 70))
+    contains(feed(server, path, numbered(0, 70)), "is a copy of the beginning")
+
+
+@scenario(only_marline=True, counts_writes=True)
+def a_log_behind_a_link_is_followed_through_rotations_beside_its_target(server):
+    link, path = server.home / "container.log", server.home / "pod/0.log"
+    path.parent.mkdir()
+    link.symlink_to(path)
+    append(path, numbered(0, 10))
+    feed(server, link, numbered(0, 10))
+    append(path, numbered(10, 20))
+    append(path.with_name("0.log.20261224-120000.gz"), gzip.compress(path.read_bytes()))
+    path.unlink()
+    append(path.with_name("0.log.20261224-130000"), numbered(20, 30))
+    append(path, numbered(30, 40))
+    feed(server, link, numbered(0, 40))
+    append(path, numbered(40, 50))
+    path.rename(path.with_name("previous"))
+    append(path, numbered(50, 60))
+    feed(server, link, numbered(0, 60))
+
+
+@scenario(only_marline=True, quick=True)
+def a_pipe_or_a_directory_is_refused_as_a_file(server):
+    os.mkfifo(server.home / "pipe")
+    for path in (server.home / "pipe", server.home):
+        with Tool(server, "feed", "log", "--file", path) as tool:
+            equal(tool.process.wait(patience(10)), 1, "exit code")
+            contains(tool.messages, "not a regular file")
