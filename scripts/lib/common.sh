@@ -43,7 +43,7 @@ step() {
         failed_steps+=("$name")
     fi
     printf -- '-- %s: %s (%d s)\n' "$name" "$result" $((SECONDS - start))
-    table+=("$(printf '%-14s %5d s  %s' "$name" $((SECONDS - start)) "$result")")
+    table+=("$(printf '%-18s %5d s  %s' "$name" $((SECONDS - start)) "$result")")
     [ "$result" = ok ]
 }
 

@@ -7,13 +7,13 @@ use crate::command::{parse, resolve, table};
 use crate::exec::call::Call;
 use crate::exec::command::Step;
 use crate::exec::unit::{Exec, Unit, Work};
-use crate::exec::{account, blocking};
+use crate::exec::{account, blocking, reads};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::{REPEATABLE, REPEATED, WAITS};
 use crate::node::peers::messages::{Attempt, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
-use crate::node::peers::{KEPT_REPLIES_VERSION, SESSIONS_VERSION};
-use crate::node::pubsub::{invalidation, monitor};
+use crate::node::peers::{KEPT_REPLIES_VERSION, SCRIPT_READS_VERSION, SESSIONS_VERSION};
+use crate::node::pubsub::monitor;
 use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
@@ -97,8 +97,9 @@ pub fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Flow 
 }
 
 fn encode_call(ctx: &mut Context<'_, '_, '_>, call: &Result<Call<'_>, String>) -> Box<[u8]> {
-    if let Ok(call) = call {
-        invalidation::on_read(ctx.node, ctx.conn, call.keys.iter());
+    // Such a leader does not report what the script reads.
+    if ctx.node.common_version() < SCRIPT_READS_VERSION && reads::is_cached(ctx) {
+        reads::report(ctx, None);
     }
     let call = call.as_ref().map(|call| call.message(ctx.node));
     Message::Script(call.map_err(Into::into)).encode(ctx.node.common_version())

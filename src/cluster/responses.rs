@@ -11,12 +11,15 @@ use crate::node::clients::answer;
 use crate::node::peers::broadcast::Broadcast;
 use crate::node::peers::frames::{self, Response, WAITS};
 use crate::node::peers::links::LinkId;
+use crate::node::peers::messages;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::node::pubsub::invalidation;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{NodeId, ReplicaId};
 use crate::wire::reply::encoded;
+use crate::wire::request::OwnedArgs;
 
 use super::{
     blocking, broadcast, catalog, fence, forward, scatter_gather, sessions, snapshot_send,
@@ -56,6 +59,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
         Response::Ready => return blocking::on_ready(cx.app, id),
         Response::Served(command, reply) => return blocking::on_served(cx, id, command, reply),
         Response::Invalidated(args) => return broadcast::on_invalidated(cx, id, args),
+        Response::Read(keys) => return on_read(cx.app, id, keys),
         _ => {}
     }
     if id & snapshot_send::ID_BIT != 0 {
@@ -99,10 +103,22 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
             }
             shard
         }),
-        Response::Ready | Response::Served(..) | Response::Invalidated(_) => None,
+        Response::Ready | Response::Served(..) | Response::Invalidated(_) | Response::Read(_) => {
+            None
+        }
     };
     if let Some(shard) = shard {
         forward::pump(cx.app, shard, false);
+    }
+}
+
+/// Notes the keys that a script of a request has read, for the cache of its client.
+fn on_read(node: &mut Node, id: u64, keys: &[u8]) {
+    let request = node.peers.as_mut().and_then(|it| it.requests.pending(id));
+    if let Some(&ReplyTo::Client(ticket)) = request.map(|request| &request.reply_to) {
+        let keys = messages::arguments(keys);
+        let keys = keys.as_ref().map(OwnedArgs::args);
+        invalidation::on_script(node, ticket.conn, Some(ticket.number), keys);
     }
 }
 

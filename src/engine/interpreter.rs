@@ -6,11 +6,13 @@
 //! - `generic`: strings and keys of any type. `collections`, `streams`: several keys of the other types.
 //! - `conditional`: writes whose conditions are decided here, so that the log has plain operations.
 //! - `all_keys`: commands on a whole database. `stream_settings`: writes that depend on options of the node.
+//! - `lookups`: hits and misses.
 
 mod all_keys;
 mod collections;
 mod conditional;
 mod generic;
+mod lookups;
 mod stream_settings;
 mod streams;
 
@@ -132,6 +134,7 @@ impl Interpreter<'_> {
             return self.operate_with_fields(op, reply);
         }
         let (at_ms, is_single) = (self.time.at_ms, self.scope.is_single);
+        self.changes.reads += u64::from(lookups::counts(&op.action));
         let effect = if op.action.is_write() {
             let (index, logged) = (self.keyspace.index_of_key(op.key), self.keyspace.logged());
             let effect = self
@@ -145,8 +148,10 @@ impl Interpreter<'_> {
             }
             effect
         } else {
-            self.changes.reads += 1;
-            self.keyspace.read(op, self.scope.view, at_ms, reply)
+            match self.keyspace.read(op, self.scope.view, at_ms, reply) {
+                effect if effect == Effect::default() => return effect,
+                effect => self.without_silent_miss(&op.action, effect),
+            }
         };
         self.changes.add(op.db, op.key, effect);
         effect
@@ -225,6 +230,7 @@ impl Interpreter<'_> {
 #[rustfmt::skip]
     fn execute_many(&mut self, many: &Many<'_>, reply: &mut Reply<'_>) -> Result<(), Failure> {
     let db = self.db;
+    self.count_sources(many);
     match *many {
         Many::Get { keys } => self.get(keys, reply),
         Many::Set { pairs, only_if_none_exists } => self.set(pairs, only_if_none_exists, reply),

@@ -16,6 +16,8 @@ use crate::script::library::NO_WRITES;
 use crate::script::{Program, Scripts, shebang};
 use crate::wire::request::{Args, OwnedArgs};
 
+use super::reads;
+
 /// A script or function, its keys and its arguments.
 pub struct Call<'c> {
     /// The command of the client.
@@ -34,6 +36,8 @@ pub struct Call<'c> {
     pub arguments: Args<'c>,
     /// Whether it may only read.
     pub is_readonly: bool,
+    /// Whether its client may cache the reply, and so needs the keys that it [reads].
+    pub is_cached: bool,
     /// Users that must all be allowed to run its commands, that of the client first; none if they need no check.
     pub users: Vec<Arc<User>>,
 }
@@ -69,6 +73,7 @@ impl Call<'_> {
             program,
             epoch,
             is_readonly: self.is_readonly,
+            is_cached: self.is_cached,
             user: self.users.first().map_or("", |user| &user.name).into(),
             rules: rules.join("\n").into(),
             keys: self.keys,
@@ -88,7 +93,8 @@ pub fn parse<'c>(
 ) -> Result<Call<'c>, String> {
     let client = ctx.node.clients.get(ctx.conn);
     let client = client.expect("a script is parsed while its client is connected");
-    of_client(&mut ctx.node.scripts, &client.connection.login, spec, args)
+    let sender = (&client.connection.login, reads::is_cached(ctx));
+    of_client(&mut ctx.node.scripts, sender, spec, args)
 }
 
 /// The arguments of EVAL and its relatives after the script: its keys, and the others.
@@ -142,7 +148,7 @@ fn find_program(
             .to_ascii_lowercase(),
         _ => scripts.add(named, true)?,
     };
-    match scripts.text(&hash).map(shebang) {
+    match scripts.touch(&hash).map(shebang) {
         Some(flags) => Ok((Program::Script(hash), flags?)),
         None => Err(Program::Script(hash).absent_text().to_owned()),
     }
@@ -150,7 +156,7 @@ fn find_program(
 
 fn of_client<'c>(
     scripts: &mut Scripts,
-    login: &Login,
+    (login, is_cached): (&Login, bool),
     spec: &'static CommandSpec,
     args: Args<'c>,
 ) -> Result<Call<'c>, String> {
@@ -188,6 +194,7 @@ fn of_client<'c>(
         keys,
         arguments,
         is_readonly: only_reads(spec) || has_no_writes,
+        is_cached,
         users,
     })
 }
@@ -213,6 +220,7 @@ pub fn of_node<'c>(
         keys: call.keys,
         arguments: call.arguments,
         is_readonly: call.is_readonly,
+        is_cached: call.is_cached,
         users: users.collect::<Result<_, String>>()?,
     })
 }

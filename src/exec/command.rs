@@ -171,7 +171,13 @@ fn reject_arguments(
     let key = args.at(spec.keys.first.unsigned_abs().into());
     let (mut interpreter, reply) = ctx.interpreter();
     match error.without_key {
-        Some(answer) if !interpreter.exists(key) => answer.reply(reply),
+        Some(answer) if !interpreter.exists(key) => {
+            use CommandId::{Delex, Getex, Xack};
+            if spec.is(flag::READONLY) || matches!(spec.id, Delex | Getex | Xack) {
+                interpreter.count_miss(key);
+            }
+            answer.reply(reply);
+        }
         _ => reply.error_bytes(&error.text),
     }
     Flow::Continue

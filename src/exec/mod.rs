@@ -29,6 +29,7 @@ pub mod hold;
 pub mod later;
 pub mod migrate;
 pub mod once;
+pub mod reads;
 pub mod release;
 pub mod run;
 pub mod script;

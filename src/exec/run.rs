@@ -16,7 +16,7 @@ use crate::node::peers::messages::Attempt;
 use crate::reactor::net::Net;
 
 use super::admit::{self, Needs, OUT_OF_MEMORY, Space};
-use super::{account, hold, once};
+use super::{account, hold, once, reads};
 
 /// A read of all keys sees the committed state unless there are more undo records: each takes a fraction of a
 /// microsecond.
@@ -96,6 +96,7 @@ pub fn run(
     }) {
         running.flags |= REPEATED;
         ctx.remove_attempts();
+        reads::on_repeated(ctx, plan.spec);
     } else if let Some(text) = refusal(ctx, plan, shard).filter(|_| !is_withdrawn) {
         refuse(ctx, plan.spec, text);
         if ctx.request.id.is_some() && ctx.node.lifecycle.stopping.accepts_writes() {

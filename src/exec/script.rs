@@ -14,7 +14,6 @@ use crate::node::auth::users::Denied;
 use crate::node::context::{Context, Flow, Tally};
 use crate::node::long_script::ScriptTimer;
 use crate::node::peers::missing_feature;
-use crate::node::pubsub::invalidation;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::script::budget::MEMORY_BYTES_MAX;
@@ -24,6 +23,7 @@ use crate::wire::request::Args;
 
 use super::admit::{self, Space};
 use super::call::Call;
+use super::reads::Reads;
 use super::{account, hold};
 
 /// The error of a command with another number of arguments.
@@ -60,7 +60,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         execute,
         db: ctx.db,
         has_written,
-        has_read: false,
+        reads: call.is_cached.then(Reads::default),
         has_failed: false,
         timer: ScriptTimer::new(&scripts, &call.program),
         abort: None,
@@ -71,7 +71,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         &mut running,
         &mut ctx.reply,
     );
-    let (has_read, abort) = (running.has_read, running.abort);
+    let (reads, abort) = (running.reads.take(), running.abort);
     let stopped = running.timer.finish(running.node);
     ctx.is_error_counted = running.has_failed && ctx.reply.errors() != errors;
     ctx.node.scripts = scripts;
@@ -81,8 +81,8 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         ctx.abort = Some(NO_MEMORY_LEFT);
     } else if result.is_err() {
         ctx.abort = Some(abort.unwrap_or(stopped));
-    } else if has_read {
-        invalidation::on_read(ctx.node, ctx.conn, call.keys.iter());
+    } else if let Some(reads) = reads {
+        reads.report(ctx);
     }
     Flow::Continue
 }
@@ -102,8 +102,8 @@ struct Running<'r, 'n> {
     db: u8,
     /// Whether it has run a command that may write.
     has_written: bool,
-    /// Whether it has run a command that only reads.
-    has_read: bool,
+    /// What it has read, if its client may cache the reply.
+    reads: Option<Reads>,
     /// Whether its last command has failed.
     has_failed: bool,
     timer: ScriptTimer<'r>,
@@ -196,7 +196,7 @@ impl Running<'_, '_> {
             admit::write_error(self.node, shard, space).map_or(Ok(()), Err)?;
             self.has_written = true;
         }
-        self.has_read |= spec.is(flag::READONLY);
+        self.reads.iter_mut().for_each(|it| it.add(spec, args));
         Ok(spec)
     }
 

@@ -108,11 +108,14 @@ impl<'a> Unit<'a> {
 
     /// EXEC.
     pub fn transaction(ctx: &mut Context<'_, '_, '_>, exec: &'a Exec<'a>) -> Unit<'a> {
+        ctx.node.scripts.keep_all(true);
         let add =
             |needs: Needs, part: &Part<'_>| needs.and(part.parse(ctx).needs(part.spec, part.args));
+        let needs = exec.parts.iter().fold(Needs::default(), add);
+        ctx.node.scripts.keep_all(false);
         Unit {
             spec: table::spec(CommandId::Exec),
-            needs: exec.parts.iter().fold(Needs::default(), add),
+            needs,
             work: Work::Transaction(exec),
         }
     }

@@ -6,9 +6,12 @@ type One = fn(i32) -> i32;
 type Two = fn(i32, i32) -> i32;
 type Shift = fn(i32, u32) -> i32;
 
-/// A number modulo 2^32.
+/// Added to a number, this moves its integer part to the lowest bits: 2^52 + 2^51.
+const BIAS: f64 = 6_755_399_441_055_744.0;
+
+/// A number modulo 2^32 if it is within ±2^51. Beyond that, hashes depend on getting the same other bits as in Redis.
 fn bits(number: f64) -> i32 {
-    (number.rem_euclid(4_294_967_296.0).round_ties_even() as u64) as u32 as i32
+    (number + BIAS).to_bits() as i32
 }
 
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
@@ -48,8 +51,8 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         };
         library.set(name, lua.create_function(function)?)?;
     }
-    let to_hex = |_: &Lua, (number, digits): (f64, Option<i32>)| {
-        let digits = digits.unwrap_or(8).clamp(-8, 8);
+    let to_hex = |_: &Lua, (number, digits): (f64, Option<f64>)| {
+        let digits = digits.map_or(8, bits).clamp(-8, 8);
         let text = format!("{:08x}", bits(number));
         let text = &text[8 - digits.unsigned_abs() as usize..];
         match digits < 0 {

@@ -9,14 +9,13 @@ use mlua::{
 };
 
 use crate::config::REDIS_VERSION;
-use crate::wire::number::format_f64;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::budget::{Budget, INSTRUCTIONS_CHECKED, MEMORY_BYTES_MAX, without_limit};
 use super::commands::{COMMANDS, Stop};
 use super::error::{ErrorReply, failed, place, text};
-use super::{bits, json, library, msgpack, pack, pattern, value};
+use super::{bits, json, library, msgpack, number, pack, pattern, value};
 
 /// What a command counts, in instructions.
 const COMMAND_INSTRUCTIONS: usize = 100;
@@ -26,6 +25,9 @@ const KEPT_BYTES_MAX: usize = 64 << 10;
 
 /// Memory that a run may add to its machine however little the process has left, in bytes.
 const RUN_BYTES_MIN: usize = 1 << 20;
+
+/// Every integer up to this one is a number of Lua.
+const EXACT_MAX: u64 = 1 << 53;
 
 /// The state of `drand48` at the start, as in Redis.
 const RANDOM_SEED: u64 = 0x1234_abcd_330e;
@@ -212,8 +214,11 @@ fn read_request(values: MultiValue, budget: &Budget, request: &mut OwnedArgs) ->
                 budget.count_text(text.len())?;
                 request.push(&text);
             }
-            Value::Integer(number) => request.push(itoa::Buffer::new().format(number).as_bytes()),
-            Value::Number(number) => request.push(format_f64(number).as_bytes()),
+            Value::Integer(integer) if integer.unsigned_abs() <= EXACT_MAX => {
+                request.push(itoa::Buffer::new().format(integer).as_bytes());
+            }
+            Value::Integer(integer) => request.push(number::argument(integer as f64).as_bytes()),
+            Value::Number(value) => request.push(number::argument(value).as_bytes()),
             _ => {
                 let text = "ERR Lua redis lib command arguments must be strings or integers";
                 return Err(ErrorReply::raise(text.as_bytes()));
@@ -255,6 +260,22 @@ pub(super) fn execute(lua: &Lua, run: &Run, values: MultiValue) -> mlua::Result<
     value
 }
 
+/// The result of `math.random` for a number from 0 to 1; `None` if the interval is empty. As in Redis, limits are cut to
+/// 32 bits, unless that empties the interval.
+fn random(drawn: f64, limits: &[f64]) -> Option<f64> {
+    let (low, high) = match *limits {
+        [] => return Some(drawn),
+        [high] => (1, number::signed(high)),
+        [low, high, ..] => (number::signed(low), number::signed(high)),
+    };
+    let (first, count) = match (low as i32, high as i32) {
+        (low, high) if low <= high => (low.into(), high.wrapping_sub(low).wrapping_add(1).into()),
+        _ if low <= high => (low as f64, high as f64 - low as f64 + 1.0),
+        _ => return None,
+    };
+    Some((drawn * count).floor() + first)
+}
+
 /// The functions that `prelude.lua` needs.
 fn native(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     let native = lua.create_table()?;
@@ -268,24 +289,14 @@ fn native(lua: &Lua, run: &Rc<Run>) -> mlua::Result<Table> {
     native.set("flag", lua.create_function(flag)?)?;
     native.set("BAD_NAME", library::BAD_NAME)?;
     let state = Rc::clone(run);
-    let random = move |lua: &Lua, limits: Variadic<i64>| {
-        let drawn = state.draw();
-        let (low, high) = match limits[..] {
-            [] => return Ok(Value::Number(drawn)),
-            [high] => (1, high),
-            [low, high, ..] => (low, high),
-        };
-        match low <= high {
-            true => Ok(Value::Number(
-                (drawn * (high as f64 - low as f64 + 1.0)).floor() + low as f64,
-            )),
-            false => failed(lua, "bad argument to 'random' (interval is empty)"),
-        }
+    let random = move |lua: &Lua, limits: Variadic<f64>| match random(state.draw(), &limits) {
+        Some(drawn) => Ok(drawn),
+        None => failed(lua, "bad argument to 'random' (interval is empty)"),
     };
     native.set("random", lua.create_function(random)?)?;
     let state = Rc::clone(run);
-    let seed = lua.create_function(move |_, seed: i64| {
-        state.seed(seed);
+    let seed = lua.create_function(move |_, seed: f64| {
+        state.seed(number::signed(seed));
         Ok(())
     })?;
     native.set("seed", seed)?;

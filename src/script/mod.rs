@@ -27,7 +27,7 @@ mod pack;
 mod pattern;
 mod value;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use mlua::{RegistryKey, Value};
@@ -55,6 +55,8 @@ pub enum Program {
 struct Script {
     text: Rc<[u8]>,
     compiled: RegistryKey,
+    /// Its key in [`Scripts::evaluated`]; `None` if it was loaded.
+    last_use: Option<u64>,
 }
 
 /// All scripts of a node.
@@ -63,8 +65,12 @@ pub struct Scripts {
     machine: Option<Machine>,
     /// By the SHA-1 hash of their text, in hexadecimal digits.
     scripts: BTreeMap<String, Script>,
-    /// Those that were only evaluated, the latest last.
-    evaluated: VecDeque<String>,
+    /// Those that were only evaluated, by the number of their last use.
+    evaluated: BTreeMap<u64, String>,
+    /// The number of the last use.
+    uses: u64,
+    /// Whether no script is forgotten now.
+    keeps_all: bool,
     /// Their hashes by their text. Other nodes send the text with every call, and comparing is faster than hashing.
     hashes: BTreeMap<Rc<[u8]>, String>,
     /// Functions of libraries.
@@ -107,7 +113,8 @@ impl Scripts {
     pub fn add(&mut self, text: &[u8], is_evaluated: bool) -> Result<String, String> {
         if let Some(hash) = self.hashes.get(text) {
             if !is_evaluated {
-                self.evaluated.retain(|other| other != hash);
+                let last_use = self.scripts.get_mut(hash).and_then(|it| it.last_use.take());
+                last_use.and_then(|number| self.evaluated.remove(&number));
             }
             return Ok(hash.clone());
         }
@@ -115,16 +122,49 @@ impl Scripts {
         let compiled = self.machine()?.compile(text)?;
         let (hash, text) = (hash(text), Rc::<[u8]>::from(text));
         self.hashes.insert(Rc::clone(&text), hash.clone());
-        self.scripts.insert(hash.clone(), Script { text, compiled });
-        if is_evaluated {
-            self.evaluated.push_back(hash.clone());
-            if self.evaluated.len() > EVALUATED_MAX {
-                let oldest = self.evaluated.pop_front();
-                let oldest = oldest.and_then(|oldest| self.scripts.remove(&oldest));
-                oldest.and_then(|oldest| self.hashes.remove(&oldest.text));
-            }
-        }
+        self.uses += 1;
+        let last_use = is_evaluated.then_some(self.uses);
+        self.evaluated.extend(last_use.map(|it| (it, hash.clone())));
+        let script = Script {
+            text,
+            compiled,
+            last_use,
+        };
+        self.scripts.insert(hash.clone(), script);
+        self.forget_oldest();
         Ok(hash)
+    }
+
+    /// Forgets the least recently used scripts beyond the limit.
+    fn forget_oldest(&mut self) {
+        while !self.keeps_all
+            && self.evaluated.len() > EVALUATED_MAX
+            && let Some((_, hash)) = self.evaluated.pop_first()
+        {
+            let script = self.scripts.remove(&hash);
+            script.and_then(|script| self.hashes.remove(&script.text));
+        }
+    }
+
+    /// Begins or ends the preparation of a transaction, in which a later script must not displace an earlier one.
+    pub fn keep_all(&mut self, keeps_all: bool) {
+        if keeps_all {
+            self.forget_oldest();
+        }
+        self.keeps_all = keeps_all;
+    }
+
+    /// Notes a use of the script with this hash, and returns its text.
+    pub fn touch(&mut self, hash: &str) -> Option<&[u8]> {
+        let script = self.scripts.get_mut(hash)?;
+        if let Some(last_use) = script.last_use.as_mut().filter(|it| **it != self.uses) {
+            self.uses += 1;
+            let hash = self
+                .evaluated
+                .remove(&std::mem::replace(last_use, self.uses));
+            self.evaluated.extend(hash.map(|hash| (self.uses, hash)));
+        }
+        Some(&script.text)
     }
 
     /// The text of the script with this hash.
@@ -134,8 +174,8 @@ impl Scripts {
 
     /// The texts of the scripts that were loaded, and not only evaluated.
     pub fn loaded(&self) -> impl Iterator<Item = &[u8]> {
-        let loaded = (self.scripts.iter()).filter(|(hash, _)| !self.evaluated.contains(hash));
-        loaded.map(|(_, script)| &script.text[..])
+        let loaded = self.scripts.values().filter(|it| it.last_use.is_none());
+        loaded.map(|script| &script.text[..])
     }
 
     /// Forgets all scripts. The functions remain.

@@ -116,6 +116,8 @@ fn write(budget: &Budget, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlu
     match value {
         Value::Boolean(value) => out.push(0xc2 | u8::from(*value)),
         Value::Integer(number) => write_integer(*number, out),
+        // -0 is no integer for mlua.
+        Value::Number(0.0) => write_integer(0, out),
         Value::Number(number) if f64::from(*number as f32) == *number => {
             out.push(0xca);
             out.extend((*number as f32).to_be_bytes());

@@ -1,4 +1,33 @@
-//! Numbers as text, in the way of C.
+//! Numbers as integers and as text, in the way of C on x86-64.
+
+use crate::wire::number::format_f64;
+
+const TWO_TO_THE_63: f64 = 9_223_372_036_854_775_808.0;
+
+/// `(long long) value`: the lowest integer if it is out of range.
+pub(super) fn signed(value: f64) -> i64 {
+    match value.abs() < TWO_TO_THE_63 {
+        true => value as i64,
+        false => i64::MIN,
+    }
+}
+
+/// `(unsigned long) value`; a negative number is converted as a signed one.
+pub(super) fn unsigned(value: f64) -> u64 {
+    match value >= TWO_TO_THE_63 {
+        true => (signed(value - TWO_TO_THE_63) ^ i64::MIN).cast_unsigned(),
+        false => signed(value).cast_unsigned(),
+    }
+}
+
+/// A number as the argument of a command.
+pub(super) fn argument(value: f64) -> String {
+    match value.is_nan() && value.is_sign_negative() {
+        true => "-nan".to_owned(),
+        // The sum of -0 and 0 is 0.
+        false => format_f64(value + 0.0),
+    }
+}
 
 /// `%.Ng`: at most this number of digits, without zeros at the end.
 pub(super) fn general(value: f64, digits: usize) -> String {

@@ -6,6 +6,7 @@ use mlua::{Lua, LuaString, MultiValue, Table, Value, Variadic};
 
 use super::budget::{Budget, VALUE_INSTRUCTIONS};
 use super::error::failed;
+use super::number::unsigned;
 
 /// Longest integer, in bytes.
 const INTEGER_BYTES_MAX: usize = 32;
@@ -143,11 +144,8 @@ fn pack(
         let text = lua.coerce_string(value)?;
         match (field, number, text) {
             (Field::Integer(len, _), Some(number), _) => {
-                let number = number as i128;
-                let filler = if number < 0 { 0xff } else { 0 };
-                let mut bytes = number.to_le_bytes().to_vec();
-                bytes.resize(len.max(16), filler);
-                bytes.truncate(len);
+                let mut bytes = unsigned(number).to_le_bytes().to_vec();
+                bytes.resize(len, 0);
                 put(bytes, is_big_endian, &mut out);
             }
             (Field::Float, Some(number), _) => {

@@ -19,6 +19,7 @@ use crate::wire::reply::Reply;
 use crate::wire::{decode, number};
 
 use super::budget::Budget;
+use super::number::signed;
 
 /// Depth of tables in a reply.
 const DEPTH_MAX: usize = 100;
@@ -191,7 +192,7 @@ impl Writer<'_, '_> {
         self.budget.count_value(value)?;
         match value {
             Value::Integer(number) => self.reply.int(*number),
-            Value::Number(number) => self.reply.int(*number as i64),
+            Value::Number(number) => self.reply.int(signed(*number)),
             Value::Boolean(value) if self.is_resp3 => self.reply.boolean(*value),
             Value::Boolean(true) => self.reply.int(1),
             Value::Table(_) if depth == DEPTH_MAX => {

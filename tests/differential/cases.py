@@ -8,12 +8,15 @@ A step is plain data, so that a failing case can be repeated without some of its
   Blocked(waiters, writes)                         commands that wait on connections of their own, and what ends them
   Monitored(commands)                              a batch; the lines of MONITOR are compared as well
   Notified(commands)                               a batch; its keyspace notifications are compared as well
+  Counted(commands)                                one at a time; hits, misses and the events `keymiss` are compared as well
+  Tracked(mode, reads, writes)                     a client with a cache reads, another one writes; the messages are compared
   RawBytes(data)                                   sent on a new connection; compared until the server closes it
 """
 
 import random
 from typing import NamedTuple
 
+import edges
 from commands import KEYS, Commands, key_with_past_expiry
 from differences import TOLERANCES
 from documented import Documented
@@ -59,6 +62,16 @@ class Notified(NamedTuple):
     commands: list
 
 
+class Counted(NamedTuple):
+    commands: list
+
+
+class Tracked(NamedTuple):
+    mode: str
+    reads: list
+    writes: list
+
+
 class RawBytes(NamedTuple):
     data: bytes
 
@@ -76,7 +89,7 @@ class Case:
                 (5, self.notifications), (4, self.short_lived), (4, self.scan), (5, self.malformed), (3, self.tracking),
                 (8, self.groups), (3, self.producers), (6, self.blocked), (2, self.lua), (2, self.invalidations),
                 (2, self.monitored), (1, self.silent), (1, self.paused), (1, self.login), (2, self.statistics),
-                (2, self.integer_sets)]
+                (2, self.integer_sets), (4, self.numbers), (4, self.lookups), (4, self.caches)]
 
     def steps(self):
         kinds = self.kinds()
@@ -144,6 +157,30 @@ class Case:
     def lua(self):
         scripts = [("EVAL", text, 0) for text in self.r.sample(SCRIPTS, 20)]
         return [Batch("lua", self.commands([("HELLO", self.r.choice((2, 3))), *scripts]))]
+
+    def numbers(self):
+        return [Batch("lua", self.commands([("EVAL", edges.script(self.r), 0) for _ in range(BATCH)]))]
+
+    def lookups(self):
+        """A script may hide the error of its command."""
+        is_plain = lambda args: self.is_queueable(args) and not args[0].upper().startswith((b"EVAL", b"FCALL"))  # noqa: E731
+        return [Counted(self.some(10, is_plain) + self.commands([self.source.group(b"x0") for _ in range(2)]))]
+
+    def caches(self):
+        """Reads by commands, scripts and transactions. A script declares another key than it reads."""
+        r, reads, keys = self.r, [], []
+        mode = r.choice(("", "", "OPTIN", "OPTOUT", "BCAST PREFIX k"))
+        for _ in range(r.randrange(1, 6)):
+            one, other, declared = self.source.key(), self.source.key(), self.source.key()
+            keys += [one, other, declared]
+            read = r.choice((("TYPE", one), ("EXISTS", one, other), ("MGET", one, other), ("SINTERCARD", 2, one, other), ("PING",)))
+            script = (r.choice(("EVAL", "EVAL_RO")), "return redis.pcall(unpack(ARGV))", 1, declared, *read)
+            if mode.startswith("OPT") and r.random() < 0.5:
+                reads.append("CLIENT CACHING YES" if mode == "OPTIN" else "CLIENT CACHING NO")
+            reads += r.choice(([read], [script], [script], ["MULTI", script, "EXEC"], ["MULTI", read, "EXEC"]))
+        is_exact = lambda args: self.is_queueable(args) and not key_with_past_expiry(args) and b"SWAPDB" not in map(bytes.upper, args)  # noqa: E731
+        writes = self.some(5, is_exact) + self.commands([("SET", key, 1) for key in keys if r.random() < 0.5])
+        return [Tracked(mode, self.commands(reads), writes)]
 
     def blocked(self):
         """Clients that wait, random writes to their keys, and then writes that end every wait."""
@@ -283,7 +320,8 @@ class DistantCase(Case):
 
     def kinds(self):
         return [(50, self.plain), (12, self.transactions), (8, self.watched), (4, self.scan), (8, self.groups),
-                (3, self.producers), (8, self.blocked), (3, self.lua), (6, self.notifications)]
+                (3, self.producers), (8, self.blocked), (3, self.lua), (6, self.notifications), (3, self.numbers),
+                (3, self.lookups), (3, self.caches)]
 
     def some(self, count, is_allowed=lambda args: True):
         is_on_keys = lambda args: args[0].upper() not in (b"CLIENT", b"HELLO", b"ACL", b"AUTH", b"FUNCTION", b"RESET")  # noqa: E731

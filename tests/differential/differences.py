@@ -22,8 +22,7 @@ INTENDED = [
     (rb"(?i)client getname", rb"\$", rb"[$_]", "HELLO with an invalid option sets the name in Redis, but not in Marline"),
     (rb"(?i)hello .*auth ", rb"-WRONGPASS", rb"-ERR Syntax error in HELLO option",
      "Marline authenticates after all options are parsed, as since Redis 7.2"),
-    (rb"(?i)(eval|fcall|fcall_ro) ", rb".*-9223372036854775808", rb".*9223372036854775807",
-     "the number 2^63 becomes the largest integer; in Redis it overflows"),
+    (rb"eval .*math\.random\(\(", rb"\$6\r\nfailed", rb"\$", "limits that are an empty interval only in 32 bits"),
     (rb"(?i)acl dryrun ", rb"-ERR Command '", rb"-ERR Command '.*\\x",
      "Marline escapes control characters in errors, and quotes what follows a NUL byte"),
     (rb"((eval|fcall|fcall_ro) .*)?xack", rb".*0", rb"-ERR Invalid stream ID", "Marline checks all arguments before it looks for the group"),
@@ -56,6 +55,11 @@ TOLERANCES |= {b"H" + name: tolerance for name, tolerance in TOLERANCES.items()}
 # Errors that may be followed by a hint.
 EXPLAINED = ("ERR unknown ", "ERR syntax error", "ERR wrong number of arguments")
 HELLO_VARYING = (b"server", b"version", b"id", b"mode", b"modules")
+
+
+def counts_otherwise(args):
+    """Whether the hits and misses of a command that succeeds may differ; see docs/redis-compatibility.md."""
+    return args[0].upper() == b"SPOP"
 
 
 def are_equivalent(args, redis, marline):

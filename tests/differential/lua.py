@@ -76,5 +76,6 @@ SCRIPTS = [
     "local ok,e=coroutine.resume(coroutine.create(function() redis.call('incr') end)) return {type(e), e.err}",
     "return {coroutine.resume(coroutine.create(function() error(7, 0) end))}",
     "return {double=0/0}",
+    "local h=2166136261 for i=1,9 do h=bit.bxor(h,i)*16777619 end return bit.tobit(h)",
     "return {cmsgpack._NAME, cmsgpack._VERSION, cmsgpack.unpack_limit(cmsgpack.pack(1,2,3),0,0)}",
 ]

@@ -14,16 +14,16 @@ import time
 
 sys.path.insert(1, str(pathlib.Path(__file__).resolve().parents[1]))
 
-from cases import Batch, Blocked, Case, Command, DistantCase, Monitored, Notified, RawBytes, Scan, Sleep, ValkeyCase  # noqa: E402
+from cases import Batch, Blocked, Case, Command, Counted, DistantCase, Monitored, Notified, RawBytes, Scan, Sleep, Tracked, ValkeyCase  # noqa: E402
 from commands import Commands  # noqa: E402
-from differences import are_equivalent, is_intended  # noqa: E402
+from differences import are_equivalent, counts_otherwise, is_intended  # noqa: E402
 from documented import grammar  # noqa: E402
 from fields import DistantFieldCase, FieldCase  # noqa: E402
 
 from support.balancer import Balancer  # noqa: E402
 from support.deployment import Deployment, has_reply, info  # noqa: E402
 from support.harness import clip  # noqa: E402
-from support.resp import Incomplete, encode, encode_inline, split  # noqa: E402
+from support.resp import Incomplete, Push, encode, encode_inline, split  # noqa: E402
 from support.server import REDIS, REDIS_8, VALKEY, Connection, Server, eventually  # noqa: E402
 
 REPLY_SECONDS = 20
@@ -50,6 +50,7 @@ class Pair:
         self.servers, self.change = (redis, marline), change
         self.nodes, self.grammar = ([redis], nodes or [marline]), grammar(redis)
         self.connections, self.markers, self.sent = {}, 0, 0
+        self.inspectors, self.caches = {}, []
 
     def reset(self):
         """Closes all connections, and deletes all keys, functions and users."""
@@ -71,7 +72,8 @@ class Pair:
 
     def run(self, step):
         {Batch: self.batch, Sleep: lambda step: time.sleep(step.seconds), Scan: self.scan, RawBytes: self.raw_bytes,
-         Blocked: self.blocked, Monitored: self.monitored, Notified: self.notified}[type(step)](step)
+         Blocked: self.blocked, Monitored: self.monitored, Notified: self.notified, Counted: self.counted,
+         Tracked: self.tracked}[type(step)](step)
 
     def batch(self, step):
         self.send(step)()
@@ -131,8 +133,64 @@ class Pair:
             if pair[0] != pair[1]:
                 raise Difference(f"NOTIFICATIONS of\n{lines(step.commands)}", *(repr(it).encode() for it in pair))
 
+    def counted(self, step):
+        """Compares the lookups of each command that succeeds."""
+        controls = self.connect("notified")
+        with self.servers[0].connect() as redis, self.servers[1].connect() as marline:
+            def lookups():
+                """The numbers of hits and misses of both sides, and the keys that they have missed since the last call."""
+                for nodes, control, subscriber in zip(self.nodes, controls, (redis, marline)):
+                    stats = [info(self.inspect(node), "stats") for node in nodes]
+                    control.call("GET", "marker")
+                    missed = iter(lambda: subscriber.read_reply()[3], b"marker")
+                    yield [sum(int(it[name]) for it in stats) for name in ("keyspace_hits", "keyspace_misses")], sorted(missed)
+
+            for control, subscriber in zip(controls, (redis, marline)):
+                control.call("CONFIG", "SET", "notify-keyspace-events", "Em")
+                subscriber.call("PSUBSCRIBE", "__*")
+                eventually(lambda: control.call("GET", "absent") or has_reply(subscriber, 0.01), "no event")
+            before = list(lookups())
+            for command in step.commands:
+                replies = self.send(Batch("a", [command]))()
+                after = list(lookups())
+                # One miss is that of the marker.
+                counted = [([now[0] - then[0], now[1] - then[1] - 1], keys) for (then, _), (now, keys) in zip(before, after)]
+                if counted[0] != counted[1] and not replies.startswith(b"-") and not counts_otherwise(command.args):
+                    raise Difference(f"LOOKUPS of {show(command.args)}", *(repr(it).encode() for it in counted))
+                before = after
+        for control in controls:
+            control.call("CONFIG", "SET", "notify-keyspace-events", "")
+
+    def inspect(self, node):
+        """A lasting connection to one node."""
+        if node.port not in self.inspectors:
+            self.inspectors[node.port] = node.connect()
+        return self.inspectors[node.port]
+
+    def tracked(self, step):
+        """Compares the keys that are invalidated; None stands for all."""
+        # While a node has no client with a cache, the leader does not report to it. It begins by emptying the caches.
+        if not self.caches:
+            self.caches = [server.connect() for server in self.servers]
+            for cache in self.caches:
+                cache.call("HELLO", 3)
+                cache.call("CLIENT", "TRACKING", "ON")
+                has_reply(cache, 1)
+        self.batch(Batch("cache", [Command(False, tuple(line.encode().split())) for line in ("HELLO 3", f"CLIENT TRACKING ON {step.mode}")]))
+        self.batch(Batch("cache", step.reads))
+        self.batch(Batch("b", step.writes))
+        messages = []
+        for connection in self.connections.pop("cache"):
+            # The leader answers this after it has reported the writes.
+            connection.send(b"TYPE absent\r\n")
+            pushed = itertools.takewhile(lambda it: isinstance(it, Push), iter(connection.read_reply, None))
+            messages.append({key for _, keys in pushed for key in keys or [None]})
+            connection.close()
+        if messages[0] != messages[1] and not (None in messages[0] and None in messages[1]):
+            raise Difference(f"INVALIDATIONS {step.mode} after\n{lines(step.reads + step.writes)}", *(repr(it).encode() for it in messages))
+
     def send(self, step):
-        """Sends a batch. Returns the function that compares the replies."""
+        """Sends a batch. Returns the function that compares the replies, and returns those of Redis."""
         commands = list(step.commands)
         if any(command.args[0].upper() == b"MULTI" for command in commands):
             commands.append(Command(False, (b"DISCARD",)))  # the PING below must not be queued
@@ -144,7 +202,12 @@ class Pair:
         for connection, change in zip(connections, (lambda args: args, self.change)):
             connection.send(b"".join((encode_inline if command.inline else encode)(change(command.args))
                                      for command in commands))
-        return lambda: compare(commands, *(read_until(connection, marker + b"\r\n") for connection in connections))
+
+        def finish():
+            replies = [read_until(connection, marker + b"\r\n") for connection in connections]
+            compare(commands, *replies)
+            return replies[0]
+        return finish
 
     def scan(self, step):
         results = []
@@ -243,8 +306,8 @@ def script(steps):
     """The steps as text, each command with the name of its connection."""
     text = []
     for step in steps:
-        if isinstance(step, Notified):
-            text += [f"    notified> {show(command.args)}" for command in step.commands]
+        if isinstance(step, (Notified, Counted)):
+            text += [f"    {type(step).__name__.lower()}> {show(command.args)}" for command in step.commands]
         elif isinstance(step, Batch):
             text += [f"    {step.connection}> {show(command.args)}" for command in step.commands]
         else:
@@ -269,7 +332,7 @@ def minimize(pair, steps):
     """Removes ever smaller parts while the difference remains; returns it with the remaining steps."""
     deadline = time.monotonic() + MINIMIZE_SECONDS
     units = [(number, at) for number, step in enumerate(steps)
-             for at in (range(len(step.commands)) if isinstance(step, (Batch, Notified)) else (None,))]
+             for at in (range(len(step.commands)) if isinstance(step, (Batch, Notified, Counted)) else (None,))]
 
     def build(chosen):
         kept = {}

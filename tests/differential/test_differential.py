@@ -10,8 +10,8 @@ from support.harness import run
 from support.server import REDIS, REDIS_8, ROOT, VALKEY, Server
 
 
-def compare(*options):
-    print(run(sys.executable, ROOT / "tests/differential/run.py", *options, timeout=300))
+def compare(*options, timeout=300):
+    print(run(sys.executable, ROOT / "tests/differential/run.py", *options, timeout=timeout))
 
 
 def test_simulated_bugs_are_found(seed):
@@ -33,6 +33,12 @@ def test_balancer_before_a_node_replies_as_redis(seed):
 @pytest.mark.parametrize("path", ["follower", "balancer"])
 def test_cluster_replies_as_redis(seed, path):
     compare("--seed", seed + 2, "--commands", 6_000, "--through", path)
+
+
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("path", ["node", "follower", "balancer"])
+def test_a_million_commands_reply_as_redis(seed, path):
+    compare("--seed", seed + 3, "--commands", 1_000_000, *([] if path == "node" else ["--through", path]), timeout=1200)
 
 
 def test_additions_of_valkey_reply_as_there(seed):

@@ -2,9 +2,9 @@
 //!
 //! - In the end, no cache has a value that has changed.
 //!
-//! Some readers use BCAST or READONLY. A cache ends with its connection. A reader sends several requests before it gets
-//! the first reply, so that messages arrive between them. One that has cached everything sends pings: its node may have
-//! disappeared.
+//! Some readers use BCAST or READONLY, and some reads are scripts that do not declare their key. A cache ends with its
+//! connection. A reader sends several requests before it gets the first reply, so that messages arrive between them.
+//! One that has cached everything sends pings: its node may have disappeared.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -103,7 +103,14 @@ impl Reader {
                 && self.requested.len() < REQUESTED_MAX
                 && self.paused_until <= world.net.now()
             {
-                self.send(world, &format!("GET cached{key}"), Some(key));
+                // The declared key only chooses the shard.
+                let text = match world.net.random() % 4 {
+                    0 => format!(
+                        "EVAL \"return redis.call('GET', ARGV[1])\" 1 {{cached{key}}} cached{key}"
+                    ),
+                    _ => format!("GET cached{key}"),
+                };
+                self.send(world, &text, Some(key));
             }
         }
     }

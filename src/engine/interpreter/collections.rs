@@ -11,6 +11,7 @@ use crate::store::{Entry, WRONG_TYPE, working};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
+use super::lookups::Deferred;
 use super::{Failure, Interpreter};
 
 /// Bytes of a member in a flat collection besides its text: its length and its score.
@@ -56,15 +57,17 @@ impl Interpreter<'_> {
             true => self.prepare_all(),
             false => self.prepare([sort.key]),
         }
-        let (lookup, at_ms) = (&|key: &[u8]| self.lookup(key), self.time.at_ms);
+        let (deferred, at_ms) = (Deferred::default(), self.time.at_ms);
+        let lookup = &|key: &[u8]| self.lookup_deferred(key, &deferred);
         let Some(to) = sort.to else {
             sort::reply(sort, lookup, at_ms, reply);
+            self.count_deferred(deferred);
             return Ok(());
         };
-        let found = sort::sorted(sort, lookup, at_ms)?;
-        let value = (found.len(), sort::to_list(&found)?);
-        drop(found);
-        reply.count(self.store(to, value, Event::SortStore)?);
+        let value = sort::sorted(sort, lookup, at_ms)
+            .and_then(|found| Ok((found.len(), sort::to_list(&found)?)));
+        self.count_deferred(deferred);
+        reply.count(self.store(to, value?, Event::SortStore)?);
         Ok(())
     }
 

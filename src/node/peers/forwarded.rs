@@ -60,6 +60,8 @@ pub struct Forwarded {
     rejecting: BTreeSet<Lane>,
     /// Responses that are sent at the end of the turn, by link.
     responses: BTreeMap<ConnId, Vec<u8>>,
+    /// Those that precede them.
+    first: BTreeMap<ConnId, Vec<u8>>,
 }
 
 impl Forwarded {
@@ -130,7 +132,8 @@ impl Forwarded {
 
     /// Bytes of this turn's responses on a link.
     pub fn response_bytes(&self, link: ConnId) -> usize {
-        self.responses.get(&link).map_or(0, Vec::len)
+        let frames = [&self.first, &self.responses].map(|all| all.get(&link));
+        frames.into_iter().flatten().map(Vec::len).sum()
     }
 
     /// Adds a response to those of this turn. Requests with id 0 are not answered.
@@ -142,11 +145,9 @@ impl Forwarded {
         }
     }
 
-    /// Adds a response before the others of this turn.
+    /// Adds a response after the earlier ones of this kind, and before the others of this turn.
     pub fn respond_first(&mut self, link: ConnId, id: u64, response: Response<'_>) {
-        let mut first = Vec::new();
-        frames::put_response(&mut first, id, response);
-        self.responses.entry(link).or_default().splice(..0, first);
+        frames::put_response(self.first.entry(link).or_default(), id, response);
     }
 
     /// Rejects a command because another replica leads its shard, and from now on all commands of its lane.
@@ -158,6 +159,9 @@ impl Forwarded {
 
     /// Takes the responses of this turn, by link.
     pub fn take_responses(&mut self) -> BTreeMap<ConnId, Vec<u8>> {
+        while let Some((link, first)) = self.first.pop_first() {
+            self.responses.entry(link).or_default().splice(..0, first);
+        }
         std::mem::take(&mut self.responses)
     }
 }

@@ -16,6 +16,7 @@
 //!             | client u64 | 5 | command u64 | length u32 | reply     the reply to a command that has waited
 //!             | id u64 | 6                               the next leader knows whether it was done
 //!             | id u64 | 7 | length u32 | arguments      INVALIDATE; the id is that of a flush, or 0
+//!             | id u64 | 8 | length u32 | [arguments]    before its reply: the keys that a script has read, if known
 //! ```
 //!
 //! Integers are little-endian. The shard [`ANY`] addresses the node itself. The sender chooses the ids; a request with
@@ -108,6 +109,8 @@ pub enum Response<'f> {
     Served(u64, &'f [u8]),
     /// Not to a request: keys have changed, as these encoded arguments of INVALIDATE name them.
     Invalidated(&'f [u8]),
+    /// The reply follows: a script of the request has read these encoded keys; unknown ones if this is empty.
+    Read(&'f [u8]),
 }
 
 impl Head {
@@ -185,11 +188,11 @@ pub fn put_args(out: &mut Vec<u8>, args: Args<'_>) {
 pub fn put_response(out: &mut Vec<u8>, id: u64, response: Response<'_>) {
     out.extend_from_slice(&id.to_le_bytes());
     match response {
-        Response::Reply(reply) | Response::Invalidated(reply) => {
-            out.push(if matches!(response, Response::Reply(_)) {
-                0
-            } else {
-                7
+        Response::Reply(reply) | Response::Invalidated(reply) | Response::Read(reply) => {
+            out.push(match response {
+                Response::Invalidated(_) => 7,
+                Response::Read(_) => 8,
+                _ => 0,
             });
             out.extend_from_slice(&(reply.len() as u32).to_le_bytes());
             out.extend_from_slice(reply);
@@ -323,6 +326,7 @@ pub fn take_response<'f>(frame: &mut &'f [u8]) -> Result<(u64, Response<'f>), &'
         [4] => Response::Ready,
         [6] => Response::Undecided,
         [7] => Response::Invalidated(bytes(frame)?),
+        [8] => Response::Read(bytes(frame)?),
         [5] => Response::Served(u64::from_le_bytes(array(frame)?), bytes(frame)?),
         _ => return Err(MALFORMED),
     };

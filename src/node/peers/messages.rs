@@ -16,9 +16,10 @@
 //! ```
 //!
 //! `client` is the id of a client on its node, 8 bytes; in EXEC it is empty without watches. `watched` has 4 bytes.
-//! Integers are little-endian. `mode` is `r` for a script that may only read, otherwise `w`; since version 11, the
-//! client's command and the name of its user follow, each after a blank. Version 10 sends no byte `withdrawn`. Before
-//! version 12, `token` is the id with which a command or a transaction is repeated.
+//! Integers are little-endian. `mode` is `r` for a script that may only read, otherwise `w`; since version 14, a `c`
+//! is added if its client may cache the reply. Since version 11, the client's command and the name of its user follow,
+//! each after a blank. Version 10 sends no byte `withdrawn`. Before version 12, `token` is the id with which a
+//! command or a transaction is repeated.
 
 use std::borrow::Cow;
 
@@ -29,7 +30,7 @@ use crate::wire::number;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::frames::{self, WAITS};
-use super::{ORDER_VERSION, TRANSFERS_VERSION};
+use super::{ORDER_VERSION, SCRIPT_READS_VERSION, TRANSFERS_VERSION};
 
 /// What the leader does for a blocking command without an element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -56,6 +57,8 @@ pub struct ScriptCall<'a> {
     pub epoch: Option<u64>,
     /// Whether it may only read.
     pub is_readonly: bool,
+    /// Whether the leader reports the keys that it reads.
+    pub is_cached: bool,
     /// The name of the client's user.
     pub user: Cow<'a, str>,
     /// The rules of that user and of its token, a line for each; empty if the commands need no check.
@@ -249,7 +252,7 @@ fn decode_script<'a>(
         return Some(Err(rules));
     }
     let mut words = mode.splitn(3, |&byte| byte == b' ');
-    let is_readonly = words.next() == Some(b"r");
+    let access = words.next()?;
     let sent = words.next().and_then(table::find);
     let count = usize::try_from(number::parse_u64(args.get(4)?)?).ok()?;
     let epoch = match spec.id == CommandId::Fcall {
@@ -262,7 +265,8 @@ fn decode_script<'a>(
         spec: sent.unwrap_or(spec),
         program: args.at(3),
         epoch,
-        is_readonly,
+        is_readonly: access.starts_with(b"r"),
+        is_cached: access.ends_with(b"c"),
         user: String::from_utf8_lossy(words.next().unwrap_or_default()),
         rules,
         keys: values.take(count),
@@ -273,6 +277,7 @@ fn decode_script<'a>(
 impl ScriptCall<'_> {
     fn encode(&self, version: u32) -> OwnedArgs {
         let mut mode = String::from(if self.is_readonly { "r" } else { "w" });
+        mode.extend((self.is_cached && version >= SCRIPT_READS_VERSION).then_some('c'));
         if version >= TRANSFERS_VERSION {
             mode.extend([" ", self.spec.name, " ", &self.user]);
         }
@@ -302,7 +307,7 @@ mod tests {
     use crate::node::peers::VERSION;
 
     /// The arguments as releases send them.
-    const SENT: [(&[&[u8]], u8); 13] = [
+    const SENT: [(&[&[u8]], u8); 14] = [
         (&[b"SET", b"k", b"v"], 0),
         (
             &[
@@ -330,6 +335,7 @@ mod tests {
         (&[b"RETURN", b"LPUSH", b"q", b"job"], 0),
         (&[b"REPL", b"FENCE", b"7", b"\x01\x02"], 0),
         (&[b"REVOKE", b"BLPOP", b"q", b"0"], 0),
+        (&[b"EVAL", b"rc eval_ro app", b"", b"return 1", b"0"], 0),
     ];
 
     #[test]

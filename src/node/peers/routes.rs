@@ -217,6 +217,12 @@ impl<T> Routes<T> {
             .is_some_and(|(key, route)| route.fence == Some(key))
     }
 
+    /// The request that was sent with this id, unless it is answered or given up.
+    pub fn pending(&mut self, id: u64) -> Option<&T> {
+        let (key, _) = self.sent(id)?;
+        self.all[key].request.as_ref()
+    }
+
     /// The requests for a shard that are waiting or sent.
     pub fn of_shard(&self, shard: u16) -> impl Iterator<Item = &T> {
         let entries = self

@@ -33,15 +33,11 @@ use crate::node::clients::output;
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// Notes that a client requests these keys, if it caches them.
-pub fn on_read<'k>(node: &mut Node, conn: ConnId, keys: impl Iterator<Item = &'k [u8]>) {
+fn on_read<'k>(node: &mut Node, conn: ConnId, keys: impl Iterator<Item = &'k [u8]>) {
     let Some(client) = node.clients.get_mut(conn) else {
         return;
     };
-    let Some(tracking) = client
-        .tracking
-        .as_mut()
-        .filter(|it| it.notes_reads() || it.mode == Mode::Broadcast)
-    else {
+    let Some(tracking) = client.tracking.as_mut().filter(|it| it.may_cache()) else {
         return;
     };
     for key in keys {
@@ -52,8 +48,30 @@ pub fn on_read<'k>(node: &mut Node, conn: ConnId, keys: impl Iterator<Item = &'k
     }
 }
 
+/// Notes the keys that a script of a client has read; `None`: they are unknown, so that its reply must not stay in the
+/// cache. `number`: the place of that reply, unless it is the next one.
+pub fn on_script(node: &mut Node, conn: ConnId, number: Option<u64>, keys: Option<Args<'_>>) {
+    let Some(client) = node.clients.get_mut(conn) else {
+        return;
+    };
+    let (table, Some(tracking)) = (&mut node.listeners.tracking, &mut client.tracking) else {
+        return;
+    };
+    let Some(keys) = keys else {
+        tracking.add(Invalidation::All, true);
+        table.with_messages.insert(conn);
+        return;
+    };
+    for key in keys.iter() {
+        tracking.on_requested(number.unwrap_or(client.pending.queue.assigned()), key);
+        if tracking.mode != Mode::Broadcast {
+            table.on_read(conn, key);
+        }
+    }
+}
+
 /// Notes the keys that the next request of a client reads, and forgets those of the answered ones. A script counts when
-/// it has run, or when it is forwarded.
+/// it has run.
 pub fn on_request(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<'_>) {
     let Some(client) = node.clients.get_mut(conn) else {
         return;
@@ -81,7 +99,7 @@ pub fn on_request(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<
 
 /// Notes the keys that one command of a client reads.
 pub fn on_command(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<'_>) {
-    if spec.is(flag::READONLY) {
+    if spec.is(flag::READONLY) && !spec.is_script() {
         on_read(node, conn, spec.keys.positions(args).map(|at| args.at(at)));
     }
 }

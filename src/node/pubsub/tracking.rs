@@ -100,9 +100,17 @@ impl ClientTracking {
         }
     }
 
+    /// Whether the client may cache the reply to the present command.
+    pub fn may_cache(&self) -> bool {
+        self.notes_reads() || self.mode == Mode::Broadcast
+    }
+
     /// A request whose reply gets this number reads a key.
     pub fn on_requested(&mut self, number: u64, key: &[u8]) {
-        self.requested.push_back((number, key.into()));
+        let at = self
+            .requested
+            .partition_point(|(other, _)| *other <= number);
+        self.requested.insert(at, (number, key.into()));
     }
 
     /// Forgets the keys of all requests except those whose replies have these numbers.

@@ -304,7 +304,8 @@ pub(in crate::store) fn get_ex(
     fields: Strings<'_>,
     reply: &mut Reply<'_>,
 ) {
-    if expiry == GetExExpiry::Keep {
+    // The miss of a write is no event.
+    if expiry == GetExExpiry::Keep && visit.exists() {
         return get_many(visit, fields, reply);
     }
     reply.array(fields.len());

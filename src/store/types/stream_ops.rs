@@ -33,6 +33,13 @@ pub(in crate::store) fn apply(
         Action::XRevised { options, action } => (&**action, *options, Rules::Revised),
         action => (action, StreamOptions::default(), Rules::Original),
     };
+    if let Action::XAck { .. }
+    | Action::XAckDel { .. }
+    | Action::XAutoClaim { .. }
+    | Action::XClaim { .. } = action
+    {
+        visit.inspect();
+    }
     match *action {
         Action::XAdd { .. } => add(visit, action, (options, rules), reply),
         Action::XTrim { trim: how } => {

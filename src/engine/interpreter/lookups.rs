@@ -1,0 +1,147 @@
+//! The lookups that count as `keyspace_hits` or `keyspace_misses`, and whose miss is the event `keymiss`: those that
+//! Redis makes in order to read. An operation reports its own miss; a command on several keys looks at them itself.
+
+use std::cell::{Cell, RefCell};
+
+use crate::command::conditional::Condition;
+use crate::command::data::Many;
+use crate::command::op::{Action, BitFieldVerb, Effect, Event, SetAnswer};
+use crate::store::Entry;
+
+use super::Interpreter;
+
+/// Whether an operation counts as a lookup.
+#[inline]
+pub(super) fn counts(action: &Action<'_>) -> bool {
+    match action {
+        Action::Set(set) => set.answer == SetAnswer::OldValue,
+        Action::BitField { ops } => ops.iter().all(|op| op.verb == BitFieldVerb::Get),
+        Action::XRevised { action, .. } => counts_as_write(action),
+        Action::MemoryUsage | Action::DebugObject => false,
+        action => !action.is_write() || counts_as_write(action),
+    }
+}
+
+fn counts_as_write(action: &Action<'_>) -> bool {
+    use Action::{GetDel, GetEx, XAck, XAckDel, XAutoClaim, XClaim};
+    matches!(
+        action,
+        GetDel | GetEx { .. } | XAck { .. } | XAckDel { .. } | XClaim { .. } | XAutoClaim { .. }
+    )
+}
+
+/// The lookups of a command that cannot count them while it holds their results.
+#[derive(Default)]
+pub(super) struct Deferred {
+    reads: Cell<u64>,
+    misses: Cell<u64>,
+    /// The missed keys, if events are recorded.
+    missed: RefCell<Vec<Box<[u8]>>>,
+}
+
+impl Interpreter<'_> {
+    /// Counts the lookups of the keys that a command reads without an operation.
+    pub(super) fn count_sources(&mut self, many: &Many<'_>) {
+        match *many {
+            Many::Copy { from, .. }
+            | Many::StoreRange { from, .. }
+            | Many::StorePlaces { from, .. } => self.count_lookups([from]),
+            Many::BitOp { sources: keys, .. }
+            | Many::CountElements { keys }
+            | Many::MergeElements { keys } => self.count_lookups(keys.iter()),
+            Many::Lcs { keys, .. } => self.count_lookups(keys),
+            Many::Combine(ref combine) => self.count_lookups(combine.sources.iter()),
+            // Once for the ids, and once for the entries.
+            Many::ReadStreams { keys, .. } => self.count_lookups(keys.iter().chain(keys.iter())),
+            Many::ReadGroup(ref read) => {
+                self.count_lookups(read.keys.iter().chain(read.keys.iter()));
+            }
+            Many::If(ref it) if matches!(it.condition, Condition::Matches { .. }) => {
+                // SET compares only a value that exists.
+                if !matches!(it.action, Action::Set(_)) || self.lookup(it.key).is_some() {
+                    self.count_lookups([it.key]);
+                }
+            }
+            Many::Get { .. }
+            | Many::Set { .. }
+            | Many::SetEx { .. }
+            | Many::If(_)
+            | Many::Increment(_)
+            | Many::Count { .. }
+            | Many::Rename { .. }
+            | Many::Move { .. }
+            | Many::Restore { .. }
+            | Many::Migrate(_)
+            | Many::Sort(_)
+            | Many::MoveMember { .. }
+            | Many::MoveElement { .. }
+            | Many::PopFirst { .. }
+            | Many::Keys { .. }
+            | Many::Scan { .. }
+            | Many::RandomKey
+            | Many::DbSize
+            | Many::CountKeysInSlot { .. }
+            | Many::GetKeysInSlot { .. }
+            | Many::Flush
+            | Many::FlushDatabase
+            | Many::SwapDatabases { .. } => {}
+        }
+    }
+
+    /// Counts the lookup of a key that does not exist.
+    pub fn count_miss(&mut self, key: &[u8]) {
+        self.changes.reads += 1;
+        self.changes.add(self.db, key, miss());
+    }
+
+    fn count_lookups<'a>(&mut self, keys: impl IntoIterator<Item = &'a [u8]>) {
+        for key in keys {
+            self.prepare([key]);
+            match self.lookup(key) {
+                Some(_) => self.changes.reads += 1,
+                None => self.count_miss(key),
+            }
+        }
+    }
+
+    /// Looks a key up, and notes that in `deferred`.
+    pub(super) fn lookup_deferred(&self, key: &[u8], deferred: &Deferred) -> Option<Entry<'_>> {
+        let entry = self.lookup(key);
+        deferred.reads.update(|count| count + 1);
+        match (entry, self.changes.recording) {
+            (None, true) => deferred.missed.borrow_mut().push(key.into()),
+            (None, false) => deferred.misses.update(|count| count + 1),
+            (Some(_), _) => {}
+        }
+        entry
+    }
+
+    /// Counts such lookups.
+    pub(super) fn count_deferred(&mut self, deferred: Deferred) {
+        self.changes.reads += deferred.reads.get();
+        self.changes.misses += deferred.misses.get();
+        for key in deferred.missed.into_inner() {
+            self.changes.add(self.db, &key, miss());
+        }
+    }
+
+    /// The effect of a read that has one. A miss of OBJECT is counted, but is no event.
+    #[cold]
+    pub(super) fn without_silent_miss(
+        &mut self,
+        action: &Action<'_>,
+        mut effect: Effect,
+    ) -> Effect {
+        use Action::{Encoding, Frequency, IdleTime, RefCount};
+        if matches!(action, Encoding | Frequency | IdleTime | RefCount) {
+            self.changes.misses += u64::from(effect.take_miss());
+        }
+        effect
+    }
+}
+
+fn miss() -> Effect {
+    let mut effect = Effect::default();
+    effect.add(Event::KeyMiss);
+    effect
+}
