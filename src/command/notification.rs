@@ -58,14 +58,6 @@ impl Effect {
         self.0 |= EXPIRE_FIRST;
     }
 
-    /// Removes the event `keymiss`, and returns whether there was one.
-    pub fn take_miss(&mut self) -> bool {
-        let (has_miss, mut miss) = (self.has(Event::KeyMiss), Effect::default());
-        miss.add(Event::KeyMiss);
-        self.0 &= !miss.0;
-        has_miss
-    }
-
     /// Records that the operation has [`ChangedFields`].
     pub fn set_has_fields(&mut self) {
         self.0 |= HAS_FIELDS;

@@ -134,7 +134,7 @@ impl Interpreter<'_> {
             return self.operate_with_fields(op, reply);
         }
         let (at_ms, is_single) = (self.time.at_ms, self.scope.is_single);
-        self.changes.reads += u64::from(lookups::counts(&op.action));
+        self.count_operation(op);
         let effect = if op.action.is_write() {
             let (index, logged) = (self.keyspace.index_of_key(op.key), self.keyspace.logged());
             let effect = self
@@ -148,10 +148,7 @@ impl Interpreter<'_> {
             }
             effect
         } else {
-            match self.keyspace.read(op, self.scope.view, at_ms, reply) {
-                effect if effect == Effect::default() => return effect,
-                effect => self.without_silent_miss(&op.action, effect),
-            }
+            self.keyspace.read(op, self.scope.view, at_ms, reply)
         };
         self.changes.add(op.db, op.key, effect);
         effect

@@ -58,7 +58,11 @@ pub fn is_cached(ctx: &Context<'_, '_, '_>) -> bool {
 /// A repeated request gets the reply of an earlier attempt, whose scripts have read unknown keys.
 #[cold]
 pub fn on_repeated(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) {
-    if spec.is_script() || spec.id == CommandId::Exec {
+    // The request does not show whether its node knows such reports.
+    let is_understood = ctx.node.common_version() >= SCRIPT_READS_VERSION;
+    let ticket = ctx.request.ticket;
+    let is_local = ticket.is_none_or(|it| it.origin != Origin::Peer);
+    if (spec.is_script() || spec.id == CommandId::Exec) && (is_local || is_understood) {
         report(ctx, None);
     }
 }
@@ -75,8 +79,7 @@ pub fn report(ctx: &mut Context<'_, '_, '_>, keys: Option<Args<'_>>) {
         let number = ctx.request.ticket.map(|ticket| ticket.number);
         return invalidation::on_script(ctx.node, ctx.conn, number, keys);
     };
-    let is_understood = ctx.node.common_version() >= SCRIPT_READS_VERSION;
-    if let Some(peers) = ctx.node.peers.as_mut().filter(|_| is_understood) {
+    if let Some(peers) = &mut ctx.node.peers {
         let keys = keys.map(frames::encode_args).unwrap_or_default();
         (peers.forwarded).respond_first(conn, number, Response::Read(&keys));
     }

@@ -73,9 +73,14 @@ impl Splitter {
         Ok(Some(lines))
     }
 
+    /// Returns the bytes after the last complete line.
+    pub(super) fn take_rest(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.rest)
+    }
+
     /// Returns the last line if it has no end, with a newline.
     pub(super) fn finish(&mut self) -> Option<Vec<u8>> {
-        let mut line = std::mem::take(&mut self.rest);
+        let mut line = self.take_rest();
         if line.is_empty() {
             return None;
         }

@@ -312,6 +312,8 @@ struct Output {
     splitter: Splitter,
     /// For the stream that gets them; `None`: stdout does.
     appender: Option<Appender>,
+    /// Whether stdout gets the bytes unchanged: there is a zero in the first line.
+    is_binary: bool,
     /// Why they cannot be written any more.
     failure: Option<Failure>,
 }
@@ -331,12 +333,19 @@ impl Output {
         Ok(Output {
             splitter,
             appender: appender.transpose()?,
+            is_binary: false,
             failure: None,
         })
     }
 
     fn add(&mut self, bytes: &[u8]) -> Result<(), String> {
-        let lines = self.splitter.push(bytes);
+        self.is_binary |= self.appender.is_none()
+            && self.splitter.count == 0
+            && memchr::memchr2(0, b'\n', bytes).is_some_and(|at| bytes[at] == 0);
+        let lines = match self.is_binary {
+            true => Ok(Some([&self.splitter.take_rest(), bytes].concat())),
+            false => self.splitter.push(bytes),
+        };
         let lines = lines.map_err(|error| format!("output: {error}"))?;
         self.write(&lines.unwrap_or_default()).map_err(|failure| {
             self.failure = Some(failure);

@@ -280,12 +280,14 @@ impl LogFile {
         if modified_ns(&metadata) == position.modified_ns || !is_log() || !position.is_in(log)? {
             return Ok(());
         }
-        // A file that is older than the log is its predecessor, which a program may still write.
+        // A file that is older than the log is its predecessor, which a program may still write. One with a number
+        // before its extension may be the log of another process.
         let is_new_copy = |file: &Candidate| {
             file.path != self.path
-                && file.may_be_copy()
+                && file.number_mark.is_none()
                 && file.metadata.len() > 0
-                && modified_ns(&file.metadata) > position.modified_ns.max(self.copied_ns)
+                && file.was_made_after(position.modified_ns)
+                && modified_ns(&file.metadata) > self.copied_ns
                 && file.metadata.created().ok() >= metadata.created().ok()
         };
         let files = rotation::list(&self.path, position.inode)?;
@@ -305,7 +307,7 @@ impl LogFile {
             self.has_warned = true;
             let path = self.path.display();
             log::warn!(
-                "{path}: its lines repeat, so a truncation may be missed unless a copy is beside it"
+                "{path}: its lines repeat, so a truncation may be missed unless it is copied to {path}.1"
             );
         }
         Ok(())

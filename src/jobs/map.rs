@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use getopts::Matches;
 use indicatif::ProgressBar;
-use signal_hook::flag;
+use signal_hook::consts::SIGINT;
+use signal_hook::iterator::Signals;
 
 use super::files::Decoding;
 use super::job::{Job, JobId};
@@ -23,7 +24,7 @@ use super::submit::{NewJob, POLL_INTERVAL, Plan, finished, start_reduce};
 use super::{EXIT_CONNECT, EXIT_INTERRUPTED, Failure, arguments, texts};
 use crate::client::builder::Builder;
 use crate::client::error::Error;
-use crate::tools::files::Replacement;
+use crate::tools::files::{self, Replacement};
 use crate::tools::output::{counted, print_error_line, progress_bar};
 
 /// How long a cluster that does not answer is waited for.
@@ -151,9 +152,14 @@ fn start(
 /// The flag that Ctrl-C sets. The second Ctrl-C ends the process at once.
 fn interrupt_flag() -> io::Result<Arc<AtomicBool>> {
     let flag = Arc::new(AtomicBool::new(false));
-    let signal = signal_hook::consts::SIGINT;
-    flag::register_conditional_shutdown(signal, EXIT_INTERRUPTED, Arc::clone(&flag))?;
-    flag::register(signal, Arc::clone(&flag))?;
+    let (mut signals, is_set) = (Signals::new([SIGINT])?, Arc::clone(&flag));
+    thread::spawn(move || {
+        for _ in &mut signals {
+            if is_set.swap(true, Ordering::Relaxed) {
+                files::clean_up(|| signal_hook::low_level::exit(EXIT_INTERRUPTED));
+            }
+        }
+    });
     Ok(flag)
 }
 

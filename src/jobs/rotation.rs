@@ -13,6 +13,7 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use super::compression::{Compression, MAGIC_BYTES};
 
@@ -39,6 +40,15 @@ impl Candidate {
     /// Whether its name is one that copies get. Of the numbered names, that is only `app.1.log`.
     pub(super) fn may_be_copy(&self) -> bool {
         matches!(self.number_mark, None | Some('.'))
+    }
+
+    /// Whether it got its content after the log was modified at this time. A plain copy may keep the time of the log.
+    pub(super) fn was_made_after(&self, time_ns: i128) -> bool {
+        let created = self.metadata.created().ok();
+        let created = created.and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+        let is_new = created.is_some_and(|it| it.as_nanos() as i128 > time_ns);
+        let modified_ns = modified_ns(&self.metadata);
+        modified_ns > time_ns || modified_ns == time_ns && is_new && self.compression.is_none()
     }
 }
 

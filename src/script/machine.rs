@@ -260,8 +260,8 @@ pub(super) fn execute(lua: &Lua, run: &Run, values: MultiValue) -> mlua::Result<
     value
 }
 
-/// The result of `math.random` for a number from 0 to 1; `None` if the interval is empty. As in Redis, limits are cut to
-/// 32 bits, unless that empties the interval.
+/// The result of `math.random` for a number from 0 to 1; `None` if the interval is empty. As in Redis, limits are cut
+/// to 32 bits, unless that empties the interval.
 fn random(drawn: f64, limits: &[f64]) -> Option<f64> {
     let (low, high) = match *limits {
         [] => return Some(drawn),

@@ -228,11 +228,11 @@ fn apply_to_any(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Repl
             reply.int(ttl(visit.inspect(), *form, at_ms));
         }
         Action::Encoding => {
-            reply.bulk_or_nil(visit.inspect().map(|entry| encoding_name(entry).as_bytes()));
+            reply.bulk_or_nil(visit.entry().map(|entry| encoding_name(entry).as_bytes()));
         }
         Action::Dump { ahead_ms } => dump(visit, *ahead_ms, reply),
         Action::IdleTime | Action::Frequency => usage(visit, action, reply),
-        Action::RefCount => int_or_nil(visit.inspect().map(references), reply),
+        Action::RefCount => int_or_nil(visit.entry().map(references), reply),
         Action::MemoryUsage => int_or_nil(visit.bytes().map(|bytes| bytes as i64), reply),
         Action::DebugObject => debug_object(visit, reply),
 
@@ -334,8 +334,7 @@ fn references(entry: Entry<'_>) -> i64 {
 }
 
 /// OBJECT IDLETIME and FREQ: one of them is known.
-fn usage(visit: &mut Visit<'_, '_>, action: &Action<'_>, reply: &mut Reply<'_>) {
-    visit.inspect();
+fn usage(visit: &Visit<'_, '_>, action: &Action<'_>, reply: &mut Reply<'_>) {
     let (tracking, at_ms) = (visit.tracking(), visit.at_ms);
     let Some(access) = visit.last_access() else {
         return reply.nil();

@@ -1,13 +1,14 @@
 //! Files that tools write for their user. No other file is changed, and none is left behind except after SIGKILL.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
-use std::io::{self, BufWriter, ErrorKind, Seek, Write};
+use std::io::{self, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::thread;
 
-use signal_hook::consts::SIGTERM;
+use signal_hook::consts::{SIGHUP, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
 
@@ -15,6 +16,8 @@ use signal_hook::low_level::emulate_default_handler;
 const LINKS_MAX: usize = 40;
 /// Where open descriptors have names, such as the target of `/dev/stdout`.
 const DESCRIPTORS: [&str; 2] = ["/proc", "/dev/fd"];
+/// Longest value of an extended attribute, and longest list of their names, in Linux.
+const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 
 /// The temporary files of this process.
 static TEMPORARIES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
@@ -23,14 +26,28 @@ fn temporaries() -> MutexGuard<'static, Vec<PathBuf>> {
     TEMPORARIES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Lets SIGTERM remove the temporary files before it ends the process.
+/// SIGTERM, and SIGHUP unless `nohup` ignores it. On systems without `/proc`, that cannot be determined.
+pub(super) fn termination_signals() -> impl Iterator<Item = i32> {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    let has_hangup = ignored.is_some_and(|mask| mask & 1 << (SIGHUP - 1) == 0);
+    [SIGTERM].into_iter().chain(has_hangup.then_some(SIGHUP))
+}
+
+/// Removes the temporary files and calls `end`, which ends the process. Waits for a file that is being overwritten.
+pub fn clean_up<T>(end: impl FnOnce() -> T) -> T {
+    let paths = temporaries();
+    paths.iter().for_each(|path| drop(fs::remove_file(path)));
+    end()
+}
+
+/// Lets the [`termination_signals`] remove the temporary files before they end the process.
 fn clean_up_on_termination() {
-    if let Ok(mut signals) = Signals::new([SIGTERM]) {
+    if let Ok(mut signals) = Signals::new(termination_signals()) {
         thread::spawn(move || {
-            signals.forever().next();
-            let paths = temporaries();
-            paths.iter().for_each(|path| drop(fs::remove_file(path)));
-            emulate_default_handler(SIGTERM)
+            let signal = signals.forever().next().unwrap_or(SIGTERM);
+            clean_up(|| emulate_default_handler(signal))
         });
     }
 }
@@ -40,7 +57,7 @@ fn directory_of(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-/// An unused name for a file, which is removed when this is dropped or the process gets SIGTERM.
+/// An unused name for a file, which is removed when this is dropped or the process is terminated.
 #[derive(Debug)]
 pub struct Temporary {
     /// The name in its directory.
@@ -92,8 +109,8 @@ impl Drop for Temporary {
     }
 }
 
-/// New content for a path. A regular file is changed only by [`finish`](Self::finish), and keeps its links, its owner
-/// and its permissions. A pipe, a device or an open descriptor is written at once.
+/// New content for a path. A regular file is changed only by [`finish`](Self::finish), and keeps its links, its owner,
+/// its permissions and its attributes. A pipe, a device or an open descriptor is written at once.
 #[derive(Debug)]
 pub struct Replacement {
     file: BufWriter<File>,
@@ -129,7 +146,8 @@ impl Replacement {
             return Ok(());
         };
         let old = fs::metadata(&target).ok();
-        if old.as_ref().is_none_or(|old| take_place(&file, old)) {
+        let is_alike = || attributes(&temporary.path) == attributes(&target);
+        if old.is_none_or(|old| take_place(&file, &old) && is_alike()) {
             file.sync_all()?;
             match temporary.publish(&target) {
                 // A container may have the single file as a mount.
@@ -137,10 +155,8 @@ impl Replacement {
                 result => return result,
             }
         }
-        let mut old = File::create(&target)?;
-        file.rewind()?;
-        io::copy(&mut file, &mut old)?;
-        old.sync_all()
+        let _signals_wait = temporaries();
+        overwrite(&mut File::options().write(true).open(&target)?, &mut file)
     }
 }
 
@@ -159,6 +175,34 @@ fn take_place(file: &File, old: &Metadata) -> bool {
     old.nlink() == 1
         && fchown(file, Some(old.uid()), Some(old.gid())).is_ok()
         && file.set_permissions(old.permissions()).is_ok()
+}
+
+/// The extended attributes of a file, among them its access control list.
+fn attributes(path: &Path) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let read = |call: &dyn Fn(&mut [u8]) -> rustix::io::Result<usize>| {
+        let mut bytes = vec![0; ATTRIBUTE_BYTES_MAX];
+        let length = call(&mut bytes).unwrap_or_default();
+        bytes.truncate(length);
+        bytes
+    };
+    let value = |name: &[u8]| read(&|bytes| rustix::fs::getxattr(path, name, bytes));
+    let names = read(&|bytes| rustix::fs::listxattr(path, bytes));
+    let names = names.split(|&byte| byte == 0).filter(|it| !it.is_empty());
+    names.map(|name| (name.to_vec(), value(name))).collect()
+}
+
+/// Gives a file the content of another one. Its end is written first, so that a full disk leaves the old content.
+fn overwrite(old: &mut File, new: &mut File) -> io::Result<()> {
+    let length = old.seek(SeekFrom::End(0))?;
+    new.seek(SeekFrom::Start(length))?;
+    if let Err(error) = io::copy(new, old).and_then(|_| old.sync_data()) {
+        return old.set_len(length).and(Err(error));
+    }
+    old.rewind()?;
+    new.rewind()?;
+    io::copy(&mut new.take(length), old)?;
+    old.set_len(new.metadata()?.len())?;
+    old.sync_all()
 }
 
 /// The regular file that a path leads to or would create; `None` for anything else.

@@ -123,15 +123,9 @@ fn interrupt_flag() -> Arc<AtomicBool> {
     flag
 }
 
-/// Lets SIGTERM and SIGHUP set `flag` instead of ending the process. SIGHUP stays ignored under `nohup`; on systems
-/// without `/proc`, where that cannot be determined, it keeps its effect.
+/// Lets SIGTERM and SIGHUP set `flag` instead of ending the process.
 fn set_on_termination(flag: &Arc<AtomicBool>) {
-    use signal_hook::consts::{SIGHUP, SIGTERM};
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    let has_hangup = ignored.is_some_and(|mask| mask & 1 << (SIGHUP - 1) == 0);
-    for signal in [SIGTERM].into_iter().chain(has_hangup.then_some(SIGHUP)) {
+    for signal in files::termination_signals() {
         let _ = signal_hook::flag::register(signal, Arc::clone(flag));
     }
 }

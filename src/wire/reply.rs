@@ -282,7 +282,7 @@ impl<'o> Reply<'o> {
             }
             ReplyFormat::Line => self.line_item(|out| out.extend_from_slice(text.as_bytes())),
             ReplyFormat::Json => {
-                self.json_item(|out| json_string(text.as_bytes(), out), AsKey::Same)
+                self.json_item(|out| json_string(text.as_bytes(), out), AsKey::Same);
             }
         }
     }
@@ -427,7 +427,7 @@ impl<'o> Reply<'o> {
                 self.json_item(|out| out.extend_from_slice(text.as_bytes()), AsKey::Quoted);
             }
             ReplyFormat::Json => {
-                self.json_item(|out| json_string(text.as_bytes(), out), AsKey::Same)
+                self.json_item(|out| json_string(text.as_bytes(), out), AsKey::Same);
             }
         }
     }
@@ -454,7 +454,7 @@ impl<'o> Reply<'o> {
             ReplyFormat::Resp3 => self.out.extend_from_slice(b"_\r\n"),
             ReplyFormat::Line => self.line_item(|out| out.extend_from_slice(b"(nil)")),
             ReplyFormat::Json => {
-                self.json_item(|out| out.extend_from_slice(b"null"), AsKey::Quoted)
+                self.json_item(|out| out.extend_from_slice(b"null"), AsKey::Quoted);
             }
         }
     }

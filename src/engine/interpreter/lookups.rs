@@ -5,30 +5,10 @@ use std::cell::{Cell, RefCell};
 
 use crate::command::conditional::Condition;
 use crate::command::data::Many;
-use crate::command::op::{Action, BitFieldVerb, Effect, Event, SetAnswer};
+use crate::command::op::{Action, BitFieldVerb, Effect, Event, Op, SetAnswer};
 use crate::store::Entry;
 
 use super::Interpreter;
-
-/// Whether an operation counts as a lookup.
-#[inline]
-pub(super) fn counts(action: &Action<'_>) -> bool {
-    match action {
-        Action::Set(set) => set.answer == SetAnswer::OldValue,
-        Action::BitField { ops } => ops.iter().all(|op| op.verb == BitFieldVerb::Get),
-        Action::XRevised { action, .. } => counts_as_write(action),
-        Action::MemoryUsage | Action::DebugObject => false,
-        action => !action.is_write() || counts_as_write(action),
-    }
-}
-
-fn counts_as_write(action: &Action<'_>) -> bool {
-    use Action::{GetDel, GetEx, XAck, XAckDel, XAutoClaim, XClaim};
-    matches!(
-        action,
-        GetDel | GetEx { .. } | XAck { .. } | XAckDel { .. } | XClaim { .. } | XAutoClaim { .. }
-    )
-}
 
 /// The lookups of a command that cannot count them while it holds their results.
 #[derive(Default)]
@@ -40,6 +20,29 @@ pub(super) struct Deferred {
 }
 
 impl Interpreter<'_> {
+    /// Counts the lookup of an operation before it runs, if it has one.
+    #[inline]
+    pub(super) fn count_operation(&mut self, op: &Op<'_>) {
+        self.changes.reads += u64::from(match &op.action {
+            Action::Set(set) => set.answer == SetAnswer::OldValue,
+            Action::BitField { ops } => ops.iter().all(|op| op.verb == BitFieldVerb::Get),
+            Action::XRevised { action, .. } => counts_as_write(action),
+            Action::MemoryUsage | Action::DebugObject => false,
+            Action::Encoding | Action::Frequency | Action::IdleTime | Action::RefCount => {
+                self.count_silent_miss(op.key);
+                true
+            }
+            action => !action.is_write() || counts_as_write(action),
+        });
+    }
+
+    /// A miss of OBJECT is counted, but is no event.
+    #[cold]
+    fn count_silent_miss(&mut self, key: &[u8]) {
+        self.prepare([key]);
+        self.changes.misses += u64::from(self.lookup(key).is_none());
+    }
+
     /// Counts the lookups of the keys that a command reads without an operation.
     pub(super) fn count_sources(&mut self, many: &Many<'_>) {
         match *many {
@@ -124,20 +127,14 @@ impl Interpreter<'_> {
             self.changes.add(self.db, &key, miss());
         }
     }
+}
 
-    /// The effect of a read that has one. A miss of OBJECT is counted, but is no event.
-    #[cold]
-    pub(super) fn without_silent_miss(
-        &mut self,
-        action: &Action<'_>,
-        mut effect: Effect,
-    ) -> Effect {
-        use Action::{Encoding, Frequency, IdleTime, RefCount};
-        if matches!(action, Encoding | Frequency | IdleTime | RefCount) {
-            self.changes.misses += u64::from(effect.take_miss());
-        }
-        effect
-    }
+fn counts_as_write(action: &Action<'_>) -> bool {
+    use Action::{GetDel, GetEx, XAck, XAckDel, XAutoClaim, XClaim};
+    matches!(
+        action,
+        GetDel | GetEx { .. } | XAck { .. } | XAckDel { .. } | XClaim { .. } | XAutoClaim { .. }
+    )
 }
 
 fn miss() -> Effect {

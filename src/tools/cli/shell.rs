@@ -48,6 +48,7 @@ pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
         target: Target::new(options)?,
         connection: None,
         state: State::default(),
+        has_lost_transaction: false,
         interrupt: interrupt_flag(),
     };
     let terminal_error =
@@ -102,6 +103,8 @@ struct Shell<'o> {
     target: Target<'o>,
     connection: Option<Connection>,
     state: State,
+    /// Whether MULTI or WATCH has ended with its connection since the last command.
+    has_lost_transaction: bool,
     interrupt: Arc<AtomicBool>,
 }
 
@@ -132,15 +135,14 @@ impl Shell<'_> {
         Ok(true)
     }
 
-    /// Connects unless the connection is open. Prints the error if that fails. Returns false if that has ended a
-    /// transaction or a watch.
-    fn connect(&mut self) -> bool {
+    /// Connects unless the connection is open. Prints the error if that fails.
+    fn connect(&mut self) {
         let connection = self.connection.as_mut();
         if connection.is_some_and(|connection| !connection.is_closed()) {
-            return true;
+            return;
         }
-        let has_lost = self.state.on_replaced();
-        if has_lost {
+        if self.state.on_replaced() {
+            self.has_lost_transaction = true;
             print_error(
                 Tool::Cli,
                 "the connection was closed: MULTI and WATCH have ended",
@@ -150,12 +152,12 @@ impl Shell<'_> {
         self.connection = Connection::open(&self.target, Some(&self.interrupt))
             .inspect_err(|error| print_error(Tool::Cli, &error.message_with_hint(self.options)))
             .ok();
-        !has_lost
     }
 
     /// The connection, if the command has the same meaning there as on the earlier ones.
     fn take_connection(&mut self, args: &[Vec<u8>]) -> Option<Connection> {
-        let is_whole = self.connect();
+        self.connect();
+        let is_whole = !std::mem::take(&mut self.has_lost_transaction);
         let mut connection = self.connection.take()?;
         match self.state.restore(&mut connection) {
             Ok(failed) if is_whole && (failed.is_none() || is_setting(args)) => {

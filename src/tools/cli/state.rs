@@ -72,7 +72,7 @@ impl State {
             }
             Some(Effect::Transaction(Step::Multi)) => self.queued = Some(Vec::new()),
             Some(Effect::Transaction(Step::Discard)) => {
-                (self.queued, self.is_watching) = (None, false)
+                (self.queued, self.is_watching) = (None, false);
             }
             _ if let Some(queued) = &mut self.queued => queued.push(command.to_vec()),
             Some(Effect::Transaction(step)) => self.is_watching = step == Step::Watch,

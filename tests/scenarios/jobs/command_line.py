@@ -1,12 +1,14 @@
 """What a shell gives the tools: odd arguments, files of every kind, closed pipes, signals and full disks."""
 
 import contextlib
+import gzip
 import os
 import pty
 import select
 import signal
 import stat
 import subprocess
+import time
 
 from support.deployment import expect, info
 from support.harness import check, contains, equal, scenario
@@ -84,6 +86,10 @@ def the_shell_does_not_run_the_rest_of_a_lost_transaction(server):
         disconnect_others(server)
         contains(shell.type("FLUSHDB\n"), "MULTI and WATCH have ended")
         contains(shell.type("GET precious\n"), '"1"')
+        shell.type("WATCH precious\n")
+        shell.type("MONITOR\n", until=b"OK")
+        contains(shell.type("\x03"), "MULTI and WATCH have ended")
+        contains(shell.type("FLUSHDB\n"), "the command was not sent")
     _, messages = marline("cli", "-p", server.port, input=b"PING\nMULTI\nDEL precious\n", code=1)
     contains(messages, b"line 2: MULTI without EXEC")
 
@@ -133,27 +139,37 @@ def the_output_of_map_keeps_links_pipes_permissions_and_other_files(server, tmp_
     (tmp_path / "dangling").symlink_to("created")
     (tmp_path / "hard").hardlink_to(tmp_path / "linked")
     os.mkfifo(tmp_path / "pipe")
+    (tmp_path / "marked").write_text("x")
+    os.setxattr(tmp_path / "marked", "user.origin", b"kept")
     with Worker([server], "copy", "cat"), open(os.open(tmp_path / "pipe", os.O_RDONLY | os.O_NONBLOCK)) as pipe:
-        for name in ("private", "link", "dangling", "hard", "pipe", "n" * 255):
+        for name in ("private", "link", "dangling", "hard", "pipe", "marked", "n" * 255):
             write(name)
         equal([pipe.read(), write("/dev/stdout")[0]], ["new\n"] * 2)
         contains(write("/dev/full", code=1)[1], "--resume")
         contains(write(".", code=1)[1], "Is a directory")
     equal({(tmp_path / name).read_text() for name in ("private", "target", "created", "linked", "n" * 255)}, {"new\n"})
+    equal(((tmp_path / "marked").read_text(), os.getxattr(tmp_path / "marked", "user.origin")), ("new\n", b"kept"))
     equal((tmp_path / "private.tmp").read_text(), "old content\n")
     equal(stat.S_IMODE((tmp_path / "private").stat().st_mode), 0o640)
     check((tmp_path / "link").is_symlink() and (tmp_path / "pipe").is_fifo(), "a link or a pipe is replaced")
     equal(list(tmp_path.glob(".*")), [], "temporary files")
 
 
-@scenario(only_marline=True, quick=True)
+@scenario(only_marline=True)
 def a_terminated_map_leaves_the_old_output_and_no_other_file(server, tmp_path):
     (tmp_path / "out").write_text("old\n")
-    with start([server], "absent", "--input", "-", "--output", tmp_path / "out", stdin=subprocess.PIPE) as process:
-        eventually(lambda: len(os.listdir(tmp_path)) == 2, "there is no temporary file")
-        process.terminate()
-        equal(process.wait(patience(10)), -signal.SIGTERM, "exit code")
-    equal({path.name: path.read_text() for path in tmp_path.iterdir()}, {"out": "old\n"})
+    for ending, code in ((signal.SIGTERM, -signal.SIGTERM), (signal.SIGHUP, -signal.SIGHUP), (signal.SIGINT, 130)):
+        with start([server], "absent", "--input", "-", "--output", tmp_path / "out", stdin=subprocess.PIPE) as process:
+            eventually(lambda: len(os.listdir(tmp_path)) == 2, "there is no temporary file")
+            server.process.send_signal(signal.SIGSTOP)
+            time.sleep(0.1)
+            # Without a reply of the node, only the second Ctrl-C ends the tool.
+            while process.poll() is None:
+                process.send_signal(ending)
+                time.sleep(0.05)
+            server.process.send_signal(signal.SIGCONT)
+            equal(process.returncode, code, "exit code")
+        equal({path.name: path.read_text() for path in tmp_path.iterdir()}, {"out": "old\n"})
 
 
 @scenario(only_marline=True, counts_writes=True)
@@ -183,3 +199,22 @@ def half_a_line_of_a_program_that_fails_is_no_result(server):
         eventually(lambda: "will be started again" in worker.messages, "the program does not fail")
         worker.stop()
     equal(set(lines(server, "out")), {b"whole"})
+
+
+@scenario(only_marline=True)
+def output_that_has_no_lines_reaches_stdout_unchanged(server):
+    server.call("XADD", "in", "*", "line", "a")
+    path = server.home / "out"
+
+    def output(name, script, is_done):
+        words = "work", "--stream", "in", name, "--", "sh", "-c", script
+        with open(path, "wb") as out, Tool(server, *words, stdout=out) as worker:
+            eventually(lambda: "running" in worker.messages, "the worker does not start")
+            eventually(is_done, "the output is missing")
+            worker.stop()
+        return path.read_bytes()
+
+    equal(output("zeros", r"stdbuf -o0 tr '\n' '\0'", path.read_bytes), b"a\0")
+    copy = server.home / "copy"
+    packed = output("packed", f"tee {copy} | gzip", lambda: copy.exists() and copy.read_bytes())
+    equal(gzip.decompress(packed), b"a\n")

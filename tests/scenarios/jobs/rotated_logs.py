@@ -75,6 +75,27 @@ def a_copy_shows_the_truncation_of_a_log_with_equal_lines(server):
     feed(server, path, b"ok\n" * 151 + b"last\n")
 
 
+@scenario(only_marline=True, counts_writes=True)
+def a_copy_may_keep_the_time_of_the_log(server):
+    path = server.home / "app.log"
+    append(path, b"ok\n" * 5)
+    feed(server, path, b"ok\n" * 5)
+    shutil.copy2(path, server.home / "app.log.1")
+    os.truncate(path, 0)
+    append(path, b"ok\n" * 7)
+    feed(server, path, b"ok\n" * 12)
+
+
+@scenario(only_marline=True, counts_writes=True)
+def the_log_of_another_process_with_the_same_beginning_is_no_copy(server):
+    path = server.home / "app.log"
+    append(path, b"starting\n")
+    feed(server, path, b"starting\n")
+    append(server.home / "app.1.log", b"starting\nother\n")
+    append(path, b"own\n")
+    feed(server, path, b"starting\nown\n")
+
+
 @scenario(only_marline=True, quick=True)
 def equal_lines_without_a_copy_cause_a_warning(server):
     path = server.home / "app.log"

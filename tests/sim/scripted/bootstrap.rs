@@ -212,8 +212,9 @@ fn a_node_accepts_the_version_of_its_cluster_and_later_ones() {
         ("10", "1", too_old),
         ("11", "1", too_old),
         ("11", "1/12", too_old),
-        ("11", "1/13", "11 "),
+        ("11", "1/13", too_old),
         ("11", "1/14", "11 "),
+        ("11", "1/15", "11 "),
         (
             "one",
             "1",
