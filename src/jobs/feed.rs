@@ -64,8 +64,8 @@ its sending side, it receives the number of its lines as soon as all of them are
 A line may have up to 16 MiB. It is stored as UTF-8, without LF, CRLF or a byte order mark. stdin and rotated
 files may be compressed with gzip, bzip2, xz or zstd.
 
-Exit codes: 0 end of stdin, Ctrl-C or SIGTERM · 1 the input cannot be read, a line is too long, or the
-cluster rejects the lines · 2 usage.
+Exit codes: 0 end of stdin, Ctrl-C or SIGTERM · 1 the input cannot be read, a line is too long or
+was read in part, or the cluster rejects the lines · 2 usage.
 
 Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
@@ -118,6 +118,8 @@ fn options(matches: &Matches) -> Result<(Target, Source), Failure> {
     let length_max = arguments::number(matches, "maxlen")?;
     if length_max == Some(0) {
         return Err(Failure::usage("--maxlen: at least one entry is kept"));
+    } else if length_max > Some(i64::MAX.cast_unsigned()) {
+        return Err(Failure::usage("--maxlen: the number is too large"));
     }
     let source = match (matches.opt_str("file"), matches.opt_str("listen")) {
         (None, None) => Source::Stdin,
@@ -158,7 +160,9 @@ fn feed_file(
     let mut appender = Appender::resume(client, target, &source)?;
     let mut log = LogFile::open(path, appender.position().parse().ok()).map_err(failed)?;
     while !stop.load(Ordering::Relaxed) {
-        let Some(lines) = log.read().map_err(failed)? else {
+        // The first position is stored also without a line: the log may be rotated before the next run.
+        let first = appender.position().is_empty().then(Vec::new);
+        let Some(lines) = log.read().map_err(failed)?.or(first) else {
             thread::sleep(POLL_INTERVAL);
             continue;
         };
@@ -181,27 +185,35 @@ fn feed_stdin(
 ) -> Result<(), Failure> {
     let appender = Appender::begin(client, target)?;
     let (sender, blocks) = sync_channel(BLOCKS_MAX);
-    let is_stopping = Arc::clone(stop);
+    let is_within_line = Arc::new(AtomicBool::new(false));
+    let (is_stopping, has_rest) = (Arc::clone(stop), Arc::clone(&is_within_line));
     let reader = thread::spawn(move || {
-        read_lines(
-            &mut compression::content(io::stdin().lock())?,
-            &is_stopping,
-            |lines| {
-                // The receiver ends with the process.
-                let _ = sender.send(Block {
-                    lines,
-                    stored: None,
-                });
-            },
-        )
+        let mut stdin = compression::content(io::stdin().lock())?;
+        read_lines(&mut stdin, &is_stopping, |lines, is_continued| {
+            has_rest.store(is_continued, Ordering::Relaxed);
+            pass(&sender, lines);
+        })
     });
     append_blocks(appender, &blocks, stop)?;
     if stop.load(Ordering::Relaxed) {
-        return Ok(());
+        return match is_within_line.load(Ordering::Relaxed) {
+            true => Err(Failure::error(
+                "stopped within a line of stdin, which is not stored",
+            )),
+            false => Ok(()),
+        };
     }
     match reader.join() {
         Ok(Err(error)) => Err(Failure::error(format!("stdin: {error}"))),
         _ => Ok(()),
+    }
+}
+
+/// Adds lines to the queue, whose receiver ends with the process.
+fn pass(blocks: &SyncSender<Block>, lines: Option<Vec<u8>>) {
+    if let Some(lines) = lines {
+        let stored = None;
+        let _ = blocks.send(Block { lines, stored });
     }
 }
 
@@ -257,13 +269,8 @@ fn accept(listener: &TcpListener, blocks: &SyncSender<Block>, stop: &Arc<AtomicB
 /// Each answer is one write, because many clients read it with a single call.
 fn serve(mut stream: &TcpStream, blocks: &SyncSender<Block>, stop: &AtomicBool) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE))?;
-    let pass = |lines| {
-        let _ = blocks.send(Block {
-            lines,
-            stored: None,
-        });
-    };
-    let count = read_lines(&mut stream, stop, pass).inspect_err(|error| {
+    let count = read_lines(&mut stream, stop, |lines, _| pass(blocks, lines));
+    let count = count.inspect_err(|error| {
         // The log has the error even if the client does not receive it.
         let _ = stream.write_all(format!("ERR {error}\n").as_bytes());
     })?;

@@ -90,15 +90,15 @@ impl Splitter {
     }
 }
 
-/// Passes blocks of complete lines to `pass` until the source ends, as UTF-8. Each line ends in a newline,
-/// which is added to the last one if it is missing. Returns the number of lines.
+/// Passes blocks of complete lines to `pass` until the source ends, as UTF-8, and whether a further line has begun.
+/// Each line ends in a newline, which is added to the last one if it is missing. Returns the number of lines.
 ///
 /// # Errors
 /// The source fails, a line is too long, or `stop` is set. All complete lines before that were passed.
 pub(super) fn read_lines(
     source: &mut impl Read,
     stop: &AtomicBool,
-    mut pass: impl FnMut(Vec<u8>),
+    mut pass: impl FnMut(Option<Vec<u8>>, bool),
 ) -> io::Result<u64> {
     let mut source = text::lines(source);
     let mut splitter = Splitter::default();
@@ -110,12 +110,12 @@ pub(super) fn read_lines(
             Err(error) if error.kind() == ErrorKind::Interrupted => None,
             Err(error) => return Err(error),
         };
-        lines.map(&mut pass);
+        pass(lines, !splitter.rest.is_empty());
         if stop.load(Ordering::Relaxed) {
             return Err(io::Error::other("stopped"));
         }
     }
-    splitter.finish().map(&mut pass);
+    pass(splitter.finish(), false);
     Ok(splitter.count)
 }
 

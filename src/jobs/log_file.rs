@@ -21,7 +21,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::compression::Compression;
 use super::copies;
@@ -103,6 +103,13 @@ impl Position {
         Ok(self.is_identified_by(&bytes))
     }
 
+    /// Whether the lines before the position repeat, so that they do not identify it well.
+    fn follows_repeats(&self, file: &mut Content) -> io::Result<bool> {
+        let from = self.checked_from();
+        let bytes = file.read(from, (self.offset - from) as usize)?;
+        Ok(copies::repeats(&bytes))
+    }
+
     /// Moves from the beginning of a file to the end of its zeros.
     fn skip_hole(&mut self, file: &mut Content) -> io::Result<()> {
         self.offset = file.skip_zeros(0, CHECKED_BYTES)?;
@@ -138,6 +145,8 @@ pub(super) struct LogFile {
     copied_ns: i128,
     /// Whether the warning about lines that repeat was printed.
     has_warned: bool,
+    /// The same for the name of a rotated file.
+    has_warned_of_name: bool,
 }
 
 impl LogFile {
@@ -155,8 +164,14 @@ impl LogFile {
             begun: Vec::new(),
             copied_ns: 0,
             has_warned: false,
+            has_warned_of_name: false,
         };
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
         log.find()?;
+        // The first file may be rotated before it is found.
+        if log.position == Position::default() {
+            log.position.modified_ns = now.unwrap_or_default().as_nanos() as i128;
+        }
         Ok(log)
     }
 
@@ -251,8 +266,17 @@ impl LogFile {
         let Some(mut file) = Content::open(&next)? else {
             return Ok(None);
         };
+        self.check_name()?;
         let path = next.path.display();
         log::info!("{path}: continuing with the next file after rotation");
+        if next.compression.is_none()
+            && self.position.offset > 0
+            && self.position.is_in(&mut file)?
+        {
+            log::warn!(
+                "{path} has the same lines as the former file: if it is a copy, they are stored twice"
+            );
+        }
         let end = self.position.offset + unfinished.len() as u64;
         self.position = Position::beginning(&next.metadata);
         if file.head()?.starts_with(&[0; 2]) {
@@ -290,7 +314,7 @@ impl LogFile {
                 && modified_ns(&file.metadata) > self.copied_ns
                 && file.metadata.created().ok() >= metadata.created().ok()
         };
-        let files = rotation::list(&self.path, position.inode)?;
+        let files = rotation::list(&self.path, position.inode, None)?;
         for copy in files.into_iter().filter(is_new_copy).collect::<Vec<_>>() {
             let has_position = Content::open(&copy)?.map(|mut it| position.is_in(&mut it));
             if has_position.transpose()? != Some(true) {
@@ -302,8 +326,7 @@ impl LogFile {
                 None => {}
             }
         }
-        let checked = (position.offset - position.checked_from()) as usize;
-        if !self.has_warned && copies::repeats(&log.read(position.checked_from(), checked)?) {
+        if !self.has_warned && position.follows_repeats(log)? {
             self.has_warned = true;
             let path = self.path.display();
             log::warn!(
@@ -338,7 +361,7 @@ impl LogFile {
     fn find(&mut self) -> io::Result<()> {
         let position = self.position;
         let is_same = |file: &Candidate| file.metadata.ino() == position.inode;
-        let mut files = rotation::list(&self.path, position.inode)?;
+        let mut files = rotation::list(&self.path, position.inode, None)?;
         files.retain(|file| {
             file.path == self.path || modified_ns(&file.metadata) >= position.modified_ns
         });
@@ -383,13 +406,32 @@ impl LogFile {
         Ok(())
     }
 
+    fn rotated_files(&self) -> io::Result<Vec<Candidate>> {
+        let moved = self.file.as_ref().and_then(Content::path);
+        rotation::list(&self.path, self.position.inode, moved.as_deref())
+    }
+
+    /// Warns once if the current file has a name by which no later rotated file is recognized.
+    fn check_name(&mut self) -> io::Result<()> {
+        let is_unknown = |it: &Candidate| it.number_mark == Some(rotation::OTHER_NAME);
+        let file = self.rotated_files()?.into_iter().find(is_unknown);
+        if let Some(file) = file.filter(|_| !self.has_warned_of_name) {
+            self.has_warned_of_name = true;
+            let path = file.path.display();
+            log::warn!(
+                "{path}: its name has no number, so lines are missed if the log is rotated again before it is read"
+            );
+        }
+        Ok(())
+    }
+
     /// The first file with content after the current one, if that was rotated. `current_ns`: when it was last modified.
     fn successor(&self, current_ns: i128) -> io::Result<Option<Candidate>> {
         let inode = self.position.inode;
         if fs::metadata(&self.path).is_ok_and(|metadata| metadata.ino() == inode) {
             return Ok(None);
         }
-        let files = rotation::list(&self.path, inode)?;
+        let files = self.rotated_files()?;
         let current = files.iter().position(|file| file.metadata.ino() == inode);
         let mark = current.and_then(|at| files[at].number_mark);
         let is_next = |(at, file): &(usize, Candidate)| {

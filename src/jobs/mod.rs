@@ -46,6 +46,7 @@ mod results;
 mod retry;
 mod rotation;
 mod scripts;
+mod series;
 mod source;
 #[cfg(test)]
 mod splitting_tests;

@@ -5,22 +5,27 @@
 //! | `app.log.1`, `app.log-20261224`, `app-2026-12-24.log` | always |
 //! | `app.1.log`, `app-2.log` | if the log was rotated to such a name; otherwise it is the log of another process |
 //! | one of these with `.gz`, `.bz2`, `.xz` or `.zst` | likewise, when the uncompressed file is gone |
-//! | any other | if it is the file that was being read |
+//! | any other | if it is the file that was being read, or of the same [`Series`] |
 //!
-//! If the log is a symbolic link, as in Kubernetes, the names beside its target count too.
+//! If the log is a symbolic link, as in Kubernetes, the names beside its target count too; and those in a directory to
+//! which the open file was moved.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirEntryExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use super::compression::{Compression, MAGIC_BYTES};
+use super::series::Series;
 
 /// Digits of a date. A shorter number before the extension may be that of a process.
 const DATE_DIGITS: usize = 8;
 /// The [mark](Candidate::number_mark) of a file that only has the inode of the one that was being read.
-const OTHER_NAME: char = '?';
+pub(super) const OTHER_NAME: char = '?';
+/// The mark of such a file and its like, if their names form a [`Series`].
+const IN_SERIES: char = '#';
 /// Symbolic links that are followed.
 const LINKS_MAX: usize = 40;
 /// Bytes that are read at once in order to find the end of a hole.
@@ -57,13 +62,16 @@ pub(super) fn modified_ns(metadata: &Metadata) -> i128 {
     i128::from(metadata.mtime()) * 1_000_000_000 + i128::from(metadata.mtime_nsec())
 }
 
-/// The candidates from the oldest, then the log itself if it exists. `read`: the inode of the file that was being read.
-/// Rotation does not interrupt this.
-pub(super) fn list(log: &Path, read: u64) -> io::Result<Vec<Candidate>> {
+/// The candidates from the oldest, then the log itself if it exists. `read`: the inode of the file that was being read;
+/// `moved`: its path, if that is known. Rotation does not interrupt this.
+pub(super) fn list(log: &Path, read: u64, moved: Option<&Path>) -> io::Result<Vec<Candidate>> {
     let inode = fs::metadata(log).ok().map(|it| it.ino());
-    let mut files = beside(log, read)?;
-    if let Some(target) = link_target(log) {
-        let mut others = beside(&target, read).unwrap_or_default();
+    let target = link_target(log);
+    let newest = name_of(target.as_deref().unwrap_or(log));
+    let mut files = beside(log, read, &newest)?;
+    let places = [target, moved.map(|it| it.with_file_name(&newest))];
+    for place in places.into_iter().flatten() {
+        let mut others = beside(&place, read, &newest).unwrap_or_default();
         others.retain(|it| {
             files
                 .iter()
@@ -78,7 +86,7 @@ pub(super) fn list(log: &Path, read: u64) -> io::Result<Vec<Candidate>> {
         Err(error) => return Err(error),
     };
     if latest.as_ref().map(MetadataExt::ino) != inode {
-        return list(log, read);
+        return list(log, read, moved);
     }
     if latest.as_ref().is_some_and(|it| !it.is_file()) {
         let reason = "it is not a regular file; pass its content on stdin instead of with --file";
@@ -101,24 +109,31 @@ fn link_target(path: &Path) -> Option<PathBuf> {
     chain.skip(1).take(LINKS_MAX).last()
 }
 
-/// The candidates in the directory of a log.
-fn beside(log: &Path, read: u64) -> io::Result<Vec<Candidate>> {
-    let name = log.file_name().unwrap_or_default().to_string_lossy();
+fn name_of(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default();
+    name.to_string_lossy().into_owned()
+}
+
+/// The candidates in the directory of a log. `newest`: the name of the file that the log leads to.
+fn beside(log: &Path, read: u64, newest: &str) -> io::Result<Vec<Candidate>> {
+    let name = name_of(log);
     let directory = match log.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
     let mut files = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
+    let entries = fs::read_dir(directory)?.collect::<io::Result<Vec<_>>>()?;
+    let rotated = entries.iter().find(|entry| entry.ino() == read);
+    let rotated = rotated.map(|entry| name_of(&entry.path()));
+    let rotated = rotated.filter(|it| version(it, &name).is_none());
+    let series = rotated.and_then(|it| Series::of(&it, newest));
+    for entry in entries {
         let path = entry.path();
         let compression = Compression::of_name(&path);
         let plain = compression.map_or_else(|| path.clone(), |_| path.with_extension(""));
-        let version = version(
-            &plain.file_name().unwrap_or_default().to_string_lossy(),
-            &name,
-        );
-        let number_mark = match version {
+        let plain_name = name_of(&plain);
+        let number_mark = match version(&plain_name, &name) {
+            _ if series.as_ref().is_some_and(|it| it.has(&plain_name)) => Some(IN_SERIES),
             Some(version) => version.number_mark,
             None if entry.ino() == read => Some(OTHER_NAME),
             None => continue,
@@ -211,6 +226,11 @@ impl Content {
 
     pub(super) fn metadata(&self) -> io::Result<Metadata> {
         self.file.metadata()
+    }
+
+    /// The present path of the file, on a system with `/proc`.
+    pub(super) fn path(&self) -> Option<PathBuf> {
+        fs::read_link(format!("/proc/self/fd/{}", self.file.as_raw_fd())).ok()
     }
 
     /// The offset of the first byte from `offset` on that is not zero, or of the end. So many bytes before it are

@@ -148,7 +148,8 @@ impl Encoder<'_> {
         }
         let mut len = Some(0);
         let count = count_pairs(table, self.budget, |key| match *key {
-            Value::Integer(at @ 1..) => len = len.map(|len| (at as usize).max(len)),
+            // The length in Redis is an `int`.
+            Value::Integer(at @ 1..=0x7fff_ffff) => len = len.map(|len| (at as usize).max(len)),
             _ => len = None,
         })?;
         let (len, ratio) = (len.unwrap_or(0), self.settings.get(Setting::SparseRatio));

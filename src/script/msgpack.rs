@@ -205,7 +205,8 @@ fn read_head<'t>(text: &mut &'t [u8]) -> Result<Read<'t>, &'static str> {
         0xc2 | 0xc3 => Read::Value(Value::Boolean(code == 0xc3)),
         0xca => float(f32::from_bits(number(text, 4)? as u32).into()),
         0xcb => float(f64::from_bits(number(text, 8)?)),
-        0xcc..=0xcf => float(number(text, len_bytes(0xcc))? as f64),
+        // As in Redis, a number from 2^63 on is read as a signed one.
+        0xcc..=0xcf => float(number(text, len_bytes(0xcc))?.cast_signed() as f64),
         0xd0..=0xd3 => {
             let len = len_bytes(0xd0);
             let unused = 64 - 8 * len as u32;

@@ -223,8 +223,7 @@ impl Writer<'_, '_> {
         if let Value::String(text) = field("err")? {
             self.reply.error_bytes(&text.as_bytes());
         } else if let Value::String(text) = field("ok")? {
-            self.reply
-                .simple(&text.to_string_lossy().replace(['\r', '\n'], " "));
+            self.reply.simple_bytes(&text.as_bytes());
         } else if let Some(number) = as_number(field("double")?) {
             self.reply.double(number);
         } else if let Value::String(digits) = field("big_number")? {

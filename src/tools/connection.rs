@@ -24,6 +24,8 @@ use super::failure::ConnectionError;
 use super::failure::Failure;
 use super::options::Options;
 use super::prompt;
+use serde_json::value::RawValue;
+
 use crate::client::Client;
 use crate::client::builder::Builder;
 use crate::client::error::Cause;
@@ -64,11 +66,27 @@ impl Reply {
     pub(super) fn error(&self) -> Option<&[u8]> {
         match self {
             Reply::Value(Value::Error(text)) => Some(text),
-            Reply::Json(line) if line.starts_with(b"{\"error\":") => Some(line),
+            Reply::Json(line) if is_json_error(line) => Some(line),
             Reply::Line(line) => match line.as_slice() {
                 [b'-', b'A'..=b'Z', ..] => Some(&line[1..]),
                 _ => None,
             },
+            _ => None,
+        }
+    }
+
+    /// The text of the first error among the replies of a transaction.
+    pub(super) fn inner_error(&self) -> Option<&[u8]> {
+        match self {
+            Reply::Value(Value::Array(replies)) => replies.iter().find_map(|it| match it {
+                Value::Error(text) => Some(&text[..]),
+                _ => None,
+            }),
+            Reply::Json(line) => {
+                let replies: Vec<&RawValue> = serde_json::from_slice(line).ok()?;
+                let mut texts = replies.into_iter().map(|it| it.get().as_bytes());
+                texts.find(|it| is_json_error(it))
+            }
             _ => None,
         }
     }
@@ -90,6 +108,13 @@ impl Reply {
     }
 }
 
+/// Whether a JSON value is an error, and no map with further keys.
+fn is_json_error(text: &[u8]) -> bool {
+    let value = text.strip_prefix(b"{\"error\":");
+    let value = value.and_then(|it| it.strip_suffix(b"}"));
+    value.is_some_and(|it| serde_json::from_slice::<String>(it).is_ok())
+}
+
 /// The replies to expect after a command.
 #[derive(Debug)]
 pub(super) struct Expected {
@@ -99,6 +124,8 @@ pub(super) struct Expected {
     is_push: bool,
     /// Messages follow until the connection ends (`SUBSCRIBE`, `MONITOR`).
     pub(super) is_stream: bool,
+    /// The reply has those of a transaction (`EXEC`).
+    pub(super) is_transaction: bool,
 }
 
 impl Expected {
@@ -113,6 +140,7 @@ impl Expected {
                 _ => ReplyFormat::Resp2,
             }),
             is_push: name.ends_with(b"subscribe"),
+            is_transaction: name == b"exec",
             is_stream: matches!(
                 name.as_slice(),
                 b"subscribe" | b"psubscribe" | b"ssubscribe" | b"monitor"

@@ -416,6 +416,8 @@ impl Headers {
 
 /// The error for a header that would give a write another meaning.
 fn unsupported(name: &str, value: &str) -> Option<Rejection> {
+    let word = value.split(';').next().unwrap_or_default().trim();
+    let is_any = |words: &[&str]| words.iter().any(|it| word.eq_ignore_ascii_case(it));
     Some(match name {
         // RFC 9110, section 14.5.
         "content-range" | "range" | "x-update-range" | "upload-offset" => reject(
@@ -427,6 +429,13 @@ fn unsupported(name: &str, value: &str) -> Option<Rejection> {
                 415,
                 "the body is not decoded: send it without Content-Encoding",
             )
+        }
+        "content-transfer-encoding" if is_any(&["base64", "quoted-printable"]) => reject(
+            415,
+            "the body is not decoded: send it without Content-Transfer-Encoding",
+        ),
+        "content-type" if is_any(&["multipart/byteranges", "message/byterange"]) => {
+            return unsupported("content-range", value);
         }
         "x-http-method-override" | "x-http-method" | "x-method-override" => {
             reject(400, "the method cannot be overridden by a header")

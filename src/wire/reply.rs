@@ -17,9 +17,10 @@
 //! Invariant: no aggregate is open between two top-level values ([`Reply::is_complete`]).
 
 mod json;
+mod json_items;
 mod limit;
 
-use json::{json_string, object_to_pairs};
+use json::json_string;
 
 use super::{number, quote};
 use crate::shared::{Insertion, SharedSlice};
@@ -287,6 +288,20 @@ impl<'o> Reply<'o> {
         }
     }
 
+    /// A status of a script, which need not be UTF-8. Blanks replace line breaks.
+    pub fn simple_bytes(&mut self, text: &[u8]) {
+        let text = on_one_line(text);
+        match (std::str::from_utf8(&text), self.format) {
+            (Ok(text), _) => self.simple(text),
+            (_, ReplyFormat::Line | ReplyFormat::Json) => self.bulk(&text),
+            (_, ReplyFormat::Resp2 | ReplyFormat::Resp3) => {
+                self.out.push(b'+');
+                self.out.extend(text);
+                self.end_line();
+            }
+        }
+    }
+
     /// A binary-safe string.
     pub fn bulk(&mut self, value: &[u8]) {
         if self.would_exceed_limit(value) {
@@ -348,17 +363,12 @@ impl<'o> Reply<'o> {
         self.end_line();
     }
 
-    /// An integer of any length in RESP3; otherwise a string. Blanks replace line breaks.
+    /// An integer of any length in RESP3; otherwise, or if it is no integer, a string. Blanks replace line breaks.
     pub fn big_number(&mut self, digits: &[u8]) {
-        let on_one_line = |&byte: &u8| {
-            if matches!(byte, b'\r' | b'\n') {
-                b' '
-            } else {
-                byte
-            }
-        };
-        let digits: Vec<u8> = digits.iter().map(on_one_line).collect();
-        if self.format != ReplyFormat::Resp3 {
+        let digits = on_one_line(digits);
+        let unsigned = digits.strip_prefix(b"-").unwrap_or(&digits);
+        let is_integer = !unsigned.is_empty() && unsigned.iter().all(u8::is_ascii_digit);
+        if self.format != ReplyFormat::Resp3 || !is_integer {
             return self.bulk(&digits);
         }
         self.out.push(b'(');
@@ -623,38 +633,6 @@ impl<'o> Reply<'o> {
         self.item_done();
     }
 
-    /// Writes the separator before a JSON value. Returns true if the value needs quotes: a map key that is not a
-    /// string.
-    fn json_separator(&mut self, as_key: AsKey) -> bool {
-        let Some(open) = self.open.last_mut() else {
-            return false;
-        };
-        let is_key = open.left % 2 == 0;
-        if open.shape == Shape::Map && is_key && as_key == AsKey::Pair {
-            object_to_pairs(self.out, open.start);
-            open.shape = Shape::Pairs;
-        }
-        self.out.extend_from_slice(match (open.shape, is_key) {
-            _ if std::mem::take(&mut open.first) => b"",
-            (Shape::Map, false) => b":",
-            (Shape::Pairs, true) => b"],[",
-            _ => b",",
-        });
-        open.shape == Shape::Map && is_key && as_key == AsKey::Quoted
-    }
-
-    fn json_item(&mut self, write: impl FnOnce(&mut Vec<u8>), as_key: AsKey) {
-        let bare_key = self.json_separator(as_key);
-        if bare_key {
-            self.out.push(b'"');
-        }
-        write(self.out);
-        if bare_key {
-            self.out.push(b'"');
-        }
-        self.item_done();
-    }
-
     fn item_done(&mut self) {
         if let Some(open) = self.open.last_mut() {
             debug_assert!(open.left > 0);
@@ -682,6 +660,12 @@ impl<'o> Reply<'o> {
             }
         }
     }
+}
+
+/// A text with blanks instead of line breaks.
+fn on_one_line(text: &[u8]) -> Vec<u8> {
+    let blank = |&byte: &u8| if b"\r\n".contains(&byte) { b' ' } else { byte };
+    text.iter().map(blank).collect()
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ cmsgpack.pack(X) | cmsgpack.pack({X}) | cmsgpack.pack({[X]=1}) | exact(cmsgpack.
 cjson.encode(X) | cjson.encode({X}) | cjson.encode({a=1,[X]=1}):len() | exact(cjson.decode(exact(X)))
 exact(cjson.decode(cjson.encode(X))) | redis.sha1hex(X) | redis.call('ECHO',X) | redis.call('SET','k',X,'GET')
 exact(redis.call('INCRBY','k',X)) | redis.call('INCRBYFLOAT','k',X) | redis.call('ZADD','k','INCR',X,'m')
+cjson.encode({[X]=1}):len() | exact(cmsgpack.unpack('\\207'..struct.pack('>L',X)))
 exact(math.random(X)) | exact(math.random(X,X)) | math.randomseed(X) or exact(math.random())
 """
 SCRIPT = """

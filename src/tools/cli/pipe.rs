@@ -126,7 +126,7 @@ impl Tally {
                     Reply::Value(Value::Bulk(text)) if text == marker => return Ok(()),
                     _ => self.replies += 1,
                 }
-                if let Some(text) = reply.error() {
+                if let Some(text) = reply.error().or_else(|| reply.inner_error()) {
                     let label = format!("reply {}", self.replies);
                     self.errors.add(&self.bar, label.as_bytes(), text);
                 }

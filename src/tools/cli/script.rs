@@ -33,10 +33,8 @@ const LINE_BYTES_MAX: u64 = 1 << 30;
 enum Line {
     /// A command that was sent: the number of the line, and the replies to expect.
     Command(u64, Expected),
-    /// The quotes of this line are unbalanced.
-    Unbalanced(u64),
-    /// The input has ended within the transaction that began in this line.
-    Unfinished(u64),
+    /// A line that was not executed, and why.
+    Wrong(u64, &'static str),
     /// stdin cannot be read.
     Failed(io::Error),
 }
@@ -89,20 +87,15 @@ impl Printer {
                         return self.print_stream();
                     }
                 }
-                Line::Unbalanced(number) => {
-                    self.code = EXIT_ERROR;
-                    print_error_line(format!("line {number}: unbalanced quotes").as_bytes());
-                }
-                Line::Unfinished(number) => {
-                    self.code = EXIT_ERROR;
-                    let text = format!(
-                        "line {number}: MULTI without EXEC: its commands were not executed"
-                    );
-                    print_error_line(text.as_bytes());
-                }
+                Line::Wrong(number, reason) => self.fail(number, reason),
                 Line::Failed(error) => return Err(Failure::Stdin(error)),
             }
         }
+    }
+
+    fn fail(&mut self, number: u64, reason: &str) {
+        self.code = EXIT_ERROR;
+        print_error_line(format!("line {number}: {reason}").as_bytes());
     }
 
     /// Prints the reply to a line, and push messages before it. Returns whether the reply is no error.
@@ -127,6 +120,10 @@ impl Printer {
             let is_ok = reply.error().is_none();
             if !is_ok {
                 self.code = EXIT_ERROR;
+            } else if expected.is_transaction && reply.is_nil() {
+                self.fail(number, "a watched key has changed: nothing was executed");
+            } else if expected.is_transaction && reply.inner_error().is_some() {
+                self.fail(number, "a command of the transaction has failed");
             }
             if expected.is_reply(&reply) {
                 return Ok(is_ok);
@@ -177,6 +174,10 @@ fn send_lines(mut stream: Stream, sender: &SyncSender<Line>) {
             Ok(args) => match args.first().map(|name| name.to_ascii_lowercase()) {
                 None => None,
                 Some(name) if matches!(name.as_slice(), b"quit" | b"exit") => break,
+                Some(_) if stops_replies(&args) => Some(Line::Wrong(
+                    number,
+                    "CLIENT REPLY is not sent: each line needs its reply",
+                )),
                 Some(name) => {
                     multi = match name.as_slice() {
                         b"multi" => multi.or(Some(number)),
@@ -187,7 +188,7 @@ fn send_lines(mut stream: Stream, sender: &SyncSender<Line>) {
                     Some(Line::Command(number, Expected::after(&args)))
                 }
             },
-            Err(Unbalanced) => Some(Line::Unbalanced(number)),
+            Err(Unbalanced) => Some(Line::Wrong(number, "unbalanced quotes")),
         };
         if let Some(line) = line
             && !report(line, sender, &mut stream, &mut requests)
@@ -202,8 +203,15 @@ fn send_lines(mut stream: Stream, sender: &SyncSender<Line>) {
     }
     flush(&mut stream, &mut requests);
     if let Some(number) = multi {
-        let _ = sender.send(Line::Unfinished(number));
+        let reason = "MULTI without EXEC: its commands were not executed";
+        let _ = sender.send(Line::Wrong(number, reason));
     }
+}
+
+/// Whether a command is `CLIENT REPLY OFF` or `CLIENT REPLY SKIP`.
+fn stops_replies(args: &[Vec<u8>]) -> bool {
+    let is = |at: usize, word: &str| args[at].eq_ignore_ascii_case(word.as_bytes());
+    args.len() == 3 && is(0, "client") && is(1, "reply") && (is(2, "off") || is(2, "skip"))
 }
 
 /// Reports a line to the printer. Before waiting for a full channel, it sends the collected requests. Returns false if

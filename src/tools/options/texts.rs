@@ -48,9 +48,9 @@ disable colors. --wait SECONDS waits until all members are up and their replicas
 stop the next node.
 
 Exit codes: 0 success · 1 error reply · 2 usage · 3 nil reply (prints nothing) · 4 cannot connect,
-or connection lost. Lines from stdin and --pipe: 1 if any reply is an error; lines also if MULTI
-lacks its EXEC. --cluster: 1 if a shard has no leader, the node is not in a cluster, or --wait has
-expired.
+or connection lost. Lines from stdin and --pipe: 1 if any reply is an error, also within EXEC; lines
+also if a transaction was not executed. --cluster: 1 if a shard has no leader, the node is not in a
+cluster, or --wait has expired.
 
 Passwords are read from a file, or from the terminal with --askpass. A command that contains one, such
 as ACL SETUSER, is typed in the shell or sent through stdin.

@@ -22,6 +22,7 @@ def a_map_with_a_key_that_is_no_text_is_an_array_of_pairs(deployment):
     for command, reply in (
         (["HGETALL", "h"], [['a:,"\\', binary(b"\xfe")], [binary(b"\xff"), "["], ["z", "{"]]),
         (["HGETALL", "text"], {"f": binary(b"\xff")}),
+        (["EVAL", "return {{ok='\\255'}, {big_number='abc'}}", "0"], [binary(b"\xff"), "abc"]),
         (["EVAL", "return {{map={[{1}]={map={a={2}}}}}, 3}", "0"], [[[[1], {"a": [2]}]], 3]),
         (["EVAL", "return {map={[{err='ERR x'}]=1}}", "0"], [[{"error": "ERR x"}, 1]]),
     ):
@@ -44,7 +45,9 @@ def a_write_with_a_header_that_cannot_be_obeyed_is_refused(server):
     for header, status in (
         ({"Content-Range": "bytes 3-6/7"}, 400),
         ({"Range": "bytes=3-"}, 400),
+        ({"Content-Type": "multipart/byteranges; boundary=b"}, 400),
         ({"Content-Encoding": "gzip"}, 415),
+        ({"Content-Transfer-Encoding": "Base64"}, 415),
         ({"If-Unmodified-Since": date}, 400),
         ({"X-HTTP-Method-Override": "GET"}, 400),
     ):

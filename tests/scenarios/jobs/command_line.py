@@ -95,6 +95,32 @@ def the_shell_does_not_run_the_rest_of_a_lost_transaction(server):
 
 
 @scenario(only_marline=True, quick=True)
+def the_exit_code_of_the_cli_shows_whether_every_command_has_succeeded(server):
+    def cli(*options, **more):
+        return marline("cli", "-p", server.port, *options, **more)
+
+    for options in ([], ["--json"], ["--pipe"]):
+        cli(*options, input=b"MULTI\nSET k 1\nINCR k\nEXEC\n")
+        cli(*options, input=b"MULTI\nSET k a\nINCR k\nEXEC\n", code=1)
+    contains(cli(input=b"WATCH k\nSET k 1\nMULTI\nDEL k\nEXEC\n", code=1)[1], b"line 5: a watched key has changed")
+    contains(cli(input=b"CLIENT REPLY OFF\nSET k 2\n", code=1)[1], b"line 1: CLIENT REPLY is not sent")
+    expect(server, ("GET k", b"2"), ("HSET job error boom id 7", 2))
+    equal(cli("--json", "HGETALL", "job")[0], b'{"error":"boom","id":"7"}\n')
+    contains(marline("feed", "s", "-p", server.port, "--maxlen", 2**63, code=2)[1], b"too large")
+
+
+@scenario(only_marline=True, quick=True)
+def feed_fails_if_it_is_stopped_within_a_line(server):
+    with Tool(server, "feed", "s", stdin=subprocess.PIPE) as tool, tool.process.stdin as stdin:
+        stdin.write(b"a whole line\nhalf")
+        stdin.flush()
+        eventually(lambda: server.call("XLEN", "s"), "the line is missing")
+        tool.process.terminate()
+        equal(tool.process.wait(patience(10)), 1, "exit code")
+        contains(tool.messages, "stopped within a line")
+
+
+@scenario(only_marline=True, quick=True)
 def a_dash_is_stdin_unless_it_is_a_bound_or_follows_two_dashes(server):
     def cli(*words):
         return marline("cli", "-p", server.port, *words, input=b"input")[0]

@@ -3,6 +3,7 @@
 import gzip
 import os
 import shutil
+import signal
 import time
 
 from support.harness import contains, equal, scenario
@@ -30,12 +31,13 @@ def copy_and_truncate(path):
     os.truncate(path, 0)
 
 
-def feed(server, path, expected):
+def feed(server, path, expected, key="log"):
     """Runs feed until the stream has as many lines as this text, and compares them. Returns its messages."""
-    with Tool(server, "feed", "log", "--file", path) as tool:
-        eventually(lambda: server.call("XLEN", "log") >= expected.count(b"\n"), "lines are missing", 20)
+    with Tool(server, "feed", key, "--file", path) as tool:
+        eventually(lambda: server.call("KEYS", f"marline:feed:{{{key}}}:*"), "no position is stored")
+        eventually(lambda: server.call("XLEN", key) >= expected.count(b"\n"), "lines are missing", 20)
         tool.stop()
-    equal(lines(server, "log"), expected.splitlines())
+    equal(lines(server, key), expected.splitlines())
     return tool.messages
 
 
@@ -134,6 +136,71 @@ def a_log_behind_a_link_is_followed_through_rotations_beside_its_target(server):
     path.rename(path.with_name("previous"))
     append(path, numbered(50, 60))
     feed(server, link, numbered(0, 60))
+
+
+@scenario(only_marline=True, counts_writes=True)
+def a_log_may_be_empty_or_absent_at_the_first_run(server):
+    (server.home / "empty").touch()
+    for name in ("empty", "absent"):
+        path = server.home / name
+        feed(server, path, b"", name)
+        append(path, numbered(0, 5))
+        path.rename(f"{path}.1")
+        append(path, numbered(5, 10))
+        feed(server, path, numbered(0, 10), name)
+
+
+@scenario(only_marline=True, counts_writes=True)
+def rotated_files_are_recognized_by_the_name_of_the_first(server):
+    for key, (older, newer, stranger) in enumerate(
+        (("w1.log.2.old", "w1.log.1.old", "w2.log.1.old"), ("20261228-w1.log", "20261229-w1.log", "20261229-w2.log"))
+    ):
+        path = server.home / str(key) / "w1.log"
+        path.parent.mkdir()
+        append(path, numbered(0, 5))
+        feed(server, path, numbered(0, 5), key)
+        path.rename(path.with_name(older))
+        append(path.with_name(stranger), b"of another process\n")
+        append(path.with_name(newer), numbered(5, 10))
+        append(path, numbered(10, 15))
+        feed(server, path, numbered(0, 15), key)
+    path.rename(path.with_name("w1.log.bak"))
+    append(path, numbered(15, 20))
+    contains(feed(server, path, numbered(0, 20), key), "its name has no number")
+
+
+@scenario(only_marline=True, counts_writes=True)
+def the_logs_of_a_container_that_restarts_twice_are_all_read(server):
+    link, pod = server.home / "container.log", server.home / "pod"
+    pod.mkdir()
+    append(pod / "0.log", numbered(0, 5))
+    link.symlink_to(pod / "0.log")
+    feed(server, link, numbered(0, 5))
+    for run in range(3):
+        append(pod / f"{run}.log", numbered(5 + 5 * run, 10 + 5 * run))
+    link.unlink()
+    link.symlink_to(pod / "2.log")
+    feed(server, link, numbered(0, 20))
+
+
+@scenario(only_marline=True, counts_writes=True)
+def a_running_feed_follows_rotations_into_another_directory(server):
+    path, old = server.home / "app.log", server.home / "old"
+    old.mkdir()
+    append(path, numbered(0, 5))
+    with Tool(server, "feed", "log", "--file", path) as tool:
+        eventually(lambda: server.call("XLEN", "log") == 5, "lines are missing")
+        tool.process.send_signal(signal.SIGSTOP)
+        path.rename(old / "app.log.2")
+        append(old / "app.log.1", numbered(5, 10))
+        append(path, numbered(10, 15))
+        tool.process.send_signal(signal.SIGCONT)
+        eventually(lambda: server.call("XLEN", "log") >= 15, "lines are missing", 20)
+        shutil.copyfile(path, old / "edited")
+        (old / "edited").rename(path)
+        eventually(lambda: "they are stored twice" in tool.messages, "a copy in the place of the log causes no warning")
+        tool.stop()
+    equal(lines(server, "log")[:15], numbered(0, 15).splitlines())
 
 
 @scenario(only_marline=True, quick=True)
