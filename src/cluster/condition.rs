@@ -28,7 +28,7 @@ const MEMORY_UNIT_BYTES: usize = 1 << 20;
 fn own(node: &Node, peers: &Peers) -> Condition {
     let (engine, account) = (&node.engine, &node.memory.account);
     let mut incoming = peers.snapshots.incoming.values();
-    let is_absent = matches!(node.lifecycle.stopping, Stopping::HandingOver(_))
+    let is_absent = node.lifecycle.stopping != Stopping::No
         || incoming.any(|it| it.unloaded_bytes.is_some())
         || engine.keyspace.replicas().any(Shard::awaits_file);
     let log_bytes = engine.log.room_when_full();

@@ -363,3 +363,21 @@ fn a_node_that_stops_redirects_its_clients_also_after_a_long_handover() {
         }
     }
 }
+
+#[test]
+fn no_leadership_returns_to_a_node_that_is_slow_to_stop() {
+    let mut world = World::bootstrapped(Plan::new(seed()));
+    world.wait_until_balanced(Duration::from_secs(60));
+    let shard = world.shard_of("a");
+    let old = world.leader(shard).unwrap();
+    let term = |world: &World| world.replicas(shard).iter().map(|it| it.1.term).max();
+    let before = term(&world).unwrap();
+    // Its client delays the end of the handover.
+    world.connect_silently(old);
+    world.stop(old);
+    world.run_for(Duration::from_millis(1_400));
+    assert!(world.leader(shard).is_some_and(|it| it != old));
+    world.stall_disk(old, Duration::from_millis(900));
+    world.run_for(Duration::from_secs(8));
+    assert_eq!(term(&world), Some(before + 1));
+}
