@@ -137,6 +137,10 @@ impl Position {
         let (from, to) = (self.latitude.to_radians(), other.latitude.to_radians());
         let u = ((to - from) / 2.0).sin();
         let v = ((other.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();
+        // On one meridian this is more exact, and has the same last digit as in Redis.
+        if v == 0.0 {
+            return EARTH_RADIUS_M * (to - from).abs();
+        }
         2.0 * EARTH_RADIUS_M * (u * u + from.cos() * to.cos() * v * v).sqrt().asin()
     }
 }

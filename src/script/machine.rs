@@ -248,7 +248,9 @@ pub(super) fn execute(lua: &Lua, run: &Run, values: MultiValue) -> mlua::Result<
     }
     reply.fail_if_over_limit(0);
     if let Some(text) = out.strip_prefix(b"-") {
-        return Err(ErrorReply::raise(text.trim_ascii_end()));
+        return Err(ErrorReply::raise(
+            text.strip_suffix(b"\r\n").unwrap_or(text),
+        ));
     }
     run.budget.count_text(out.len())?;
     let value = value::read(lua, &out, run.is_resp3.get());

@@ -76,6 +76,11 @@ class RawBytes(NamedTuple):
     data: bytes
 
 
+def invalidates_alike(args):
+    """Whether both servers send the same messages to caches for a command; see docs/redis-compatibility.md."""
+    return not key_with_past_expiry(args) and not {b"SWAPDB", b"XSETID", b"XGROUP"} & set(map(bytes.upper, args))
+
+
 class Case:
     """Test case `number` of a seed."""
 
@@ -178,7 +183,7 @@ class Case:
             if mode.startswith("OPT") and r.random() < 0.5:
                 reads.append("CLIENT CACHING YES" if mode == "OPTIN" else "CLIENT CACHING NO")
             reads += r.choice(([read], [script], [script], ["MULTI", script, "EXEC"], ["MULTI", read, "EXEC"]))
-        is_exact = lambda args: self.is_queueable(args) and not key_with_past_expiry(args) and b"SWAPDB" not in map(bytes.upper, args)  # noqa: E731
+        is_exact = lambda args: self.is_queueable(args) and invalidates_alike(args)  # noqa: E731
         writes = self.some(5, is_exact) + self.commands([("SET", key, 1) for key in keys if r.random() < 0.5])
         return [Tracked(mode, self.commands(reads), writes)]
 
@@ -203,7 +208,7 @@ class Case:
     def invalidations(self):
         """The messages to a client that has read the first key of each command of another client."""
         steps = [Batch("cache", self.commands(["HELLO 3", "CLIENT TRACKING ON"]))]
-        for write in self.some(8, lambda args: len(args) > 2 and not key_with_past_expiry(args)):
+        for write in self.some(8, lambda args: len(args) > 2 and invalidates_alike(args)):
             steps += [Batch("cache", self.commands([("TYPE", write.args[1])])), Batch("b", [write]), Batch("cache", [])]
         return [*steps, Batch("cache", self.commands(["CLIENT TRACKING OFF"]))]
 

@@ -33,6 +33,8 @@ KEYS = [b"k%d" % n for n in range(24)] + [b"n%d" % n for n in range(6)] + [b"{ta
 VARYING = {b"KEYS", b"RANDOMKEY", b"SCAN", b"INFO", b"TIME", b"MEMORY", b"CLIENT", b"COMMAND", b"OBJECT", b"TTL", b"PTTL",
            b"EXPIRETIME", b"PEXPIRETIME", b"HTTL", b"HPTTL", b"HEXPIRETIME", b"HPEXPIRETIME"} | UNORDERED | RANDOM
 
+# Only one of the servers rejects some forms of these. `differences.INTENDED` needs that error, which a script may hide.
+FAILING_OTHERWISE = {b"BITCOUNT", b"XACK", b"XACKDEL", b"XDELEX", b"XPENDING"}
 ACL_RULES = (b"~k*", b"~n1", b"%R~k1*", b"%W~n*", b"%RW~{tag}a", b"~*", b"resetkeys", b"allkeys", b"+@read", b"-@write",
              b"+@string", b"-@fast", b"+@bitmap", b"-@keyspace", b"+get", b"-get", b"+set", b"-mset", b"-@connection",
              b"+client|getname", b"-client|setname", b"+client", b"-command", b"&c1", b"&*", b"resetchannels",
@@ -88,7 +90,7 @@ class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommand
             command.insert(at, command[at])
         else:
             command[at] = r.choice(NOT_INTEGERS)
-        is_of_valkey = command[0] == b"HSETEX" and b"NX" in command
+        is_of_valkey = command[0] == b"HSETEX" and {b"NX", b"XX"} & set(map(bytes.upper, command))
         return command if safe(command) and not is_of_valkey else [b"PING"]
 
     # Arguments
@@ -431,7 +433,8 @@ class Commands(CollectionCommands, CounterCommands, FunctionCommands, GeoCommand
             return self.call([1, self.key()] + command)
         if command[0][:1] in b"zZ":
             return [b"EVAL", b"return redis.call(unpack(ARGV))", 1, self.key()] + command
-        call = b"redis.call(unpack(ARGV))" if r.random() < 0.5 else b"redis.pcall(unpack(ARGV))"
+        is_raised = r.random() < 0.5 or command[0].upper() in FAILING_OTHERWISE
+        call = b"redis.call(unpack(ARGV))" if is_raised else b"redis.pcall(unpack(ARGV))"
         text = r.choice((b"return %s", b"local a = %s return {a, redis.call('GET', KEYS[1])}",
                          b"redis.call('SET', KEYS[1], 'x') return %s", b"return {pcall(function() return %s end)}",
                          b"return type(%s)", b"local a = %s return type(a) == 'string' and #a or cjson.encode({type(a) ~= 'table' and a})")) % call

@@ -41,6 +41,8 @@ INTENDED = [
     (rb"object encoding", rb"\$3\r\nraw", rb"\$6\r\nembstr", "in Redis, the length of the key counts too"),
     (rb"((eval|fcall|fcall_ro) .*)?xpending ", rb".*", rb".*ERR syntax error", "Redis ignores surplus arguments"),
     (rb"((eval|fcall|fcall_ro) .*)?x(delex|ackdel) ", rb".*:-1", rb".*ERR Invalid stream ID", "Marline checks the ids before it looks for the key"),
+    (rb"object encoding", rb"\$8\r\nlistpack\r", rb"\$9\r\nquicklist", "lists become compact again at other sizes"),
+    (rb"((eval|fcall|fcall_ro) .*)?delex ", rb".*ERR Key should be of string", rb".*ERR Invalid condition", "the other of two errors"),
     (rb"acl cat$", rb"\*22", rb"\*21", "Marline has no arrays"),
     (rb"(?i)object refcount ", rb":(1|2147483647)\r\n", rb":(1|2147483647)\r\n",
      "Marline shares no values; it reports all small integers as shared"),
@@ -67,6 +69,9 @@ def are_equivalent(args, redis, marline):
     if redis == marline:
         return True
     name = args[0].upper()
+    # Redis keeps the sign of a score of -0 in a large sorted set.
+    if name.startswith((b"Z", b"BZ")) and redis.replace(b"$2\r\n-0\r\n", b"$1\r\n0\r\n").replace(b",-0\r\n", b",0\r\n") == marline:
+        return True
     subcommand = name + b" " + args[1].upper() if len(args) > 1 else name
     expected, actual = parse(redis)[0], parse(marline)[0]
     if are_equal(expected, actual):

@@ -175,7 +175,10 @@ class Pair:
             for cache in self.caches:
                 cache.call("HELLO", 3)
                 cache.call("CLIENT", "TRACKING", "ON")
-                has_reply(cache, 1)
+                while has_reply(cache, 1):
+                    cache.read_reply()
+        # The message for an earlier FLUSHALL may follow its reply, but not that of a later read.
+        self.batch(Batch("b", [Command(False, (b"TYPE", b"absent"))]))
         self.batch(Batch("cache", [Command(False, tuple(line.encode().split())) for line in ("HELLO 3", f"CLIENT TRACKING ON {step.mode}")]))
         self.batch(Batch("cache", step.reads))
         self.batch(Batch("b", step.writes))

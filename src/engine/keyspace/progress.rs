@@ -188,10 +188,11 @@ impl Keyspace {
         // Only the leader reports changes.
         let is_reported = changes.recording && shard.is_leader();
         let recording = std::mem::replace(&mut changes.recording, is_reported);
-        let first = changes.begin_fields(shard);
+        // A lookup counts only on the node that has executed its command.
+        let (first, misses) = (changes.begin_fields(shard), changes.misses);
         shard.apply_entry(&mut |db, key, effect| changes.add(db, key, effect));
         changes.end_fields(shard, first);
-        changes.recording = recording;
+        (changes.recording, changes.misses) = (recording, misses);
     }
 
     /// All committed entries of a shard have been applied.
