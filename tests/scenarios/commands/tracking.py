@@ -135,15 +135,17 @@ def messages_follow_the_reply_of_a_transaction_or_script(server):
         expect_messages(client, [invalidated("k")])
         equal([other.call("SET", "other", 1)], ["OK"])
         expect_messages(client, [invalidated("other")])
-        # The keys of a script count if it reads anything.
+        # The keys that a script reads count, whether it declares them or not.
         for script, own, others in (("return redis.call('GET', KEYS[1])", [], [invalidated("k")]),
                                     ("return redis.call('SET', KEYS[1], 2)", [], []),
                                     ("redis.call('GET', KEYS[1]) return redis.call('SET', KEYS[1], 2)", [invalidated("k")], []),
-                                    ("return redis.call('EXISTS', 'a')", [], [invalidated("k")])):
+                                    ("return redis.call('EXISTS', 'a')", [], [])):
             client.call("EVAL", script, 1, "k")
             expect_messages(client, own, script)
             other.call("SET", "k", 3)
             expect_messages(client, others, script)
+        other.call("SET", "a", 3)
+        expect_messages(client, [invalidated("a")])
         client.call("EVAL_RO", "return redis.call('GET', KEYS[1])", 1, "k")
         equal([other.call("SET", "k", 3)], ["OK"])
         expect_messages(client, [invalidated("k")])
