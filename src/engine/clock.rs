@@ -14,7 +14,7 @@ use crate::shard::state::Clocks;
 const SLOWDOWN: Nanos = 32;
 /// Smaller differences are normal: the clocks of two leaders may differ.
 const AHEAD_MS_MIN: u64 = 1_000;
-/// Microseconds go on by the monotonic clock unless they are so far ahead of the milliseconds.
+/// Microseconds that are so far ahead of the milliseconds are slowed down.
 const AHEAD_US_MAX: u64 = 5_000;
 
 /// Time, as the caller gives it.
@@ -28,6 +28,8 @@ pub(super) struct Clock {
     pub(super) unix_ms: u64,
     /// The same in microseconds, and the monotonic clock at that moment, from which later microseconds follow.
     micros: (u64, Nanos),
+    /// Whether the microseconds are slowed down until the clocks have caught up.
+    are_micros_slow: bool,
     /// The reply of TIME in the current unit, once the unit has asked for it.
     pub(super) unit_us: Option<u64>,
     /// The time by which keys expire, in Unix milliseconds.
@@ -49,19 +51,26 @@ impl Clock {
         self.at_ms = unix_ms.max(self.earliest());
     }
 
-    /// Corrects the microseconds if they contradict `unix_ms`, a reading of the clocks.
+    /// Corrects the microseconds if they contradict `unix_ms`, a reading of the clocks. They go back only after a large
+    /// step: a reading is too early if the process was preempted after it, or if a member's clock has arrived late.
     pub(super) fn align_micros(&mut self, now: Nanos, unix_ms: u64) {
-        let first_us = unix_ms.saturating_mul(1_000);
-        let ahead_us = self.unix_us(now).checked_sub(first_us);
-        if ahead_us.is_none_or(|it| it >= AHEAD_US_MAX) {
-            self.micros = (first_us, now);
+        let (first_us, shown_us) = (unix_ms.saturating_mul(1_000), self.unix_us(now));
+        let ahead_us = shown_us.checked_sub(first_us);
+        match ahead_us.filter(|&it| it <= AHEAD_MS_MIN * 1_000) {
+            None => (self.micros, self.are_micros_slow) = ((first_us, now), false),
+            Some(AHEAD_US_MAX..) if !self.are_micros_slow => {
+                (self.micros, self.are_micros_slow) = ((shown_us, now), true);
+            }
+            Some(_) => {}
         }
     }
 
     /// The Unix time in microseconds when the monotonic clock shows `now`.
     pub(super) fn unix_us(&self, now: Nanos) -> u64 {
         let (unix_us, since) = self.micros;
-        unix_us.saturating_add(now.saturating_sub(since) / 1_000)
+        let passed = now.saturating_sub(since);
+        let left_out = passed / SLOWDOWN * Nanos::from(self.are_micros_slow);
+        unix_us.saturating_add((passed - left_out) / 1_000)
     }
 
     /// The arguments of [`set`](Self::set) when the monotonic clock shows `now`, if a millisecond has passed.
@@ -160,6 +169,26 @@ mod tests {
         assert_eq!(clock.unix_us(SECOND + 3_601_000), 5_003_601);
         clock.align_micros(2 * SECOND, 4_000);
         assert_eq!(clock.unix_us(2 * SECOND), 4_000_000);
+    }
+
+    #[test]
+    fn microseconds_rise_after_a_late_reading_and_return_to_a_clock_that_stays_behind() {
+        for late_turns in [1, u64::MAX] {
+            let (mut clock, mut last) = (Clock::default(), 0);
+            let mut unix_us = 0;
+            for turn in 0..10_000_u64 {
+                let is_late = turn >= 100 && turn - 100 < late_turns;
+                unix_us = 5_000_000 + turn * 300 - 40_000 * u64::from(is_late);
+                clock.align_micros(turn * 300_000, unix_us / 1_000);
+                let shown = clock.unix_us(turn * 300_000);
+                assert!(last < shown, "turn {turn}: {shown} after {last}");
+                last = shown;
+            }
+            assert!(
+                last.abs_diff(unix_us) <= AHEAD_US_MAX,
+                "{last} at {unix_us}"
+            );
+        }
     }
 
     #[test]
