@@ -15,8 +15,6 @@
 //!
 //! A fence is an acknowledgement that is committed, so the log has no change of its own for it.
 
-use std::time::Duration;
-
 use crate::command::id::CommandId;
 use crate::command::session::{OF_BALANCER, RequestId, decode_numbers, united_numbers};
 use crate::exec::run;
@@ -33,8 +31,6 @@ use crate::wire::number;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::Args;
 
-/// Time between two attempts of a fence that has found no space.
-const NO_SPACE_PAUSE: Duration = Duration::from_millis(100);
 /// Length of the numbers in REPL GUARD. Each repeated request carries them to its leader.
 const PIPELINE_BYTES_MAX: usize = 4 << 10;
 /// The error of REPL FENCE with other arguments.
@@ -134,14 +130,9 @@ pub fn on_error(cx: &mut Cx<'_, Node>, id: u64, error: &[u8]) {
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
-    if !error.starts_with(b"-NOSPACE ") {
-        return peers.requests.on_undecided(id);
-    }
-    if let Some((shard, Some(request))) = peers.requests.on_reply(id) {
-        cx.net.call_later(NO_SPACE_PAUSE, move |cx| {
-            let (session, numbers) = decode(&request);
-            send(cx.app, cx.net.now(), shard, session, &numbers);
-        });
+    match error.starts_with(b"-NOSPACE ") {
+        true => peers.requests.on_unstored(id),
+        false => peers.requests.on_undecided(id),
     }
 }
 

@@ -236,6 +236,8 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
     let has_caches = !node.listeners.tracking.is_empty();
     let (clients, gatherings) = (&node.clients, &peers.gatherings);
     let broadcast = &mut peers.broadcast;
+    // Without the commit of the fence, a write that was given up may still be uncommitted: reads must see it.
+    let kept_flags = !flag_if(frames::NO_WRITE_PENDING, peers.requests.has_unstored(shard));
     let put = |id, [is_fresh, is_repeated]: [bool; 2], request: &ForwardedRequest| {
         failpoint::reach(Point::CommandForwarded);
         if has_caches
@@ -250,7 +252,9 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
             shard,
             db: request.db,
             format: request.format,
-            flags: request.flags | flag_if(FRESH, is_fresh) | flag_if(REPEATED, is_repeated),
+            flags: request.flags & kept_flags
+                | flag_if(FRESH, is_fresh)
+                | flag_if(REPEATED, is_repeated),
             request: request.id,
             guard: request.guard,
         };

@@ -16,7 +16,8 @@
 //!   each other for the leader are therefore not kept busy.
 //! - A request that is not answered for a long time is given up, but still counts as sent: it may still be executed.
 //! - A request whose link is lost may have crashed that node: it is sent to one more node only.
-//! - A fence is never given up, and nothing is sent after it until it is answered.
+//! - A fence is never given up, and nothing is sent after it until it is answered. If its leader has no space to store
+//!   it, later requests may go to that leader only: it has the fence in memory, and logs it with its next entry.
 //! - Every added request is removed exactly once.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -83,6 +84,8 @@ struct Route {
     is_rejecting: bool,
     /// The key of the fence that was sent last, until it is answered or waits again.
     fence: Option<usize>,
+    /// The fences that the node has had no space for, until they wait again: position and key.
+    unstored: Vec<(u64, usize)>,
     /// Number of rejections in a row.
     rejections: u32,
     /// Waiting requests in order: position and key.
@@ -98,6 +101,13 @@ impl Route {
     fn on_returned(&mut self, key: usize) {
         self.sent -= 1;
         self.fence.take_if(|fence| *fence == key);
+    }
+
+    /// Lets the fences that were not stored wait again, before all later requests.
+    fn repeat_unstored(&mut self) {
+        while let Some((position, key)) = self.unstored.pop() {
+            self.wait(position, key);
+        }
     }
 
     fn wait(&mut self, position: u64, key: usize) {
@@ -143,7 +153,13 @@ impl<T> Routes<T> {
     /// Whether a request for a shard is waiting or sent.
     pub fn has_pending(&self, shard: u16) -> bool {
         let route = self.routes.get(&shard);
-        route.is_some_and(|route| route.sent > 0 || !route.waiting.is_empty())
+        route.is_some_and(|it| it.sent > 0 || !it.waiting.is_empty() || !it.unstored.is_empty())
+    }
+
+    /// Whether a fence for a shard is [not stored](Self::on_unstored).
+    pub fn has_unstored(&self, shard: u16) -> bool {
+        let route = self.routes.get(&shard);
+        route.is_some_and(|route| !route.unstored.is_empty())
     }
 
     /// Number of requests that are waiting or sent.
@@ -203,8 +219,9 @@ impl<T> Routes<T> {
         }
     }
 
-    /// The fences for a shard that wait.
+    /// The fences for a shard that are not sent. They precede all requests that are added afterwards.
     pub fn waiting_fences(&mut self, shard: u16) -> impl Iterator<Item = &mut T> {
+        self.routes.entry(shard).or_default().repeat_unstored();
         let entries = self.all.iter_mut().map(|(_, entry)| entry);
         let fences =
             entries.filter(move |it| (it.shard, it.kind, it.node) == (shard, Kind::Fence, 0));
@@ -248,6 +265,9 @@ impl<T> Routes<T> {
         let is_too_soon = route.rejections > 1 && !is_tick;
         if must_wait || is_too_soon {
             return;
+        }
+        if route.node != leader {
+            route.repeat_unstored();
         }
         (route.node, route.is_rejecting) = (leader, false);
         while let Some((_, key)) = route.waiting.pop_front_if(|_| route.fence.is_none()) {
@@ -316,8 +336,23 @@ impl<T> Routes<T> {
         }
     }
 
+    /// The fence with this id has found no space. It is sent again after the next tick, or first to another leader.
+    pub fn on_unstored(&mut self, id: u64) {
+        let Some((key, route)) = self.sent(id) else {
+            return;
+        };
+        route.on_returned(key);
+        route.rejections = 0;
+        let entry = &mut self.all[key];
+        entry.node = 0;
+        let route = self.routes.entry(entry.shard).or_default();
+        route.unstored.push((entry.position, key));
+    }
+
     /// The link to a node is closed. Returns the requests that are not sent again, in order.
     pub fn on_link_lost(&mut self, node: NodeId, may_have_crashed: bool) -> Vec<T> {
+        let routes = self.routes.values_mut().filter(|it| it.node == node);
+        routes.for_each(Route::repeat_unstored);
         self.give_up(may_have_crashed, |entry| entry.node == node)
     }
 
@@ -330,6 +365,12 @@ impl<T> Routes<T> {
     /// At every tick, for each [busy](Self::busy) shard: whether another node leads it now. Returns the writes that a
     /// silent former leader has not answered: its machine may be gone without closing the connection.
     pub fn on_tick(&mut self, has_new_leader: &[(u16, bool)]) -> Vec<T> {
+        // Requests that still wait go first: otherwise two fences could take turns for ever.
+        for route in self.routes.values_mut() {
+            if route.waiting.is_empty() {
+                route.repeat_unstored();
+            }
+        }
         let mut given_up = Vec::new();
         for &(shard, is_stale) in has_new_leader {
             let Some(route) = self.routes.get_mut(&shard) else {

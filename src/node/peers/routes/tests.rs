@@ -346,6 +346,37 @@ fn a_fence_outlasts_links_and_timeouts_and_nothing_passes_it() {
 }
 
 #[test]
+fn only_the_leader_that_had_no_space_for_a_fence_gets_requests_before_it() {
+    let mut routes = Routes::default();
+    let send = |routes: &mut Routes<&'static str>, node, expected: &str| {
+        let mut sent = Vec::new();
+        routes.send(0, node, false, |id, _, request| sent.push((id, *request)));
+        assert!(sent.len() == 1 && sent[0].1 == expected, "{sent:?}");
+        sent[0].0
+    };
+    routes.add(0, Kind::Fence, 0, "fence");
+    routes.add(0, Kind::Repeatable, 0, "write");
+    // The write is rejected by a deposed leader, and lost with one that restarts.
+    for leader in [1, 2] {
+        let fence = send(&mut routes, leader, "fence");
+        routes.on_unstored(fence);
+        let write = send(&mut routes, leader, "write");
+        match leader {
+            1 => assert_eq!(routes.on_rejected(write, Some(2)), Some(0)),
+            _ => assert!(routes.on_link_lost(2, true).is_empty()),
+        }
+    }
+    let fence = send(&mut routes, 2, "fence");
+    routes.on_unstored(fence);
+    let write = send(&mut routes, 2, "write");
+    routes.on_reply(write);
+    assert!(routes.has_pending(0) && routes.on_tick(&[]).is_empty());
+    let fence = send(&mut routes, 2, "fence");
+    routes.on_reply(fence);
+    assert!(routes.is_empty() && !routes.has_pending(0));
+}
+
+#[test]
 fn a_cancelled_write_is_unknown_once_it_was_sent() {
     let mut routes = Routes::default();
     routes.add(0, Kind::Write, 0, "sent");
