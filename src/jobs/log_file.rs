@@ -372,9 +372,12 @@ impl LogFile {
             .collect();
         likely.sort_by_key(|file| (!is_same(file), file.number_mark.is_some()));
         for file in likely {
-            if self.continue_in(file)? != Some(false) {
-                return Ok(());
+            match self.continue_in(file)? {
+                Some(true) if file.path != self.path => warn_of_skipped(&files, file, position),
+                Some(false) => continue,
+                Some(true) | None => {}
             }
+            return Ok(());
         }
         let is_later = |file: &Candidate| {
             let is_unread =
@@ -443,6 +446,23 @@ impl LogFile {
             is_later && file.metadata.len() > 0 && [None, mark].contains(&file.number_mark)
         };
         Ok(files.into_iter().enumerate().find(is_next).map(|it| it.1))
+    }
+}
+
+/// Warns of the `files` that have changed since `position` was stored, and yet precede the one that has it.
+fn warn_of_skipped(files: &[Candidate], found: &Candidate, position: Position) {
+    let is_skipped = |file: &&Candidate| {
+        let modified_ns = modified_ns(&file.metadata);
+        modified_ns > position.modified_ns
+            && file.metadata.len() > 0
+            && [None, found.number_mark].contains(&file.number_mark)
+    };
+    let earlier = files.iter().take_while(|it| it.path != found.path);
+    for file in earlier.filter(is_skipped) {
+        let (path, found) = (file.path.display(), found.path.display());
+        log::warn!(
+            "{path} has changed, but is not read: it is older than {found}, which has the last stored line"
+        );
     }
 }
 

@@ -210,3 +210,15 @@ def a_pipe_or_a_directory_is_refused_as_a_file(server):
         with Tool(server, "feed", "log", "--file", path) as tool:
             equal(tool.process.wait(patience(10)), 1, "exit code")
             contains(tool.messages, "not a regular file")
+
+
+@scenario(only_marline=True)
+def a_file_that_is_skipped_because_an_older_one_was_touched_is_named(server):
+    path = server.home / "app.log"
+    append(path, numbered(0, 10))
+    feed(server, path, numbered(0, 10))
+    oldest = path.rename(server.home / "app.log.2")
+    append(server.home / "app.log.1", numbered(10, 20))
+    append(path, numbered(20, 30))
+    oldest.touch()
+    contains(feed(server, path, numbered(0, 10) + numbered(20, 30)), "app.log.1 has changed, but is not read")
