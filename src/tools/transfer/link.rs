@@ -78,6 +78,8 @@ pub(in crate::tools) struct Link<'o> {
     data_id: Option<DataId>,
     /// The latest error, and when the first one occurred after the last success.
     failing: Option<(ConnectionError, Instant)>,
+    /// Whether the server is known to lack `PEXPIRETIME`, as Redis 6.2 does.
+    pub(super) has_relative_times: bool,
 }
 
 impl<'o> Link<'o> {
@@ -93,6 +95,7 @@ impl<'o> Link<'o> {
             name: None,
             data_id: None,
             failing: None,
+            has_relative_times: false,
         };
         link.connection = Some(link.connect()?);
         Ok(link)

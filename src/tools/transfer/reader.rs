@@ -4,6 +4,7 @@ use super::link::{Batch, Link};
 use super::pages;
 use crate::config::DATABASES;
 use crate::tools::failure::Failure;
+use crate::tools::unix_ms;
 use crate::wire::decode::Value as Reply;
 use crate::wire::rdb::value::Value;
 use crate::wire::rdb::write::{read_libraries, read_payload};
@@ -140,7 +141,10 @@ pub(in crate::tools) fn read(
                     .map(dumped)
                     .collect(),
             };
-            let times = for_each_key(link, "PEXPIRETIME", keys)?;
+            let times = match link.has_relative_times {
+                true => estimated_times(link, keys)?,
+                false => for_each_key(link, "PEXPIRETIME", keys)?,
+            };
             let pairs = values.into_iter().zip(&times);
             handle(
                 keys,
@@ -150,6 +154,21 @@ pub(in crate::tools) fn read(
         }
     }
     Ok(())
+}
+
+/// The replies that `PEXPIRETIME` would have, by the clock of this machine.
+fn estimated_times(link: &mut Link<'_>, keys: &[Name]) -> Result<Vec<Reply>, Failure> {
+    let (replies, now_ms) = (for_each_key(link, "PTTL", keys)?, unix_ms());
+    let time = |reply| match reply {
+        Reply::Int(left_ms @ 0..) => Reply::Int(now_ms.saturating_add(left_ms)),
+        reply => reply,
+    };
+    Ok(replies.into_iter().map(time).collect())
+}
+
+/// Whether a server lacks the command that has this reply.
+pub(in crate::tools) fn is_unknown(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with(b"ERR unknown command"))
 }
 
 /// The value in a reply to `DUMP`.
@@ -173,7 +192,7 @@ pub(in crate::tools) fn stored(value: Option<Value>, time: &Reply) -> Option<Sto
 /// The code of the function libraries, sorted. A server before Redis 7.0 has none.
 pub(in crate::tools) fn libraries(link: &mut Link<'_>) -> Result<Vec<Vec<u8>>, Failure> {
     let reply = link.call(0, &[b"FUNCTION", b"DUMP"])?;
-    if matches!(&reply, Reply::Error(text) if text.starts_with(b"ERR unknown command")) {
+    if is_unknown(&reply) {
         return Ok(Vec::new());
     }
     let Reply::Bulk(payload) = link.checked("FUNCTION DUMP", reply)? else {

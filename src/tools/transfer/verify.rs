@@ -29,6 +29,8 @@ pub(in crate::tools) struct Verifier<'v, 'o> {
     bar: ProgressBar,
     keys: u64,
     differences: ErrorReplies,
+    /// By how much the expiry of a key may differ.
+    tolerance_ms: u64,
 }
 
 impl<'v, 'o> Verifier<'v, 'o> {
@@ -38,6 +40,7 @@ impl<'v, 'o> Verifier<'v, 'o> {
             bar: bar.clone(),
             keys: 0,
             differences: ErrorReplies::default(),
+            tolerance_ms: 0,
         }
     }
 
@@ -55,6 +58,9 @@ impl<'v, 'o> Verifier<'v, 'o> {
             )),
             false => Ok(()),
         };
+        // Without a key, so that no node of a cluster redirects it.
+        source.has_relative_times = reader::is_unknown(&source.call(0, &[b"PEXPIRETIME"])?);
+        self.tolerance_ms = EXPIRY_MARGIN_MS.unsigned_abs() * u64::from(source.has_relative_times);
         let mut scan = Scan::default();
         while let Some(keys) = slots.next_keys(&mut scan, source)? {
             proceed()?;
@@ -109,7 +115,9 @@ impl<'v, 'o> Verifier<'v, 'o> {
         reader::read(self.target, keys, &mut |keys, found| {
             let now_ms = unix_ms() + EXPIRY_MARGIN_MS;
             for (((db, key), found), expected) in keys.iter().zip(&found).zip(expected.by_ref()) {
-                if let Some(text) = difference(expected.as_ref(), found.as_ref(), now_ms) {
+                if let Some(text) =
+                    difference(expected.as_ref(), found.as_ref(), now_ms, self.tolerance_ms)
+                {
                     let mut label = format!("database {db}, key ").into_bytes();
                     double_quoted(key, &mut label);
                     differences.add(bar, &label, text.as_bytes());
@@ -134,6 +142,7 @@ fn difference(
     source: Option<&Stored>,
     target: Option<&Stored>,
     now_ms: i64,
+    tolerance_ms: u64,
 ) -> Option<&'static str> {
     let [source, target] = [source, target].map(|stored| {
         let stored = stored.filter(|stored| stored.expires_ms.is_none_or(|at| at > now_ms))?;
@@ -148,6 +157,9 @@ fn difference(
         (None, Some(_)) => Some("only the target has it"),
         (Some((Content::Unreadable, _)), _) => Some("its type cannot be compared"),
         (Some((one, _)), Some((other, _))) if one != other => Some("the values differ"),
+        (Some((_, Some(one))), Some((_, Some(other)))) if one.abs_diff(other) <= tolerance_ms => {
+            None
+        }
         (Some((_, one)), Some((_, other))) => (one != other).then_some("the expiry differs"),
     }
 }
@@ -273,7 +285,7 @@ mod tests {
             ),
         ] {
             assert_eq!(
-                difference(source.as_ref(), target.as_ref(), 100),
+                difference(source.as_ref(), target.as_ref(), 100, 0),
                 expected,
                 "{source:?}"
             );

@@ -65,6 +65,19 @@ def keys_that_are_extended_while_the_import_lags_stay(server):
         extend_keys_while_the_import_lags(server, environment)
 
 
+@scenario(only_marline=True, alone=True)
+def keys_are_compared_with_a_server_without_exact_times(server):
+    with peer(installed("6.2")) as source, source.connect() as redis:
+        pipeline(redis, "SET plain v", "SET timed v EX 1000", "SET changed v EX 1000", "RPUSH list a b")
+        with Tool("import", "--follow", "--verify", server.address, url(source)) as running:
+            running.wait_for()
+            server.call("EXPIRE", "changed", 990)
+            running.process.send_signal(signal.SIGINT)
+            output = running.finish(1)
+        contains(output, '"changed": the expiry differs')
+        contains(output, "verified: 4, different: 1")
+
+
 @scenario(only_marline=True)
 def a_whole_script_with_an_expiry_fails_the_import(server):
     with (
