@@ -1,11 +1,13 @@
 # An image with a node, built from source, which runs without root:
-#   docker build -t marline .
+#   docker build -t marline --build-arg MARLINE_COMMIT="$(git rev-parse HEAD)" .
 # It has no SQL engine; scripts/packaging/Dockerfile makes an image of the Debian package, which may have one.
 FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY Cargo.toml Cargo.lock ./
 COPY tests/sim/devices tests/sim/devices
+COPY scripts/lib/build.rs scripts/lib/
 COPY src src
+ARG MARLINE_COMMIT
 RUN cargo build --locked --profile dist --bin marline && install -s target/dist/marline /marline
 
 FROM debian:12-slim

@@ -24,7 +24,7 @@
 //!  L1   reactor/  wire/  disk/  slot the event loop; the text protocol; files; key -> slot -> shard
 //!  L0   named  shared  config       enums with names; long values without copies; options, defaults and limits;
 //!       pulse  testing/  text        a callback from within long computations; failpoints for tests; users' text files
-//!       machine/                     the memory, CPU time and disk space of this process
+//!       machine/  release            the memory, CPU time and disk space of this process; its version and commit
 //! ```
 
 // L0
@@ -37,6 +37,8 @@ pub mod config;
 pub mod machine;
 #[doc(hidden)]
 pub mod pulse;
+#[doc(hidden)]
+pub mod release;
 #[doc(hidden)]
 pub mod shared;
 #[doc(hidden)]

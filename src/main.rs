@@ -20,6 +20,7 @@
 //! marline jobs …               shows and changes jobs
 //! marline manual [SHELL]       prints the manual page, or completions
 //! marline token [options]      creates a token with which clients authenticate
+//! marline help [COMMAND]       prints the usage; marline version: the version and the commit
 //! ```
 
 use std::ffi::OsString;
@@ -42,7 +43,8 @@ static ALLOCATOR: Cap<Allocator> = Cap::new(Allocator {}, usize::MAX);
 
 fn main() {
     allocator::register(&ALLOCATOR);
-    let raw: Vec<OsString> = std::env::args_os().skip(1).collect();
+    marline::release::set_commit(env!("SOURCE_COMMIT"));
+    let raw = arguments();
     if let Some((first, rest)) = raw.split_first()
         && first == "cli"
     {
@@ -93,6 +95,21 @@ fn main() {
             process::fail(EXIT_USAGE, error)
         }
     })
+}
+
+/// The arguments of the process. `help [COMMAND]` and `version` stand for their flags.
+fn arguments() -> Vec<OsString> {
+    let args: Vec<OsString> = std::env::args_os().skip(1).collect();
+    match args.first().and_then(|first| first.to_str()) {
+        Some("help") => args
+            .get(1)
+            .cloned()
+            .into_iter()
+            .chain(["--help".into()])
+            .collect(),
+        Some("version") => vec!["--version".into()],
+        _ => args,
+    }
 }
 
 fn warn_of_misspellings() {

@@ -2,6 +2,19 @@
 groups:
   - name: marline
     rules:
+      - alert: MarlineDanger
+        # Other rules report the remaining kinds.
+        expr: max by (job, kind) (marline_health{kind!~"unreachable|disk"}) == 2
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster has a failure of the kind {{ $labels.kind }}. marline doctor names the next step."
+      - alert: MarlineWarning
+        expr: max by (job, kind) (marline_health) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has a lasting problem of the kind {{ $labels.kind }}. marline doctor names the next step."
       - alert: MarlineNodeDown
         expr: up{job="marline"} == 0
         for: 1m

@@ -11,8 +11,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::config::address::Address;
-use crate::config::parse_list;
 use crate::config::proxies::TrustedProxies;
+use crate::config::{environment, generic, parse_list};
 use crate::machine::usage::Memory;
 use crate::reactor::Reactor;
 use crate::reactor::app::Cx;
@@ -163,14 +163,22 @@ fn add_tls(grammar: &mut Options) -> &mut Options {
 }
 
 fn configuration(matches: &Matches) -> Result<Config, String> {
-    let nodes = matches.opt_str("nodes").unwrap_or_default();
+    let mut taken = generic::of_balancer(&environment::variables());
+    taken.retain(|(_, option, _)| !matches.opt_present(option));
+    for (variable, option, value) in &taken {
+        log::info!("environment: {variable}: taken as --{option} {value}");
+    }
+    let option = |name: &str, default: &str| {
+        let default = taken
+            .iter()
+            .find(|it| it.1 == name)
+            .map_or(default, |it| &it.2);
+        matches.opt_str(name).unwrap_or_else(|| default.to_owned())
+    };
+    let nodes = option("nodes", "");
     let nodes = nodes.split(',').map(|node| node.trim().parse().ok());
     let nodes = nodes.collect::<Option<Vec<Address>>>();
     let nodes = nodes.ok_or("--nodes needs a list like node-1:8001,node-2:8001")?;
-    let option = |name: &str, default: &str| {
-        let text = matches.opt_str(name);
-        text.unwrap_or_else(|| default.to_owned())
-    };
     let port = |name: &str, default: &str| {
         let port = option(name, default).parse::<u16>();
         port.map_err(|_| format!("--{name} needs a port"))

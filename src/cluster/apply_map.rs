@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use crate::catalog::settings::REPLICAS;
 use crate::data::files::Files;
 use crate::data::identity::{self, Identity};
 use crate::data::map_file;
@@ -24,6 +25,8 @@ use super::{handshake, links, log_format, snapshot_send, time};
 
 /// Time between two attempts to write the identity or the map.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Time between two checks whether the log of a former standalone node has its replicas.
+const FOUNDING_INTERVAL: Duration = Duration::from_millis(10);
 /// Key of the first cluster map in the meta shard.
 pub const FIRST_MAP_KEY: &[u8] = b"first-map";
 /// The same key in a cluster that release 4606e55 has created.
@@ -142,11 +145,14 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
     let (replicas, epoch) = (map.replicas_on(own), map.epoch);
     let old = peers.map.replace(map.clone());
     cx.app.apply_catalog(map.catalog.clone(), &mut cx.net);
+    apply_replicas(cx.app, &map, old.is_none());
     renewal::on_map(cx);
     log_format::on_map(cx.app);
     time::on_map(cx);
     match old {
         Some(old) => handshake::on_map(cx, &old),
+        // A former standalone node has known its users all along.
+        None if cx.app.engine.is_founding() => {}
         None => {
             cx.app.end_open_logins(&mut cx.net);
             cx.app.drop_anonymous_settings();
@@ -158,6 +164,19 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
     reconcile_replicas(cx.app, epoch, &replicas);
 }
 
+/// Lets the node report the number of replicas that the map has. `is_first`: it is the first map of this process.
+fn apply_replicas(node: &mut Node, map: &Map, is_first: bool) {
+    let (own, replicas) = (node.config.own.number(REPLICAS), map.replicas);
+    if is_first && node.config.own.is_given(REPLICAS) && own != u64::from(replicas) {
+        log::warn!(
+            "replicas is {replicas} in this cluster instead of {own}; CONFIG SET replicas {own} changes it"
+        );
+    }
+    if node.config.options.replicas != replicas {
+        node.apply_settings();
+    }
+}
+
 /// Writes the map to the data directory, for the next start. Retries until that succeeds or a later map replaces it,
 /// because changes of the catalog wait for it.
 fn persist(cx: &mut Cx<'_, Node>, map: Map, is_retry: bool) {
@@ -165,6 +184,9 @@ fn persist(cx: &mut Cx<'_, Node>, map: Map, is_retry: bool) {
     let Some(files) = cx.app.engine.snapshots.files().cloned() else {
         return renewal::on_persisted(cx.app, epoch);
     };
+    if cx.app.engine.is_founding() {
+        return persist_later(cx, epoch, FOUNDING_INTERVAL, is_retry);
+    }
     // The disk thread runs its jobs in order: an older map never replaces a newer one.
     let write = move || map_file::write(files.disk.clone(), &mut (files.entropy)(), &map);
     cx.net.defer_to_disk(write, move |cx, written| {
@@ -174,12 +196,16 @@ fn persist(cx: &mut Cx<'_, Node>, map: Map, is_retry: bool) {
         if !is_retry {
             log::warn!("cannot write the cluster map to the data directory, trying again: {error}");
         }
-        cx.net.call_later(RETRY_INTERVAL, move |cx| {
-            let map = cx.app.peers.as_ref().and_then(|peers| peers.map.as_ref());
-            if let Some(map) = map.filter(|map| map.epoch == epoch).cloned() {
-                persist(cx, map, true);
-            }
-        });
+        persist_later(cx, epoch, RETRY_INTERVAL, true);
+    });
+}
+
+/// Writes the map of this epoch after a pause, unless a later one has replaced it.
+fn persist_later(cx: &mut Cx<'_, Node>, epoch: u64, pause: Duration, is_retry: bool) {
+    cx.net.call_later(pause, move |cx| {
+        if let Some((map, _)) = cx.app.place().filter(|(map, _)| map.epoch == epoch) {
+            persist(cx, map.clone(), is_retry);
+        }
     });
 }
 

@@ -36,13 +36,11 @@ use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{MAP_KEY, META, Map};
 use crate::topology::plan;
+use crate::topology::zones::ZONES_VERSION;
 
 use super::apply_map::{self, FIRST_MAP_KEY};
 use super::identity;
 use super::{links, membership};
-
-/// Ticks that a node of `--cluster` waits for the first map before it asks to join.
-const JOIN_DELAY_TICKS: u64 = 20;
 
 /// Connects to the other nodes.
 pub fn start(cx: &mut Cx<'_, Node>) {
@@ -142,6 +140,13 @@ pub fn begin_if_first(cx: &mut Cx<'_, Node>) {
     match plan::bootstrap(id, options.shards, options.replicas, members) {
         Ok(mut map) => {
             map.version = version;
+            let zones = peers.membership.zones.iter();
+            for (name, zone) in
+                zones.filter(|it| version >= ZONES_VERSION && names.contains(it.0.as_str()))
+            {
+                map.set_zone(name, zone);
+            }
+            plan::place_first(&mut map);
             log::info!("bootstrapped the cluster {id:016x}");
             failpoint::reach(Point::ClusterBootstrapped);
             create_replicas(cx, map);
@@ -186,27 +191,11 @@ fn first_map(node: &Node) -> Option<Map> {
     keys.find_map(|key| apply_map::read_map(node, key))?.ok()
 }
 
-/// A node without a cluster repeats its plan, and asks all nodes that it is connected to, until it gets a map. A node
-/// of `--cluster` waits a little first: it may be a member already.
-pub fn request_join(cx: &mut Cx<'_, Node>) {
-    if cx
-        .app
-        .peers
-        .as_ref()
-        .is_none_or(|peers| peers.map.is_some())
-    {
-        return;
+/// At every tick: a node without a cluster repeats its plan.
+pub fn repeat_plan(cx: &mut Cx<'_, Node>) {
+    if cx.app.place().is_none() {
+        send_plan(cx);
     }
-    send_plan(cx);
-    let Some(peers) = &cx.app.peers else { return };
-    if cx.app.config.options.join.is_none() && peers.ticks < JOIN_DELAY_TICKS {
-        return;
-    }
-    failpoint::reach(Point::JoinRequested);
-    let line = format!("REPL JOIN {} {}", peers.own.name, peers.own.address);
-    // Also nodes that belonged to no cluster at the handshake: they may by now.
-    let ready = peers.links.iter().filter(|(_, link)| link.is_ready());
-    ready.for_each(|(_, link)| link.send_line(&mut cx.net, &line));
 }
 
 /// Processes the first map from another node, and the hash seed of the cluster.
@@ -291,7 +280,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
 }
 
 /// The changes that the meta shard starts with.
-fn first_entry(map: &Map) -> Vec<u8> {
+pub(super) fn first_entry(map: &Map) -> Vec<u8> {
     let (text, mut changes) = (map.encode(), Vec::new());
     for key in [MAP_KEY, FIRST_MAP_KEY] {
         encode_op(&put_text(key, text.as_bytes()), &mut changes);

@@ -237,7 +237,7 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
     let (clients, gatherings) = (&node.clients, &peers.gatherings);
     let broadcast = &mut peers.broadcast;
     // Without the commit of the fence, a write that was given up may still be uncommitted: reads must see it.
-    let kept_flags = !flag_if(frames::NO_WRITE_PENDING, peers.requests.has_unstored(shard));
+    let kept_flags = !flag_if(NO_WRITE_PENDING, peers.requests.has_unstored(shard));
     let put = |id, [is_fresh, is_repeated]: [bool; 2], request: &ForwardedRequest| {
         failpoint::reach(Point::CommandForwarded);
         if has_caches

@@ -20,20 +20,22 @@ use crate::config::address::Address;
 use crate::node::Node;
 use crate::node::clients::client::ClientAddress;
 use crate::node::context::{Context, Flow};
-use crate::node::peers::OLDEST_VERSION;
 use crate::node::peers::handshake::{
-    Candidate, REMOTE_WITHOUT_SECRET, REMOVED, REMOVED_WORD, SECRET_REQUIRED, WRONG_SECRET,
-    cluster_text, is_removed, is_same_machine, parse_version_and_run, version_and_run_text,
+    Candidate, JOIN_WORD, REMOTE_WITHOUT_SECRET, REMOVED, REMOVED_WORD, SECRET_REQUIRED,
+    WRONG_SECRET, cluster_text, is_removed, is_same_machine, parse_version_and_run,
+    version_and_run_text,
 };
 use crate::node::peers::identity::PeerIdentity;
 use crate::node::peers::identity::Proven;
 use crate::node::peers::secrets::{ClusterSecrets, Role, Transcript};
+use crate::node::peers::{OLDEST_VERSION, Peers};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{self, Map};
 use crate::wire::request::Args;
 
+use super::identity;
 use super::links::{self, INBOUND_TIMEOUT, RESPONSE_LIMITS};
 
 /// How long the connections of a removed member stay open.
@@ -64,16 +66,15 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             return refuse(ctx, address, &reason);
         }
     };
-    let Some(peers) = &mut ctx.node.peers else {
-        return Flow::Close;
-    };
-    let own_address = match peers.own.learns_address {
-        true => &candidate.target,
-        false => &peers.own.address,
-    };
+    let peers = ctx.node.peers.as_deref();
+    let knowing = peers.filter(|peers| !peers.learns_address_from(&candidate.name));
+    let own_address = knowing.map_or(&candidate.target, |peers| &peers.own.address);
     let lifecycle = &ctx.node.lifecycle;
     let (version, run) = version_and_run_text(lifecycle.peer_version, &lifecycle.run_id);
-    let (cluster, name) = (cluster_text(peers.cluster_id()), &peers.own.name);
+    let (cluster, name) = (
+        cluster_text(peers.and_then(Peers::cluster_id)),
+        &lifecycle.name,
+    );
     let answer = format!("{version} {cluster} {name} {run} {own_address}");
     let admission = &mut ctx.node.access.admission;
     let Some(secrets) = &admission.secrets else {
@@ -96,17 +97,17 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
     }
     let ip = check_connection(ctx)?;
     let node = &*ctx.node;
-    let Some(peers) = &node.peers else {
-        return Err(
-            "the node there belongs to no cluster; it needs --cluster or --join".to_owned(),
-        );
-    };
-    if peers.own.is_removed {
+    let map = node.place().map(|(map, _)| map);
+    if node.peers.is_none() {
+        check_standalone(node, word(8) == JOIN_WORD)?;
+        identity::certificate_error(node).map_or(Ok(()), Err)?;
+    }
+    if identity::is_removed(node) {
         return Err(
             "this node was removed from the cluster: use the address of a member".to_owned(),
         );
     }
-    let needed = peers.map.as_ref().map_or(0, |map| map.version);
+    let needed = map.map_or(0, |map| map.version);
     let run = check_version(&word(2), &word(5), needed)?;
     let has_secret = args.get(9).is_some();
     match &node.access.admission.secrets {
@@ -116,8 +117,10 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         _ => {}
     }
     let (cluster, name) = (word(3), word(4));
-    if let (Some(id), Ok(other)) = (peers.cluster_id(), u64::from_str_radix(&cluster, 16))
-        && id != other
+    if let (Some(id), Ok(other)) = (
+        map.map(|map| map.cluster),
+        u64::from_str_radix(&cluster, 16),
+    ) && id != other
     {
         return Err(format!(
             "a node of another cluster ({id:016x}) answers there; start the member at a free address, or remove it \
@@ -131,7 +134,6 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         return Err("a node's address has the form host:port".to_owned());
     };
     let epoch = word(8).parse().ok();
-    let map = peers.map.as_ref();
     let is_removed = map.is_some_and(|map| is_removed(map, &cluster, &name, epoch));
     if is_removed && !has_secret {
         return Err(REMOVED.to_owned());
@@ -141,6 +143,7 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
     Ok(Candidate {
         name: name.into_owned(),
         run,
+        is_host_unknown: address.is_unspecified(),
         address: match address.is_unspecified() {
             true => address.with_ip(ip),
             false => address,
@@ -148,6 +151,31 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         target,
         transcript,
         is_removed,
+    })
+}
+
+/// Checks that this node, which is standalone, may [become a cluster](super::founding).
+fn check_standalone(node: &Node, is_joining: bool) -> Result<(), &'static str> {
+    let options = &node.config.options;
+    let has_users = options.has_users() || !node.catalog.latest().users.is_empty();
+    let is_open = !has_users && is_same_machine(node.lifecycle.listening.ip());
+    Err(match () {
+        () if !is_joining || node.is_loading() => {
+            "the node there belongs to no cluster; it needs --cluster or --join"
+        }
+        () if !is_open && node.access.admission.secrets.is_none() => NO_SECRET,
+        () if options.shards > 1 => {
+            "a standalone node with several shards cannot be joined: import a backup into a new cluster"
+        }
+        () if options
+            .tls
+            .as_ref()
+            .is_some_and(|tls| tls.authorities.is_none()) =>
+        {
+            "this node cannot verify the certificates of others: start it with --tls-ca"
+        }
+        () if node.engine.log.is_full() => "the disk of this node is full: free space first",
+        () => return Ok(()),
     })
 }
 
@@ -263,9 +291,13 @@ fn accept(ctx: &mut Context<'_, '_, '_>, candidate: Candidate, proven: Option<Pr
         run,
         address,
         target,
+        is_host_unknown,
         ..
     } = candidate;
     let Some(peers) = &mut ctx.node.peers else {
+        // The other node connects again, and then finds a cluster.
+        log::info!("the node at {address} wants to join: this node becomes a cluster");
+        ctx.node.waiting.founding = Some(target);
         return Flow::Close;
     };
     failpoint::reach(Point::LinkAccepted);
@@ -277,7 +309,10 @@ fn accept(ctx: &mut Context<'_, '_, '_>, candidate: Candidate, proven: Option<Pr
     }
     ctx.net.set_timeout(Some(INBOUND_TIMEOUT));
     ctx.net.set_output_limits(RESPONSE_LIMITS);
-    ctx.client().peer = Some(Box::new(PeerIdentity::new(name, address, proven)));
+    ctx.client().peer = Some(Box::new(PeerIdentity {
+        is_host_unknown,
+        ..PeerIdentity::new(name, address, proven)
+    }));
     ctx.node.clients.set_internal(ctx.conn);
     Flow::Continue
 }
@@ -291,7 +326,7 @@ fn learn_addresses(ctx: &mut Context<'_, '_, '_>, name: &str, address: Address, 
         ctx.net.call_later(Duration::ZERO, links::reconcile);
     }
     let is_local = target.ip().is_some_and(|ip| ip.is_loopback());
-    if peers.own.learns_address && (!is_local || peers.own.address.is_unspecified()) {
+    if peers.learns_address_from(name) && (!is_local || peers.own.address.is_unspecified()) {
         peers.own.address = target;
     }
 }

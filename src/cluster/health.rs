@@ -143,6 +143,9 @@ pub fn waiting_reason(node: &Node) -> String {
     let Some(peers) = &node.peers else {
         return String::new();
     };
+    if let Some(reason) = super::identity::certificate_error(node) {
+        return reason;
+    }
     let identity = |address: &Address| peers.links.at(address)?.identity();
     if let Some(address) = &options.join {
         return match identity(address) {

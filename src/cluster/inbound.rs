@@ -19,7 +19,7 @@ use crate::wire::request::Args;
 
 use super::identity;
 use super::links::{self, FRAME_BYTES_MAX};
-use super::{apply_map, bootstrap, condition, hash_seed, membership, time};
+use super::{apply_map, bootstrap, condition, hash_seed, time};
 
 /// REPL OPEN: the node sends its messages and requests on this connection from now on. Those on former ones must not
 /// run after newer ones. What this node has sent to it may not arrive any more either.
@@ -140,7 +140,7 @@ pub fn plan(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     Flow::Continue
 }
 
-/// REPL CLOCK: the wall clock of the sender, and its load.
+/// REPL CLOCK: the wall clock of the sender, its state and its zone.
 pub fn clock(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let Some(wall_ms) = number::parse_u64(args.at(2)) else {
         log::warn!("closing a node's link: malformed clock");
@@ -149,19 +149,8 @@ pub fn clock(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let peer = ctx.client().peer.as_ref();
     let name = peer.map_or_else(String::new, |peer| peer.name.clone());
     time::on_clock(ctx.node, ctx.net, &name, wall_ms);
-    ctx.node.on_state(&name, args.get(3).unwrap_or_default());
-    Flow::Continue
-}
-
-/// REPL JOIN name address, from a node that belongs to no cluster: the leader of the meta shard decides.
-pub fn join(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    let peers = ctx.node.peers.as_ref();
-    let is_member = peers.is_some_and(|peers| peers.map.is_some());
-    if is_member && let Some(peer) = &ctx.client().peer {
-        let address = peer.address.to_string();
-        let request = [&b"REPL"[..], b"JOIN", args.at(2), address.as_bytes()];
-        membership::request(ctx.node, ctx.net.now(), &request);
-    }
+    let [state, zone] = [3, 4].map(|at| args.get(at).unwrap_or_default());
+    ctx.node.on_state(&name, state, zone);
     Flow::Continue
 }
 

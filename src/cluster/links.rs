@@ -161,6 +161,8 @@ fn wanted_addresses(peers: &Peers, options: &Options, local: &Address) -> Vec<Ad
         return peers.own_recorded_address().cloned().into_iter().collect();
     }
     let mut wanted: Vec<Address> = peers.membership.meeting.iter().cloned().collect();
+    let applicants = peers.membership.applicants.values();
+    wanted.extend(applicants.flat_map(|it| &it.addresses[..it.tried]).cloned());
     let nodes = peers.map.iter().flat_map(|map| &map.nodes);
     let mut is_complete = peers.map.is_some();
     for (&node, member) in nodes.filter(|(node, _)| peers.links.to(**node).is_none()) {
@@ -387,6 +389,7 @@ impl LinkProtocol {
 
     /// Processes a reply of the handshake, or to another proof after it.
     fn on_handshake(&mut self, cx: &mut Cx<'_, Node>, text: &[u8]) {
+        let clock = time::message(cx.app, cx.net.wall_ms());
         let (secrets, peers) = (
             cx.app.access.admission.secrets.as_ref(),
             cx.app.peers.as_mut(),
@@ -415,9 +418,7 @@ impl LinkProtocol {
                     cx.net.set_keepalive(cx.net.id(), b"REPL BUSY\r\n");
                 }
                 // Before any vote: see `clocks`.
-                let wall_ms = cx.net.wall_ms();
-                let load = cx.app.metrics.history.latest();
-                link.send_line(&mut cx.net, &time::message(wall_ms, load));
+                link.send_line(&mut cx.net, &clock);
                 cx.net.set_timeout(None);
             }
             Err(REMOVED) => self.on_removed(cx),

@@ -10,13 +10,6 @@
 //! - The leader of the meta shard computes the next map from the applied one when no other change is pending: each map
 //!   follows from the one before.
 //! - One shard changes at a time, by one replica; see [`plan`](crate::topology::plan).
-//! - A replica gets a vote when it has nearly all of the log. The two changes of a step are one joint configuration
-//!   that is entered and left explicitly: meanwhile a majority of the old *and* of the new members must agree.
-//! - A change is complete when the remaining members know of it whatever else is lost: they have committed an entry
-//!   after it. Only then is the old replica removed, which they no longer need.
-//! - A leader that is removed transfers the leadership first.
-//! - A new replica that is unreachable for a minute, or whose node is to leave, is given up (`REPL CANCEL`) as long as
-//!   it has no vote. What a leader has done for it is reverted: a shard always moves towards the map.
 //!
 //! The leader of the meta shard sends every map to all nodes (`REPL MAP`): a node without a replica of the meta shard
 //! gets it from nowhere else, a node that shall hold one must know it, and a node that was away accepts only members of
@@ -51,19 +44,12 @@ use crate::node::peers::{Peers, REPAIR_VERSION, frames};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::shard::Shard;
-use crate::shard::members::Change;
-use crate::shard::replication::Follower;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{MAP_KEY, META, Map, Member, NodeId, Placement, ReplicaId, shard_name};
 use crate::topology::plan;
 use crate::wire::request::Args;
 
-use super::{forward, leader_transfer, links};
-
-/// Log entries that a learner may lack when it gets its vote.
-const LAG_MAX: u64 = 100;
-/// Checks for which a new replica may be unreachable before it is given up: a minute.
-const UNREACHABLE_MAX: u32 = 600;
+use super::{absences, forward, leader_transfer, links, reconfiguration};
 
 /// A request to the leader of the meta shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,12 +107,19 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
         return;
     };
     if can_propose(cx.app) {
-        propose_next_map(cx.app, &map);
+        propose_next_map(cx.app, cx.net.now(), &map);
         send_map(cx, &map);
     }
     for shard in cx.app.engine.keyspace.numbers() {
-        if cx.app.engine.keyspace.is_leader(shard) {
-            change_shard(cx, shard, &map);
+        if cx.app.engine.keyspace.is_leader(shard)
+            && let Some(result) = reconfiguration::advance(cx.app, shard, &map)
+        {
+            let (shard, epoch) = (shard.to_string(), map.epoch.to_string());
+            request(
+                cx.app,
+                cx.net.now(),
+                &["REPL", result, &shard, &epoch].map(str::as_bytes),
+            );
         }
     }
     leader_transfer::tick(cx.app, &map);
@@ -139,23 +132,41 @@ fn can_propose(node: &Node) -> bool {
 }
 
 /// Proposes the map that follows from the present one without a request, if there is one.
-fn propose_next_map(node: &mut Node, map: &Map) {
+fn propose_next_map(node: &mut Node, now: Nanos, map: &Map) {
     let own_version = node.lifecycle.peer_version;
-    let Some(peers) = &mut node.peers else { return };
+    let Some(peers) = &node.peers else { return };
     let moved = moved_members(peers, map);
     let version = common_version(peers, map.nodes.keys(), own_version);
-    let settled_epoch = &mut peers.membership.settled_epoch;
-    let next = match *settled_epoch == Some(map.epoch) {
+    let next = match plan::with_zones(map, &peers.membership.zones) {
         _ if !moved.is_empty() => plan::locate(map, moved),
         _ if version > map.version => plan::upgrade(map, version),
-        true => None,
-        false => plan::next(map),
+        with_zones => with_zones.or_else(|| next_step(node, now, map)),
     };
-    match next {
-        Some(next) => propose(node, map, &next),
-        // A pending change ends with a map of another epoch.
-        None => *settled_epoch = Some(map.epoch),
+    if let Some(next) = next {
+        propose(node, map, &next);
     }
+}
+
+/// The next step towards the target placement. If there is none, it is not looked for again until something changes.
+fn next_step(node: &mut Node, now: Nanos, map: &Map) -> Option<Map> {
+    let mut state = (map.epoch, absences::of(node, now, map));
+    if node.peers.as_ref()?.membership.settled.as_ref() == Some(&state) {
+        return None;
+    }
+    state.1.too_small = absences::too_small(node, map, &state.1);
+    let (next, settled) = (
+        plan::next(map, &state.1),
+        &mut node.peers.as_mut()?.membership.settled,
+    );
+    if next.is_none() && settled.as_ref() != Some(&state) {
+        for node in &state.1.too_small {
+            log::warn!(
+                "node {node} gets no further replicas: its share of the keys exceeds its memory or maxmemory"
+            );
+        }
+        *settled = Some(state);
+    }
+    next
 }
 
 /// The version that all of these members speak; 0 if one cannot be reached.
@@ -181,7 +192,21 @@ fn moved_members(peers: &Peers, map: &Map) -> Vec<(NodeId, Address)> {
         let has_moved = *address != member.address || member.is_lost;
         has_moved.then(|| (node, address.clone()))
     });
-    found.collect()
+    // A new node may have joined under its IP address before the name of the member that it replaces has led to it.
+    let renamed = map
+        .nodes
+        .iter()
+        .filter_map(|(&former, member): (&NodeId, &Member)| {
+            let identity = peers.links.at(&member.address)?.identity()?;
+            let node = map
+                .node_by_name(&identity.name)
+                .filter(|&node| node > former)?;
+            let is_gone =
+                !member.is_lost && former != peers.own.node && !peers.is_reachable(former);
+            let is_new = identity.address == member.address && map.replicas_on(node).is_empty();
+            (is_gone && is_new).then(|| (node, member.address.clone()))
+        });
+    found.chain(renamed).collect()
 }
 
 /// Proposes `next` as the map after `map`. No node reads it before it is committed.
@@ -204,6 +229,9 @@ fn propose(node: &mut Node, map: &Map, next: &Map) {
 fn difference(map: &Map, next: &Map) -> String {
     if next.version != map.version {
         return format!("all nodes speak version {}", next.version);
+    }
+    if next.replicas != map.replicas {
+        return format!("{} replicas of each shard", next.replicas);
     }
     let is_changed =
         |(shard, placement): &(u16, &Placement)| map.placement(*shard) != Some(placement);
@@ -254,7 +282,10 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
                 None => Ok(map.clone()),
             }
         }
-        MembershipRequest::Leave(node) => plan::leave(&map, *node),
+        MembershipRequest::Leave(node) => {
+            plan::check_leave(&map, *node, &absences::of(ctx.node, ctx.net.now(), &map))
+                .and_then(|()| plan::leave(&map, *node))
+        }
         MembershipRequest::Complete(shard, epoch) if *epoch == map.epoch => {
             Ok(plan::complete(&map, *shard).unwrap_or_else(|| map.clone()))
         }
@@ -382,135 +413,6 @@ pub fn leave(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, name: &s
     let message = Message::Command(request.args()).encode(ctx.node.common_version());
     forward::request(ctx, spec.id, message, META, spec.is(flag::WRITE));
     Flow::Pending
-}
-
-/// Takes the next step for a shard that this node leads. Also when the map requests no change: a cancelled one may have
-/// left a learner.
-fn change_shard(cx: &mut Cx<'_, Node>, shard: u16, map: &Map) {
-    let Some(placement) = map.placement(shard) else {
-        return;
-    };
-    let target = placement.next.as_ref().unwrap_or(&placement.replicas);
-    let is_active = |id: &ReplicaId| map.nodes.get(&id.node()).is_some_and(Member::is_active);
-    let new = target.iter().filter(|id| !placement.replicas.contains(id));
-    let is_wanted = new.clone().all(is_active);
-    let new: Vec<u64> = new.map(|replica| replica.0).collect();
-    let target: Vec<u64> = target.iter().map(|replica| replica.0).collect();
-    let replica = cx.app.engine.keyspace.shard(shard);
-    let planned = |id: &u64| u64::from(ReplicaId(*id).generation());
-    if replica.members().all().iter().map(planned).max() > Some(map.epoch) {
-        // The group has members of a later map.
-        return;
-    }
-    let is_unreachable = placement.next.is_some() && lacks_replica(replica, &new, &target);
-    let next = match next_step(replica, &target) {
-        Step::Change(Change::EnterJoint { .. }) if !renewal::allows_move(cx.app, placement) => {
-            Step::Wait
-        }
-        step => step,
-    };
-    let Some(peers) = &mut cx.app.peers else {
-        return;
-    };
-    let checks = &mut peers.membership.unreachable_checks;
-    let checks = checks.entry(shard).or_default();
-    *checks = if is_unreachable { *checks + 1 } else { 0 };
-    let is_hopeless = is_unreachable && (!is_wanted || *checks > UNREACHABLE_MAX);
-    let keyspace = &mut cx.app.engine.keyspace;
-    match next {
-        _ if is_hopeless => report(cx, b"CANCEL", shard, map.epoch),
-        Step::Wait => {}
-        Step::Complete if placement.next.is_none() => {}
-        Step::Complete if !keyspace.confirm_members(shard) => {}
-        Step::Complete => report(cx, b"COMPLETE", shard, map.epoch),
-        Step::Change(change) => {
-            log::info!("shard {}: changing members: {change:?}", shard_name(shard));
-            failpoint::reach(Point::MembersProposed);
-            keyspace.change_members(shard, &change);
-        }
-        Step::Transfer(to) => leader_transfer::begin(cx.app, shard, to),
-    }
-}
-
-/// Whether the change can be cancelled, because the new replica has no vote, and a replica that lacks its vote is
-/// unreachable.
-fn lacks_replica(shard: &Shard, new: &[u64], target: &[u64]) -> bool {
-    let (members, followers) = (shard.members(), shard.followers());
-    let is_voter = |id: &u64| members.voters.contains(id);
-    let is_active = |id: &u64| followers.iter().any(|it| it.replica == *id && it.is_active);
-    let mut learners = target.iter().filter(|id| !is_voter(id));
-    !members.is_joint() && !new.iter().any(is_voter) && learners.any(|id| !is_active(id))
-}
-
-/// Reports the result of a shard's change to the leader of the meta shard.
-fn report(cx: &mut Cx<'_, Node>, verb: &[u8], shard: u16, epoch: u64) {
-    let (shard, epoch) = (shard.to_string(), epoch.to_string());
-    let args = [b"REPL", verb, shard.as_bytes(), epoch.as_bytes()];
-    request(cx.app, cx.net.now(), &args);
-}
-
-/// What the leader of a shard does next to reach the members that the map requests.
-#[derive(Debug, PartialEq, Eq)]
-enum Step {
-    Wait,
-    Change(Change),
-    /// Transfer the leadership to this replica.
-    Transfer(u64),
-    Complete,
-}
-
-fn next_step(shard: &Shard, target: &[u64]) -> Step {
-    let (members, followers) = (shard.members(), shard.followers());
-    let has_caught_up = |id: &u64| {
-        let follower = followers.iter().find(|follower| follower.replica == *id);
-        let has_log = |it: &Follower| it.matched + LAG_MAX >= shard.last_index();
-        follower.is_some_and(|it| it.is_active && it.has_base && has_log(it))
-    };
-    let transfer = |to: &[u64]| {
-        let mut voters = to.iter().filter(|id| members.voters.contains(id));
-        let transferee = voters.find(|id| has_caught_up(id));
-        transferee.map_or(Step::Wait, |&id| Step::Transfer(id))
-    };
-    if members.is_joint() {
-        return match members.voters.contains(&shard.replica()) {
-            true => Step::Change(Change::LeaveJoint),
-            false => transfer(&members.voters),
-        };
-    }
-    let without = |all: &[u64], some: &[u64]| -> Vec<u64> {
-        let rest = all.iter().filter(|id| !some.contains(id));
-        rest.copied().collect()
-    };
-    let (missing, surplus) = (
-        without(target, &members.voters),
-        without(&members.voters, target),
-    );
-    if let Some(&unwanted) = without(&members.learners, target).first() {
-        return Step::Change(Change::Remove(unwanted));
-    }
-    if missing.is_empty() && surplus.is_empty() {
-        return Step::Complete;
-    }
-    if let Some(&new) = without(&missing, &members.learners).first() {
-        return Step::Change(Change::AddLearner(new));
-    }
-    if !missing.iter().all(has_caught_up) {
-        return Step::Wait;
-    }
-    if !surplus.contains(&shard.replica()) {
-        return Step::Change(Change::EnterJoint {
-            add: missing,
-            remove: surplus,
-        });
-    }
-    match target.iter().any(|id| members.voters.contains(id)) {
-        true => transfer(target),
-        // No voter remains: a new one can lead when it has its vote.
-        false => Step::Change(Change::EnterJoint {
-            add: missing,
-            remove: Vec::new(),
-        }),
-    }
 }
 
 /// Sends the map to all nodes that do not have it yet.

@@ -20,7 +20,9 @@
 //!   another node; [`scatter_gather`]: on several; [`lost`]: after its batch is lost; [`transaction`]: EXEC and WATCH;
 //!   [`broadcast`]: PUBLISH; [`wait`]: WAIT.
 //! - [`serve`], [`received`]: units that other nodes forwarded. [`sessions`], [`fence`]: they run once, and not late.
-//! - [`bootstrap`]: from a list of addresses to a cluster; [`apply_map`], [`membership`]: nodes join and leave;
+//! - [`bootstrap`]: from a list of addresses to a cluster; [`founding`]: from a standalone node to a cluster.
+//! - [`joining`]: the address of a new node; [`apply_map`], [`membership`]: nodes join and leave; `absences`: when
+//!   others take over from a member; `reconfiguration`: a shard changes its replicas;
 //!   [`leader_transfer`]: leaders move to where the map wants them;
 //!   [`catalog`]: changes of users, functions, tables and settings.
 //! - [`failover`]: an operator chooses the leaders; [`sentinel`]: the master for clients of Redis Sentinel.
@@ -33,6 +35,7 @@
 //!   majority stores.
 //! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
 
+mod absences;
 pub mod apply_map;
 pub mod blocking;
 pub mod bootstrap;
@@ -44,12 +47,14 @@ pub mod election;
 pub mod failover;
 pub mod fence;
 pub mod forward;
+pub mod founding;
 pub mod handshake;
 pub mod hash_seed;
 pub mod health;
 mod identity;
 pub mod inbound;
 pub mod isolation;
+pub mod joining;
 pub mod leader_transfer;
 pub mod links;
 pub mod log_format;
@@ -58,6 +63,7 @@ pub mod membership;
 pub mod outbound;
 mod overdue;
 pub mod received;
+mod reconfiguration;
 pub mod redirect;
 pub mod repair;
 pub mod responses;
@@ -104,9 +110,11 @@ pub fn start(cx: &mut Cx<'_, Node>, stored: Option<Map>) {
         return;
     }
     let mut own = own_identity(cx.app);
-    own.may_be_copy = map
-        .as_ref()
-        .is_some_and(|map| map.node_by_name(&own.name).is_some());
+    own.may_be_copy = !cx.app.engine.is_founding()
+        && map
+            .as_ref()
+            .is_some_and(|map| map.node_by_name(&own.name).is_some());
+    own.is_joining = map.is_none() && cx.app.config.options.join.is_some();
     let mut peers = Box::new(Peers::new(own));
     peers.session = OwnSession::new(cx.net.random());
     cx.app.peers = Some(peers);
@@ -117,6 +125,15 @@ pub fn start(cx: &mut Cx<'_, Node>, stored: Option<Map>) {
         Some(map) => apply_map::apply(cx, map),
         None => bootstrap::start(cx),
     }
+}
+
+/// At the end of a turn: makes a cluster of a standalone node that another one wants to join. Returns whether it did.
+pub fn found(cx: &mut Cx<'_, Node>) -> bool {
+    let Some(map) = founding::create_replicas(cx) else {
+        return false;
+    };
+    start(cx, Some(map));
+    true
 }
 
 /// Ten times a second, if the node belongs to a cluster.
@@ -160,7 +177,8 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     }
     if ticks.is_multiple_of(MEMBERSHIP_TICKS) {
         membership::tick(cx);
-        bootstrap::request_join(cx);
+        bootstrap::repeat_plan(cx);
+        joining::tick(cx);
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use crate::command::glob::Glob;
-use crate::command::id::CommandId;
 use crate::command::parse::{self, NOT_INTEGER};
 use crate::config::PATTERN_BYTES_MAX;
 use crate::exec::blocking;
@@ -11,7 +10,6 @@ use crate::node::clients::answer;
 use crate::node::clients::blocked::Ending;
 use crate::node::clients::client::Client;
 use crate::node::clients::filter::Filter;
-use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::Context;
 use crate::node::peers::survey::{Question, Survey};
 use crate::node::pubsub::PATTERN_TOO_LONG;
@@ -135,19 +133,6 @@ fn end_wait(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) -> bo
             error.map_or(Ending::Timeout, Ending::Error),
         );
     }
-    let client = ctx.node.clients.get_mut(conn);
-    let is_standalone_wait = |client: &&mut Client| {
-        client.is_waiting && client.connection.last_command == Some(CommandId::Wait)
-    };
-    let Some(client) = client.filter(is_standalone_wait) else {
-        return wait::unblock(ctx, conn, with_error);
-    };
-    // A second CLIENT UNBLOCK must not end the next command.
-    client.is_waiting = false;
-    let message = match with_error {
-        true => Message::Done(TaskResult::Error(wait::UNBLOCKED.to_owned())),
-        false => Message::TimeReached,
-    };
-    ctx.net.post(conn, message);
-    true
+    wait::end_standalone(ctx.node, ctx.net, conn, with_error)
+        || wait::unblock(ctx, conn, with_error)
 }

@@ -2,10 +2,10 @@
 
 use crate::node::Node;
 use crate::node::peers::Peers;
-use crate::node::stats::history::Sample;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
+use crate::wire::quote;
 
 /// Ticks between two messages with this node's clock.
 const CLOCK_TICKS: u64 = 10;
@@ -28,9 +28,15 @@ pub fn on_map(cx: &mut Cx<'_, Node>) {
     begin(cx);
 }
 
-/// The message with this node's clock and load.
-pub fn message(wall_ms: u64, load: Sample) -> String {
-    format!("REPL CLOCK {wall_ms} {load}")
+/// The message with this node's clock, state and zone.
+pub fn message(node: &Node, wall_ms: u64) -> String {
+    let mut zone = Vec::new();
+    quote::double_quoted(node.zone().as_bytes(), &mut zone);
+    format!(
+        "REPL CLOCK {wall_ms} {} {}",
+        node.state(),
+        String::from_utf8_lossy(&zone)
+    )
 }
 
 /// Another node has sent its clock.
@@ -57,13 +63,17 @@ fn agree(peers: &mut Peers, now: Nanos, wall_ms: u64) {
 /// At every tick: reads this node's clock, and sends it to the others.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let (now, wall_ms) = (cx.net.now(), cx.net.wall_ms());
-    let load = cx.app.metrics.history.latest();
+    let is_due = cx
+        .app
+        .peers
+        .as_ref()
+        .is_some_and(|it| it.ticks.is_multiple_of(CLOCK_TICKS));
+    let message = is_due.then(|| message(cx.app, wall_ms));
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
     agree(peers, now, wall_ms);
-    if peers.ticks.is_multiple_of(CLOCK_TICKS) {
-        let message = message(wall_ms, load);
+    if let Some(message) = message {
         let links = peers.links.iter().map(|(_, link)| link);
         let ready = links.filter(|link| link.is_ready());
         ready.for_each(|link| link.send_line(&mut cx.net, &message));

@@ -66,6 +66,38 @@ pub fn check_queued(
     let Some(transaction) = &mut ctx.client().transaction else {
         return Ok(());
     };
+    add_reach(transaction, spec, reach, watched).map_err(str::to_owned)
+}
+
+/// A standalone node has become a cluster: notes where the open transactions run, and fails those that cannot.
+pub(super) fn route_open(node: &mut Node) {
+    let (owners, conns): (_, Vec<ConnId>) = (
+        node.owners(),
+        node.clients.iter().map(|it| it.conn).collect(),
+    );
+    for conn in conns {
+        let Some(client) = node.clients.get_mut(conn) else {
+            continue;
+        };
+        // WAIT must cover its earlier writes.
+        client.last_write = Some(0);
+        let Some(transaction) = &mut client.transaction else {
+            continue;
+        };
+        for Part { spec, args, .. } in Part::of_client(&transaction.queued.clone()) {
+            let reach = owners.of_command(spec, args);
+            transaction.is_broken |= add_reach(transaction, spec, reach, Reach::None).is_err();
+        }
+    }
+}
+
+/// Notes where a transaction runs with one more command.
+fn add_reach(
+    transaction: &mut Transaction,
+    spec: &CommandSpec,
+    reach: Reach,
+    watched: Reach,
+) -> Result<(), &'static str> {
     let together = transaction.reach.and(watched).and(reach);
     let is_local = transaction.is_local || reach == Reach::None && spec.runs_on != RunsOn::AnyNode;
     let error = match (reach, together) {
@@ -78,7 +110,7 @@ pub fn check_queued(
             return Ok(());
         }
     };
-    Err(error.to_owned())
+    Err(error)
 }
 
 /// The shard of the keys that the client watches.

@@ -19,12 +19,14 @@ use crate::config::Sync;
 use crate::exec::hold;
 use crate::node::Node;
 use crate::node::clients::answer;
+use crate::node::clients::message::{self, TaskResult};
 use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::Response;
 use crate::node::peers::messages::Message;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::shard::replication::Follower;
 use crate::wire::number::parse_i64;
@@ -199,6 +201,29 @@ pub fn unblock(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) ->
     }
     let send = move |cx: &mut Cx<'_, Node>| forward::deliver(cx, &wait, &out);
     ctx.net.call_later(Duration::ZERO, send);
+    true
+}
+
+/// As [`unblock`], for a WAIT that a standalone node has received.
+pub fn end_standalone(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    conn: ConnId,
+    with_error: bool,
+) -> bool {
+    let client = node.clients.get_mut(conn);
+    let Some(client) =
+        client.filter(|it| it.is_waiting && it.connection.last_command == Some(CommandId::Wait))
+    else {
+        return false;
+    };
+    // A second CLIENT UNBLOCK must not end the next command.
+    client.is_waiting = false;
+    let message = match with_error {
+        true => message::Message::Done(TaskResult::Error(UNBLOCKED.to_owned())),
+        false => message::Message::TimeReached,
+    };
+    net.post(conn, message);
     true
 }
 

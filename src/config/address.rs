@@ -68,6 +68,11 @@ impl Address {
         }
     }
 
+    /// The same ports of a host, if that is an IP address or a valid name.
+    pub fn with_host(&self, host: &str) -> Option<Address> {
+        Some(Address::new(host, self.port)?.or_peer_port(self.peer_port))
+    }
+
     /// `host:port`, to which other nodes connect.
     pub fn for_peers(&self) -> String {
         host_and_port(&self.host, self.peer_port())

@@ -1,7 +1,7 @@
 //! All options of a node: names, defaults, types and limits.
 //!
 //! - [`address`]: hosts with ports.
-//! - [`environment`]: variables that are not options.
+//! - [`environment`]: variables that are not options; [`generic`]: those of tutorials, which stand for options.
 //! - [`mod@file`]: the syntax of the configuration file.
 //! - [`memory`]: `maxmemory`, and what happens when it is reached.
 //! - [`redis`], `redis_file`: the settings of Redis. [`notes`]: messages about those without effect.
@@ -17,6 +17,7 @@
 pub mod address;
 pub mod environment;
 pub mod file;
+pub mod generic;
 pub mod memory;
 pub mod notes;
 pub mod proxies;
@@ -270,7 +271,7 @@ impl Options {
     /// The name of the invalid option and the reason.
     pub fn read(values: &Values) -> Result<Options, (&'static str, String)> {
         let integer = |name: &str| values.get(name).parse::<i64>().unwrap_or_default();
-        let unsigned = |name: &str| u64::try_from(integer(name)).unwrap_or_default();
+        let unsigned = |name: &str| values.number(name);
         let size = |name: &str| parse_bytes(values.get(name)).unwrap_or_default() as usize;
         let seconds = |name| Some(Duration::from_secs(unsigned(name))).filter(|it| !it.is_zero());
         let bind = bind_address(values.get("bind"), unsigned("port") as u16)?;
@@ -407,7 +408,8 @@ impl Options {
     }
 }
 
-const PASSWORDS_WITHOUT_SECRET: &str = "required in a cluster with --password-file, --users or requirepass: without \
+/// Why a member with users from files needs `cluster-secret-file`.
+pub const PASSWORDS_WITHOUT_SECRET: &str = "required in a cluster with --password-file, --users or requirepass: without \
     a secret, every process of this host could connect as a node, which needs no password";
 
 fn bind_address(host: &str, port: u16) -> Result<Address, (&'static str, String)> {
@@ -463,6 +465,9 @@ fn tls_policy(values: &Values) -> Result<TlsPolicy, (&'static str, String)> {
 /// One is not a shared setting.
 pub fn ignored_settings(values: &Values) -> Result<Vec<&'static str>, String> {
     let current_name = |name: &String| match table::find(name) {
+        Some((_, it)) if it.name == "replicas" => {
+            Err("all nodes have the same replicas".to_owned())
+        }
         Some((_, it)) if it.mutability == table::Mutability::Shared => Ok(it.name),
         _ => Err(format!("{} is not a shared setting", name.escape_debug())),
     };

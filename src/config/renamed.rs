@@ -3,7 +3,8 @@
 use getopts::{Fail, Matches, Options};
 
 /// Options of a node, as flag, variable, line of the file and in CONFIG: old name, current name.
-pub const OPTIONS: [(&str, &str); 7] = [
+pub const OPTIONS: [(&str, &str); 8] = [
+    ("zone", "availability-zone"),
     ("seal-keys", "encryption-keys"),
     ("lua-time-limit", "busy-reply-threshold"),
     ("hash-max-ziplist-entries", "hash-max-listpack-entries"),

@@ -7,6 +7,9 @@ use super::{renamed, tls};
 /// The lowest `sql-memory`.
 pub(super) const SQL_BYTES_MIN: u64 = 64 << 20;
 
+/// The error of a malformed duration.
+const NO_TIME: &str = "argument must be seconds, or a time such as 90s, 10m, 24h or 7d";
+
 /// One option.
 #[derive(Debug)]
 pub struct Setting {
@@ -33,6 +36,8 @@ pub enum ValueType {
     OptionalInteger(i64, i64),
     /// A number of bytes between two bounds, with an optional unit (see [`parse_bytes`]).
     Bytes(u64, u64),
+    /// A number of seconds, with an optional unit (see [`parse_seconds`]).
+    Seconds,
     /// Redis's letters for classes of keyspace events.
     Events,
     /// One of these words.
@@ -75,7 +80,9 @@ const fn row(
 }
 
 use Mutability::{Fixed, Runtime, Shared, Startup};
-use ValueType::{Bytes, Choice, Events, Integer, OptionalInteger, Percentiles, Text, Words, YesNo};
+use ValueType::{
+    Bytes, Choice, Events, Integer, OptionalInteger, Percentiles, Seconds, Text, Words, YesNo,
+};
 
 /// The default of `data`.
 pub const DEFAULT_DATA: &str = "marline-data";
@@ -96,7 +103,7 @@ pub const EVICTION_POLICIES: [&str; 10] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 114] = [
+pub static SETTINGS: [Setting; 115] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -128,14 +135,15 @@ pub static SETTINGS: [Setting; 114] = [
     row("tls-auth-clients", "no", Choice(&tls::CLIENT_AUTH), Startup, "whether clients need a certificate of an authority in tls-ca; optional: one that they present must be valid"),
     row("tls-min-version", "1.2", Choice(&tls::VERSIONS), Startup, "oldest version of TLS that clients may use"),
     row("tls-cluster", "auto", Choice(&["auto", "yes", "no"]), Shared, "whether MIGRATE uses TLS if the node has a certificate; auto: unless the target is on this machine and answers without"),
-    row("replicas", "3", Integer(1, REPLICAS_MAX as i64), Startup, "number of replicas of each shard"),
+    row("replicas", "3", Integer(1, REPLICAS_MAX as i64), Shared, "number of replicas of each shard of a new cluster; CONFIG SET changes that of a running one"),
+    row("replace-after", "600", Seconds, Shared, "time for which a member may be unreachable before other nodes take over its replicas; 0: never"),
     row("ignore-settings", "", Text, Startup, "shared settings for which this node uses its own value instead of that of CONFIG SET, separated by commas"),
     row("sentinel-name", "mymaster", Text, Shared, "master names under which clients of Redis Sentinel find the nodes, separated by commas"),
     row("sentinel-roles", "no", YesNo, Shared, "whether followers report the role slave in ROLE and INFO, which some clients of Redis Sentinel require of a replica"),
     row("sentinel-auth", "yes", YesNo, Shared, "whether clients of Redis Sentinel need a password to ask for the addresses of the nodes"),
     row("sentinel-events", "auto", Choice(&["auto", "all", "named"]), Shared, "who gets the events of Redis Sentinel for PSUBSCRIBE *: Lettuce (auto), every client (all), or no client with a login (named)"),
     row("cluster-redirects", "", Text, Shared, "clients in cluster mode that get MOVED from a node that stops: beginnings of their libraries or names, separated by commas; * stands for all"),
-    row("availability-zone", "", Text, Runtime, "zone that INFO and HELLO report, by which clients find a near node"),
+    row("availability-zone", "", Text, Runtime, "the zone of the node, also called zone: replicas are spread over the zones, and clients find a near node by it; empty: its host"),
     row("seed", "", OptionalInteger(0, i64::MAX), Startup, "seed of the random numbers; empty takes one from the kernel"),
     row("maxclients", "10000", Integer(1, 1_000_000), Shared, "maximum number of client connections"),
     row("maxclients-per-address", "0", Integer(0, 1_000_000), Shared, "maximum number of client connections from one address of another host; 0 disables it"),
@@ -268,6 +276,9 @@ impl Setting {
                 Some(_) => outside(&least, &most),
                 None => Err("argument must be a memory value".to_owned()),
             },
+            Seconds => parse_seconds(text)
+                .map(|it| it.to_string())
+                .ok_or_else(|| NO_TIME.to_owned()),
             Events => match text
                 .bytes()
                 .all(|letter| b"Ag$lshzxeKEtmdnocaSTIV".contains(&letter))
@@ -326,6 +337,19 @@ pub fn parse_bytes(text: &str) -> Option<u64> {
     let scaled = format!("{whole}{fraction}").parse::<u64>().ok();
     let divisor = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
     u64::try_from(u128::from(scaled?) * u128::from(unit) / divisor).ok()
+}
+
+/// Parses a number of seconds, or of the units `s`, `m`, `h` and `d`.
+pub fn parse_seconds(text: &str) -> Option<u32> {
+    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let unit = match &text[number.len()..] {
+        "" | "s" => 1,
+        "m" => 60,
+        "h" => 3_600,
+        "d" => 86_400,
+        _ => return None,
+    };
+    number.parse::<u32>().ok()?.checked_mul(unit)
 }
 
 /// Maximum number of replicas of a shard.

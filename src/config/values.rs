@@ -17,7 +17,7 @@ use super::file::{self, BadLine, Line, ReadFile};
 use super::notes::Notes;
 use super::redis::{self, ConfigUsers};
 use super::table::{self, Mutability, SETTINGS, Setting, ValueType};
-use super::{redis_file, renamed, spelling, unused};
+use super::{generic, redis_file, renamed, spelling, unused};
 
 /// The option that may be a percentage of `maxmemory`.
 const CLIENT_MEMORY: &str = "maxmemory-clients";
@@ -112,6 +112,11 @@ impl Values {
     /// The value of an option; empty if there is no such option.
     pub fn get(&self, name: &str) -> &str {
         table::find(name).map_or("", |(index, _)| &self.values[index].0)
+    }
+
+    /// The value of an option that is a number; 0 if it is negative or empty.
+    pub fn number(&self, name: &str) -> u64 {
+        self.get(name).parse().unwrap_or_default()
     }
 
     /// Whether the value has another source than the default.
@@ -410,6 +415,18 @@ pub fn flags() -> getopts::Options {
     flags
 }
 
+/// Sets the options that are not given from the [variables without a prefix](generic).
+fn set_from_generic(values: &mut Values, variables: &[(String, String)]) -> Result<(), Invalid> {
+    for (variable, option, value) in generic::of_node(variables, |name| values.is_given(name)) {
+        values.set(option, &value, Origin::Environment(variable.to_owned()))?;
+        let note = format!("taken as --{option} {value}");
+        values
+            .notes
+            .add("environment", variable, Level::Info, &note);
+    }
+    Ok(())
+}
+
 /// Collects all values: defaults, then the file, then the environment, then the flags.
 ///
 /// # Errors
@@ -437,6 +454,7 @@ pub fn gather(
         let given = given.unwrap_or_else(|| "yes".to_owned());
         values.set(setting.name, &given, Origin::Flag)?;
     }
+    set_from_generic(&mut values, variables)?;
     for line in lines {
         if let Some(reason) = values.shortfall(&line.name, &line.value) {
             values

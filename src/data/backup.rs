@@ -43,7 +43,7 @@ impl CatalogBlock {
     pub fn new(mut catalog: Catalog) -> Option<CatalogBlock> {
         catalog
             .settings
-            .retain(|name, _| !settings::is_ceiling(name));
+            .retain(|name, _| !settings::is_of_node(name));
         (!catalog.is_empty()).then(|| CatalogBlock {
             tag: CATALOG,
             bytes: catalog.to_string().into_bytes(),

@@ -241,6 +241,16 @@ impl Keyspace {
         }
     }
 
+    /// Adds an absent meta shard to those of a standalone node. Nothing may be uncommitted.
+    pub(super) fn add_meta(&mut self, seed: HashSeed) {
+        self.shards
+            .push(Recovery::joining(META, NO_REPLICA, seed).finish());
+        let count = self.shards.len();
+        (self.writes.open, self.dirty) = (ShardSet::empty(count), ShardSet::all(count));
+        self.record = RecordProgress::new(&self.shards);
+        self.was_read.push(false);
+    }
+
     /// Where `key` is stored.
     pub fn locate(&self, db: u8, key: &[u8]) -> Location {
         let shard = self.index_of_key(key);

@@ -29,6 +29,7 @@ pub mod batches;
 mod clock;
 mod delay;
 pub mod eviction;
+mod founding;
 pub mod histogram;
 pub mod interpreter;
 pub mod keyspace;
@@ -149,6 +150,8 @@ struct InflightRecord {
     has_commands: bool,
     /// Whether the open record has a batch.
     has_open_batch: bool,
+    /// Number of the record with which a standalone node has become a cluster.
+    founding: Option<u64>,
 }
 
 impl InflightRecord {
@@ -211,6 +214,7 @@ impl<T: Default + 'static> Engine<T> {
                 since: 0,
                 has_commands: false,
                 has_open_batch: false,
+                founding: None,
             },
 
             events: VecDeque::new(),

@@ -214,8 +214,9 @@ fn shards_of_node(
     if !is_member && shards.iter().any(has_data) {
         let (directory, address) = (&options.directory, &options.address);
         return Err(format!(
-            "{directory} holds the data of a standalone node, and a cluster starts with empty directories. Start this \
-             node with another --data. When the cluster is running, copy the keys: marline import {address} {directory}"
+            "{directory} holds the data of a standalone node, and a cluster starts with empty directories. Start it \
+             alone and the other nodes with --join {address}. Or start this node with another --data, and when the \
+             cluster is running, copy the keys: marline import {address} {directory}"
         ));
     }
     let absent_unless_member = |shard: Recovery| match has_data(&shard) && is_of_group(&shard) {

@@ -280,12 +280,12 @@ pub fn message_error(node: &Node) -> Option<&'static str> {
     (has_many && node.memory.account.spare() < 0).then_some(NO_MEMORY_LEFT)
 }
 
-/// Whether so much is uncommitted that writers have to wait.
+/// Whether so much is uncommitted that writers have to wait. While the node becomes a cluster, anything is too much.
 #[inline]
 fn is_overloaded(node: &Node) -> bool {
     let bytes = node.engine.uncommitted_bytes();
     if bytes <= buggify::size(Size::Uncommitted, UNCOMMITTED_BYTES_MIN) {
-        return false;
+        return node.waiting.founding.is_some();
     }
     let limit = Some(node.config.options.memory.bytes_max).filter(|&limit| limit > 0);
     let account = &node.memory.account;
@@ -294,6 +294,7 @@ fn is_overloaded(node: &Node) -> bool {
     let spare = account.spare_bytes().min(of_others.unwrap_or(usize::MAX));
     let most = (memory / UNCOMMITTED_DIVISOR).min(spare / (2 * COPIES));
     bytes > most.min(buggify::size(Size::Uncommitted, UNCOMMITTED_BYTES_MAX))
+        || node.waiting.founding.is_some()
 }
 
 /// Whether no other node can have led the shard since the present request has arrived. If not, the lease is renewed.

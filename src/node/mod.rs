@@ -38,6 +38,7 @@ use crate::access::token::TokenKeys;
 use crate::access::user::User;
 use crate::command::route::Owners;
 use crate::config::Options;
+use crate::config::address::Address;
 use crate::config::streams::StreamSettings;
 use crate::config::values::{Origin, Values};
 use crate::data::files::{self, Files};
@@ -53,6 +54,7 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::{Nanos, TimerId};
 use crate::script::Scripts;
 use crate::store::HashSeed;
+use crate::tls::hosts::Hosts;
 use crate::wire::reply::Reply;
 use crate::wire::request::Parser;
 
@@ -132,6 +134,8 @@ pub struct Lifecycle {
     pub http_port: u16,
     /// When the first of the certificates in use expires, in Unix milliseconds.
     pub certificate_expires_ms: Option<u64>,
+    /// The hosts for which its certificate is valid.
+    pub certificate_hosts: Option<Hosts>,
     /// How often certificates were loaded.
     pub certificate_loads: u64,
     /// Version of the protocol between nodes.
@@ -213,6 +217,8 @@ pub struct Waiting {
     pub queries: Queries,
     /// The keys of migrations that wait for their targets.
     pub migrating: migrating::Migrating,
+    /// Where another node has reached this standalone one in order to join it. Writes wait until it is a cluster.
+    pub founding: Option<Address>,
 }
 
 /// What clients listen to.
@@ -333,6 +339,7 @@ impl Node {
                 listening: SocketAddr::from(([0, 0, 0, 0], 0)),
                 http_port: 0,
                 certificate_expires_ms: None,
+                certificate_hosts: None,
                 certificate_loads: 0,
                 peer_version: peers::VERSION,
                 process_id: std::process::id(),
@@ -430,6 +437,14 @@ impl Node {
             .with_settings(&own)
             .unwrap_or_else(|| (own.clone(), options));
         self.config.own = own;
+        if let Some((map, _)) = self
+            .place()
+            .filter(|(map, _)| map.replicas != options.replicas)
+        {
+            options.replicas = map.replicas;
+            // Always valid: the map has the same bounds.
+            let _ = values.set("replicas", &map.replicas.to_string(), Origin::Command);
+        }
         let clients_max = self.config.clients_max;
         if options.clients_max > clients_max {
             if self.config.options.clients_max != clients_max {

@@ -72,7 +72,7 @@ fn roles() -> Vec<&'static str> {
 
 /// The manual page, in the format of `man`.
 fn page() -> String {
-    let version = env!("CARGO_PKG_VERSION");
+    let version = crate::release::VERSION;
     let mut page = format!(".TH MARLINE 1 \"\" \"Marline {version}\"\n");
     let mut section = |title: &str, text: &str| {
         let _ = writeln!(page, ".SH {title}\n{text}");

@@ -39,6 +39,7 @@ use crate::reactor::app::Cx;
 use crate::reactor::backend::Backend;
 use crate::reactor::limits::raise_descriptor_limit;
 use crate::reactor::mio_backend::MioBackend;
+use crate::release;
 use crate::tls::watch::Watch;
 
 use crate::server::certificates;
@@ -118,7 +119,7 @@ pub fn run(args: &[String]) -> ! {
         print_and_exit(&flags.usage(USAGE));
     }
     if matches.opt_present("version") {
-        print_and_exit(concat!("marline ", env!("CARGO_PKG_VERSION"), "\n"));
+        print_and_exit(&format!("marline {}\n", release::name()));
     }
     if let Some(word) = matches.free.first() {
         let error = format!("unexpected argument '{word}'\nTry: marline --help");
@@ -226,7 +227,7 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
     Reload::watch(watch, reactor.remote());
     handle_signals(&reactor, reload);
     reactor.with(notify_when_ready);
-    let version = env!("CARGO_PKG_VERSION");
+    let version = release::name();
     log::info!("marline {version} listens on {address} (seed {seed}); try: {hint}");
     let ended = reactor.run();
     let code = match (&ended, reactor.app().fatal()) {

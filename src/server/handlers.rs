@@ -1,8 +1,8 @@
 //! The handler of each command. Its type limits what the command can do.
 
 use crate::cluster::{
-    broadcast, busy, catalog, failover, fence, handshake, inbound, log_format, repair, serve,
-    sessions, snapshot_receive,
+    broadcast, busy, catalog, failover, fence, handshake, inbound, joining, log_format, repair,
+    serve, sessions, snapshot_receive,
 };
 use crate::command::id::ServerCommandId;
 use crate::command::spec::CommandSpec;
@@ -260,7 +260,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ReplRaft => Peer(inbound::messages),
         Id::ReplForward => Peer(|ctx, args| serve::requests(ctx, args, handle)),
         Id::ReplSnapshot => Peer(snapshot_receive::frame),
-        Id::ReplJoin => Peer(inbound::join),
+        Id::ReplJoin => Peer(joining::receive),
         Id::ReplReplace => Peer(repair::request),
         Id::ReplMap => Peer(inbound::map),
         Id::ReplBootstrap => Peer(inbound::first_map),

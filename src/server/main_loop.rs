@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::cluster::{
     self, apply_map, leader_transfer, lost, redirect, repair, responses, serve, snapshot_send, time,
 };
+use crate::config::PASSWORDS_WITHOUT_SECRET;
 use crate::engine::batches::Outcome;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
@@ -51,6 +52,9 @@ impl App for Node {
             cx.net.call_later(Duration::ZERO, |_| {});
         }
         run(cx);
+        if cx.app.waiting.founding.is_some() && cluster::found(cx) {
+            run(cx);
+        }
         if cx.app.lifecycle.stopping != Stopping::No {
             advance_stop(cx);
             run(cx);
@@ -141,6 +145,17 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             cx.app.set_shard_count(identity.shards);
             cx.app.lifecycle.name = identity.node;
             cluster::start(cx, map);
+            // A member needs neither --cluster nor --join, so its options have not shown this.
+            let options = &cx.app.config.options;
+            if cx.app.peers.is_some()
+                && options.has_users()
+                && options.cluster_secret_file.is_none()
+            {
+                fail(
+                    cx,
+                    format!("cluster-secret-file: {PASSWORDS_WITHOUT_SECRET}"),
+                );
+            }
         }
         Event::Damaged(damage, remains) => repair::start(cx, &damage, *remains),
         Event::DiskLatency(nanos) => cx.app.record_latency("disk", nanos / 1_000_000),

@@ -161,6 +161,7 @@ fn tick(cx: &mut Cx<'_, Node>) {
         node.engine.record_time();
         node.engine.keyspace.expire_sessions(node.engine.at_ms());
         node.take_sample();
+        node.log_health(now);
         if let Some(hot_keys) = &mut node.metrics.hot_keys {
             hot_keys.is_active_at(cx.net.now());
         }

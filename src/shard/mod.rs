@@ -125,6 +125,35 @@ impl Shard {
         Recovery::new(number, seed).finish()
     }
 
+    /// Continues as the only replica of a new group, with the same store, and appends the base of its log to `record`.
+    /// The first entry of its new term keeps that record in the log until a snapshot has the new id.
+    pub fn continue_as(&mut self, replica: u64, record: &mut Vec<u8>) {
+        assert!(
+            self.is_alone() && self.is_fully_applied() && !self.has_uncommitted(),
+            "the store has the whole log"
+        );
+        let AppliedState { index, term, at_ms } = self.applied;
+        let members = Members::from_voters(&[replica]);
+        let mut log = log::Log::new(members.clone(), index, term);
+        log.set_hard_state(raft::eraftpb::HardState {
+            term,
+            commit: index,
+            ..Default::default()
+        });
+        let base = section::Base {
+            replica,
+            index,
+            term,
+            at_ms,
+            members,
+            changes: None,
+        };
+        section::put_base(record, self.number, self.hard_state(), &base);
+        self.group = Group::new(self.number, replica, log, index);
+        // Replies that are not logged yet stay valid: no other replica has led in between.
+        self.uncommitted.term = self.hard_state().term;
+    }
+
     /// Changes the hash seed, and with it every [`KeyHash`]. No snapshot may be in progress.
     pub fn rehash(&mut self, seed: HashSeed) {
         self.store.rehash(seed);

@@ -5,7 +5,7 @@
 //! certificate under every name: only this node has the key.
 //!
 //! - [`create`]: a private certificate authority, and the certificates of nodes.
-//! - [`expiry`]: when a certificate ends.
+//! - [`expiry`]: when a certificate ends; [`hosts`]: for which hosts it is valid.
 //! - [`watch`]: notices renewed files.
 //!
 //! A client certificate admits a connection, but names no user. Clients authenticate with a password, nodes with the
@@ -15,6 +15,8 @@
 pub mod create;
 #[doc(hidden)]
 pub mod expiry;
+#[doc(hidden)]
+pub mod hosts;
 #[doc(hidden)]
 pub mod watch;
 
@@ -62,6 +64,8 @@ pub struct Loaded {
     pub config: TlsConfig,
     /// In Unix milliseconds.
     pub expires_ms: u64,
+    /// The hosts of its own certificate.
+    pub hosts: Option<hosts::Hosts>,
 }
 
 /// Algorithms, random numbers and time for TLS.
@@ -123,10 +127,15 @@ pub fn load(files: &TlsFiles, policy: TlsPolicy, has_peers: bool) -> Result<Load
             .map_err(|error| format!("{shown}: {error}"))?;
     }
     let expires_ms = expires_ms.ok_or_else(|| format!("{shown}: the certificate is malformed"))?;
+    let hosts = identity.0.first().cloned().map(hosts::Hosts::of);
     let config = configure_with(&environment, identity, authorities, policy);
     let config =
         config.map_err(|error| identity_problem(&error, &files.certificate, &files.key))?;
-    Ok(Loaded { config, expires_ms })
+    Ok(Loaded {
+        config,
+        expires_ms,
+        hosts,
+    })
 }
 
 /// When the first certificate in these files expires that a client depends on, in Unix milliseconds.

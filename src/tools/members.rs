@@ -96,8 +96,11 @@ pub(super) fn name_and_map(
     })
 }
 
-/// The cluster map and the replicas of a member; `None` if another node has its address.
-type MemberState = Result<Option<(Map, Vec<Replica>)>, ConnectionError>;
+/// The version and the commit of a node, as far as it reports them.
+pub(super) type Release = [Option<String>; 2];
+
+/// The cluster map, the replicas and the release of a member; `None` if another node has its address.
+type MemberState = Result<Option<(Map, Vec<Replica>, Release)>, ConnectionError>;
 
 /// Queries all of these members in parallel.
 pub(super) fn query_all(
@@ -121,7 +124,19 @@ fn query(target: &Target<'_>, member: &Member) -> MemberState {
     if name(&mut connection)? != member.name {
         return Ok(None);
     }
-    Ok(Some((map(&mut connection)?, replicas(&mut connection)?)))
+    let (map, replicas) = (map(&mut connection)?, replicas(&mut connection)?);
+    // The user may lack the permission.
+    let info = text(&mut connection, "INFO SERVER").unwrap_or_default();
+    let field = |name| {
+        info.lines()
+            .find_map(|line| line.strip_prefix(name))
+            .map(str::to_owned)
+    };
+    Ok(Some((
+        map,
+        replicas,
+        ["marline_version:", "marline_commit:"].map(field),
+    )))
 }
 
 /// Returns the name of the node.

@@ -24,6 +24,9 @@
 //! `level` makes as few moves as possible. So when some of the moves have been made, the target requires exactly the
 //! others: [`plan`](super::plan) relies on this.
 //!
+//! [Zones](super::zones) take precedence over even loads. A zone gets fewer than half of a shard's replicas or, if the
+//! other zones have too few nodes for that, as few as possible. No step above moves a replica against this rule.
+//!
 //! Sources: Karger et al., "Consistent hashing and random trees" (1997); Mirrokni, Thorup, Zadimoghaddam, "Consistent
 //! hashing with bounded loads" (2016); Harvey et al., "Semi-matchings for bipartite graphs" (2003), for the chains.
 
@@ -34,6 +37,7 @@ use std::hash::Hasher;
 use siphasher::sip::SipHasher24;
 
 use super::map::NodeId;
+use super::zones::Zones;
 
 /// Points of a node on the ring. The bounds alone make loads even; but the more even the ring is, the fewer replicas
 /// the bounds displace. With 3 to 20 nodes the fullest is above the mean by 152 % with 1 point, by 33 %
@@ -48,14 +52,20 @@ const HASH_KEY: (u64, u64) = (0x4d61_726c_696e_6520, 0x7374_7261_6e64_7321);
 /// removed. The result does not depend on the order of `nodes`.
 pub fn place(
     nodes: &[NodeId],
+    zones: &Zones<'_>,
     shards: u16,
     replicas: usize,
     current: Option<&[Vec<NodeId>]>,
 ) -> Vec<Vec<NodeId>> {
     let nodes: Vec<NodeId> = BTreeSet::from_iter(nodes).into_iter().copied().collect();
     let each = replicas.min(nodes.len());
-    let mut assignment =
-        Assignment::keep(&nodes, usize::from(shards), each, current.unwrap_or(&[]));
+    let mut assignment = Assignment::keep(
+        &nodes,
+        zones,
+        usize::from(shards),
+        each,
+        current.unwrap_or(&[]),
+    );
     assignment.fill(&nodes, each);
     assignment.balance(Kind::Replica);
     assignment.level();
@@ -112,13 +122,42 @@ struct Assignment {
     added: BTreeSet<(usize, usize)>,
     /// Number of replicas on each node.
     loads: Vec<usize>,
+    /// The zone of each node, as the index of its first node.
+    zone_of: Vec<usize>,
+    /// Replicas of one shard that a zone may have.
+    zone_max: usize,
+}
+
+/// The fewest replicas of `each` that a zone must be allowed to have.
+fn zone_max(zone_of: &[usize], each: usize) -> usize {
+    let mut sizes = vec![0; zone_of.len()];
+    zone_of.iter().for_each(|&zone| sizes[zone] += 1);
+    let is_enough = |most: &usize| sizes.iter().map(|size| size.min(most)).sum::<usize>() >= each;
+    (each.saturating_sub(1) / 2..each)
+        .find(is_enough)
+        .unwrap_or(each)
 }
 
 impl Assignment {
-    /// The current replicas, without those on removed nodes and those above the wanted number.
-    fn keep(nodes: &[NodeId], shards: usize, each: usize, current: &[Vec<NodeId>]) -> Assignment {
+    /// The current replicas, without those on removed nodes and those above the limit of a zone or the shard.
+    fn keep(
+        nodes: &[NodeId],
+        zones: &Zones<'_>,
+        shards: usize,
+        each: usize,
+        current: &[Vec<NodeId>],
+    ) -> Assignment {
         let indices: BTreeMap<NodeId, usize> = nodes.iter().copied().zip(0..).collect();
+        let mut first = BTreeMap::new();
+        let zone = |(at, node)| {
+            zones
+                .get(node)
+                .map_or(at, |zone| *first.entry(zone).or_insert(at))
+        };
+        let zone_of: Vec<usize> = nodes.iter().enumerate().map(zone).collect();
         let mut assignment = Assignment {
+            zone_max: zone_max(&zone_of, each),
+            zone_of,
             nodes_of: vec![Vec::new(); shards],
             added: BTreeSet::new(),
             loads: vec![0; nodes.len()],
@@ -132,20 +171,30 @@ impl Assignment {
             }
         }
         for shard in 0..shards {
-            while assignment.nodes_of[shard].len() > each {
-                assignment.remove_one(shard);
+            while let Some(at) = assignment.surplus(shard, each) {
+                assignment.loads[assignment.nodes_of[shard].remove(at)] -= 1;
             }
         }
         assignment
     }
 
-    /// Removes a replica from the fullest node; of several, the last in the list.
-    fn remove_one(&mut self, shard: usize) {
-        let list = &mut self.nodes_of[shard];
-        let fullest = (0..list.len()).max_by_key(|&at| (self.loads[list[at]], at));
-        if let Some(at) = fullest {
-            self.loads[list.remove(at)] -= 1;
-        }
+    /// Number of a shard's replicas in the zone of `node`, without the one on `except`.
+    fn in_zone(&self, shard: usize, except: Option<usize>, node: usize) -> usize {
+        let counts = |&&it: &&usize| Some(it) != except && self.zone_of[it] == self.zone_of[node];
+        self.nodes_of[shard].iter().filter(counts).count()
+    }
+
+    /// Whether the node `to` may get a replica of a shard: a new one, or that of the node `from`.
+    fn may_take(&self, shard: usize, from: Option<usize>, to: usize) -> bool {
+        !self.nodes_of[shard].contains(&to) && self.in_zone(shard, from, to) < self.zone_max
+    }
+
+    /// The position of a replica that a shard or its zone has too many: that on the fullest node; of several, the last.
+    fn surplus(&self, shard: usize, each: usize) -> Option<usize> {
+        let list = &self.nodes_of[shard];
+        let is_crowded = |at: usize| self.in_zone(shard, None, list[at]) > self.zone_max;
+        let surplus = (0..list.len()).filter(|&at| list.len() > each || is_crowded(at));
+        surplus.max_by_key(|&at| (is_crowded(at), self.loads[list[at]], at))
     }
 
     /// Adds the missing replicas of every shard.
@@ -158,9 +207,9 @@ impl Assignment {
         let bound = (self.nodes_of.len() * each).div_ceil(nodes.len());
         for shard in 0..self.nodes_of.len() {
             while lacks(&self.nodes_of[shard]) {
-                let list = &self.nodes_of[shard];
-                let fits = |node: &usize| self.loads[*node] < bound && !list.contains(node);
-                let others = (0..nodes.len()).filter(|node| !list.contains(node));
+                let may_take = |node: &usize| self.may_take(shard, None, *node);
+                let fits = |node: &usize| self.loads[*node] < bound && may_take(node);
+                let others = (0..nodes.len()).filter(may_take);
                 let emptiest = || others.min_by_key(|&node| self.loads[node]);
                 let Some(node) = ring.walk(shard).find(fits).or_else(emptiest) else {
                     break;
@@ -236,7 +285,7 @@ impl Assignment {
         let mut queue = VecDeque::from([begin]);
         while let Some(from) = queue.pop_front() {
             for &shard in &held[from] {
-                for to in self.targets(kind, shard) {
+                for to in self.targets(kind, shard, from) {
                     if to == begin || previous[to].is_some() {
                         continue;
                     }
@@ -252,11 +301,11 @@ impl Assignment {
     }
 
     /// The nodes to which the replica or leadership of this shard can move.
-    fn targets(&self, kind: Kind, shard: usize) -> Vec<usize> {
+    fn targets(&self, kind: Kind, shard: usize, from: usize) -> Vec<usize> {
         let list = &self.nodes_of[shard];
         match kind {
             Kind::Replica => (0..self.loads.len())
-                .filter(|node| !list.contains(node))
+                .filter(|&node| self.may_take(shard, Some(from), node))
                 .collect(),
             Kind::Leader => list[1..].to_vec(),
         }
@@ -276,7 +325,7 @@ impl Assignment {
         }
     }
 
-    /// Moves replicas from the fullest node to the emptiest until the loads differ by one at most.
+    /// Moves replicas from the fullest node to the emptiest until the loads differ by one at most, or zones forbid it.
     fn level(&mut self) {
         let mut held = vec![BTreeSet::new(); self.loads.len()];
         for (shard, list) in self.nodes_of.iter().enumerate() {
@@ -288,31 +337,39 @@ impl Assignment {
         for &(shard, _) in &self.added {
             moved[shard] += 1;
         }
-        let nodes = 0..self.loads.len();
-        loop {
-            let fullest = nodes
-                .clone()
-                .max_by_key(|&node| (self.loads[node], Reverse(node)));
-            let emptiest = nodes.clone().min_by_key(|&node| self.loads[node]);
-            let (Some(from), Some(to)) = (fullest, emptiest) else {
-                return;
-            };
-            if self.loads[from] < self.loads[to] + 2 {
-                return;
-            }
-            let was_there = |shard| !self.added.contains(&(shard, from));
-            let shard = held[from]
-                .difference(&held[to])
-                .copied()
-                .min_by_key(|&shard| (was_there(shard), moved[shard]))
-                .expect("the node with more replicas holds a shard that the other one does not");
-            moved[shard] += usize::from(was_there(shard));
+        while let Some((shard, from, to)) = self.levelling_move(&held, &moved) {
+            moved[shard] += usize::from(!self.added.contains(&(shard, from)));
             self.make_move(Kind::Replica, shard, from, to);
             held[from].remove(&shard);
             held[to].insert(shard);
             self.loads[from] -= 1;
             self.loads[to] += 1;
         }
+    }
+
+    /// The next move of [`level`](Self::level). `held`: each node's shards; `moved`: each shard's new replicas.
+    fn levelling_move(
+        &self,
+        held: &[BTreeSet<usize>],
+        moved: &[usize],
+    ) -> Option<(usize, usize, usize)> {
+        let mut emptiest: Vec<usize> = (0..self.loads.len()).collect();
+        let mut fullest = emptiest.clone();
+        emptiest.sort_by_key(|&node| self.loads[node]);
+        fullest.sort_by_key(|&node| Reverse(self.loads[node]));
+        fullest.into_iter().find_map(|from| {
+            let mut emptier = emptiest
+                .iter()
+                .take_while(|&&to| self.loads[to] + 2 <= self.loads[from]);
+            emptier.find_map(|&to| {
+                let movable = held[from]
+                    .iter()
+                    .filter(|&&shard| self.may_take(shard, Some(from), to));
+                let was_there = |shard| !self.added.contains(&(shard, from));
+                let shard = movable.min_by_key(|&&shard| (was_there(shard), moved[shard]))?;
+                Some((*shard, from, to))
+            })
+        })
     }
 }
 
@@ -331,6 +388,15 @@ fn trace(previous: &[Option<(usize, usize)>], end: usize) -> Vec<(usize, usize, 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn place(
+        nodes: &[NodeId],
+        shards: u16,
+        replicas: usize,
+        current: Option<&[Vec<NodeId>]>,
+    ) -> Vec<Vec<NodeId>> {
+        super::place(nodes, &Zones::new(), shards, replicas, current)
+    }
 
     fn nodes(count: u32) -> Vec<NodeId> {
         (1..=count).collect()

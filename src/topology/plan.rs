@@ -4,13 +4,13 @@
 //!   bootstrap ── join, leave ──> next ──> the change is made ──> complete ──> next ──> … ──> None: target reached
 //! ```
 //!
-//! [`next`] depends on the map only. It asks [`place`] for the target placement, given the current one, and takes one
-//! step towards it. No plan is stored that another joining node or a change of leader could invalidate. The steps, in
-//! order of priority:
+//! [`next`] depends only on the map and on the members that cannot be reached. It takes one step towards the
+//! [`Target`]. No plan is stored that another joining node or a change of leader could invalidate. The steps, in order
+//! of priority:
 //!
 //! 1. *Repair*: a shard with too few replicas gets another one. A replica on a draining node is replaced or, if too few
 //!    active nodes are left, removed. The shard with the fewest replicas on active nodes comes first.
-//! 2. *Balance*: a replica is replaced by one on a node with fewer replicas.
+//! 2. *Balance*: a replica is replaced by one in a zone, or on a node, with fewer replicas.
 //! 3. *Leaders*: the replicas of all shards are reordered, which moves no data, unless an operator has
 //!    [chosen](choose_leaders) them.
 //! 4. *Forget*: a draining member without replicas is deleted from the map.
@@ -21,17 +21,19 @@
 //!
 //! Invariants: each returned map that differs from the given one has the next epoch and passes [`Map::check`]. At most
 //! one change is pending in the whole map, of one replica of one shard. No step reduces the number of a shard's
-//! replicas on active nodes below the target.
+//! replicas on active nodes below the target, or leaves fewer reachable voters than a majority.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, settings};
 use crate::config::NODES_MAX;
 use crate::config::address::Address;
 
 use super::map::{EPOCH_MAX, META, Map, Member, NodeId, Placement, ReplicaId, is_name, shard_name};
 use super::placement::place;
+use super::target::{Absences, Moves, Target};
+use super::zones::ZONES_VERSION;
 
 /// Why a membership change is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +48,8 @@ pub enum MembershipError {
     Unknown(NodeId),
     /// The node is the only active one.
     Last(NodeId),
+    /// The first node is needed for a majority while the second one is unreachable.
+    Needed(NodeId, NodeId),
     /// The node holds a replica of this shard, or is about to.
     Holds(NodeId, u16),
     /// Epochs or node numbers are used up.
@@ -70,6 +74,10 @@ impl fmt::Display for MembershipError {
                 write!(f, "node {node} is not a member of the cluster")
             }
             MembershipError::Last(node) => write!(f, "node {node} is the only active node"),
+            MembershipError::Needed(node, down) => write!(
+                f,
+                "node {node} is needed for a majority: first start node {down}, remove it with CLUSTER FORGET {down}, or add a node"
+            ),
             MembershipError::Holds(node, shard) => {
                 write!(
                     f,
@@ -96,25 +104,32 @@ pub fn bootstrap(
         .zip(members)
         .map(|(node, (name, address))| (node, new_member(name, address)))
         .collect();
-    let numbers: Vec<NodeId> = nodes.keys().copied().collect();
-    let first = |node: &NodeId| ReplicaId::new(*node, 1);
-    let placed = |list: &Vec<NodeId>| Placement::new(list.iter().map(first).collect());
-    let placements = place(&numbers, shards, replicas.into(), None);
-    let meta = numbers.iter().take(replicas.into()).map(first).collect();
-    let map = Map {
+    let mut map = Map {
         cluster,
         epoch: 1,
         shards,
         replicas,
-        next_node: numbers.len() as NodeId + 1,
+        next_node: nodes.len() as NodeId + 1,
         version: 0,
         has_chosen_leaders: false,
         nodes,
-        meta: Placement::new(meta),
-        placements: placements.iter().map(placed).collect(),
+        meta: Placement::new(Vec::new()),
+        placements: Vec::new(),
         catalog: Catalog::default(),
     };
+    place_first(&mut map);
     map.check().map(|()| map)
+}
+
+/// Places the replicas of a first map, according to its version and zones.
+pub fn place_first(map: &mut Map) {
+    let (nodes, each) = (map.active_nodes(), usize::from(map.replicas));
+    let zones = map.separation(&nodes);
+    let first = |node: &NodeId| ReplicaId::new(*node, 1);
+    let placed = |list: &Vec<NodeId>| Placement::new(list.iter().map(first).collect());
+    let shards = place(&nodes, &zones, map.shards, each, None);
+    let meta = place(&nodes, &zones, 1, each, Some(std::slice::from_ref(&nodes)));
+    (map.meta, map.placements) = (placed(&meta[0]), shards.iter().map(placed).collect());
 }
 
 fn new_member(name: String, address: Address) -> Member {
@@ -256,7 +271,7 @@ pub fn choose_leaders(map: &Map, leaders: &[(u16, NodeId)]) -> Result<Map, Membe
             }
         }
     }
-    let balanced = Target::of(&next).order(&next);
+    let balanced = reordered(&next, &Target::of(&next, &Absences::default()));
     next.has_chosen_leaders = balanced.is_some() && !leaders.is_empty();
     if let Some(balanced) = balanced.filter(|_| leaders.is_empty()) {
         (next.meta, next.placements) = (balanced.meta, balanced.placements);
@@ -285,16 +300,54 @@ pub fn leave(map: &Map, node: NodeId) -> Result<Map, MembershipError> {
     Ok(next)
 }
 
-/// The map with this catalog; an equal one if nothing has changed.
+/// Checks that the members that remain without a reachable `node` can have a majority of each shard.
+///
+/// # Errors
+/// Too many of them are unreachable.
+pub fn check_leave(map: &Map, node: NodeId, absences: &Absences) -> Result<(), MembershipError> {
+    let (active, is_down) = (map.active_nodes(), |it: &NodeId| {
+        absences.unreachable.contains(it)
+    });
+    let (down, up): (Vec<NodeId>, Vec<NodeId>) = active
+        .iter()
+        .copied()
+        .filter(|&it| it != node)
+        .partition(is_down);
+    let is_needed = active.contains(&node) && !is_down(&node) && !map.replicas_on(node).is_empty();
+    let replicas = (up.len() + down.len()).min(map.replicas.into());
+    match down.first() {
+        Some(&other) if is_needed && up.len() * 2 <= replicas => {
+            Err(MembershipError::Needed(node, other))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Records the zones of members, by their names; `None` if the map has them.
+pub fn with_zones(map: &Map, zones: &BTreeMap<String, String>) -> Option<Map> {
+    let changed = |member: &Member| {
+        let (name, zone) = zones.get_key_value(&member.name)?;
+        (map.version >= ZONES_VERSION && map.named_zone(member) != zone).then_some((name, zone))
+    };
+    let mut changes = map.nodes.values().filter_map(changed).peekable();
+    changes.peek()?;
+    let mut next = next_epoch(map)?;
+    changes.for_each(|(name, zone)| next.set_zone(name, zone));
+    Some(next).filter(|next| next.check().is_ok())
+}
+
+/// The map with this catalog; an equal one if nothing has changed. The setting `replicas` becomes that of the map.
 ///
 /// # Errors
 /// The catalog is invalid, or the epochs are used up.
-pub fn with_catalog(map: &Map, catalog: Catalog) -> Result<Map, String> {
-    if map.catalog == catalog {
+pub fn with_catalog(map: &Map, mut catalog: Catalog) -> Result<Map, String> {
+    let replicas = catalog.settings.remove(settings::REPLICAS);
+    let replicas = replicas.map_or(map.replicas, |text| text.parse().unwrap_or_default());
+    if map.catalog == catalog && map.replicas == replicas {
         return Ok(map.clone());
     }
     let mut next = next_epoch(map).ok_or_else(|| MembershipError::Exhausted.to_string())?;
-    next.catalog = catalog;
+    (next.catalog, next.replicas) = (catalog, replicas);
     next.check().map(|()| next)
 }
 
@@ -314,19 +367,23 @@ pub fn forget(map: &Map, node: NodeId) -> Result<Map, MembershipError> {
     }
     let mut next = next_epoch(map).ok_or(MembershipError::Exhausted)?;
     next.nodes.remove(&node);
+    next.set_zone(&map.nodes[&node].name, "");
     Ok(next)
 }
 
-/// The next step towards the target; `None` if it is reached, or if a change is pending.
-pub fn next(map: &Map) -> Option<Map> {
+/// The next step towards the target; `None` if it is reached, if a change is pending, or if no step is safe.
+pub fn next(map: &Map, absences: &Absences) -> Option<Map> {
     let is_changing = |(_, placement): (u16, &Placement)| placement.next.is_some();
     if map.every_placement().any(is_changing) {
         return None;
     }
-    let target = Target::of(map);
-    target
-        .change(map)
-        .or_else(|| target.order(map).filter(|_| !map.has_chosen_leaders))
+    let target = Target::of(map, absences);
+    if let Some((shard, placement)) = target.change() {
+        return with_placement(map, shard, placement);
+    }
+    let may_reorder = !map.has_chosen_leaders && target.moves().changes == 0;
+    reordered(map, &target)
+        .filter(|_| may_reorder)
         .or_else(|| forget_drained(map))
 }
 
@@ -346,29 +403,21 @@ pub fn cancel(map: &Map, shard: u16) -> Option<Map> {
     with_placement(map, shard, Placement::new(placement.replicas.clone()))
 }
 
-/// The changes that are left until the target placement is reached.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Moves {
-    /// Number of single changes: replicas that are added, replaced or removed.
-    pub changes: usize,
-    /// Number of replicas to create on each node that gets any.
-    pub to_create: BTreeMap<NodeId, usize>,
+/// The changes that are left, including a pending one, once all members can be reached.
+pub fn moves(map: &Map) -> Moves {
+    Target::of(map, &Absences::default()).moves()
 }
 
-/// The changes that are left, including a pending one.
-pub fn moves(map: &Map) -> Moves {
-    let target = Target::of(map);
-    let mut moves = Moves::default();
-    for (shard, placement) in map.every_placement() {
-        let (now, then) = (nodes_of(placement), target.nodes(shard));
-        let missing = then.iter().filter(|node| !now.contains(node));
-        let surplus = now.iter().filter(|node| !then.contains(node)).count();
-        moves.changes += surplus.max(missing.clone().count());
-        for &node in missing {
-            *moves.to_create.entry(node).or_default() += 1;
-        }
+/// The map with the replicas of every shard in the target's order; `None` if they have it.
+fn reordered(map: &Map, target: &Target<'_>) -> Option<Map> {
+    let mut next = next_epoch(map)?;
+    for shard in (0..map.shards).chain([META]) {
+        let nodes = target.nodes(shard);
+        let replicas = &mut next.placement_mut(shard)?.replicas;
+        replicas.sort_by_key(|replica| nodes.iter().position(|&node| node == replica.node()));
     }
-    moves
+    let is_changed = (&next.meta, &next.placements) != (&map.meta, &map.placements);
+    Some(next).filter(|_| is_changed)
 }
 
 /// A copy of the map with the next epoch; `None` after the last epoch.
@@ -393,106 +442,4 @@ fn forget_drained(map: &Map) -> Option<Map> {
     let mut leaving = map.nodes.iter().filter(|(_, member)| !member.is_active());
     let (&node, _) = leaving.find(|(node, _)| !holding.contains(node))?;
     forget(map, node).ok()
-}
-
-fn nodes_of(placement: &Placement) -> Vec<NodeId> {
-    placement
-        .replicas
-        .iter()
-        .map(|replica| replica.node())
-        .collect()
-}
-
-/// The target placement: on which active nodes the replicas should be.
-struct Target {
-    active: BTreeSet<NodeId>,
-    meta: Vec<NodeId>,
-    shards: Vec<Vec<NodeId>>,
-}
-
-impl Target {
-    fn of(map: &Map) -> Target {
-        let active = map.active_nodes();
-        let each = usize::from(map.replicas);
-        let now: Vec<Vec<NodeId>> = map.placements.iter().map(nodes_of).collect();
-        let meta = place(&active, 1, each, Some(&[nodes_of(&map.meta)]));
-        Target {
-            meta: meta.into_iter().next().unwrap_or_default(),
-            shards: place(&active, map.shards, each, Some(&now)),
-            active: active.into_iter().collect(),
-        }
-    }
-
-    fn nodes(&self, shard: u16) -> &[NodeId] {
-        match shard {
-            META => &self.meta,
-            _ => &self.shards[usize::from(shard)],
-        }
-    }
-
-    /// Plans a change of one replica, of the shard that needs it most.
-    fn change(&self, map: &Map) -> Option<Map> {
-        let urgency = |shard: u16, placement: &Placement| {
-            let now = nodes_of(placement);
-            let stays = now.iter().filter(|node| self.active.contains(node));
-            let stays = stays.count();
-            let is_whole = stays == now.len() && now.len() == self.nodes(shard).len();
-            let stays = if is_whole { 0 } else { stays };
-            (is_whole, stays, shard != META, shard)
-        };
-        let (shard, placement) = map
-            .every_placement()
-            .filter(|(shard, placement)| {
-                BTreeSet::from_iter(nodes_of(placement))
-                    != self.nodes(*shard).iter().copied().collect()
-            })
-            .min_by_key(|(shard, placement)| urgency(*shard, placement))?;
-        let mut next = next_epoch(map)?;
-        let changed = self.changed(map, &placement.replicas, shard);
-        next.placement_mut(shard)?.next = Some(changed);
-        Some(next)
-    }
-
-    /// The replicas after one step: one more if there are too few, otherwise one replaced or removed. Replicas of
-    /// lost nodes are the first to go: no other change of the shard may be possible without them.
-    fn changed(&self, map: &Map, now: &[ReplicaId], shard: u16) -> Vec<ReplicaId> {
-        let target = self.nodes(shard);
-        let lacks = |node: &&NodeId| now.iter().all(|replica| replica.node() != **node);
-        let new = target.iter().find(lacks);
-        let new = new.map(|&node| ReplicaId::new(node, map.epoch as u32 + 1));
-        let is_lost = |node: NodeId| map.nodes.get(&node).is_none_or(|it| it.is_lost);
-        let surplus = now
-            .iter()
-            .filter(|replica| !target.contains(&replica.node()))
-            .min_by_key(|replica| {
-                (
-                    self.active.contains(&replica.node()),
-                    !is_lost(replica.node()),
-                )
-            });
-        let mut changed = now.to_vec();
-        match (new, surplus) {
-            (Some(new), Some(old)) if now.len() >= target.len() => {
-                changed
-                    .iter_mut()
-                    .filter(|it| *it == old)
-                    .for_each(|it| *it = new);
-            }
-            (Some(new), _) => changed.push(new),
-            (None, _) => changed.retain(|replica| Some(replica) != surplus),
-        }
-        changed
-    }
-
-    /// Puts the replicas of every shard in the target's order, once they are on the right nodes.
-    fn order(&self, map: &Map) -> Option<Map> {
-        let mut next = next_epoch(map)?;
-        for shard in (0..map.shards).chain([META]) {
-            let target = self.nodes(shard);
-            let replicas = &mut next.placement_mut(shard)?.replicas;
-            replicas.sort_by_key(|replica| target.iter().position(|&node| node == replica.node()));
-        }
-        let is_changed = (&next.meta, &next.placements) != (&map.meta, &map.placements);
-        Some(next).filter(|_| is_changed)
-    }
 }

@@ -258,7 +258,12 @@ impl Swarm {
         // Drawn separately too: other seeds stay what they were.
         let mut secret_rng = Rng::with_seed(seed.rotate_left(16));
         let has_secret = secret_rng.u8(..3) == 0 && !is_standalone;
+        // The faults that lose data choose their moment by a placement that only they change.
+        let mut placing_rng = Rng::with_seed(seed.rotate_left(8));
+        let mut varies = || changes_members && disk_loss.is_none() && placing_rng.bool();
         let plan = Plan {
+            zones: 3 * usize::from(varies()),
+            replace_after: ["10m", "1s"][usize::from(varies())],
             has_secret,
             has_tls: Rng::with_seed(seed.rotate_left(48)).u8(..4) == 0,
             faults,
@@ -286,6 +291,7 @@ impl Swarm {
         if has_secret && secret_rng.bool() {
             weights.push((FaultKind::WrongSecret, secret_rng.u32(1..=4)));
         }
+        weights.extend(varies().then_some((FaultKind::Replicas, 3)));
         weights.extend(draw_memory_weight(seed));
         weights.extend(draw_timeout_weight(seed));
         if eviction != "noeviction" {
@@ -389,6 +395,8 @@ impl Swarm {
             false => choices.extend([
                 ("nodes", plan.nodes.to_string()),
                 ("replicas", plan.replicas.to_string()),
+                ("zones", plan.zones.to_string()),
+                ("replace-after", plan.replace_after.to_owned()),
             ]),
         }
         let features = [

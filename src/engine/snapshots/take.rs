@@ -107,7 +107,7 @@ impl<T: Default + 'static> Engine<T> {
         if self.snapshots.active.is_some() || self.clock.now < self.snapshots.paused_until {
             return;
         }
-        let Some(files) = self.snapshots.files.clone() else {
+        let Some(files) = self.snapshots.files.clone().filter(|_| !self.is_founding()) else {
             return;
         };
         let (target, shards) = if let Some(backup) = self.snapshots.queue.backups.front().cloned() {

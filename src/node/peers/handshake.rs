@@ -36,6 +36,9 @@ pub const REMOVED: &str =
 /// The word after the responder's proof in that case.
 pub const REMOVED_WORD: &str = "removed";
 
+/// The word in place of the epoch with which a node asks a standalone one to become a cluster.
+pub const JOIN_WORD: &str = "join";
+
 /// The node at the other end of a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
@@ -129,7 +132,10 @@ impl Initiator {
     ) -> (Initiator, String) {
         let SelfIdentity { name, address, .. } = own;
         let cluster = cluster_text(map.map(|map| map.cluster));
-        let epoch = map.map_or(0, |map| map.epoch);
+        let epoch = match map {
+            None if own.is_joining => JOIN_WORD.to_owned(),
+            _ => map.map_or(0, |map| map.epoch).to_string(),
+        };
         let (version, run) = version_and_run_text(version, run);
         let mut line = format!("{version} {cluster} {name} {run} {address} {target} {epoch}");
         if let Some(secrets) = secrets {
@@ -222,6 +228,8 @@ pub struct Candidate {
     pub run: String,
     /// The address that it announces.
     pub address: Address,
+    /// Whether that has the host from which it has connected, because it has announced none.
+    pub is_host_unknown: bool,
     /// The address that it has connected to.
     pub target: Address,
     /// What both nodes have sent.

@@ -12,6 +12,8 @@ pub struct PeerIdentity {
     pub name: String,
     /// The address that it has announced.
     pub address: Address,
+    /// Whether it has announced no host, so that `address` has the one from which it has connected.
+    pub is_host_unknown: bool,
     /// Whether it sends its messages and requests here, after `REPL OPEN`.
     pub is_open: bool,
     /// Its id in the cluster map of `epoch`; 0 if it is not a member.
@@ -32,6 +34,7 @@ impl PeerIdentity {
         PeerIdentity {
             name,
             address,
+            is_host_unknown: false,
             is_open: false,
             node: 0,
             epoch: 0,
@@ -52,6 +55,8 @@ pub struct SelfIdentity {
     pub learns_address: bool,
     /// Its id in the cluster map; 0 if it is not a member.
     pub node: NodeId,
+    /// Whether it was started empty and with `--join`.
+    pub is_joining: bool,
     /// Whether another process may run with the same name: until this node has tried its last known address.
     pub may_be_copy: bool,
     /// Whether a member has refused this node because it was removed from the cluster.

@@ -42,6 +42,7 @@ use crate::config::address::Address;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::{LIBRARIES_VERSION, Map, Member, NodeId};
+use crate::topology::target::Absences;
 use crate::wire::rdb::write;
 use crate::wire::request::Args;
 
@@ -60,7 +61,7 @@ use session::OwnSession;
 use snapshot_transfer::SnapshotTransfers;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
-pub const VERSION: u32 = 14;
+pub const VERSION: u32 = 15;
 /// The earliest version that this one works with.
 pub const OLDEST_VERSION: u32 = 10;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
@@ -213,6 +214,19 @@ pub struct Repair {
     pub refusals: BTreeSet<String>,
 }
 
+/// A node that wants to join, while this one looks for its address.
+#[derive(Debug, Default)]
+pub struct Applicant {
+    /// Where it may be, the likeliest first.
+    pub addresses: Vec<Address>,
+    /// Number of those to which this node connects.
+    pub tried: usize,
+    /// The tick of its first request, of the latest attempt, or of the latest refusal.
+    pub since: u64,
+    /// The tick of its latest request.
+    pub requested: u64,
+}
+
 /// Changes of the cluster's members.
 #[derive(Default)]
 pub struct Membership {
@@ -224,8 +238,14 @@ pub struct Membership {
     pub repair: Option<Repair>,
     /// Addresses of nodes that shall become members: CLUSTER MEET.
     pub meeting: BTreeSet<Address>,
-    /// The epoch of the map after which no further change is planned.
-    pub settled_epoch: Option<u64>,
+    /// By name: the nodes that want to join, and do not know their address.
+    pub applicants: BTreeMap<String, Applicant>,
+    /// By name: the `availability-zone` that each node has announced.
+    pub zones: BTreeMap<String, String>,
+    /// The epoch of the map and the absences with which no further change is planned.
+    pub settled: Option<(u64, Absences)>,
+    /// The epoch of a map that removes a voter from a shard led here, and the tick at which this node has seen that.
+    pub removal: Option<(u64, u64)>,
     /// By shard: for how many checks its new replica has been unreachable.
     pub unreachable_checks: BTreeMap<u16, u32>,
     /// Shards whose leadership this node has lost with commands pending, and for how many ticks.
@@ -398,6 +418,18 @@ impl Peers {
         let map = self.map.as_ref()?;
         let node = map.node_by_name(&self.own.name)?;
         map.nodes.get(&node).map(|member| &member.address)
+    }
+
+    /// Whether this node takes the address at which the node with this name has reached it. A member keeps its own
+    /// against that of `--join`, which may be an IP address or a name for all nodes.
+    pub fn learns_address_from(&self, name: &str) -> bool {
+        let is_stranger = self
+            .map
+            .as_ref()
+            .is_some_and(|map| map.node_by_name(name).is_none());
+        let is_recorded = self.own_recorded_address() == Some(&self.own.address);
+        let is_local = self.own.address.ip().is_some_and(|ip| ip.is_loopback());
+        self.own.learns_address && !(is_stranger && is_recorded && !is_local)
     }
 
     /// A node announces its address. Returns true if that is news about a member.

@@ -313,6 +313,7 @@ impl<T> Routes<T> {
     pub fn on_rejected(&mut self, id: u64, leader: Option<NodeId>) -> Option<u16> {
         let (key, route) = self.sent(id)?;
         route.on_returned(key);
+        route.repeat_unstored();
         route.hint = leader;
         if !std::mem::replace(&mut route.is_rejecting, true) {
             route.rejections += 1;

@@ -142,6 +142,8 @@ pub struct Metrics {
     pub rates: Rates,
     /// The last minutes.
     pub history: History,
+    /// The findings about the health that the log has.
+    pub logged_findings: Vec<super::finding::Finding>,
     /// The reactor's counters at the last CONFIG RESETSTAT.
     pub reactor_base: ReactorStats,
     /// Slow and large commands.

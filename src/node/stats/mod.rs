@@ -1,6 +1,8 @@
 //! What the node counts and reports about itself.
 
 pub mod arrivals;
+pub mod finding;
+pub mod health;
 pub mod history;
 pub mod hot_keys;
 pub mod latency;

@@ -1,12 +1,20 @@
-//! The load of a node and the state of its cluster, for people and for the other nodes.
+//! The load and the resources of a node, for people and for the other nodes.
 //!
 //! Every second each node takes a [`Sample`] and sends it to the others, so that every node can show all of them.
 
 use super::history::Sample;
+use crate::catalog::settings::ZONE;
+use crate::config::NODES_MAX;
+use crate::machine::usage;
 use crate::node::{Node, Stopping};
+use crate::release::{self, VERSION};
+use crate::tls::expiry;
+use crate::topology::map::{META, NodeId};
 
 /// Longest text with the load of another node.
 const STATE_BYTES_MAX: usize = 512;
+/// Bytes of a zone that distinguish it from others.
+const ZONE_BYTES_MAX: usize = 256;
 
 /// Ticks without a leader that answers, after which the node is not ready: longer than an election.
 const LEADERLESS_TICKS_MAX: u64 = 30;
@@ -33,8 +41,77 @@ impl Node {
         self.metrics.history.add(sample, &histogram);
     }
 
-    /// Another node has sent its load.
-    pub fn on_state(&mut self, name: &str, state: &[u8]) {
+    /// The load, the release and the resources of this node, as fields of `INFO NODES`.
+    pub fn state(&self) -> String {
+        let (options, engine) = (&self.config.options, &self.engine);
+        let (load, commit) = (self.metrics.history.latest(), release::commit());
+        let (used, room) = (self.used_bytes(), self.memory.account.room());
+        let hard_limit = used.saturating_add_signed(room);
+        let limit = Some(options.memory.bytes_max).filter(|it| (1..hard_limit).contains(it));
+        let evicts = limit.is_some() && options.memory.eviction.is_some();
+        // Only leaders evict.
+        let is_stuck =
+            self.memory.is_exhausted && self.led_shards().any(|(shard, _)| shard != META);
+        let is_full = room < 0
+            || engine.keyspace.is_full()
+            || self.excess_bytes() > 0 && (!evicts || is_stuck);
+        let limit = limit.unwrap_or(hard_limit);
+        let mut state = format!(
+            "{load},version={VERSION},commit={commit},used_memory={used},memory_limit={limit}"
+        );
+        let expires_ms = self.lifecycle.certificate_expires_ms;
+        let optional = [
+            (
+                "disk_free",
+                options
+                    .data
+                    .as_deref()
+                    .and_then(usage::free_bytes)
+                    .map(u64::cast_signed),
+            ),
+            (
+                "certificate_days",
+                expires_ms.map(|it| expiry::days_left(it, engine.unix_ms())),
+            ),
+            ("evicts", evicts.then_some(1)),
+            ("out_of_memory", is_full.then_some(1)),
+            ("disk_full", engine.log.is_full().then_some(1)),
+            ("disk_slow", engine.is_disk_failing().then_some(1)),
+        ];
+        state.extend(
+            optional
+                .iter()
+                .filter_map(|(name, value)| Some(format!(",{name}={}", (*value)?))),
+        );
+        state
+    }
+
+    /// The [state](Self::state) of a member, as it has last sent it. A node without a cluster map has the id 0.
+    pub fn state_of(&self, node: NodeId) -> String {
+        let Some(peers) = self.peers.as_ref().filter(|peers| peers.own.node != node) else {
+            return self.state();
+        };
+        let member = peers.map.as_ref().and_then(|map| map.nodes.get(&node));
+        let state = member.and_then(|member| peers.membership.health.states.get(&member.name));
+        state.cloned().unwrap_or_default()
+    }
+
+    /// Its `availability-zone`, as far as it is announced.
+    pub fn zone(&self) -> &str {
+        let zone = self.config.values.get(ZONE);
+        &zone[..zone.floor_char_boundary(ZONE_BYTES_MAX)]
+    }
+
+    /// Another node has sent its state and its zone.
+    pub fn on_state(&mut self, name: &str, state: &[u8], zone: &[u8]) {
+        if let Some(peers) = self.peers.as_mut().filter(|_| zone.len() <= ZONE_BYTES_MAX) {
+            let zones = &mut peers.membership.zones;
+            // Those of former members have gathered. The present ones are sent again.
+            if zones.len() > 2 * NODES_MAX {
+                zones.clear();
+            }
+            zones.insert(name.to_owned(), String::from_utf8_lossy(zone).into_owned());
+        }
         let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"=,._-".contains(byte);
         let is_valid = state.len() <= STATE_BYTES_MAX && state.iter().all(is_plain);
         if let Some(peers) = self.peers.as_mut().filter(|_| is_valid) {
@@ -45,6 +122,12 @@ impl Node {
             states.retain(|known, _| names.contains(&known.as_str()));
             states.insert(name.to_owned(), state);
         }
+    }
+
+    /// Whether the majorities of all shards are silent, or the leader of one for longer than an election takes.
+    pub(super) fn is_cut_off(&self) -> bool {
+        let health = self.peers.as_ref().map(|peers| &peers.membership.health);
+        health.is_some_and(|it| it.is_isolated || it.leaderless_ticks > LEADERLESS_TICKS_MAX)
     }
 
     /// Why the node should get no requests; `None`: it should.
@@ -67,63 +150,20 @@ impl Node {
             {
                 Some("a shard lacks a majority of its replicas".to_owned())
             }
-            () if health.is_some_and(|health| health.leaderless_ticks > LEADERLESS_TICKS_MAX) => {
-                Some("the leader of a shard cannot be reached".to_owned())
-            }
+            () if self.is_cut_off() => Some("the leader of a shard cannot be reached".to_owned()),
             () => None,
         }
     }
-
-    /// The state of the cluster in a sentence. It begins with `Healthy`, `Degraded` or `Failing`.
-    pub fn verdict(&self, now: u64) -> String {
-        let Some((map, peers)) = self
-            .peers
-            .as_ref()
-            .and_then(|it| Some((it.map.as_ref()?, it)))
-        else {
-            return match self.unready_reason() {
-                Some(reason) => format!("Failing: {reason}"),
-                None => "Healthy: a single node, without replicas".to_owned(),
-            };
-        };
-        let outages = &peers.membership.health.outages;
-        let reported = outages.iter().filter(|(_, outage)| outage.is_reported);
-        let mut down: Vec<String> = reported
-            .map(|(id, outage)| {
-                let seconds = now.saturating_sub(outage.since) / 1_000_000_000;
-                format!("node {id} has been down for {}", duration(seconds))
-            })
-            .collect();
-        // How many more nodes may fail before a shard lacks its majority.
-        let spare = (0..map.shards).map(|shard| {
-            let voters = map.voters(shard);
-            let reachable = voters.iter().filter(|it| !outages.contains_key(&it.node()));
-            reachable.count() as i64 - (voters.len() / 2 + 1) as i64
-        });
-        let (state, rest) = match spare.min().unwrap_or_default() {
-            ..=-1 => (
-                "Failing",
-                "writes wait for a majority of the replicas".to_owned(),
-            ),
-            0 if down.is_empty() => ("Degraded", "writes stop if any node fails".to_owned()),
-            0 => ("Degraded", "one more failure stops writes".to_owned()),
-            1 => ("Healthy", "any one node may fail".to_owned()),
-            more => ("Healthy", format!("any {more} nodes may fail")),
-        };
-        let state = if down.is_empty() || state == "Failing" {
-            state
-        } else {
-            "Degraded"
-        };
-        down.push(rest);
-        format!("{state}: {}", down.join("; "))
-    }
 }
 
-fn duration(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7200 => format!("{} min", seconds / 60),
-        _ => format!("{} h", seconds / 3600),
-    }
+/// A field of the [state](Node::state) of a node.
+pub fn text_in<'s>(state: &'s str, name: &str) -> Option<&'s str> {
+    state
+        .split(',')
+        .find_map(|field| field.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// The same as a number.
+pub fn number_in(state: &str, name: &str) -> Option<u64> {
+    text_in(state, name)?.parse().ok()
 }

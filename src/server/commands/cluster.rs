@@ -114,11 +114,14 @@ pub fn map(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
         Some(peers) => match &peers.map {
             Some(map) => {
                 // Without the hashes of passwords, and the code of functions.
-                let map = Map {
+                let mut shown = Map {
                     catalog: Catalog::default(),
                     ..map.clone()
                 };
-                reply.verbatim(&map.encode());
+                for member in map.nodes.values() {
+                    shown.set_zone(&member.name, map.named_zone(member));
+                }
+                reply.verbatim(&shown.encode());
             }
             None => reply.error(NO_MAP),
         },

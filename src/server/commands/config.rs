@@ -8,8 +8,10 @@ use crate::config::table;
 use crate::config::values::{Origin, Values};
 use crate::node::context::{Context, Flow, Observer};
 
+use crate::node::Node;
 use crate::node::stats::metrics::Stats;
 use crate::server::{catalog, certificates};
+use crate::topology::zones::ZONES_VERSION;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -60,11 +62,19 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         Ok(password) => password,
         Err(reason) => return ctx.error(&failed(requirepass::NAME, reason)),
     };
-    let (mut own, options, shared) =
+    let (mut own, options, mut shared) =
         match changed(&ctx.node.config.own, &ctx.node.config.values, pairs) {
             Ok(changed) => changed,
             Err(text) => return ctx.error(&text),
         };
+    if let Some(value) = shared.get_mut(settings::REPLICAS) {
+        if let Some(reason) = replicas_error(ctx.node) {
+            return ctx.error(&failed(settings::REPLICAS, reason));
+        }
+        if value == settings::DEFAULT {
+            own.get(settings::REPLICAS).clone_into(value);
+        }
+    }
     let mut names = pairs.iter().step_by(2).map(String::from_utf8_lossy);
     if let Some(name) = names.find(|name| redis::tls_file_option(name).is_some()) {
         match certificates::load_changed(&ctx.node.config.options, &options) {
@@ -83,6 +93,14 @@ pub fn set(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     }
     ctx.reply.ok();
     Flow::Continue
+}
+
+/// Why the number of replicas cannot be changed now.
+fn replicas_error(node: &Node) -> Option<&'static str> {
+    match node.place() {
+        None => Some("this node belongs to no cluster: add nodes with --join first"),
+        Some((map, _)) => (map.version < ZONES_VERSION).then_some("upgrade all nodes first"),
+    }
 }
 
 /// The node's own values and options after the changes that concern it alone, and the changes of shared settings.

@@ -17,6 +17,7 @@ use crate::node::context::Observer;
 use crate::engine::histogram;
 use crate::machine::{allocator, usage};
 use crate::node::clients::client_memory;
+use crate::release;
 use crate::store::sessions::Sessions;
 use crate::tls::expiry;
 use crate::wire::reply::Reply;
@@ -132,7 +133,8 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     if !zone.is_empty() {
         out.add("availability_zone", zone.escape_debug());
     }
-    out.add("marline_version", env!("CARGO_PKG_VERSION"));
+    out.add("marline_version", release::VERSION);
+    out.add("marline_commit", release::commit());
     out.add("os", std::env::consts::OS);
     out.add("arch_bits", usize::BITS);
     out.add("multiplexing_api", "mio");
@@ -448,17 +450,26 @@ fn keyspace(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     }
 }
 
-/// The state of the cluster in a sentence, and the load of each node.
+/// The health of the cluster, and the state of each node.
 fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
-    let (node, now) = (it.node, it.net.now());
-    let own = node.metrics.history.latest();
-    out.add("marline_verdict", node.verdict(now));
+    let (node, health) = (it.node, it.node.health(it.net.now()));
+    out.add("marline_verdict", health.verdict);
+    out.add("marline_findings", health.findings.len());
+    for (number, finding) in (1..).zip(health.findings) {
+        let (name, level) = (format!("marline_finding{number}"), finding.level as u8);
+        out.add(
+            &name,
+            format_args!("level={level},kind={},node={}", finding.kind, finding.node),
+        );
+        out.add(&format!("{name}_text"), finding.text);
+        out.add(&format!("{name}_fix"), finding.fix);
+    }
     let Some((map, peers)) = node
         .peers
         .as_ref()
         .and_then(|it| Some((it.map.as_ref()?, it)))
     else {
-        let address = node.lifecycle.listening;
+        let (address, own) = (node.lifecycle.listening, node.state());
         return out.add(
             "node0",
             format_args!("address={address},is_reachable=1,is_this_node=1,leads=1,{own}"),
@@ -467,19 +478,15 @@ fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let leaders: Vec<_> = (0..map.shards)
         .filter_map(|shard| forward::leader_of(node, shard))
         .collect();
+    let zones = map.zones();
     for (&id, member) in &map.nodes {
         let is_own = id == peers.own.node;
         let is_reachable = is_own || peers.is_reachable(id);
-        let state = match is_own {
-            true => own.to_string(),
-            false => peers
-                .membership
-                .health
-                .states
-                .get(&member.name)
-                .cloned()
-                .unwrap_or_default(),
-        };
+        let state = node.state_of(id);
+        let replicas = (0..map.shards)
+            .filter(|&shard| map.voters(shard).iter().any(|it| it.node() == id))
+            .count();
+        let zone = zones[&id].replace(|c: char| c.is_control() || ",=".contains(c), "_");
         let comma = if state.is_empty() { "" } else { "," };
         let busy = if peers.busy.contains_key(&id) {
             ",is_busy=1"
@@ -490,7 +497,7 @@ fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         out.add(
             &format!("node{id}"),
             format_args!(
-                "address={},is_reachable={},is_this_node={},leads={leads}{comma}{state}{busy}",
+                "address={},is_reachable={},is_this_node={},leads={leads}{comma}{state},replicas={replicas},zone={zone}{busy}",
                 member.address,
                 u8::from(is_reachable),
                 u8::from(is_own)

@@ -34,7 +34,7 @@ pub fn time(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
 
 /// LOLWUT. Its arguments only select the artwork of Redis.
 pub fn lolwut(_: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
-    let own = env!("CARGO_PKG_VERSION");
+    let own = crate::release::VERSION;
     reply.verbatim(&format!("Marline {own}, Redis ver. {REDIS_VERSION}\n"));
 }
 

@@ -14,6 +14,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 use crate::config::DATABASES;
+use crate::node::stats::finding::KINDS;
 use crate::wire::decode::Value;
 use crate::wire::http::{Response, problem};
 
@@ -162,6 +163,26 @@ impl Metrics {
         }
         self.add_databases(fields);
         self.add_latencies(fields);
+        self.add_health(fields);
+    }
+
+    /// Adds the level of the worst finding of each kind.
+    fn add_health(&mut self, fields: &BTreeMap<&str, &str>) {
+        let findings: Vec<_> = (1..)
+            .map_while(|at| fields.get(&*format!("marline_finding{at}")))
+            .collect();
+        let help = "The worst finding of a kind in the cluster: 0 none, 1 a warning, 2 a danger.";
+        for kind in KINDS {
+            let worst = findings
+                .iter()
+                .find(|it| word(it, ',', "kind") == Some(kind));
+            let sample = Sample::Number(worst.map_or(0.0, |it| part(it, ',', "level")));
+            self.add(
+                ("marline_health", Gauge, help),
+                vec![("kind", kind.to_owned())],
+                sample,
+            );
+        }
     }
 
     fn add_latencies(&mut self, fields: &BTreeMap<&str, &str>) {

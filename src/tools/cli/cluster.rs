@@ -20,12 +20,13 @@ use serde_json::json;
 
 use crate::tools::connection::{Connection, Target};
 use crate::tools::failure::Failure;
-use crate::tools::members::{self, Replica, TIMEOUT};
+use crate::tools::members::{self, Release, Replica, TIMEOUT};
 use crate::tools::options::{Cluster, Options};
 use crate::tools::output::{counted, print};
 use crate::tools::{EXIT_ERROR, EXIT_OK};
 use crate::topology::map::{META, Map, Member, NodeId, shard_name};
-use crate::topology::plan::{self, Moves};
+use crate::topology::plan;
+use crate::topology::target::Moves;
 
 /// Moves the cursor to the top left, and clears the terminal.
 const REDRAW: &str = "\x1b[H\x1b[J";
@@ -98,16 +99,21 @@ fn collect(target: &Target<'_>, known: Option<Map>) -> Result<Report, Failure> {
         (Err(_), Some(known)) => known,
         (Err(failure), None) => return Err(failure),
     };
-    let mut replicas = BTreeMap::new();
+    let (mut replicas, mut releases) = (BTreeMap::new(), BTreeMap::new());
     loop {
         let new = map.nodes.iter();
         let new = new.filter(|(node, _)| !replicas.contains_key(*node));
         let new: Vec<(NodeId, Member)> = new.map(|(&id, member)| (id, member.clone())).collect();
         if new.is_empty() {
-            return Ok(Report { map, replicas });
+            return Ok(Report {
+                map,
+                replicas,
+                releases,
+            });
         }
         for (node, state) in members::query_all(target, &new) {
-            let state = state.ok().flatten().map(|(other, replicas)| {
+            let state = state.ok().flatten().map(|(other, replicas, release)| {
+                releases.insert(node, release);
                 map = latest(map.clone(), other);
                 replicas
             });
@@ -129,6 +135,8 @@ struct Report {
     map: Map,
     /// The replicas of each member; `None`: it is unreachable.
     replicas: BTreeMap<NodeId, Option<Vec<Replica>>>,
+    /// The release of each reachable member.
+    releases: BTreeMap<NodeId, Release>,
 }
 
 /// State of a member.
@@ -253,6 +261,7 @@ impl Report {
             "replicas",
             "keys",
             "largest lag",
+            "version",
         ];
         let mut rows = vec![head.map(str::to_owned)];
         let mut states = vec![None];
@@ -262,7 +271,7 @@ impl Report {
             states.push(Some(state));
         }
         let width = |at: usize| rows.iter().map(|row| row[at].len()).max().unwrap_or(0);
-        let widths: [usize; 8] = std::array::from_fn(width);
+        let widths: [usize; 9] = std::array::from_fn(width);
         let mut text = String::new();
         for (row, state) in rows.iter().zip(states) {
             let cells = row
@@ -270,7 +279,7 @@ impl Report {
                 .zip(widths)
                 .enumerate()
                 .map(|(at, (cell, width))| {
-                    let padding = " ".repeat(if at == 7 { 0 } else { width - cell.len() });
+                    let padding = " ".repeat(if at == 8 { 0 } else { width - cell.len() });
                     let cell = match state.filter(|_| at == 3) {
                         Some(state) => state.color().paint(cell, is_colored),
                         None => cell.clone(),
@@ -283,7 +292,7 @@ impl Report {
         format!("{text}\n{}\n", self.summary(&moves, is_colored))
     }
 
-    fn row(&self, node: NodeId, member: &Member, state: State) -> [String; 8] {
+    fn row(&self, node: NodeId, member: &Member, state: State) -> [String; 9] {
         let replicas = self.replicas(node);
         let count = |of: &dyn Fn(&[Replica]) -> u64| {
             replicas.map_or_else(|| "-".to_owned(), |replicas| of(replicas).to_string())
@@ -302,6 +311,11 @@ impl Report {
             count(&|replicas| replicas.len() as u64),
             count(&|replicas| keys(replicas)),
             lag,
+            match self.releases.get(&node) {
+                Some([Some(version), Some(commit)]) => format!("{version} ({commit})"),
+                Some([Some(version), None]) => version.clone(),
+                _ => "-".to_owned(),
+            },
         ]
     }
 
@@ -337,7 +351,10 @@ impl Report {
         let nodes = self.map.nodes.iter().map(|(&node, member)| {
             let replicas = self.replicas(node);
             let lag = self.lag(node);
+            let [version, commit] = self.releases.get(&node).cloned().unwrap_or_default();
             json!({
+                "version": version,
+                "commit": commit,
                 "node": node,
                 "name": member.name,
                 "address": member.address.to_string(),
@@ -391,7 +408,12 @@ mod tests {
         let replica = |line| Replica::parse(line).unwrap();
         let status = status.map(|text| text.map(|text| text.lines().map(replica).collect()));
         let replicas = (1..).zip(status).collect();
-        Report { map, replicas }
+        let releases = [(1, ["0.2.0", "1a2b3c4d"].map(|it| Some(it.to_owned())))].into();
+        Report {
+            map,
+            replicas,
+            releases,
+        }
     }
 
     fn degraded() -> Report {
@@ -405,11 +427,11 @@ mod tests {
     fn the_table_has_a_row_for_each_member() {
         assert_eq!(
             degraded().table(false),
-            "node  name      address         state        leads  replicas  keys  largest lag\n\
-             1     11111111  127.0.0.1:8001  up           4      5         166   -\n\
-             2     22222222  [fd00::2]:8002  unreachable  -      -         -     9 (shard 2)\n\
-             3     33333333  127.0.0.1:8004  unreachable  -      -         -     9 (shard 2)\n\
-             4     44444444  127.0.0.1:8004  joining      0      0         0     -\n\
+            "node  name      address         state        leads  replicas  keys  largest lag  version\n\
+             1     11111111  127.0.0.1:8001  up           4      5         166   -            0.2.0 (1a2b3c4d)\n\
+             2     22222222  [fd00::2]:8002  unreachable  -      -         -     9 (shard 2)  -\n\
+             3     33333333  127.0.0.1:8004  unreachable  -      -         -     9 (shard 2)  -\n\
+             4     44444444  127.0.0.1:8004  joining      0      0         0     -            -\n\
              \n\
              cluster 00c0ffee00c0ffee, epoch 12, 4 shards, 125 keys: shard 1 has no leader; \
              5 replicas to move\n"
@@ -438,9 +460,9 @@ mod tests {
         let json = degraded().json();
         assert_eq!(
             json["nodes"][1].to_string(),
-            "{\"address\":\"[fd00::2]:8002\",\"keys\":null,\"lag\":9,\"lag_shard\":\"2\",\"leads\":null,\
+            "{\"address\":\"[fd00::2]:8002\",\"commit\":null,\"keys\":null,\"lag\":9,\"lag_shard\":\"2\",\"leads\":null,\
              \"name\":\"2222222222222222222222222222222222222222\",\"node\":2,\"replicas\":null,\
-             \"state\":\"unreachable\"}"
+             \"state\":\"unreachable\",\"version\":null}"
         );
         let whole = [
             ("ok", "false"),

@@ -1,8 +1,8 @@
 //! `marline doctor`: what is open, weak or about to fail on a running node, and what fixes it.
 //!
-//! The state of the node comes from `INFO`, `CONFIG GET`, `ACL LIST` and `CLUSTER MAP`. [`examine`] decides without
-//! I/O. The exit code is that of monitoring plugins: 0 nothing found, 1 warnings, 2 dangers, 3 the node cannot be
-//! examined.
+//! The state of the node comes from `INFO`, `CONFIG GET`, `ACL LIST` and `CLUSTER MAP`. The node judges its health;
+//! [`examine`] adds the weaknesses of its configuration, without I/O. The exit code is that of monitoring plugins:
+//! 0 nothing found, 1 warnings, 2 dangers, 3 the node cannot be examined.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,16 +21,11 @@ use crate::wire::decode::Value;
 
 /// The node cannot be examined.
 pub(super) const EXIT_UNKNOWN: i32 = 3;
-/// Milliseconds by which a clock may differ from the majority.
-const CLOCK_MS_MAX: i64 = 1_000;
-/// Days before the end of a certificate from which it is a warning, or a danger.
-const CERTIFICATE_DAYS: [i64; 2] = [30, 7];
-/// With fewer nodes or replicas, a shard accepts no writes while one of them is down.
-const REPLICAS_MIN: usize = 3;
 
 /// How bad a finding is, by its exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Level {
+    Notice = 0,
     Warning = 1,
     Danger = 2,
 }
@@ -70,6 +65,7 @@ pub(super) fn run(options: &Options) -> Result<i32, Failure> {
     let mut out = String::new();
     for Finding { level, text, fix } in &findings {
         let word = match level {
+            Level::Notice => "notice ",
             Level::Warning => "warning",
             Level::Danger => "DANGER ",
         };
@@ -221,9 +217,7 @@ fn examine(state: &State) -> Vec<Finding> {
     examine_users(state, &mut add);
     examine_connections(state, &mut add);
     examine_files(state, &mut add);
-    if let Some(map) = &state.map {
-        examine_cluster(state, map, &mut add);
-    }
+    examine_health(state, &mut add);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     findings
 }
@@ -272,24 +266,6 @@ fn examine_connections(state: &State, add: &mut Add<'_>) {
             &format!("{create}, then start all nodes with --tls-cert, --tls-key and --tls-ca"),
         );
     }
-    if let Ok(days) = state.info("marline_certificate_days_left").parse::<i64>()
-        && let Some(level) = match days {
-            days if days <= CERTIFICATE_DAYS[1] => Some(Level::Danger),
-            days if days <= CERTIFICATE_DAYS[0] => Some(Level::Warning),
-            _ => None,
-        }
-    {
-        let file = state.config("tls-cert");
-        let text = format!("the certificate {file} or its authority ends in {days} days");
-        add(
-            level,
-            &text,
-            &format!(
-                "remove the certificate and its key, {create}, copy both, then kill -HUP {}",
-                state.info("process_id")
-            ),
-        );
-    }
     if state.map.is_some() && state.config("cluster-secret-file").is_empty() {
         add(
             Level::Warning,
@@ -320,63 +296,46 @@ fn examine_files(state: &State, add: &mut Add<'_>) {
     }
 }
 
-fn examine_cluster(state: &State, map: &Map, add: &mut Add<'_>) {
-    let shards = state.info("marline_shards_without_majority");
-    let has_majority = state.has_majority();
-    for node in state
-        .info("marline_unreachable_nodes")
-        .split(',')
-        .filter(|node| !node.is_empty())
-    {
-        let member = node.parse().ok().and_then(|node| map.nodes.get(&node));
-        let address = member.map_or_else(String::new, |member| format!(" at {}", member.address));
-        add(
-            Level::Danger,
-            &format!("node {node}{address} cannot be reached"),
-            &match has_majority {
-                true => format!("start it; if it is lost: marline cli cluster forget {node}"),
-                false => "start it".to_owned(),
-            },
-        );
-    }
-    if !has_majority {
-        let text =
-            format!("{shards} shards accept no writes: most of their replicas cannot be reached");
-        let advice = &state.advice;
-        let fix = format!(
-            "start the nodes that cannot be reached; only if they are lost for good, {advice}"
-        );
-        add(Level::Danger, &text, &fix);
-    }
-    let clocks = state.info("marline_clocks_ahead_ms").split(',');
-    for (node, ms) in clocks.filter_map(|clock| clock.split_once('=')) {
-        if ms.parse::<i64>().is_ok_and(|ms| ms.abs() > CLOCK_MS_MAX) {
-            let text =
-                format!("the clock of node {node} differs by {ms} ms from that of the cluster");
-            add(
-                Level::Warning,
-                &text,
-                "timedatectl set-ntp true, on the machine of that node",
-            );
+/// The findings of the node itself.
+fn examine_health(state: &State, add: &mut Add<'_>) {
+    let with_advice = |fix: &str| match state.advice.as_str() {
+        "" => fix.to_owned(),
+        advice => format!("{fix}; only if they are lost for good, {advice}"),
+    };
+    let count = state.info("marline_findings").parse::<usize>().unwrap_or(0);
+    for number in 1..=count {
+        let [facts, text, fix] =
+            ["", "_text", "_fix"].map(|it| state.info(&format!("marline_finding{number}{it}")));
+        let level = match facts.split(',').next() {
+            Some("level=0") => Level::Notice,
+            Some("level=1") => Level::Warning,
+            _ => Level::Danger,
+        };
+        match facts.contains("kind=majority") {
+            true => add(level, text, &with_advice(fix)),
+            false => add(level, text, fix),
         }
     }
-    let nodes = map.active_nodes().len();
-    if nodes < REPLICAS_MIN {
-        let text = format!("the cluster has {nodes} nodes: if one fails, there are no writes");
-        let member = map.nodes.values().next();
-        let address = member.map_or_else(String::new, |member| member.address.to_string());
+    // A node that loads has no findings, and neither has one of version 0.1.0.
+    let (verdict, has_danger) = (
+        state.info("marline_verdict"),
+        state.info("marline_finding1").starts_with("level=2"),
+    );
+    if verdict.starts_with("Failing") && !has_danger
+        || verdict.starts_with("Degraded") && count == 0
+    {
+        let is_down =
+            verdict.starts_with("Failing") || !state.info("marline_unreachable_nodes").is_empty();
+        let level = if is_down {
+            Level::Danger
+        } else {
+            Level::Warning
+        };
         add(
-            Level::Warning,
-            &text,
-            &format!("marline --join {address}, on another machine"),
+            level,
+            verdict,
+            &with_advice("read the log of the node, and start those that are down"),
         );
-    } else if usize::from(map.replicas) < REPLICAS_MIN {
-        let text = format!(
-            "shards have {} replicas: if one fails, there are no writes",
-            map.replicas
-        );
-        let fix = "marline backup, then import it into a new cluster with --replicas 3";
-        add(Level::Warning, &text, fix);
     }
 }
 
@@ -441,38 +400,40 @@ mod tests {
         );
         let encrypted = [remote, ("tls-cert", "node.pem")];
         assert_found(&state(&PROTECTED, &encrypted, &[]), &[]);
-        for (days, level) in [("-1", Level::Danger), ("20", Level::Warning)] {
-            let info = [("marline_certificate_days_left", days)];
-            assert_found(
-                &state(&PROTECTED, &encrypted, &info),
-                &[(level, "node.pem or its authority ends in")],
-            );
-        }
     }
 
     #[test]
-    fn exposed_files_and_failed_members_are_found() {
+    fn exposed_files_and_the_findings_of_the_node_are_reported() {
         let info = [
             ("marline_exposed_files", "/a,/b"),
-            ("marline_unreachable_nodes", "2"),
-            ("marline_clocks_ahead_ms", "1=0,2=-5000"),
-            ("marline_shards_without_majority", "0"),
+            ("marline_findings", "2"),
+            ("marline_finding1", "level=2,kind=unreachable,node=2"),
+            ("marline_finding1_text", "node 2 has been down"),
+            ("marline_finding1_fix", "start it"),
+            ("marline_finding2", "level=0,kind=idle,node=4"),
+            ("marline_finding2_text", "node 4 is idle"),
+            ("marline_finding2_fix", "keep it"),
         ];
-        let secret = [("bind", "::1"), ("cluster-secret-file", "secret")];
-        let mut state = state(&PROTECTED, &secret, &info);
-        let map = "cluster 00c0ffee00c0ffee\nepoch 1\nshards 1\nreplicas 3\nnext-node 3\n\
-            node 1 1111111111111111111111111111111111111111 127.0.0.1:8001\n\
-            node 2 2222222222222222222222222222222222222222 127.0.0.1:8002\nmeta 1.1 2.1\nshard 0 1.1 2.1\n";
-        state.map = Some(Map::decode(map.as_bytes()).unwrap());
         assert_found(
-            &state,
+            &state(&PROTECTED, &[("bind", "::1")], &info),
             &[
                 (Level::Danger, "access /a"),
                 (Level::Danger, "access /b"),
-                (Level::Danger, "node 2 at 127.0.0.1:8002"),
-                (Level::Warning, "clock of node 2"),
-                (Level::Warning, "2 nodes"),
+                (Level::Danger, "node 2 has been down"),
+                (Level::Notice, "node 4 is idle"),
             ],
+        );
+    }
+
+    #[test]
+    fn a_node_without_findings_is_judged_by_its_verdict() {
+        let info = [
+            ("marline_verdict", "Degraded: node 2 has been down"),
+            ("marline_unreachable_nodes", "2"),
+        ];
+        assert_found(
+            &state(&PROTECTED, &[("bind", "::1")], &info),
+            &[(Level::Danger, "node 2 has been down")],
         );
     }
 }

@@ -29,7 +29,7 @@ impl Survey {
         let mut survey = Survey::default();
         for (node, state) in members::query_all(target, &members) {
             let entries = match state {
-                Ok(Some((theirs, replicas))) if theirs.cluster == map.cluster => {
+                Ok(Some((theirs, replicas, _))) if theirs.cluster == map.cluster => {
                     last_entries(&replicas)
                 }
                 Ok(_) => continue,

@@ -10,7 +10,7 @@ import pytest
 from faults.upgrade import release
 from faults.upgrade.upgrade_load import Load
 from support.cluster import Cluster
-from support.server import marline_binary
+from support.server import eventually, marline_binary
 
 OLD_BINARY = os.environ.get("MARLINE_OLD_BIN")
 # Acknowledged writes of each client between two restarts.
@@ -53,6 +53,8 @@ def test_upgrade(commit, shards, order, is_killed):
                 if node is nodes[1]:
                     # The last old node replays what the new ones have logged.
                     restart(cluster, load, nodes[2], old, is_killed=True)
+                    if not OLD_BINARY:
+                        eventually(lambda: b"kind=versions" in nodes[0].call("INFO", "NODES"), "no finding")
         cluster.wait_until_equal()
         for node in nodes:
             load.verify(node)

@@ -68,6 +68,7 @@ fn answer(script: &[u8]) {
         address: ADDRESS.parse().expect("an address"),
         learns_address: false,
         node: 0,
+        is_joining: false,
         may_be_copy: false,
         is_removed: false,
     });

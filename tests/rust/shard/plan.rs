@@ -22,7 +22,8 @@ use std::path::{Path, PathBuf};
 use marline::config::address::Address;
 use marline::script::library::LIBRARIES_BYTES_MAX;
 use marline::topology::map::{EPOCH_MAX, META, Map, Member, NodeId, Placement, ReplicaId};
-use marline::topology::plan::{self, MembershipError, Moves};
+use marline::topology::plan::{self, MembershipError};
+use marline::topology::target::{Absences, Moves};
 
 const SCENARIOS: [&str; 5] = ["bootstrap", "join", "leave", "wiped", "rejected"];
 
@@ -99,7 +100,7 @@ fn step(old: &Map, command: &str) -> Result<Map, String> {
         }
         ["leave", node] => plan::leave(old, node.parse().unwrap()).map_err(text),
         ["forget", node] => plan::forget(old, node.parse().unwrap()).map_err(text),
-        ["next"] => plan::next(old).ok_or("nothing to do now".to_owned()),
+        ["next"] => plan::next(old, &Absences::default()).ok_or("nothing to do now".to_owned()),
         ["complete", word] => {
             plan::complete(old, shard(word)).ok_or("no pending change".to_owned())
         }
@@ -120,7 +121,7 @@ fn changing(map: &Map) -> Option<u16> {
 fn advance(map: &Map) -> Option<Map> {
     match changing(map) {
         Some(shard) => plan::complete(map, shard),
-        None => plan::next(map),
+        None => plan::next(map, &Absences::default()),
     }
 }
 
@@ -401,7 +402,7 @@ fn replicas_of_lost_nodes_are_replaced_before_those_of_draining_nodes() {
         "cluster 00c0ffee00c0ffee\nepoch 12\nshards 1\nreplicas 3\nnext-node 6\n{nodes}\
          meta 1.1 4.1 5.1\nshard 0 2.1 3.1 1.1\n"
     );
-    let next = plan::next(&Map::decode(text.as_bytes()).unwrap()).unwrap();
+    let next = plan::next(&Map::decode(text.as_bytes()).unwrap(), &Absences::default()).unwrap();
     let changed = next.placement(0).unwrap().next.clone().unwrap();
     let mut nodes: Vec<NodeId> = changed.iter().map(|id| id.node()).collect();
     nodes.retain(|node| [2, 3].contains(node));
@@ -644,9 +645,9 @@ fn changes_fail_when_epochs_or_node_numbers_are_used_up() {
     };
     map.nodes.insert(4, member);
     map.next_node = 5;
-    assert_eq!(plan::next(&map), None);
+    assert_eq!(plan::next(&map, &Absences::default()), None);
     map.epoch = 7;
-    assert!(plan::next(&map).is_some());
+    assert!(plan::next(&map, &Absences::default()).is_some());
     map.next_node = NodeId::MAX;
     assert_eq!(
         join(&map, &name("e"), &address(8005)),

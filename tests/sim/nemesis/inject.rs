@@ -81,6 +81,7 @@ impl Nemesis {
             | FaultKind::SlowCpu
             | FaultKind::Eviction
             | FaultKind::Failover
+            | FaultKind::Replicas
             | FaultKind::Outage
             | FaultKind::SilentNameServer
             | FaultKind::BalancerPause

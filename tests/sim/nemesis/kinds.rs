@@ -63,6 +63,8 @@ pub enum FaultKind {
     Join,
     /// A member is removed with CLUSTER FORGET.
     Leave,
+    /// An operator changes the number of replicas.
+    Replicas,
     /// A node stops at a failpoint.
     Halt,
     /// One link is blocked in one direction.

@@ -12,6 +12,16 @@ use super::{Nemesis, Step};
 /// Duration of a fault that outlasts the ten seconds for which commands wait, in milliseconds.
 const LONG_MS: std::ops::Range<u64> = 10_500..15_000;
 
+/// The commands of [`FaultKind::Failover`] and of [`FaultKind::Replicas`].
+const OPERATIONS: [[&str; 3]; 2] = [
+    ["FAILOVER", "CLUSTER FAILOVER", "FAILOVER BALANCE"],
+    [
+        "CONFIG SET replicas 3",
+        "CONFIG SET replicas 4",
+        "CONFIG SET replicas 5",
+    ],
+];
+
 impl Nemesis {
     /// Injects a fault. Returns the steps that will end it, or `None` if the state of the cluster does not allow it.
     pub(super) fn start_surrounding_fault(
@@ -48,8 +58,8 @@ impl Nemesis {
                 }
                 return Some(world.nodes().map(Step::Memory).collect());
             }
-            FaultKind::Failover => {
-                let text = ["FAILOVER", "CLUSTER FAILOVER", "FAILOVER BALANCE"][rng.usize(..3)];
+            FaultKind::Failover | FaultKind::Replicas => {
+                let text = OPERATIONS[usize::from(kind == FaultKind::Replicas)][rng.usize(..3)];
                 world.log_node(node, text);
                 let client = world.connect(node);
                 world.send(client, text);

@@ -16,12 +16,16 @@ pub struct Plan {
     pub seed: u64,
     /// Nodes that bootstrap the cluster.
     pub nodes: usize,
-    /// Whether the only node is no member of a cluster.
+    /// Whether the first node is no member of a cluster until another one joins it.
     pub is_standalone: bool,
     /// Nodes that may join later. They are not configured with the number of shards.
     pub joiners: usize,
     pub shards: u16,
     pub replicas: u8,
+    /// Number of zones, to which the nodes belong in pairs; 0: they name none.
+    pub zones: usize,
+    /// `--replace-after`.
+    pub replace_after: &'static str,
     /// `--sync`.
     pub sync: &'static str,
     /// Whether a crash loses what was not synced. Otherwise only the process ends.
@@ -65,6 +69,8 @@ impl Plan {
             joiners: 0,
             shards: 2,
             replicas: 3,
+            zones: 0,
+            replace_after: "10m",
             sync: "always",
             has_power_failures: true,
             eviction: "noeviction",
@@ -109,7 +115,7 @@ impl World {
             set("cluster-secret-file", "simulated");
         }
         match machine.joins {
-            _ if self.plan.is_standalone => set("shards", &self.plan.shards.to_string()),
+            false if self.plan.is_standalone => set("shards", &self.plan.shards.to_string()),
             true => set("join", &self.address(self.join_target(node)).to_string()),
             false => {
                 set("cluster", &initial.join(","));
@@ -118,6 +124,10 @@ impl World {
             }
         }
         let data = ["none", "simulated"][usize::from(self.plan.has_disks)];
+        if let Some(zone) = ((node - 1) / 2).checked_rem(self.plan.zones) {
+            set("zone", &format!("zone {zone}"));
+        }
+        set("replace-after", self.plan.replace_after);
         set("data", data);
         set("sync", self.plan.sync);
         set("maxmemory-policy", self.plan.eviction);

@@ -11,6 +11,7 @@ use marline::shard::state::Clocks;
 use marline::slot;
 use marline::topology::map::{Map, ReplicaId};
 use marline::topology::plan;
+use marline::topology::target::Absences;
 
 use super::World;
 use super::troubles::Trouble;
@@ -179,7 +180,7 @@ impl World {
 
     /// Describes why the placement of the replicas is not final; `None`: it is.
     pub fn placement_error(&self) -> Option<String> {
-        if self.plan.is_standalone {
+        if self.plan.is_standalone && self.plan.joiners == 0 {
             let is_loaded = self.node(1).is_some_and(|node| !node.is_loading());
             return (!is_loaded).then(|| "the node has not loaded its data".to_owned());
         }
@@ -189,11 +190,11 @@ impl World {
         if let Some((shard, _)) = map.every_placement().find(|(_, it)| it.next.is_some()) {
             return Some(format!("the members of shard {shard} are changing"));
         }
-        if let Some(next) = plan::next(map) {
+        if let Some(next) = plan::next(map, &Absences::default()) {
             return Some(format!("the next map is due: {}", next.encode()));
         }
         let staying = map.active_nodes();
-        let count = staying.len().min(self.plan.replicas.into());
+        let count = staying.len().min(map.replicas.into());
         for (shard, placement) in map.every_placement() {
             let nodes: BTreeSet<_> = placement.replicas.iter().map(|it| it.node()).collect();
             if nodes.len() != count || !nodes.iter().all(|node| staying.contains(node)) {

@@ -356,8 +356,8 @@ fn only_the_leader_that_had_no_space_for_a_fence_gets_requests_before_it() {
     };
     routes.add(0, Kind::Fence, 0, "fence");
     routes.add(0, Kind::Repeatable, 0, "write");
-    // The write is rejected by a deposed leader, and lost with one that restarts.
-    for leader in [1, 2] {
+    // The write is rejected by a leader that is deposed twice, and lost with one that restarts.
+    for leader in [1, 1, 2] {
         let fence = send(&mut routes, leader, "fence");
         routes.on_unstored(fence);
         let write = send(&mut routes, leader, "write");

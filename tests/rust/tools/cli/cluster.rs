@@ -47,6 +47,7 @@ impl Pair {
                     bulk("shard=meta role=leader keys=2 lag-2=3"),
                 ]
                 .concat(),
+                "INFO SERVER" => bulk("marline_version:0.2.0\r\nmarline_commit:1a2b3c4d\r\n"),
                 "CLUSTER LEAVE" => script.leave.to_vec(),
                 _ => return None,
             })
@@ -178,9 +179,9 @@ fn the_cluster_table_contains_unreachable_members() {
     let width = format!("127.0.0.1:{}", first.max(second)).len();
     let address = |port: u16| format!("{:width$}", format!("127.0.0.1:{port}"));
     let table = format!(
-        "node  name      {:width$}  state        leads  replicas  keys  largest lag\n\
-         1     11111111  {}  up           2      2         7     -\n\
-         2     22222222  {}  unreachable  -      -         -     3 (shard meta)\n\n\
+        "node  name      {:width$}  state        leads  replicas  keys  largest lag     version\n\
+         1     11111111  {}  up           2      2         7     -               0.2.0 (1a2b3c4d)\n\
+         2     22222222  {}  unreachable  -      -         -     3 (shard meta)  -\n\n\
          cluster 00c0ffee00c0ffee, epoch 5, 1 shard, 7 keys: every shard has a leader; \
          no replicas to move\n",
         "address",

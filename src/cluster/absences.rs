@@ -1,0 +1,62 @@
+//! The members that this node cannot reach, and whether others shall take over their replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::node::Node;
+use crate::node::stats::overview::number_in;
+use crate::reactor::timer::Nanos;
+use crate::topology::map::{Map, NodeId};
+use crate::topology::target::{Absences, Target};
+
+/// The absences as the leader of the meta shard plans with them. Its link to a member counts when the member has
+/// announced its zone, which shows that the opposite link works as well.
+pub(super) fn of(node: &Node, now: Nanos, map: &Map) -> Absences {
+    let mut absences = Absences::default();
+    let Some(peers) = &node.peers else {
+        return absences;
+    };
+    let limit_s = node.config.values.number("replace-after");
+    for (&id, member) in map.nodes.iter().filter(|(id, _)| **id != peers.own.node) {
+        if peers.is_reachable(id) && peers.membership.zones.contains_key(&member.name) {
+            continue;
+        }
+        absences.unreachable.insert(id);
+        let outage = peers.membership.health.outages.get(&id);
+        let seconds = outage.map_or(0, |it| now.saturating_sub(it.since) / 1_000_000_000);
+        if limit_s > 0 && seconds >= limit_s {
+            absences.overdue.insert(id);
+        }
+    }
+    absences
+}
+
+/// The nodes that would reject writes if they had their part of the target. All shards are taken to be equally large.
+pub(super) fn too_small(node: &Node, map: &Map, absences: &Absences) -> BTreeSet<NodeId> {
+    let target = Target::of(map, absences);
+    let mut counts: BTreeMap<NodeId, [u64; 2]> = BTreeMap::new();
+    for shard in 0..map.shards {
+        map.voters(shard)
+            .iter()
+            .for_each(|it| counts.entry(it.node()).or_default()[0] += 1);
+        target
+            .nodes(shard)
+            .iter()
+            .for_each(|&it| counts.entry(it).or_default()[1] += 1);
+    }
+    counts.retain(|id, _| !absences.unreachable.contains(id));
+    let states: BTreeMap<NodeId, String> =
+        counts.keys().map(|&id| (id, node.state_of(id))).collect();
+    let number = |id: &NodeId, name| number_in(&states[id], name);
+    let keys = |id: &NodeId| {
+        number(id, "memory")
+            .min(number(id, "used_memory"))
+            .unwrap_or(0)
+    };
+    let replicas: u64 = counts.values().map(|[now, _]| now).sum();
+    let shard_bytes = counts.keys().map(keys).fold(0, u64::saturating_add) / replicas.max(1);
+    counts.retain(|id, &mut [now, then]| {
+        let limit = number(id, "memory_limit").filter(|_| number(id, "evicts").is_none());
+        then > now && limit.is_some_and(|limit| shard_bytes.saturating_mul(then) > limit)
+    });
+    counts.into_keys().collect()
+}

@@ -1,0 +1,352 @@
+//! The health of a cluster or a standalone node: one function for `INFO`, the page, the metrics, `doctor` and the log.
+//!
+//! Every node judges all members, by the [states](Node::state) that they send each second.
+//!
+//! | verdict | meaning |
+//! |---|---|
+//! | `Healthy` | no finding is a warning or a danger |
+//! | `Degraded` | one is; reads work, so the health check of a balancer passes |
+//! | `Failing` | this node cannot serve a shard |
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use super::finding::Level::{Danger, Notice, Warning};
+use super::finding::{Finding, KINDS, Level};
+use super::overview::{number_in, text_in};
+use crate::node::Node;
+use crate::node::peers::Peers;
+use crate::node::peers::clocks::DIFFERENCE_MS_MAX;
+use crate::reactor::timer::Nanos;
+use crate::topology::map::{Map, NodeId, Placement, ReplicaId};
+use crate::topology::zones::{self, ZONES_MIN};
+
+/// Percent of its limit from which the memory of a node is short.
+const MEMORY_PERCENT_MAX: u64 = 90;
+/// Days before the expiry of a certificate from which it is a warning, and a danger.
+const CERTIFICATE_DAYS: [i64; 2] = [30, 7];
+/// With fewer replicas, a shard accepts no writes while one of them is down.
+const REPLICAS_MIN: usize = 3;
+/// Findings that the verdict names.
+const NAMED_MAX: usize = 3;
+
+/// The result of [`Node::health`].
+#[derive(Debug, Default)]
+pub struct Health {
+    /// A sentence that begins with `Healthy`, `Degraded` or `Failing`.
+    pub verdict: String,
+    /// The worst first.
+    pub findings: Vec<Finding>,
+}
+
+impl Node {
+    /// The health of the cluster, as this node sees it.
+    pub fn health(&self, now: Nanos) -> Health {
+        let mut health = Health::default();
+        let (is_failing, outlook) = match self.peers.as_deref().zip(self.place()) {
+            Some((peers, (map, _))) => {
+                health.examine_members(self, peers, map, now);
+                health.examine_replicas(map);
+                health.examine_zones(map);
+                let outlook = health.examine_majorities(peers, map);
+                match peers.own.is_removed {
+                    true => (true, "this node was removed from the cluster".to_owned()),
+                    false if !outlook.0 && self.is_cut_off() => {
+                        (true, "this node reaches no leader of a shard".to_owned())
+                    }
+                    false => outlook,
+                }
+            }
+            None => {
+                health.examine_resources(self, 0, &self.state());
+                let reason = self.unready_reason();
+                (
+                    reason.is_some(),
+                    reason.unwrap_or_else(|| "a single node, without replicas".to_owned()),
+                )
+            }
+        };
+        health
+            .findings
+            .sort_by_key(|finding| Reverse(finding.level));
+        let problems = health
+            .findings
+            .iter()
+            .filter(|finding| finding.level > Notice);
+        let mut parts: Vec<&str> = problems
+            .take(NAMED_MAX)
+            .map(|finding| &*finding.text)
+            .collect();
+        let state = match () {
+            () if is_failing => "Failing",
+            () if parts.is_empty() => "Healthy",
+            () => "Degraded",
+        };
+        parts.push(&outlook);
+        health.verdict = format!("{state}: {}", parts.join("; "));
+        health
+    }
+
+    /// Logs the findings that have appeared or ended since the last call.
+    pub fn log_health(&mut self, now: Nanos) {
+        let (findings, logged) = (self.health(now).findings, &self.metrics.logged_findings);
+        let is_among = |all: &[Finding], it: &Finding| all.iter().any(|other| other.is_like(it));
+        for ended in logged.iter().filter(|it| !is_among(&findings, it)) {
+            log::info!("health: no longer the case: {}", ended.text);
+        }
+        for Finding {
+            level, text, fix, ..
+        } in findings.iter().filter(|it| !is_among(logged, it))
+        {
+            let level = if *level == Notice {
+                log::Level::Info
+            } else {
+                log::Level::Warn
+            };
+            log::log!(level, "health: {text}; {fix}");
+        }
+        self.metrics.logged_findings = findings;
+    }
+}
+
+impl Health {
+    fn add(&mut self, (level, kind, node): (Level, &'static str, NodeId), text: String, fix: &str) {
+        debug_assert!(KINDS.contains(&kind), "the metrics know every kind");
+        let fix = fix.to_owned();
+        self.findings.push(Finding {
+            level,
+            kind,
+            node,
+            text,
+            fix,
+        });
+    }
+
+    /// The memory, the disk and the certificate of the node `id`, which has this state.
+    fn examine_resources(&mut self, node: &Node, id: NodeId, state: &str) {
+        let name = if id == 0 {
+            "the node".to_owned()
+        } else {
+            format!("node {id}")
+        };
+        let (number, has) = (
+            |field| number_in(state, field),
+            |field| text_in(state, field).is_some(),
+        );
+        let [keys, used, limit] =
+            ["memory", "used_memory", "memory_limit"].map(|it| number(it).unwrap_or(0));
+        let percent = used.saturating_mul(100).checked_div(limit).unwrap_or(0);
+        let fix = "delete keys, choose a maxmemory-policy that evicts, or raise maxmemory and the memory of the node";
+        if has("out_of_memory") {
+            self.add(
+                (Danger, "memory", id),
+                format!("{name} is out of memory and rejects writes"),
+                fix,
+            );
+        } else if percent >= MEMORY_PERCENT_MAX && !has("evicts") {
+            self.add(
+                (Warning, "memory", id),
+                format!("{name} uses {percent} % of its memory"),
+                fix,
+            );
+        }
+        // The next snapshot, and the log until then.
+        let needed = keys.saturating_add(node.config.options.snapshot_log_bytes);
+        let fix = "free space or enlarge the disk; no restart is needed";
+        if has("disk_full") {
+            self.add(
+                (Danger, "disk", id),
+                format!("{name} has a full disk and rejects writes"),
+                fix,
+            );
+        } else if let Some(free) = number("disk_free").filter(|&free| free < needed) {
+            self.add(
+                (Warning, "disk", id),
+                format!("{name} has only {} MiB of disk space left", free >> 20),
+                fix,
+            );
+        } else if has("disk_slow") {
+            self.add(
+                (Warning, "disk", id),
+                format!("the disk of {name} stalls"),
+                "look at its other load, or replace it",
+            );
+        }
+        let days = text_in(state, "certificate_days").and_then(|text| text.parse::<i64>().ok());
+        if let Some(days) = days.filter(|&days| days <= CERTIFICATE_DAYS[0]) {
+            let level = if days <= CERTIFICATE_DAYS[1] {
+                Danger
+            } else {
+                Warning
+            };
+            let when = if days < 0 {
+                "has expired".to_owned()
+            } else {
+                format!("expires in {days} days")
+            };
+            let fix =
+                "renew its files, for example with marline tls init; the node loads them by itself";
+            self.add(
+                (level, "certificate", id),
+                format!("the certificate of {name} or its authority {when}"),
+                fix,
+            );
+        }
+    }
+
+    fn examine_members(&mut self, node: &Node, peers: &Peers, map: &Map, now: Nanos) {
+        let voters = map.placements.iter().flat_map(Placement::all);
+        let with_keys: BTreeSet<NodeId> = voters.map(ReplicaId::node).collect();
+        let (health, mut versions) = (&peers.membership.health, BTreeSet::new());
+        for (&id, member) in &map.nodes {
+            if let Some(outage) = health.outages.get(&id).filter(|outage| outage.is_reported) {
+                let time = duration(now.saturating_sub(outage.since) / 1_000_000_000);
+                let mut fix = format!("start it at {}", member.address);
+                if health.shards_without_majority == 0 {
+                    fix += &format!("; if it is lost: marline cli cluster forget {id}");
+                }
+                let level = if map.replicas_on(id).is_empty() {
+                    Warning
+                } else {
+                    Danger
+                };
+                self.add(
+                    (level, "unreachable", id),
+                    format!("node {id} has been down for {time}"),
+                    &fix,
+                );
+                continue;
+            }
+            let state = node.state_of(id);
+            self.examine_resources(node, id, &state);
+            if !state.is_empty() {
+                versions.insert(text_in(&state, "version").unwrap_or("0.1.0").to_owned());
+            }
+            if member.is_active() && !with_keys.contains(&id) {
+                let fix = "keep it as a spare, use it with a higher CONFIG SET replicas, or remove it with marline leave";
+                self.add(
+                    (Notice, "idle", id),
+                    format!("node {id} is idle: it holds no keys"),
+                    fix,
+                );
+            }
+        }
+        if versions.len() > 1 {
+            let text = format!(
+                "the nodes have the versions {}",
+                Vec::from_iter(versions).join(" and ")
+            );
+            self.add(
+                (Warning, "versions", 0),
+                text,
+                "finish the upgrade; marline cli --cluster shows the version of each node",
+            );
+        }
+        for (id, ms) in peers.clock_differences() {
+            if ms.unsigned_abs() > DIFFERENCE_MS_MAX {
+                let text =
+                    format!("the clock of node {id} differs by {ms} ms from that of the cluster");
+                self.add(
+                    (Warning, "clock", id),
+                    text,
+                    "timedatectl set-ntp true, on the machine of that node",
+                );
+            }
+        }
+    }
+
+    fn examine_replicas(&mut self, map: &Map) {
+        let counts = map.every_placement().map(|(_, it)| it.replicas.len());
+        let (fewest, wanted) = (counts.min().unwrap_or(0), usize::from(map.replicas));
+        let active = map.active_nodes();
+        if fewest < wanted {
+            let fix = match active.first().filter(|_| active.len() < wanted) {
+                Some(id) => format!(
+                    "marline --join {}, on another machine",
+                    map.nodes[id].address
+                ),
+                None => "wait until they are copied: marline cli --cluster --wait 600".to_owned(),
+            };
+            self.add(
+                (Warning, "replicas", 0),
+                format!("a shard has {fewest} of {wanted} replicas"),
+                &fix,
+            );
+        } else if wanted < REPLICAS_MIN {
+            self.add(
+                (Warning, "replicas", 0),
+                format!("replicas is only {wanted}"),
+                "marline cli config set replicas 3",
+            );
+        }
+    }
+
+    /// A cluster that is all in one zone or on one machine is taken to be so on purpose.
+    fn examine_zones(&mut self, map: &Map) {
+        let all = map.zones();
+        let count = all.values().collect::<BTreeSet<_>>().len();
+        let mut weak = map
+            .every_placement()
+            .filter_map(|(_, it)| zones::indispensable(&all, it));
+        if let Some(zone) = weak.next().filter(|_| count > 1) {
+            let fix = match count < ZONES_MIN {
+                true => "add a node in a third zone",
+                false => {
+                    "unless replicas are moving, add nodes to the other zones, and use an odd number of replicas"
+                }
+            };
+            self.add(
+                (Warning, "zones", 0),
+                format!("writes stop if the zone {} fails", zone.escape_debug()),
+                fix,
+            );
+        }
+    }
+
+    /// Returns whether a shard with keys lacks its majority, and how many more failures the cluster tolerates.
+    fn examine_majorities(&mut self, peers: &Peers, map: &Map) -> (bool, String) {
+        let outages = &peers.membership.health.outages;
+        let spare = |placement: &Placement| {
+            let reachable = placement
+                .replicas
+                .iter()
+                .filter(|it| !outages.contains_key(&it.node()));
+            reachable
+                .count()
+                .checked_sub(placement.replicas.len() / 2 + 1)
+        };
+        let stopped = map
+            .placements
+            .iter()
+            .filter(|it| spare(it).is_none())
+            .count();
+        let has_outage = outages.values().any(|outage| outage.is_reported);
+        if has_outage && (stopped > 0 || spare(&map.meta).is_none()) {
+            let text = match stopped {
+                0 => "members, users and settings cannot change".to_owned(),
+                _ => format!("{stopped} of {} shards accept no writes", map.shards),
+            };
+            self.add(
+                (Danger, "majority", 0),
+                text,
+                "start the nodes that are down",
+            );
+        }
+        let outlook = match map.placements.iter().map(spare).min().flatten() {
+            None => "writes wait for a majority of the replicas".to_owned(),
+            Some(0) if outages.is_empty() => "writes stop if any node fails".to_owned(),
+            Some(0) => "one more failure stops writes".to_owned(),
+            Some(1) => "any one node may fail".to_owned(),
+            Some(more) => format!("any {more} nodes may fail"),
+        };
+        (stopped > 0, outlook)
+    }
+}
+
+fn duration(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", seconds / 60),
+        _ => format!("{} h", seconds / 3600),
+    }
+}
