@@ -63,6 +63,14 @@ def page_shows_and_changes_every_type(server):
 
 
 @scenario(only_marline=True, seconds=180)
+def page_finds_keys_formats_json_and_names_the_next_step(server):
+    server.call("EVAL", "for i = 1, 200000 do redis.call('SET', 'key:' .. i, '') end", 0)
+    server.call("MSET", "a needle here", 1, "order[*]", r'{"id":12345678901234567890, "tags":["a, \"b\": {",{}]}')
+    equal(server.call("CONFIG", "SET", "maxmemory", "1mb"), "OK")
+    run(*browser(server, "search"), timeout=150)
+
+
+@scenario(only_marline=True, seconds=180)
 def page_shows_a_cluster_and_its_jobs():
     """Also on a phone and without JavaScript; then a node is killed."""
     # The task with the line `slow` runs until its worker is stopped.

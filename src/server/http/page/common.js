@@ -52,11 +52,13 @@ export async function run(commands, database = 0) {
   return replies;
 }
 
-// Continues a SCAN until it has found so many keys, or has examined 50,000. The cursor "0" is the end.
-export async function scan(cursor, options, wanted, database) {
+// Continues a SCAN until it has found so many keys, or has examined `most`. The cursor "0" is the end. While matches
+// are rare, each request examines twice as many keys, up to what delays other clients by a few milliseconds.
+export async function scan(cursor, options, wanted, database, most = 50_000) {
   let keys = [];
-  for (let round = 0; round < 250 && keys.length < wanted; round++) {
-    const [[next, found]] = await run([["SCAN", cursor, ...options, "COUNT", 200]], database);
+  for (let left = most, count = 200; left > 0 && keys.length < wanted; left -= count) {
+    const [[next, found]] = await run([["SCAN", cursor, ...options, "COUNT", count]], database);
+    if (found.length * 4 < wanted) count = Math.min(2 * count, 20_000);
     [cursor, keys] = [next, keys.concat(found)];
     if (cursor === "0") break;
   }

@@ -65,6 +65,26 @@ function button(text, action, className) {
   return made;
 }
 
+// A JSON object or array with a line for each element; null for other values. Numbers and strings stay as written.
+function indented(value) {
+  try {
+    if (!/^\s*[[{]/.test(value) || !JSON.parse(value)) return null;
+  } catch {
+    return null;
+  }
+  let depth = 0;
+  const line = () => `\n${"  ".repeat(Math.min(depth, 40))}`;
+  return value.replace(/"(?:[^"\\]|\\.)*"|[[{]\s*[\]}]|([[{])|([\]}])|[,:]|\s+/g, (token, opens, closes) => {
+    depth += Boolean(opens) - Boolean(closes);
+    if (opens || token === ",") return token + line();
+    if (closes) return line() + token;
+    return token === ":" ? ": " : token.trim();
+  });
+}
+
+// The JSON among these values, for reading.
+const jsonParts = values => values.map(indented).filter(Boolean).map(text => element("pre", text, "json"));
+
 // A form with a field for each name. Values that a text field would damage are edited with escapes.
 function form(names, values, submitText, submit) {
   const escapes = Object.assign(element("input"), { type: "checkbox", checked: !values.every(isPlain) });
@@ -104,7 +124,7 @@ async function stringParts(view, length) {
   const from = view.positions.at(-1) ?? 0, to = from + STRING_BYTES;
   if (length <= STRING_BYTES) {
     const [value] = await run([["GET", view.key]], view.database);
-    return [form(["value"], [value ?? ""], "Save", row => change(view, TYPES.string.add(view.key, row)))];
+    return [form(["value"], [value ?? ""], "Save", row => change(view, TYPES.string.add(view.key, row))), ...jsonParts([value])];
   }
   const [part] = await run([["GETRANGE", view.key, from, to - 1]], view.database);
   const note = `Bytes ${number(from)} to ${number(Math.min(to, length))}. Strings of more than ${bytes(STRING_BYTES)} are read-only here.`;
@@ -121,7 +141,7 @@ async function collectionParts(view, type) {
     return change(view, type.add(key, row), ...isRenamed ? [type.remove(key, old)] : []);
   };
   const edit = old => {
-    place.replaceChildren(form(type.inputs, old.slice(-type.inputs.length), "Save", row => save(old, row)));
+    place.replaceChildren(form(type.inputs, old.slice(-type.inputs.length), "Save", row => save(old, row)), ...jsonParts(old));
     showLock();
     place.querySelector("textarea").focus();
   };

@@ -2,7 +2,7 @@
 import { $, bytes, duration, element, handler, label, number, run, scan, send } from "./common.js";
 import { closeKey, newKey, openKey } from "./editor.js";
 
-const PAGE = 200, LARGEST = 20, SEPARATOR = ":";
+const PAGE = 200, LARGEST = 20, SEARCHED = 2_000_000, SEPARATOR = ":";
 
 export let database = 0;
 // The keys of the current search by their JSON, and where it continues.
@@ -72,7 +72,7 @@ async function update(key) {
 }
 
 async function more() {
-  const keys = found, page = await scan(cursor, options, PAGE, database);
+  const keys = found, page = await scan(cursor, options, PAGE, database, SEARCHED);
   const described = await describe(page.keys);
   // Another search has begun meanwhile.
   if (keys !== found) return;
@@ -82,9 +82,9 @@ async function more() {
 }
 
 function begin() {
-  const type = $("type").value;
+  const type = $("type").value, text = $("prefix").value;
   [found, cursor] = [new Map(), "0"];
-  options = ["MATCH", `${$("prefix").value.replace(/[*?[\]\\]/g, "\\$&")}*`, ...type ? ["TYPE", type] : []];
+  options = ["MATCH", text.includes("*") ? text : `${text.replace(/[?[\]\\]/g, "\\$&")}*`, ...type ? ["TYPE", type] : []];
   show();
   $("count").textContent = "";
 }
@@ -117,6 +117,7 @@ export function startKeys() {
   $("database").onchange = handler("list-error", () => selectDatabase(Number($("database").value)));
   $("search").onsubmit = $("type").onchange = handler("list-error", search);
   $("more").onclick = handler("list-error", more);
+  $("open").onclick = handler("list-error", () => openKey($("prefix").value, database, update));
   $("largest").onclick = handler("list-error", largest);
   $("new").onclick = handler("list-error", () => newKey(database, update));
   handler("list-error", search)();

@@ -31,7 +31,12 @@ const numbered = (info, prefix) => Object.entries(info).filter(([name]) => new R
   .map(([name, text]) => [name.slice(prefix.length), text]);
 const nodesOf = info => numbered(info, "node").map(([id, text]) => [id, parts(text)]);
 
-function showVerdict(verdict, note) {
+// Each finding with its next step.
+const findingsOf = info => numbered(info, "marline_finding").map(([id]) =>
+  element("li", [element("b", info[`marline_finding${id}_text`]), ` – ${info[`marline_finding${id}_fix`]}`]));
+
+function showVerdict(verdict, note, findings = []) {
+  $("findings").replaceChildren(...findings);
   $("verdict").textContent = verdict;
   $("header").className = verdict.split(":")[0].toLowerCase();
   $("note").textContent = note;
@@ -46,6 +51,14 @@ function tile([id, node]) {
     rows.push(["commands per second", number(node.commands)], ["latency, p99", time(node.p99_us)],
       ["memory of keys", bytes(node.memory)], ["clients", number(node.clients)]);
   }
+  if (isUp && node.version !== undefined) {
+    const limit = Number(node.memory_limit);
+    const meter = Object.assign(element("meter"), { max: limit, high: node.evicts ? limit : 0.9 * limit, value: Number(node.used_memory) });
+    rows.push(["memory", [`${bytes(node.used_memory)} of ${bytes(limit)}`, meter]]);
+    if (node.disk_free) rows.push(["free disk space", bytes(node.disk_free)]);
+    rows.push(["version", `${node.version} (${node.commit})`]);
+  }
+  if (node.zone) rows.push(["replicas", number(node.replicas)], ["zone", node.zone]);
   const list = element("dl", rows.flatMap(([name, value]) => [element("dt", name), element("dd", value)]));
   return element("article", [element("h2", [nodeName(id), element("span", role)]), list], isUp ? "tile" : "tile down");
 }
@@ -82,7 +95,7 @@ function show([text, slow, clients, slots, log]) {
   const info = fields(text), nodes = nodesOf(info);
   const counts = Object.fromEntries(numbered(info, "db").map(([index, text]) => [index, Number(parts(text).keys)]));
   const keys = Object.values(counts).reduce((sum, count) => sum + count, 0);
-  showVerdict(info.marline_verdict, `${number(keys)} keys on this node, port ${info.tcp_port}; Marline ${info.marline_version}`);
+  showVerdict(info.marline_verdict, `${number(keys)} keys on this node, port ${info.tcp_port}; Marline ${info.marline_version}`, findingsOf(info));
   $("nodes").replaceChildren(...nodes.map(tile));
   showDatabases(counts);
   showSlots(slots, nodes);

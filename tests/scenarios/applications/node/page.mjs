@@ -133,12 +133,31 @@ async function keys() {
   assert.equal(await replyTo(page, "EXEC"), "1) 9007199254740993\n2) a b\\xff");
 }
 
+async function search() {
+  const page = await open(DESKTOP), field = page.getByLabel("key, prefix or pattern");
+  await page.getByText("so far").waitFor();
+  let requests = 0;
+  page.on("request", request => { requests += Boolean(request.postData()?.includes("needle")); });
+  await field.fill("*needle*");
+  await click(page, "List");
+  await page.getByText("1 key", { exact: true }).waitFor();
+  assert.ok(requests > 1 && requests < 30, `${requests} requests`);
+  await field.fill("order[*]");
+  await click(page, "Open");
+  const expected = '{\n  "id": 12345678901234567890,\n  "tags": [\n    "a, \\"b\\": {",\n    {}\n  ]\n}';
+  assert.equal(await page.locator("#editor .json").textContent(), expected);
+  await page.locator("#findings").getByText(/out of memory and rejects writes – delete keys/).waitFor();
+  await page.locator(".tile").getByText(/MiB of 1 MiB/).waitFor();
+  await shoot(page, "search");
+}
+
 async function cluster() {
   const page = await open(DESKTOP);
   await page.getByText("Healthy: any one node may fail").waitFor();
   assert.equal(await page.locator(".tile").count(), 3);
   assert.deepEqual(await page.locator("#lines span").allTextContents(), ["Node 1", "Node 2", "Node 3"]);
   await page.getByRole("heading", { name: "Latency, p99" }).waitFor();
+  for (const name of ["memory", "free disk space", "version", "replicas"]) await page.locator(".tile").getByText(name, { exact: true }).nth(2).waitFor();
   await page.locator("#jobs").getByRole("row", { name: /count-\w+ running .*2\/3/ }).waitFor();
   await page.locator("#workers").getByRole("row", { name: /count .* 1 of 2/ }).waitFor();
   await openKey(page, "events");
@@ -171,7 +190,7 @@ async function sql() {
 }
 
 try {
-  await { keys, cluster, sql }[part]();
+  await { keys, search, cluster, sql }[part]();
 } finally {
   await browser.close();
 }
