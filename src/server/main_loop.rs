@@ -145,16 +145,14 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             cx.app.set_shard_count(identity.shards);
             cx.app.lifecycle.name = identity.node;
             cluster::start(cx, map);
-            // A member needs neither --cluster nor --join, so its options have not shown this.
+            // A member needs neither --cluster nor --join, so its options have not shown this. Its command line must
+            // keep working.
             let options = &cx.app.config.options;
             if cx.app.peers.is_some()
                 && options.has_users()
                 && options.cluster_secret_file.is_none()
             {
-                fail(
-                    cx,
-                    format!("cluster-secret-file: {PASSWORDS_WITHOUT_SECRET}"),
-                );
+                log::warn!("cluster-secret-file: {PASSWORDS_WITHOUT_SECRET}");
             }
         }
         Event::Damaged(damage, remains) => repair::start(cx, &damage, *remains),

@@ -131,8 +131,11 @@ def a_node_with_defaults_is_joined_and_keeps_its_clients_and_its_mode():
             finally:
                 second.close()
         first.terminate()
-        command = [*first.command(), "--password-file", write_secret(first, "a-password")]
-        contains(run("sh", "-c", 'exec "$@" 2>&1', "sh", *command, fails=True), "cluster-secret-file: required")
+        first.options = [*first.options, "--password-file", write_secret(first, "a-password")]
+        first.launch()
+        eventually(lambda: "cluster-secret-file: required" in first.log_text(), "no warning")
+        with Connection(first.port) as client:
+            equal(client.call("AUTH", "a-password"), "OK")
 
 
 @scenario(only_marline=True)
