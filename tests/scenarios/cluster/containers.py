@@ -251,6 +251,7 @@ def dockerfile_copies_the_workspace_and_runs_the_node_like_the_packaged_image(tm
         *sources, target = rest.split() if keyword == "COPY" else [None]
         for source in sources:
             equal(f"!{source}" in allowed, True, f"whether .dockerignore admits {source}")
+            (tmp_path / os.path.dirname(target)).mkdir(parents=True, exist_ok=True)
             (shutil.copytree if (ROOT / source).is_dir() else shutil.copy)(ROOT / source, tmp_path / target)
     run("cargo", "tree", "--locked", "--offline", "--depth", 0, cwd=tmp_path)
     equal(instructions(ROOT / "Dockerfile", -1)[1:], instructions(PACKAGING / "Dockerfile", -1)[1:], "the last stage")
