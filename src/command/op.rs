@@ -90,7 +90,7 @@ macro_rules! define_actions {
         }
 
         /// Tag, variant of [`Action`], and the names and types of the fields of each operation in the log. The table in
-        /// docs/file-formats.md is generated from it.
+        /// docs/internals/file-formats.md is generated from it.
         pub const LOG_OPERATIONS: &[(u8, &str, &[&str])] = &[
             (SET, "Set", &["set: Set"]),
             $(($tag, stringify!($write), &[$($(concat!(stringify!($field), ": ", stringify!($type))),+)?]),)+

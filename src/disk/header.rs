@@ -20,7 +20,7 @@ pub const HEADER_BYTES: usize = 64;
 /// Latest version of the formats that this program reads: of the header and of all that follows it, down to the tags
 /// of operations. Any addition that an earlier release cannot read raises it;
 /// `tests/rust/releases/formats.rs` checks that.
-/// docs/file-formats.md lists what each version adds.
+/// docs/internals/file-formats.md lists what each version adds.
 pub const VERSION: u16 = 3;
 /// The first version whose logs and snapshots hold client sessions.
 pub const SESSIONS_FORMAT: u16 = 3;

@@ -77,7 +77,7 @@ class RawBytes(NamedTuple):
 
 
 def invalidates_alike(args):
-    """Whether both servers send the same messages to caches for a command; see docs/redis-compatibility.md."""
+    """Whether both servers send the same messages to caches for a command; see docs/reference/redis-compatibility.md."""
     return not key_with_past_expiry(args) and not {b"SWAPDB", b"XSETID", b"XGROUP"} & set(map(bytes.upper, args))
 
 

@@ -60,7 +60,7 @@ HELLO_VARYING = (b"server", b"version", b"id", b"mode", b"modules")
 
 
 def counts_otherwise(args):
-    """Whether the hits and misses of a command that succeeds may differ; see docs/redis-compatibility.md."""
+    """Whether the hits and misses of a command that succeeds may differ; see docs/reference/redis-compatibility.md."""
     return args[0].upper() == b"SPOP"
 
 

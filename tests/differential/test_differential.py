@@ -53,7 +53,7 @@ def test_store_has_the_replies_and_events_of_redis(seed):
     assert "ok. 1 passed" in output
 
 
-# Commands of the peers that Marline does not have; see docs/redis-compatibility.md.
+# Commands of the peers that Marline does not have; see docs/reference/redis-compatibility.md.
 ABSENT = re.compile(r"ar[a-z]+|v[a-z]+|pfdebug|pfselftest")
 
 

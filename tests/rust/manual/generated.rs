@@ -206,7 +206,7 @@ fn rendering_replaces_only_the_block() {
 /// The tags without a key and the types of fields are in no table of the source.
 #[test]
 fn every_log_tag_and_field_type_is_described() {
-    let page = render(&document("docs/file-formats.md"), &mut blocks());
+    let page = render(&document("docs/internals/file-formats.md"), &mut blocks());
     let (_, changes) = page.split_once("\n## Changes\n").unwrap();
     let (changes, _) = changes.split_once("\n### Event codes\n").unwrap();
     let has_row = |name: &str| {
@@ -220,6 +220,9 @@ fn every_log_tag_and_field_type_is_described() {
     for declaration in LOG_OPERATIONS.iter().flat_map(|(_, _, fields)| *fields) {
         let field = field(declaration);
         let (_, name) = field.split_once(": ").unwrap();
-        assert!(has_row(name), "docs/file-formats.md lacks the type {name}");
+        assert!(
+            has_row(name),
+            "docs/internals/file-formats.md lacks the type {name}"
+        );
     }
 }

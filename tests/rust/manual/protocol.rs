@@ -479,7 +479,7 @@ fn transcripts_are_parsed_into_steps() {
 /// The bytes of the block fenced as `hex name`. Its lines have an offset, at most 16 bytes, and their meaning.
 fn hex(name: &str) -> Vec<u8> {
     let fence = format!("```hex {name}");
-    let document = document("docs/file-formats.md");
+    let document = document("docs/internals/file-formats.md");
     let lines = document.lines().skip_while(|line| *line != fence).skip(1);
     let mut bytes = Vec::new();
     for line in lines.take_while(|line| *line != "```") {
@@ -572,7 +572,7 @@ fn the_documented_backup_is_valid() {
 fn the_documented_keyring_is_the_golden_file() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/snapshot-1");
     let text = fs::read_to_string(golden.join("keys")).unwrap();
-    assert!(document("docs/file-formats.md").contains(&format!("```text\n{text}```")));
+    assert!(document("docs/internals/file-formats.md").contains(&format!("```text\n{text}```")));
     let keyring = Keyring::open(&RealDisk::open(&golden).unwrap(), "keys").unwrap();
     assert_eq!(keyring.active().0, 2);
 }

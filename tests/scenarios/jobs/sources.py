@@ -1,4 +1,4 @@
-"""The recipes of docs/sources.md, with a real PostgreSQL server and a real MQTT broker."""
+"""The recipes of docs/reference/sources.md, with a real PostgreSQL server and a real MQTT broker."""
 
 import contextlib
 import json
@@ -11,7 +11,7 @@ from support.harness import Skip, check, equal, run, scenario
 from support.live_data import lines, postgresql, running_processes, shell
 from support.server import ROOT, Server, eventually, free_port, patience
 
-DOCUMENT = ROOT / "docs/sources.md"
+DOCUMENT = ROOT / "docs/reference/sources.md"
 TABLE, ROWS, MQTT = "A PostgreSQL table", "New rows of PostgreSQL", "MQTT messages"
 INSERT = "INSERT INTO orders (cents, note) SELECT n, E'a,\"b\"\\n' || repeat('x', 99) FROM generate_series({}, {}) n"
 
