@@ -1,4 +1,4 @@
-# Alerts for Prometheus. docs/http.md describes the metrics.
+# Alerts for Prometheus. docs/reference/monitoring.md describes the metrics.
 groups:
   - name: marline
     rules:

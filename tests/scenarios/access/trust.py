@@ -32,7 +32,7 @@ def hello(node, nonce="0" * 64):
 
 
 def prove(secret, role, transcript):
-    """The proof, as protocol.md describes it."""
+    """The proof, as docs/internals/node-protocol.md describes it."""
     message = bytes([role]) + b"".join(len(word).to_bytes(8, "big") + word.encode() for word in transcript)
     return hmac.new(secret.encode(), message, hashlib.sha256).hexdigest()
 
@@ -125,7 +125,7 @@ def a_node_with_another_secret_is_refused(_server):
 
 @scenario(only_marline=True, counts_writes=True, core=True)
 def the_secret_is_replaced_without_failed_commands(_server):
-    """In the steps that docs/security.md describes, while a client writes through each node."""
+    """In the steps that docs/reference/security.md describes, while a client writes through each node."""
     with Cluster(secret=OLD) as cluster:
         clients, count = [node.connect() for node in cluster.nodes], 0
         for secrets in ((OLD, NEW), (NEW, OLD), (NEW,)):

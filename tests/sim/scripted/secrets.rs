@@ -152,7 +152,7 @@ fn nodes_without_a_secret_and_nodes_with_one_refuse_each_other() {
     );
 }
 
-/// In the order that `docs/security.md` describes. No link is interrupted, so no command fails.
+/// In the order that `docs/reference/security.md` describes. No link is interrupted, so no command fails.
 #[test]
 fn a_secret_is_replaced_under_load_without_closing_a_link() {
     for seed in seed()..seed() + 2 {

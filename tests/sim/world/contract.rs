@@ -1,5 +1,5 @@
-//! The errors, disconnects and silences that protocol.md and docs/balancer.md allow. Any other one on a connection of
-//! [`World::open`] fails the run.
+//! The errors, disconnects and silences that protocol.md and docs/reference/balancer.md allow. Any other one on a
+//! connection of [`World::open`] fails the run.
 //!
 //! | a client gets | allowed if |
 //! |---|---|
