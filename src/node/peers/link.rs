@@ -211,8 +211,10 @@ impl Link {
         let bytes: usize = message.entries.iter().map(|entry| entry.data.len()).sum();
         let is_append = message.get_msg_type() == MessageType::MsgAppend;
         let outbox = &mut self.outbox;
+        // A follower whose disk has hung answers many heartbeats at once, and each answer may cause an append.
+        let is_short = bytes <= SHORT_BYTES_MAX && outbox.messages.len() <= AHEAD_BYTES_MAX;
         // Appends keep their order: a follower rejects entries whose predecessors it lacks.
-        if !is_append || outbox.appends.is_empty() && bytes <= SHORT_BYTES_MAX {
+        if !is_append || outbox.appends.is_empty() && is_short {
             peer::encode(shard, message, &mut outbox.messages);
             return true;
         }
