@@ -59,7 +59,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
         Response::Ready => return blocking::on_ready(cx.app, id),
         Response::Served(command, reply) => return blocking::on_served(cx, id, command, reply),
         Response::Invalidated(args) => return broadcast::on_invalidated(cx, id, args),
-        Response::Read(keys) => return on_read(cx.app, id, keys),
+        Response::Read(keys) => return on_read(cx.app, node, id, keys),
         _ => {}
     }
     if id & snapshot_send::ID_BIT != 0 {
@@ -113,10 +113,19 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
 }
 
 /// Notes the keys that a script of a request has read, for the cache of its client.
-fn on_read(node: &mut Node, id: u64, keys: &[u8]) {
+///
+/// The report precedes only the changes that its `sender` reports on the same link. Those of this node take no link, and
+/// those of a later leader follow a message that empties the cache. If either may have arrived, the keys count as unknown.
+fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
+    let is_own = node.peers.as_ref().is_some_and(|it| it.own.node == sender);
     let request = node.peers.as_mut().and_then(|it| it.requests.pending(id));
     if let Some(&ReplyTo::Client(ticket)) = request.map(|request| &request.reply_to) {
-        let keys = messages::arguments(keys);
+        let tracking = node
+            .clients
+            .get(ticket.conn)
+            .and_then(|it| it.tracking.as_ref());
+        let is_late = is_own || tracking.is_some_and(|it| ticket.number < it.emptied_before);
+        let keys = messages::arguments(keys).filter(|_| !is_late);
         let keys = keys.as_ref().map(OwnedArgs::args);
         invalidation::on_script(node, ticket.conn, Some(ticket.number), keys);
     }

@@ -174,8 +174,10 @@ pub fn invalidate_all_by(node: &mut Node, writer: Writer) {
     let table = &mut node.listeners.tracking;
     table.forget_all();
     for &conn in &table.clients {
-        let client = node.clients.get_mut(conn);
-        if let Some(tracking) = client.and_then(|client| client.tracking.as_mut()) {
+        if let Some(client) = node.clients.get_mut(conn)
+            && let Some(tracking) = &mut client.tracking
+        {
+            tracking.emptied_before = client.pending.queue.assigned();
             tracking.add(Invalidation::All, conn == writer.conn);
             table.with_messages.insert(conn);
         }

@@ -79,6 +79,8 @@ pub struct ClientTracking {
     pub is_redirect_broken: bool,
     /// Its prefixes in the mode [`Broadcast`](Mode::Broadcast).
     pub prefixes: BTreeSet<Box<[u8]>>,
+    /// The replies before this number were pending when its cache was last emptied.
+    pub emptied_before: u64,
     /// Messages that have no place yet, each with whether the client has made the change itself.
     new: Vec<(Invalidation, bool)>,
     /// The keys that pending requests read, each after the number of the reply.

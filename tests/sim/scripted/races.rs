@@ -97,6 +97,23 @@ fn cache_is_emptied_before_a_new_leader_answers_if_the_invalidation_of_the_old_o
 }
 
 #[test]
+fn reply_of_a_script_is_invalidated_if_a_new_leader_has_changed_its_key_before_it_arrives() {
+    let (mut world, [old, new, follower]) = cluster();
+    let client = caching_client(&mut world, follower);
+    assert_eq!(world.request(old, "SET stock 6"), "OK");
+    delay_elections(&mut world, follower);
+    world.clog(old, follower, Duration::from_millis(400));
+    world.send(client, "EVAL \"return redis.call('GET', 'stock')\" 1 other");
+    world.run_for(MOMENT);
+    transfer_leadership(&mut world, old, new);
+    assert_eq!(world.request(new, "SET stock 7"), "OK");
+    world.run_for(Duration::from_secs(2));
+    let lines: Vec<String> = std::iter::from_fn(|| world.line(client)).collect();
+    let expected = ["6", ">2 invalidate (nil)"].map(str::to_owned);
+    assert!(lines.ends_with(&expected), "{lines:?}");
+}
+
+#[test]
 fn invalidation_precedes_a_pending_reply_that_depends_on_its_write() {
     for role in [0, 2] {
         let (mut world, nodes) = cluster();
