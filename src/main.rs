@@ -7,6 +7,8 @@
 //! marline import [options] …   imports a backup, a data directory or a Redis dump
 //! marline export [options] …   writes an RDB file, or keeps another server up to date
 //! marline restore FILE …       creates a data directory from a backup
+//! marline history DIR          lists the commands that have deleted keys
+//! marline keys rotate|add …    rotates or creates encryption keys
 //! marline recover DIR          continues a cluster without a majority with one node
 //! marline leave [options] …    removes a node from its cluster
 //! marline check [options] …    verifies a data directory
@@ -66,6 +68,8 @@ fn main() {
         "export" => tools::subcommands::run(Tool::Export, rest),
         "backup" if rest.iter().any(|arg| arg == "--verify") => tools::backup::verify::run(rest),
         "backup" => tools::subcommands::run(Tool::Backup, rest),
+        "keys" => tools::subcommands::run(Tool::Keys, rest),
+        "history" => tools::history::run(rest),
         "leave" => tools::subcommands::run(Tool::Leave, rest),
         "doctor" => tools::subcommands::run(Tool::Doctor, rest),
         "restore" => tools::restore::run(rest),

@@ -10,11 +10,17 @@ groups:
         annotations:
           summary: "The cluster has a failure of the kind {{ $labels.kind }}. marline doctor names the next step."
       - alert: MarlineWarning
-        expr: max by (job, kind) (marline_health) > 0
+        expr: max by (job, kind) (marline_health{kind!="backup"}) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "The cluster has a lasting problem of the kind {{ $labels.kind }}. marline doctor names the next step."
+      - alert: MarlineBackupOld
+        expr: max by (job, kind) (marline_health{kind="backup"}) > 0
+        for: 10s
+        labels: {severity: warning}
+        annotations:
+          summary: "No backup is younger than backup-max-age. Read why marline backup fails in its output."
       - alert: MarlineNodeDown
         expr: up{job="marline"} == 0
         for: 1m

@@ -128,6 +128,10 @@ pub struct Options {
     pub sync: Sync,
     /// Keyring file for encryption at rest; `None`: files are not encrypted.
     pub encryption_keys: Option<PathBuf>,
+    /// The keyring file that encrypts backups in place of the node's own.
+    pub backup_keys: Option<PathBuf>,
+    /// Seconds for which replaced snapshots and segments of the log are kept.
+    pub keep_history_s: u64,
     /// Time after which a changed shard is snapshotted; `None`: no time limit.
     pub snapshot_interval: Option<Duration>,
     /// Size of the log, in bytes, at which changed shards are snapshotted.
@@ -304,6 +308,8 @@ impl Options {
                 _ => Sync::Never,
             },
             encryption_keys: path("encryption-keys").map(PathBuf::from),
+            backup_keys: path("backup-keys").map(PathBuf::from),
+            keep_history_s: unsigned("keep-history"),
             snapshot_interval: seconds("snapshot-interval"),
             snapshot_log_bytes: size("snapshot-log-size") as u64,
             slow_disk_ms: unsigned("slow-disk-time"),
@@ -427,6 +433,19 @@ fn data_directory(values: &Values) -> Result<Option<PathBuf>, (&'static str, Str
         "none" if !values.get("encryption-keys").is_empty() => {
             let reason = "there are no files to encrypt with --data none".to_owned();
             Err(("encryption-keys", reason))
+        }
+        "none" if !values.get("backup-keys").is_empty() => Err((
+            "backup-keys",
+            "there are no backups with --data none".to_owned(),
+        )),
+        // As a shared setting it may be meant for other nodes.
+        "none"
+            if values.number("keep-history") > 0 && !values.is_set_by_command("keep-history") =>
+        {
+            Err((
+                "keep-history",
+                "there is no log to keep with --data none".to_owned(),
+            ))
         }
         "none" => Ok(None),
         directory => Ok(Some(PathBuf::from(directory))),

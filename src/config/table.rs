@@ -103,7 +103,7 @@ pub const EVICTION_POLICIES: [&str; 10] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 115] = [
+pub static SETTINGS: [Setting; 118] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -123,6 +123,9 @@ pub static SETTINGS: [Setting; 115] = [
     row("data", DEFAULT_DATA, Text, Startup, "data directory; none keeps all data in memory"),
     row("sync", "always", Choice(&["always", "1s", "never"]), Startup, "when writes are synced to disk: before the reply (always), every second (1s), or by the system (never)"),
     row("encryption-keys", "", Text, Startup, "keyring file for encryption at rest; created together with a new data directory"),
+    row("backup-keys", "", Text, Startup, "keyring file that encrypts backups in place of encryption-keys, the same on all nodes; marline keys add creates it"),
+    row("backup-max-age", "0", Seconds, Shared, "age of the latest backup at which the health warns; 0: never"),
+    row("keep-history", "0", Seconds, Shared, "how far back marline restore --until can go at least, such as 24h, unless the disk is full"),
     row("snapshot-interval", "0", Integer(0, 86_400), Runtime, "seconds after which changed shards are snapshotted; 0: only when the log is long"),
     row("snapshot-log-size", "256mb", Bytes(1 << 20, 1 << 40), Runtime, "size of the log at which changed shards are snapshotted"),
     row("shards", "1", Integer(1, 16_384), Startup, "number of shards"),

@@ -7,8 +7,8 @@
 //!   first block, unless it is empty      the catalog; in the section with shard 0
 //! ```
 //!
-//! Each node encrypts its section with its own keyring. The number is never encrypted, so that an incomplete copy is
-//! detected without keys.
+//! Each node encrypts its section with `backup-keys`, or else its own keyring. The number is never encrypted, so that an
+//! incomplete copy is detected without keys.
 //!
 //! A backup of release 4606e55 is a single section with all shards, whose number is 0.
 //!
@@ -60,7 +60,8 @@ impl CatalogBlock {
     }
 }
 
-/// Begins a section with the shards in `meta`, whose entries may need the format `version`.
+/// Begins a section with the shards in `meta`, whose entries may need the format `version`. `keyring` encrypts it in
+/// place of the node's.
 ///
 /// # Errors
 /// The disk's.
@@ -70,8 +71,10 @@ pub fn create(
     meta: &Meta,
     catalog: Option<&CatalogBlock>,
     version: u16,
+    keyring: Option<&Keyring>,
 ) -> io::Result<SnapshotWriter> {
-    let (disk, key) = (Arc::clone(&files.backups), files.active_key());
+    let disk = Arc::clone(&files.backups);
+    let key = keyring.map(Keyring::active).or_else(|| files.active_key());
     let number = (meta.parts.len() as u64) << 32 | u64::from(meta.shards);
     let entropy = &mut (files.entropy)();
     let format = match catalog {

@@ -11,6 +11,7 @@
 //!   ballast                      removed when the disk is full, so that snapshots can be written and the log shortened
 //!   recovering                   `recover` has begun to copy shards, and must be repeated
 //!   backups/<name>               created by BACKUP
+//!   history.<time>.<name>        a replaced segment or snapshot, for `marline restore --until`
 //!   damaged.<name>               a file that a repair has put aside; it is never read again
 //!   <name>.tmp                   a file that is being written
 //! ```
@@ -22,6 +23,7 @@ use std::sync::Arc;
 
 use crate::disk::Disk;
 use crate::disk::encryption::{Entropy, KEY_BYTES, Keyring};
+use crate::disk::history::{self, Reclaiming};
 use crate::disk::publish::is_temporary;
 use crate::disk::wal::ActiveKey;
 use crate::disk::wal::manifest::{self, MANIFEST, Snapshots};
@@ -72,6 +74,8 @@ pub enum Kind {
     Preallocated,
     /// A snapshot: shard and index of its last entry.
     Snapshot(u16, u64),
+    /// A replaced segment or snapshot.
+    History,
     /// Disk space to release when the disk is full.
     Ballast,
     /// A temporary file of an interrupted write.
@@ -112,6 +116,20 @@ pub struct Keys {
 }
 
 impl Files {
+    /// Lets writes take the space of the history if the disk is full.
+    #[must_use]
+    pub fn reclaiming(self) -> Files {
+        let wrap = |disk: &Arc<dyn Disk>| {
+            let (disk, history) = (Arc::clone(disk), Arc::clone(&self.disk));
+            Arc::new(Reclaiming { disk, history })
+        };
+        Files {
+            disk: wrap(&self.disk),
+            backups: wrap(&self.backups),
+            ..self
+        }
+    }
+
     /// Id and secret of the key that encrypts new files.
     pub fn active_key(&self) -> Option<(u32, [u8; KEY_BYTES])> {
         self.keys.as_ref().map(|keys| keys.keyring.active())
@@ -159,6 +177,9 @@ pub fn kind(name: &str) -> Kind {
     }
     if name.strip_prefix(PREALLOCATED).is_some_and(is_number) {
         return Kind::Preallocated;
+    }
+    if history::parse(name).is_some() {
+        return Kind::History;
     }
     let final_name = name.rsplit_once('.').map_or("", |(name, _)| name);
     match is_temporary(name) && kind(final_name) != Kind::Unknown {

@@ -5,6 +5,7 @@
 //! - [`map_file`]: the last known cluster map; [`catalog_file`]: the catalog of a standalone node.
 //! - [`loading`]: from files to shards.
 //! - [`backup`]: files with all shards of a node or cluster; [`restore`]: from a backup to a directory.
+//! - [`past`]: earlier states of a directory, from its log and its history.
 //! - [`repair`]: a member with damaged files starts again; [`recover`]: the last member of a cluster continues alone.
 //! - [`opening`]: from paths to locked directories and keyrings.
 //!
@@ -17,6 +18,7 @@ pub mod identity;
 pub mod loading;
 pub mod map_file;
 pub mod opening;
+pub mod past;
 pub mod recover;
 pub mod repair;
 pub mod restore;

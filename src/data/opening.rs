@@ -91,6 +91,21 @@ pub fn open_keyring(path: &Path, may_create: bool, at_ms: u64) -> Result<Keys, S
     })
 }
 
+/// Reads the keyring of the option `backup-keys`.
+///
+/// # Errors
+/// The file cannot be read, or is accessible to other users.
+pub fn open_backup_keyring(path: &Path) -> Result<Arc<Keyring>, String> {
+    if !path.exists() {
+        let shown = path.display();
+        return Err(format!(
+            "backup-keys: {shown}: no such keyring; copy that of the other nodes, or run: marline keys add {shown}"
+        ));
+    }
+    let keys = open_keyring(path, false, 0).map_err(|error| format!("backup-keys: {error}"))?;
+    Ok(keys.keyring)
+}
+
 /// Opens the parent directory of a file, which need not exist. Returns the directory and the name of the file.
 ///
 /// # Errors

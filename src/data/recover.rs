@@ -19,7 +19,7 @@ use crate::disk::encryption::KeyLookup;
 use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{DIRECTORY, Disk};
-use crate::shard::meta::{Meta, split_block};
+use crate::shard::meta::Meta;
 use crate::shard::recovery::Recovery;
 use crate::shard::state::{LastEntry, NO_REPLICA, SOLE_REPLICA};
 use crate::topology::map::{MAP_KEY, META, Map, NodeId, ReplicaId};
@@ -28,10 +28,7 @@ use crate::topology::plan;
 use super::files::{self, Files, MAP, RECOVERING};
 use super::loading::{self, Stored};
 use super::map_file::{self, put_text};
-
-/// Entries of a store that are gathered at once for a snapshot, and bytes of its blocks.
-const SLICE_ENTRIES: usize = 1_000;
-const BLOCK_BYTES: usize = 256 << 10;
+use super::restore;
 
 /// The last entry of each shard that a node has a replica of.
 pub type LastEntries = BTreeMap<u16, LastEntry>;
@@ -265,21 +262,9 @@ fn write_snapshot(
         &mut (files.entropy)(),
         Meta { shards, parts }.encode(),
     );
-    let mut writer =
+    let writer =
         SnapshotWriter::create_with(disk, &name, files.active_key(), entropy, &meta, (format, 0))?;
-    loop {
-        let is_done = store.advance_snapshot(SLICE_ENTRIES);
-        let mut blocks = store.take_session_blocks();
-        while store.snapshot_bytes() >= BLOCK_BYTES || is_done && store.snapshot_bytes() > 0 {
-            blocks.push(store.take_snapshot_block(BLOCK_BYTES));
-        }
-        for (tag, block) in blocks.into_iter().flat_map(|it| split_block(number, it)) {
-            writer.block(tag, &block)?;
-        }
-        if is_done {
-            return writer.finish().map(drop);
-        }
-    }
+    restore::write_store(writer, number, store)
 }
 
 fn unchanged(reason: impl std::fmt::Display) -> String {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   identity ─▶ damaged.identity     from now on a start finds damage, and never a part of the old log
-//!   log, snapshots ─▶ damaged.…      preallocated space is removed
+//!   log, snapshots ─▶ damaged.…      preallocated space and the history are removed
 //!   manifest := that of an empty log
 //!   map := the one with the new member
 //!   identity := a new one            from now on a start finds an empty member
@@ -91,7 +91,9 @@ pub fn begin_again(files: &Files, identity: &Identity, map: &Map) -> io::Result<
             Kind::Segment | Kind::Manifest | Kind::Snapshot(..) | Kind::Catalog => {
                 put_aside(&file.name)?;
             }
-            Kind::Preallocated | Kind::Ballast | Kind::Temporary => disk.remove(&file.name)?,
+            Kind::Preallocated | Kind::History | Kind::Ballast | Kind::Temporary => {
+                disk.remove(&file.name)?
+            }
             Kind::Identity | Kind::Map | Kind::Unknown => {}
         }
     }

@@ -1,4 +1,4 @@
-//! Turns a backup into the data directory of a standalone node.
+//! Turns a backup, or an [earlier state](super::past), into the data directory of a standalone node.
 //!
 //! ```text
 //!   identity := restoring   from now on no node starts here
@@ -13,18 +13,26 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::catalog::Catalog;
 use crate::disk::encryption::Keyring;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{DIRECTORY, Disk};
 use crate::shard::members::Members;
-use crate::shard::meta::{CONTINUES, Meta, Part};
+use crate::shard::meta::{CONTINUES, Meta, Part, split_block};
+use crate::shard::recovery::Recovery;
+use crate::shard::section::HardState;
 use crate::shard::state::SOLE_REPLICA;
+use crate::store::databases::Databases;
 
 use super::backup::{self, Backup};
 use super::catalog_file;
 use super::files::{self, Files, Kind};
 use super::identity::{self, Identity};
 use super::loading::{CATALOG, LIBRARIES};
+
+/// Entries of a store that are gathered at once for a snapshot, and bytes of its blocks.
+const SLICE_ENTRIES: usize = 1_000;
+const BLOCK_BYTES: usize = 256 << 10;
 
 /// A backup that was verified and decrypted.
 pub struct Source {
@@ -38,25 +46,62 @@ pub struct Source {
     pub backup: Backup,
 }
 
-/// Replaces the data in `target`. Returns the names of the files in it that are not Marline's.
+/// Replaces the data in `target` by a backup. Returns the names of the files in it that are not Marline's.
 ///
 /// # Errors
 /// A disk's, or the backup has changed.
 pub fn restore(source: &Source, target: &Files, identity: &Identity) -> io::Result<Vec<String>> {
+    replace(target, identity, source.backup.catalog.clone(), || {
+        let mut offset = 0;
+        for section in &source.backup.sections {
+            offset = copy_section(source, offset, section.parts.as_deref(), target)?;
+        }
+        Ok(())
+    })
+}
+
+/// As [`restore`], from shards in memory.
+///
+/// # Errors
+/// The disk's.
+pub fn restore_shards(
+    shards: Vec<Recovery>,
+    catalog: Catalog,
+    target: &Files,
+    identity: &Identity,
+) -> io::Result<Vec<String>> {
+    replace(target, identity, catalog, || {
+        for mut shard in shards.into_iter().filter(|it| it.applied().index > 0) {
+            let mut part = shard.part(SOLE_REPLICA);
+            part.applied.term = 1;
+            part.state = HardState {
+                term: 1,
+                ..HardState::default()
+            };
+            let writer = create_snapshot(target, identity.shards, part)?;
+            shard.store_mut().begin_snapshot();
+            write_store(writer, shard.number(), shard.store_mut())?;
+        }
+        Ok(())
+    })
+}
+
+fn replace(
+    target: &Files,
+    identity: &Identity,
+    mut catalog: Catalog,
+    write_snapshots: impl FnOnce() -> io::Result<()>,
+) -> io::Result<Vec<String>> {
     let (disk, entropy) = (|| Arc::clone(&target.disk), &mut (target.entropy)());
     // The stored users are newer: the backup may have none, or passwords that were revoked since.
     let stored = catalog_file::read_stored(&target.disk).map_err(io::Error::other)?;
-    let mut catalog = source.backup.catalog.clone();
     if !stored.users.is_empty() {
         catalog.users = stored.users;
     }
     identity::begin_restore(disk(), entropy)?;
     catalog_file::write(&target.disk, entropy, &catalog)?;
     let unknown = clear(&*target.disk)?;
-    let mut offset = 0;
-    for section in &source.backup.sections {
-        offset = copy_section(source, offset, section.parts.as_deref(), target)?;
-    }
+    write_snapshots()?;
     identity::end_restore(disk(), entropy, identity)?;
     Ok(unknown)
 }
@@ -73,6 +118,7 @@ fn clear(disk: &dyn Disk) -> io::Result<Vec<String>> {
             | Kind::Manifest
             | Kind::Preallocated
             | Kind::Snapshot(..)
+            | Kind::History
             | Kind::Ballast
             | Kind::Temporary => disk.remove(&file.name)?,
         }
@@ -89,11 +135,6 @@ fn copy_section(
     target: &Files,
 ) -> io::Result<u64> {
     let changed = || io::Error::other(format!("{} has changed since it was verified", source.name));
-    // Earlier releases must reject the directory: they would start without the users of its catalog.
-    let create = |name: &str, key, meta: &[u8]| {
-        let (disk, entropy) = (Arc::clone(&target.disk), &mut (target.entropy)());
-        SnapshotWriter::create_with(disk, name, key, entropy, meta, (catalog_file::FORMAT, 0))
-    };
     let opened = backup::open(&source.disk, &source.name, offset, &source.keyrings);
     let (mut reader, meta) = opened.map_err(io::Error::other)?;
     let meta = Meta::decode(&meta)
@@ -107,16 +148,8 @@ fn copy_section(
         tag = next(&mut block)?;
     }
     for part in parts {
-        let (shard, name) = (
-            u32::from(part.shard),
-            files::snapshot_name(part.shard, part.applied.index),
-        );
-        let parts = vec![Part {
-            replica: SOLE_REPLICA,
-            members: Members::from_voters(&[SOLE_REPLICA]),
-            ..part
-        }];
-        let mut writer = create(&name, target.active_key(), &Meta { shards, parts }.encode())?;
+        let shard = u32::from(part.shard);
+        let mut writer = create_snapshot(target, shards, part)?;
         while let Some(of_shard) = tag.filter(|tag| tag & !CONTINUES == shard) {
             writer.block(of_shard, &block)?;
             tag = next(&mut block)?;
@@ -126,5 +159,40 @@ fn copy_section(
     match tag {
         None => Ok(reader.position()),
         Some(_) => Err(changed()),
+    }
+}
+
+/// Begins the snapshot of a shard of a standalone node, which has this number of shards.
+fn create_snapshot(target: &Files, shards: u16, part: Part) -> io::Result<SnapshotWriter> {
+    let name = files::snapshot_name(part.shard, part.applied.index);
+    let parts = vec![Part {
+        replica: SOLE_REPLICA,
+        members: Members::from_voters(&[SOLE_REPLICA]),
+        ..part
+    }];
+    let (disk, entropy) = (Arc::clone(&target.disk), &mut (target.entropy)());
+    let (key, meta) = (target.active_key(), Meta { shards, parts }.encode());
+    // Earlier releases must reject the directory: they would start without the users of its catalog.
+    SnapshotWriter::create_with(disk, &name, key, entropy, &meta, (catalog_file::FORMAT, 0))
+}
+
+/// Writes and publishes the snapshot that the store of the shard `number` has begun.
+pub(super) fn write_store(
+    mut writer: SnapshotWriter,
+    number: u16,
+    store: &mut Databases,
+) -> io::Result<()> {
+    loop {
+        let is_done = store.advance_snapshot(SLICE_ENTRIES);
+        let mut blocks = store.take_session_blocks();
+        while store.snapshot_bytes() >= BLOCK_BYTES || is_done && store.snapshot_bytes() > 0 {
+            blocks.push(store.take_snapshot_block(BLOCK_BYTES));
+        }
+        for (tag, block) in blocks.into_iter().flat_map(|it| split_block(number, it)) {
+            writer.block(tag, &block)?;
+        }
+        if is_done {
+            return writer.finish().map(drop);
+        }
     }
 }

@@ -212,13 +212,21 @@ impl Keyring {
         at_ms: u64,
         entropy: &mut Entropy,
     ) -> io::Result<u32> {
+        *self = self.with_new_key(at_ms, entropy)?.replace(disk, name)?;
+        Ok(self.last().id)
+    }
+
+    /// This keyring with a new active key.
+    ///
+    /// # Errors
+    /// No id is left.
+    pub fn with_new_key(&self, at_ms: u64, entropy: &mut Entropy) -> io::Result<Keyring> {
         let Some(id) = self.last().id.checked_add(1) else {
             return Err(io::Error::other("the keyring has no free id left"));
         };
         let mut keys = self.keys.clone();
         keys.push(Key::generate(id, at_ms, entropy));
-        *self = Keyring { keys }.replace(disk, name)?;
-        Ok(id)
+        Ok(Keyring { keys })
     }
 
     /// Id and secret of the active key, which encrypts new files.
@@ -241,8 +249,11 @@ impl Keyring {
         self.keys.last().expect("a keyring is never empty")
     }
 
-    /// Replaces the file with this keyring.
-    fn replace(self, disk: &dyn Disk, name: &str) -> io::Result<Keyring> {
+    /// The text of its file.
+    ///
+    /// # Errors
+    /// It is too long.
+    pub fn encode(&self) -> io::Result<Zeroizing<String>> {
         let lines: String = self.keys.iter().map(Key::line).collect();
         let text = format!("{KEYRING_TITLE}{lines}");
         if text.len() > KEYRING_BYTES_MAX {
@@ -250,6 +261,12 @@ impl Keyring {
                 format!("the keyring is full: its file would exceed {KEYRING_BYTES_MAX} bytes");
             return Err(io::Error::other(reason));
         }
+        Ok(Zeroizing::new(text))
+    }
+
+    /// Replaces the file with this keyring.
+    fn replace(self, disk: &dyn Disk, name: &str) -> io::Result<Keyring> {
+        let text = self.encode()?;
         clear(disk, name)?;
         disk.write(&temporary(name), 0, text.as_bytes())?;
         publish(disk, name)?;

@@ -5,6 +5,7 @@
 //!   snapshot_file  a snapshot of one shard, or a backup of all: compressed blocks, published whole or not at all
 //!   encryption     AES-256-GCM for both, with a keyring
 //!   header         the first 64 bytes of every file: kind, version, key, salt
+//!   history        replaced segments and snapshots, which are kept for a while
 //!   publish        replaces a whole file atomically: temporary file, sync, rename
 //!   ───────────────────────────────────────────────────────────────────────────────────────────
 //!   Disk           six operations; `real` runs them on the operating system, `tests/sim/devices` in memory with faults
@@ -22,6 +23,7 @@
 
 pub mod encryption;
 pub mod header;
+pub mod history;
 pub mod publish;
 pub mod real;
 pub mod snapshot_file;
@@ -63,6 +65,41 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
+}
+
+/// Files that are only read. As a [`Disk`], they reject every change.
+pub trait ReadOnly: Send + Sync + 'static {
+    /// As [`Disk::list`].
+    fn files(&self) -> io::Result<Vec<FileInfo>>;
+
+    /// As [`Disk::read`].
+    fn read_at(&self, name: &str, offset: u64, into: &mut [u8]) -> io::Result<usize>;
+}
+
+impl<T: ReadOnly> Disk for T {
+    fn list(&self) -> io::Result<Vec<FileInfo>> {
+        self.files()
+    }
+
+    fn read(&self, name: &str, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+        self.read_at(name, offset, into)
+    }
+
+    fn write(&self, _: &str, _: u64, _: &[u8]) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn sync(&self, _: &str) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn rename(&self, _: &str, _: &str) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
+
+    fn remove(&self, _: &str) -> io::Result<()> {
+        Err(io::ErrorKind::ReadOnlyFilesystem.into())
+    }
 }
 
 static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
@@ -133,7 +170,7 @@ impl Damage {
     }
 
     /// A failed read at a position in a file.
-    fn unreadable(file: &str, offset: u64, error: &io::Error) -> Damage {
+    pub fn unreadable(file: &str, offset: u64, error: &io::Error) -> Damage {
         Damage::new(file, offset, format!("cannot be read: {error}")).of_intact_file()
     }
 }

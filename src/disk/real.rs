@@ -210,6 +210,23 @@ fn create_directory(path: &Path) -> io::Result<()> {
         .map_err(named(parent.display()))
 }
 
+/// Reads from `offset` until `into` is full or the file ends. Returns the number of bytes.
+///
+/// # Errors
+/// Of the operating system.
+pub fn read_at(file: &File, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+    let mut length = 0;
+    while length < into.len() {
+        match file.read_at(&mut into[length..], offset + length as u64) {
+            Ok(0) => break,
+            Ok(more) => length += more,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(length)
+}
+
 impl Disk for RealDisk {
     fn list(&self) -> io::Result<Vec<FileInfo>> {
         let about = || named(self.path.display());
@@ -234,16 +251,7 @@ impl Disk for RealDisk {
 
     fn read(&self, name: &str, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         let file = self.file(name, false).map_err(named(name))?;
-        let mut length = 0;
-        while length < into.len() {
-            match file.read_at(&mut into[length..], offset + length as u64) {
-                Ok(0) => break,
-                Ok(more) => length += more,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(named(name)(error)),
-            }
-        }
-        Ok(length)
+        read_at(&file, offset, into).map_err(named(name))
     }
 
     fn write(&self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {

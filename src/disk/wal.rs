@@ -115,6 +115,11 @@ pub fn segment_name(number: u64) -> String {
     format!("wal-{number:016x}")
 }
 
+/// The number in the file name of a segment.
+pub fn segment_number(name: &str) -> Option<u64> {
+    number_in(name, "wal-")
+}
+
 /// The number in a file name with this prefix.
 fn number_in(name: &str, prefix: &str) -> Option<u64> {
     let digits = name.strip_prefix(prefix)?;

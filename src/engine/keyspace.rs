@@ -308,6 +308,23 @@ impl Keyspace {
         });
     }
 
+    /// Lets the present unit begin an entry in these shards, unless it has written already. A restore ends between two
+    /// entries, so it can then have every write before this unit.
+    pub fn separate_unit(&mut self, shards: Range<usize>, at_ms: u64) {
+        let mark = self.writes.mark;
+        if !self.shards[shards.clone()]
+            .iter()
+            .any(|it| it.has_written(mark))
+        {
+            for index in shards {
+                self.write(index, at_ms, |shard, at| {
+                    shard.close_entry();
+                    shard.open_entry(at);
+                });
+            }
+        }
+    }
+
     /// Opens an entry in a shard that this node leads. Its commit proves that this node has led the shard until now.
     pub fn open_entry(&mut self, number: u16, at_ms: u64) {
         self.write(self.index_of(number), at_ms, |shard, at| {

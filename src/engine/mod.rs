@@ -31,6 +31,7 @@ mod delay;
 pub mod eviction;
 mod founding;
 pub mod histogram;
+pub mod history;
 pub mod interpreter;
 pub mod keyspace;
 pub mod log_writer;
@@ -172,6 +173,8 @@ pub struct Engine<T> {
     pub log: LogWriter,
     /// Snapshots and backups.
     pub snapshots: Snapshots,
+    /// Replaced snapshots and segments of the log.
+    pub history: history::History,
     /// Changed keys since the caller last took them, and counters.
     pub changes: KeyChanges,
     /// Whether applied entries are reported as [`Event::Applied`].
@@ -201,6 +204,7 @@ impl<T: Default + 'static> Engine<T> {
             keyspace,
             log: LogWriter::none(),
             snapshots: Snapshots::none(),
+            history: history::History::default(),
             changes: KeyChanges::default(),
             reports_entries: false,
             slow_disk_ms: 0,

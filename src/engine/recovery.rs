@@ -53,6 +53,7 @@ struct Directory {
     map: Option<Map>,
     /// Bytes of snapshots and log.
     bytes: u64,
+    has_history: bool,
 }
 
 /// All shards after the log was replayed.
@@ -132,6 +133,9 @@ fn read_directory(
             .then(|| map_file::read(Arc::clone(&files.disk)))
             .transpose()?,
         bytes,
+        has_history: listed
+            .iter()
+            .any(|file| files::kind(&file.name) == Kind::History),
     })
 }
 
@@ -286,6 +290,7 @@ impl<T: Default + 'static> Engine<T> {
             snapshots,
             map,
             bytes,
+            has_history,
         } = match directory {
             Ok(directory) => directory,
             Err(damage) => return self.fail_loading(damage),
@@ -295,6 +300,9 @@ impl<T: Default + 'static> Engine<T> {
         if let Some(shard) = snapshots.keys().find(|shard| !has_shard(shard)) {
             let damage = Damage::new(&snapshots[shard], 0, "there is no such shard");
             return self.fail_loading(damage);
+        }
+        if has_history {
+            self.history.on_found();
         }
         self.hash_seed = seed;
         (loading.options.identity, loading.map) = (identity, map);

@@ -46,6 +46,8 @@ pub struct Policy {
     pub log_bytes_max: u64,
     /// Milliseconds after which a changed shard is saved.
     pub interval_ms: Option<u64>,
+    /// Milliseconds for which replaced snapshots and segments are kept.
+    pub keep_ms: u64,
 }
 
 /// Why there is no backup.
@@ -58,12 +60,12 @@ pub enum BackupError {
 }
 
 /// What is being written.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 enum Target {
     /// A snapshot of a shard, up to this index.
     Snapshot(u16, u64),
-    /// A backup with this name, and its catalog.
-    Backup(String, Option<CatalogBlock>),
+    /// A backup.
+    Backup(QueuedBackup),
 }
 
 /// A snapshot or backup that is being taken.
@@ -116,6 +118,8 @@ pub struct QueuedBackup {
     pub shards: Vec<u16>,
     /// Its catalog, if it has one.
     pub catalog: Option<CatalogBlock>,
+    /// The keyring that encrypts it in place of the node's.
+    pub keyring: Option<Arc<Keyring>>,
 }
 
 /// Shards to be saved.

@@ -9,7 +9,7 @@ use crate::config::file::quoted;
 use crate::config::table::Mutability;
 use crate::config::values::{Origin, Values};
 use crate::data::files::IDENTITY;
-use crate::data::opening::{kernel_entropy, open_keyring};
+use crate::data::opening::{kernel_entropy, open_backup_keyring, open_keyring};
 use crate::node::peers::secrets::ClusterSecrets;
 use crate::server::user_files;
 use crate::tls;
@@ -26,6 +26,8 @@ const DERIVED: [&str; 4] = [
 /// invalid.
 pub(super) fn problems(options: &Options) -> Vec<String> {
     let mut problems = Vec::from_iter(user_files::read(options).err());
+    let backup_keys = options.backup_keys.as_deref();
+    problems.extend(backup_keys.and_then(|path| open_backup_keyring(path).err()));
     let mut add = |option: &str, problem: Option<String>| {
         problems.extend(problem.map(|problem| format!("{option}: {problem}")));
     };

@@ -67,11 +67,14 @@ Usage: marline [node] [options]               run a node
        marline import HOST:PORT PATH          restore a backup; import a data directory or a Redis dump
        marline export HOST:PORT DESTINATION   write an RDB file, or keep a Redis or another cluster up to date
        marline restore FILE --data DIR        create the data directory of a standalone node from a backup
+       marline restore DIR --until TIME …     the same, with the keys that a node had at an earlier time
+       marline history DIR                    list the commands that have deleted keys, with their times
        marline recover DIR                    continue with one node when most of a cluster is lost
        marline feed KEY                       append lines of stdin, a file or connections to a stream
        marline check DIR                      verify a data directory
        marline leave HOST:PORT                remove a node from its cluster
        marline tls init DIR --nodes HOSTS     create certificates for encrypted connections
+       marline keys rotate|add …              rotate the encryption keys of a cluster; create a key for backups
        marline doctor HOST:PORT               report what is open, weak or about to fail on a node
        marline token --user NAME …            create a token, which replaces a password for some time
        marline work NAME -- PROGRAM …         offer a program for the tasks of jobs
@@ -176,8 +179,16 @@ fn configuration(matches: &getopts::Matches) -> (Values, Options) {
 /// Opens the data directory, which stays locked until the second value is dropped; `None`: all data is in memory.
 fn open_data(options: &Options, at_ms: u64) -> Option<(Files, Lock)> {
     let directory = options.data.as_deref()?;
+    if let Some(Err(error)) = options
+        .backup_keys
+        .as_deref()
+        .map(opening::open_backup_keyring)
+    {
+        fail(EXIT_CONFIG, error);
+    }
     let opened = opening::open(directory, options.encryption_keys.as_deref(), at_ms);
-    Some(opened.unwrap_or_else(|error| fail(EXIT_FAILURE, error)))
+    let (files, lock) = opened.unwrap_or_else(|error| fail(EXIT_FAILURE, error));
+    Some((files.reclaiming(), lock))
 }
 
 fn serve(values: Values, options: Options, args: Vec<String>) -> ! {

@@ -28,6 +28,7 @@
 //! 10.2.1 (writing to the leader's disk in parallel).
 
 mod catch_up;
+pub mod committed;
 pub mod fragment;
 mod group;
 pub(crate) mod lease;
@@ -200,6 +201,17 @@ impl Shard {
             self.uncommitted.add_entry(at, buffer.clone());
         }
         effect
+    }
+
+    /// Whether the unit with this mark, which is the latest one, has written to this shard.
+    pub fn has_written(&self, mark: Mark) -> bool {
+        self.uncommitted.has_written(mark)
+    }
+
+    /// Ends the open entry, between two units.
+    pub fn close_entry(&mut self) {
+        self.log_sessions(None);
+        self.uncommitted.close_entry();
     }
 
     /// Executes a change that is not an operation on one key, as the leader, and adds it to the open entry.

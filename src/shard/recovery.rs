@@ -15,6 +15,7 @@
 use bytes::Bytes;
 use raft::eraftpb::{Entry as RaftEntry, EntryType, HardState as RaftHardState};
 
+use super::committed::Step;
 use super::fragment::Joiner;
 use super::group::Group;
 use super::log::Log;
@@ -306,6 +307,16 @@ impl Recovery {
     /// An entry is malformed.
     pub fn apply_all(&mut self) -> Result<(), String> {
         self.apply_up_to(self.log.last())
+    }
+
+    /// Applies a step that continues the store. The shard cannot take part in its group afterwards.
+    ///
+    /// # Errors
+    /// Its changes are malformed.
+    pub fn apply_step(&mut self, step: &Step<'_>) -> Result<(), String> {
+        self.applied.index = step.index;
+        self.applied.at_ms = self.applied.at_ms.max(step.at_ms);
+        self.apply_changes(step.index, step.changes, self.applied.at_ms)
     }
 
     /// The next entry up to `index` that is complete and not applied.

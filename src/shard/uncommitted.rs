@@ -123,7 +123,8 @@ impl Uncommitted {
         (self.at_ms, self.marks[1], self.savepoint) = (at.at_ms, at.mark, 0);
     }
 
-    fn close_entry(&mut self) {
+    /// Ends the open entry: the next write begins another one.
+    pub(super) fn close_entry(&mut self) {
         self.closed_bytes += self.entry.len();
         if self.entry.len() > COPIED_BYTES_MAX {
             self.entry.shrink_to_fit();
@@ -159,9 +160,14 @@ impl Uncommitted {
         self.proposed_bytes -= self.proposed.pop_front().map_or(0, |batch| batch.bytes);
     }
 
+    /// Whether the open batch has a write with this mark, which is the latest one.
+    pub(super) fn has_written(&self, mark: Mark) -> bool {
+        self.has_open() && self.marks[1] == mark
+    }
+
     /// Removes the writes with this mark, which is the latest one. Returns false if there are none.
     pub(super) fn discard_unit(&mut self, mark: Mark) -> bool {
-        let has_written = self.has_open() && self.marks[1] == mark;
+        let has_written = self.has_written(mark);
         if has_written {
             self.entry.truncate(self.savepoint);
             self.entry.shrink_to(2 * COPIED_BYTES_MAX);

@@ -6,13 +6,15 @@
 //! - `import`: writes the keys of a dump, a backup, a data directory or a running server into a node or cluster.
 //! - `export`: writes keys into an RDB file, or keeps another server up to date.
 //! - [`backup`]: fetches a backup of a node or cluster into a file, or verifies one.
+//! - `keys`: rotates the encryption keys of a cluster, and creates those of backups.
 //! - `leave`: removes a node from its cluster.
 //! - `doctor`: what is open, weak or about to fail on a node.
 //!
 //! Tools that need no running node:
 //!
 //! - [`check`]: verifies a data directory.
-//! - [`restore`]: creates a data directory from a backup.
+//! - [`restore`]: creates a data directory from a backup, or from an earlier state of another one.
+//! - [`history`]: lists the commands that have deleted keys.
 //! - [`recover`]: continues a cluster that has lost its majority with one node.
 //! - [`demo`]: starts three nodes and kills one.
 //! - [`tls`], [`token`]: create the certificates of a cluster, and tokens for clients.
@@ -27,6 +29,7 @@
 //! - `prompt`: asks for a password.
 //! - `members`: queries the members of a cluster.
 //! - [`output`]: replies, errors and progress as text. [`files`]: temporary files, and files that are replaced.
+//! - `streams`: stdin and stdout in place of files.
 //! - [`offline`]: keyrings and verdicts, for the tools that read files.
 //!
 //! The tools speak RESP and work with any Redis; only `--json` and `HELP` require Marline. Deliberately different from
@@ -48,7 +51,9 @@ mod doctor;
 mod export;
 mod failure;
 pub mod files;
+pub mod history;
 mod import;
+mod keys;
 mod leave;
 mod members;
 pub mod offline;
@@ -57,6 +62,7 @@ pub mod output;
 mod prompt;
 pub mod recover;
 pub mod restore;
+mod streams;
 pub mod subcommands;
 pub mod tls;
 pub mod token;
@@ -89,6 +95,8 @@ pub enum Tool {
     Export,
     /// `marline backup`: fetches a backup.
     Backup,
+    /// `marline keys`: rotates and creates encryption keys.
+    Keys,
     /// `marline leave`: removes a node from its cluster.
     Leave,
     /// `marline doctor`: reports what is open, weak or about to fail on a node.
@@ -102,6 +110,7 @@ impl fmt::Display for Tool {
             Tool::Import => "import",
             Tool::Export => "export",
             Tool::Backup => "backup",
+            Tool::Keys => "keys",
             Tool::Leave => "leave",
             Tool::Doctor => "doctor",
         })

@@ -102,9 +102,7 @@ impl CommandLine {
 
     /// Opens the keyrings that are given.
     pub(super) fn keyrings(&self) -> Result<Vec<Arc<Keyring>>, i32> {
-        let paths = self.matches.opt_strs("encryption-keys").into_iter();
-        let open = |path| Ok(opening::open_keyring(Path::new(&path), false, 0)?.keyring);
-        let keyrings: Result<_, String> = paths.map(open).collect();
+        let keyrings = open_keyrings(&self.matches.opt_strs("encryption-keys"));
         keyrings.map_err(|error| self.fail(error))
     }
 
@@ -113,6 +111,12 @@ impl CommandLine {
         print_error(self.tool, &error);
         EXIT_ERROR
     }
+}
+
+/// Opens existing keyrings.
+pub(super) fn open_keyrings(paths: &[impl AsRef<Path>]) -> Result<Vec<Arc<Keyring>>, String> {
+    let open = |path: &Path| Ok(opening::open_keyring(path, false, 0)?.keyring);
+    paths.iter().map(AsRef::as_ref).map(open).collect()
 }
 
 pub(super) fn usage_error(tool: &str, error: &dyn Display) -> i32 {

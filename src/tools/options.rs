@@ -3,6 +3,7 @@
 //! The options of `marline cli` end at the first word that is not an option. The rest belongs to the command, so that
 //! `marline cli incrby k -5` needs no quotes. No option takes a secret, except as a part of a URL.
 
+pub(super) mod backups;
 pub(super) mod command;
 pub(super) mod table;
 #[cfg(test)]
@@ -107,8 +108,12 @@ pub(super) enum Mode {
     Export(Export, Copying),
     /// List the keys.
     Scan(Scan),
-    /// Fetch a backup to this file.
-    Backup(PathBuf),
+    /// Fetch backups.
+    Backup(backups::Backups),
+    /// Rotate the encryption keys of all members.
+    RotateKeys,
+    /// Add a key to this keyring.
+    AddKey(PathBuf),
     /// Print the state of the cluster.
     Cluster(Cluster),
     /// Remove the node from its cluster, and wait for this time; `None`: until it has left.
@@ -162,18 +167,6 @@ pub(super) struct Import {
     pub(super) is_incomplete: bool,
     /// Users and settings are imported even if the target has keys.
     pub(super) has_catalog: bool,
-}
-
-impl Import {
-    /// A backup as the source.
-    pub(super) fn of_backup(path: PathBuf, keyrings: Vec<PathBuf>) -> Import {
-        Import {
-            path,
-            keyrings,
-            is_incomplete: false,
-            has_catalog: false,
-        }
-    }
 }
 
 /// Which running server to import from.
@@ -234,9 +227,17 @@ pub(super) fn parse(
         }
         (Tool::Export, [path, to]) => (None, export_mode(&matches, Some(path), to)?),
         (Tool::Export, _) => return Err("expected arguments: [SOURCE] DESTINATION".to_owned()),
-        (Tool::Backup, [file]) => (None, Mode::Backup(PathBuf::from(file))),
-        (Tool::Backup, [node, file]) => (Some(node), Mode::Backup(PathBuf::from(file))),
+        (Tool::Backup, [file]) => (None, backups::parse(&matches, file)?),
+        (Tool::Backup, [node, file]) => (Some(node), backups::parse(&matches, file)?),
         (Tool::Backup, _) => return Err("expected arguments: [HOST:PORT] FILE".to_owned()),
+        (Tool::Keys, [verb]) if verb == "rotate" => (None, Mode::RotateKeys),
+        (Tool::Keys, [verb, node]) if verb == "rotate" => (Some(node), Mode::RotateKeys),
+        (Tool::Keys, [verb, file]) if verb == "add" && args.len() == 2 && file != "-" => {
+            (None, Mode::AddKey(file.into()))
+        }
+        (Tool::Keys, _) => {
+            return Err("expected: rotate [options] [HOST:PORT], or add FILE".to_owned());
+        }
         (Tool::Leave, []) => (None, Mode::Leave(seconds(&matches, "wait")?)),
         (Tool::Leave, [node]) => (Some(node), Mode::Leave(seconds(&matches, "wait")?)),
         (Tool::Doctor, []) => (None, Mode::Doctor),
@@ -308,7 +309,8 @@ fn stored(matches: &Matches, path: &str) -> Import {
     Import {
         is_incomplete: matches.opt_present("incomplete"),
         has_catalog: matches.opt_defined("catalog") && matches.opt_present("catalog"),
-        ..Import::of_backup(PathBuf::from(path), keyrings(matches))
+        path: PathBuf::from(path),
+        keyrings: keyrings(matches),
     }
 }
 

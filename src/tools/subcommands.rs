@@ -10,7 +10,7 @@ use super::cli::{cluster, once, pipe, scan, script, shell};
 use super::import::{importer, migrate};
 use super::options::{Mode, Parsed};
 use super::output::{print, print_error};
-use super::{EXIT_ERROR, EXIT_OK, EXIT_USAGE, Tool, backup, doctor, export, leave, options};
+use super::{EXIT_ERROR, EXIT_OK, EXIT_USAGE, Tool, backup, doctor, export, keys, leave, options};
 
 /// Runs a tool with the arguments after its name, and returns the exit code.
 pub fn run(tool: Tool, args: &[String]) -> i32 {
@@ -73,7 +73,9 @@ fn run_parsed(tool: Tool, parsed: Result<Parsed, String>) -> i32 {
         Mode::Import(import, copying) => importer::run(&options, import, *copying),
         Mode::Migrate(migration, copying) => migrate::run(&options, migration, *copying),
         Mode::Export(export, copying) => export::run(&options, export, *copying),
-        Mode::Backup(file) => backup::fetch::run(&options, file),
+        Mode::Backup(backups) => backup::schedule::run(&options, backups),
+        Mode::RotateKeys => keys::rotate(&options),
+        Mode::AddKey(path) => keys::add(path),
         Mode::Cluster(cluster) => cluster::run(&options, cluster),
         Mode::Leave(wait) => leave::run(&options, *wait),
         Mode::Doctor => doctor::run(&options),

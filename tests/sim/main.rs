@@ -36,6 +36,7 @@ mod models;
 mod nemesis;
 mod nonces;
 mod order;
+mod past;
 mod progress;
 mod rights;
 pub mod run;

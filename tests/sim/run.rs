@@ -246,6 +246,9 @@ fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
     invariants.check(&mut world);
     clients.check(&mut world);
     check_leaks(&mut world, nemesis.deaths());
+    if swarm.plan.keep_history != "0" {
+        super::past::check(&world, swarm.losses);
+    }
     if options.seconds >= SECONDS {
         clients.check_activity();
         assert!(nemesis.count() > 0, "nothing was tested: no faults");

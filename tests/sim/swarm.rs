@@ -264,6 +264,10 @@ impl Swarm {
         let plan = Plan {
             zones: 3 * usize::from(varies()),
             replace_after: ["10m", "1s"][usize::from(varies())],
+            keep_history: choose(
+                &mut Rng::with_seed(seed.rotate_left(12)),
+                &["0", "0", "0", "0", "15s", "1h"],
+            ),
             has_secret,
             has_tls: Rng::with_seed(seed.rotate_left(48)).u8(..4) == 0,
             faults,
@@ -402,6 +406,7 @@ impl Swarm {
         let features = [
             ("balancer", self.has_balancer),
             ("FLUSHDB and SWAPDB", self.flushes),
+            ("history", plan.keep_history != "0"),
             ("TLS", plan.has_tls),
             ("host names", plan.has_containers),
             ("cluster secret", plan.has_secret),

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::super::encryption::{Cipher, Entropy, TAG_BYTES};
 use super::super::header::{Header, Kind as FileKind, SALT_BYTES};
-use super::super::{DIRECTORY, Disk};
+use super::super::{DIRECTORY, Disk, history};
 use super::manifest::{self, Extent, Position, Snapshots};
 use super::preallocated::{Pool, Preallocated, PreallocationPlan};
 use super::record::{self, ALIGN_BYTES, Codec, HEAD_BYTES, Head, Kind, OpenRecord};
@@ -89,6 +89,8 @@ pub struct Wal {
     /// Shared with planned syncs.
     is_broken: Arc<AtomicBool>,
     manifest: Option<manifest::Writer>,
+    /// The time with which released segments enter the [`history`]; `None`: they are reused or removed.
+    pub history_ms: Option<u64>,
     /// The bytes to write next; kept for its capacity.
     buffer: Vec<u8>,
 }
@@ -133,6 +135,7 @@ impl Wal {
             synced: end.sequence,
             is_broken: Arc::default(),
             manifest: None,
+            history_ms: None,
             buffer: Vec::new(),
         })
     }
@@ -498,15 +501,16 @@ impl Wal {
         (codec, chain)
     }
 
-    /// Keeps the first segment's file for reuse, or removes it.
+    /// Keeps the first segment's file for reuse or in the history, or removes it.
     fn recycle_first(&mut self) -> io::Result<()> {
         let first = &self.segments[0];
         let name = segment_name(first.number);
         let is_reusable = first.bytes == self.segment_bytes
             && first.key_id == self.key_id()
+            && self.history_ms.is_none()
             && self.preallocated.has_room();
         if !is_reusable {
-            self.disk.remove(&name)?;
+            history::retire(&*self.disk, &name, self.history_ms)?;
             failpoint::reach(Point::SegmentRemoved);
             return self.sync_directory();
         }

@@ -14,7 +14,9 @@ use super::Interpreter;
 impl Interpreter<'_> {
     /// FLUSHALL, FLUSHDB, SWAPDB.
     pub(super) fn change_all(&mut self, change: &Change<'_>, reply: &mut Reply<'_>) {
-        for index in self.keyspace.range_of(self.scope.only) {
+        let shards = self.keyspace.range_of(self.scope.only);
+        self.keyspace.separate_unit(shards.clone(), self.time.at_ms);
+        for index in shards {
             self.keyspace
                 .change(index as u16, change, self.time.at_ms, self.changes);
         }

@@ -150,12 +150,15 @@ impl<T: Default + 'static> Engine<T> {
     }
 
     fn write_queued(&mut self) {
-        let now = self.clock.now;
+        let (now, history_ms) = (self.clock.now, self.history_ms());
         let Some(log) = &mut self.log.log else { return };
         if log.queue.records.is_empty() && log.recycle_below == 0 && log.new_key.is_none() {
             return;
         }
-        let Some(wal) = log.wal.take() else { return };
+        let Some(mut wal) = log.wal.take() else {
+            return;
+        };
+        wal.history_ms = history_ms;
         let job = WriteJob {
             records: std::mem::take(&mut log.queue.records),
             sync: log.sync == Sync::Always,

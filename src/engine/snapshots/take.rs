@@ -9,14 +9,15 @@ use crate::data::files::{self, Files};
 use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::wal::is_full;
-use crate::disk::{DIRECTORY, Disk};
+use crate::disk::{DIRECTORY, Disk, history};
 use crate::engine::{Engine, Event, Thread};
 use crate::reactor::timer::Nanos;
 use crate::shard::meta::{Meta, split_block};
 use crate::testing::failpoint::{self, Point};
 
 use super::{
-    AHEAD_BYTES_MAX, Active, BackupError, LastSnapshot, Policy, RETRY_PAUSE, Saved, Target,
+    AHEAD_BYTES_MAX, Active, BackupError, LastSnapshot, Policy, QueuedBackup, RETRY_PAUSE, Saved,
+    Target,
 };
 
 /// The job that begins a file of the format `version`.
@@ -27,8 +28,16 @@ fn create_file(
     version: u16,
 ) -> impl FnOnce() -> io::Result<SnapshotWriter> {
     move || match target {
-        Target::Backup(name, catalog) => {
-            backup::create(&files, &name, &meta, catalog.as_ref(), version)
+        Target::Backup(it) => {
+            let keyring = it.keyring.as_deref();
+            backup::create(
+                &files,
+                &it.name,
+                &meta,
+                it.catalog.as_ref(),
+                version,
+                keyring,
+            )
         }
         Target::Snapshot(shard, index) => {
             let name = files::snapshot_name(shard, index);
@@ -45,11 +54,16 @@ fn create_file(
     }
 }
 
-fn remove_older(disk: &dyn Disk, shard: u16, index: u64) -> io::Result<()> {
+fn remove_older(
+    disk: &dyn Disk,
+    shard: u16,
+    index: u64,
+    history_ms: Option<u64>,
+) -> io::Result<()> {
     for file in disk.list()? {
         let snapshot = files::parse_snapshot_name(&file.name);
         if snapshot.is_some_and(|(of, at)| of == shard && at < index) {
-            disk.remove(&file.name)?;
+            history::retire(disk, &file.name, history_ms)?;
         }
     }
     failpoint::reach(Point::OldSnapshotsRemoved);
@@ -63,6 +77,7 @@ impl<T: Default + 'static> Engine<T> {
         if self.snapshots.files.is_some() && !self.is_loading() {
             // A new snapshot replaces their files.
             unused.into_iter().for_each(|it| self.snapshots.requeue(it));
+            self.tick_history(policy.keep_ms);
             self.queue_due(policy);
             self.begin_next();
         }
@@ -114,8 +129,8 @@ impl<T: Default + 'static> Engine<T> {
             if !self.can_back_up(&backup.shards) {
                 return;
             }
-            let target = Target::Backup(backup.name, backup.catalog);
-            (target, VecDeque::from(backup.shards))
+            let shards = VecDeque::from(backup.shards.clone());
+            (Target::Backup(backup), shards)
         } else if let Some((shard, index)) = self.next_queued() {
             (Target::Snapshot(shard, index), VecDeque::from([shard]))
         } else {
@@ -350,7 +365,7 @@ impl<T: Default + 'static> Engine<T> {
                 }
                 self.on_shard_saved(shard, index);
             }
-            Target::Backup(name, _) => {
+            Target::Backup(QueuedBackup { name, .. }) => {
                 log::info!("backup {name}: {keys} keys, {bytes} bytes, {took_ms} ms");
                 self.finish_backup(Ok(()));
             }
@@ -376,10 +391,10 @@ impl<T: Default + 'static> Engine<T> {
         let Some(files) = &self.snapshots.files else {
             return;
         };
-        let disk = Arc::clone(&files.disk);
+        let (disk, history_ms) = (Arc::clone(&files.disk), self.history_ms());
         self.defer(
             Thread::Pool,
-            move || remove_older(&*disk, shard, index),
+            move || remove_older(&*disk, shard, index, history_ms),
             |engine, removed| match removed {
                 // They are removed after the next snapshot.
                 Err(error) if is_full(&error) => log::warn!("cannot remove old snapshots: {error}"),

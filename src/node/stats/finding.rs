@@ -3,7 +3,7 @@
 use crate::topology::map::NodeId;
 
 /// The subjects of findings, as `INFO` and the metrics name them.
-pub const KINDS: [&str; 10] = [
+pub const KINDS: [&str; 11] = [
     "majority",
     "unreachable",
     "memory",
@@ -14,6 +14,7 @@ pub const KINDS: [&str; 10] = [
     "versions",
     "certificate",
     "clock",
+    "backup",
 ];
 
 /// How urgent a finding is. The numbers are the exit codes of `marline doctor`.

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use super::finding::Level::{Danger, Notice, Warning};
 use super::finding::{Finding, KINDS, Level};
 use super::overview::{number_in, text_in};
+use crate::catalog::settings::LAST_BACKUP;
 use crate::node::Node;
 use crate::node::peers::Peers;
 use crate::node::peers::clocks::DIFFERENCE_MS_MAX;
@@ -66,6 +67,7 @@ impl Node {
                 )
             }
         };
+        health.examine_backup(self);
         health
             .findings
             .sort_by_key(|finding| Reverse(finding.level));
@@ -85,6 +87,18 @@ impl Node {
         parts.push(&outlook);
         health.verdict = format!("{state}: {}", parts.join("; "));
         health
+    }
+
+    /// Seconds since the latest backup that `marline backup` has stored was begun.
+    pub fn backup_age_s(&self) -> Option<u64> {
+        let at_s = self
+            .catalog
+            .current
+            .settings
+            .get(LAST_BACKUP)?
+            .parse()
+            .ok()?;
+        Some((self.engine.unix_ms() / 1000).saturating_sub(at_s))
     }
 
     /// Logs the findings that have appeared or ended since the last call.
@@ -194,6 +208,18 @@ impl Health {
         }
     }
 
+    fn examine_backup(&mut self, node: &Node) {
+        let max_s = node.config.values.number("backup-max-age");
+        let text = match node.backup_age_s() {
+            _ if max_s == 0 || node.is_loading() => return,
+            Some(age_s) if age_s <= max_s => return,
+            Some(age_s) => format!("the latest backup is {} old", duration(age_s)),
+            None => "there is no backup yet".to_owned(),
+        };
+        let fix = "start marline backup --every TIME, or read why it fails in its output";
+        self.add((Warning, "backup", 0), text, fix);
+    }
+
     fn examine_members(&mut self, node: &Node, peers: &Peers, map: &Map, now: Nanos) {
         let voters = map.placements.iter().flat_map(Placement::all);
         let with_keys: BTreeSet<NodeId> = voters.map(ReplicaId::node).collect();
@@ -219,6 +245,11 @@ impl Health {
             }
             let state = node.state_of(id);
             self.examine_resources(node, id, &state);
+            if text_in(&state, "own_backup_key").is_some() {
+                let text = format!("only the keyring of node {id} opens its part of a backup");
+                let fix = "run marline keys add FILE, keep that file, and start all nodes with --backup-keys FILE";
+                self.add((Notice, "backup", id), text, fix);
+            }
             if !state.is_empty() {
                 versions.insert(text_in(&state, "version").unwrap_or("0.1.0").to_owned());
             }

@@ -73,6 +73,10 @@ impl Node {
                 "certificate_days",
                 expires_ms.map(|it| expiry::days_left(it, engine.unix_ms())),
             ),
+            (
+                "own_backup_key",
+                (options.encryption_keys.is_some() && options.backup_keys.is_none()).then_some(1),
+            ),
             ("evicts", evicts.then_some(1)),
             ("out_of_memory", is_full.then_some(1)),
             ("disk_full", engine.log.is_full().then_some(1)),

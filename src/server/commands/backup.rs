@@ -5,6 +5,7 @@
 //!   BACKUP LIST                      names and sizes
 //!   BACKUP READ name offset count    a part of it, at most 1 MiB; empty at the end
 //!   BACKUP REMOVE name               removes it
+//!   BACKUP STORED AGE seconds        notes for the health that a complete backup of this age is stored elsewhere
 //! ```
 //!
 //! A name is not a path: clients cannot write elsewhere on the disk. In a cluster, `marline backup` requests each shard
@@ -15,14 +16,18 @@ use std::io;
 use std::sync::Arc;
 
 use crate::catalog::CATALOG_VERSION;
+use crate::catalog::settings::LAST_BACKUP;
 use crate::command::parse;
 use crate::data::backup::CatalogBlock;
+use crate::data::opening;
+use crate::disk::encryption::Keyring;
 use crate::disk::publish::is_temporary;
 use crate::disk::{DIRECTORY, Disk};
 use crate::engine::snapshots::{BackupError, QueuedBackup};
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, Wait};
+use crate::server::catalog;
 use crate::wire::number;
 use crate::wire::request::Args;
 
@@ -35,8 +40,7 @@ const READ_BYTES_MAX: u64 = 1 << 20;
 /// Words that cannot be names.
 const RESERVED: [&str; 4] = ["LIST", "READ", "REMOVE", "HELP"];
 
-const USAGE: &str =
-    "ERR usage: BACKUP name [shard ...] | LIST | READ name offset count | REMOVE name";
+const USAGE: &str = "ERR usage: BACKUP name [shard ...] | LIST | READ name offset count | REMOVE name | STORED AGE seconds";
 const BAD_NAME: &str =
     "ERR a backup's name has at most 128 letters, digits, '-', '_' and '.', the first no '.'";
 const NO_SHARD: &str = "ERR there is no such shard";
@@ -68,9 +72,21 @@ pub fn backup(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             None => ctx.error(BAD_NAME),
         },
         5 if parse::is(word, "READ") => read(ctx, disk, args),
+        4 if parse::is(word, "STORED") && parse::is(args.at(2), "AGE") => {
+            note_stored(ctx, args.at(3))
+        }
         _ if RESERVED.iter().any(|reserved| parse::is(word, reserved)) => ctx.error(USAGE),
         _ => create(ctx, disk, args),
     }
+}
+
+fn note_stored(ctx: &mut Context<'_, '_, '_>, age_s: &[u8]) -> Flow {
+    let Some(age_s) = number::parse_u64(age_s) else {
+        return ctx.error(USAGE);
+    };
+    let age_s = age_s.min(ctx.node.backup_age_s().unwrap_or(u64::MAX));
+    let at_s = (ctx.node.engine.unix_ms() / 1000).saturating_sub(age_s);
+    catalog::change_settings(ctx, [(LAST_BACKUP.to_owned(), at_s.to_string())].into())
 }
 
 fn valid_name(word: &[u8]) -> Option<String> {
@@ -102,10 +118,17 @@ fn create(ctx: &mut Context<'_, '_, '_>, disk: Arc<dyn Disk>, args: Args<'_>) ->
         return ctx.error(NO_SHARD);
     };
     let (conn, wanted) = (ctx.conn, name.clone());
-    let find = move || find(&*disk, &wanted);
-    ctx.net.defer_to_thread(find, move |cx, found| {
+    let path = ctx.node.config.options.backup_keys.clone();
+    let prepare = move || {
+        let keyring = path
+            .as_deref()
+            .map(opening::open_backup_keyring)
+            .transpose();
+        io::Result::Ok((find(&*disk, &wanted)?, keyring.map_err(io::Error::other)?))
+    };
+    ctx.net.defer_to_thread(prepare, move |cx, found| {
         let text = match found {
-            Ok(None) if queue(cx.app, &name, shards) => {
+            Ok((None, keyring)) if queue(cx.app, &name, shards, keyring.clone()) => {
                 return cx.app.waiting.backups.push((name, conn));
             }
             Ok(_) => EXISTS.to_owned(),
@@ -117,7 +140,7 @@ fn create(ctx: &mut Context<'_, '_, '_>, disk: Arc<dyn Disk>, args: Args<'_>) ->
 }
 
 /// Queues a backup. The one with shard 0 has the catalog. Returns false if the name is in use.
-fn queue(node: &mut Node, name: &str, shards: Vec<u16>) -> bool {
+fn queue(node: &mut Node, name: &str, shards: Vec<u16>, keyring: Option<Arc<Keyring>>) -> bool {
     let encode = match node.common_version() >= CATALOG_VERSION {
         true => CatalogBlock::new,
         false => CatalogBlock::of_libraries,
@@ -127,6 +150,7 @@ fn queue(node: &mut Node, name: &str, shards: Vec<u16>) -> bool {
         name: name.to_owned(),
         shards,
         catalog: catalog.and_then(encode),
+        keyring,
     })
 }
 

@@ -264,6 +264,10 @@ fn persistence(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     if let Some(free) = free.and_then(usage::free_bytes) {
         out.add("marline_disk_free_bytes", free);
     }
+    out.add("marline_history_bytes", engine.history.bytes);
+    if let Some(age_s) = node.backup_age_s() {
+        out.add("marline_backup_age_seconds", age_s);
+    }
     out.add("marline_pending_commands", engine.batches.len());
 }
 

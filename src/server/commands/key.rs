@@ -12,6 +12,7 @@ use crate::config::renamed;
 use crate::data::files::{Files, Keys};
 use crate::disk::encryption::Keyring;
 use crate::disk::header::{HEADER_BYTES, Header, Kind};
+use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::{Damage, Disk};
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, Wait};
@@ -45,6 +46,9 @@ pub fn rotate(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
                     engine.set_log_key(key);
                     engine.snapshots.queue_all(true);
                     log::info!("encrypting with key {id} from now on; all shards are saved again");
+                    if cx.app.is_clustered() {
+                        log::info!("KEY ROTATE concerns this node only; marline keys rotate rotates the keys of all members");
+                    }
                     TaskResult::Bulk(id.to_string().into_bytes())
                 }
                 Err(error) => {
@@ -68,9 +72,15 @@ pub fn status(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
 
 fn count_files(files: &Files, keys: &Keys) -> io::Result<TaskResult> {
     let mut counts: BTreeMap<u32, u64> = BTreeMap::new();
-    for disk in [&files.disk, &files.backups] {
+    for (disk, has_backups) in [(&files.disk, false), (&files.backups, true)] {
+        // The keys of `backup-keys` have the same ids.
+        let is_own = |name: &str| {
+            SnapshotReader::open(Arc::clone(disk), name, &|id| files.secret(id)).is_ok()
+        };
         for file in disk.list()? {
-            if let Some(id) = key_of(&**disk, &file.name) {
+            if let Some(id) =
+                key_of(&**disk, &file.name).filter(|_| !has_backups || is_own(&file.name))
+            {
                 *counts.entry(id).or_default() += 1;
             }
         }

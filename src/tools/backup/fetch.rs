@@ -4,8 +4,9 @@
 //!   BACKUP name [shard ...]   each leader creates a backup of its shards, in its data directory
 //!   BACKUP READ name …        copies them in pieces to a temporary file, one after the other
 //!   verify that file          all checksums, and that no shard is missing
-//!   sync, rename, sync        FILE exists and is complete
 //!   BACKUP REMOVE name        deletes the backups from the nodes
+//!   sync, rename, sync        FILE exists and is complete
+//!   BACKUP STORED AGE …       the health of the cluster knows of it
 //! ```
 //!
 //! A leader without a quorum creates none, so that a backup contains every acknowledged write. The tool waits a while
@@ -15,7 +16,6 @@
 //! verified without its keys, which the tool does not need.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -25,16 +25,13 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use crate::data::backup::{self, Backup};
-use crate::data::opening;
-use crate::disk::Disk;
-use crate::disk::real::RealDisk;
+use crate::disk::encryption::Keyring;
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
-use crate::tools::files::Temporary;
-use crate::tools::options::Options;
-use crate::tools::output::{counted, print, print_error, progress_bar};
-use crate::tools::{EXIT_OK, Tool, interrupt_flag, members, unix_time};
+use crate::tools::output::{counted, print_error, print_warning, progress_bar};
+use crate::tools::streams::{Output, print_summary};
+use crate::tools::{Tool, members, unix_time};
 use crate::topology::map::{Map, NodeId};
 use crate::wire::decode::Value;
 
@@ -44,42 +41,69 @@ const READ_BYTES: u64 = 1 << 20;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_PAUSE: Duration = Duration::from_millis(500);
 
-/// Creates a backup and fetches it to `path`.
-pub(in crate::tools) fn run(options: &Options, path: &Path) -> Result<i32, Failure> {
-    let begun = Instant::now();
-    let backup = fetch(options, path)?;
-    let seconds = begun.elapsed().as_secs_f64();
-    let (path, bytes, content) = (path.display(), backup.bytes, content(&backup));
-    print(format!("{path}: {bytes} bytes, {content}, {seconds:.1} s\n").as_bytes())?;
-    Ok(EXIT_OK)
+/// Creates a backup, stores it at `path`, and prints a summary. If there are keyrings, they must open it.
+pub(super) fn store(
+    target: &Target<'_>,
+    path: &Path,
+    keyrings: &[Arc<Keyring>],
+    interrupt: &Arc<AtomicBool>,
+) -> Result<(), Failure> {
+    let (begun, output) = (Instant::now(), Output::begin(path)?);
+    let backup = fetch(target, &output, keyrings, interrupt)?;
+    if !keyrings.is_empty() && backup.sections.iter().any(|it| it.key_id == 0) {
+        return Err(Failure::error(
+            "a node has not encrypted the backup: start all nodes with --backup-keys FILE",
+        ));
+    }
+    let name = output.written.name.clone();
+    output.finish()?;
+    let took = begun.elapsed();
+    match note_stored(target, took, interrupt) {
+        // Earlier releases take the words for shards, or know no further argument.
+        Err(ConnectionError::Rejected(_, text))
+            if text.ends_with(b"no such shard") || text.starts_with(b"ERR usage") => {}
+        Err(error) => print_warning(&format!(
+            "the health does not know of this backup: {}",
+            error.message(target)
+        )),
+        Ok(()) => {}
+    }
+    let (bytes, content, seconds) = (backup.bytes, content(&backup), took.as_secs_f64());
+    print_summary(
+        path,
+        &format!("{name}: {bytes} bytes, {content}, {seconds:.1} s\n"),
+    )
 }
 
-/// As [`run`], without a summary.
-pub(in crate::tools) fn fetch(options: &Options, path: &Path) -> Result<Backup, Failure> {
-    let (disk, _) = opening::open_parent(path).map_err(Failure::error)?;
-    require_absent(path)?;
+fn note_stored(
+    target: &Target<'_>,
+    age: Duration,
+    interrupt: &Arc<AtomicBool>,
+) -> Result<(), ConnectionError> {
+    let mut connection = Connection::open(
+        &target.with_default_timeout(LEADER_TIMEOUT),
+        Some(interrupt),
+    )?;
+    let reply = connection.call_words(&["BACKUP", "STORED", "AGE", &age.as_secs().to_string()])?;
+    reply.checked("BACKUP STORED").map(drop)
+}
+
+/// Creates a backup, writes it to `output`, and verifies it.
+pub(in crate::tools) fn fetch(
+    target: &Target<'_>,
+    output: &Output<'_>,
+    keyrings: &[Arc<Keyring>],
+    interrupt: &Arc<AtomicBool>,
+) -> Result<Backup, Failure> {
     let mut fetch = Fetch {
         sections: Vec::new(),
-        interrupt: interrupt_flag(),
-        disk: Arc::new(disk),
-        temporary: Temporary::beside(path),
+        interrupt: Arc::clone(interrupt),
         bar: progress_bar(None, "{spinner} {msg} {bytes} · {bytes_per_sec}"),
     };
-    let result = fetch.run(&Target::new(options)?, path);
+    let result = fetch.run(target, output, keyrings);
     fetch.bar.finish_and_clear();
     fetch.clean_up();
     result
-}
-
-/// Fails if the file exists.
-pub(in crate::tools) fn require_absent(path: &Path) -> Result<(), Failure> {
-    match path.symlink_metadata() {
-        Err(_) => Ok(()),
-        Ok(_) => Err(Failure::error(format!(
-            "{} already exists; choose another name",
-            path.display()
-        ))),
-    }
 }
 
 /// The number of keys in a backup, or the key that it is encrypted with.
@@ -104,16 +128,16 @@ struct Fetch {
     sections: Vec<Section>,
     /// Set by Ctrl-C.
     interrupt: Arc<AtomicBool>,
-    /// Directory of the file.
-    disk: Arc<RealDisk>,
-    /// The file until it is complete.
-    temporary: Temporary,
     bar: ProgressBar,
 }
 
 impl Fetch {
-    fn run(&mut self, target: &Target<'_>, path: &Path) -> Result<Backup, Failure> {
-        let failed = |error: io::Error| Failure::error(error.to_string());
+    fn run(
+        &mut self,
+        target: &Target<'_>,
+        output: &Output<'_>,
+        keyrings: &[Arc<Keyring>],
+    ) -> Result<Backup, Failure> {
         self.bar.set_message("creating the backup");
         let mut connection = Connection::open(target, Some(&self.interrupt))?;
         match members::map(&mut connection) {
@@ -125,30 +149,24 @@ impl Fetch {
             Err(error) => return Err(error.into()),
         }
         self.bar.set_message("fetching");
-        let mut end = 0;
         for at in 0..self.sections.len() {
-            end = self.copy(at, end)?;
+            self.copy(at, output)?;
         }
-        self.disk.sync(&self.temporary.name).map_err(failed)?;
         self.bar.set_message("verifying");
-        let disk = Arc::clone(&self.disk) as Arc<dyn Disk>;
+        let file = &output.written;
         let verified = backup::read(
-            &disk,
-            &self.temporary.name,
-            &[],
+            &file.disk(),
+            &file.name,
+            keyrings,
             &mut |_| {},
             &mut |_, _, _| true,
         );
-        let backup = verified.map_err(|mut damage| {
-            damage.file = path.display().to_string();
-            Failure::error(format!(
-                "the fetched backup is damaged: {damage}; try again"
-            ))
-        })?;
-        // Another process may have created the file in the meantime.
-        require_absent(path)?;
-        self.temporary.publish(path).map_err(failed)?;
-        Ok(backup)
+        verified.map_err(|damage| {
+            Failure::error(match damage.is_corruption || keyrings.is_empty() {
+                true => format!("the fetched backup is damaged: {damage}; try again"),
+                false => format!("the keyring does not open the backup: {damage}; give all nodes this keyring as --backup-keys"),
+            })
+        })
     }
 
     /// Creates a backup of these shards on their leader; without any, of all shards.
@@ -234,15 +252,14 @@ impl Fetch {
         Ok(())
     }
 
-    /// Copies a section to the temporary file at `offset`. Returns where it ends.
-    fn copy(&mut self, section: usize, mut offset: u64) -> Result<u64, Failure> {
-        let failed = |error: io::Error| Failure::error(error.to_string());
+    /// Appends a section to the output.
+    fn copy(&mut self, section: usize, output: &Output<'_>) -> Result<(), Failure> {
         let Section {
             connection, name, ..
         } = &mut self.sections[section];
-        let begin = offset;
+        let mut offset = 0;
         loop {
-            let (at, count) = ((offset - begin).to_string(), READ_BYTES.to_string());
+            let (at, count) = (offset.to_string(), READ_BYTES.to_string());
             let args = words(&["BACKUP", "READ", name, &at, &count]);
             let reply = connection.call(&args)?.checked("BACKUP READ")?;
             let Reply::Value(Value::Bulk(bytes)) = reply else {
@@ -250,11 +267,11 @@ impl Fetch {
                 return Err(Failure::error(message));
             };
             if bytes.is_empty() {
-                return Ok(offset);
+                return Ok(());
             }
-            (self.disk.write(&self.temporary.name, offset, &bytes)).map_err(failed)?;
+            output.write(&bytes)?;
             offset += bytes.len() as u64;
-            self.bar.set_position(offset);
+            self.bar.inc(bytes.len() as u64);
         }
     }
 

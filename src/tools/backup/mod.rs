@@ -1,4 +1,6 @@
-//! `marline backup`: `fetch` writes a backup of a node or cluster into a file, and [`verify`] checks one.
+//! `marline backup`: `fetch` writes a backup of a node or cluster into a file, `schedule` repeats that, and
+//! [`verify`] checks one.
 
 pub(super) mod fetch;
+pub(super) mod schedule;
 pub mod verify;

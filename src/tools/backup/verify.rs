@@ -3,22 +3,19 @@
 //! All checksums are verified, and encrypted blocks are decrypted if there is a key. Every entry is decoded, so that
 //! `marline import` accepts what this tool accepts.
 
-use std::path::Path;
-use std::sync::Arc;
-
 use crate::data::backup::{self, Backup};
-use crate::data::opening;
+use crate::disk::Damage;
 use crate::disk::encryption::date;
-use crate::disk::{Damage, Disk};
 use crate::tools::offline::{CommandLine, Output, Verdict, key_text, print, run_tool};
 use crate::tools::options::table;
 use crate::tools::output::counted;
+use crate::tools::streams::Input;
 
 const USAGE: &str = "\
 Usage: marline backup --verify FILE [--encryption-keys FILE]
 
 Reads a complete backup and prints its contents. Without the keyring of an encrypted backup, only the
-checksums and the number of shards are verified.
+checksums and the number of shards are verified. The FILE - is stdin.
 
 Exit codes: 0 intact and complete · 1 damaged, incomplete, or cannot be read · 2 usage";
 
@@ -36,19 +33,23 @@ pub fn run(args: &[String]) -> i32 {
 fn verify_file(line: &CommandLine) -> Result<i32, i32> {
     let path = line.argument("FILE")?;
     let keyrings = line.keyrings()?;
-    let (disk, name) = opening::open_parent(&path).map_err(|error| line.fail(error))?;
-    let disk: Arc<dyn Disk> = Arc::new(disk);
-    let read = backup::read(&disk, &name, &keyrings, &mut |_| {}, &mut |_, _, _| true);
-    Ok(report(read, &path, &mut |text| print(text)).exit_code())
+    let input = Input::open(&path).map_err(|error| line.fail(error))?;
+    let read = backup::read(
+        &input.disk(),
+        &input.name,
+        &keyrings,
+        &mut |_| {},
+        &mut |_, _, _| true,
+    );
+    Ok(report(read, &input.name, &mut |text| print(text)).exit_code())
 }
 
-/// Prints the result for the file at `path`.
-fn report(read: Result<Backup, Damage>, path: &Path, output: Output<'_>) -> Verdict {
-    let file = path.display().to_string();
+/// Prints the result for a file.
+fn report(read: Result<Backup, Damage>, file: &str, output: Output<'_>) -> Verdict {
     let backup = match read {
         Ok(backup) => backup,
         Err(damage) => {
-            output(&Damage { file, ..damage }.to_string());
+            output(&damage.to_string());
             return Verdict::Damaged;
         }
     };

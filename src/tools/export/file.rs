@@ -4,17 +4,18 @@
 //! written under a temporary name, and renamed when it is durable. An existing file is never replaced.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use crate::tools::backup::fetch;
+use crate::tools::connection::Target;
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
-use crate::tools::files::Temporary;
 use crate::tools::import::source::Source;
-use crate::tools::options::{Export, Import, Options};
+use crate::tools::offline::open_keyrings;
+use crate::tools::options::{Export, Options};
 use crate::tools::output::{print_error, progress_bar};
+use crate::tools::streams::{Output, print_summary};
 use crate::tools::transfer::writer::{REDUCED_STREAMS, Tally};
 use crate::tools::{Tool, interrupt_flag, unix_ms};
 use crate::wire::rdb::Event;
@@ -45,11 +46,7 @@ pub(super) fn run(
     path: &Path,
     dialect: Dialect,
 ) -> Result<bool, Failure> {
-    fetch::require_absent(path)?;
-    let failed =
-        |error: io::Error| Failure::error(format!("cannot write {}: {error}", path.display()));
-    let (temporary, backup) = (Temporary::beside(path), Temporary::beside(path));
-    let mut file = temporary.create(0o600).map_err(failed)?;
+    let output = Output::begin(path)?;
     let (interrupt, bar) = (
         interrupt_flag(),
         progress_bar(None, "{msg} {wide_bar} {percent}%, {eta}"),
@@ -57,11 +54,13 @@ pub(super) fn run(
     let source = match &export.stored {
         Some(stored) => Source::open(stored, &bar)?,
         None => {
-            fetch::fetch(options, &backup.path)?;
-            Source::open(
-                &Import::of_backup(backup.path.clone(), export.keyrings.clone()),
-                &bar,
-            )?
+            let keyrings = open_keyrings(&export.keyrings).map_err(Failure::error)?;
+            // It is never finished.
+            let backup = Output::begin(path)?;
+            fetch::fetch(&Target::new(options)?, &backup, &[], &interrupt)?;
+            let mut input = backup.written;
+            input.name = format!("the backup of {options}");
+            Source::of_file(input, keyrings, &bar)?
         }
     };
     let (mut encoder, mut tally) = (Encoder::new(dialect), Tally::default());
@@ -83,22 +82,18 @@ pub(super) fn run(
             Event::Skipped(what) => tally.skip(what.into_owned()),
         }
         if encoder.pending_bytes() >= WRITE_BYTES {
-            file.write_all(&encoder.take()).map_err(failed)?;
+            output.write(&encoder.take())?;
         }
         match interrupt.load(Ordering::Relaxed) {
             true => Err(ConnectionError::Interrupted.into()),
             false => Ok(()),
         }
     })?;
-    file.write_all(&encoder.finish())
-        .and_then(|()| file.sync_all())
-        .map_err(failed)?;
-    // Another process may have created the file in the meantime.
-    fetch::require_absent(path)?;
-    temporary.publish(path).map_err(failed)?;
+    output.write(&encoder.finish())?;
+    output.finish()?;
     for note in notes {
         print_error(Tool::Export, note);
     }
-    tally.print("exported")?;
+    print_summary(path, &tally.summary("exported"))?;
     Ok(tally.is_complete())
 }

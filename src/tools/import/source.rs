@@ -3,9 +3,8 @@
 //! A source is verified completely before its first key is returned. Files are then read a second time; a directory is
 //! loaded once, like at the start of a node, and needs as much memory.
 
-use std::fs::File;
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,8 +19,10 @@ use crate::shard::recovery::Recovery;
 use crate::shard::state::NO_REPLICA;
 use crate::store::gatherer::{Gatherer, key_of};
 use crate::tools::failure::Failure;
+use crate::tools::offline::open_keyrings;
 use crate::tools::options::Import;
 use crate::tools::output::print_error;
+use crate::tools::streams::{Input, is_standard};
 use crate::tools::{Tool, unix_time};
 use crate::wire::rdb::error::RdbError;
 use crate::wire::rdb::{Event, Rdb};
@@ -35,7 +36,6 @@ pub(in crate::tools) type Handler<'h> = &'h mut dyn FnMut(Event) -> Result<(), F
 
 /// A verified source.
 pub(in crate::tools) struct Source {
-    path: PathBuf,
     kind: Kind,
     /// How far the last write is ahead of the clock, in milliseconds. A node on these data would go on from that time,
     /// so the keys expire as much earlier by the clock.
@@ -47,8 +47,8 @@ pub(in crate::tools) struct Source {
 }
 
 enum Kind {
-    Dump,
-    Backup(Vec<Arc<Keyring>>),
+    Dump(Input),
+    Backup(Input, Vec<Arc<Keyring>>),
     Directory {
         shards: Vec<Recovery>,
         /// No node can start from the directory meanwhile.
@@ -59,29 +59,35 @@ enum Kind {
 impl Source {
     /// Opens and verifies a source.
     pub(in crate::tools) fn open(import: &Import, bar: &ProgressBar) -> Result<Source, Failure> {
-        let open = |path: &PathBuf| Ok(opening::open_keyring(path, false, 0)?.keyring);
-        let keyrings: Result<Vec<_>, String> = import.keyrings.iter().map(open).collect();
-        let keyrings = keyrings.map_err(Failure::error)?;
-        let path = import.path.clone();
-        refuse_append_only(import)?;
-        if path.is_dir() {
+        let keyrings = open_keyrings(&import.keyrings).map_err(Failure::error)?;
+        if import.path.is_dir() && !is_standard(&import.path) {
+            refuse_append_only(import, None)?;
             let (kind, at_ms, catalog) = load(import, &keyrings, bar)?;
             let ahead_ms = ahead_ms(at_ms);
             let has_keys = |shard: &Recovery| !shard.store().is_empty();
             return Ok(Source {
-                path,
                 ahead_ms,
                 has_keys: matches!(&kind, Kind::Directory { shards, .. } if shards.iter().any(has_keys)),
                 kind,
                 catalog,
             });
         }
-        let kind = match is_backup(&path)? {
-            true => Kind::Backup(keyrings),
-            false => Kind::Dump,
+        let input = Input::open(&import.path).map_err(Failure::error)?;
+        refuse_append_only(import, Some(&input))?;
+        Source::of_file(input, keyrings, bar)
+    }
+
+    /// Verifies a dump or a backup.
+    pub(in crate::tools) fn of_file(
+        input: Input,
+        keyrings: Vec<Arc<Keyring>>,
+        bar: &ProgressBar,
+    ) -> Result<Source, Failure> {
+        let kind = match is_backup(&input)? {
+            true => Kind::Backup(input, keyrings),
+            false => Kind::Dump(input),
         };
         let mut source = Source {
-            path,
             kind,
             ahead_ms: 0,
             has_keys: false,
@@ -124,8 +130,8 @@ impl Source {
         bar.reset();
         bar.set_message(task);
         let result = match &self.kind {
-            Kind::Dump => read_dump(&self.path, bar, handle).map(|()| Default::default()),
-            Kind::Backup(keyrings) => read_backup(&self.path, keyrings, bar, handle),
+            Kind::Dump(input) => read_dump(input, bar, handle).map(|()| Default::default()),
+            Kind::Backup(input, keyrings) => read_backup(input, keyrings, bar, handle),
             Kind::Directory { shards, .. } => {
                 read_shards(shards, bar, handle).map(|()| Default::default())
             }
@@ -136,23 +142,22 @@ impl Source {
 }
 
 /// Fails if the source is an append-only file of Redis, or a part of one. `--incomplete` accepts its base.
-fn refuse_append_only(import: &Import) -> Result<(), Failure> {
+fn refuse_append_only(import: &Import, input: Option<&Input>) -> Result<(), Failure> {
     const ADVICE: &str = "Import from the running server with redis://HOST:PORT, or run SAVE there and import dump.rdb";
     let (path, shown) = (&import.path, import.path.display());
     let ends_with = |path: &Path, end: &str| path.to_string_lossy().ends_with(end);
     let is_manifest = |path: &Path| ends_with(path, ".aof.manifest");
     let mut files = path.read_dir().into_iter().flatten().flatten();
     let has_manifest = files.any(|file| is_manifest(&file.path()));
-    let dump = File::open(path).ok().and_then(|file| Rdb::new(file).ok());
+    let dump = input.and_then(|it| Rdb::new(it.rewound().ok()?).ok());
     let is_base = match dump {
         // A replica may keep the snapshot of its master as the base, without the aux field.
         Some(mut rdb) => {
             ends_with(path, ".base.rdb") || rdb.next_event().is_ok() && rdb.is_aof_base()
         }
         None if has_manifest
-            || path.is_file()
-                && (is_manifest(path) || ends_with(path, ".aof"))
-                && !is_backup(path)? =>
+            || (is_manifest(path) || ends_with(path, ".aof"))
+                && input.map(is_backup).transpose()? == Some(false) =>
         {
             return Err(Failure::error(format!(
                 "{shown} belongs to an append-only file of Redis, which cannot be imported. {ADVICE}"
@@ -170,11 +175,11 @@ fn refuse_append_only(import: &Import) -> Result<(), Failure> {
 }
 
 /// Whether Marline has written a file.
-fn is_backup(path: &Path) -> Result<bool, Failure> {
+fn is_backup(input: &Input) -> Result<bool, Failure> {
     let mut magic = Vec::new();
-    let file = File::open(path);
+    let file = input.rewound();
     let read = file.and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut magic));
-    read.map_err(|error| Failure::error(format!("cannot read {}: {error}", path.display())))?;
+    read.map_err(|error| Failure::error(format!("cannot read {}: {error}", input.name)))?;
     Ok(magic == MAGIC)
 }
 
@@ -184,12 +189,13 @@ fn ahead_ms(at_ms: u64) -> u64 {
     at_ms.saturating_sub(now_ms)
 }
 
-fn read_dump(path: &Path, bar: &ProgressBar, handle: Handler<'_>) -> Result<(), Failure> {
-    let shown = path.display();
+fn read_dump(input: &Input, bar: &ProgressBar, handle: Handler<'_>) -> Result<(), Failure> {
+    let shown = &input.name;
     let invalid = |error: RdbError| Failure::error(format!("{shown} {error}"));
-    let file = File::open(path)
+    let file = input
+        .rewound()
         .map_err(|error| Failure::error(format!("cannot open {shown}: {error}")))?;
-    bar.set_length(file.metadata().map_or(0, |metadata| metadata.len()));
+    bar.set_length(input.bytes());
     let mut rdb = Rdb::new(file).map_err(invalid)?;
     let mut drawn = Instant::now();
     while let Some(event) = rdb.next_event().map_err(invalid)? {
@@ -203,18 +209,16 @@ fn read_dump(path: &Path, bar: &ProgressBar, handle: Handler<'_>) -> Result<(), 
 }
 
 fn read_backup(
-    path: &Path,
+    input: &Input,
     keyrings: &[Arc<Keyring>],
     bar: &ProgressBar,
     handle: Handler<'_>,
 ) -> Result<(u64, Catalog), Failure> {
-    let (disk, name) = opening::open_parent(path).map_err(Failure::error)?;
-    bar.set_length(path.metadata().map_or(0, |metadata| metadata.len()));
-    let disk: Arc<dyn Disk> = Arc::new(disk);
+    bar.set_length(input.bytes());
     let (mut result, mut gatherer) = (Ok(()), Gatherer::default());
     let read = backup::read(
-        &disk,
-        &name,
+        &input.disk(),
+        &input.name,
         keyrings,
         &mut |at| bar.set_position(at),
         &mut |db, key, entry| {
@@ -228,20 +232,15 @@ fn read_backup(
     gatherer
         .finish()
         .map_or(Ok(()), |key| handle(Event::Key(key)))?;
-    let backup = read.map_err(|damage| damaged(path, damage))?;
+    let backup = read.map_err(|damage| Failure::error(damage.to_string()))?;
     let at_ms = backup.parts().map(|part| part.applied.at_ms).max();
     match backup.encrypted() {
         None => Ok((at_ms.unwrap_or(0), backup.catalog)),
         Some(id) => Err(Failure::error(format!(
             "{} is encrypted with key {id}: use --encryption-keys FILE",
-            path.display()
+            input.name
         ))),
     }
-}
-
-fn damaged(path: &Path, damage: Damage) -> Failure {
-    let file = path.display().to_string();
-    Failure::error(Damage { file, ..damage }.to_string())
 }
 
 /// Loads a data directory. Returns the time of the last write and the catalog, too.

@@ -63,12 +63,17 @@ const OPTIONS: &[Row] = &[
     ("export",        "",  "target-tls-key",       "FILE", "its key"),
 
     ("leave",         "",  "wait",          "SECONDS", "maximum time to wait (default: until the node has left)"),
+    ("backup",        "",  "every",         "TIME",    "repeat at this interval, such as 6h, into a directory"),
+    ("backup",        "",  "keep",          "N",       "keep only the newest N backups in that directory"),
+    ("history",       "",  "pattern",       "GLOB",    "list only the deletions of keys that match"),
+    ("restore",       "",  "until",         "TIME",    "restore the writes before this time, from a data directory"),
+    ("restore",       "",  "incomplete",    "",        "with --until: leave out the shards that the directories lack"),
     ("verify",        "",  "verify",        "",        "verify a backup instead of creating one"),
     ("check",         "",  "verbose",       "",        "print every change in the log"),
     ("restore",       "",  "data",          "DIR",     "the data directory to create"),
     ("recover",       "",  "force",         "",        "continue although a running member has later entries"),
     ("restore",       "",  "force",         "",        "replace the data in the directory"),
-    ("import export verify check restore recover", "", "encryption-keys", "FILE", "keyring of encrypted files"),
+    ("import export backup verify check history restore recover", "", "encryption-keys", "FILE", "keyring of encrypted files"),
 
     ("tls",           "",  "nodes",         "HOSTS",   "hosts of the nodes"),
     ("tls",           "",  "clients",       "NAMES",   "names of clients"),

@@ -9,6 +9,7 @@ pub(in crate::tools) fn help(tool: Tool) -> (&'static str, &'static str) {
         Tool::Import => (IMPORT_USAGE, IMPORT_NOTES),
         Tool::Export => (EXPORT_USAGE, EXPORT_NOTES),
         Tool::Backup => (BACKUP_USAGE, BACKUP_NOTES),
+        Tool::Keys => (KEYS_USAGE, KEYS_NOTES),
         Tool::Leave => (LEAVE_USAGE, LEAVE_NOTES),
         Tool::Doctor => (DOCTOR_USAGE, DOCTOR_NOTES),
     }
@@ -162,18 +163,22 @@ Examples:
 
 const BACKUP_USAGE: &str = "\
 Usage: marline backup [options] [HOST:PORT] FILE
+       marline backup [options] --every TIME --keep N [HOST:PORT] DIRECTORY
        marline backup --verify FILE [--encryption-keys FILE]
 
 Writes a backup of a running node to FILE; if the node belongs to a cluster, of the whole cluster.
-With --verify, reads a complete backup and prints its contents.";
+With --verify, reads a complete backup and prints its contents. The FILE - is stdout or stdin.";
 
 const BACKUP_NOTES: &str = "
 The backup contains every write that was acknowledged before the start. Each shard is saved as of one
 moment by its leader, so the tool connects to all members. If a shard has no leader for 20 s, there is
 no backup, and the message names the shard.
 
-FILE must not exist. The backup is written to FILE.tmp, verified, and then renamed. Nodes with
-encryption at rest encrypt their part with their own keyring, which is needed to import it.
+FILE must not exist; it appears when the backup is verified. Nodes encrypt their part with
+--backup-keys, or else with their own keyring. --encryption-keys checks that your keyring opens it.
+
+With --every, the tool runs until it is stopped, and repeats a failed backup after a minute. With
+--keep alone, it adds one backup to the directory, as for cron.
 
 Exit codes: 0 success · 1 a shard has no leader, a node returned an error, or FILE cannot be written ·
 2 usage · 4 cannot connect, or connection lost.
@@ -184,6 +189,18 @@ MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 Example, and how to restore it into a new node or cluster:
   marline backup 127.0.0.1:8001 monday.backup
   marline import 127.0.0.1:9001 monday.backup
+";
+
+const KEYS_USAGE: &str = "\
+Usage: marline keys rotate [options] [HOST:PORT]
+       marline keys add FILE
+
+rotate: every member of the cluster adds a key to its own keyring, and rewrites its data with it.
+add: creates a keyring for --backup-keys, or adds a key to it, which encrypts all later backups.";
+
+const KEYS_NOTES: &str = "
+Exit codes: 0 success · 1 a member was not rotated, or FILE cannot be written · 2 usage · 4 cannot
+connect.
 ";
 
 const LEAVE_USAGE: &str = "\

@@ -1,26 +1,37 @@
-//! `marline restore FILE --data DIR`: creates the data directory of a standalone node from a backup.
+//! `marline restore FILE --data DIR`: creates the data directory of a standalone node from a backup, or
+//! with `--until` from an earlier state of a node.
+
+mod until;
 
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::backup::verify;
-use super::offline::{CommandLine, EXIT_OK, kernel_seed, print, run_tool, usage_error};
+use super::history::time;
+use super::offline::{
+    CommandLine, EXIT_OK, kernel_seed, open_keyrings, print, run_tool, usage_error,
+};
 use super::options::table;
+use super::streams::Input;
 use crate::data::files::{self, BACKUPS, Kind};
 use crate::data::identity::Identity;
 use crate::data::restore::{self, Source};
 use crate::data::{backup, opening};
 use crate::disk::real::LOCK;
-use crate::disk::{Damage, Disk};
 use crate::topology::map::NAME_CHARS;
 
 const USAGE: &str = "\
 Usage: marline restore FILE --data DIR [--encryption-keys FILE] [--force]
+       marline restore DIRECTORY ... --until TIME --data DIR [--encryption-keys FILE] [--force]
 
 Creates the data directory of a standalone node from a backup, which is verified first. To restore
-into a running node or a cluster, use marline import.
+into a running node or a cluster, use marline import. The FILE - is stdin.
+
+With --until, DIR gets the keys that a node had before TIME. DIRECTORY is the data directory of that
+node, which may be running; name several members if none has all shards. marline history lists the
+times of deletions. TIME is like 2026-11-23T20:10:00.250Z or 2026-11-23T21:10+01:00, an age such as
+10m, or Unix seconds.
 
 DIR must be empty or absent. --force replaces the data in it, and keeps users, backups and unknown files.
 
@@ -41,7 +52,7 @@ pub fn run(args: &[String]) -> i32 {
 }
 
 fn restore_file(line: &CommandLine) -> Result<i32, i32> {
-    let path = line.argument("FILE")?;
+    let until_ms = until_ms(line)?;
     let Some(shown) = line
         .matches
         .opt_str("data")
@@ -53,15 +64,20 @@ fn restore_file(line: &CommandLine) -> Result<i32, i32> {
     let keyrings = line.matches.opt_strs("encryption-keys");
     let unchanged = |error: String| line.fail(format!("{error}; nothing was changed"));
     let check_target = || match line.matches.opt_present("force") {
-        true => require_outside(&path, directory).map_err(unchanged),
+        true => line
+            .matches
+            .free
+            .iter()
+            .try_for_each(|it| require_outside(Path::new(it), directory))
+            .map_err(unchanged),
         false => require_empty(directory).map_err(unchanged),
     };
     check_target()?;
-    let source = open_source(&path, &keyrings).map_err(unchanged)?;
+    let data = open_data(line, until_ms, &keyrings).map_err(unchanged)?;
     let (mut target, _lock) = opening::open(directory, None, 0).map_err(unchanged)?;
     // A node may have used the directory while the backup was verified.
     check_target()?;
-    let mut start = format!("marline --data {shown}");
+    let mut files = shown.clone();
     if let Some(keyring) = keyrings.first() {
         let is_new = !Path::new(keyring).exists();
         target.keys =
@@ -71,43 +87,88 @@ fn restore_file(line: &CommandLine) -> Result<i32, i32> {
                 "created the keyring {keyring}: keep a copy of it, the data cannot be read without it"
             ));
         }
-        start.push_str(&format!(" --encryption-keys {keyring}"));
+        files.push_str(&format!(" --encryption-keys {keyring}"));
     }
-    let restored = restore::restore(&source, &target, &new_identity(source.backup.shards));
+    let (summary, restored) = match data {
+        Data::Backup(it) => (
+            verify::summary(&it.backup),
+            restore::restore(&it, &target, &new_identity(it.backup.shards)),
+        ),
+        Data::Earlier(it) => (
+            it.summary,
+            restore::restore_shards(it.shards, it.catalog, &target, &new_identity(it.count)),
+        ),
+    };
     let failed = |error| {
         format!("{error}\n{shown} was not restored: repeat with --force, or with another directory")
     };
     for name in restored.map_err(|error| line.fail(failed(error)))? {
         print(&format!("kept the unknown file {name}"));
     }
-    print(&format!("restored {}", verify::summary(&source.backup)));
-    print(&format!("start it with: {start}"));
+    print(&format!("restored {summary}"));
+    print(&format!("start it with: marline --data {files}"));
+    if until_ms.is_some() {
+        print(&format!(
+            "or bring the missing keys back: marline import --no-overwrite HOST:PORT {files}"
+        ));
+    }
     Ok(EXIT_OK)
 }
 
-/// Verifies the backup. The first keyring need not exist yet.
-fn open_source(path: &Path, keyrings: &[String]) -> Result<Source, String> {
+/// The data to restore.
+enum Data {
+    Backup(Source),
+    Earlier(until::State),
+}
+
+/// Verifies or loads the data. The first keyring need not exist yet.
+fn open_data(
+    line: &CommandLine,
+    until_ms: Option<u64>,
+    keyrings: &[String],
+) -> Result<Data, String> {
     let is_first_new = keyrings
         .first()
         .is_some_and(|path| !Path::new(path).exists());
-    let open = |path| Ok(opening::open_keyring(Path::new(path), false, 0)?.keyring);
-    let existing = keyrings.iter().skip(is_first_new.into());
-    let keyrings = existing.map(open).collect::<Result<Vec<_>, String>>()?;
-    let (disk, name) = opening::open_parent(path)?;
-    let (disk, file): (Arc<dyn Disk>, _) = (Arc::new(disk), path.display().to_string());
-    match backup::read(&disk, &name, &keyrings, &mut |_| {}, &mut |_, _, _| true) {
-        Err(damage) => Err(Damage { file, ..damage }.to_string()),
-        Ok(backup) => match backup.encrypted() {
-            Some(id) => Err(format!(
-                "{file} is encrypted: use --encryption-keys with an existing keyring that has key {id}"
-            )),
-            None => Ok(Source {
-                disk,
-                name,
-                keyrings,
-                backup,
-            }),
-        },
+    let keyrings = open_keyrings(&keyrings[is_first_new.into()..])?;
+    if let Some(until_ms) = until_ms {
+        return until::load(line, &keyrings, until_ms).map(Data::Earlier);
+    }
+    let input = Input::open(Path::new(&line.matches.free[0]))?;
+    let (disk, name) = (input.disk(), input.name);
+    let backup = backup::read(&disk, &name, &keyrings, &mut |_| {}, &mut |_, _, _| true);
+    let backup = backup.map_err(|damage| damage.to_string())?;
+    match backup.encrypted() {
+        Some(id) => Err(format!(
+            "{name} is encrypted: use --encryption-keys with an existing keyring that has key {id}"
+        )),
+        None => Ok(Data::Backup(Source {
+            disk,
+            name,
+            keyrings,
+            backup,
+        })),
+    }
+}
+
+/// The time of `--until`, which directories need and a backup must not have.
+fn until_ms(line: &CommandLine) -> Result<Option<u64>, i32> {
+    let (matches, wrong) = (&line.matches, |text: &str| usage_error(line.tool, &text));
+    match matches.opt_str("until") {
+        Some(_)
+            if matches.free.is_empty() || matches.free.iter().any(|it| Path::new(it).is_file()) =>
+        {
+            Err(wrong(
+                "--until requires the data directory of a node; a backup has only one moment",
+            ))
+        }
+        Some(text) => time::parse(&text, now_ms())
+            .map(Some)
+            .map_err(|error| wrong(&error)),
+        None if line.argument("FILE")?.is_dir() || matches.opt_present("incomplete") => Err(wrong(
+            "a data directory and --incomplete require --until TIME; marline history DIR lists times",
+        )),
+        None => Ok(None),
     }
 }
 
@@ -134,6 +195,9 @@ fn require_outside(backup: &Path, directory: &Path) -> Result<(), String> {
     let (Ok(backup), Ok(directory)) = (backup.canonicalize(), directory.canonicalize()) else {
         return Ok(());
     };
+    if backup == directory {
+        return Err("--data must name another directory than the one that is read".to_owned());
+    }
     let name = backup.strip_prefix(directory).ok().and_then(Path::to_str);
     match name.is_some_and(|name| files::kind(name) != Kind::Unknown) {
         true => Err(format!(

@@ -286,6 +286,11 @@ impl Tally {
 
     /// Prints the summary. `verb`: `imported` or `exported`.
     pub(in crate::tools) fn print(&self, verb: &str) -> Result<(), Failure> {
+        print(self.summary(verb).as_bytes())
+    }
+
+    /// Ends the list of errors, and returns the text that [`print`](Self::print) prints.
+    pub(in crate::tools) fn summary(&self, verb: &str) -> String {
         self.errors.finish();
         let mut text = String::new();
         for (what, count) in &self.skipped {
@@ -302,6 +307,6 @@ impl Tally {
             "{verb}: {}, expired: {}, existing: {}, failed: {}, skipped: {skipped}\n",
             self.written, self.expired, self.existing, self.errors.count
         ));
-        print(text.as_bytes())
+        text
     }
 }

@@ -17,6 +17,7 @@ use simulation::disk::SimDisk;
 const SHARDS: u16 = 3;
 const SEED: HashSeed = HashSeed(1, 2);
 const POLICY: Policy = Policy {
+    keep_ms: 0,
     log_bytes_max: 1 << 30,
     interval_ms: None,
 };
@@ -69,6 +70,7 @@ fn loaded() -> Engine<()> {
 fn a_backup_that_loses_a_shard_releases_the_others() {
     let mut engine = loaded();
     engine.snapshots.queue_backup(QueuedBackup {
+        keyring: None,
         name: "monday".to_owned(),
         shards: (0..SHARDS).collect(),
         catalog: None,

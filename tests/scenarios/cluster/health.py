@@ -78,6 +78,7 @@ def every_report_has_the_conditions_of_other_nodes(tmp_path):
             (first, "maxmemory", "1mb", 0, ("memory", "node 2 is out of memory", "DANGER")),
             (first, "snapshot-log-size", "1024gb", "256mb", ("disk", "MiB of disk space left")),
             (first, "replicas", 5, 3, ("replicas", "3 of 5 replicas")),
+            (first, "backup-max-age", "1h", 0, ("backup", "there is no backup yet")),
             (third, "zone", "b", "", ("zones", "if the zone 127.0.0.1 fails")),
         ]:
             equal(node.call("CONFIG", "SET", name, wrong), "OK")

@@ -245,6 +245,7 @@ impl World {
             segment_bytes: self.plan.segment_bytes,
             ballast_bytes: super::BALLAST_BYTES,
         }
+        .reclaiming()
     }
 
     /// Follows the repairs of damaged nodes. One that has been repaired has a sound disk. One whose member is removed

@@ -26,6 +26,8 @@ pub struct Plan {
     pub zones: usize,
     /// `--replace-after`.
     pub replace_after: &'static str,
+    /// `--keep-history`.
+    pub keep_history: &'static str,
     /// `--sync`.
     pub sync: &'static str,
     /// Whether a crash loses what was not synced. Otherwise only the process ends.
@@ -71,6 +73,7 @@ impl Plan {
             replicas: 3,
             zones: 0,
             replace_after: "10m",
+            keep_history: "0",
             sync: "always",
             has_power_failures: true,
             eviction: "noeviction",
@@ -128,6 +131,7 @@ impl World {
             set("zone", &format!("zone {zone}"));
         }
         set("replace-after", self.plan.replace_after);
+        set("keep-history", self.plan.keep_history);
         set("data", data);
         set("sync", self.plan.sync);
         set("maxmemory-policy", self.plan.eviction);

@@ -180,7 +180,7 @@ impl World {
             ballast_bytes: 0,
         };
         let mut writer = match is_backup {
-            true => backup::create(&files, name, &meta, None, 1),
+            true => backup::create(&files, name, &meta, None, 1, None),
             false => {
                 let (disk, key) = (Arc::clone(&files.disk), files.active_key());
                 SnapshotWriter::create(disk, name, key, &mut entropy(), &meta.encode())

@@ -1,0 +1,49 @@
+//! The options of `marline backup`.
+
+use std::path::PathBuf;
+
+use getopts::Matches;
+
+use crate::config::table::parse_seconds;
+
+use super::{Mode, keyrings, reject};
+
+/// Where backups are stored, and how often.
+#[derive(Debug)]
+pub(in crate::tools) struct Backups {
+    /// The file; with `every_s` or `keep`, the directory.
+    pub(in crate::tools) path: PathBuf,
+    /// Keyring files that must open each backup.
+    pub(in crate::tools) keyrings: Vec<PathBuf>,
+    /// Seconds between two backups; `None`: there is one.
+    pub(in crate::tools) every_s: Option<u32>,
+    /// Number of backups to keep; `None`: all.
+    pub(in crate::tools) keep: Option<usize>,
+}
+
+pub(super) fn parse(matches: &Matches, path: &str) -> Result<Mode, String> {
+    if path == "-" {
+        reject(matches, "every keep", "requires a directory, not stdout")?;
+    }
+    if matches.opt_present("askpass") {
+        reject(
+            matches,
+            "every keep",
+            "cannot be combined with --askpass: use --password-file FILE",
+        )?;
+    }
+    let every_s = |text: String| {
+        let seconds = parse_seconds(&text).filter(|&it| it > 0);
+        seconds.ok_or_else(|| format!("--every: '{text}' is not a time such as 30m, 6h or 1d"))
+    };
+    let keep = |text: String| {
+        let count = text.parse().ok().filter(|&it| it > 0);
+        count.ok_or_else(|| format!("--keep: '{text}' is not a positive number of backups"))
+    };
+    Ok(Mode::Backup(Backups {
+        path: PathBuf::from(path),
+        keyrings: keyrings(matches),
+        every_s: matches.opt_str("every").map(every_s).transpose()?,
+        keep: matches.opt_str("keep").map(keep).transpose()?,
+    }))
+}

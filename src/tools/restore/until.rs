@@ -1,0 +1,103 @@
+//! `marline restore DIRECTORY --until TIME`: loads an [earlier state](past) of a node or cluster.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::catalog::{Catalog, settings};
+use crate::data::past::{self, Past, Plan};
+use crate::data::{catalog_file, opening};
+use crate::disk::Disk;
+use crate::disk::encryption::Keyring;
+use crate::shard::recovery::Recovery;
+use crate::tools::history::{directories, time};
+use crate::tools::offline::CommandLine;
+use crate::tools::output::{counted, print_warning};
+
+/// The keys of a moment, with the current catalog.
+pub(super) struct State {
+    /// Number of shards, including those that are left out.
+    pub(super) count: u16,
+    pub(super) shards: Vec<Recovery>,
+    pub(super) catalog: Catalog,
+    pub(super) summary: String,
+}
+
+/// Loads the writes before `until_ms` from the directories of the command line.
+pub(super) fn load(
+    line: &CommandLine,
+    keyrings: &[Arc<Keyring>],
+    until_ms: u64,
+) -> Result<State, String> {
+    let (paths, until) = (&line.matches.free, time::format(until_ms));
+    let (pasts, _) = directories::read(paths, keyrings, until_ms, |(): &mut (), _, _, _| {})?;
+    let plans = past::plan(&pasts, until_ms);
+    let missing: Vec<usize> = (0..plans.len())
+        .filter(|&shard| plans[shard].is_none())
+        .collect();
+    let is_early = directories::first_ms(&pasts).is_some_and(|first_ms| until_ms < first_ms);
+    if is_early || missing.len() == plans.len() {
+        return Err(format!(
+            "the files do not have the keys of {until}: {}",
+            directories::reach(&pasts)
+        ));
+    }
+    if !missing.is_empty() {
+        let text = format!(
+            "the files do not have the shards {missing:?} of {until}: {}",
+            directories::reach(&pasts)
+        );
+        if !line.matches.opt_present("incomplete") {
+            return Err(format!("{text}. --incomplete restores the other shards"));
+        }
+        print_warning(&text);
+    }
+    let mut shards = Vec::new();
+    for (at, (past, path)) in pasts.iter().zip(paths).enumerate() {
+        let own = (0..)
+            .zip(&plans)
+            .filter_map(|(shard, plan)| Some((shard, plan.filter(|it| it.directory == at)?)));
+        let own: BTreeMap<u16, Plan> = own.collect();
+        if !own.is_empty() {
+            warn_of_lag(past, path, &own);
+            shards.extend(
+                past.load(&own)
+                    .map_err(|damage| directories::message(path, damage))?,
+            );
+        }
+    }
+    let disk: Arc<dyn Disk> = Arc::new(opening::open_existing(Path::new(&paths[0]))?);
+    let mut catalog = catalog_file::read_stored(&disk)
+        .map_err(|damage| directories::message(&paths[0], damage))?;
+    catalog
+        .settings
+        .retain(|name, _| !settings::is_of_node(name));
+    let keys = counted(shards.iter().map(|it| it.store().len() as u64).sum(), "key");
+    Ok(State {
+        count: pasts[0].identity.shards,
+        summary: format!(
+            "{}: {keys}, before {until}",
+            counted(shards.len() as u64, "shard")
+        ),
+        shards,
+        catalog,
+    })
+}
+
+/// A member whose log ends before the wanted time may have been down or behind.
+fn warn_of_lag(past: &Past, path: &str, plans: &BTreeMap<u16, Plan>) {
+    let ended = plans
+        .iter()
+        .filter(|(_, plan)| !plan.is_followed && past.map.is_some());
+    let ended: Vec<usize> = ended.map(|(&shard, _)| shard.into()).collect();
+    if let Some(at_ms) = ended
+        .iter()
+        .map(|&shard| past.timelines[shard].end_ms())
+        .max()
+    {
+        let at = time::format(at_ms);
+        print_warning(&format!(
+            "{path} has no write to the shards {ended:?} after {at}; if its node was down or behind, other members have more"
+        ));
+    }
+}

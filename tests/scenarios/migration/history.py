@@ -1,0 +1,175 @@
+"""`keep-history`, `marline history` and `marline restore --until`."""
+
+import contextlib
+import itertools
+import re
+import subprocess
+import tempfile
+import threading
+import time
+
+from support.cluster import Cluster
+from support.deployment import info
+from support.harness import check, contains, equal, run, scenario
+from support.server import Server, eventually, marline_binary
+
+KEEP = ["--keep-history", "1h"]
+
+
+def refusal(*args, code=1):
+    done = subprocess.run([marline_binary(), *map(str, args)], capture_output=True, text=True, check=False)
+    equal(done.returncode, code, done.stdout + done.stderr)
+    return done.stderr
+
+
+def moment(node):
+    """A time after all writes so far and before all later ones."""
+    time.sleep(0.02)
+    seconds, microseconds = map(int, node.call("TIME"))
+    time.sleep(0.02)
+    return f"{seconds}.{microseconds:06}"
+
+
+def times_of(command, *args):
+    return re.findall(f"^(\\S+Z) {command}", run(marline_binary(), "history", *args), re.MULTILINE)
+
+
+@contextlib.contextmanager
+def restored(until, *args, options=()):
+    with tempfile.TemporaryDirectory() as data:
+        run(marline_binary(), "restore", *options, *args, "--until", until, "--data", data)
+        run(marline_binary(), "check", *options, data)
+        with Server(data=data, options=options) as node:
+            yield node
+
+
+def fill_log(node, mebibytes=20):
+    """Writes more than a segment, and lets a snapshot replace it."""
+    with node.connect() as client:
+        equal({client.call("SET", "filler", "x" * (1 << 20)) for _ in range(mebibytes)}, {"OK"})
+        equal(client.call("SAVE"), "OK")
+
+
+def history_files(node):
+    return sorted(it.name for it in node.data.glob("history.*"))
+
+
+@scenario(only_marline=True, quick=True)
+def a_flush_in_a_pipeline_is_undone_with_every_write_before_it():
+    with Server(data="data", options=["--shards", 4]) as node, node.connect() as client:
+        before = [("SET", number, "old") for number in range(50)]
+        list(client.pipeline([*before, ("FLUSHALL",), ("SET", 0, "new"), ("SET", "later", 1)]))
+        [at] = times_of("FLUSHALL", node.data)
+        with restored(at, node.data) as past:
+            equal([past.call("DBSIZE"), past.call("GET", 0), past.call("INCR", "n")], [50, b"old", 1])
+            past.terminate()
+            run(node.binary, "import", "--no-overwrite", node.address, past.data)
+        equal(client.call("MGET", 0, 49, "later"), [b"new", b"old", b"1"])
+
+
+@scenario(only_marline=True)
+def a_transaction_or_script_that_flushes_is_left_out_whole():
+    script = ("EVAL", "redis.call('MSET', 'a', 2, 'b', 2) redis.call('FLUSHDB')", 0)
+    for unit in ([("MULTI",), ("SET", "a", 2), ("FLUSHDB",), ("EXEC",)], [script]):
+        with Server(data="data", options=["--shards", 4]) as node, node.connect() as client:
+            client.call("MSET", "a", 1, "b", 1)
+            list(client.pipeline(unit))
+            with restored(*times_of("FLUSHDB in database 0", node.data), node.data) as past:
+                equal(past.call("MGET", "a", "b"), [b"1", b"1"])
+
+
+@scenario(only_marline=True)
+def every_moment_is_restored_across_snapshots_restarts_and_key_rotations(tmp_path):
+    keys = ["--encryption-keys", tmp_path / "keys"]
+    with Server(data="data", options=keys) as node:
+        equal(node.call("CONFIG", "SET", "keep-history", "1h"), "OK")
+        moments = []
+        for number in range(3):
+            node.call("RPUSH", "list", number)
+            moments.append(moment(node))
+            node.call("KEY", "ROTATE")
+            fill_log(node)
+            node.kill()
+            node.start()
+        eventually(lambda: int(info(node)["marline_history_bytes"]) > 0, "INFO lacks the history")
+        for length, until in enumerate(moments, 1):
+            with restored(until, node.data, options=keys) as past:
+                equal(past.call("LLEN", "list"), length)
+        contains(refusal("history", node.data), "--encryption-keys")
+
+
+@scenario(only_marline=True)
+def a_time_that_the_files_do_not_reach_is_refused_with_the_earliest_one(tmp_path):
+    with Server(data="data", options=KEEP) as node:
+        node.call("SET", "a", 1)
+        until = moment(node)
+        fill_log(node)
+        eventually(lambda: history_files(node), "no file is kept")
+        node.call("CONFIG", "SET", "keep-history", "1s")
+        eventually(lambda: not history_files(node), "the history does not expire")
+        message = refusal("restore", node.data, "--until", until, "--data", tmp_path / "new")
+        check(not (tmp_path / "new").exists(), "a directory was created")
+        with restored(re.search(r"since (\S+)", message)[1], node.data) as past:
+            equal(past.call("DBSIZE"), 2)
+        contains(refusal("restore", node.data, "--until", "1s", "--data", node.data, "--force"), "another directory")
+        contains(refusal("restore", node.data, "--data", tmp_path, code=2), "--until TIME")
+
+
+@scenario(only_marline=True)
+def deleted_keys_are_listed_as_text_and_restored():
+    with Server(data="data") as node:
+        node.call("MSET", "user:\n\x1b", 1, "other", 2)
+        moment(node)
+        node.call("UNLINK", "user:\n\x1b", "other", "absent")
+        equal(len(times_of("DEL of 2 keys", node.data)), 1)
+        [at] = times_of(re.escape(r'DEL of 1 key in database 0: "user:\n\x1b"'), node.data, "--pattern", "user:*")
+        with restored(at, node.data) as past:
+            equal(past.call("DBSIZE"), 2)
+
+
+@scenario(only_marline=True)
+def a_full_disk_shortens_the_history_and_rejects_no_write(tmp_path):
+    run("mount", "-t", "tmpfs", "-o", "size=200m", "marline-test", tmp_path)
+    try:
+        with Server(data=tmp_path / "data", options=KEEP) as node:
+            moments = []
+            for _ in range(15):
+                node.call("INCR", "round")
+                moments.append(moment(node))
+                fill_log(node)
+            contains(node.process_log(), "the history gets shorter")
+            with restored(moments[-2], node.data) as past:
+                equal(past.call("GET", "round"), b"14")
+            contains(refusal("restore", node.data, "--until", moments[0], "--data", node.home / "new"), "do not have")
+    finally:
+        run("umount", tmp_path)
+
+
+@scenario(only_marline=True)
+def members_under_load_together_restore_exactly_what_a_flush_has_deleted(tmp_path):
+    keyrings = [tmp_path / f"{number}.keys" for number in range(3)]
+    keys = [word for it in keyrings for word in ("--encryption-keys", it)]
+    written, done = [], threading.Event()
+
+    def write(node):
+        with node.connect() as client:
+            for number in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
+                written.append(client.call("SET", number, 1))
+
+    options = [*KEEP, "--replicas", 2, "--snapshot-interval", 1]
+    with Cluster(options, shards=8, keyrings=keyrings) as cluster:
+        first, directories = cluster.nodes[0], [node.data for node in cluster.nodes]
+        writer = threading.Thread(target=write, args=[first])
+        writer.start()
+        try:
+            eventually(lambda: history_files(first), "no snapshot is replaced")
+            equal(cluster.nodes[1].call("FLUSHALL"), "OK")
+            [at] = times_of("FLUSHALL", *directories, *keys)
+            contains(refusal("restore", first.data, *keys, "--until", at, "--data", tmp_path / "new"), "also name the")
+            with restored(at, *directories, *keys[2:], options=keys[:2]) as past:
+                deleted = past.call("KEYS", "*")
+        finally:
+            done.set()
+            writer.join()
+        equal(set(written), {"OK"})
+        equal(sorted(map(int, deleted + first.call("KEYS", "*"))), list(range(len(written))))

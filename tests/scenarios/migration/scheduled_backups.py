@@ -1,0 +1,84 @@
+"""Backups on a schedule and through pipes, and the keys that encrypt them."""
+
+import subprocess
+
+from support.cluster import Cluster
+from support.deployment import info
+from support.harness import check, contains, equal, run, scenario
+from support.server import Server, eventually, marline_binary
+
+
+def tool(*args, code=0, stdin=b""):
+    done = subprocess.run([marline_binary(), *map(str, args)], input=stdin, capture_output=True, check=False)
+    equal(done.returncode, code, done.stderr.decode())
+    return done.stderr.decode() if code else done.stdout
+
+
+@scenario(only_marline=True)
+def a_schedule_outlasts_its_node_and_keeps_the_newest_backups_and_all_other_files(tmp_path):
+    old = [tmp_path / f"marline-2020010{day}T000000Z.backup" for day in (1, 2, 3)]
+    others = [tmp_path / name for name in ("marline-notes.backup", "marline-29990101T000000Z.backup")]
+    for path in old + others:
+        path.touch()
+    with Server(data="data", options=["--backup-max-age", "3s"]) as node:
+        node.call("SET", "a", 1)
+        contains(info(node, "nodes")["marline_verdict"], "there is no backup yet")
+        node.kill()
+        command = [node.binary, "backup", "--every", "1s", "--keep", "2", node.address, tmp_path]
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as schedule:
+            try:
+                check(any("trying again" in line for line in schedule.stderr), "the schedule has ended")
+                check(all(it.exists() for it in old), "a failure has removed a backup")
+                node.start()
+                eventually(lambda: not any(it.exists() for it in old), "old backups stay")
+                eventually(lambda: info(node, "nodes")["marline_verdict"].startswith("Healthy"), "still no backup")
+            finally:
+                schedule.terminate()
+        tool("backup", "--keep", 1, node.address, tmp_path)
+        [kept] = set(tmp_path.iterdir()) ^ set(others)
+        contains(run(node.binary, "backup", "--verify", kept), "1 keys")
+        node.kill()
+        node.start()
+        eventually(lambda: "the latest backup is" in info(node, "nodes")["marline_verdict"], "the age is forgotten")
+        contains(run("curl", "-sS", f"http://127.0.0.1:{node.port + 100}/metrics"), "\nmarline_backup_age_seconds ")
+
+
+@scenario(only_marline=True, quick=True)
+def backups_and_dumps_pass_through_pipes_and_a_truncated_one_writes_nothing(tmp_path):
+    with Server(data="data") as node:
+        node.call("SET", "a", "1")
+        backup = tool("backup", node.address, "-")
+        contains(tool("backup", "--verify", "-", stdin=backup).decode(), "1 keys")
+        contains(tool("restore", "-", "--data", tmp_path, stdin=backup).decode(), "1 keys")
+        for data in (backup, tool("export", node.address, "-"), tool("export", "-", "-", stdin=backup)):
+            node.call("FLUSHALL")
+            contains(tool("import", node.address, "-", stdin=data[:-5], code=1), "stdin")
+            equal(node.call("DBSIZE"), 0)
+            tool("import", node.address, "/dev/stdin", stdin=data)
+            equal(node.call("GET", "a"), b"1")
+
+
+@scenario(only_marline=True)
+def one_command_rotates_all_members_and_one_keyring_opens_all_backups(tmp_path):
+    keyrings, own = [tmp_path / f"{number}.keys" for number in range(3)], tmp_path / "backup.keys"
+    backups = [tmp_path / "first", tmp_path / "second"]
+    tool("keys", "add", own)
+    with Cluster(["--backup-keys", own], shards=6, keyrings=keyrings) as cluster:
+        first, second, third = cluster.nodes
+        equal({first.call("SET", number, "secret") for number in range(30)}, {"OK"})
+        for key, backup in enumerate(backups, 1):
+            contains(tool("backup", "--encryption-keys", own, second.address, backup).decode(), "30 keys")
+            contains(tool("backup", "--verify", backup).decode(), f"with key {key}")
+            equal(tool("keys", "rotate", second.address).count(f"key {key + 1}".encode()), 3)
+            tool("keys", "add", own)
+        check(all("marline_backup_age_seconds" in info(node) for node in cluster.nodes), "a member lacks the age")
+        contains(tool("backup", "--encryption-keys", keyrings[0], first.address, tmp_path / "no", code=1), "does not open")
+        check(not (tmp_path / "no").exists(), "a backup without its key was stored")
+        first.kill()
+        contains(tool("keys", "rotate", third.address, code=1), f"not rotated: {first.address};")
+        equal([it.read_text().splitlines()[-1][0] for it in keyrings], ["3", "4", "4"])
+    for backup in backups:
+        with Server() as node:
+            tool("import", "--encryption-keys", own, node.address, backup)
+            equal(node.call("DBSIZE"), 30)
+            check("marline_backup_age_seconds" not in info(node), "the age of another cluster's backup was imported")
