@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::expiries::Expiries;
+use super::extra_keys::ExtraKeys;
 use super::marker::Marker;
 use super::masters::SLOTS_MOVE;
 use super::repair::{Repair, keys_of};
@@ -80,6 +81,7 @@ impl Tally {
 pub(super) struct Applier<'o> {
     pub(super) writer: Writer<'o>,
     pub(super) expiries: Expiries,
+    pub(super) extra_keys: ExtraKeys,
     pub(super) slots: Slots,
     pub(super) marker: Marker,
     pub(super) losses: Losses,
@@ -95,6 +97,7 @@ impl<'o> Applier<'o> {
         Applier {
             writer,
             expiries: Expiries::default(),
+            extra_keys: ExtraKeys::default(),
             slots,
             marker,
             losses,
@@ -138,6 +141,7 @@ impl<'o> Applier<'o> {
         if is_script_with_expiry(command.args()) {
             return Err(Failure::error(WHOLE_SCRIPT).into());
         }
+        self.extra_keys.check(&name, db, command.args())?;
         let mut commands = rewrite(command, &mut self.expiries).into_iter();
         commands.try_for_each(|command| self.add_rewritten((&name, has_db), db, command))
     }

@@ -7,7 +7,7 @@ use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::options::Copying;
 use crate::tools::output::print_warning;
-use crate::tools::transfer::guards::{self, refusal};
+use crate::tools::transfer::guards;
 use crate::tools::transfer::link::{Link, info_field};
 use crate::tools::transfer::slots::Slots;
 use crate::wire::decode::Value;
@@ -54,7 +54,7 @@ pub(super) fn before_import(
     }
 }
 
-/// Without `--replace`, keys that the source has deleted stay in the target, and commands would build on them.
+/// Fails after an unfinished import, and warns of other keys: without `--replace`, they stay in the target.
 fn require_no_remains(
     target: &mut Link<'_>,
     slots: &Slots,
@@ -67,14 +67,8 @@ fn require_no_remains(
         return Err(marker::unfinished(source));
     }
     let server = target.target().to_string();
-    if copying.follow && slots.has_keys(target)? {
-        return Err(refusal(&format!(
-            "{server} has keys. The writes of the source would build on them, and its FLUSHDB would delete them. \
-             --replace deletes them first"
-        )));
-    }
     // The user may lack the permission for SCAN.
-    if !copying.follow && !copying.keep_existing && slots.has_keys(target).unwrap_or(false) {
+    if !copying.keep_existing && slots.has_keys(target).unwrap_or(false) {
         print_warning(&format!(
             "{server} has keys. Those that the source does not have remain; --replace deletes them"
         ));

@@ -13,7 +13,7 @@ use indicatif::ProgressBar;
 
 use super::apply::{Applier, Stop};
 use super::checks;
-use super::expiries::Expiries;
+use super::extra_keys::ExtraKeys;
 use super::follow::{Control, End, Follower, interrupted};
 use super::marker::{self, Marker};
 use super::masters::{self, SLOTS_MOVE};
@@ -172,6 +172,9 @@ impl<'o> Migrator<'_, 'o> {
         let losses = Losses::begin(&mut link, self.copying.allows_loss)?;
         let writer = Writer::new(link, self.copying.keep_existing, self.bar);
         let mut applier = Applier::new(writer, slots.clone(), marker, losses);
+        if self.copying.follow && !self.copying.replace && !self.copying.force {
+            applier.extra_keys = ExtraKeys::scan(&mut applier.writer.link, slots)?;
+        }
         if self.copying.follow {
             // Notes the replicas, because one may be promoted during the snapshot.
             let report = self.status.report();
@@ -311,8 +314,7 @@ impl<'o> Migrator<'_, 'o> {
         if self.copying.follow {
             applier.marker.set(&mut applier.writer.link)?;
         }
-        let postponed = self.copying.follow.then_some(&mut applier.expiries);
-        let read = self.read_snapshot(rdb, &mut applier.writer, postponed);
+        let read = self.read_snapshot(rdb, applier);
         let read = read.and_then(|db| Ok(applier.writer.flush().map(|()| db)?));
         self.bar
             .suspend(|| applier.writer.tally.print("imported"))?;
@@ -339,19 +341,23 @@ impl<'o> Migrator<'_, 'o> {
     fn read_snapshot(
         &self,
         mut rdb: Rdb<Snapshot<'_, '_>>,
-        writer: &mut Writer<'_>,
-        mut expiries: Option<&mut Expiries>,
+        applier: &mut Applier<'o>,
     ) -> Result<u64, Stop> {
         let (source, mut progress) = (self.source, Progress::new(Tool::Import, self.bar));
         let mut shown = 0;
         while let Some(mut event) = rdb.next_event().map_err(|error| self.unreadable(&error))? {
-            if let (Event::Key(key), Some(expiries)) = (&mut event, &mut expiries) {
-                expiries.postpone_all(&mut key.value, &mut key.expires_ms);
+            if self.copying.follow
+                && let Event::Key(key) = &mut event
+            {
+                applier.extra_keys.remove(key.db, &key.name);
+                applier
+                    .expiries
+                    .postpone_all(&mut key.value, &mut key.expires_ms);
             }
-            writer.handle(event)?;
+            applier.writer.handle(event)?;
             if rdb.offset() >> 20 != shown {
                 shown = rdb.offset() >> 20;
-                let keys = counted(writer.tally.written, "key");
+                let keys = counted(applier.writer.tally.written, "key");
                 progress.show(format!(
                     "{source}: importing the snapshot: {keys}, {shown} MiB"
                 ));

@@ -8,12 +8,14 @@
 //! - `follow`: receives the writes of such a server; `apply` executes them, after `rewrite` has adapted them.
 //! - `repair`: copies keys again if the outcome of a write is unknown.
 //! - `expiries`: postpones the expiry of keys meanwhile.
+//! - `extra_keys`: protects the keys that only the target has.
 //! - `marker`: detects the remains of an interrupted import.
 
 mod apply;
 mod catalog;
 mod checks;
 mod expiries;
+mod extra_keys;
 mod follow;
 pub(super) mod importer;
 mod marker;

@@ -95,8 +95,9 @@ stop it, press Ctrl-C, wait for the end of the import, and start it with the new
 also starts again by itself if the server no longer has the writes after a lost connection. --verify
 compares all keys at the end; the source must have no writes meanwhile.
 
-The tool refuses --follow into a target with keys unless --replace is given, --replace from a source
-without keys, and a target with keys that is not Marline. --force skips these checks.
+The tool refuses --replace from a source without keys, and a target with keys that is not Marline. Without
+--replace, keys that only the target has remain; --follow fails before a write that would build on one of
+them, or flush its database. --force skips these checks.
 
 The password of the server: --source-password-file FILE, with the user in the address if there is one:
 redis://USER@HOST:PORT. The address may contain it, too (redis://USER:PASSWORD@HOST:PORT), but every user

@@ -76,7 +76,12 @@ def follow_after_a_rehearsal_requires_replace(server):
         check("warning" not in tool("import", server.address, url(source)), "a warning about an empty target")
         pipeline(redis, "LPOP q 2", "DEL lock")
         contains(tool("import", server.address, url(source)), "Those that the source does not have remain")
-        contains(tool("import", "--follow", server.address, url(source), code=1), "Nothing was changed")
+        with follow(server, source) as running:
+            running.wait_for()
+            pipeline(redis, "RPUSH q job", "LPOP q")
+            contains(running.finish(1), 'RPUSH of the source was not applied: it affects the key "q"')
+        equal(server.call("LRANGE", "q", 0, -1), [b"job1", b"job2"])
+        equal(send(server, "SELECT 15", f"DEL marline:unfinished-import:{source.address}"), ["OK", 1])
         with follow(server, source, "--force") as running:
             running.wait_for()
             equal(server.call("LLEN", "q"), 2)
@@ -88,6 +93,34 @@ def follow_after_a_rehearsal_requires_replace(server):
             pipeline(redis, "RPUSH q job3", "SET lock new NX")
             running.interrupt()
         compare(server, source)
+
+
+@scenario(only_marline=True)
+def follow_into_a_target_with_keys_keeps_those_that_the_source_lacks(server):
+    with peer(REDIS_8) as source:
+        send(server, "MSET own 1 later old session old", "RPUSH both old")
+        send(source, "RPUSH both a")
+        with follow(server, source) as running:
+            running.wait_for()
+            send(source, "RPUSH both b", "SET later 1", "INCR later", "SET session new EX 1000")
+            send(source, "SELECT 1", "INCR own", "SWAPDB 1 2", "SELECT 2", "FLUSHDB")
+            contains(running.interrupt(), "Those that the source does not have remain")
+        equal(send(server, "MGET own later session", "LRANGE both 0 -1"), [[b"1", b"2", b"new"], [b"a", b"b"]])
+        equal(server.call("DEL", "own"), 1)
+        compare(server, source)
+
+
+@scenario(only_marline=True)
+def follow_fails_before_a_write_that_affects_keys_of_the_target_alone(server):
+    with peer(REDIS_8) as source:
+        for write in ("FLUSHDB", "FLUSHALL", "SWAPDB 1 0", "INCR own", "SET own 2 NX", "RENAMENX k own"):
+            send(server, "FLUSHALL", "SET own 1")
+            send(source, "FLUSHALL", "SET k v")
+            with follow(server, source) as running:
+                running.wait_for()
+                send(source, write)
+                contains(running.finish(1), f"{write.split()[0]} of the source was not applied")
+            equal(server.call("MGET", "own", "k"), [b"1", b"v"], write)
 
 
 @scenario(only_marline=True, quick=True)
