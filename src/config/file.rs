@@ -15,6 +15,7 @@ use std::path::Path;
 use log::Level;
 
 use super::notes::Notes;
+use super::printed::is_placeholder;
 
 /// Maximum depth of `include` lines.
 const INCLUDES_MAX: usize = 16;
@@ -80,7 +81,7 @@ fn parse_nested(
     for (number, text) in (1..).zip(text.lines()) {
         // Files that were concatenated have a byte order mark each.
         let text = text.trim_start_matches('\u{feff}').trim();
-        if text.is_empty() || text.starts_with('#') {
+        if text.is_empty() || text.starts_with('#') || is_placeholder(text) {
             continue;
         }
         let line = parse_line(path, number, text, notes)?;
@@ -168,6 +169,17 @@ fn parse_line(path: &str, number: usize, text: &str, notes: &mut Notes) -> Resul
         let text = "the comment is read as a part of the path, because a file of that name exists; put the path in quotes";
         notes.add(path, &line.name, Level::Warn, text);
         return Ok(line.with(&line.name, all));
+    }
+    let literal = all.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+    let literal = literal.unwrap_or(all);
+    if literal != line.value && Path::new(literal).exists() && !Path::new(&line.value).exists() {
+        // An earlier release has removed only the outer double quotes, and may have stored data there.
+        let text = format!(
+            "backslashes and quotes are read as a part of the path, because a file of that name exists; write {}",
+            quoted(literal)
+        );
+        notes.add(path, &line.name, Level::Warn, &text);
+        return Ok(line.with(&line.name, literal));
     }
     match !rest.is_empty() && line.words.is_empty() {
         true => {

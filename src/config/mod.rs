@@ -5,6 +5,7 @@
 //! - [`mod@file`]: the syntax of the configuration file.
 //! - [`memory`]: `maxmemory`, and what happens when it is reached.
 //! - [`redis`], `redis_file`: the settings of Redis. [`notes`]: messages about those without effect.
+//! - [`printed`]: the lines of `--print-config`.
 //! - [`proxies`]: the proxies that may name the address of a client.
 //! - [`spelling`]: suggestions for misspelt names.
 //! - [`table`]: one row for each option.
@@ -20,6 +21,7 @@ pub mod file;
 pub mod generic;
 pub mod memory;
 pub mod notes;
+pub mod printed;
 pub mod proxies;
 pub mod redis;
 mod redis_file;

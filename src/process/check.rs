@@ -6,21 +6,13 @@ use std::path::Path;
 use crate::access::token::TokenKeys;
 use crate::config::Options;
 use crate::config::file::quoted;
-use crate::config::table::Mutability;
-use crate::config::values::{Origin, Values};
+use crate::config::printed;
+use crate::config::values::Values;
 use crate::data::files::IDENTITY;
 use crate::data::opening::{kernel_entropy, open_backup_keyring, open_keyring};
 use crate::node::peers::secrets::ClusterSecrets;
 use crate::server::user_files;
 use crate::tls;
-
-/// Options whose default is determined at the start, from the data directory or the memory.
-const DERIVED: [&str; 4] = [
-    "shards",
-    "client-query-buffer-limit",
-    "client-output-limit",
-    "maxmemory-clients",
-];
 
 /// Reads every file that the options name, as a node does at its start. Returns a reason for each that is missing or
 /// invalid.
@@ -93,12 +85,7 @@ fn missing_directory(path: &Path) -> Option<String> {
 pub(super) fn printed(values: &Values, options: &Options) -> Result<String, String> {
     let mut text = String::new();
     for (setting, value, origin) in values.iter() {
-        let is_derived = *origin == Origin::Default && DERIVED.contains(&setting.name);
-        let name = match is_derived || setting.mutability == Mutability::Fixed {
-            true => format!("# {}", setting.name),
-            false => setting.name.to_owned(),
-        };
-        let _ = writeln!(text, "{name:<28} {:<14} # {origin}", quoted(value));
+        let _ = writeln!(text, "{}", printed::line(setting, value, origin));
     }
     for user in user_files::read_configured(options)? {
         let line = format!("user {} {}", user.name, user.text());

@@ -80,6 +80,24 @@ def a_comment_is_no_part_of_the_data_directory(_server):
         contains(node.log_text(), "put the path in quotes")
 
 
+@scenario(only_marline=True)
+def a_backslash_is_no_escape_if_only_the_literal_path_exists(tmp_path):
+    for created, expected in (("other", "mystore"), (r"my\store", r"my\store"), ("mystore", "mystore")):
+        (tmp_path / created).mkdir()
+        equal(printed(tmp_path, r'data "my\store"')[0]["data"], expected)
+
+
+@scenario(only_marline=True)
+def print_config_begins_each_line_with_an_option(tmp_path):
+    output = marline(tmp_path, "--print-config")[1]
+    lines = [" ".join(line.split()) for line in output.splitlines()]
+    equal([line for line in lines if line.startswith("#")], [])
+    for option in ("shards 1", "maxmemory-clients 2147483648", "appendonly no", 'dir ""', "hz 10"):
+        equal(lines.count(f"{option} # default"), 1, option)
+    checked = marline(tmp_path, "--config", write(tmp_path, output), "--check-config")
+    equal(checked, (0, "the configuration is valid\n", ""))
+
+
 @scenario(only_marline=True, quick=True)
 def the_printed_configuration_has_the_same_effect(_server):
     """Also for a data directory with several shards, and with a password, which is not printed."""
@@ -90,7 +108,8 @@ def the_printed_configuration_has_the_same_effect(_server):
         code, output, _ = marline(node.home, "--config", write(node.home, text), "--print-config", MARLINE_TIMEOUT="7")
         equal(code, 0)
         check("canary" not in output, "a password is printed")
-        equal(printed(node.home, output)[0], printed(node.home, text, "--timeout", "7")[0])
+        # save has no effect, so the given value is printed as a comment.
+        equal(printed(node.home, output)[0], printed(node.home, text, "--timeout", "7")[0] | {"save": '""'})
         write(node.home, output)
         node.launch()
         eventually(lambda: node.whole_log().count(STARTED) == 2, "the node does not start")
