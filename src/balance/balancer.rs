@@ -191,7 +191,7 @@ pub struct Balancer {
     pub metrics: Metrics,
     /// The request with which the balancer itself authenticates; empty: it does not.
     pub login: Vec<u8>,
-    /// Further host names under which it answers `/`.
+    /// Host names under which it answers `/`, besides addresses and `localhost`; empty: all, as for `/health`.
     pub http_hosts: Vec<String>,
     /// The proxies that may name the address of a client.
     pub trusted_proxies: TrustedProxies,

@@ -80,7 +80,9 @@ impl HttpProtocol {
                 Progress::Request(mut request) => {
                     if self.is_on_main_port && request.path == "/" && !request.accepts_html() {
                         let names = cx.app.http_hosts.iter().map(String::as_str);
-                        if let Err(response) = site::check(&request, "balancer", names) {
+                        if !cx.app.http_hosts.is_empty()
+                            && let Err(response) = site::check(&request, "balancer", names)
+                        {
                             return respond(cx, &response, request.method != Method::Head, true);
                         }
                         "/health".clone_into(&mut request.path);

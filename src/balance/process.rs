@@ -109,7 +109,7 @@ pub fn grammar() -> Options {
         .optopt(
             "",
             "http-hosts",
-            "further host names under which / lists the nodes; *: all",
+            "host names under which / lists the nodes, besides addresses and localhost (default: all)",
             "LIST",
         )
         .optopt(

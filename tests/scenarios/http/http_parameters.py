@@ -103,7 +103,7 @@ def a_body_is_limited_like_the_input_of_other_clients(server):
 
 
 @scenario(only_marline=True, quick=True)
-def the_balancer_lists_its_nodes_only_under_known_names(server):
+def the_balancer_lists_its_nodes_under_all_names_or_those_of_http_hosts(server):
     def get(path, host):
         with socket.create_connection(("127.0.0.1", balancer.port), timeout=20) as client:
             client.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
@@ -115,3 +115,5 @@ def the_balancer_lists_its_nodes_only_under_known_names(server):
         refused = get("/", "other.example")
         check(refused.startswith("HTTP/1.1 421 ") and server.address not in refused, refused)
         contains(get("/metrics", "other.example"), "HTTP/1.1 200 ")
+    with Balancer([server]) as balancer:
+        contains(get("/", "other.example"), server.address)
