@@ -424,7 +424,10 @@ fn unsupported(name: &str, value: &str) -> Option<Rejection> {
             400,
             "a part of a value cannot be written with a range: use SETRANGE or APPEND",
         ),
-        "content-encoding" if !value.is_empty() && !value.eq_ignore_ascii_case("identity") => {
+        // Some clients name the character set here, and send the body as it is.
+        "content-encoding"
+            if !is_any(&["", "identity", "none", "binary", "utf-8", "utf8"]) || word != value =>
+        {
             reject(
                 415,
                 "the body is not decoded: send it without Content-Encoding",
