@@ -1,5 +1,6 @@
 """Runs the `@scenario` functions of tests/scenarios with pytest, and gives all tests their options, tier and order."""
 
+import contextlib
 import inspect
 import os
 import random
@@ -10,6 +11,7 @@ from support import alone
 from support.balancer import Balancer
 from support.deployment import Deployment
 from support.harness import check
+from support.named_hosts import named_hosts
 from support.server import ROOT, Server, is_redis, marline_binary, patience
 
 # Most scenarios wait for elections and timeouts rather than compute. A worker may need 1 GB of memory.
@@ -23,6 +25,7 @@ def pytest_addoption(parser):
     add("--seed", type=int, default=1, help="seed of loads and faults (1)")
     add("--timed", action="store_true", help="also check time bounds; needs an idle machine, and uses one worker")
     add("--balanced", action="store_true", help="scenarios with one node: their clients connect through a balancer")
+    add("--loopback", action="store_true", help="cluster scenarios: on loopback without TLS, not on named hosts")
     add("--cycles", type=int, default=25, help="crash tests: number of kills (25); power failures are a fifth of it")
     add("--encrypted", action="store_true", help="crash tests: also encrypt the data in the tests of faulty disks")
     add("--sync", default="always", choices=["always", "1s", "never"], help="crash tests: --sync of the killed node")
@@ -133,6 +136,16 @@ def seed(request):
     """The value of --seed, which also seeds the functions of `random`."""
     random.seed(request.config.option.seed)
     return request.config.option.seed
+
+
+@pytest.fixture(autouse=True)
+def _hosts(request):
+    """Runs the scenarios of tests/scenarios/cluster on named hosts, except those of scripts/test and .ci/run."""
+    marks = {mark.name for mark in request.node.iter_markers()}
+    is_named = request.path.parent == ROOT / "tests/scenarios/cluster" and not marks & {"core", "quick", "loopback"}
+    is_enabled = os.geteuid() == 0 and not request.config.option.loopback
+    with named_hosts() if is_named and is_enabled else contextlib.nullcontext():
+        yield
 
 
 @pytest.fixture

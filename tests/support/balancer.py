@@ -25,6 +25,7 @@ class Balancer:
             str(self.port),
             "--http-port",
             str(self.port + 100),
+            *(["--tls-ca", nodes[0].authority] if getattr(nodes[0], "host_options", None) else []),
             *map(str, options),
         ]
 
@@ -39,8 +40,8 @@ class Balancer:
             return True
         return False
 
-    def connect(self):
-        return Connection(self.port, host=self.host, tls=self.tls)
+    def connect(self, timeout=30):
+        return Connection(self.port, timeout, host=self.host, tls=self.tls)
 
     def get(self, path, **headers):
         """(status, body) of an HTTP request."""

@@ -7,6 +7,7 @@ import ssl
 import subprocess
 
 from support import incidents
+from support.named_hosts import Hosts
 from support.resp import ErrorReply
 from support.server import LOG_CHARS, Connection, Server, Timeout, free_ports, wait_while
 
@@ -98,16 +99,25 @@ def encrypt(*servers):
     return servers[0].authority
 
 
+def placed(server, machine):
+    """Returns the server, which is moved to the host `node-MACHINE` if the scenario runs on named hosts."""
+    if Hosts.current:
+        Hosts.current.place(server, machine)
+    return server
+
+
 class Cluster:
     """Nodes that bootstrap a cluster together; use it with `with`. `places`: (host, command prefix) of each node.
-    `keyrings`: the file with the keys of each node. `secret`: the cluster secret; nodes on several hosts need one."""
+    `keyrings`: the file with the keys of each node. `secret`: the cluster secret; nodes on several hosts need one.
+    Within `named_hosts()`, the hosts are node-1, node-2 and so on, with TLS and a secret."""
 
     def __init__(self, options=(), places=(("127.0.0.1", ()),) * 3, shards=1, keyrings=(), secret=None):
         self.shards = shards
-        hosts, ports = [host for host, _ in places], free_ports(len(places))
-        members = ",".join(f"{host}:{port}" for host, port in zip(hosts, ports))
-        self.nodes = [Node(number, ["--cluster", members, "--shards", shards, *options], host=host, port=port, prefix=prefix)
-                      for number, ((host, prefix), port) in enumerate(zip(places, ports), 1)]
+        self.nodes = [placed(Node(number, [], host=host, port=port, prefix=prefix), number)
+                      for number, ((host, prefix), port) in enumerate(zip(places, free_ports(len(places))), 1)]
+        members = ",".join(node.address for node in self.nodes)
+        for node in self.nodes:
+            node.options += map(str, ["--cluster", members, "--shards", shards, *options])
         if secret:
             for node in self.nodes:
                 node.options += ["--cluster-secret-file", write_secret(node, secret)]

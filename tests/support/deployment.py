@@ -3,6 +3,7 @@
 import contextlib
 import random
 import select
+import ssl
 
 from support.cluster import Cluster
 from support.disk import FaultyDisk
@@ -55,8 +56,24 @@ def transaction(client, *commands):
     return pipeline(client, "MULTI", *commands, "EXEC")[-1]
 
 
+def receives_over_tls(client, seconds):
+    """Whether data or the end of the connection arrives in time. Session tickets also make the socket readable."""
+    timeout = client.socket.gettimeout()
+    client.socket.settimeout(seconds)
+    try:
+        with contextlib.suppress(ConnectionResetError):
+            client.receive()
+        return True
+    except (TimeoutError, ssl.SSLWantReadError):
+        return False
+    finally:
+        client.socket.settimeout(timeout)
+
+
 def has_reply(client, seconds=0):
     """Whether a reply has begun to arrive, or does so within the time."""
+    if isinstance(client.socket, ssl.SSLSocket) and not client.buffer:
+        return receives_over_tls(client, seconds)
     poller = select.poll()
     poller.register(client.socket, select.POLLIN)
     return bool(client.buffer or poller.poll(1000 * seconds))

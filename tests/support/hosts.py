@@ -9,6 +9,8 @@ from one node to another. The hub itself always reaches every node. This needs r
 names, so they disappear with the processes in them.
 """
 
+import contextlib
+import ctypes
 import os
 import pathlib
 import subprocess
@@ -19,7 +21,7 @@ from support.server import eventually
 
 # Set in the process that runs in the hub's namespace.
 HUB = "MARLINE_TEST_HUB"
-HOLDER_SECONDS = "900"
+CLONE_FS, CLONE_NEWNS, CLONE_NEWNET = 0x200, 0x2_0000, 0x4000_0000
 
 
 def address(number):
@@ -50,6 +52,32 @@ def run_program_in_hub(program):
     return done.stdout.strip()
 
 
+def system_call(name, *arguments):
+    """Calls a function of the C library: `os` has unshare and setns only since Python 3.12."""
+    if getattr(ctypes.CDLL(None, use_errno=True), name)(*arguments) != 0:
+        raise OSError(ctypes.get_errno(), f"{name}: {os.strerror(ctypes.get_errno())}")
+
+
+@contextlib.contextmanager
+def private_namespaces():
+    """Gives the calling thread, and the threads and processes that it starts, their own network and mounts."""
+    directory = os.getcwd()
+    with open("/proc/thread-self/ns/net") as network, open("/proc/thread-self/ns/mnt") as mounts:
+        try:
+            system_call("unshare", CLONE_NEWNET | CLONE_NEWNS)
+        except PermissionError as error:
+            raise Skip(f"cannot create namespaces: {error}") from None
+        try:
+            run("mount", "--make-rprivate", "/")
+            yield
+        finally:
+            # A thread cannot change its mounts while it shares its working directory with other threads.
+            system_call("unshare", CLONE_FS)
+            system_call("setns", mounts.fileno(), CLONE_NEWNS)
+            system_call("setns", network.fileno(), CLONE_NEWNET)
+            os.chdir(directory)
+
+
 class Network:
     """The namespaces of `count` nodes, linked to the one of this process; use it with `with`."""
 
@@ -70,11 +98,17 @@ class Network:
             raise
         return self
 
+    def grow(self, count):
+        """Adds namespaces until there are at least `count`."""
+        for number in range(len(self.holders) + 1, count + 1):
+            self.add_namespace(number)
+            self.numbers = range(1, number + 1)
+
     def add_namespace(self, number):
-        # A namespace exists as long as a process runs in it.
-        holder = subprocess.Popen(["unshare", "-n", "sleep", HOLDER_SECONDS])
+        # A namespace exists as long as a process runs in it. This one ends with the test at the latest.
+        holder = subprocess.Popen(["unshare", "-n", "cat"], stdin=subprocess.PIPE)
         self.holders.append(holder)
-        pid, own = str(holder.pid), os.readlink("/proc/self/ns/net")
+        pid, own = str(holder.pid), os.readlink("/proc/thread-self/ns/net")
         eventually(lambda: os.readlink(f"/proc/{pid}/ns/net") != own, "unshare creates no namespace", 5)
         inside, hub = ("nsenter", "-t", pid, "-n"), f"10.77.{number}.254"
         run("ip", "link", "add", f"node{number}", "type", "veth", "peer", "name", "hub", "netns", pid)
@@ -114,4 +148,4 @@ class Network:
     def __exit__(self, *_):
         for holder in self.holders:
             holder.kill()
-            holder.wait()
+            holder.communicate()

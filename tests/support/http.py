@@ -10,7 +10,11 @@ class Client:
     """One connection, which stays open between requests."""
 
     def __init__(self, server, authorization=None):
-        self.connection = http.client.HTTPConnection(server.host, server.port + 100, timeout=30)
+        address = server.host, server.port + 100
+        if tls := getattr(server, "tls", None):
+            self.connection = http.client.HTTPSConnection(*address, timeout=30, context=tls)
+        else:
+            self.connection = http.client.HTTPConnection(*address, timeout=30)
         self.headers = {"Authorization": authorization} if authorization else {}
 
     def send(self, method, path, body=None, **headers):

@@ -5,6 +5,11 @@ import redis
 PROTOCOLS = (2, 3)
 
 
+def tls_arguments(server):
+    """The arguments with which redis-py verifies a server that has a certificate."""
+    return {"ssl": True, "ssl_ca_certs": server.authority} if server.tls else {}
+
+
 def clients(server, **more):
     """A redis-py client for RESP2, then one for RESP3, each with an empty keyspace."""
     for protocol in PROTOCOLS:

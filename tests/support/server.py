@@ -128,6 +128,8 @@ class Server:
         self.process, self.log_start = None, 0
         # If the server has certificates: the ssl.SSLContext of connections, and the file of the authority.
         self.tls = self.authority = None
+        # If the server is on a named host: the address that it listens on, and the options that it needs there.
+        self.bind, self.host_options = None, []
 
     @property
     def address(self):
@@ -135,7 +137,7 @@ class Server:
 
     def command(self, port=None, bind=None):
         return [*self.prefix, self.binary, "--port", str(port or self.port),
-                "--bind", bind or self.host, "--data", str(self.data), *self.options]
+                "--bind", bind or self.bind or self.host, "--data", str(self.data), *self.host_options, *self.options]
 
     def launch(self):
         """Starts the process without waiting for it to answer."""
@@ -292,7 +294,8 @@ class Connection:
         return self.read_bytes(self.buffer.index(b"\n") + 1)[:-1].decode()
 
     def shutdown_write(self):
-        self.socket.shutdown(socket.SHUT_WR)
+        # SSLSocket.shutdown would also stop decrypting the replies.
+        socket.socket.shutdown(self.socket, socket.SHUT_WR)
 
     def read_to_end(self):
         """Everything until the server closes or resets the connection."""

@@ -9,6 +9,7 @@ from support.balancer import Balancer
 from support.cluster import Cluster
 from support.deployment import Error, expect, info, pipeline, script, transaction
 from support.harness import PROGRAMS, check, contains, equal, run, scenario
+from support.libraries import tls_arguments
 from support.server import eventually
 
 
@@ -120,7 +121,7 @@ def a_stopped_node_is_left_out(_server):
         expect(client, ("CONFIG SET redis-mode cluster", "OK"), ("PUBSUB NUMSUB news", [b"news", 1]))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, loopback="the client program takes only ports")
 def socket_io_and_bullmq_find_their_peers_on_all_nodes(_server):
     with Cluster() as cluster:
         run("node", PROGRAMS / "node/all_nodes.mjs", *cluster.ports)
@@ -191,12 +192,12 @@ def mode(target):
         contains(client.call("CLUSTER", "NODES").decode(), "myself")
         client.call("CLIENT", "SETINFO", "LIB-NAME", "SE.Redis")
         equal(client.call("CLUSTER", "NODES") == Error("cluster support disabled"), reported == "standalone")
-    with RedisCluster("127.0.0.1", target.port) as cluster_client:
+    with RedisCluster(target.host, target.port, **tls_arguments(target)) as cluster_client:
         equal(cluster_client.set("k", "v"), True)
     return reported
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, loopback="one client connects to the plain balancer and to the nodes")
 def clients_see_a_standalone_server_through_the_balancer_or_by_an_option(_server):
     for shards, balanced in ((1, "standalone"), (2, "cluster")):
         with Cluster(shards=shards) as cluster, Balancer(cluster.nodes) as balancer:

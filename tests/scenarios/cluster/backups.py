@@ -346,7 +346,7 @@ class Operator:
             self.processes.pop().wait()
 
 
-@scenario(only_marline=True, seconds=400)
+@scenario(only_marline=True, seconds=400, loopback="the manual's commands use 127.0.0.1")
 def documented_commands_restore_lost_data(_server):
     """A node that is lost, then moves into a cluster; a cluster that is lost, with and without a backup."""
     backup, restore = "marline backup 127.0.0.1:8001 monday.backup", "marline import 127.0.0.1:8001 monday.backup"

@@ -8,11 +8,11 @@ import time
 
 import pytest
 
-from support import hosts
 from support.balancer import Balancer, balanced_cluster
 from support.cluster import Cluster
 from support.deployment import Deployment, Error, expect, has_reply, info, pipeline, transaction
 from support.harness import PROGRAMS, check, check_time, equal, scenario
+from support.named_hosts import current_hosts
 from support.programs import worker
 from support.resp import encode
 from support.server import Server, eventually, patience
@@ -264,25 +264,20 @@ def a_subscriber_that_does_not_read_is_disconnected_as_on_a_node(server):
         check(len(subscriber.read_to_end()) < 64 << 20, "more messages than a node keeps")
 
 
-def cut_one_link():
-    with hosts.Network(3) as network:
-        options = {"options": ["--insecure"], "places": network.places(), "secret": "partition" * 4}
-        with balanced_cluster(**options) as (cluster, balancer):
-            leader = cluster.busiest_leader()
-            follower = next(node for node in cluster.nodes if node is not leader)
-            network.drop(leader.number, follower.number)
-            network.drop(follower.number, leader.number)
-            clients, count, end = [balancer.connect() for _ in range(3)], 0, time.monotonic() + 8
-            while time.monotonic() < end:
-                count, begun = count + 1, time.monotonic()
-                equal(clients[count % 3].call("INCR", "n"), count)
-                check_time(time.monotonic() - begun < 3, "a command waits")
-            equal(follower.call("INCR", "n"), count + 1)
-
-
 @scenario(only_marline=True, seconds=240)
 def a_cut_between_the_leader_and_a_follower_causes_no_error(_server):
-    hosts.run_program_in_hub("from scenarios.cluster import balancer_parity; balancer_parity.cut_one_link()")
+    network = current_hosts().network
+    with balanced_cluster() as (cluster, balancer):
+        leader = cluster.busiest_leader()
+        follower = next(node for node in cluster.nodes if node is not leader)
+        network.drop(leader.number, follower.number)
+        network.drop(follower.number, leader.number)
+        clients, count, end = [balancer.connect() for _ in range(3)], 0, time.monotonic() + 8
+        while time.monotonic() < end:
+            count, begun = count + 1, time.monotonic()
+            equal(clients[count % 3].call("INCR", "n"), count)
+            check_time(time.monotonic() - begun < 3, "a command waits")
+        equal(follower.call("INCR", "n"), count + 1)
 
 
 @scenario(only_marline=True, seconds=1800, counts_writes=True)

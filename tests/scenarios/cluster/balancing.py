@@ -118,7 +118,7 @@ def use_leaders_and_replicas(shards):
         check(sum(count > 0 for count in served) > 1, f"only one replica serves reads: {served}")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, loopback="it sets up TLS itself")
 def balancer_encrypts_and_authenticates(_server):
     """Clients speak TLS or not, independently of the nodes. Without its own user, the balancer still works."""
     with contextlib.ExitStack() as stack:

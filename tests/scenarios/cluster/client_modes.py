@@ -65,12 +65,12 @@ def a_node_that_stops_redirects_only_the_named_clients(_server):
         expect(ordinary, ("INCR foo", 2))
         master = slots[0][2]
         check(master[1] != node.port, "the node is still the master")
-        equal(reply, Error(f"MOVED 12182 127.0.0.1:{master[1]}"))
+        equal(reply, Error(f"MOVED 12182 {cluster.nodes[cluster.ports.index(master[1])].address}"))
         node.terminate()
         node.start()
 
 
-@scenario(only_marline=True, seconds=240)
+@scenario(only_marline=True, seconds=240, loopback="the client program takes only ports")
 def clients_in_cluster_mode_get_no_error_in_a_rolling_restart(tmp_path):
     with Cluster(["--cluster-redirects", "*"], shards=6) as cluster:
         program, ports = PROGRAMS / "node/cluster_restart.mjs", ",".join(map(str, cluster.ports))
@@ -87,7 +87,7 @@ def clients_in_cluster_mode_get_no_error_in_a_rolling_restart(tmp_path):
         equal([log.read_text() for _, log in files.values()], ["", ""], "errors")
 
 
-@scenario(only_marline=True, seconds=240)
+@scenario(only_marline=True, seconds=240, loopback="the client program takes only ports")
 def every_library_continues_in_every_mode_after_the_death_of_the_leader(tmp_path):
     with balanced_cluster() as (cluster, balancer), counting(cluster, balancer, tmp_path) as counters:
         eventually(cluster.has_preferred_leaders, "the leadership has not returned", 30)
@@ -128,7 +128,7 @@ def a_pattern_without_a_login_gets_no_message_of_applications(server):
     expect(stranger, ("PING", [b"pong", b""]))
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, loopback="the client program takes only ports")
 def node_redis_leaves_a_master_that_stands_still(tmp_path):
     acknowledged = tmp_path / "acknowledged"
     with Cluster() as cluster:

@@ -9,14 +9,20 @@ import redis
 from redis.cluster import ClusterNode, LoadBalancingStrategy, RedisCluster
 
 from support.balancer import Balancer
-from support.cluster import Cluster, Node
+from support.cluster import Cluster, Node, placed
 from support.harness import PROGRAMS, check, check_time, contains, equal, run, scenario
+from support.libraries import tls_arguments
 from support.resp import ErrorReply, encode
 from support.server import Server, eventually, free_port, marline_binary, patience
 
 KEYS = 400
 # With one shard a cluster has one master, with 16 every node is one.
 SHARDS = (1, 16)
+
+
+def cluster_client(cluster, **more):
+    seed = cluster.nodes[0]
+    return RedisCluster(startup_nodes=[ClusterNode(seed.host, seed.port)], socket_timeout=15, **tls_arguments(seed), **more)
 
 
 def set_keys(node, sign=1):
@@ -34,9 +40,8 @@ def redis_py_cluster_survives_a_killed_node(_server):
 
 def redis_py_cluster(shards):
     with Cluster(shards=shards) as cluster:
-        seed = ClusterNode("127.0.0.1", cluster.ports[0])
         for strategy in (None, LoadBalancingStrategy.ROUND_ROBIN):
-            client = RedisCluster(startup_nodes=[seed], socket_timeout=15, load_balancing_strategy=strategy)
+            client = cluster_client(cluster, load_balancing_strategy=strategy)
             equal({node.port for node in client.get_nodes()}, set(cluster.ports), "nodes")
             for n in range(KEYS):
                 equal(client.set(f"k{n}", n), True)
@@ -59,7 +64,7 @@ def redis_py_cluster(shards):
         eventually(lambda: client.xread({"{tag}stream": 0}) == entries, "XREAD")
         equal(client.blpop(["{tag}list"], 1), (b"{tag}list", b"2"))
         client.close()
-        client = RedisCluster(startup_nodes=[seed], socket_timeout=15)
+        client = cluster_client(cluster)
         cluster.nodes[1].kill()
         for n in range(KEYS):
             equal(client.get(f"k{n}"), b"%d" % n, f"k{n} after a node was killed")
@@ -72,8 +77,8 @@ def shard_channels_reach_subscribers_on_every_node(_server):
     """With a cluster client, which sends SSUBSCRIBE and SPUBLISH to the node of the slot, with a client of one node, and through a balancer."""
     for shards in SHARDS:
         with Cluster(shards=shards) as cluster, Balancer(cluster.nodes) as balancer:
-            client = RedisCluster(startup_nodes=[ClusterNode("127.0.0.1", cluster.ports[0])], socket_timeout=15)
-            plain = [redis.Redis(port=port) for port in (*cluster.ports, balancer.port)]
+            client = cluster_client(cluster)
+            plain = [redis.Redis(it.host, it.port, **tls_arguments(it)) for it in (*cluster.nodes, balancer)]
             channels = [f"channel {number}" for number in range(10)]
             subscribers = [it.pubsub() for it in plain]
             for subscriber in subscribers:
@@ -112,12 +117,12 @@ def run_node_cluster(library):
             cluster.nodes[2].process.wait()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, loopback="the client program takes only ports")
 def ioredis_cluster_survives_a_killed_node(_server):
     run_node_cluster("ioredis")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, loopback="the client program takes only ports")
 def node_redis_cluster_survives_a_killed_node(_server):
     run_node_cluster("redis")
 
@@ -131,25 +136,26 @@ def redis_cli_cluster_mode_survives_a_killed_node(_server):
 
 def redis_cli_cluster(shards):
     with Cluster(shards=shards) as cluster:
-        first, second, third = cluster.ports
+        first, second, third = cluster.nodes
+        cli = ["redis-cli", *(["--tls", "--cacert", first.authority] if first.tls else [])]
         sets = "".join(f"SET k{n} v{n}\n" for n in range(100))
         gets = "".join(f"GET k{n}\n" for n in range(100))
         values = "".join(f"v{n}\n" for n in range(100))
-        equal(run("redis-cli", "-c", "-p", first, input=sets), "OK\n" * 100)
-        equal(run("redis-cli", "-c", "-p", second, input=gets), values)
-        address = f"127.0.0.1:{third}"
-        output = run("redis-cli", "--cluster", "check", address)
+        equal(run(*cli, "-c", "-h", first.host, "-p", first.port, input=sets), "OK\n" * 100)
+        equal(run(*cli, "-c", "-h", second.host, "-p", second.port, input=gets), values)
+        address = third.address
+        output = run(*cli, "--cluster", "check", address)
         contains(output, "[OK] All nodes agree about slots configuration.")
         contains(output, "[OK] All 16384 slots covered.")
         # It adds up what every master returns, and every master counts the keys of the whole cluster.
-        counted = re.search(r"\[OK\] (\d+) keys in (\d+) masters", run("redis-cli", "--cluster", "info", address))
+        counted = re.search(r"\[OK\] (\d+) keys in (\d+) masters", run(*cli, "--cluster", "info", address))
         keys, masters = map(int, counted.groups())
         equal(keys, 100 * masters, "keys of all masters")
         check(shards > 1 or masters == 1, f"{masters} masters of one shard")
         cluster.nodes[0].kill()
         eventually(lambda: cluster.nodes[1].is_ready() and cluster.nodes[2].is_ready(), "no new leaders")
-        contains(run("redis-cli", "--cluster", "check", address), "[OK] All 16384 slots covered.")
-        equal(run("redis-cli", "-c", "-p", second, input=gets), values)
+        contains(run(*cli, "--cluster", "check", address), "[OK] All 16384 slots covered.")
+        equal(run(*cli, "-c", "-h", second.host, "-p", second.port, input=gets), values)
 
 
 @scenario(only_marline=True, quick=True)
@@ -212,7 +218,7 @@ def wait_and_readonly_without_replicas(_server):
 
 def cluster_table(node, fails=False):
     """The output of `marline cli --cluster`: the cells of each row without the head, and the summary."""
-    text = run(marline_binary(), "cli", "--cluster", "-p", node.port, fails=fails)
+    text = run(marline_binary(), "cli", "--cluster", "-h", node.host, "-p", node.port, fails=fails)
     *rows, empty, summary = text.splitlines()
     equal(empty, "")
     return [[cell.strip() for cell in row.split("  ") if cell.strip()] for row in rows[1:]], summary
@@ -236,7 +242,7 @@ def cli_cluster_shows_unreachable_nodes(_server):
         eventually(lambda: first.is_ready() and "meta" in cluster.leaders(), "no new leaders")
         # A read waits until the new leader has applied its log.
         equal(first.call("DBSIZE"), KEYS)
-        table = json.loads(run(marline_binary(), "cli", "--cluster", "--json", "-p", first.port))
+        table = json.loads(run(marline_binary(), "cli", "--cluster", "--json", "-h", first.host, "-p", first.port))
         equal(sorted(node["state"] for node in table["nodes"]), ["unreachable", "up", "up"], "states")
         equal(sum(node["leads"] or 0 for node in table["nodes"]), 2, "shards with a leader")
         equal((table["ok"], table["leaderless"], table["keys"]), (True, [], KEYS), "totals")
@@ -253,22 +259,22 @@ def leave_keeps_all_keys(_server):
     with Cluster(shards=3) as cluster:
         first, second, third = cluster.nodes
         set_keys(first)
-        with Node(4, ("--join", first.address)) as fourth:
+        with placed(Node(4, ("--join", first.address)), 4) as fourth:
             eventually(lambda: len(cluster_table(first)[0]) == 4, "the node has not joined")
             eventually(fourth.is_ready, "the node has not received the cluster map")
             eventually(lambda: "no replicas to move" in cluster_table(fourth)[1], "the replicas are not balanced", 60)
             for node in (fourth, third):
-                output = run(marline_binary(), "leave", f"127.0.0.1:{node.port}", timeout=60)
-                contains(output, f"(127.0.0.1:{node.port}) has left: its process may be stopped")
-                run(marline_binary(), "leave", f"127.0.0.1:{node.port}", fails=True)
+                output = run(marline_binary(), "leave", node.address, timeout=60)
+                contains(output, f"({node.address}) has left: its process may be stopped")
+                run(marline_binary(), "leave", node.address, fails=True)
                 node.terminate()
         equal([row[3] for row in cluster_table(second)[0]], ["up", "up"], "nodes")
         with second.connect() as client:
             for n in range(KEYS):
                 equal(client.call("GET", f"k{n}"), b"%d" % n)
         set_keys(second, sign=-1)
-        contains(run(marline_binary(), "leave", "-p", second.port, timeout=60), "has left")
-        run(marline_binary(), "leave", "-p", first.port, fails=True)
+        contains(run(marline_binary(), "leave", "-h", second.host, "-p", second.port, timeout=60), "has left")
+        run(marline_binary(), "leave", "-h", first.host, "-p", first.port, fails=True)
         equal(first.call("DBSIZE"), KEYS)
 
 
@@ -278,15 +284,15 @@ def a_node_of_another_cluster_is_named_in_the_log(_server):
     with Cluster() as cluster:
         first, _, victim = cluster.nodes
         victim.kill()
-        with Server(port=victim.port, options=["--cluster", victim.address]) as foreign:
+        with placed(Server(port=victim.port, options=["--cluster", victim.address]), 3) as foreign:
             eventually(lambda: f"{foreign.address}: a node of another cluster" in first.log_text().replace(" cannot be reached", ""),
                        "no line in the log")
             eventually(lambda: re.search(rb"unreachable_nodes:\d\r", first.call("INFO", "cluster")), "all are reachable")
             eventually(lambda: b"without_majority:0\r" in first.call("INFO", "cluster"), "a shard has no majority")
             port = free_port()
-            members = f"127.0.0.1:{port},127.0.0.1:{free_port()},{foreign.address}"
-            with Server(port=port, options=["--cluster", members]) as new:
-                text = f"waiting: no link to 127.0.0.1:.*; the node at {foreign.address} is in the cluster [0-9a-f]{{16}}"
+            members = f"{first.host}:{port},{first.host}:{free_port()},{foreign.address}"
+            with placed(Server(port=port, options=["--cluster", members]), 1) as new:
+                text = f"waiting: no link to {first.host}:.*; the node at {foreign.address} is in the cluster [0-9a-f]{{16}}"
                 eventually(lambda: re.search(text, new.log_text()), "no line in the log", seconds=5)
 
 

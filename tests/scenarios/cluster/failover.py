@@ -7,13 +7,13 @@ import socket
 import threading
 import time
 
-from support import hosts
 from support.balancer import Balancer, balanced_cluster, has_sessions
 from support.cluster import Cluster
 from support.deployment import Deployment, Error, expect, has_reply, info
 from support.harness import check, check_time, contains, equal, scenario
+from support.named_hosts import current_hosts
 from support.resp import ErrorReply, Push, encode
-from support.server import Connection, Server, eventually
+from support.server import Server, eventually
 
 TAGS = itertools.count()
 LONG = b"x" * 300_000
@@ -87,7 +87,7 @@ class Load:
     def __init__(self, servers):
         self.counts, self.failures, self.longest, self.is_running = {}, [], 0, True
         self.clients = [
-            (kind, f"{{{tag}}}{kind.__name__}", Connection(server.port, 60, getattr(server, "host", "127.0.0.1")))
+            (kind, f"{{{tag}}}{kind.__name__}", server.connect(60))
             for server, tag in zip(servers, TAGS, strict=False)
             for kind in KINDS
         ]
@@ -226,20 +226,15 @@ def a_slow_disk_loses_the_leadership_only_after_its_limit(_server):
         eventually(has_moved, "the slow node still leads", 60)
 
 
-def partition_leaders(count):
-    with hosts.Network(3) as network:
-        options = {"options": ["--insecure"], "places": network.places(), "secret": "partition" * 4}
-        with balanced_cluster(**options) as (cluster, balancer):
-            pauses = [round(fail_leader(cluster, balancer, "partition", network), 2) for _ in range(count)]
-            cluster.wait_until_equal()
-    print(f"longest pauses in seconds: {pauses}")
-
-
 @scenario(only_marline=True, seconds=1200, counts_writes=True)
 def clients_of_every_kind_notice_a_partition_as_a_pause(request):
     """The leader is cut off from the other nodes, but not from the balancer: once for every 25 of --cycles."""
     count = max(1, request.config.option.cycles // 25)
-    return hosts.run_program_in_hub(f"from scenarios.cluster import failover; failover.partition_leaders({count})")
+    network = current_hosts().network
+    with balanced_cluster() as (cluster, balancer):
+        pauses = [round(fail_leader(cluster, balancer, "partition", network), 2) for _ in range(count)]
+        cluster.wait_until_equal()
+    return f"longest pauses in seconds: {pauses}"
 
 
 @scenario(only_marline=True, seconds=1200, counts_writes=True)
@@ -320,7 +315,7 @@ def an_attempt_whose_connection_ends_does_not_decide_for_the_next_one(deployment
     first = deployment.connect()
     with standstill(deployment.front):
         first.send(b"REPL ONCE 1 5:1 BLPOP q 0\r\n")
-        first.socket.shutdown(socket.SHUT_WR)
+        first.shutdown_write()
     first.read_to_end()
     expect(deployment.connect(deployment.leader), ("RPUSH q x", 1), ("REPL ONCE 2 5:1 BLPOP q 0", [b"q", b"x"]))
 

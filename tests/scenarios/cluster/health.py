@@ -50,7 +50,7 @@ def shorten_certificate(node, days):
     equal(node.call("CONFIG", "SET", "tls-cert-file", str(short)), "OK")
 
 
-@scenario(only_marline=True, seconds=240, alone=True)
+@scenario(only_marline=True, seconds=240, alone=True, loopback="it sets up TLS itself, and needs one zone")
 def every_report_has_the_conditions_of_other_nodes(tmp_path):
     cluster = Cluster()
     authority = encrypt(*cluster.nodes)

@@ -10,16 +10,12 @@ import threading
 from support.cluster import Node, write_secret
 from support.deployment import info
 from support.harness import check, contains, equal, run, scenario
-from support.hosts import address, run_program_in_hub
+from support.hosts import address
 from support.named_hosts import site
 from support.server import Connection, eventually, free_ports, marline_binary
 
 LIST = ("--cluster", "node-1:8001,node-2:8001,node-3:8001")
 JOIN = ("--join", "node-1:8001")
-
-
-def in_hub(function):
-    run_program_in_hub(f"from scenarios.cluster import machines; machines.{function.__name__}()")
 
 
 @contextlib.contextmanager
@@ -53,8 +49,9 @@ def wait_for_members(it, *numbers):
     it.tool("cli", "-h", "node-1:8001", "--cluster", "--wait", "60")
 
 
-def play_replacements():
-    with site(6) as it:
+@scenario(only_marline=True, seconds=240, counts_writes=True)
+def named_machines_are_replaced_added_and_removed():
+    with site() as it:
         for number in (1, 2, 3):
             it.name(number, f"node-{number}")
             it.start(number, f"node-{number}", *LIST)
@@ -78,12 +75,8 @@ def play_replacements():
 
 
 @scenario(only_marline=True, seconds=240, counts_writes=True)
-def named_machines_are_replaced_added_and_removed():
-    in_hub(play_replacements)
-
-
-def play_growth():
-    with site(3) as it:
+def a_named_node_grows_and_refuses_nodes_that_it_cannot_reach():
+    with site() as it:
         it.name(1, "node-1")
         it.start(1, "node-1")
         eventually(lambda: it.call(1, "PING") == "PONG", "the node does not start")
@@ -103,11 +96,6 @@ def play_growth():
         equal(it.call(2, "GET", "counter"), count)
         it.start(1, "node-1")
         wait_for_members(it, 1, 2, 3)
-
-
-@scenario(only_marline=True, seconds=240, counts_writes=True)
-def a_named_node_grows_and_refuses_nodes_that_it_cannot_reach():
-    in_hub(play_growth)
 
 
 @scenario(only_marline=True, quick=True)

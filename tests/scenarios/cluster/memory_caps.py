@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import random
 import re
+import ssl
 import threading
 
 from support.caps import MEBIBYTE, container, containers, ulimit
@@ -220,7 +221,8 @@ class Storm:
         while not self.is_over.is_set():
             node, key = draw.choice(self.cluster.nodes), f"{number}:{draw.randrange(150)}"
             value = NOISE[number : number + int(2 ** draw.uniform(0, 24.8))]
-            with contextlib.suppress(ConnectionError, BrokenPipeError):
+            # With TLS, Python reports a broken pipe as SSLEOFError.
+            with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
                 self.write(node, key, value, draw.randrange(6))
 
     def write(self, node, key, value, way):

@@ -19,6 +19,8 @@ global: {{scrape_interval: 1s, evaluation_interval: 1s}}
 rule_files: [{rules}]
 scrape_configs:
   - job_name: marline
+    scheme: {scheme}
+    tls_config: {{ca_file: "{authority}"}}
     static_configs: [{{targets: [{targets}]}}]
 """
 
@@ -32,11 +34,13 @@ def prometheus_watches_a_cluster(_server):
         cluster.wait_until_ready()
         for node in cluster.nodes:
             node.call("SET", "a", "1")
-        targets = ", ".join(f'"127.0.0.1:{node.port + 100}"' for node in cluster.nodes)
+        targets = ", ".join(f'"{node.host}:{node.port + 100}"' for node in cluster.nodes)
         # A minute is long for a test.
         quick = Path(home, "rules.yml")
         quick.write_text(re.sub(r"for: \d+[ms]", "for: 1s", rules.read_text()))
-        Path(home, "prometheus.yml").write_text(CONFIGURATION.format(rules=quick, targets=targets))
+        authority = cluster.nodes[0].authority or ""
+        tls = {"scheme": "https" if authority else "http", "authority": authority}
+        Path(home, "prometheus.yml").write_text(CONFIGURATION.format(rules=quick, targets=targets, **tls))
         port = free_port()
         command = ["prometheus", f"--config.file={home}/prometheus.yml", f"--storage.tsdb.path={home}/data",
                    f"--web.listen-address=127.0.0.1:{port}"]

@@ -9,7 +9,7 @@ import threading
 import time
 
 from support.balancer import Balancer
-from support.cluster import Cluster, Node
+from support.cluster import Cluster, Node, placed
 from support.harness import check, check_time, contains, equal, run, scenario
 from support.server import ROOT, Connection, eventually, free_port, marline_binary, patience
 
@@ -90,11 +90,11 @@ def a_lost_machine_is_replaced(_server):
         equal(third.key_count(), 100)
         second.kill()
         options = join.split("cluster-secret ")[1].replace("node-1:8001", first.address).split()
-        cluster.nodes[1] = fourth = Node(4, options)
+        cluster.nodes[1] = fourth = placed(Node(4, options), 4)
         fourth.launch()
         nodes = first.call("CLUSTER", "NODES").decode()
         name = next(line.split()[0] for line in nodes.splitlines() if f"{second.address}@" in line)
-        shell(forget.replace("-h node-1", f"-p {first.port}").replace("NAME", name))
+        shell(forget.replace("-h node-1", f"-h {first.address}").replace("NAME", name))
         shell(wait.replace("node-1:8001", first.address))
         eventually(lambda: fourth.key_count() == 100, "the new node lacks keys", 30)
         check(second.address not in first.call("CLUSTER", "NODES").decode(), "the lost member is still listed")

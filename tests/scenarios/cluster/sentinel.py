@@ -11,6 +11,7 @@ import redis
 from support.cluster import Cluster
 from support.deployment import Error, expect
 from support.harness import PROGRAMS, Skip, check, equal, run, scenario
+from support.libraries import tls_arguments
 from support.programs import celery_tasks, succeeds, worker
 from support.server import REDIS, Server, eventually, patience
 
@@ -162,7 +163,8 @@ def auth_timeout_spares_the_clients_of_sentinel_auth_no(server):
 @scenario(only_marline=True)
 def redis_py_follows_the_master(_server):
     with Cluster() as cluster:
-        sentinel = redis.Sentinel([("127.0.0.1", port) for port in cluster.ports], socket_timeout=patience(5))
+        options = {"socket_timeout": patience(5), **tls_arguments(cluster.nodes[0])}
+        sentinel = redis.Sentinel([(it.host, it.port) for it in cluster.nodes], sentinel_kwargs=options, **options)
         client, replica, added = sentinel.master_for("mymaster"), sentinel.slave_for("mymaster"), []
 
         def progress():
@@ -195,17 +197,17 @@ def node_client_follows_the_master(library, acknowledged):
         equal(numbers(acknowledged) - stored, set(), "lost numbers")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, loopback="the client program takes only ports")
 def ioredis_follows_the_master(tmp_path):
     node_client_follows_the_master("ioredis", tmp_path / "acknowledged")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, loopback="the client program takes only ports")
 def node_redis_follows_the_master(tmp_path):
     node_client_follows_the_master("node-redis", tmp_path / "acknowledged")
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, loopback="the client program takes only ports")
 def sidekiq_follows_the_master(tmp_path):
     """Sidekiq removes a job with BRPOP, so one that a dying node was delivering is lost, as with Redis."""
     executed, enqueued = tmp_path / "executed", tmp_path / "enqueued"
@@ -217,7 +219,7 @@ def sidekiq_follows_the_master(tmp_path):
             eventually(lambda: len(numbers(enqueued) - numbers(executed)) <= 2, "jobs are missing", 40)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, loopback="the client program takes only ports")
 def celery_follows_the_master(tmp_path):
     executed, enqueued = tmp_path / "executed", []
     with Cluster() as cluster:

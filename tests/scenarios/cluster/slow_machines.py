@@ -12,7 +12,7 @@ from support.resp import encode
 from support.server import eventually
 
 
-@scenario(only_marline=True, seconds=240, alone=True)
+@scenario(only_marline=True, seconds=240, alone=True, loopback="the relays listen on loopback")
 def bullmq_runs_on_nodes_that_are_300_ms_apart(tmp_path):
     added, done, log = tmp_path / "added", tmp_path / "done", tmp_path / "log"
     with distant_cluster(300) as cluster:
@@ -110,7 +110,7 @@ def a_write_gets_an_error_while_the_disks_of_all_followers_hang():
         check("giving up the leadership" in deployment.leader.log_text(), deployment.leader.log_text())
 
 
-@scenario(only_marline=True, seconds=300, alone=True)
+@scenario(only_marline=True, seconds=300, alone=True, loopback="it runs with and without TLS")
 def a_step_of_a_script_that_takes_seconds_causes_no_election():
     sort = "local all = {} for i = 1, 1000000 do all[i] = 'k' .. i * 7919 % 1000003 end table.sort(all) return #all"
     for is_encrypted in (False, True):
