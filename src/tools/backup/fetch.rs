@@ -210,6 +210,14 @@ impl Fetch {
                     Err(ConnectionError::Interrupted) => {
                         return Err(ConnectionError::Interrupted.into());
                     }
+                    // A missing permission or keyring is no reason to wait for a leader.
+                    Err(ConnectionError::Rejected(command, text))
+                        if text.starts_with(b"NOPERM") || text.starts_with(b"ERR backup-keys") =>
+                    {
+                        return Err(Failure::error(
+                            ConnectionError::Rejected(command, text).message(&target),
+                        ));
+                    }
                     Err(error) => drop(errors.insert(id, error.message(&target))),
                     Ok(()) => {}
                 }
