@@ -225,7 +225,7 @@ fn formats_change_only_with_their_version() {
     lines.retain(|line| !known.contains(line));
     assert!(
         found == known,
-        "{name} lacks {lines:?}: see \"Changing a format\" in docs/upgrading.md. Now:\n{found}"
+        "{name} lacks {lines:?}: see \"Changing a format\" in docs/internals/file-formats.md. Now:\n{found}"
     );
 }
 
