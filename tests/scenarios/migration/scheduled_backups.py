@@ -72,7 +72,9 @@ def one_command_rotates_all_members_and_one_keyring_opens_all_backups(tmp_path):
             equal(tool("keys", "rotate", second.address).count(f"key {key + 1}".encode()), 3)
             tool("keys", "add", own)
         check(all("marline_backup_age_seconds" in info(node) for node in cluster.nodes), "a member lacks the age")
-        contains(tool("backup", "--encryption-keys", keyrings[0], first.address, tmp_path / "no", code=1), "does not open")
+        contains(
+            tool("backup", "--encryption-keys", keyrings[0], first.address, tmp_path / "no", code=1), "does not open"
+        )
         check(not (tmp_path / "no").exists(), "a backup without its key was stored")
         own.chmod(0o644)
         message = tool("backup", first.address, tmp_path / "no", code=1)
