@@ -15,7 +15,7 @@ use std::path::Path;
 use log::Level;
 
 use super::notes::Notes;
-use super::printed::is_placeholder;
+use super::table::{self, Mutability};
 
 /// Maximum depth of `include` lines.
 const INCLUDES_MAX: usize = 16;
@@ -245,6 +245,29 @@ pub fn quoted(value: &str) -> String {
         c => c.to_string(),
     });
     format!("\"{}\"", escaped.collect::<String>())
+}
+
+/// Options whose default is determined at the start, from the data directory or the memory.
+pub(super) const DERIVED: [&str; 4] = [
+    "shards",
+    "client-query-buffer-limit",
+    "client-output-limit",
+    "maxmemory-clients",
+];
+
+/// A line that sets an option, with its source as a comment.
+pub(super) fn printed_line(name: &str, value: &str, source: &str) -> String {
+    format!("{name:<28} {:<14} # {source}", quoted(value))
+}
+
+/// Whether a line of a file is an unedited placeholder of `--print-config`.
+pub(super) fn is_placeholder(text: &str) -> bool {
+    let Some((_, setting)) = text.split(' ').next().and_then(table::find) else {
+        return false;
+    };
+    let is_printed = |value: String| text == printed_line(setting.name, &value, "default");
+    (setting.mutability == Mutability::Fixed || DERIVED.contains(&setting.name))
+        && setting.check(setting.default).is_ok_and(is_printed)
 }
 
 #[cfg(test)]

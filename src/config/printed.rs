@@ -1,19 +1,11 @@
 //! The lines of `--print-config`, which scripts read as `name value # source` and nodes as a configuration file.
 //!
-//! A file must not set a read-only option, or pin a default that is determined at the start. The printed default of such
-//! an option is therefore a placeholder: it has no effect in a file until the line is edited.
+//! A file must not set a read-only option, or pin a default that is determined at the start. The printed default of
+//! such an option is therefore a placeholder: it has no effect in a file until the line is edited.
 
-use super::file::quoted;
-use super::table::{self, Mutability, Setting};
+use super::file::printed_line;
+use super::table::{Mutability, Setting};
 use super::values::Origin;
-
-/// Options whose default is determined at the start, from the data directory or the memory.
-const DERIVED: [&str; 4] = [
-    "shards",
-    "client-query-buffer-limit",
-    "client-output-limit",
-    "maxmemory-clients",
-];
 
 /// The line of an option. A read-only option whose value comes from a `redis.conf` is a comment.
 pub fn line(setting: &Setting, value: &str, origin: &Origin) -> String {
@@ -21,21 +13,12 @@ pub fn line(setting: &Setting, value: &str, origin: &Origin) -> String {
         true => format!("# {}", setting.name),
         false => setting.name.to_owned(),
     };
-    format!("{name:<28} {:<14} # {origin}", quoted(value))
-}
-
-/// Whether a line of a file is an unedited placeholder.
-pub(super) fn is_placeholder(text: &str) -> bool {
-    let Some((_, setting)) = text.split(' ').next().and_then(table::find) else {
-        return false;
-    };
-    let is_printed = |value: String| text == line(setting, &value, &Origin::Default);
-    (setting.mutability == Mutability::Fixed || DERIVED.contains(&setting.name))
-        && setting.check(setting.default).is_ok_and(is_printed)
+    printed_line(&name, value, &origin.to_string())
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::file::{DERIVED, is_placeholder};
     use super::super::values::Values;
     use super::*;
 
