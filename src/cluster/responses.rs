@@ -114,8 +114,9 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
 
 /// Notes the keys that a script of a request has read, for the cache of its client.
 ///
-/// The report precedes only the changes that its `sender` reports on the same link. Those of this node take no link, and
-/// those of a later leader follow a message that empties the cache. If either may have arrived, the keys count as unknown.
+/// The report precedes only the changes that its `sender` reports on the same link. Those of this node take no link,
+/// and those of a later leader follow a message that empties the cache. If either may have arrived, the keys count as
+/// unknown.
 fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
     let is_own = node.peers.as_ref().is_some_and(|it| it.own.node == sender);
     let request = node.peers.as_mut().and_then(|it| it.requests.pending(id));

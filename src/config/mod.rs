@@ -132,8 +132,6 @@ pub struct Options {
     pub encryption_keys: Option<PathBuf>,
     /// The keyring file that encrypts backups in place of the node's own.
     pub backup_keys: Option<PathBuf>,
-    /// Seconds for which replaced snapshots and segments of the log are kept.
-    pub keep_history_s: u64,
     /// Time after which a changed shard is snapshotted; `None`: no time limit.
     pub snapshot_interval: Option<Duration>,
     /// Size of the log, in bytes, at which changed shards are snapshotted.
@@ -311,7 +309,6 @@ impl Options {
             },
             encryption_keys: path("encryption-keys").map(PathBuf::from),
             backup_keys: path("backup-keys").map(PathBuf::from),
-            keep_history_s: unsigned("keep-history"),
             snapshot_interval: seconds("snapshot-interval"),
             snapshot_log_bytes: size("snapshot-log-size") as u64,
             slow_disk_ms: unsigned("slow-disk-time"),

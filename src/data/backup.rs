@@ -7,8 +7,8 @@
 //!   first block, unless it is empty      the catalog; in the section with shard 0
 //! ```
 //!
-//! Each node encrypts its section with `backup-keys`, or else its own keyring. The number is never encrypted, so that an
-//! incomplete copy is detected without keys.
+//! Each node encrypts its section with `backup-keys`, or else its own keyring. The number is never encrypted, so that
+//! an incomplete copy is detected without keys.
 //!
 //! A backup of release 4606e55 is a single section with all shards, whose number is 0.
 //!

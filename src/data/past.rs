@@ -64,6 +64,8 @@ pub struct Past {
 /// How a state of a shard is restored. The greater of two plans is the better one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Plan {
+    /// The latest term in the directory. The last entries of an earlier one may be those of a deposed leader.
+    pub term: u64,
     /// Whether the log has a later entry, which proves that no earlier one is missing.
     pub is_followed: bool,
     /// Index of the last entry.
@@ -92,7 +94,7 @@ impl Reader {
                     SnapshotReader::open(self.disk(), &file.name, &|id| self.secret(id))?;
                 match Meta::decode(&meta).as_ref().map(|meta| &meta.parts[..]) {
                     Ok([part]) if (part.shard, part.applied.index) == place => {
-                        self.snapshots.push(part.clone())
+                        self.snapshots.push(part.clone());
                     }
                     _ => {
                         return Err(Damage::new(
@@ -178,6 +180,7 @@ impl Past {
         self.reader.find_snapshots()?;
         for part in &self.reader.snapshots {
             let timeline = &mut self.timelines[usize::from(part.shard)];
+            timeline.term = timeline.term.max(part.applied.term);
             timeline.is_absent = part.replica == NO_REPLICA;
             timeline
                 .snapshots
@@ -276,13 +279,20 @@ pub fn plan(pasts: &[Past], until_ms: u64) -> Vec<Option<Plan>> {
     let plan = |shard: u16, directory: usize| {
         let timeline = &pasts[directory].timelines[usize::from(shard)];
         let flushed = flush.as_ref().and_then(|it| it.before.get(&shard).copied());
-        let followed = flushed.or(timeline.before_late);
+        let parts = &pasts[directory].flushes;
+        let is_here = |&before: &u64| {
+            parts
+                .iter()
+                .any(|it| (it.shard, it.before) == (shard, before))
+        };
+        let followed = flushed.filter(is_here).or(timeline.before_late);
         let last = followed.or((!timeline.is_absent).then(|| timeline.end()))?;
         let origin = timeline
             .origins(last)
-            .filter(|it| flushed.is_some() || it.at_ms < until_ms)
+            .filter(|it| it.at_ms < until_ms)
             .last()?;
         Some(Plan {
+            term: timeline.term,
             last,
             is_followed: followed.is_some(),
             origin: origin.index,

@@ -92,7 +92,7 @@ pub fn begin_again(files: &Files, identity: &Identity, map: &Map) -> io::Result<
                 put_aside(&file.name)?;
             }
             Kind::Preallocated | Kind::History | Kind::Ballast | Kind::Temporary => {
-                disk.remove(&file.name)?
+                disk.remove(&file.name)?;
             }
             Kind::Identity | Kind::Map | Kind::Unknown => {}
         }

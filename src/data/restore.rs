@@ -78,7 +78,7 @@ pub fn restore_shards(
                 term: 1,
                 ..HardState::default()
             };
-            let writer = create_snapshot(target, identity.shards, part)?;
+            let writer = create_snapshot(target, identity.shards, &part)?;
             shard.store_mut().begin_snapshot();
             write_store(writer, shard.number(), shard.store_mut())?;
         }
@@ -149,7 +149,7 @@ fn copy_section(
     }
     for part in parts {
         let shard = u32::from(part.shard);
-        let mut writer = create_snapshot(target, shards, part)?;
+        let mut writer = create_snapshot(target, shards, &part)?;
         while let Some(of_shard) = tag.filter(|tag| tag & !CONTINUES == shard) {
             writer.block(of_shard, &block)?;
             tag = next(&mut block)?;
@@ -163,12 +163,12 @@ fn copy_section(
 }
 
 /// Begins the snapshot of a shard of a standalone node, which has this number of shards.
-fn create_snapshot(target: &Files, shards: u16, part: Part) -> io::Result<SnapshotWriter> {
+fn create_snapshot(target: &Files, shards: u16, part: &Part) -> io::Result<SnapshotWriter> {
     let name = files::snapshot_name(part.shard, part.applied.index);
     let parts = vec![Part {
         replica: SOLE_REPLICA,
         members: Members::from_voters(&[SOLE_REPLICA]),
-        ..part
+        ..*part
     }];
     let (disk, entropy) = (Arc::clone(&target.disk), &mut (target.entropy)());
     let (key, meta) = (target.active_key(), Meta { shards, parts }.encode());

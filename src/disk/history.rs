@@ -12,6 +12,7 @@
 use std::io;
 use std::sync::Arc;
 
+use super::real::lacks_descriptors;
 use super::wal::is_full;
 use super::{Disk, FileInfo};
 
@@ -75,14 +76,17 @@ impl Reclaiming {
     fn with_space(&self, operation: impl Fn() -> io::Result<()>) -> io::Result<()> {
         loop {
             match operation() {
-                Err(error) if is_full(&error) && self.remove_oldest() => {}
+                Err(error) if self.reclaim(&error) => {}
                 result => return result,
             }
         }
     }
 
-    /// Returns false if nothing was removed.
-    fn remove_oldest(&self) -> bool {
+    /// Removes the oldest file if `error` is one for lack of space. Returns false if nothing was removed.
+    fn reclaim(&self, error: &io::Error) -> bool {
+        if !is_full(error) || lacks_descriptors(error) {
+            return false;
+        }
         let listed = self.history.list().unwrap_or_default();
         let oldest = listed.iter().find(|file| parse(&file.name).is_some());
         oldest.is_some_and(|FileInfo { name, .. }| {
@@ -109,7 +113,9 @@ impl Disk for Reclaiming {
 
     /// A failed sync is never repeated: it would succeed without the data.
     fn sync(&self, name: &str) -> io::Result<()> {
-        self.disk.sync(name)
+        self.disk.sync(name).inspect_err(|error| {
+            self.reclaim(error);
+        })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

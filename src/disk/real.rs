@@ -79,6 +79,12 @@ fn named(name: impl fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
     }
 }
 
+/// Whether a call has failed because too many files are open.
+pub(super) fn lacks_descriptors(error: &io::Error) -> bool {
+    let named = error.get_ref().and_then(|it| it.downcast_ref::<Named>());
+    named.is_some_and(|it| matches!(it.error.raw_os_error(), Some(ENFILE | EMFILE)))
+}
+
 impl RealDisk {
     /// Opens a directory and creates it if it does not exist.
     ///

@@ -11,30 +11,13 @@ use super::{Engine, Thread};
 /// Time between two looks for expired files.
 const SWEEP_NANOS: Nanos = 1_000_000_000;
 
-/// The state of a node's history.
-#[derive(Debug, Default)]
-pub struct History {
-    /// Bytes of its files at the last look.
-    pub bytes: u64,
-    is_kept: bool,
-    /// When expired files are removed next; `None` while the directory has never had any.
-    sweep_at: Option<Nanos>,
-}
-
-impl History {
-    /// The directory has a history. It continues until the settings are known.
-    pub(super) fn on_found(&mut self) {
-        (self.is_kept, self.sweep_at) = (true, Some(0));
-    }
-}
-
 impl<T: Default + 'static> Engine<T> {
     /// The time with which a replaced file enters the history now; `None`: it is not kept.
     pub(super) fn history_ms(&self) -> Option<u64> {
-        (self.history.is_kept && !self.log.is_full()).then_some(self.clock.at_ms)
+        self.history.is_kept.then_some(self.clock.at_ms)
     }
 
-    /// Removes the files that are older than `keep_ms`, or all of them if the disk is full.
+    /// Removes the files that are older than `keep_ms`.
     pub(super) fn tick_history(&mut self, keep_ms: u64) {
         let state = &mut self.history;
         state.is_kept = keep_ms > 0;

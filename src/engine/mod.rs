@@ -31,7 +31,7 @@ mod delay;
 pub mod eviction;
 mod founding;
 pub mod histogram;
-pub mod history;
+mod history;
 pub mod interpreter;
 pub mod keyspace;
 pub mod log_writer;
@@ -174,7 +174,7 @@ pub struct Engine<T> {
     /// Snapshots and backups.
     pub snapshots: Snapshots,
     /// Replaced snapshots and segments of the log.
-    pub history: history::History,
+    pub history: snapshots::History,
     /// Changed keys since the caller last took them, and counters.
     pub changes: KeyChanges,
     /// Whether applied entries are reported as [`Event::Applied`].
@@ -204,7 +204,7 @@ impl<T: Default + 'static> Engine<T> {
             keyspace,
             log: LogWriter::none(),
             snapshots: Snapshots::none(),
-            history: history::History::default(),
+            history: snapshots::History::default(),
             changes: KeyChanges::default(),
             reports_entries: false,
             slow_disk_ms: 0,

@@ -50,6 +50,23 @@ pub struct Policy {
     pub keep_ms: u64,
 }
 
+/// The state of a node's [history](crate::disk::history).
+#[derive(Debug, Default)]
+pub struct History {
+    /// Bytes of its files at the last look.
+    pub bytes: u64,
+    pub(super) is_kept: bool,
+    /// When expired files are removed next; `None` while the directory has never had any.
+    pub(super) sweep_at: Option<Nanos>,
+}
+
+impl History {
+    /// The directory has a history. It continues until the settings are known.
+    pub(super) fn on_found(&mut self) {
+        (self.is_kept, self.sweep_at) = (true, Some(0));
+    }
+}
+
 /// Why there is no backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BackupError {

@@ -494,7 +494,7 @@ impl Node {
         Policy {
             log_bytes_max: options.snapshot_log_bytes,
             interval_ms: interval.map(|interval| interval.as_millis() as u64),
-            keep_ms: options.keep_history_s * 1000,
+            keep_ms: self.config.values.number("keep-history") * 1000,
         }
     }
 

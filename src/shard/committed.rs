@@ -18,6 +18,8 @@ pub struct Step<'c> {
     pub after: u64,
     /// Index of the state that results.
     pub index: u64,
+    /// Its term.
+    pub term: u64,
     /// Its time in Unix milliseconds; 0 if it has none.
     pub at_ms: u64,
     /// Its encoded changes.
@@ -59,6 +61,7 @@ impl Committed {
                 on_step(&Step {
                     after: 0,
                     index: base.index,
+                    term: base.term,
                     at_ms: base.at_ms,
                     changes,
                 })?;
@@ -113,7 +116,7 @@ impl Committed {
             self.pending.clear();
         }
         while let Some(entry) = self.pending.pop_front_if(|it| it.index <= index) {
-            let (after, index) = (entry.index - 1, entry.index);
+            let (after, index, term) = (entry.index - 1, entry.index, entry.term);
             if std::mem::replace(&mut self.done, index) != after {
                 self.joiner = Joiner::default();
             }
@@ -122,6 +125,7 @@ impl Committed {
             on_step(&Step {
                 after,
                 index,
+                term,
                 at_ms,
                 changes,
             })?;

@@ -227,8 +227,8 @@ pub(super) fn parse(
         }
         (Tool::Export, [path, to]) => (None, export_mode(&matches, Some(path), to)?),
         (Tool::Export, _) => return Err("expected arguments: [SOURCE] DESTINATION".to_owned()),
-        (Tool::Backup, [file]) => (None, backups::parse(&matches, file)?),
-        (Tool::Backup, [node, file]) => (Some(node), backups::parse(&matches, file)?),
+        (Tool::Backup, [file]) => (None, backup_mode(&matches, file)?),
+        (Tool::Backup, [node, file]) => (Some(node), backup_mode(&matches, file)?),
         (Tool::Backup, _) => return Err("expected arguments: [HOST:PORT] FILE".to_owned()),
         (Tool::Keys, [verb]) if verb == "rotate" => (None, Mode::RotateKeys),
         (Tool::Keys, [verb, node]) if verb == "rotate" => (Some(node), Mode::RotateKeys),
@@ -312,6 +312,20 @@ fn stored(matches: &Matches, path: &str) -> Import {
         path: PathBuf::from(path),
         keyrings: keyrings(matches),
     }
+}
+
+fn backup_mode(matches: &Matches, path: &str) -> Result<Mode, String> {
+    if path == "-" {
+        reject(matches, "every keep", "requires a directory, not stdout")?;
+    }
+    if matches.opt_present("askpass") {
+        reject(
+            matches,
+            "every keep",
+            "cannot be combined with --askpass: use --password-file FILE",
+        )?;
+    }
+    backups::parse(matches, path, keyrings(matches)).map(Mode::Backup)
 }
 
 fn import_mode(matches: &Matches, path: &str) -> Result<Mode, String> {

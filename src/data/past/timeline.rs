@@ -20,6 +20,8 @@ pub struct Timeline {
     first_ms: Option<u64>,
     /// Time of the last entry.
     last_ms: u64,
+    /// The latest term of an entry or a snapshot.
+    pub(super) term: u64,
 }
 
 impl Timeline {
@@ -34,6 +36,7 @@ impl Timeline {
         self.first_ms = self
             .first_ms
             .or(Some(step.at_ms).filter(|&at_ms| at_ms > 0));
+        self.term = self.term.max(step.term);
         self.last_ms = self.last_ms.max(step.at_ms);
     }
 

@@ -80,7 +80,7 @@ fn wait_until(due_s: i64, every_s: i64, interrupt: &AtomicBool) -> bool {
     !interrupt.load(Ordering::Relaxed)
 }
 
-/// Stores the backup of the time `at_s`, and removes the oldest ones. Passwords, certificates and keyrings are read again.
+/// Stores the backup of the time `at_s`, and removes the oldest ones. Files with secrets are read again.
 fn add(
     options: &Options,
     backups: &Backups,

@@ -139,7 +139,7 @@ impl Check {
                 Kind::Preallocated => findings.other_file(file, "space for the log"),
                 Kind::Ballast => findings.other_file(file, "space for when the disk is full"),
                 Kind::History => {
-                    findings.other_file(file, "history; marline history verifies its log")
+                    findings.other_file(file, "history; marline history verifies its log");
                 }
                 Kind::Temporary => findings.other_file(file, LEFTOVER),
                 Kind::Unknown if file.name.starts_with(files::DAMAGED) => {

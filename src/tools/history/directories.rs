@@ -27,7 +27,7 @@ pub(in crate::tools) fn read<T: Default>(
         let disk: Arc<dyn Disk> = Arc::new(opening::open_existing(Path::new(path))?);
         let mut gathered = T::default();
         let past = Past::read(&disk, keyrings, until_ms, &mut |shard, step, change| {
-            on_change(&mut gathered, shard, step, change)
+            on_change(&mut gathered, shard, step, change);
         });
         Ok((past.map_err(|damage| message(path, damage))?, gathered))
     };

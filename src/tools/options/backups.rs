@@ -6,8 +6,6 @@ use getopts::Matches;
 
 use crate::config::table::parse_seconds;
 
-use super::{Mode, keyrings, reject};
-
 /// Where backups are stored, and how often.
 #[derive(Debug)]
 pub(in crate::tools) struct Backups {
@@ -21,17 +19,11 @@ pub(in crate::tools) struct Backups {
     pub(in crate::tools) keep: Option<usize>,
 }
 
-pub(super) fn parse(matches: &Matches, path: &str) -> Result<Mode, String> {
-    if path == "-" {
-        reject(matches, "every keep", "requires a directory, not stdout")?;
-    }
-    if matches.opt_present("askpass") {
-        reject(
-            matches,
-            "every keep",
-            "cannot be combined with --askpass: use --password-file FILE",
-        )?;
-    }
+pub(super) fn parse(
+    matches: &Matches,
+    path: &str,
+    keyrings: Vec<PathBuf>,
+) -> Result<Backups, String> {
     let every_s = |text: String| {
         let seconds = parse_seconds(&text).filter(|&it| it > 0);
         seconds.ok_or_else(|| format!("--every: '{text}' is not a time such as 30m, 6h or 1d"))
@@ -40,10 +32,10 @@ pub(super) fn parse(matches: &Matches, path: &str) -> Result<Mode, String> {
         let count = text.parse().ok().filter(|&it| it > 0);
         count.ok_or_else(|| format!("--keep: '{text}' is not a positive number of backups"))
     };
-    Ok(Mode::Backup(Backups {
+    Ok(Backups {
         path: PathBuf::from(path),
-        keyrings: keyrings(matches),
+        keyrings,
         every_s: matches.opt_str("every").map(every_s).transpose()?,
         keep: matches.opt_str("keep").map(keep).transpose()?,
-    }))
+    })
 }
