@@ -159,6 +159,9 @@ impl<'p> Output<'p> {
 fn write_error(path: &Path, error: &io::Error) -> Failure {
     Failure::error(match is_standard(path) {
         true => temporary_error(error),
+        false if error.kind() == io::ErrorKind::NotFound => {
+            format!("cannot write {}: no such directory", path.display())
+        }
         false => format!("cannot write {}: {error}", path.display()),
     })
 }

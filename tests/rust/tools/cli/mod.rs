@@ -611,9 +611,10 @@ fn backup_fetches_a_file_and_never_replaces_one() {
     let name = requests[1]
         .strip_prefix("BACKUP ")
         .expect("a backup is made");
-    assert_eq!(requests.len(), 2 + 6 + 1, "{requests:?}");
+    assert_eq!(requests.len(), 2 + 6 + 2, "{requests:?}");
     assert_eq!(requests[4], format!("BACKUP READ {name} 200 1048576"));
     assert_eq!(requests[8], format!("BACKUP REMOVE {name}"));
+    assert!(requests[9].starts_with("BACKUP STORED AGE "));
 
     // The file exists now.
     let outcome = fetching.run(port, &[]);
