@@ -68,7 +68,7 @@ fn remove(disk: &dyn Disk, name: &str) -> io::Result<()> {
 pub struct Reclaiming {
     /// The directory that is written.
     pub disk: Arc<dyn Disk>,
-    /// The directory with the history, on the same file system.
+    /// The directory with the history. On another file system, its files are kept.
     pub history: Arc<dyn Disk>,
 }
 
@@ -84,7 +84,10 @@ impl Reclaiming {
 
     /// Removes the oldest file if `error` is one for lack of space. Returns false if nothing was removed.
     fn reclaim(&self, error: &io::Error) -> bool {
-        if !is_full(error) || lacks_descriptors(error) {
+        if !is_full(error)
+            || lacks_descriptors(error)
+            || self.disk.device() != self.history.device()
+        {
             return false;
         }
         let listed = self.history.list().unwrap_or_default();
@@ -124,5 +127,33 @@ impl Disk for Reclaiming {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.disk.remove(name)
+    }
+
+    fn device(&self) -> Option<u64> {
+        self.disk.device()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::real::{EMFILE, ENFILE, RealDisk, named};
+    use super::*;
+
+    const ENOSPC: i32 = 28;
+
+    #[test]
+    fn a_lack_of_space_removes_the_history_and_a_lack_of_descriptors_does_not() {
+        let path = std::env::temp_dir().join(format!("marline-history-{}", std::process::id()));
+        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&path).unwrap());
+        disk.write(&name_of(1, "wal-1"), 0, b"kept").unwrap();
+        let history = Arc::clone(&disk);
+        let disk = Reclaiming { disk, history };
+        let files_left = [EMFILE, ENFILE, ENOSPC].map(|number| {
+            let write = || Err(named("wal-2")(io::Error::from_raw_os_error(number)));
+            assert!(is_full(&disk.with_space(write).unwrap_err()));
+            disk.list().unwrap().len()
+        });
+        std::fs::remove_dir_all(path).unwrap();
+        assert_eq!(files_left, [1, 1, 0]);
     }
 }

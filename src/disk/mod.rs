@@ -65,6 +65,11 @@ pub trait Disk: Send + Sync + 'static {
 
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
+
+    /// The device number of the directory's file system, if it is known. Does not block.
+    fn device(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Files that are only read. As a [`Disk`], they reject every change.

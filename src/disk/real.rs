@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -25,13 +25,14 @@ pub const LOCK: &str = "LOCK";
 const OPEN_FILES_MAX: usize = 16;
 
 /// POSIX error numbers for which std has no kind: the system or the process has too many open files.
-const ENFILE: i32 = 23;
-const EMFILE: i32 = 24;
+pub(super) const ENFILE: i32 = 23;
+pub(super) const EMFILE: i32 = 24;
 
 /// A directory.
 pub struct RealDisk {
     path: PathBuf,
     directory: File,
+    device: Option<u64>,
     /// Not locked during system calls, so that a slow call for one file does not block the others.
     open: Mutex<BTreeMap<String, Open>>,
 }
@@ -68,7 +69,8 @@ impl std::error::Error for Named {
     }
 }
 
-fn named(name: impl fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
+/// Adds the name of a file or directory to an error.
+pub(super) fn named(name: impl fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
     move |error| {
         let name = name.to_string();
         let kind = match error.raw_os_error() {
@@ -98,6 +100,7 @@ impl RealDisk {
         overwrite_in_place(&directory);
         Ok(RealDisk {
             path: path.to_owned(),
+            device: directory.metadata().ok().map(|it| it.dev()),
             directory,
             open: Mutex::new(BTreeMap::new()),
         })
@@ -292,5 +295,9 @@ impl Disk for RealDisk {
         fs::remove_file(self.path_of(name)).map_err(named(name))?;
         self.files().remove(name);
         Ok(())
+    }
+
+    fn device(&self) -> Option<u64> {
+        self.device
     }
 }

@@ -412,6 +412,13 @@ impl<T: Default + 'static> Engine<T> {
         for &shard in &active.shards {
             self.keyspace.abandon_snapshot(shard);
         }
+        // An error of another file system does not concern the log.
+        let files = self.snapshots.files.as_ref();
+        if matches!(active.target, Target::Backup(_))
+            && files.is_some_and(|it| it.backups.device() != it.disk.device())
+        {
+            return self.retry_later(&active.target, &error.to_string());
+        }
         if !is_full(error) {
             return self.fail_disk(error);
         }

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import os
 import re
 import subprocess
 import tempfile
@@ -20,6 +21,11 @@ def refusal(*args, code=1):
     done = subprocess.run([marline_binary(), *map(str, args)], capture_output=True, text=True, check=False)
     equal(done.returncode, code, done.stdout + done.stderr)
     return done.stderr
+
+
+def warnings(until, *directories):
+    with tempfile.TemporaryDirectory() as data:
+        return refusal("restore", *directories, "--until", until, "--data", data, code=0)
 
 
 def moment(node):
@@ -173,3 +179,21 @@ def members_under_load_together_restore_exactly_what_a_flush_has_deleted(tmp_pat
             writer.join()
         equal(set(written), {"OK"})
         equal(sorted(map(int, deleted + first.call("KEYS", "*"))), list(range(len(written))))
+
+
+@scenario(only_marline=True)
+def a_backup_that_fills_another_file_system_leaves_the_history_and_rejects_no_write(tmp_path):
+    (tmp_path / "backups").mkdir()
+    run("mount", "-t", "tmpfs", "-o", "size=64k", "marline-test", tmp_path / "backups")
+    try:
+        with Server(data=tmp_path, options=KEEP) as node:
+            node.call("SET", "incompressible", os.urandom(1 << 20))
+            until = moment(node)
+            fill_log(node)
+            eventually(lambda: history_files(node), "no file is kept")
+            contains(refusal("backup", node.address, node.home / "backup"), "saving failed")
+            equal(node.call("SET", "later", 1), "OK")
+            with restored(until, node.data) as past:
+                equal(past.call("KEYS", "*"), [b"incompressible"])
+    finally:
+        run("umount", tmp_path / "backups")
