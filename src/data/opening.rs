@@ -69,7 +69,9 @@ fn lock(disk: &RealDisk) -> io::Result<Lock> {
 pub fn open_keyring(path: &Path, may_create: bool, at_ms: u64) -> Result<Keys, String> {
     let shown = path.display();
     let (parent, name) = split(path)?;
-    let disk = RealDisk::open(parent).map_err(|error| format!("{shown}: {error}"))?;
+    let disk = RealDisk::open(parent)
+        .map_err(|error| format!("{shown}: {error}"))?
+        .shared();
     let keyring = if path.exists() {
         require_private(path)?;
         Keyring::open(&disk, name).map_err(|damage| damage.to_string())?

@@ -33,6 +33,8 @@ pub struct RealDisk {
     path: PathBuf,
     directory: File,
     device: Option<u64>,
+    /// Whether other processes may replace its files.
+    is_shared: bool,
     /// Not locked during system calls, so that a slow call for one file does not block the others.
     open: Mutex<BTreeMap<String, Open>>,
 }
@@ -102,8 +104,18 @@ impl RealDisk {
             path: path.to_owned(),
             device: directory.metadata().ok().map(|it| it.dev()),
             directory,
+            is_shared: false,
             open: Mutex::new(BTreeMap::new()),
         })
+    }
+
+    /// This directory, for files that other processes may replace: each read opens its file again, if it exists.
+    #[must_use]
+    pub fn shared(self) -> RealDisk {
+        RealDisk {
+            is_shared: true,
+            ..self
+        }
     }
 
     /// Locks the directory for this process.
@@ -259,6 +271,9 @@ impl Disk for RealDisk {
     }
 
     fn read(&self, name: &str, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+        if self.is_shared && self.path_of(name).exists() {
+            self.files().retain(|_, open| open.is_dirty);
+        }
         let file = self.file(name, false).map_err(named(name))?;
         read_at(&file, offset, into).map_err(named(name))
     }

@@ -33,6 +33,12 @@ pub fn rotate(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
         // The file is read again: another rotation may have finished since.
         let keyring = Keyring::open(&*keys.disk, &keys.name);
         let mut keyring = keyring.map_err(|damage| io::Error::other(damage.to_string()))?;
+        let (active, secret) = keys.keyring.active();
+        if keyring.secret(active) != Some(secret) {
+            return Err(io::Error::other(format!(
+                "it lacks key {active} of this node; put the right file back before the node restarts"
+            )));
+        }
         let id = keyring.rotate(&*keys.disk, &keys.name, at_ms, &mut entropy())?;
         Ok((id, Arc::new(keyring)))
     };

@@ -88,3 +88,31 @@ def one_command_rotates_all_members_and_one_keyring_opens_all_backups(tmp_path):
             tool("import", "--encryption-keys", own, node.address, backup)
             equal(node.call("DBSIZE"), 30)
             check("marline_backup_age_seconds" not in info(node), "the age of another cluster's backup was imported")
+
+
+@scenario(only_marline=True)
+def members_that_share_a_keyring_read_their_data_after_a_rotation(tmp_path):
+    tool("keys", "add", tmp_path / "keys")
+    with Cluster(keyrings=[tmp_path / "keys"] * 3) as cluster:
+        output = tool("keys", "rotate", cluster.nodes[0].address).decode()
+        equal(cluster.nodes[0].call("SET", "a", 1), "OK")
+        cluster.wait_until_caught_up()
+        for node in cluster.nodes:
+            node.kill()
+            tool("check", "--encryption-keys", tmp_path / "keys", node.data)
+        equal([output.count(f"key {key},") for key in (2, 3, 4)], [1, 1, 1])
+
+
+@scenario(only_marline=True, quick=True)
+def a_rotation_keeps_an_added_key_and_rejects_another_keyring(tmp_path):
+    keyring, other = tmp_path / "keys", tmp_path / "other"
+    with Server(data="data", options=["--encryption-keys", keyring]) as node:
+        tool("keys", "add", keyring)
+        before = keyring.read_text()
+        equal(node.call("KEY", "ROTATE"), b"3")
+        contains(keyring.read_text(), before)
+        tool("keys", "add", other)
+        before = other.read_text()
+        other.replace(keyring)
+        contains(tool("keys", "rotate", node.address, code=1), "it lacks key 3 of this node")
+        equal(keyring.read_text(), before)
