@@ -229,6 +229,34 @@ impl<'o> Target<'o> {
         }
     }
 
+    /// Whether the node is down or frozen: it accepts no connection, or sends no reply within `timeout` or `--timeout`.
+    pub(super) fn is_unresponsive(
+        &self,
+        timeout: Duration,
+        interrupt: Option<&Arc<AtomicBool>>,
+    ) -> bool {
+        let connection = Connection::open(&self.with_default_timeout(timeout), interrupt);
+        // HELLO needs no permission, so it adds nothing to the ACL log.
+        matches!(
+            connection.and_then(|mut it| it.call_words(&["HELLO"])),
+            Err(ConnectionError::Cause(
+                Cause::Connect(_) | Cause::Timeout(_)
+            ))
+        )
+    }
+
+    /// The first of several nodes of the options that replies, if any does. A frozen node still accepts connections.
+    pub(super) fn first_responsive(&self, interrupt: Option<&Arc<AtomicBool>>) -> Target<'o> {
+        if self.address.is_some() || self.options.nodes.len() == 1 {
+            return self.clone();
+        }
+        let nodes = self.options.nodes.iter();
+        nodes
+            .filter_map(|(host, port)| Some(self.with_address(Address::new(host, *port)?)))
+            .find(|it| !it.is_unresponsive(CONNECT_TIMEOUT, interrupt))
+            .unwrap_or_else(|| self.clone())
+    }
+
     /// The configuration of a client of the same nodes.
     pub(super) fn client(&self) -> Builder {
         let nodes = self.options.nodes.iter();

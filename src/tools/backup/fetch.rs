@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
+use crate::client::error::Cause;
 use crate::data::backup::{self, Backup};
 use crate::disk::encryption::Keyring;
 use crate::tools::connection::{Connection, Reply, Target};
@@ -40,6 +41,10 @@ const READ_BYTES: u64 = 1 << 20;
 /// How long to wait until every shard has a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_PAUSE: Duration = Duration::from_millis(500);
+/// Time between two checks that a node still replies while it creates a backup.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// Default timeout of such a check.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Creates a backup, stores it at `path`, and prints a summary. If there are keyrings, they must open it.
 pub(super) fn store(
@@ -81,7 +86,9 @@ fn note_stored(
     interrupt: &Arc<AtomicBool>,
 ) -> Result<(), ConnectionError> {
     let mut connection = Connection::open(
-        &target.with_default_timeout(LEADER_TIMEOUT),
+        &target
+            .first_responsive(Some(interrupt))
+            .with_default_timeout(LEADER_TIMEOUT),
         Some(interrupt),
     )?;
     let reply = connection.call_words(&["BACKUP", "STORED", "AGE", &age.as_secs().to_string()])?;
@@ -100,7 +107,7 @@ pub(in crate::tools) fn fetch(
         interrupt: Arc::clone(interrupt),
         bar: progress_bar(None, "{spinner} {msg} {bytes} · {bytes_per_sec}"),
     };
-    let result = fetch.run(target, output, keyrings);
+    let result = fetch.run(&target.first_responsive(Some(interrupt)), output, keyrings);
     fetch.bar.finish_and_clear();
     fetch.clean_up();
     result
@@ -144,7 +151,7 @@ impl Fetch {
             Ok(map) => self.create_all(target, map)?,
             // The node is not in a cluster.
             Err(ConnectionError::Rejected(..)) => {
-                self.create(connection, target.to_string(), &[])?;
+                self.create(target, connection, &[])?;
             }
             Err(error) => return Err(error.into()),
         }
@@ -172,19 +179,18 @@ impl Fetch {
     /// Creates a backup of these shards on their leader; without any, of all shards.
     fn create(
         &mut self,
+        target: &Target<'_>,
         mut connection: Connection,
-        node: String,
         shards: &[u16],
     ) -> Result<(), ConnectionError> {
-        let name = unique_name();
+        let (node, name) = (target.to_string(), unique_name());
         let shards = shards.iter().map(u16::to_string);
         let args = ["BACKUP".to_owned(), name.clone()]
             .into_iter()
             .chain(shards);
         let args: Vec<Vec<u8>> = args.map(String::into_bytes).collect();
         connection.send(&args)?;
-        // The time depends on the amount of data, so there is no timeout.
-        let created = connection.receive_within(None);
+        let created = self.wait_for_creation(target, &mut connection);
         if created.is_err() {
             print_leftover(&node, &name);
         }
@@ -197,11 +203,35 @@ impl Fetch {
         Ok(())
     }
 
+    /// The reply to `BACKUP`. Its time depends on the amount of data, so the wait lasts as long as the node replies on
+    /// other connections.
+    fn wait_for_creation(
+        &self,
+        target: &Target<'_>,
+        connection: &mut Connection,
+    ) -> Result<Reply, ConnectionError> {
+        let timeout = target.given_timeout().unwrap_or(PROBE_TIMEOUT);
+        let mut is_unresponsive = false;
+        loop {
+            match connection.receive_within(Some(PROBE_INTERVAL)) {
+                Err(ConnectionError::Cause(Cause::Timeout(_))) if is_unresponsive => {
+                    return Err(Cause::Timeout(timeout).into());
+                }
+                Err(ConnectionError::Cause(Cause::Timeout(_))) => {
+                    is_unresponsive = target.is_unresponsive(timeout, Some(&self.interrupt));
+                }
+                result => return result,
+            }
+        }
+    }
+
     /// Creates backups of all shards of a cluster, each on its leader.
     fn create_all(&mut self, target: &Target<'_>, mut map: Map) -> Result<(), Failure> {
         let begun = Instant::now();
         let mut missing: BTreeSet<u16> = (0..map.shards).collect();
         loop {
+            // A round that has waited for a frozen leader is followed by one that finds its successor.
+            let is_last = begun.elapsed() >= LEADER_TIMEOUT;
             let mut errors = BTreeMap::new();
             for (id, member) in map.nodes.clone() {
                 let target = target.with_address(member.address);
@@ -225,7 +255,7 @@ impl Fetch {
             if missing.is_empty() {
                 return Ok(());
             }
-            if begun.elapsed() >= LEADER_TIMEOUT {
+            if is_last {
                 return Err(without_leader(&missing, &errors));
             }
             thread::sleep(LEADER_PAUSE);
@@ -254,7 +284,7 @@ impl Fetch {
         let led = led.map(|replica| replica.shard);
         let led: Vec<u16> = led.filter(|shard| missing.contains(shard)).collect();
         if !led.is_empty() {
-            self.create(connection, target.to_string(), &led)?;
+            self.create(&target, connection, &led)?;
             missing.retain(|shard| !led.contains(shard));
         }
         Ok(())

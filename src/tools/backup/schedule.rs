@@ -47,6 +47,10 @@ pub(in crate::tools) fn run(options: &Options, backups: &Backups) -> Result<i32,
     let mut due_s = stored(path, now_s())?
         .last()
         .map_or(0, |(at_s, _)| at_s + every_s);
+    if backups.every_s.is_some() && due_s > now_s() {
+        let due = Timestamp::from_second(due_s).unwrap_or(Timestamp::MAX);
+        print(format!("the next backup is due at {due}\n").as_bytes())?;
+    }
     while wait_until(due_s, every_s, &interrupt) {
         let at_s = now_s();
         match add(options, backups, at_s, &interrupt) {

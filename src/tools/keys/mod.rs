@@ -19,7 +19,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs `KEY ROTATE` on one member after the other, so that members may share the file of their keyring.
 pub(super) fn rotate(options: &Options) -> Result<i32, Failure> {
-    let target = Target::new(options)?.with_default_timeout(TIMEOUT);
+    let target = Target::new(options)?
+        .first_responsive(None)
+        .with_default_timeout(TIMEOUT);
     let targets: Vec<Target<'_>> = match members::map(&mut Connection::open(&target, None)?) {
         Ok(map) => map
             .nodes

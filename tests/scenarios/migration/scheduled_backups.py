@@ -1,11 +1,19 @@
 """Backups on a schedule and through pipes, and the keys that encrypt them."""
 
+import contextlib
+import datetime
+import select
+import signal
+import socket
+import socketserver
 import subprocess
+import threading
+import time
 
 from support.cluster import Cluster
 from support.deployment import info
 from support.harness import check, contains, equal, run, scenario
-from support.server import Server, eventually, marline_binary
+from support.server import Server, eventually, marline_binary, patience
 
 
 def tool(*args, code=0, stdin=b""):
@@ -116,3 +124,79 @@ def a_rotation_keeps_an_added_key_and_rejects_another_keyring(tmp_path):
         other.replace(keyring)
         contains(tool("keys", "rotate", node.address, code=1), "it lacks key 3 of this node")
         equal(keyring.read_text(), before)
+
+
+@contextlib.contextmanager
+def relay(node, action):
+    """Yields an address of the node. Calls `action` before the first BACKUP reaches the node."""
+    actions = [action]
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            with contextlib.suppress(OSError), socket.create_connection((node.host, node.port)) as upstream:
+                peers = {upstream: self.request, self.request: upstream}
+                while data := (ready := select.select(list(peers), [], [])[0][0]).recv(1 << 16):
+                    if b"BACKUP" in data and actions:
+                        actions.pop()()
+                    peers[ready].sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            yield f"127.0.0.1:{server.server_address[1]}"
+        finally:
+            server.shutdown()
+
+
+@contextlib.contextmanager
+def running_schedule(log, *args):
+    with log.open("w") as output:
+        process = subprocess.Popen([marline_binary(), "backup", *args], stdout=output, stderr=output)
+    try:
+        yield
+    finally:
+        process.kill()
+        process.wait(patience(10))
+
+
+@scenario(only_marline=True)
+def a_schedule_tries_again_if_its_node_freezes_during_a_backup(tmp_path):
+    with (
+        Server(data="data") as node,
+        relay(node, lambda: node.process.send_signal(signal.SIGSTOP)) as address,
+        running_schedule(tmp_path / "log", "--every", "1s", "--timeout", "2", address, tmp_path),
+    ):
+        try:
+            eventually(lambda: "trying again" in (tmp_path / "log").read_text(), "the schedule still waits")
+        finally:
+            node.process.send_signal(signal.SIGCONT)
+        contains((tmp_path / "log").read_text(), "may still have its copy")
+        eventually(lambda: list(tmp_path.glob("marline-*.backup")), "there is no backup")
+
+
+@scenario(only_marline=True)
+def a_backup_may_take_longer_than_the_timeout_while_its_node_replies(tmp_path):
+    with Server(data="data") as node, relay(node, lambda: time.sleep(9)) as address:
+        node.call("SET", "a", 1)
+        contains(tool("backup", "--timeout", 3, address, tmp_path / "backup").decode(), "1 key")
+
+
+@scenario(only_marline=True)
+def a_backup_skips_a_frozen_node_at_the_beginning_of_its_list(tmp_path):
+    with Cluster() as cluster:
+        frozen = cluster.leader_of("0")
+        other = next(node for node in cluster.nodes if node is not frozen)
+        equal(frozen.call("SET", "a", 1), "OK")
+        frozen.process.send_signal(signal.SIGSTOP)
+        output = tool("backup", "--timeout", 3, "-h", f"{frozen.address},{other.address}", tmp_path / "backup")
+        contains(output.decode(), "1 key")
+        contains(str(info(other)), "marline_backup_age_seconds")
+
+
+@scenario(only_marline=True)
+def a_restarted_schedule_prints_when_the_next_backup_is_due(server, tmp_path):
+    now, log = datetime.datetime.now(datetime.UTC), tmp_path / "log"
+    (tmp_path / f"marline-{now:%Y%m%dT%H%M%SZ}.backup").touch()
+    with running_schedule(log, "--every", "6h", server.address, tmp_path):
+        eventually(log.read_text, "nothing is printed")
+    equal(log.read_text(), f"the next backup is due at {now + datetime.timedelta(hours=6):%FT%TZ}\n")
