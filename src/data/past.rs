@@ -10,6 +10,8 @@
 //! changed: its node may be running.
 
 pub mod flushes;
+#[cfg(test)]
+mod tests;
 pub mod timeline;
 mod view;
 
@@ -188,7 +190,7 @@ impl Past {
         }
         let end = self.reader.replay(&mut |shard, step| {
             self.timelines[usize::from(shard)].add(step, until_ms);
-            let mut changes = step.changes;
+            let (mut changes, mut earlier_writes) = (step.changes, 0);
             while !changes.is_empty() {
                 let (change, used) = encode::decode(changes).map_err(|error| error.to_string())?;
                 let part = |command| flushes::Part {
@@ -196,8 +198,10 @@ impl Past {
                     shard,
                     before: step.after,
                     command,
+                    earlier_writes,
                 };
                 self.flushes.extend(flushes::command_of(&change).map(part));
+                earlier_writes += u64::from(matches!(change, Change::One(_) | Change::Transfer(_)));
                 on_change(shard, step, &change);
                 changes = &changes[used..];
             }

@@ -24,6 +24,8 @@ pub struct Step<'c> {
     pub at_ms: u64,
     /// Its encoded changes.
     pub changes: &'c [u8],
+    /// Whether a commit index in the log covers it. If not, a later leader may have discarded it.
+    pub is_confirmed: bool,
 }
 
 /// Receives the steps of a shard, in order.
@@ -38,6 +40,8 @@ pub struct Committed {
     /// Index and term of entries that are known to be committed.
     snapshots: BTreeMap<u64, u64>,
     joiner: Joiner,
+    /// Whether the last section has been added.
+    has_ended: bool,
 }
 
 impl Committed {
@@ -64,6 +68,7 @@ impl Committed {
                     term: base.term,
                     at_ms: base.at_ms,
                     changes,
+                    is_confirmed: true,
                 })?;
             }
         }
@@ -95,6 +100,7 @@ impl Committed {
     /// # Errors
     /// Those of [`add`](Self::add).
     pub fn finish(&mut self, on_step: OnStep<'_>) -> Result<(), String> {
+        self.has_ended = true;
         self.commit(u64::MAX, on_step)
     }
 
@@ -128,6 +134,7 @@ impl Committed {
                 term,
                 at_ms,
                 changes,
+                is_confirmed: !self.has_ended,
             })?;
         }
         Ok(())

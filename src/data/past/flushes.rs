@@ -15,6 +15,8 @@ pub(super) struct Part {
     /// The state of the shard before it.
     pub(super) before: u64,
     pub(super) command: String,
+    /// Number of writes that precede it in its log entry.
+    pub(super) earlier_writes: u64,
 }
 
 /// A command on whole databases.
@@ -24,6 +26,8 @@ pub struct Flush {
     pub at_ms: u64,
     /// The command with its databases.
     pub command: String,
+    /// Number of writes that precede it in its log entries. A restore cannot separate them from it.
+    pub earlier_writes: u64,
     /// The state of each shard before it.
     pub(super) before: BTreeMap<u16, u64>,
 }
@@ -51,10 +55,14 @@ pub(super) fn join(parts: BTreeSet<&Part>) -> Vec<Flush> {
         let lacks =
             |it: &&mut Flush| it.command == part.command && !it.before.contains_key(&part.shard);
         match all[recent..].iter_mut().find(lacks) {
-            Some(flush) => drop(flush.before.insert(part.shard, part.before)),
+            Some(flush) => {
+                flush.before.insert(part.shard, part.before);
+                flush.earlier_writes += part.earlier_writes;
+            }
             None => all.push(Flush {
                 at_ms: part.at_ms,
                 command: part.command.clone(),
+                earlier_writes: part.earlier_writes,
                 before: [(part.shard, part.before)].into(),
             }),
         }

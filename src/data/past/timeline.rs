@@ -22,6 +22,8 @@ pub struct Timeline {
     last_ms: u64,
     /// The latest term of an entry or a snapshot.
     pub(super) term: u64,
+    /// Index and time of the first entry with changes that neither a commit index nor a snapshot covers.
+    pub first_unconfirmed: Option<(u64, u64)>,
 }
 
 impl Timeline {
@@ -32,6 +34,14 @@ impl Timeline {
             .push(continued.map_or(step.after, |run| *run.start())..=step.index);
         if step.at_ms >= until_ms {
             self.before_late.get_or_insert(step.after);
+        }
+        let is_saved = self
+            .snapshots
+            .last()
+            .is_some_and(|it| it.index >= step.index);
+        if !step.is_confirmed && !is_saved && !step.changes.is_empty() {
+            self.first_unconfirmed
+                .get_or_insert((step.index, step.at_ms));
         }
         self.first_ms = self
             .first_ms

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::command::encode::Change;
+use crate::data::files::IDENTITY;
 use crate::data::opening;
 use crate::data::past::Past;
 use crate::data::past::timeline::Timeline;
@@ -25,6 +26,11 @@ pub(in crate::tools) fn read<T: Default>(
 ) -> Result<(Vec<Past>, Vec<T>), String> {
     let read = |path: &String| {
         let disk: Arc<dyn Disk> = Arc::new(opening::open_existing(Path::new(path))?);
+        if matches!(Path::new(path).join(IDENTITY).try_exists(), Ok(false)) {
+            return Err(format!(
+                "{path} is not the data directory of a node: it lacks the file {IDENTITY}"
+            ));
+        }
         let mut gathered = T::default();
         let past = Past::read(&disk, keyrings, until_ms, &mut |shard, step, change| {
             on_change(&mut gathered, shard, step, change);

@@ -23,7 +23,8 @@ pub(in crate::tools) fn parse(text: &str, now_ms: u64) -> Result<u64, String> {
     } else if let Some(age_s) = parse_seconds(text).filter(|_| !text.starts_with('+')) {
         now_ms.checked_sub(u64::from(age_s) * 1000)
     } else {
-        text.parse::<Timestamp>()
+        text.replace(" UTC", "Z")
+            .parse::<Timestamp>()
             .ok()
             .and_then(|it| it.as_millisecond().try_into().ok())
     };
@@ -47,6 +48,7 @@ mod tests {
         for text in [
             &format(AT_MS),
             "2026-11-23 21:10:00.25+01:00",
+            "2026-11-23 20:10:00.250 UTC",
             "10m",
             "1795464600.25",
             "1795464600.250999",

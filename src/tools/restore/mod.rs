@@ -13,6 +13,7 @@ use super::offline::{
     CommandLine, EXIT_OK, kernel_seed, open_keyrings, print, run_tool, usage_error,
 };
 use super::options::table;
+use super::output::print_warning;
 use super::streams::Input;
 use crate::data::files::{self, BACKUPS, Kind};
 use crate::data::identity::Identity;
@@ -20,6 +21,7 @@ use crate::data::restore::{self, Source};
 use crate::data::{backup, opening};
 use crate::disk::real::LOCK;
 use crate::topology::map::NAME_CHARS;
+use crate::wire::rdb::Rdb;
 
 const USAGE: &str = "\
 Usage: marline restore FILE --data DIR [--encryption-keys FILE] [--force]
@@ -132,9 +134,21 @@ fn open_data(
         .is_some_and(|path| !Path::new(path).exists());
     let keyrings = open_keyrings(&keyrings[is_first_new.into()..])?;
     if let Some(until_ms) = until_ms {
+        if until_ms > now_ms() {
+            let until = time::format(until_ms);
+            print_warning(&format!(
+                "{until} is in the future; check the time zone of --until"
+            ));
+        }
         return until::load(line, &keyrings, until_ms).map(Data::Earlier);
     }
     let input = Input::open(Path::new(&line.matches.free[0]))?;
+    if input.rewound().is_ok_and(|file| Rdb::new(file).is_ok()) {
+        return Err(format!(
+            "{} is a dump of Redis, not a backup: start a node, and use marline import",
+            input.name
+        ));
+    }
     let (disk, name) = (input.disk(), input.name);
     let backup = backup::read(&disk, &name, &keyrings, &mut |_| {}, &mut |_, _, _| true);
     let backup = backup.map_err(|damage| damage.to_string())?;

@@ -52,6 +52,7 @@ pub(super) fn load(
         }
         print_warning(&text);
     }
+    warn_of_shared_entry(&pasts, until_ms);
     let mut shards = Vec::new();
     for (at, (past, path)) in pasts.iter().zip(paths).enumerate() {
         let own = (0..)
@@ -60,6 +61,7 @@ pub(super) fn load(
         let own: BTreeMap<u16, Plan> = own.collect();
         if !own.is_empty() {
             warn_of_lag(past, path, &own);
+            warn_of_unconfirmed(past, path, &own);
             shards.extend(
                 past.load(&own)
                     .map_err(|damage| directories::message(path, damage))?,
@@ -98,6 +100,35 @@ fn warn_of_lag(past: &Past, path: &str, plans: &BTreeMap<u16, Plan>) {
         let at = time::format(at_ms);
         print_warning(&format!(
             "{path} has no write to the shards {ended:?} after {at}; if its node was down or behind, other members have more"
+        ));
+    }
+}
+
+/// The log of a member may end with writes that the cluster has discarded.
+fn warn_of_unconfirmed(past: &Past, path: &str, plans: &BTreeMap<u16, Plan>) {
+    let unconfirmed = plans.iter().filter_map(|(&shard, plan)| {
+        let (index, at_ms) = past.timelines[usize::from(shard)].first_unconfirmed?;
+        (index <= plan.last && past.map.is_some()).then_some((shard, at_ms))
+    });
+    let (shards, times): (Vec<u16>, Vec<u64>) = unconfirmed.unzip();
+    if let Some(at) = times.into_iter().min().map(time::format) {
+        print_warning(&format!(
+            "{path}: the last writes to the shards {shards:?}, from {at} on, are restored but not known to be committed; \
+             if its node had lost contact with the cluster, also name the directory of another member"
+        ));
+    }
+}
+
+/// A transaction that writes before it flushes shares its log entry with earlier writes of the same millisecond.
+fn warn_of_shared_entry(pasts: &[Past], until_ms: u64) {
+    let flush = past::flushes(pasts)
+        .into_iter()
+        .find(|it| it.at_ms == until_ms);
+    if let Some(flush) = flush.filter(|it| it.earlier_writes > 0) {
+        let (command, writes) = (flush.command, counted(flush.earlier_writes, "write"));
+        print_warning(&format!(
+            "{command} is left out with {writes} before it: those of its transaction or script, and possibly others of \
+             the same millisecond"
         ));
     }
 }

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import os
 import re
+import signal
 import subprocess
 import tempfile
 import threading
@@ -197,3 +198,54 @@ def a_backup_that_fills_another_file_system_leaves_the_history_and_rejects_no_wr
                 equal(past.call("KEYS", "*"), [b"incompressible"])
     finally:
         run("umount", tmp_path / "backups")
+
+
+@scenario(only_marline=True, alone=True)
+def uncommitted_writes_of_a_deposed_leader_are_reported_and_yield_to_a_later_term():
+    with Cluster(KEEP) as cluster:
+        deposed = cluster.leader_of("0")
+        others = [node for node in cluster.nodes if node is not deposed]
+        equal(deposed.call("SET", "k", "committed"), "OK")
+        before = moment(deposed)
+        with deposed.connect() as client:
+            for node in others:
+                node.process.send_signal(signal.SIGSTOP)
+                os.waitpid(node.process.pid, os.WUNTRACED)
+            client.send(b"DEL k\r\n")
+            eventually(lambda: times_of("DEL", deposed.data), "the write is not in the log")
+            for node in (deposed, *others):
+                node.kill()
+        until = f"{time.time():.3f}"
+        [at] = times_of("DEL", deposed.data)
+        contains(warnings(until, deposed.data), f"shards [0], from {at} on, are restored but not known to be committed")
+        equal(warnings(before, deposed.data), "")
+        for node in others:
+            node.launch()
+        successor = cluster.leader_of("0")
+        equal(successor.call("SET", "later", 1), "OK")
+        equal(warnings(until, successor.data, deposed.data), "")
+        with restored(until, successor.data, deposed.data) as past:
+            equal(past.call("MGET", "k", "later"), [b"committed", None])
+
+
+@scenario(only_marline=True)
+def writes_that_share_the_log_entry_of_a_flush_are_counted_in_a_warning():
+    with Server(data="data", options=["--shards", 4]) as node, node.connect() as client:
+        list(client.pipeline([("SET", "a", 1), ("FLUSHALL",)]))
+        equal(warnings(*times_of("FLUSHALL", node.data), node.data), "")
+        before = [("SET", number, 1) for number in range(20)]
+        list(client.pipeline([*before, ("MULTI",), ("SET", "a", 2), ("FLUSHDB",), ("EXEC",)]))
+        [at] = times_of("FLUSHDB", node.data)
+        with restored(at, node.data) as past:
+            contains(warnings(at, node.data), f"is left out with {21 - past.call('DBSIZE')} write")
+
+
+@scenario(only_marline=True)
+def a_future_time_a_wrong_directory_and_a_dump_of_redis_are_named(tmp_path):
+    with Server(data="data") as node:
+        node.call("SET", "a", 1)
+        equal(warnings(moment(node), node.data), "")
+        contains(warnings("2999-01-01T00:00Z", node.data), "2999-01-01T00:00:00.000Z is in the future")
+        contains(refusal("history", node.home), "is not the data directory of a node")
+        run(node.binary, "export", node.address, tmp_path / "dump.rdb")
+        contains(refusal("restore", tmp_path / "dump.rdb", "--data", tmp_path / "new"), "use marline import")
