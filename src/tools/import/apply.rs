@@ -141,7 +141,8 @@ impl<'o> Applier<'o> {
         if is_script_with_expiry(command.args()) {
             return Err(Failure::error(WHOLE_SCRIPT).into());
         }
-        self.extra_keys.check(&name, db, command.args())?;
+        self.extra_keys
+            .check(&mut self.writer.link, &name, db, command.args())?;
         let mut commands = rewrite(command, &mut self.expiries).into_iter();
         commands.try_for_each(|command| self.add_rewritten((&name, has_db), db, command))
     }

@@ -11,6 +11,7 @@ use crate::tools::failure::Failure;
 use crate::tools::transfer::link::Link;
 use crate::tools::transfer::reader::Scan;
 use crate::tools::transfer::slots::Slots;
+use crate::wire::decode::Value;
 use crate::wire::number::parse_u64;
 use crate::wire::request::Args;
 
@@ -35,7 +36,13 @@ impl ExtraKeys {
 
     /// Fails if a command of the source would build on one of the keys, or flush or swap its database. `name` is in
     /// lower case.
-    pub(super) fn check(&mut self, name: &[u8], db: u8, args: Args<'_>) -> Result<(), Failure> {
+    pub(super) fn check(
+        &mut self,
+        target: &mut Link<'_>,
+        name: &[u8],
+        db: u8,
+        args: Args<'_>,
+    ) -> Result<(), Failure> {
         if self.0.is_empty() {
             return Ok(());
         }
@@ -56,7 +63,11 @@ impl ExtraKeys {
             return conflict("keys");
         }
         for (db, key) in keys_of(db, args) {
-            if self.remove(db.into(), &key) && !overwrites(name, args) {
+            // The key may have expired or been deleted since the scan.
+            if self.remove(db.into(), &key)
+                && !overwrites(name, args)
+                && target.call(db, &[b"EXISTS", &key])? != Value::Int(0)
+            {
                 return conflict(&format!("the key \"{}\"", key.escape_ascii()));
             }
         }

@@ -111,6 +111,18 @@ def follow_into_a_target_with_keys_keeps_those_that_the_source_lacks(server):
 
 
 @scenario(only_marline=True)
+def follow_applies_a_write_to_a_key_that_the_target_no_longer_has(server):
+    with peer(REDIS_8) as source:
+        send(server, "SET counter 7")
+        with follow(server, source) as running:
+            running.wait_for()
+            send(server, "EXPIRE counter 0")
+            send(source, "SET a 1", "INCR counter")
+            running.interrupt()
+        equal(server.call("MGET", "a", "counter"), [b"1", b"1"])
+
+
+@scenario(only_marline=True)
 def follow_fails_before_a_write_that_affects_keys_of_the_target_alone(server):
     with peer(REDIS_8) as source:
         for write in ("FLUSHDB", "FLUSHALL", "SWAPDB 1 0", "INCR own", "SET own 2 NX", "RENAMENX k own"):
