@@ -10,7 +10,7 @@ use crate::reactor::protocol::{Factory, Protocol, Reason};
 use crate::slot;
 use crate::tls::expiry;
 use crate::wire::http::{
-    Method, Parser, Progress, Request, Response, date, percent_decoded, problem, site,
+    Method, Parser, Progress, REQUIRES_TLS, Request, Response, date, percent_decoded, problem, site,
 };
 use crate::wire::opening::{Found, Opening};
 
@@ -213,5 +213,9 @@ impl Factory<Balancer> for HttpFactory {
     ) -> Option<Box<dyn Protocol<Balancer>>> {
         cx.net.set_output_limits(OUTPUT);
         Some(HttpProtocol::new(cx, false))
+    }
+
+    fn plaintext_reply(&self) -> Option<&'static [u8]> {
+        Some(REQUIRES_TLS)
     }
 }

@@ -22,6 +22,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::access::token::TokenKeys;
+use crate::config::address::to_connect;
 use crate::config::renamed;
 use crate::config::unix_socket::UnixSocket;
 use crate::config::values::{self, Values};
@@ -40,6 +41,7 @@ use crate::reactor::backend::Backend;
 use crate::reactor::limits::raise_descriptor_limit;
 use crate::reactor::mio_backend::MioBackend;
 use crate::release;
+use crate::tls::Loaded;
 use crate::tls::watch::Watch;
 
 use crate::server::certificates;
@@ -215,7 +217,7 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
         let error = format!("cannot listen on {address}: {error}; --port selects another port");
         fail(EXIT_FAILURE, error)
     });
-    let hint = client_command(address, tls.is_some());
+    let hint = client_command(address, tls.as_ref());
     if let Some(loaded) = tls {
         reactor.with(|cx| certificates::apply(cx.app, &mut cx.net, loaded));
     }
@@ -263,13 +265,18 @@ fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
     exit(code);
 }
 
-/// A command that connects to the node.
-fn client_command(address: SocketAddr, is_encrypted: bool) -> String {
-    let (ip, port) = (address.ip(), address.port());
-    match is_encrypted {
-        true => format!("marline cli --tls-ca FILE -h {ip} -p {port}"),
-        false => format!("nc {ip} {port}"),
-    }
+/// A command that connects to the node. With TLS, it names a host for which the certificate is valid.
+fn client_command(address: SocketAddr, tls: Option<&Loaded>) -> String {
+    let (ip, port) = (to_connect(address).ip().to_string(), address.port());
+    let Some(tls) = tls else {
+        return format!("nc {ip} {port}");
+    };
+    let host = tls.hosts.as_ref().map_or(ip.as_str(), |hosts| {
+        let names = hosts.names.iter().map(String::as_str);
+        let mut all = [ip.as_str()].into_iter().chain(names).chain(["localhost"]);
+        all.find(|it| hosts.contains(it)).unwrap_or("HOST")
+    });
+    format!("marline cli --tls-ca FILE -h {host} -p {port}")
 }
 
 /// A node with the users, secrets and keys of its files. Ends the process if one is invalid.
@@ -317,11 +324,12 @@ fn listen_unix(reactor: &mut Reactor<MioBackend, Node>, socket: &UnixSocket) {
 /// Accepts HTTP clients, too. If the port is the default one and taken, the node works without it.
 fn listen_http(reactor: &mut Reactor<MioBackend, Node>, addr: SocketAddr, is_chosen: bool) {
     let options = &reactor.app().config.options;
+    let scheme = options.tls.as_ref().map_or("http", |_| "https");
     let listen = crate::server::listen_options(options, addr);
     match reactor.listen(&listen, Box::new(Port::Http)) {
         Ok((_, addr)) => {
             reactor.with(|cx| cx.app.lifecycle.http_port = addr.port());
-            log::info!("listening on http://{addr}");
+            log::info!("listening on {scheme}://{addr}");
         }
         Err(error) if is_chosen => fail(
             EXIT_FAILURE,

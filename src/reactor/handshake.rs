@@ -136,10 +136,11 @@ impl<A: App> Turn<'_, A> {
             }
         }
         let reply = self.core.tls.as_ref().map(|config| config.plaintext_reply);
-        if let (Origin::Port(_), TlsError::Plaintext, Some(reply)) = (origin, error, reply) {
+        if let (Origin::Port(port), TlsError::Plaintext, Some(reply)) = (origin, error, reply) {
             conn.transport = None;
             conn.phase = Phase::Open;
-            return self.refuse_with(id, reply);
+            let own = self.with_factory(port, id, |factory, _| factory.plaintext_reply());
+            return self.refuse_with(id, own.flatten().unwrap_or(reply));
         }
         if let Some(transport) = &mut conn.transport {
             let mut socket = Socket {

@@ -46,6 +46,10 @@ macro_rules! forward_factory {
             self.refusal_message(peer)
         }
 
+        fn plaintext_reply(&self) -> Option<&'static [u8]> {
+            self.inner.plaintext_reply()
+        }
+
         fn start_factory(&mut self, cx: &mut Cx<'_, A>) {
             self.inner.start_factory(cx);
         }

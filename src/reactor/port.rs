@@ -274,7 +274,7 @@ impl<A: App> Turn<'_, A> {
         }
     }
 
-    fn with_factory<R>(
+    pub(super) fn with_factory<R>(
         &mut self,
         id: PortId,
         me: ConnId,

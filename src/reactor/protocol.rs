@@ -77,6 +77,12 @@ pub trait Factory<A: App> {
         self.refused(peer)
     }
 
+    /// The reply to a peer that does not use TLS on an encrypted port. `None` selects that of the
+    /// [`TlsConfig`](super::transport::TlsConfig).
+    fn plaintext_reply(&self) -> Option<&'static [u8]> {
+        None
+    }
+
     /// The former name of [`refusal_message`](Self::refusal_message), which calls it by default.
     #[deprecated(note = "renamed to `refusal_message`")]
     fn refused(&mut self, _peer: SocketAddr) -> Option<&[u8]> {

@@ -11,6 +11,7 @@ use crate::node::Node;
 use crate::node::clients::message::Message;
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
+use crate::wire::http::REQUIRES_TLS;
 use crate::wire::opening::{Found, Opening};
 use crate::wire::proxy;
 
@@ -181,6 +182,10 @@ impl Factory<Node> for Port {
             port: *self,
             opening: Some(Box::new(Opening::new(true, *self == Port::Both))),
         }))
+    }
+
+    fn plaintext_reply(&self) -> Option<&'static [u8]> {
+        (*self == Port::Http).then_some(REQUIRES_TLS)
     }
 
     fn refusal_message(&mut self, _peer: SocketAddr) -> Option<&[u8]> {

@@ -24,6 +24,10 @@ const HEADERS_MAX: usize = 100;
 const RETRY_SECONDS: &str = "1";
 /// Length of the line before a chunk, with its extensions.
 const CHUNK_LINE_BYTES_MAX: usize = 4096;
+/// The response to plain HTTP on a port with TLS.
+pub const REQUIRES_TLS: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 37\r\n\
+    Connection: close\r\n\r\nthis port requires TLS: use https://\n";
 
 /// A method that some path knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -426,7 +430,9 @@ fn unsupported(name: &str, value: &str) -> Option<Rejection> {
         ),
         // Some clients name the character set here, and send the body as it is.
         "content-encoding"
-            if !is_any(&["", "identity", "none", "binary", "utf-8", "utf8"]) || word != value =>
+            if !is_any(&["", "identity", "none", "binary"])
+                && !is_any(&["utf-8", "utf8", "ascii", "us-ascii", "iso-8859-1"])
+                || word != value =>
         {
             reject(
                 415,

@@ -6,6 +6,7 @@ import socket
 import ssl
 import time
 
+from support.balancer import Balancer
 from support.cluster import Cluster, encrypt
 from support.harness import PROGRAMS, check, contains, equal, run, scenario
 from support.libraries import clients
@@ -120,3 +121,15 @@ def certificates_are_replaced_without_failed_commands(_server):
         cluster.nodes[2].start()
         cluster.wait_until_ready()
         equal(cluster.nodes[2].call("GET", "counter"), str(count).encode())
+
+
+@scenario(only_marline=True)
+def plain_http_on_an_encrypted_port_gets_status_400(server):
+    authority = restart_encrypted(server)
+    contains(server.process_log(), f"listening on https://127.0.0.1:{server.port + 100}")
+    files = pathlib.Path(authority).parent
+    options = ["--tls-ca", authority, "--tls-cert", files / "127.0.0.1.pem", "--tls-key", files / "127.0.0.1-key.pem"]
+    with Balancer([server], options, tls=server.tls) as balancer:
+        for port in (server.port, balancer.port):
+            response = run("curl", "-sS", "-w", "%{http_code}", f"http://127.0.0.1:{port + 100}/metrics")
+            equal(response, "this port requires TLS: use https://\n400")

@@ -61,7 +61,7 @@ def a_write_with_a_header_that_cannot_be_obeyed_is_refused(server):
 
 @scenario(only_marline=True)
 def a_content_encoding_that_leaves_the_body_as_it_is_is_accepted(server):
-    for encoding in ("UTF-8", "utf8", "binary", "none"):
+    for encoding in ("UTF-8", "utf8", "ISO-8859-1", "us-ascii", "binary", "none"):
         equal(Client(server).send("PUT", "/v1/kv/k", encoding, Content_Encoding=encoding)[0], 204)
         equal(server.call("GET", "k"), encoding.encode())
     equal(Client(server).send("PUT", "/v1/kv/k", "v", Content_Encoding="utf-8, gzip")[0], 415)
