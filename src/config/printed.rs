@@ -3,12 +3,22 @@
 //! A file must not set a read-only option, or pin a default that is determined at the start. The printed default of
 //! such an option is therefore a placeholder: it has no effect in a file until the line is edited.
 
-use super::file::printed_line;
+use super::file::{is_placeholder, printed_line};
 use super::table::{Mutability, Setting};
 use super::values::Origin;
 
+/// The lines of an option. A placeholder is also printed as a comment, which scripts replace to set the option.
+pub fn lines(setting: &Setting, value: &str, origin: &Origin) -> String {
+    let line = line(setting, value, origin);
+    if !is_placeholder(&line) {
+        return line;
+    }
+    let comment = printed_line(&format!("# {}", setting.name), value, &origin.to_string());
+    format!("{comment}\n{line}")
+}
+
 /// The line of an option. A read-only option whose value comes from a `redis.conf` is a comment.
-pub fn line(setting: &Setting, value: &str, origin: &Origin) -> String {
+fn line(setting: &Setting, value: &str, origin: &Origin) -> String {
     let name = match setting.mutability == Mutability::Fixed && *origin != Origin::Default {
         true => format!("# {}", setting.name),
         false => setting.name.to_owned(),
@@ -18,7 +28,7 @@ pub fn line(setting: &Setting, value: &str, origin: &Origin) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::file::{DERIVED, is_placeholder};
+    use super::super::file::DERIVED;
     use super::super::values::Values;
     use super::*;
 

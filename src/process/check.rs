@@ -85,7 +85,7 @@ fn missing_directory(path: &Path) -> Option<String> {
 pub(super) fn printed(values: &Values, options: &Options) -> Result<String, String> {
     let mut text = String::new();
     for (setting, value, origin) in values.iter() {
-        let _ = writeln!(text, "{}", printed::line(setting, value, origin));
+        let _ = writeln!(text, "{}", printed::lines(setting, value, origin));
     }
     for user in user_files::read_configured(options)? {
         let line = format!("user {} {}", user.name, user.text());

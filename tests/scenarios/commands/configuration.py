@@ -88,12 +88,14 @@ def a_backslash_is_no_escape_if_only_the_literal_path_exists(tmp_path):
 
 
 @scenario(only_marline=True)
-def print_config_begins_each_line_with_an_option(tmp_path):
+def print_config_has_a_line_for_each_option_and_a_comment_for_each_placeholder(tmp_path):
     output = marline(tmp_path, "--print-config")[1]
     lines = [" ".join(line.split()) for line in output.splitlines()]
-    equal([line for line in lines if line.startswith("#")], [])
+    equal([line for line in lines if line.startswith("#") and line[2:] not in lines], [])
+    equal(printed(tmp_path, output.replace("# shards ", "shards 4 # "))[0]["shards"], "4")
     for option in ("shards 1", "maxmemory-clients 2147483648", "appendonly no", 'dir ""', "hz 10"):
         equal(lines.count(f"{option} # default"), 1, option)
+        equal(lines.count(f"# {option} # default"), 1, option)
     checked = marline(tmp_path, "--config", write(tmp_path, output), "--check-config")
     equal(checked, (0, "the configuration is valid\n", ""))
 
