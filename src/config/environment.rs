@@ -6,8 +6,8 @@ use super::table::{self, Mutability, SETTINGS};
 const PREFIX: &str = "MARLINE_";
 /// Without the prefix and like the names of options: the variables of the tools, those that workers set for their
 /// programs, and those of the scripts that start nodes.
-const OTHERS: &str = "config log host tls-client-cert tls-client-key job task attempt file window stream bin old-bin \
-    cluster-dir cluster-port peers redis sql timed commit";
+const OTHERS: &str = "config log host user tls-client-cert tls-client-key job task attempt file window stream bin \
+    old-bin cluster-dir cluster-port peers redis sql timed commit";
 
 /// The name of a variable in the spelling of options; `None` if it has another prefix.
 pub(super) fn option_name(variable: &str) -> Option<String> {

@@ -67,7 +67,7 @@ files may be compressed with gzip, bzip2, xz or zstd.
 Exit codes: 0 end of stdin, Ctrl-C or SIGTERM · 1 the input cannot be read, a line is too long or
 was read in part, or the cluster rejects the lines · 2 usage.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Examples:

@@ -36,7 +36,7 @@ and other workers repeat their tasks.
 
 Exit codes: 0 stopped on request · 1 error · 2 usage · 4 cannot connect.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY, MARLINE_LOG.
 
 Examples:
@@ -83,7 +83,7 @@ then 1, and the messages name the task.
 Exit codes: 0 success · 1 a task has failed, or the results cannot be written · 2 usage · 4 cannot connect,
 or connection lost · 130 Ctrl-C.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Examples:
@@ -108,7 +108,7 @@ attempts have failed. `retry` repeats the tasks that have failed four times.",
     notes: "
 Exit codes: 0 success · 1 there is no such job, or it has ended · 2 usage · 4 cannot connect.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 ",
 };

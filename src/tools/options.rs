@@ -512,7 +512,7 @@ pub(super) fn connection_options(
         value("tls-key", "MARLINE_TLS_CLIENT_KEY"),
     ];
     let certificate = certificate("tls", files)?;
-    let options = Options {
+    let mut options = Options {
         nodes: hosts.split(',').map(node).collect::<Result<_, _>>()?,
         socket: None,
         wait: None,
@@ -528,6 +528,10 @@ pub(super) fn connection_options(
         json: false,
         timeout: seconds(matches, "timeout")?,
     };
+    // The variable belongs to a password. Without one, the tool does not log in.
+    if options.password_file.is_some() || options.asks_password {
+        options.user = value("user", "MARLINE_USER");
+    }
     require_password(&options)?;
     Ok(options)
 }
@@ -555,7 +559,7 @@ fn redis_cli_options(matches: &Matches, options: &mut Options) -> Result<(), Str
                 "askpass password-file",
                 "cannot be combined with a password in -u",
             )?;
-            options.password_file = None;
+            (options.user, options.password_file) = (None, None);
         }
         options.nodes = url
             .nodes
@@ -563,7 +567,8 @@ fn redis_cli_options(matches: &Matches, options: &mut Options) -> Result<(), Str
             .map(|node| address(node))
             .collect::<Result<_, _>>()?;
         options.tls = options.tls.take().or(url.is_encrypted.then_some(None));
-        (options.user, options.password) = (options.user.take().or(url.user), url.password);
+        options.user = matches.opt_str("user").or(url.user).or(options.user.take());
+        options.password = url.password;
         db = db.or(Some(url.path.to_owned()).filter(|path| !path.is_empty()));
         require_password(options)?;
     }

@@ -32,6 +32,25 @@ fn arguments_override_the_environment() {
 }
 
 #[test]
+fn the_user_of_the_environment_needs_a_password_and_yields_to_arguments() {
+    let variables = [("MARLINE_USER", "app"), ("MARLINE_PASSWORD_FILE", "file")];
+    for (line, user) in [
+        ("", Some("app")),
+        ("--user admin", Some("admin")),
+        ("-u redis://db:1", Some("app")),
+        ("-u redis://admin:secret@db:1", Some("admin")),
+        ("-u redis://:secret@db:1", None),
+    ] {
+        assert_eq!(
+            options(Tool::Cli, line, &variables).user.as_deref(),
+            user,
+            "{line}"
+        );
+    }
+    assert_eq!(options(Tool::Cli, "", &variables[..1]).user, None);
+}
+
+#[test]
 fn a_command_begins_at_the_first_word_that_is_no_option() {
     let Mode::Once(once) = options(Tool::Cli, "-p 1 incrby k -5 --json", &[]).mode else {
         panic!("one command");

@@ -56,7 +56,7 @@ cluster, or --wait has expired.
 Passwords are read from a file, or from the terminal with --askpass. A command that contains one, such
 as ACL SETUSER, is typed in the shell or sent through stdin.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Examples:
@@ -112,7 +112,7 @@ Exit codes: 0 every key was imported · 1 the source cannot be read or is damage
 the node returned an error for a key or a command or has evicted keys, the source had a failover, or
 --verify found a difference · 2 usage · 4 cannot connect, or connection lost.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Examples:
@@ -153,7 +153,7 @@ redis://USER@HOST:PORT.
 Exit codes: 0 every key was exported · 1 the source cannot be read or has lost data, the target has keys,
 returned an error or has evicted keys, or --verify found a difference · 2 usage · 4 cannot connect, or connection lost.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Examples:
@@ -184,7 +184,7 @@ With --every, the tool runs until it is stopped, and repeats a failed backup aft
 Exit codes: 0 success · 1 a shard has no leader, a node returned an error, or FILE cannot be written ·
 2 usage · 4 cannot connect, or connection lost.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Example, and how to restore it into a new node or cluster:
@@ -218,7 +218,7 @@ is removed through another one: marline cli -h HOST -p PORT cluster forget NAME.
 Exit codes: 0 the node has left · 1 it is not in a cluster, has already left, is the last node, or
 --wait has expired · 2 usage · 4 cannot connect, connection lost, or Ctrl-C.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Example:
@@ -238,7 +238,7 @@ their options may differ.
 Exit codes, as for monitoring plugins: 0 nothing was found · 1 warnings · 2 dangers · 3 the node cannot be
 examined.
 
-Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_PASSWORD_FILE.
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE.
 
 Example:
   marline doctor 127.0.0.1:8001
