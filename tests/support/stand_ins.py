@@ -75,7 +75,9 @@ def start(name):
     for directory in state:
         os.makedirs(directory, 0o700, exist_ok=True)
         os.chown(directory, user, group)
-    command = sandbox(unit, [*state, *unit.get("ReadWritePaths", "").split()])
+    # A path after a minus sign is optional.
+    paths = [it for it in unit.get("ReadWritePaths", "").split() if it[0] != "-" or os.path.exists(it[1:])]
+    command = sandbox(unit, [*state, *(it.removeprefix("-") for it in paths)])
     command += ["setpriv", f"--reuid={user}", f"--regid={group}", f"--groups={unit.get('SupplementaryGroups', group)}"]
     command += shlex.split(re.sub(r"\$\{?(\w+)}?", lambda match: environment[match[1]], unit["ExecStart"]))
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener, open(f"/var/log/{name}.out", "ab") as log:
@@ -112,8 +114,6 @@ def systemctl(*words):
             stop(pid_file)
         case ("reload", _):
             os.kill(int(pid_file.read_text()), signal.SIGHUP)
-        case ("daemon-reload",):
-            pass
         case _:
             sys.exit(f"systemctl {' '.join(words)}: not supported")
 

@@ -10,6 +10,7 @@ import pathlib
 import re
 import shlex
 import shutil
+import signal
 import subprocess
 import tempfile
 import urllib.request
@@ -210,7 +211,7 @@ def start_unit(it, name, instance=""):
     command = shlex.split(re.sub(r"\$\{?(\w+)}?", lambda match: environment[match[1]], unit["ExecStart"]))
     user = DYNAMIC_USER + len(it.processes)
     groups = [SECRETS_GROUP] if "SupplementaryGroups" in unit else []
-    mounts = [(it.volume("state", user, user, 0o700), "/data", "rw")] if "StateDirectory" in unit else []
+    mounts = [(it.volume(name, user, user, 0o700), "/data", "rw")] if "StateDirectory" in unit else []
     return it.start(command, environment, user, groups=groups, mounts=mounts)
 
 
@@ -225,6 +226,10 @@ def play_units():
         worker = start_unit(it, "marline-work@.service", "words")
         eventually(lambda: call("127.0.0.1", 9000, None, "SET", "k", "v") == "OK", "the balancer does not start")
         equal(run(marline_binary(), "map", "words", "--input", "-", input="one two three\n").strip(), "3")
+        backups = start_unit(it, "marline-backup.service")
+        eventually(lambda: b"marline_backup_age_seconds" in call("127.0.0.1", 8001, None, "INFO"), "there is no backup")
+        backups.send_signal(signal.SIGINT)
+        equal(backups.wait(patience(30)), 0, "exit code after SIGINT")
         for process in (worker, balancer, node):
             stop(process)
 
@@ -240,7 +245,7 @@ def stateful_set_runs_a_cluster_whose_pods_move_and_are_added(_server):
 
 
 @scenario(only_marline=True)
-def units_run_a_node_a_balancer_and_a_worker(_server):
+def units_run_a_node_a_balancer_a_worker_and_backups(_server):
     run_program_in_hub("from scenarios.cluster import containers; containers.play_units()")
 
 

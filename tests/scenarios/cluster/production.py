@@ -57,7 +57,7 @@ class Operator:
         wait_for_series("up == 1", "instance", {f"{host}:8101" for host in hosts})
 
     def wait_for_backups(self, count):
-        folder = self.machine.path("/var/backups/marline")
+        folder = self.machine.path("/var/lib/marline-backup")
         eventually(lambda: len(list(folder.glob("*.backup"))) == count, f"there are not {count} backups")
         return sorted(folder.glob("*.backup"))
 
@@ -183,6 +183,9 @@ def the_production_walk_through_loses_no_acknowledged_write():
         boot("app-1", is_hub=True)
         for title in ("Create secrets and users", "Start the nodes", "Start the balancer"):
             operator.follow(title)
+        log = nodes["node-1"].path("/var/log/marline.out").read_text()
+        hint = re.search(r"try: (marline cli .*)", log)[1].replace("FILE", "/etc/marline/ca.pem")
+        contains(nodes["node-1"].run(f"{hint} ping || true"), "NOAUTH")
         with Application(operator.login("app")) as application:
             backed_up = [application.acknowledged()]
             operator.follow("Schedule backups")
