@@ -88,7 +88,8 @@ impl Keyspace {
 
     /// The replica that leads a shard, as far as this node's replica knows.
     pub fn leader(&self, number: u16) -> Option<u64> {
-        self.replica(number)?.leader()
+        // A replica without members has no election timer: if its copy is given up, it keeps a leader for ever.
+        self.replica(number).filter(|it| !it.is_absent())?.leader()
     }
 
     /// All replicas of a shard, as far as this node's replica knows.

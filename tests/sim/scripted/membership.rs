@@ -595,3 +595,35 @@ fn an_upgraded_cluster_rejects_older_nodes() {
         assert_eq!(world.map().unwrap().version, VERSION);
     }
 }
+
+#[test]
+fn a_node_whose_copy_was_given_up_finds_the_next_leader() {
+    let mut world = World::bootstrapped(Plan {
+        nodes: 4,
+        shards: 1,
+        ..Plan::new(seed())
+    });
+    let inside = world.nodes_with_replica(0);
+    let spare = world.nodes().find(|it| !inside.contains(it)).unwrap();
+    assert_eq!(world.request(inside[0], "CONFIG SET replicas 4"), "OK");
+    world.run_until("the empty replica knows its leader", |it| {
+        it.node(spare)
+            .unwrap()
+            .engine
+            .keyspace
+            .shard(0)
+            .leader()
+            .is_some()
+    });
+    world.isolate(spare);
+    let leader = world.leader(0).unwrap();
+    let steps = format!(
+        "node {leader}: CONFIG SET replicas 3 -> OK
+         sleep 70 s
+         heal
+         rebalanced within 20 s
+         kill {leader}
+         node {spare}: SET a 1 -> OK"
+    );
+    play_in(world, &steps);
+}
