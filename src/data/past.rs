@@ -207,8 +207,14 @@ impl Past {
             }
             Ok(())
         })?;
-        for timeline in &mut self.timelines {
-            timeline.is_absent |= self.map.is_some() && timeline.end() == 0;
+        // A snapshot that a removed replica has received and never installed may end after its tombstone.
+        let held = (self.map.as_ref())
+            .and_then(|map| Some(map.replicas_on(map.node_by_name(&self.identity.node)?)));
+        for (shard, timeline) in (0..).zip(&mut self.timelines) {
+            timeline.is_absent |= self.map.is_some() && timeline.end() == 0
+                || held
+                    .as_ref()
+                    .is_some_and(|all| all.iter().all(|it| it.0 != shard));
         }
         for &(shard, index) in manifest.snapshots() {
             if self

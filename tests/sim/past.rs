@@ -69,14 +69,16 @@ pub fn check(world: &World, losses: Losses) {
         let loaded =
             loading::load_directory(&disk, &|id| files.secret(id), &mut |_, _| {}).unwrap();
         for shard in read(u64::MAX) {
-            let (number, at_ms) = (shard.number(), shard.at_ms());
+            // A sole replica removes expired keys without an entry, so its snapshot may lack keys of that time.
+            let number = shard.number();
+            let at_ms = world.node(node).unwrap().engine.at_ms().max(shard.at_ms());
             let expected = loaded.shards[usize::from(number)].store().digest(at_ms);
             assert_eq!(
                 shard.store().digest(at_ms),
                 expected,
                 "the history of node {node} leads to another shard {number}"
             );
-            end_ms.get_or_insert(at_ms);
+            end_ms.get_or_insert(shard.at_ms());
         }
         let Some(end_ms) = end_ms.filter(|_| losses != Losses::Unsynced) else {
             continue;
