@@ -185,7 +185,9 @@ def the_output_of_map_keeps_links_pipes_permissions_and_other_files(server, tmp_
 def a_terminated_map_leaves_the_old_output_and_no_other_file(server, tmp_path):
     (tmp_path / "out").write_text("old\n")
     for ending, code in ((signal.SIGTERM, -signal.SIGTERM), (signal.SIGHUP, -signal.SIGHUP), (signal.SIGINT, 130)):
-        with start([server], "absent", "--input", "-", "--output", tmp_path / "out", stdin=subprocess.PIPE) as process:
+        # Under nohup, the tool would inherit an ignored SIGHUP.
+        options = {"stdin": subprocess.PIPE, "preexec_fn": lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL)}
+        with start([server], "absent", "--input", "-", "--output", tmp_path / "out", **options) as process:
             eventually(lambda: len(os.listdir(tmp_path)) == 2, "there is no temporary file")
             server.process.send_signal(signal.SIGSTOP)
             time.sleep(0.1)
