@@ -17,7 +17,7 @@
 //!                                    for a cluster
 //!  L6   data/                        the data directory: its files and its identity
 //!  L5   shard/                       one Raft group
-//!  L4   topology/                    the cluster map and its changes
+//!  L4   topology/  loan/             the cluster map and its changes; the protocol of units across shards
 //!  L3   store/  client/  access/     deterministic apply(operation, time) -> reply; the Rust client library; users and
 //!       catalog/                     their permissions; users, functions, tables and settings as stored text
 //!  L2   command/  script/  tls/      the command table; arguments <-> commands <-> log records; Lua; certificates
@@ -69,6 +69,8 @@ pub mod client;
 #[doc(hidden)]
 pub mod store;
 // L4
+#[doc(hidden)]
+pub mod loan;
 #[doc(hidden)]
 pub mod topology;
 // L5

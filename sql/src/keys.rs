@@ -308,7 +308,7 @@ impl DisplayAs for KeysExec {
         write!(f, "KeysExec: {table}, prefix '{prefix}'")?;
         homes.iter().try_for_each(|(url, shards)| {
             let host = url.authority();
-            let share = if self.scan.scans.is_shared {
+            let share = if self.scan.scans.is_shared && homes.iter().all(|it| it.1 == [0]) {
                 "a share of "
             } else {
                 ""

@@ -17,6 +17,7 @@
 
 mod channels;
 mod config;
+mod cut;
 mod engine;
 mod errors;
 mod files;

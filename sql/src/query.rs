@@ -23,6 +23,7 @@ use serde_json::json;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::task::JoinSet;
 
+use crate::cut;
 use crate::engine::Engine;
 use crate::files::InputFile;
 use crate::node::{self, Reply};
@@ -371,7 +372,7 @@ async fn execute(
         .map_err(sent)
 }
 
-/// Begins the scans of keys that replicas share. They are available until the result is dropped.
+/// Begins the scans of keys that replicas share, or those of a cut. They are available until the result is dropped.
 async fn begin_shares(
     engine: &Engine,
     request: &Request,
@@ -383,9 +384,16 @@ async fn begin_shares(
     }
     // Planning adds the scans.
     plan.rows.clone().create_physical_plan().await?;
+    let (parts, query) = (session.scans.parts(), session.scans.id);
+    if parts.is_empty() {
+        return Ok(Vec::new());
+    }
+    let scans = json!({"shard": 0, "db": request.db, "readers": request.readers, "parts": parts, "query": query});
+    if session.needs_cut {
+        return cut::begin(engine, &session.homes, &scans).await;
+    }
     let replicas: Vec<_> = session.homes.iter().map(|(url, _)| url).collect();
-    let shard = json!({"shard": 0, "db": request.db, "readers": request.readers});
-    shares::begin(&engine.channels, &replicas, &session.scans, shard).await
+    shares::begin(&engine.channels, &replicas, &scans).await
 }
 
 /// Starts a query. Its batches have the names of `schema`.

@@ -60,6 +60,7 @@ pub struct Cluster {
     homes: Vec<(Url, Vec<u64>)>,
     /// The engines beside the followers of the only shard, if it has enough keys to share a scan.
     followers: Vec<Url>,
+    needs_cut: bool,
 }
 
 impl Cluster {
@@ -99,6 +100,7 @@ impl Cluster {
         let is_large = json["keys"].as_u64() >= Some(SHARED_KEYS_MIN);
         Ok(Cluster {
             own,
+            needs_cut: json["cuts"] == true,
             followers: followers.filter(|_| is_large).collect(),
             members: urls.into_values().collect(),
             homes: homes.into_iter().collect(),
@@ -165,6 +167,8 @@ pub struct Session {
     pub homes: Vec<(Url, Vec<u64>)>,
     /// The tables whose types follow from all rows instead of a sample.
     pub exact: Tables,
+    /// Whether the scans of the shards begin in a [cut](crate::cut).
+    pub needs_cut: bool,
     /// The scans of keys.
     pub scans: Arc<Scans>,
     /// Reads keys on all engines, if `context` runs on this one alone.
@@ -194,7 +198,8 @@ impl Session {
             context,
             homes,
             exact: strategy.exact,
-            scans: Scans::new(is_shared),
+            needs_cut: cluster.needs_cut,
+            scans: Scans::new(is_shared || cluster.needs_cut),
             gatherer,
         })
     }

@@ -99,7 +99,7 @@ struct Recording {
 #[derive(Debug)]
 pub struct Scans {
     pub id: u64,
-    /// Whether the replicas of the only shard [share](crate::shares) them.
+    /// Whether they begin before the query runs: as [shares](crate::shares) of the only shard, or in a [cut](crate::cut).
     pub is_shared: bool,
     /// Table, columns and keys of each scan, in the form of the node.
     parts: Mutex<Vec<Json>>,
@@ -233,6 +233,11 @@ impl Replay {
             }
         });
         Replay { parts, recording }
+    }
+
+    /// Whether both have the same recording.
+    pub fn is(&self, other: &Replay) -> bool {
+        self.recording.same_channel(&other.recording)
     }
 
     /// Sends the chunks of one part to `out`.

@@ -32,7 +32,7 @@ use url::Url;
 
 use crate::channels::{Channels, TOKEN};
 use crate::node::Connection;
-use crate::shards::{Chunk, Local, Replay, Scans};
+use crate::shards::{Chunk, Local, Replay};
 
 const PATH: &str = "/marline.Shares/Begin";
 const MARK: &str = "the replicas cannot share the scan";
@@ -50,12 +50,12 @@ fn recordings() -> MutexGuard<'static, HashMap<Key, Replay>> {
     ALL.lock().expect("no thread panics with this lock")
 }
 
-/// Removes a recording when it is dropped.
-struct Registration(Key);
+/// Removes a recording when it is dropped, unless a later attempt of its query has replaced that.
+struct Registration(Key, Replay);
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        recordings().remove(&self.0);
+        recordings().retain(|key, it| *key != self.0 || !it.is(&self.1));
     }
 }
 
@@ -68,23 +68,25 @@ pub fn is_failure(error: &DataFusionError) -> bool {
     error.to_string().contains(MARK)
 }
 
-/// Begins the scans of a query on `replicas`, the first of which leads. `request`: the shard, its database and the
-/// readers. The shares exist until the result is dropped.
+/// The cause of such an error.
+pub fn reason(error: &DataFusionError) -> String {
+    let text = error.to_string();
+    text.rsplit(&format!("{MARK}: "))
+        .next()
+        .unwrap_or_default()
+        .to_owned()
+}
+
+/// Begins the scans of `request` on `replicas`, the first of which leads.
+/// The shares exist until the result is dropped.
 ///
 /// # Errors
 /// One of them cannot begin: see [`is_failure`].
 pub async fn begin(
     channels: &Channels,
     replicas: &[&Url],
-    scans: &Scans,
-    mut request: Json,
+    request: &Json,
 ) -> Result<Vec<Streaming<Json>>> {
-    let parts = scans.parts();
-    if parts.is_empty() {
-        return Ok(Vec::new());
-    }
-    request["parts"] = parts.into();
-    request["query"] = scans.id.into();
     let share = |number: usize, moment: &Json| {
         let mut request = request.clone();
         request["share"] = json!([number, replicas.len()]);
@@ -107,7 +109,14 @@ pub async fn begin(
 }
 
 /// Returns the moment of the engine's snapshot, and the open response.
-async fn call(channels: &Channels, url: &Url, request: Json) -> Result<(Json, Streaming<Json>)> {
+///
+/// # Errors
+/// The engine cannot be reached, or its node has refused.
+pub async fn call(
+    channels: &Channels,
+    url: &Url,
+    request: Json,
+) -> Result<(Json, Streaming<Json>)> {
     let mut client = tonic::client::Grpc::new(channels.channel(url)?);
     let mut request = Request::new(request);
     let token = channels.token.as_bytes().try_into().map_err(failure)?;
@@ -138,8 +147,20 @@ pub async fn read(
     Ok(())
 }
 
+/// Whether the node beside this process could begin its scans now. It delays its other snapshots.
+async fn is_idle(local: &Local) -> Result<bool> {
+    let reply = Connection::open(&local.0)
+        .await?
+        .call(&[b"REPL", b"SQL", b"IDLE"])
+        .await?;
+    Ok(reply.map_err(|text| exec_datafusion_err!("{text}"))? == b"1")
+}
+
 /// Begins this node's share, and records it.
-async fn record(local: Local, request: Json) -> Result<(Json, Registration)> {
+async fn record(local: Local, request: Json) -> Result<(Json, Option<Registration>)> {
+    if request["idle"] == true {
+        return Ok((is_idle(&local).await?.into(), None));
+    }
     let url = request["engine"]
         .as_str()
         .and_then(|it| Url::parse(it).ok());
@@ -155,13 +176,17 @@ async fn record(local: Local, request: Json) -> Result<(Json, Registration)> {
             .await?
         {
             Ok(moment) => break serde_json::from_slice(&moment).map_err(failure)?,
+            Err(text) if text.starts_with("TRYAGAIN a snapshot") && request["shard"].is_array() => {
+                return Err(failure(text));
+            }
             Err(text) if text.starts_with("TRYAGAIN") && attempts < ATTEMPTS => attempts += 1,
             Err(text) => return Err(failure(text)),
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     };
-    recordings().insert(key.clone(), Replay::start(local, request, Some(node)));
-    Ok((moment, Registration(key)))
+    let replay = Replay::start(local, request, Some(node));
+    recordings().insert(key.clone(), replay.clone());
+    Ok((moment, Some(Registration(key, replay))))
 }
 
 /// The gRPC service with the method `Begin`.

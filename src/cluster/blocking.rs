@@ -204,7 +204,10 @@ pub fn advance(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
 }
 
 /// Submits the command that puts back an element.
-fn put_back(cx: &mut Cx<'_, Node>, ticket: Ticket, args: Args<'_>, handle: Handle) {
+fn put_back(cx: &mut Cx<'_, Node>, mut ticket: Ticket, args: Args<'_>, handle: Handle) {
+    if cx.app.has_loans() {
+        ticket.shard = cx.app.owners().of_key(args.at(1));
+    }
     let spec = resolve::command(args).expect("the node has built the command");
     run::resume(cx.app, &mut cx.net, ticket, |ctx| {
         let step = Step::parse(ctx, spec, args);

@@ -28,6 +28,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::loans;
 use crate::command::id::CommandId;
 use crate::command::notification::Notification;
 use crate::command::{parse, resolve};
@@ -316,6 +317,8 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             return condition::on_announced(ctx.node, ctx.conn, sender, args);
         }
         b"REACH" => return leader_transfer::on_reach(ctx, args.get(1).unwrap_or_default()),
+        b"LOAN" => return loans::receive(ctx, args.get(1).unwrap_or_default()),
+        b"LEADER" => return loans::on_leader(ctx.node, args.get(1).unwrap_or_default()),
         b"INVALIDATE" => return invalidate(ctx.node, 0, args.skip(1)),
         b"EVENT" => {
             let name = args.get(1).unwrap_or_default();

@@ -125,7 +125,14 @@ pub fn request_with(
             CommandId::Watch | CommandId::Wait | CommandId::Waitaof
         );
     ctx.node.metrics.stats.forwarded += 1;
-    send(ctx.node, ctx.net.now(), shard, is_write, request);
+    match ctx.node.loans.deferring {
+        Some(rank) => {
+            let deferred = ctx.node.loans.deferred.entry(ctx.conn).or_default();
+            (deferred.since, request.shard) = (ctx.net.now(), shard);
+            deferred.add(request, rank);
+        }
+        None => send(ctx.node, ctx.net.now(), shard, is_write, request),
+    }
     ticket
 }
 
@@ -143,6 +150,12 @@ pub fn send(
         && shard != META
     {
         request.id = sessions::next_id(node, shard);
+    }
+    if let Some(peers) = node.peers.as_ref().filter(|_| node.has_loans()) {
+        let conn = request.reply_to.client(&peers.gatherings);
+        request.client = conn
+            .and_then(|conn| node.clients.get(conn))
+            .map_or(u64::MAX, |it| it.id);
     }
     // A numbered read has an effect too: its reply is kept.
     let is_guarded = (is_write || request.id.is_some()) && node.common_version() >= ORDER_VERSION;
@@ -257,6 +270,7 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
                 | flag_if(REPEATED, is_repeated),
             request: request.id,
             guard: request.guard,
+            client: request.client,
         };
         frames::put_head(out, head, request.pipeline.as_deref().unwrap_or_default());
         out.extend_from_slice(&request.args);

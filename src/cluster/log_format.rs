@@ -4,7 +4,7 @@
 //! operations of that format. A follower may receive such an entry before the map, which another shard replicates.
 //! Therefore every node announces its format with `REPL FORMAT`, before the Raft messages that may need it.
 
-use crate::disk::header::{FIRST_VERSION, VERSION};
+use crate::disk::header::{FIRST_VERSION, LOANS_FORMAT, VERSION};
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::{FORMAT_3_VERSION, LOG_FORMAT_2_VERSION};
@@ -18,6 +18,9 @@ pub fn on_map(node: &mut Node) {
         if node.common_version() >= version {
             node.engine.log.raise_version(format);
         }
+    }
+    if node.has_loans() {
+        node.engine.log.raise_version(LOANS_FORMAT);
     }
 }
 

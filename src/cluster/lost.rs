@@ -80,6 +80,10 @@ pub fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: 
         {
             answer::reject_undecided(node, ticket.conn, ticket.shard, ticket.number);
         }
+        // It may have been executed in `main` at its first attempt, to which this shard has referred it.
+        Origin::Peer if ticket.has(REPEATED) && ticket.id.is_some() && node.may_have_loans() => {
+            answer::reject_undecided(node, ticket.conn, ticket.shard, ticket.number);
+        }
         Origin::Peer if is_unknown => send_error(cx, reply, answer::UNKNOWN),
         Origin::Peer => answer::reject_forwarded(node, ticket.conn, ticket.shard, ticket.number),
         Origin::Client | Origin::Blocked => fail_client(cx, reply, outcome, is_unknown),

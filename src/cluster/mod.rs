@@ -20,6 +20,8 @@
 //!   another node; [`scatter_gather`]: on several; [`lost`]: after its batch is lost; [`transaction`]: EXEC and WATCH;
 //!   [`broadcast`]: PUBLISH; [`wait`]: WAIT.
 //! - [`serve`], [`received`]: units that other nodes forwarded. [`sessions`], [`fence`]: they run once, and not late.
+//! - `across`: units across shards; [`loans`]: their messages; `aside`: forwarded units that wait for keys;
+//!   `deferred`: the order of pipelines over several shards; [`cut`]: snapshots of all shards at one moment.
 //! - [`bootstrap`]: from a list of addresses to a cluster; [`founding`]: from a standalone node to a cluster.
 //! - [`joining`]: the address of a new node; [`apply_map`], [`membership`]: nodes join and leave; `absences`: when
 //!   others take over from a member; `reconfiguration`: a shard changes its replicas;
@@ -36,13 +38,17 @@
 //! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
 
 mod absences;
+mod across;
 pub mod apply_map;
+mod aside;
 pub mod blocking;
 pub mod bootstrap;
 pub mod broadcast;
 pub mod busy;
 pub mod catalog;
 mod condition;
+pub mod cut;
+mod deferred;
 pub mod election;
 pub mod failover;
 pub mod fence;
@@ -57,6 +63,7 @@ pub mod isolation;
 pub mod joining;
 pub mod leader_transfer;
 pub mod links;
+pub mod loans;
 pub mod log_format;
 pub mod lost;
 pub mod membership;
@@ -158,6 +165,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     sentinel::tick(cx);
     sessions::acknowledge(cx.app, cx.net.now(), true);
     responses::tick(cx);
+    loans::tick(cx);
     broadcast::tick(cx);
     snapshot_send::tick(cx);
     transaction::tick(cx.app);
@@ -242,7 +250,12 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     log_format::announce(cx);
     sentinel::announce(cx);
     responses::give_up_closed(cx);
+    if !cx.app.loans.deferred.is_empty() {
+        let refused = deferred::release(cx);
+        responses::answer_with(cx, refused, responses::NO_LEADER);
+    }
     forward::pump_all(cx.app, false);
+    loans::flush(cx.app);
     subscriptions::announce(cx.app);
     let (engine, Some(peers)) = (&mut cx.app.engine, &mut cx.app.peers) else {
         return;
@@ -290,6 +303,7 @@ pub fn remove_session(cx: &mut Cx<'_, Node>, conn: ConnId) {
         return;
     };
     peers.forwarded.remove_link(conn);
+    cx.app.loans.remove_link(conn);
     let client = cx.app.clients.get(conn);
     let is_node = client.is_some_and(|client| client.peer.is_some());
     peers.broadcast.listeners.remove(&conn);

@@ -8,9 +8,10 @@ use crate::exec::call::Call;
 use crate::exec::command::Step;
 use crate::exec::unit::{Exec, Unit, Work};
 use crate::exec::{account, blocking, reads};
+use crate::loan::message::Crossing;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::{REPEATABLE, REPEATED, WAITS};
-use crate::node::peers::messages::{Attempt, Message};
+use crate::node::peers::messages::{self, Attempt, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::{KEPT_REPLIES_VERSION, SCRIPT_READS_VERSION, SESSIONS_VERSION};
 use crate::node::pubsub::monitor;
@@ -58,10 +59,31 @@ fn only_reads(exec: &Exec<'_>) -> bool {
 
 /// Forwards a unit to the leader of a shard. The response is its reply.
 pub fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Flow {
+    send_with(ctx, unit, shard, None)
+}
+
+/// A message with the [`Crossing`] of its unit, if that has one.
+fn wrapped(message: Box<[u8]>, crossing: Option<&Crossing>) -> Box<[u8]> {
+    let Some(crossing) = crossing else {
+        return message;
+    };
+    messages::with_crossing(
+        crossing,
+        messages::arguments(&message).unwrap_or_default().args(),
+    )
+}
+
+/// As [`send`], for a unit across shards. A blocking command needs no [`Crossing`]: it declares all of its keys.
+pub fn send_with(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    shard: u16,
+    crossing: Option<&Crossing>,
+) -> Flow {
     let (spec, version) = (unit.spec, ctx.node.common_version());
     let (args, step) = match unit.work {
         Work::Command(args, step) => (args, step),
-        Work::Transaction(exec) => return send_transaction(ctx, exec, shard),
+        Work::Transaction(exec) => return send_transaction(ctx, exec, shard, crossing),
         Work::Watch(watcher, keys) => {
             let message = Message::Watch(watcher.id, keys).encode(version);
             forward::request(ctx, spec.id, message, shard, false);
@@ -88,7 +110,13 @@ pub fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Flow 
         Step::Data(_) | Step::Server => Message::Command(args).encode(version),
     };
     monitor::report(ctx, spec, args);
-    forward::request(ctx, spec.id, message, shard, is_write(unit));
+    forward::request(
+        ctx,
+        spec.id,
+        wrapped(message, crossing),
+        shard,
+        is_write(unit),
+    );
     match spec.id == CommandId::Migrate {
         // It deletes its keys later: no command of its client may run before.
         true => Flow::Barrier,
@@ -133,7 +161,12 @@ fn send_blocked(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) {
     forward::send(ctx.node, ctx.net.now(), ticket.shard, true, request);
 }
 
-fn send_transaction(ctx: &mut Context<'_, '_, '_>, exec: &Exec<'_>, shard: u16) -> Flow {
+fn send_transaction(
+    ctx: &mut Context<'_, '_, '_>,
+    exec: &Exec<'_>,
+    shard: u16,
+    crossing: Option<&Crossing>,
+) -> Flow {
     let version = ctx.node.common_version();
     // Among nodes without sessions, only a transaction of single writes has an id.
     let is_repeatable = (KEPT_REPLIES_VERSION..SESSIONS_VERSION).contains(&version)
@@ -166,7 +199,7 @@ fn send_transaction(ctx: &mut Context<'_, '_, '_>, exec: &Exec<'_>, shard: u16) 
     forward::request_with(
         ctx,
         CommandId::Exec,
-        message.encode(version),
+        wrapped(message.encode(version), crossing),
         (shard, !only_reads(exec)),
         flags,
     );

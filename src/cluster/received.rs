@@ -1,6 +1,8 @@
 //! A [message](Message) for a shard that this node leads becomes a unit, and is submitted.
 
+use super::cut;
 use crate::command::id::CommandId;
+use crate::command::loan::MAIN;
 use crate::command::resolve;
 use crate::command::session::RequestId;
 use crate::command::spec::CommandSpec;
@@ -13,6 +15,7 @@ use crate::node::clients::answer;
 use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::clients::transaction::Watcher;
 use crate::node::context::{self, Context, Flow, Tally};
+use crate::node::loans::Progress;
 use crate::node::peers::forwarded::Turn;
 use crate::node::peers::frames::{
     self, ACK_ON_LEADER, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATED, Request, Response,
@@ -38,6 +41,7 @@ pub fn run(
     net: &mut Net<'_, Node>,
     (link, turn, is_own): (ConnId, Turn, bool),
     request: &Request<'_>,
+    progress: Option<&mut Progress>,
     handle: Handle,
 ) -> bool {
     let Head {
@@ -54,6 +58,7 @@ pub fn run(
     // The reply is copied into a frame, and that to the link.
     let reply = node.reply(&mut out, format, 3);
     let mut ctx = Context::new(node, net, reply, link);
+    ctx.progress = progress;
     ctx.node.engine.keyspace.set_touching(flags & NO_TOUCH == 0);
     let flow = match Message::decode(request.args, flags) {
         Ok((spec, message)) => {
@@ -185,7 +190,7 @@ impl Received {
                 parts,
                 ..
             } => {
-                let watched = client.map(|client| (self.watcher(ctx, client), watched as usize));
+                let watched = client.and_then(|client| self.watches(ctx, client, watched));
                 self.run_transaction(ctx, args.take(1), parts, watched)
             }
             Message::Watch(client, keys) => {
@@ -198,7 +203,7 @@ impl Received {
                 })
             }
             Message::Unwatch(client) => {
-                ctx.node.end_watches(self.watcher(ctx, client));
+                ctx.node.end_watches(self.watcher(ctx, client), Some(shard));
                 ctx.reply.ok();
                 Flow::Continue
             }
@@ -229,6 +234,25 @@ impl Received {
         }
     }
 
+    /// The client of a transaction if it watches keys of this shard, and how many. Lenders check their own.
+    fn watches(
+        &self,
+        ctx: &Context<'_, '_, '_>,
+        client: u64,
+        count: u32,
+    ) -> Option<(Watcher, usize)> {
+        let crossing = ctx.progress.as_ref().and_then(|it| it.crossing.as_ref());
+        let Some(crossing) = crossing.filter(|_| count < u32::MAX) else {
+            return Some((self.watcher(ctx, client), count as usize));
+        };
+        let own = crossing
+            .watched
+            .keys
+            .iter()
+            .filter(|(_, key)| ctx.node.owners().of_key(key) == self.shard);
+        Some((self.watcher(ctx, client), own.count())).filter(|&(_, count)| count > 0)
+    }
+
     /// Runs a command on keys, with its own needs or these.
     fn run_command(
         &self,
@@ -256,6 +280,8 @@ impl Received {
             && self.spec.takes(args.len())
         {
             wait::serve(ctx, command, args, self.shard)
+        } else if command == CommandId::Backup && self.shard == MAIN && ctx.progress.is_some() {
+            cut::serve(ctx, args)
         } else {
             ctx.error(NOT_FORWARDABLE)
         }

@@ -27,7 +27,7 @@ use super::{
 };
 
 /// The reply if no leader was found in time.
-const NO_LEADER: &str =
+pub(super) const NO_LEADER: &str =
     "CLUSTERDOWN the shard has no reachable leader: the command was not executed";
 
 /// The reply to a read that may crash the nodes which run it.
@@ -114,21 +114,30 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
 
 /// Notes the keys that a script of a request has read, for the cache of its client.
 ///
-/// The report precedes only the changes that its `sender` reports on the same link. Those of this node take no link,
-/// and those of a later leader follow a message that empties the cache. If either may have arrived, the keys count as
-/// unknown.
+/// The report precedes only the changes that its sender reports on the same link. Those of this node, of a lender or of
+/// a later leader may have arrived already: they are then reported again after the reply.
 fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
-    let is_own = node.peers.as_ref().is_some_and(|it| it.own.node == sender);
-    let request = node.peers.as_mut().and_then(|it| it.requests.pending(id));
-    if let Some(&ReplyTo::Client(ticket)) = request.map(|request| &request.reply_to) {
-        let tracking = node
-            .clients
-            .get(ticket.conn)
-            .and_then(|it| it.tracking.as_ref());
-        let is_late = is_own || tracking.is_some_and(|it| ticket.number < it.emptied_before);
-        let keys = messages::arguments(keys).filter(|_| !is_late);
-        let keys = keys.as_ref().map(OwnedArgs::args);
-        invalidation::on_script(node, ticket.conn, Some(ticket.number), keys);
+    let may_have_loans = node.may_have_loans();
+    let Some(peers) = &mut node.peers else { return };
+    match peers.requests.pending(id).map(|request| &request.reply_to) {
+        Some(&ReplyTo::Client(ticket)) => {
+            let keys = messages::arguments(keys);
+            let may_be_late = may_have_loans || peers.own.node == sender;
+            invalidation::on_forwarded_script(
+                node,
+                &ticket,
+                keys.as_ref().map(OwnedArgs::args),
+                may_be_late,
+            );
+        }
+        Some(ReplyTo::Referral(token)) => {
+            if let Some(ticket) = node.loans.referrals.get(token).and_then(|it| it.ticket) {
+                peers
+                    .forwarded
+                    .respond_first(ticket.conn, ticket.number, Response::Read(keys));
+            }
+        }
+        Some(ReplyTo::Part { .. } | ReplyTo::None) | None => {}
     }
 }
 
@@ -143,7 +152,9 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
         ReplyTo::Client(pending) => {
             match pending.command {
                 CommandId::Watch => transaction::on_watch_reply(cx, &pending, request, reply),
-                CommandId::Exec => transaction::on_exec_reply(cx.app, &pending, reply),
+                CommandId::Exec => {
+                    transaction::on_exec_reply(cx.app, cx.net.now(), &pending, reply);
+                }
                 _ => {}
             }
             match pending.command {
@@ -163,12 +174,17 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
                 }
             }
         }
+        ReplyTo::Referral(token) => {
+            if let Some(referral) = cx.app.loans.referrals.get_mut(&token) {
+                referral.response = Some((reply.to_vec(), cx.net.now()));
+            }
+        }
         ReplyTo::None => {}
     }
 }
 
 /// Answers requests with an error.
-fn answer_with(cx: &mut Cx<'_, Node>, requests: Vec<ForwardedRequest>, text: &str) {
+pub(super) fn answer_with(cx: &mut Cx<'_, Node>, requests: Vec<ForwardedRequest>, text: &str) {
     for request in requests {
         failpoint::reach(Point::ForwardFailed);
         finish(
@@ -224,7 +240,7 @@ fn give_up_writes(cx: &mut Cx<'_, Node>, clients: &BTreeSet<ConnId>) {
     let ended = peers.requests.cancel(|request| {
         let is_put_back = match request.reply_to {
             ReplyTo::Client(ticket) => resolve::is_put_back(ticket.command),
-            ReplyTo::Part { .. } | ReplyTo::None => false,
+            ReplyTo::Part { .. } | ReplyTo::Referral(_) | ReplyTo::None => false,
         };
         let conn = request.reply_to.client(gatherings);
         request.is_write && !is_put_back && conn.is_some_and(|conn| clients.contains(&conn))

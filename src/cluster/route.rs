@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::command::data::{Command, Many};
 use crate::command::id::CommandId;
+use crate::command::loan::MAIN;
 use crate::command::route::Reach;
 use crate::command::sort;
 use crate::command::spec::{CommandSpec, flag};
@@ -22,7 +23,7 @@ use crate::node::{Node, peers};
 use crate::slot;
 use crate::wire::request::Args;
 
-use super::{bootstrap, isolation, outbound, redirect, scatter_gather};
+use super::{across, bootstrap, deferred, isolation, outbound, redirect, scatter_gather};
 
 /// Time between two checks of a read that waits for a leader, or for the certainty that there is none.
 const LEADER_PAUSE: Duration = Duration::from_millis(50);
@@ -45,7 +46,7 @@ pub fn feature_error(
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> Option<&'static str> {
-    node.peers.as_ref()?;
+    node.peers.as_ref().filter(|_| !node.has_loans())?;
     if spec.id == CommandId::Swapdb && node.engine.keyspace.count() > 1 {
         return Some(NOT_TOGETHER);
     }
@@ -69,6 +70,8 @@ pub enum Destination {
     Shard(u16),
     /// It was sent to this node as the leader of this shard, and is not forwarded.
     Here(u16),
+    /// It needs several shards.
+    Across,
     /// It has no keys, and runs on this node.
     Node,
 }
@@ -101,23 +104,35 @@ pub fn route(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) ->
         }
         (Destination::Shard(shard), _) => shard,
         (Destination::Here(shard), _) => return check_received(ctx, unit, shard),
+        (Destination::Across, _) => return Route::Done(across::send(ctx, unit)),
         (Destination::Node, _) => return on_node(ctx),
     };
+    if ctx.node.has_loans()
+        && let Some(flow) = deferred::order(ctx, unit, shard)
+    {
+        return Route::Done(flow);
+    }
     if runs_here(ctx.node, shard) {
         return Route::Here(Place::Leader(shard));
     }
-    Route::Done(
-        match outbound::may_leave(ctx, [shard].into_iter(), outbound::is_write(unit)) {
-            true => outbound::send(ctx, unit, shard),
-            false => Flow::Drain,
-        },
-    )
+    Route::Done(forward(ctx, unit, shard))
+}
+
+/// Forwards a unit to the leader of a shard, when the order of its connection allows that.
+pub fn forward(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Flow {
+    match outbound::may_leave(ctx, [shard].into_iter(), outbound::is_write(unit)) {
+        true => outbound::send(ctx, unit, shard),
+        false => Flow::Drain,
+    }
 }
 
 /// The receiver checks again that it has all keys. Of a command on all keys, it executes the part of its shard.
 fn check_received(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Route {
     match unit.reach(ctx.node.owners()) {
         reach if reach == Reach::All || reach.is_within(shard) => Route::Here(Place::Leader(shard)),
+        _ if shard == MAIN && ctx.node.may_have_loans() && unit.spec.id != CommandId::Migrate => {
+            Route::Here(Place::Leader(shard))
+        }
         _ => rejected(ctx, unit.spec, CROSSSLOT),
     }
 }
@@ -151,6 +166,9 @@ fn shard_of(
     if reach != Reach::None && has_no_map(ctx.node) {
         return Err(rejected(ctx, spec, &bootstrap::waiting_text(ctx.node)));
     }
+    if ctx.node.has_loans() && borrows(unit, reach) {
+        return Err(Route::Done(across::send(ctx, unit)));
+    }
     let shard = match (reach, step) {
         (Reach::One(shard), _) => shard,
         (Reach::Any, _) => 0,
@@ -164,6 +182,12 @@ fn shard_of(
         }
         (Reach::None | Reach::All, _) => return Err(Route::Here(Place::Node)),
         (Reach::Several, _) if scatter_gather::is_divisible(spec.id) => {
+            return Err(in_parts(ctx, spec, args, scatter_gather::by_keys));
+        }
+        (Reach::Several, Step::Data(Err(_))) if ctx.node.has_loans() => {
+            return Err(Route::Here(Place::Node));
+        }
+        (Reach::Several, _) if ctx.node.has_loans() => {
             return Err(in_parts(ctx, spec, args, scatter_gather::by_keys));
         }
         (Reach::Several, _) => return Err(rejected(ctx, spec, CROSSSLOT)),
@@ -181,6 +205,17 @@ fn shard_of(
     Ok(shard)
 }
 
+/// Whether a command runs in `main` on borrowed keys, and not in parts.
+fn borrows(unit: &Unit<'_>, reach: Reach) -> bool {
+    match reach {
+        Reach::All => unit.needs.may_write,
+        Reach::Several => {
+            !scatter_gather::is_divisible(unit.spec.id) && unit.spec.id != CommandId::Migrate
+        }
+        Reach::None | Reach::Any | Reach::One(_) => false,
+    }
+}
+
 /// Forwards a command in the parts into which `split` divides it.
 fn in_parts(
     ctx: &mut Context<'_, '_, '_>,
@@ -189,7 +224,7 @@ fn in_parts(
     split: fn(&mut Context<'_, '_, '_>, &CommandSpec, Args<'_>) -> Flow,
 ) -> Route {
     let shards = 0..ctx.node.engine.keyspace.count();
-    if !outbound::may_leave(ctx, shards, spec.is(flag::WRITE)) {
+    if !deferred::may_split(ctx, spec) || !outbound::may_leave(ctx, shards, spec.is(flag::WRITE)) {
         return Route::Done(Flow::Drain);
     }
     monitor::report(ctx, spec, args);

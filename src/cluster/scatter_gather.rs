@@ -15,6 +15,7 @@
 //! |---|---|---|
 //! | MGET | the keys of each shard | the values in the order of the keys |
 //! | EXISTS, TOUCH, DEL, UNLINK | the keys of each shard | the sum |
+//! | MIGRATE, with loans | the keys of each shard | `NOKEY` if all parts have that reply, else `OK` |
 //! | DBSIZE | all shards | the sum |
 //! | KEYS | all shards | all keys, one shard after the other |
 //! | FLUSHALL, FLUSHDB | all shards | `OK` |
@@ -23,13 +24,17 @@
 //!
 //! SCAN is forwarded unchanged to the shard in its cursor.
 
+use std::collections::BTreeMap;
+
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
+use crate::command::table;
 use crate::node::Node;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames;
 use crate::node::peers::gathering::{Combined, Gathering};
+use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
@@ -53,12 +58,13 @@ pub fn by_keys(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>
     let mut part_of_shard = vec![u16::MAX; keyspace.count().into()];
     let mut part_of_key = Vec::with_capacity(args.len() - 1);
     let mut parts: Vec<(u16, OwnedArgs)> = Vec::new();
-    for key in args.skip(1).iter() {
+    let first = spec.keys.positions(args).next().unwrap_or(args.len());
+    for key in args.skip(first).iter() {
         let shard = keyspace.shard_of(key);
         let part = &mut part_of_shard[usize::from(shard)];
         if *part == u16::MAX {
             *part = parts.len() as u16;
-            parts.push((shard, OwnedArgs::copy(args.take(1))));
+            parts.push((shard, OwnedArgs::copy(args.take(first))));
         }
         parts[usize::from(*part)].1.push(key);
         part_of_key.push(*part);
@@ -68,9 +74,26 @@ pub fn by_keys(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>
             values: parts.iter().map(|_| Vec::new().into_iter()).collect(),
             part_of_key,
         },
+        CommandId::Migrate => {
+            scatter(ctx, spec, Combined::NoKey, parts);
+            return Flow::Barrier;
+        }
         _ => Combined::Sum(0),
     };
     scatter(ctx, spec, combined, parts)
+}
+
+/// Splits WATCH by the shards of its keys.
+pub fn watch(ctx: &mut Context<'_, '_, '_>, client: u64, keys: Args<'_>) -> Flow {
+    let (owners, mut by_shard) = (ctx.node.owners(), BTreeMap::<u16, OwnedArgs>::new());
+    keys.iter()
+        .for_each(|key| by_shard.entry(owners.of_key(key)).or_default().push(key));
+    let parts = by_shard.iter().filter_map(|(&shard, keys)| {
+        let message = Message::Watch(client, keys.args()).encode(ctx.node.common_version());
+        Some((shard, messages::arguments(&message)?))
+    });
+    let parts = parts.collect();
+    scatter(ctx, table::spec(CommandId::Watch), Combined::Ok, parts)
 }
 
 /// Splits a command on all keys by shards.

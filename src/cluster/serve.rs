@@ -16,6 +16,7 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Handle;
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
+use crate::node::loans::Progress;
 use crate::node::peers::forwarded::{Lane, Turn};
 use crate::node::peers::frames::{self, ANY, Head, NO_WRITE_PENDING, Request};
 use crate::node::{Node, prefetch};
@@ -26,7 +27,7 @@ use crate::testing::failpoint::{self, Point};
 use crate::topology::map::META;
 use crate::wire::request::Args;
 
-use super::{broadcast, inbound, received};
+use super::{aside, broadcast, inbound, received};
 
 /// How long the commands of other nodes run in one turn before the next ones wait.
 const SLICE_NANOS: Nanos = 10_000_000;
@@ -121,9 +122,28 @@ pub fn resume(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
     has_run
 }
 
+/// Runs the units whose keys are available now. Returns true if there were any.
+pub fn resume_aside(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
+    if cx.app.loans.aside.is_empty() {
+        return false;
+    }
+    cx.app.metrics.end_run(cx.net.clock());
+    let has_run = aside::resume(
+        cx.app,
+        &mut cx.net,
+        &|node, net, place, request, progress| {
+            run(node, net, place, request, Some(progress), handle)
+        },
+    );
+    cx.app.metrics.end_run(cx.net.clock());
+    has_run
+}
+
 /// At the end of a turn: whether commands wait for the next one, because they have used up their time in this one.
 pub fn awaits_turn(node: &Node) -> bool {
-    is_sliced(node) && (node.peers.as_ref()).is_some_and(|peers| !peers.forwarded.is_empty())
+    is_sliced(node)
+        && (node.peers.as_ref())
+            .is_some_and(|peers| !peers.forwarded.is_empty() || !node.loans.aside.is_empty())
 }
 
 /// Whether forwarded commands have used up their time in this turn.
@@ -131,12 +151,36 @@ fn is_sliced(node: &Node) -> bool {
     (node.peers.as_ref()).is_some_and(|peers| peers.forwarded.turn_nanos > SLICE_NANOS)
 }
 
-/// Runs or rejects a command. Returns false if it has to wait.
+/// Runs or rejects a command, or sets it aside. Returns false if it has to wait in its lane.
+#[inline]
 fn attempt(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    place: (Lane, Turn),
+    request: &Request<'_>,
+    handle: Handle,
+) -> bool {
+    if !node.may_have_loans() || request.head.shard == META {
+        return run(node, net, place, request, None, handle);
+    }
+    aside::attempt(
+        node,
+        net,
+        place,
+        request,
+        &|node, net, place, request, progress| {
+            run(node, net, place, request, Some(progress), handle)
+        },
+    )
+}
+
+/// Runs or rejects a command. Returns false if it has to wait.
+fn run(
     node: &mut Node,
     net: &mut Net<'_, Node>,
     (lane, turn): (Lane, Turn),
     request: &Request<'_>,
+    progress: Option<&mut Progress>,
     handle: Handle,
 ) -> bool {
     let Head { id, shard, .. } = request.head;
@@ -153,7 +197,10 @@ fn attempt(
     let is_leaving = !is_own && !node.lifecycle.stopping.accepts_writes();
     let is_rejecting = peers.is_some_and(|peers| peers.forwarded.is_rejecting(lane));
     if is_rejecting || is_leaving || !node.engine.keyspace.is_leader(shard) {
-        answer::reject_forwarded(node, link, shard, id);
+        match progress.is_some_and(|it| it.referral.is_some()) && request.head.request.is_some() {
+            true => answer::reject_undecided(node, link, shard, id),
+            false => answer::reject_forwarded(node, link, shard, id),
+        }
         return true;
     }
     let response_bytes = peers.map_or(0, |peers| peers.forwarded.response_bytes(link));
@@ -162,5 +209,5 @@ fn attempt(
     if is_congested || is_sliced(node) || lacks_catalog || node.is_transferring(shard) {
         return false;
     }
-    received::run(node, net, (link, turn, is_own), request, handle)
+    received::run(node, net, (link, turn, is_own), request, progress, handle)
 }

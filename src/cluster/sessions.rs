@@ -108,6 +108,16 @@ pub fn acknowledge(node: &mut Node, now: Nanos, is_tick: bool) {
     });
     for (shard, numbers) in fences.collect::<Vec<_>>() {
         fence::send(node, now, shard, session, &numbers);
+        // A unit that was given up must not borrow keys behind later requests.
+        let lenders = if node.has_loans() {
+            node.engine.keyspace.count()
+        } else {
+            0
+        };
+        let outside = RequestId::single(session).outside_of(shard).session;
+        for lender in (0..lenders).filter(|&lender| lender != shard) {
+            fence::send(node, now, lender, outside, &numbers);
+        }
     }
 }
 

@@ -8,9 +8,11 @@
 
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::{self, Handle, Step};
+use crate::exec::loans::gate;
 use crate::exec::run::Place;
 use crate::exec::unit::{self, Unit};
 use crate::exec::{account, wake};
+use crate::node::Stall;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
 use crate::wire::request::Args;
@@ -36,7 +38,12 @@ pub fn submit(
             Route::Done(flow) => return flow,
         },
     };
-    let flow = unit.run(ctx, place, handle);
+    let flow = match place {
+        Place::Leader(shard) if ctx.node.may_have_loans() => {
+            run_with_loans(ctx, unit, (shard, to), handle)
+        }
+        _ => unit.run(ctx, place, handle),
+    };
     // A read that runs again serves no blocked command: further reads may precede one in its pipeline.
     if ctx.node.waiting.blocked.queues.has_ready()
         && !flow.is_retried()
@@ -45,6 +52,21 @@ pub fn submit(
         wake::serve(ctx.node, ctx.net, handle);
     }
     flow
+}
+
+/// Runs a unit in a shard whose keys may be lent. If it has to wait for keys, this node forwards it to itself.
+#[inline(never)]
+fn run_with_loans(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    (shard, to): (u16, Destination),
+    handle: Handle,
+) -> Flow {
+    let flow = gate::run(ctx, unit, shard, handle);
+    match ctx.stall.take_if(|it| *it == Stall::Keys) {
+        Some(_) if to != Destination::Here(shard) => route::forward(ctx, unit, shard),
+        _ => flow,
+    }
 }
 
 /// Parses a command, and submits it if it is on keys or a script. Any other one runs on this node.

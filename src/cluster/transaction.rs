@@ -6,8 +6,8 @@
 //!   EXEC       ─▶ EXEC client SET.. GET.. ─▶ leader: all changes in one entry of the shard, or nil
 //! ```
 //!
-//! - All keys of a transaction and all watched keys are in one shard. A command that violates this is rejected when it
-//!   is typed, and the transaction fails; nothing of it is executed.
+//! - A transaction whose keys and watched keys are in several shards runs in `main`. While a member has no
+//!   [loans](crate::loan), the command with such a key is rejected when it is typed, and nothing is executed.
 //! - Commands without keys run on the leader's node if it does not matter where they run; otherwise they are allowed
 //!   only in transactions without keys, which run here.
 //! - A watch is valid as long as its link is open and the leader leads in the same term. Otherwise EXEC returns nil.
@@ -31,7 +31,7 @@ use crate::wire::reply::{self, Reply};
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::route::{self, Destination};
-use super::{bootstrap, forward, submit};
+use super::{bootstrap, forward, scatter_gather, submit};
 
 /// The error of a key in another shard than those before.
 const CROSSSLOT: &str =
@@ -62,11 +62,12 @@ pub fn check_queued(
     if let Some(text) = route::feature_error(ctx.node, ctx.db, spec, args) {
         return Err(text.to_owned());
     }
-    let watched = watched_reach(ctx);
+    // With loans, all that matters before EXEC is whether there are keys.
+    let (watched, may_cross) = (watched_reach(ctx, 1), ctx.node.has_loans());
     let Some(transaction) = &mut ctx.client().transaction else {
         return Ok(());
     };
-    add_reach(transaction, spec, reach, watched).map_err(str::to_owned)
+    add_reach(transaction, spec, reach, watched, may_cross).map_err(str::to_owned)
 }
 
 /// A standalone node has become a cluster: notes where the open transactions run, and fails those that cannot.
@@ -86,7 +87,8 @@ pub(super) fn route_open(node: &mut Node) {
         };
         for Part { spec, args, .. } in Part::of_client(&transaction.queued.clone()) {
             let reach = owners.of_command(spec, args);
-            transaction.is_broken |= add_reach(transaction, spec, reach, Reach::None).is_err();
+            transaction.is_broken |=
+                add_reach(transaction, spec, reach, Reach::None, false).is_err();
         }
     }
 }
@@ -97,14 +99,15 @@ fn add_reach(
     spec: &CommandSpec,
     reach: Reach,
     watched: Reach,
+    may_cross: bool,
 ) -> Result<(), &'static str> {
     let together = transaction.reach.and(watched).and(reach);
     let is_local = transaction.is_local || reach == Reach::None && spec.runs_on != RunsOn::AnyNode;
     let error = match (reach, together) {
-        (Reach::All, _) => ALL_KEYS,
-        (Reach::Several, _) => route::CROSSSLOT,
+        (Reach::All, _) if !may_cross => ALL_KEYS,
+        (Reach::Several, _) if !may_cross => route::CROSSSLOT,
         _ if is_local && together != Reach::None => NOT_HERE,
-        (_, Reach::Several) => CROSSSLOT,
+        (_, Reach::Several) if !may_cross => CROSSSLOT,
         _ => {
             (transaction.reach, transaction.is_local) = (together, is_local);
             return Ok(());
@@ -113,12 +116,13 @@ fn add_reach(
     Err(error)
 }
 
-/// The shard of the keys that the client watches.
-fn watched_reach(ctx: &mut Context<'_, '_, '_>) -> Reach {
-    let (owners, first) = (ctx.node.owners(), ctx.client().watched.keys.first());
-    first.map_or(Reach::None, |(_, key)| {
-        owners.of_keys([&key[..]].into_iter())
-    })
+/// The shards of the first so many keys that the client watches.
+fn watched_reach(ctx: &mut Context<'_, '_, '_>, count: usize) -> Reach {
+    let (owners, keys) = (ctx.node.owners(), &ctx.client().watched.keys);
+    match keys.is_empty() {
+        true => Reach::None,
+        false => owners.of_keys(keys.iter().take(count).map(|(_, key)| &key[..])),
+    }
 }
 
 /// Submits the transaction of the present client. Unless it is retried, it ends the watches of the client.
@@ -135,18 +139,18 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction, handle: Ha
         |part: &Part<'_>| matches!(part.spec.id, CommandId::Publish | CommandId::Spublish);
     let is_kept =
         ctx.request.id.is_some() && !transaction.is_local && exec.parts.iter().any(publishes);
-    let shard = match transaction.reach.and(watched_reach(ctx)) {
+    let reach = transaction.reach.and(watched_reach(ctx, usize::MAX));
+    let shard = match reach {
         Reach::One(shard) => Some(shard),
         Reach::None if !is_kept => None,
         _ => Some(0),
     };
+    let to = match reach {
+        Reach::Several | Reach::All => Destination::Across,
+        _ => shard.map_or(Destination::Node, Destination::Shard),
+    };
     let unit = Unit::transaction(ctx, &exec);
-    let flow = submit::submit(
-        ctx,
-        &unit,
-        shard.map_or(Destination::Node, Destination::Shard),
-        handle,
-    );
+    let flow = submit::submit(ctx, &unit, to, handle);
     if !flow.is_retried() {
         let (db, client) = (ctx.db, ctx.client());
         client.watched = Default::default();
@@ -157,7 +161,7 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction, handle: Ha
 }
 
 /// The reply to EXEC. If the transaction has run, the client has the database that it has selected.
-pub fn on_exec_reply(node: &mut Node, pending: &Ticket, bytes: &[u8]) {
+pub fn on_exec_reply(node: &mut Node, now: Nanos, pending: &Ticket, bytes: &[u8]) {
     let Some(client) = node.clients.get_mut(pending.conn) else {
         return;
     };
@@ -168,27 +172,38 @@ pub fn on_exec_reply(node: &mut Node, pending: &Ticket, bytes: &[u8]) {
     {
         client.modes.db = db;
     }
+    if !client.pending.watching.is_empty() {
+        unwatch(node, now, pending.conn);
+    }
 }
 
 /// Submits WATCH for those of these keys that the present client does not watch yet.
 pub fn watch(ctx: &mut Context<'_, '_, '_>, keys: Args<'_>, handle: Handle) -> Flow {
     let is_clustered = ctx.node.peers.is_some();
-    let shard = match ctx
-        .node
-        .owners()
-        .of_keys(keys.iter())
-        .and(watched_reach(ctx))
-    {
-        _ if !is_clustered => 0,
+    let reach = ctx.node.owners().of_keys(keys.iter());
+    let shard = match reach {
+        _ if !is_clustered => Some(0),
         _ if route::has_no_map(ctx.node) => return ctx.error(&bootstrap::waiting_text(ctx.node)),
-        Reach::One(shard) => shard,
+        Reach::One(shard) if ctx.node.has_loans() || watched_reach(ctx, 1).is_within(shard) => {
+            Some(shard)
+        }
+        _ if ctx.node.has_loans() => None,
         _ => return ctx.error(CROSSSLOT),
     };
     let (db, client, mut new) = (ctx.db, ctx.client(), OwnedArgs::default());
     let is_new = |key: &&[u8]| client.watched.keys.insert((db, (*key).into()));
     keys.iter().filter(is_new).for_each(|key| new.push(key));
-    let unit = Unit::watch(client.watcher(), new.args());
-    let flow = submit::submit(ctx, &unit, Destination::Shard(shard), handle);
+    let watcher = client.watcher();
+    let unit = Unit::watch(watcher, new.args());
+    let flow = match shard {
+        Some(shard) => submit::submit(ctx, &unit, Destination::Shard(shard), handle),
+        None if new.args().is_empty() => {
+            ctx.reply.ok();
+            return Flow::Continue;
+        }
+        // After an error the keys stay watched, and EXEC returns nil.
+        None => scatter_gather::watch(ctx, watcher.id, new.args()),
+    };
     match flow {
         _ if flow.is_retried() => forget_keys(ctx.node, ctx.conn, db, new.args()),
         // WATCH may be repeated at the next leader. A read that had overtaken it would then be older than the watch.
@@ -242,17 +257,21 @@ pub fn on_watch_reply(
     }
 }
 
-/// Ends the watches of a client on the node that leads their keys.
+/// Ends the watches of a client on the nodes that lead their keys.
 pub fn unwatch(node: &mut Node, now: Nanos, conn: ConnId) {
+    let (owners, is_clustered) = (node.owners(), node.peers.is_some());
     let Some(client) = node.clients.get_mut(conn) else {
         return;
     };
-    let (watcher, watched) = (client.watcher(), std::mem::take(&mut client.watched));
-    if let Some((_, key)) = watched.keys.first()
-        && !node.end_watches(watcher)
-    {
-        let shard = node.engine.keyspace.shard_of(key);
-        forward::send_own(node, now, shard, false, &Message::Unwatch(watcher.id));
+    let (watcher, mut shards) = (
+        client.watcher(),
+        owners.shards_of(&std::mem::take(&mut client.watched).keys),
+    );
+    shards.extend(std::mem::take(&mut client.pending.watching));
+    for shard in shards {
+        if !node.end_watches(watcher, is_clustered.then_some(shard)) {
+            forward::send_own(node, now, shard, false, &Message::Unwatch(watcher.id));
+        }
     }
 }
 

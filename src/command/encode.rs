@@ -11,6 +11,7 @@
 //!        | 16, kind, database, key, database, key    RENAME (0), MOVE (1) or COPY (2) of the first key to the second
 //!        | 78, replies                         replies of a [client session](super::session)
 //!        | 79, session (fixed), numbers as a string    its finished numbers
+//!        | 7a, record as a string              the record of a [loan](super::loan)
 //! ```
 //!
 //! The fields stand in the order of the table, each as its type is written; see [`field`](super::field). These have
@@ -49,10 +50,11 @@
 
 use super::binary::{Coded, Malformed, Reader, put_fixed, put_number, put_string};
 use super::field::{Field, Line};
+use super::loan::{self, Record};
 use super::op::{
-    Action, BitFieldOp, BitFieldVerb, DATABASE, Encoding, Event, ExpireCondition, FINISHED, FLUSH,
-    FLUSH_DATABASE, GetExExpiry, Op, Overflow, REPLIES, REPLY, SWAP_DATABASES, Set, SetAnswer,
-    SetCondition, SetExpiry, TRANSACTION, TRANSFER, ValueType,
+    Action, DATABASE, Encoding, Event, ExpireCondition, FINISHED, FLUSH, FLUSH_DATABASE,
+    GetExExpiry, LOAN, Op, REPLIES, REPLY, SWAP_DATABASES, Set, SetAnswer, SetCondition, SetExpiry,
+    TRANSACTION, TRANSFER, ValueType,
 };
 use super::operands::{FIELD_EXPIRY_MARK, SCORE_BYTES, score_of};
 use super::session::{Replies, decode_numbers};
@@ -64,9 +66,6 @@ use crate::wire::number;
 
 /// Expiry code that is followed by a time.
 const AT: u8 = 2;
-/// Fewest bytes of a subcommand of BITFIELD: form, bits, offset.
-const SUBCOMMAND_BYTES_MIN: usize = 3;
-const SIGNED: u8 = 0b1_0000;
 
 /// A change to a shard.
 #[derive(Debug, Clone, PartialEq)]
@@ -89,6 +88,8 @@ pub enum Change<'a> {
     Replies(Replies<'a>),
     /// The requests of a client session with these numbers are never executed again.
     Finished(u64, &'a [u8]),
+    /// The encoded [`Record`] of a loan.
+    Loan(&'a [u8]),
 }
 
 /// RENAME, MOVE or COPY, after its conditions were checked. The destination is replaced.
@@ -186,15 +187,20 @@ impl Change<'_> {
             | Change::Reply(..)
             | Change::Transaction(_)
             | Change::Replies(_)
-            | Change::Finished(..) => 0,
+            | Change::Finished(..)
+            | Change::Loan(_) => 0,
         }
     }
 
-    /// Whether it concerns replies instead of keys.
-    pub fn is_of_session(&self) -> bool {
+    /// Whether it concerns replies or loans instead of keys.
+    pub fn is_bookkeeping(&self) -> bool {
         matches!(
             self,
-            Change::Reply(..) | Change::Transaction(_) | Change::Replies(_) | Change::Finished(..)
+            Change::Reply(..)
+                | Change::Transaction(_)
+                | Change::Replies(_)
+                | Change::Finished(..)
+                | Change::Loan(_)
         )
     }
 }
@@ -228,6 +234,10 @@ pub fn encode(change: &Change<'_>, out: &mut Vec<u8>) {
             out.push(FINISHED);
             put_fixed(*session, out);
             put_string(numbers, out);
+        }
+        Change::Loan(record) => {
+            out.push(LOAN);
+            put_string(record, out);
         }
         Change::Transfer(it) => {
             out.extend([TRANSFER, it.kind as u8]);
@@ -286,6 +296,7 @@ pub fn decode(bytes: &[u8]) -> Result<(Change<'_>, usize), Malformed> {
             decode_numbers(numbers)?;
             Change::Finished(session, numbers)
         }
+        LOAN => Change::Loan(checked_loan(reader.string()?)?),
         tag => decode_op(0, tag, &mut reader)?,
     };
     Ok((change, bytes.len() - reader.left()))
@@ -306,6 +317,41 @@ fn decode_op<'a>(db: u8, tag: u8, reader: &mut Reader<'a>) -> Result<Change<'a>,
         encoding.check(value)?;
     }
     Ok(Change::One(Op { db, key, action }))
+}
+
+#[cold]
+fn checked_loan(record: &[u8]) -> Result<&[u8], Malformed> {
+    if let Record::Outbox(returned) = loan::Encoded::decode(record)? {
+        check_images(&returned.changes)?;
+    }
+    Ok(record)
+}
+
+/// Checks the changes with which a loan hands keys over.
+///
+/// # Errors
+/// One of them is malformed, or does not concern keys.
+pub fn check_images(mut bytes: &[u8]) -> Result<(), Malformed> {
+    while let Some(&tag) = bytes.first() {
+        if matches!(
+            tag,
+            REPLY | TRANSACTION | TRANSFER | REPLIES | FINISHED | LOAN
+        ) {
+            return Err(Malformed::Tag(tag));
+        }
+        bytes = &bytes[decode(bytes)?.1..];
+    }
+    Ok(())
+}
+
+/// The changes in bytes that were encoded or checked by this process.
+pub fn changes(mut bytes: &[u8]) -> impl Iterator<Item = Change<'_>> {
+    std::iter::from_fn(move || {
+        bytes.first()?;
+        let (change, len) = decode(bytes).expect("the changes are valid");
+        bytes = &bytes[len..];
+        Some(change)
+    })
 }
 
 fn database(reader: &mut Reader<'_>) -> Result<u8, Malformed> {
@@ -343,7 +389,7 @@ pub fn describe(change: &Change<'_>) -> String {
         }
         Change::Transaction(it) => line.word(&format!("ECHO {}", it.id)),
         Change::Replies(replies) => line.word(&format!("ECHO {}", replies.first.number)),
-        Change::Finished(..) => line.word("PING"),
+        Change::Finished(..) | Change::Loan(_) => line.word("PING"),
         Change::Transfer(transfer) => transfer.describe(&mut line),
     }
     line.into_text()
@@ -600,89 +646,3 @@ macro_rules! hidden_fields {
 }
 
 hidden_fields! { Encoding, Event }
-
-impl Field<'_> for Vec<BitFieldOp> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        put_number(self.len() as u64, out);
-        self.iter().for_each(|op| put_subcommand(op, out));
-    }
-
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let count = reader.number()?;
-        if count > (reader.left() / SUBCOMMAND_BYTES_MIN) as u64 {
-            return Err(Malformed::Truncated);
-        }
-        (0..count).map(|_| subcommand_from(reader)).collect()
-    }
-
-    /// OVERFLOW applies to all subcommands after it, so it is written only where it changes.
-    fn describe(&self, line: &mut Line) {
-        let mut current = Overflow::Wrap;
-        for op in self {
-            let (verb, operand) = match op.verb {
-                BitFieldVerb::Get => ("GET", None),
-                BitFieldVerb::Set { value, overflow } => ("SET", Some((value, overflow))),
-                BitFieldVerb::IncrBy { delta, overflow } => ("INCRBY", Some((delta, overflow))),
-            };
-            if let Some((_, overflow)) = operand.filter(|&(_, overflow)| overflow != current) {
-                line.word("OVERFLOW");
-                line.word(overflow.name());
-                current = overflow;
-            }
-            line.word(verb);
-            line.word(&format!("{}{}", if op.signed { 'i' } else { 'u' }, op.bits));
-            line.number(op.offset);
-            if let Some((operand, _)) = operand {
-                line.number(operand);
-            }
-        }
-    }
-}
-
-fn put_subcommand(op: &BitFieldOp, out: &mut Vec<u8>) {
-    let (verb, operand) = match op.verb {
-        BitFieldVerb::Get => (0, None),
-        BitFieldVerb::Set { value, overflow } => (1 | overflow.code() << 2, Some(value)),
-        BitFieldVerb::IncrBy { delta, overflow } => (2 | overflow.code() << 2, Some(delta)),
-    };
-    let signed = if op.signed { SIGNED } else { 0 };
-    out.extend_from_slice(&[verb | signed, op.bits]);
-    put_number(op.offset, out);
-    if let Some(operand) = operand {
-        put_fixed(operand.cast_unsigned(), out);
-    }
-}
-
-fn subcommand_from(reader: &mut Reader<'_>) -> Result<BitFieldOp, Malformed> {
-    let form = reader.byte()?;
-    let unknown = Malformed::Code {
-        field: "the form in BITFIELD",
-        code: form,
-    };
-    let (bits, signed) = (reader.byte()?, form & SIGNED != 0);
-    let bits_max = if signed { 64 } else { 63 };
-    if !(1..=bits_max).contains(&bits) {
-        return Err(Malformed::Width(bits));
-    }
-    let offset = reader.number()?;
-    let (verb, overflow) = (form & 0b11, form >> 2 & 0b11);
-    let verb = match verb {
-        _ if form >= SIGNED << 1 => return Err(unknown),
-        0 if overflow == 0 => BitFieldVerb::Get,
-        1 => BitFieldVerb::Set {
-            value: reader.fixed()?.cast_signed(),
-            overflow: Overflow::of(overflow)?,
-        },
-        2 => BitFieldVerb::IncrBy {
-            delta: reader.fixed()?.cast_signed(),
-            overflow: Overflow::of(overflow)?,
-        },
-        _ => return Err(unknown),
-    };
-    Ok(BitFieldOp {
-        bits,
-        signed,
-        offset,
-        verb,
-    })
-}

@@ -81,6 +81,7 @@ mod scripting;
 mod cluster;
 
 pub mod binary;
+mod bitfield_log;
 pub mod combine;
 pub mod conditional;
 pub mod data;
@@ -95,6 +96,7 @@ pub mod glob;
 pub mod id;
 pub mod increment;
 pub mod key_access;
+pub mod loan;
 pub mod migrate;
 pub mod notification;
 pub mod op;

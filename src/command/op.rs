@@ -61,6 +61,8 @@ pub(super) const TRANSFER: u8 = 0x16;
 pub(super) const REPLIES: u8 = 0x78;
 /// Tag of the finished numbers of a client session.
 pub(super) const FINISHED: u8 = 0x79;
+/// The tag of the record of a loan.
+pub(super) const LOAN: u8 = 0x7a;
 
 /// The type that the value must have for an operation.
 macro_rules! value_type {

@@ -1,6 +1,12 @@
 //! The router: which shards the keys of a unit are in. Commands, transactions, the commands of scripts and the receiver
 //! of a forwarded unit all use it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::id::CommandId::{
+    Del, Exists, Mset, Msetex, Msetnx, Psetex, Set, Setex, Setnx, Type, Unlink,
+};
+use super::loan::{Claim, Extent, Key, MAIN};
 use crate::slot;
 use crate::wire::request::Args;
 
@@ -42,6 +48,51 @@ impl Reach {
     }
 }
 
+impl Claim {
+    /// What a command or a call of a script needs, apart from the keys that scripts and patterns compute.
+    pub fn of_command(spec: &CommandSpec, args: Args<'_>) -> Claim {
+        let has_keys = spec.is(flag::WRITE | flag::READONLY) || spec.is_script();
+        let keys = spec.keys.positions(args).filter(|_| has_keys);
+        let is_on_slot = spec.group == Group::Cluster && spec.parser.is_some();
+        Claim {
+            keys: keys.map(|at| args.at(at).into()).collect(),
+            extent: match spec.is_on_all_keys() || is_on_slot {
+                true if spec.is(flag::WRITE) => Extent::Shard,
+                true => Extent::Listing,
+                false => Extent::Keys,
+            },
+        }
+    }
+
+    /// What must not be lent while a command runs within one shard. Patterns may name any of its keys.
+    pub fn of_access(spec: &CommandSpec, args: Args<'_>) -> Claim {
+        let mut claim = Claim::of_command(spec, args);
+        if spec.has_key_patterns() && spec.reads_other_keys(args) {
+            claim.extent = Extent::Shard;
+        }
+        claim
+    }
+
+    /// The keys whose values a command may read. Of its other keys, it needs the type and the expiry at most.
+    pub fn of_values(spec: &CommandSpec, args: Args<'_>) -> Claim {
+        match spec.id {
+            Del | Exists | Mset | Msetex | Msetnx | Psetex | Setex | Setnx | Type | Unlink => {
+                Claim::default()
+            }
+            Set if args.len() == 3 => Claim::default(),
+            _ => Claim::of_access(spec, args),
+        }
+    }
+
+    /// The claim of these keys.
+    pub fn of_keys<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Claim {
+        Claim {
+            keys: keys.map(Into::into).collect(),
+            extent: Extent::Keys,
+        }
+    }
+}
+
 /// The ownership table: which shard has which keys.
 #[derive(Debug, Clone, Copy)]
 pub struct Owners {
@@ -53,6 +104,29 @@ impl Owners {
     #[inline]
     pub fn new(shards: u16) -> Owners {
         Owners { shards }
+    }
+
+    /// The shard that has a key.
+    pub fn of_key(self, key: &[u8]) -> u16 {
+        slot::shard_of(slot::of_key(key), self.shards)
+    }
+
+    /// The shards that have these keys of any databases.
+    pub fn shards_of<'k>(self, keys: impl IntoIterator<Item = &'k (u8, Key)>) -> BTreeSet<u16> {
+        keys.into_iter().map(|(_, key)| self.of_key(key)).collect()
+    }
+
+    /// The parts of a claim that other shards than [`MAIN`] have to lend.
+    pub fn lenders(self, claim: Claim) -> BTreeMap<u16, Claim> {
+        let mut parts = BTreeMap::<u16, Claim>::new();
+        for shard in (0..self.shards).take_while(|_| claim.is_whole()) {
+            parts.entry(shard).or_default().extent = claim.extent;
+        }
+        for key in claim.keys {
+            parts.entry(self.of_key(&key)).or_default().keys.insert(key);
+        }
+        parts.remove(&MAIN);
+        parts
     }
 
     /// What a unit with these keys needs.

@@ -19,7 +19,7 @@ use super::binary::{Malformed, Reader, put_fixed, put_number, put_string};
 pub const OF_BALANCER: u64 = 1 << 63;
 
 /// Identifies a request that is executed once, however often it is sent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RequestId {
     /// The session of its sender.
     pub session: u64,
@@ -52,6 +52,14 @@ impl RequestId {
     /// The id of the request that puts back the element of this one. The odd factor keeps it apart from other sessions.
     pub fn of_revocation(self) -> RequestId {
         RequestId::single(self.token().wrapping_mul(0x9e37_79b9_7f4a_7c15))
+    }
+
+    /// The id by which other shards know a request that a node has numbered for `shard`.
+    pub fn outside_of(self, shard: u16) -> RequestId {
+        RequestId {
+            session: self.session ^ (u64::from(shard) + 1),
+            ..self
+        }
     }
 
     /// Whether a client has chosen it. That client may send other attempts through other nodes at any time.

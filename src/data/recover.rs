@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use super::settlement::Settlement;
 use crate::command::encode::encode_op;
 use crate::disk::encryption::KeyLookup;
 use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
@@ -39,6 +40,8 @@ pub struct Recovered {
     pub map: Map,
     /// Number of its keys.
     pub keys: usize,
+    /// Those of its [`Settlement`].
+    pub warnings: Vec<String>,
 }
 
 /// What helps if no other member of `map` than `node` remains. `directory` and `keyring` are its options `data` and
@@ -198,21 +201,38 @@ impl Survivor {
         let replica = |shard| ReplicaId(replicas[&shard]);
         let map = plan::continue_alone(old, u64::from_le_bytes(cluster), node, replica);
         let map = map.map_err(unchanged)?;
-        let written = self.write(files, &map, &replicas);
+        let settlement = Settlement::of(&self.stored.shards);
+        let written = self.write(files, &map, &replicas, &settlement);
         written.map_err(|error| format!("{error}; repeat the command when the disk works"))?;
+        let warnings = settlement.apply(&mut self.stored.shards);
         let data = self.stored.shards.iter().filter(|it| it.number() != META);
         let keys = data.map(|shard| shard.store().len()).sum();
-        Ok(Recovered { map, keys })
+        Ok(Recovered {
+            map,
+            keys,
+            warnings,
+        })
     }
 
-    fn write(&mut self, files: &Files, map: &Map, replicas: &BTreeMap<u16, u64>) -> io::Result<()> {
+    fn write(
+        &mut self,
+        files: &Files,
+        map: &Map,
+        replicas: &BTreeMap<u16, u64>,
+        settlement: &Settlement,
+    ) -> io::Result<()> {
         let (stored, text, mut record) = (&mut self.stored, map.encode(), Vec::new());
         let (disk, entropy) = (&files.disk, &mut (files.entropy)());
         if !self.taken.is_empty() {
             SnapshotWriter::create(Arc::clone(disk), RECOVERING, None, entropy, &[])?.finish()?;
         }
         for (shard, snapshot) in stored.shards.iter_mut().zip(&mut stored.snapshots) {
-            let (replica, mut changes) = (replicas[&shard.number()], Vec::new());
+            let replica = replicas[&shard.number()];
+            let mut changes = settlement
+                .changes
+                .get(&shard.number())
+                .cloned()
+                .unwrap_or_default();
             if self.taken.contains_key(&shard.number()) {
                 write_snapshot(files, shard, replica, (map.shards, stored.end.version))?;
                 snapshot.1 = shard.applied().index;
@@ -235,7 +255,7 @@ impl Survivor {
 }
 
 fn has_data(shard: &Recovery) -> bool {
-    ![SOLE_REPLICA, NO_REPLICA].contains(&shard.replica()) && shard.applied().index > 0
+    shard.has_replica() && shard.replica() != SOLE_REPLICA
 }
 
 fn own_replica(shard: &Recovery) -> Option<u64> {
@@ -254,7 +274,7 @@ fn write_snapshot(
     let store = shard.store_mut();
     store.begin_snapshot();
     let format = match format >= SESSIONS_FORMAT && store.snapshot_sessions() {
-        true => SESSIONS_FORMAT,
+        true => format,
         false => FIRST_VERSION,
     };
     let (disk, entropy, meta) = (

@@ -42,6 +42,8 @@ pub(super) struct Clock {
     is_ahead: bool,
     /// Number of random numbers so far.
     randoms: Cell<u64>,
+    /// The state of the random numbers of a unit that may run several times.
+    pub(super) pinned: Option<Cell<u64>>,
 }
 
 impl Clock {
@@ -89,9 +91,12 @@ impl Clock {
     /// A random number that need not be secret: it chooses among elements, the same ones on all replicas. (SplitMix64;
     /// Steele, Lea and Flood, 2014.)
     pub(super) fn random(&self) -> u64 {
-        self.randoms
-            .set(self.randoms.get().wrapping_add(0x9e37_79b9_7f4a_7c15));
-        let mut mixed = self.randoms.get() ^ self.unix_ms;
+        let (state, salt) = self
+            .pinned
+            .as_ref()
+            .map_or((&self.randoms, self.unix_ms), |it| (it, 0));
+        state.set(state.get().wrapping_add(0x9e37_79b9_7f4a_7c15));
+        let mut mixed = state.get() ^ salt;
         mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ mixed >> 31

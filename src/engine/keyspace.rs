@@ -3,6 +3,7 @@
 //! An operation concerns one key and therefore one shard. A write is executed here at once, handed to Raft with the
 //! rest of its batch, and undone if that is not committed. A read has one of two [views](View).
 //!
+//! - `images`: units on borrowed keys.
 //! - [`keys`]: the command KEYS.
 //! - [`memory`]: how much there is, and what another thread frees.
 //! - [`progress`]: from proposals over the shared log record to committed entries.
@@ -11,6 +12,7 @@
 //!
 //! A SCAN cursor is `position << 14 | shard`; 0 is both the beginning and the end.
 
+mod images;
 pub mod keys;
 pub mod memory;
 pub mod progress;
@@ -21,6 +23,7 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use super::borrowed::{Borrowed, IMAGES};
 use crate::command::encode::Change;
 use crate::command::notification::ChangedFields;
 use crate::command::op::{Effect, Event, Op};
@@ -200,6 +203,9 @@ pub struct Keyspace {
     was_read: Vec<bool>,
     sweep: Sweep,
     removed: Removed,
+    borrowed: Option<Box<Borrowed>>,
+    /// The shard for images, while no unit borrows.
+    spare: Option<Box<Shard>>,
 }
 
 impl Keyspace {
@@ -237,6 +243,8 @@ impl Keyspace {
             sweep: Sweep::default(),
 
             removed: Removed::default(),
+            borrowed: None,
+            spare: None,
             shards,
         }
     }
@@ -478,11 +486,11 @@ impl Keyspace {
         }
     }
 
-    /// Indices of one data shard, or of all.
+    /// Indices of one data shard, or of all. A unit that borrows sees all.
     pub(super) fn range_of(&self, only: Option<u16>) -> Range<usize> {
         only.map_or(0..self.data_shards, |number| {
             let index = self.index_of(number);
-            index..index + 1
+            index..index + 1 + usize::from(self.borrowed.is_some())
         })
     }
 
@@ -623,14 +631,26 @@ impl Keyspace {
     }
 
     fn index_of_slot(&self, slot: u16) -> usize {
-        slot::shard_of(slot, self.data_shards as u16).into()
+        self.index_in_unit(slot::shard_of(slot, self.data_shards as u16).into())
+    }
+
+    /// Where the present unit finds the keys of a data shard.
+    #[inline]
+    pub(super) fn index_in_unit(&self, shard: usize) -> usize {
+        self.borrowed.as_ref().map_or(shard, |_| shard.min(IMAGES))
     }
 
     #[inline]
     pub(super) fn index_of_key(&self, key: &[u8]) -> usize {
         match self.data_shards {
             1 => 0,
-            _ => self.index_of_slot(slot::of_key(key)),
+            _ => {
+                let index = self.index_of_slot(slot::of_key(key));
+                if let Some(borrowed) = self.borrowed.as_ref().filter(|_| index == IMAGES) {
+                    borrowed.access(key);
+                }
+                index
+            }
         }
     }
 

@@ -26,6 +26,7 @@
 //! - [`recovery`]: from the files of a data directory to shards in memory.
 
 pub mod batches;
+pub mod borrowed;
 mod clock;
 mod delay;
 pub mod eviction;
@@ -37,6 +38,7 @@ pub mod keyspace;
 pub mod log_writer;
 mod received;
 pub mod recovery;
+mod reruns;
 mod shard_sets;
 pub mod snapshots;
 pub mod startup;

@@ -21,6 +21,7 @@
 mod take;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -160,6 +161,10 @@ pub struct Snapshots {
     /// Shards whose snapshot is being received from their leader, which writes the same file.
     pub receiving: BTreeSet<u16>,
     paused_until: Nanos,
+    /// The time during which queued snapshots wait for cuts, unless one has begun since.
+    held: Option<Range<Nanos>>,
+    /// The name of the last backup that has begun.
+    last_begun: String,
     /// Whether a snapshot was finished since `saved_ms` was set.
     has_finished: bool,
     /// When all changed shards were last saved, in Unix milliseconds.
@@ -180,6 +185,8 @@ impl Snapshots {
             active: None,
             receiving: BTreeSet::new(),
             paused_until: 0,
+            held: None,
+            last_begun: String::new(),
             has_finished: false,
             saved_ms: 0,
             saved_writes: 0,
@@ -249,15 +256,9 @@ impl Snapshots {
         self.queue.has_waiter = true;
     }
 
-    /// Queues a backup of these shards, which ends with an [`Event::BackupFinished`]. Returns false if the name is
-    /// queued already.
-    pub fn queue_backup(&mut self, backup: QueuedBackup) -> bool {
-        let mut queued = self.queue.backups.iter();
-        let is_new = !queued.any(|queued| queued.name == backup.name);
-        if is_new {
-            self.queue.backups.push_back(backup);
-        }
-        is_new
+    /// Whether the last backup that has begun has this name.
+    pub fn has_begun(&self, name: &[u8]) -> bool {
+        self.last_begun.as_bytes() == name
     }
 
     /// Queues an empty snapshot of a shard that this node no longer holds, so that its log entries can be removed.

@@ -16,7 +16,6 @@ use crate::node::peers::EVICTION_VERSION;
 use crate::node::peers::condition::Shortage;
 use crate::node::peers::messages::Attempt;
 use crate::node::pubsub::notifications;
-use crate::node::pubsub::tracking::Writer;
 use crate::node::{Node, Stall};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -112,6 +111,10 @@ pub struct Needs {
     pub reads_other_keys: bool,
     /// Whether it continues what an admitted unit has begun, and so waits for neither a pause nor a commit.
     pub is_due: bool,
+    /// Whether it has just passed [`wait`].
+    pub is_admitted: bool,
+    /// Whether it runs on borrowed keys.
+    pub borrows: bool,
 }
 
 impl Needs {
@@ -123,6 +126,8 @@ impl Needs {
         sees_latest: true,
         reads_other_keys: false,
         is_due: false,
+        is_admitted: false,
+        borrows: false,
     };
     /// What a write of the node itself needs. No limit rejects it.
     pub const DUE: Needs = Needs {
@@ -140,6 +145,7 @@ impl Needs {
             sees_latest: self.sees_latest || other.sees_latest,
             reads_other_keys: self.reads_other_keys || other.reads_other_keys,
             is_due: self.is_due && other.is_due,
+            ..self
         }
     }
 }
@@ -153,10 +159,10 @@ pub fn write_error(node: &Node, shard: u16, space: Space) -> Option<&'static str
     let log = &node.engine.log;
     match space {
         Space::Little => log.rejects_deletes().then_some(NO_SPACE_LEFT),
-        Space::Memory if node.memory.is_exhausted => Some(OUT_OF_MEMORY),
+        Space::Memory if is_exhausted(node) => Some(OUT_OF_MEMORY),
         Space::Memory if lacks_memory(node) => Some(NO_MEMORY_LEFT),
         _ if node.engine.keyspace.is_full() => Some(STORE_FULL),
-        _ if log.is_full() => Some(DISK_FULL),
+        _ if log.is_full() || node.loans.lacks_space => Some(DISK_FULL),
         _ => match node.peers.as_ref()?.conditions.shortages.get(&shard)? {
             Shortage::Disk => Some(REPLICAS_LACK_SPACE),
             Shortage::Memory => (space == Space::Memory).then_some(REPLICAS_LACK_MEMORY),
@@ -171,11 +177,17 @@ pub fn refusal(node: &Node, shard: u16, needs: Needs) -> Option<&'static str> {
     if needs.may_write && !node.lifecycle.stopping.accepts_writes() && !needs.is_due {
         return Some(STOPPING);
     }
-    let of_script = (needs.denies_oom && node.memory.is_exhausted).then_some(OUT_OF_MEMORY);
+    let of_script = (needs.denies_oom && is_exhausted(node)).then_some(OUT_OF_MEMORY);
     needs
         .space
         .and_then(|space| write_error(node, shard, space))
         .or(of_script)
+}
+
+/// Whether this node, or a lender of the present unit, exceeds `maxmemory`.
+#[inline]
+fn is_exhausted(node: &Node) -> bool {
+    node.memory.is_exhausted || node.loans.lacks_memory
 }
 
 /// Whether the process has only its reserve of memory left.
@@ -402,7 +414,7 @@ pub fn resume_stalled(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
                 is_lost(node, shard) || has_lease(node, net, shard) || is_lease_overdue(node, shard)
             }
             Stall::Commit => !is_overloaded(node),
-            Stall::Turn => true,
+            Stall::Turn | Stall::Keys => true,
         };
         if is_over {
             net.post(conn, Message::Resume);
@@ -431,8 +443,10 @@ pub fn is_out_of_memory(node: &mut Node) -> bool {
 /// Returns true if it has evicted a key.
 fn evict_bytes(node: &mut Node, bytes: usize) -> bool {
     let limit = node.config.options.memory;
-    let can_write =
-        !node.is_loading() && write_error(node, 0, Space::Little).is_none() && !is_overloaded(node);
+    let can_write = node.engine.keyspace.borrowed().is_none()
+        && !node.is_loading()
+        && write_error(node, 0, Space::Little).is_none()
+        && !is_overloaded(node);
     let Some(eviction) = limit
         .eviction
         .filter(|_| can_write && node.waiting.pause.is_none())
@@ -449,7 +463,10 @@ fn evict_bytes(node: &mut Node, bytes: usize) -> bool {
         return false;
     };
     node.memory.is_exhausted = false;
-    chosen.retain(|(_, key)| !node.is_transferring(node.engine.keyspace.shard_of(key)));
+    let keyspace = &node.engine.keyspace;
+    chosen.retain(|(_, key)| {
+        !node.is_transferring(keyspace.shard_of(key)) && !keyspace.is_locked(key)
+    });
     let event = match node.common_version() < EVICTION_VERSION {
         true => Event::Del,
         false => Event::Evicted,
@@ -467,10 +484,7 @@ fn evict_bytes(node: &mut Node, bytes: usize) -> bool {
             at_ms,
             &mut engine.changes,
         );
-        notifications::collect(node, Writer::NONE);
-        if let Some(batch) = node.engine.hold(shard, 0, 0) {
-            batch.held.notices.append(&mut node.listeners.notices);
-        }
+        notifications::hold(node, shard);
     }
     !chosen.is_empty()
 }

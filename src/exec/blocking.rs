@@ -24,6 +24,7 @@ use crate::command::data::{Command, Many, Pop};
 use crate::command::spec::CommandSpec;
 use crate::command::stream_id::ReadFrom;
 use crate::command::{parse, resolve};
+use crate::loan::message::Message;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::blocked::{BlockedCommand, Ending, Interest, Serving, State, Waiter};
@@ -45,7 +46,7 @@ use super::once;
 const HALF_CLOSE_NANOS_MAX: Nanos = 1_000_000_000;
 
 /// The time in milliseconds that a command may wait (0: without end), its keys, and what it waits for.
-fn awaited<'a>(many: &Many<'a>) -> Option<(u64, Vec<&'a [u8]>, Interest)> {
+pub(super) fn awaited<'a>(many: &Many<'a>) -> Option<(u64, Vec<&'a [u8]>, Interest)> {
     Some(match *many {
         Many::PopFirst {
             keys,
@@ -162,13 +163,15 @@ pub fn wait(
         answer::respond(ctx.node, ctx.conn, ticket.number, Response::Waiting);
         (ticket.origin, ticket.number) = (Origin::BlockedPeer, ctx.request.client);
     }
+    let term = ctx.node.engine.keyspace.term(shard);
     let serving = match ctx.node.waiting.blocked.commands.get_mut(&ctx.conn) {
         Some(command) => {
             command.state = State::Here;
             Serving::Always
         }
+        None if ctx.node.engine.keyspace.borrowed().is_some() => Serving::Borrowing(term),
         None if ctx.request.attempt == Attempt::Notify => Serving::Never,
-        None => Serving::InTerm(ctx.node.engine.keyspace.term(shard)),
+        None => Serving::InTerm(term),
     };
     let args = earlier.unwrap_or_else(|| {
         let resolved = resolved(ctx.node, db, many, args);
@@ -177,21 +180,42 @@ pub fn wait(
         }
         resolved
     });
-    note_consumer(ctx.node, ticket, many, args.args());
     let keys = keys.into_iter().map(|key| (db, key.into())).collect();
-    let client = ctx.watcher();
-    ctx.node.waiting.blocked.queues.add(Waiter {
-        client,
-        ticket,
-        guard: ctx.request.guard,
-        args,
-        keys,
-        interest,
-        serving,
-    });
+    let (client, guard) = (ctx.watcher(), ctx.request.guard);
+    enqueue(
+        ctx,
+        many,
+        Waiter {
+            client,
+            ticket,
+            guard,
+            args,
+            keys,
+            interest,
+            serving,
+        },
+    );
+    Some(Flow::Barrier)
+}
+
+/// Adds the present client to the queues of its keys.
+fn enqueue(ctx: &mut Context<'_, '_, '_>, many: &Many<'_>, waiter: Waiter) {
+    if let Serving::Borrowing(_) = waiter.serving {
+        // Only now does it have its streams.
+        if let Many::ReadGroup(read) = many {
+            ctx.interpreter().0.touch_consumer(read);
+        }
+        let waiters = waiter.by_lender(ctx.node.owners());
+        ctx.node
+            .loans
+            .outgoing
+            .extend(waiters.map(|(lender, it)| (lender, Message::Await(it))));
+    } else {
+        note_consumer(ctx.node, waiter.ticket, many, waiter.args.args());
+    }
+    ctx.node.waiting.blocked.queues.add(waiter);
     ctx.node.update_recording();
     on_waiting(ctx.node, ctx.net, ctx.conn);
-    Some(Flow::Barrier)
 }
 
 /// Returns the place of the reply to the present command. That of a client of this node is kept until it is answered.
@@ -326,7 +350,7 @@ pub fn wait_again(node: &mut Node, conn: ConnId, is_unknown: bool) {
 }
 
 /// Whether a unit that no client has just sent may write to a shard.
-pub(super) fn can_write(node: &Node, shard: u16) -> bool {
+pub fn can_write(node: &Node, shard: u16) -> bool {
     node.lifecycle.stopping.accepts_writes()
         && !node.is_transferring(shard)
         && node.engine.keyspace.can_execute(shard)

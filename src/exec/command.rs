@@ -47,6 +47,22 @@ impl<'a> Step<'a> {
         }
     }
 
+    /// As [`parse`](Self::parse). Each run of a script across shards gives its entries of streams the same ids.
+    #[inline]
+    fn parse_in_script(
+        ctx: &mut Context<'_, '_, '_>,
+        spec: &'static CommandSpec,
+        args: Args<'a>,
+    ) -> Step<'a> {
+        if spec.id == CommandId::Xadd
+            && let Some(time) = ctx.node.engine.pinned_time()
+            && let Some(parsed) = parse::data(spec, args, time, ctx.db)
+        {
+            return Step::Data(parsed);
+        }
+        Step::parse(ctx, spec, args)
+    }
+
     /// What it needs in order to begin.
     #[inline(always)]
     pub fn needs(&self, spec: &CommandSpec, args: Args<'_>) -> Needs {
@@ -90,7 +106,7 @@ pub fn execute(
     match step {
         Step::Script(Ok(call)) => {
             let inner = |ctx: &mut Context<'_, '_, '_>, spec, args: Args<'_>| {
-                let step = Step::parse(ctx, spec, args);
+                let step = Step::parse_in_script(ctx, spec, args);
                 execute_part(ctx, spec, args, &step, handle)
             };
             let build = || call.shown();

@@ -74,6 +74,12 @@ pub fn has_written(ctx: &Context<'_, '_, '_>) -> bool {
 
 /// Undoes a unit, and replaces its reply by an error.
 pub fn abort(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, text: &str) {
+    undo(ctx, unit);
+    ctx.reply.error(text);
+}
+
+/// Undoes a unit, and removes its reply.
+pub(super) fn undo(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
     let (engine, notices) = (&mut ctx.node.engine, &mut ctx.node.listeners.notices);
     ctx.net.keep_alive_during(|| engine.keyspace.undo_unit());
     engine.changes.keys.clear();
@@ -83,7 +89,6 @@ pub fn abort(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, text: &str) {
     notices.clear();
     ctx.logged = engine.keyspace.logged();
     ctx.reply.discard_from(unit.before);
-    ctx.reply.error(text);
 }
 
 /// Ends a unit. If its reply or its notices depend on uncommitted writes, they move to the batch of the latest ones.
@@ -245,7 +250,7 @@ fn notice_bytes(notice: &Notice) -> usize {
     size_of::<Notice>()
         + match notice {
             Notice::Published(_, args) => args.bytes(),
-            Notice::Changed((_, key), ..) => key.len(),
+            Notice::Changed((_, key), ..) | Notice::Returned((_, key)) => key.len(),
             Notice::Fields(fields) => fields.iter().map(|(_, names)| names.bytes()).sum(),
             Notice::AllChanged(_) => 0,
         }

@@ -33,6 +33,7 @@ pub fn start(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, many: &Many<'_>)
     let (db, only, at_ms) = (ctx.db, ctx.scope.only, ctx.node.engine.at_ms());
     let keyspace = &mut ctx.node.engine.keyspace;
     match *many {
+        _ if keyspace.borrowed().is_some() => return None,
         Many::Keys { pattern } if keyspace.has_many_keys(db, only) => {
             let (scan, has_uncommitted) = (
                 keyspace.begin_keys(db, pattern, only),

@@ -291,9 +291,10 @@ impl Migration {
             for ((key, sent), _) in moved {
                 if working::ask(interpreter.serialized_bytes(key)).is_err() {
                     error.get_or_insert_with(|| NOT_COMPARED.into());
-                } else if interpreter
-                    .serialize(key, self.at_ms)
-                    .is_some_and(|value| value != *sent)
+                } else if interpreter.keyspace.is_locked(key)
+                    || interpreter
+                        .serialize(key, self.at_ms)
+                        .is_some_and(|value| value != *sent)
                 {
                     error.get_or_insert_with(|| CHANGED.into());
                 } else {

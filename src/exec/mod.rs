@@ -17,7 +17,7 @@
 //!   space, before the first write.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
 //! - [`call`], [`script`]: Lua. [`blocking`], [`wake`]: blocked clients. [`later`]: reads that take long.
-//!   [`migrate`]: transfers to other servers.
+//!   [`migrate`]: transfers to other servers. [`loans`]: units across shards.
 //! - [`hold`]: the end of a unit. [`release`]: the end of its batch.
 
 pub mod account;
@@ -27,6 +27,7 @@ pub mod call;
 pub mod command;
 pub mod hold;
 pub mod later;
+pub mod loans;
 pub mod migrate;
 pub mod once;
 pub mod reads;

@@ -21,10 +21,10 @@ use crate::wire::request::{Args, OwnedArgs};
 const FORGOTTEN: &str =
     "UNKNOWN the command may have been executed, and its reply is no longer kept";
 /// The reply to a write whose connection the balancer has given up. No client receives it.
-const FENCED: &str =
+pub(super) const FENCED: &str =
     "ERR the balancer has closed the connection of this command: it was not executed";
 /// The reply to a repeated request that has failed before, if it would now take effect behind a later one.
-const OVERTAKEN: &str = "TRYAGAIN the command has failed on a node that was lost, and later ones have run: it was not executed";
+pub(super) const OVERTAKEN: &str = "TRYAGAIN the command has failed on a node that was lost, and later ones have run: it was not executed";
 /// An error is kept in place of a longer reply.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 /// The same for nodes before version 12.
@@ -175,6 +175,16 @@ pub fn keep_reply(
     // A reply that an undo removes must not have been sent.
     if must_commit || is_latest && engine.keyspace.shard(shard).has_open_entry() {
         engine.keyspace.see_all();
+    }
+}
+
+/// The reply after the first `before` bytes, as another shard keeps it.
+pub(super) fn copy_reply(ctx: &mut Context<'_, '_, '_>, before: usize) -> Vec<u8> {
+    ctx.reply.fail_if_over_limit(before);
+    ctx.reply.copy_shared(before);
+    match ctx.reply.written_from(before) {
+        reply if reply.len() <= KEPT_BYTES_MAX => reply.to_vec(),
+        _ => encoded(ctx.reply.format(), |it| it.error(FORGOTTEN)),
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use super::once;
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::node::clients::ticket::{Origin, Ticket};
@@ -62,7 +63,19 @@ pub fn on_repeated(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) {
     let is_understood = ctx.node.common_version() >= SCRIPT_READS_VERSION;
     let ticket = ctx.request.ticket;
     let is_local = ticket.is_none_or(|it| it.origin != Origin::Peer);
-    if (spec.is_script() || spec.id == CommandId::Exec) && (is_local || is_understood) {
+    // `main` has reported the keys of a referred unit before its reply.
+    let referral = ctx
+        .progress
+        .as_ref()
+        .and_then(|it| ctx.node.loans.referrals.get(&it.referral?));
+    let kept = || once::kept_reply(ctx.node, ticket?.shard, ctx.request.id?);
+    let is_reported = referral
+        .and_then(|it| it.response.as_ref())
+        .is_some_and(|it| kept() == Some(&it.0));
+    if (spec.is_script() || spec.id == CommandId::Exec)
+        && (is_local || is_understood)
+        && !is_reported
+    {
         report(ctx, None);
     }
 }

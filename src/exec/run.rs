@@ -1,5 +1,6 @@
 //! The steps of every unit: it is admitted, executed once, and its reply is sent or held.
 
+use super::loans::{access, outbox};
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::table;
@@ -13,6 +14,7 @@ use crate::node::clients::ticket::{
 use crate::node::clients::transaction::{LeaderTerm, Watcher};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
+use crate::node::pubsub::notifications;
 use crate::reactor::net::Net;
 
 use super::admit::{self, Needs, OUT_OF_MEMORY, Space};
@@ -75,7 +77,10 @@ pub fn run(
         Place::Leader(shard) => (plan.needs, Some(shard)),
         Place::Node => (plan.needs, None),
     };
-    if let Some(flow) = shard.and_then(|shard| admit::wait(ctx, shard, needs)) {
+    if let Some(flow) = shard
+        .filter(|_| !needs.is_admitted)
+        .and_then(|shard| admit::wait(ctx, shard, needs))
+    {
         return flow;
     }
     debug_assert!(!ctx.in_transaction, "units are not nested");
@@ -87,6 +92,7 @@ pub fn run(
     let view = view(ctx, plan);
     // A write is undone if the process has no memory for its reply, which may hold the elements that it has removed.
     let is_single = plan.is_single
+        && !needs.borrows
         && !(ctx.reply.has_lowered_limit() && needs.may_write && !plan.is_unconditional);
     let mut running = hold::begin(ctx, plan.spec.id, shard, view, is_single);
     // The kept reply of a late read would lack the rejected writes before it.
@@ -108,14 +114,10 @@ pub fn run(
         flow = execute(ctx, is_withdrawn);
     }
     if flow.is_unfinished() {
-        debug_assert!(
-            !hold::has_written(ctx) || flow == Flow::Barrier,
-            "an unfinished unit has no effect"
-        );
-        return flow;
+        return suspend(ctx, plan, &running, flow);
     }
-    if !is_single {
-        end_compound(ctx, plan, &running);
+    if !is_single && !end_compound(ctx, plan, &running) {
+        return Flow::Locked;
     }
     if view == View::Latest {
         running.flags |= flags(ctx, plan, flow);
@@ -174,7 +176,11 @@ pub fn leader_term(node: &Node, shard: u16) -> LeaderTerm {
     LeaderTerm { shard, term }
 }
 
-fn is_watch_broken(node: &Node, ((watcher, count), shard): ((Watcher, usize), u16)) -> bool {
+/// Whether one of so many keys that a client watches in a shard has changed.
+pub(super) fn is_watch_broken(
+    node: &Node,
+    ((watcher, count), shard): ((Watcher, usize), u16),
+) -> bool {
     let has_expired = |key: &DbKey, until_ms| node.engine.has_expired(key, until_ms);
     let expected = (leader_term(node, shard), count);
     !node
@@ -183,8 +189,40 @@ fn is_watch_broken(node: &Node, ((watcher, count), shard): ((Watcher, usize), u1
         .is_unbroken(watcher, expected, has_expired)
 }
 
+/// Ends the run of a unit whose reply follows later. A blocking command that waits returns its borrowed keys.
+fn suspend(
+    ctx: &mut Context<'_, '_, '_>,
+    plan: &Plan<'_>,
+    running: &hold::Running<'_>,
+    flow: Flow,
+) -> Flow {
+    debug_assert!(
+        !hold::has_written(ctx) || flow == Flow::Barrier,
+        "an unfinished unit has no effect"
+    );
+    if let Some(shard) = running
+        .shard
+        .filter(|_| plan.needs.borrows && !flow.is_retried())
+    {
+        outbox::fill(ctx, running);
+        notifications::hold(ctx.node, shard);
+    }
+    flow
+}
+
 /// Undoes a unit of several operations if it has exceeded a limit, and adds the messages to its own client.
-fn end_compound(ctx: &mut Context<'_, '_, '_>, plan: &Plan<'_>, running: &hold::Running<'_>) {
+/// Returns false if it has lacked a key: it is undone, and has no reply.
+fn end_compound(
+    ctx: &mut Context<'_, '_, '_>,
+    plan: &Plan<'_>,
+    running: &hold::Running<'_>,
+) -> bool {
+    if access::is_trial(ctx.node) {
+        hold::undo(ctx, running);
+        (ctx.abort, ctx.db) = (None, running.db);
+        ctx.pushed.clear();
+        return false;
+    }
     let space = plan.needs.space.unwrap_or(Space::Little);
     if let Some(text) = ctx.abort.take().or_else(|| admit::limit_error(ctx, space)) {
         hold::abort(ctx, running, text);
@@ -193,6 +231,10 @@ fn end_compound(ctx: &mut Context<'_, '_, '_>, plan: &Plan<'_>, running: &hold::
         let pushed = std::mem::take(&mut ctx.pushed);
         ctx.reply.raw(&pushed);
     }
+    if plan.needs.borrows {
+        outbox::fill(ctx, running);
+    }
+    true
 }
 
 /// What the reads of a unit see. After its own writes, a client sees all writes.

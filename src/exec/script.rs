@@ -4,6 +4,7 @@
 //! Redis. A limit that Redis does not have undoes them, also within `pcall`: the script cannot expect it. After its
 //! first write, neither `maxmemory` nor a full disk rejects a command.
 
+use super::loans::access;
 use crate::access::selector::Denial;
 use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
@@ -16,6 +17,7 @@ use crate::node::long_script::ScriptTimer;
 use crate::node::peers::missing_feature;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
+use crate::script::Program;
 use crate::script::budget::MEMORY_BYTES_MAX;
 use crate::script::commands::{Commands, Stop};
 use crate::wire::reply::{self, NO_MEMORY_LEFT, Reply};
@@ -26,6 +28,8 @@ use super::call::Call;
 use super::reads::Reads;
 use super::{account, hold};
 
+/// For so many checks of its time, a script that has lacked a key goes on to collect further names: a few milliseconds.
+const TRIAL_CHECKS_MAX: u32 = 500;
 /// The error of a command with another number of arguments.
 const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
 /// The error of a script that exceeds the memory of Lua.
@@ -62,6 +66,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         has_written,
         reads: call.is_cached.then(Reads::default),
         has_failed: false,
+        trial_checks: 0,
         timer: ScriptTimer::new(&scripts, &call.program),
         abort: None,
     };
@@ -81,7 +86,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         ctx.abort = Some(NO_MEMORY_LEFT);
     } else if result.is_err() {
         ctx.abort = Some(abort.unwrap_or(stopped));
-    } else if let Some(reads) = reads {
+    } else if let Some(reads) = reads.filter(|_| !access::is_trial(ctx.node)) {
         reads.report(ctx);
     }
     Flow::Continue
@@ -107,13 +112,16 @@ struct Running<'r, 'n> {
     /// Whether its last command has failed.
     has_failed: bool,
     timer: ScriptTimer<'r>,
+    /// Checks of its time since it has first lacked a key.
+    trial_checks: u32,
     /// The limit that it has exceeded.
     abort: Option<&'static str>,
 }
 
 impl Commands for Running<'_, '_> {
     fn is_overdue(&mut self) -> bool {
-        self.timer.check(self.node, self.net)
+        self.trial_checks += u32::from(access::is_trial(self.node));
+        self.trial_checks > TRIAL_CHECKS_MAX || self.timer.check(self.node, self.net)
     }
 
     fn spare_bytes(&self) -> usize {
@@ -143,7 +151,9 @@ impl Commands for Running<'_, '_> {
         self.has_failed = reply::is_error(ctx.reply.written_from(0));
         self.pushed.append(&mut ctx.pushed);
         (self.db, self.abort) = (ctx.db, self.abort.or(ctx.abort));
+        // A library keeps its variables, so a function must not take a missing key for an absent one.
         self.abort.is_none()
+            && !(matches!(self.call.program, Program::Function(_)) && access::is_trial(self.node))
     }
 }
 
@@ -177,11 +187,10 @@ impl Running<'_, '_> {
         if parse::exceeds_databases(spec, args, self.node.config.options.databases) {
             return Err(parse::NO_SUCH_DATABASE.into());
         }
-        let reach = || self.node.owners().of_command(spec, args);
         if self
             .scope
             .only
-            .is_some_and(|shard| !reach().is_within(shard))
+            .is_some_and(|shard| !access::check(self.node, shard, spec, args))
         {
             return Err(self.stop(FOREIGN_KEY));
         }
@@ -220,9 +229,11 @@ impl Running<'_, '_> {
             client.describe(self.net.now(), 0, false)
         });
         let denied = Denied::of(denial, spec, args, "lua", self.call.users[0].name.clone());
-        self.node
-            .access
-            .note(denied, self.node.engine.unix_ms(), description);
+        if !access::is_trial(self.node) {
+            self.node
+                .access
+                .note(denied, self.node.engine.unix_ms(), description);
+        }
         let user = &self.call.users[0].name;
         match denial {
             Denial::Pattern(at) => sort::denial_text(args, at),

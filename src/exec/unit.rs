@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use crate::command::data::{Command, Many};
 use crate::command::id::CommandId;
+use crate::command::loan::Claim;
 use crate::command::op::{Action, SetAnswer};
 use crate::command::route::{Owners, Reach};
 use crate::command::session::RequestId;
-use crate::command::spec::CommandSpec;
+use crate::command::spec::{CommandSpec, flag};
 use crate::command::{resolve, table};
 use crate::node::clients::held::Again;
 use crate::node::clients::popped;
@@ -143,6 +144,41 @@ impl<'a> Unit<'a> {
         }
     }
 
+    /// The keys that it declares. `of_command` finds those of a command.
+    pub fn claim(&self, of_command: fn(&CommandSpec, Args<'_>) -> Claim) -> Claim {
+        let add = |mut all: Claim, part: &Part<'_>| {
+            match &part.call {
+                Some(Ok(call)) => all.add(&Claim::of_keys(call.keys.iter())),
+                Some(Err(_)) => {}
+                None => all.add(&of_command(part.spec, part.args)),
+            }
+            all
+        };
+        match self.work {
+            Work::Command(_, Step::Script(Ok(call))) => Claim::of_keys(call.keys.iter()),
+            Work::Command(_, Step::Script(Err(_))) => Claim::default(),
+            Work::Command(args, _) => of_command(self.spec, args),
+            Work::Transaction(exec) => exec.parts.iter().fold(Claim::default(), add),
+            Work::Watch(_, keys) => Claim::of_keys(keys.iter()),
+        }
+    }
+
+    /// Whether it runs a script, and so may use keys that it does not declare.
+    pub fn has_script(&self) -> bool {
+        match self.work {
+            Work::Transaction(exec) => exec.parts.iter().any(|part| part.spec.is_script()),
+            Work::Command(..) | Work::Watch(..) => self.spec.is_script(),
+        }
+    }
+
+    /// The client of a transaction if that watches keys, and how many.
+    pub fn watched(&self) -> Option<(Watcher, usize)> {
+        match self.work {
+            Work::Transaction(exec) => exec.watched,
+            Work::Command(..) | Work::Watch(..) => None,
+        }
+    }
+
     /// Runs it on this node. After a transaction, [`Context::db`] is the database that it has selected.
     #[inline]
     pub fn run(&self, ctx: &mut Context<'_, '_, '_>, place: Place, handle: Handle) -> Flow {
@@ -153,7 +189,7 @@ impl<'a> Unit<'a> {
             Work::Watch(watcher, keys) => return run_watch(ctx, &plan, watcher, keys),
         };
         if ctx.request.attempt == Attempt::Revoke {
-            return self.revoke(ctx, args, place, handle);
+            return self.revoke(ctx, args, place, &|ctx, unit| unit.run(ctx, place, handle));
         }
         if ctx.pipeline.is_some() {
             withdraw_if_overtaken(ctx, spec, step, place);
@@ -181,12 +217,12 @@ impl<'a> Unit<'a> {
     /// Puts back the element that an earlier attempt of this blocking command has removed, with an id of its own. If
     /// there was none, the command is withdrawn, so that no attempt removes one later.
     #[cold]
-    fn revoke(
+    pub(super) fn revoke(
         &self,
         ctx: &mut Context<'_, '_, '_>,
         args: Args<'_>,
         place: Place,
-        handle: Handle,
+        run: &dyn Fn(&mut Context<'_, '_, '_>, &Unit<'_>) -> Flow,
     ) -> Flow {
         let (request, format) = (ctx.request, ctx.reply.format());
         let inverse = match (place, request.id) {
@@ -210,10 +246,10 @@ impl<'a> Unit<'a> {
                 needs: Needs::DUE,
                 ..Unit::command(spec, args, &step)
             };
-            unit.run(ctx, place, handle)
+            run(ctx, &unit)
         } else {
             ctx.request.attempt = Attempt::Withdraw;
-            self.run(ctx, place, handle)
+            run(ctx, self)
         };
         ctx.request = request;
         flow
@@ -267,13 +303,19 @@ fn run_transaction(
         false => execute_parts(ctx, &exec.parts, handle),
     });
     if let Some((watcher, _)) = watched.filter(|_| !flow.is_retried()) {
-        ctx.node.end_watches(watcher);
+        ctx.node.end_watches(watcher, None);
     }
     flow
 }
 
 fn execute_parts(ctx: &mut Context<'_, '_, '_>, parts: &[Part<'_>], handle: Handle) -> Flow {
     let (db, mut flow) = (ctx.db, Flow::Continue);
+    if parts
+        .iter()
+        .any(|it| it.spec.is_on_all_keys() && it.spec.is(flag::WRITE))
+    {
+        ctx.interpreter().0.separate_unit();
+    }
     ctx.reply.array(parts.len());
     ctx.in_transaction = true;
     // The reads were noted for the cache of the client before EXEC, by the mode that it had then.

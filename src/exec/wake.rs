@@ -5,7 +5,7 @@
 
 use crate::command::data::{Command, Many};
 use crate::command::op::ValueType;
-use crate::command::{parse, table};
+use crate::command::{parse, resolve, table};
 use crate::engine::keyspace::DbKey;
 use crate::node::Node;
 use crate::node::clients::answer;
@@ -20,6 +20,7 @@ use crate::store::types::{stream, stream_groups};
 use crate::wire::request::Args;
 
 use super::command::{Handle, Step};
+use super::loans::access;
 use super::run::{self, Place};
 use super::unit::Unit;
 use super::{blocking, once};
@@ -47,8 +48,19 @@ pub fn serve(node: &mut Node, net: &mut Net<'_, Node>, handle: Handle) {
                     node.waiting.blocked.queues.next(&key, &interest, after)
             {
                 after = number;
-                if interest != Interest::Entries || has_entries(node, waiter, &key) {
+                let Ticket { command, shard, .. } = waiter.ticket;
+                // A client that borrows takes the element later, which makes the key ready for the next one.
+                let is_last = matches!(waiter.serving, Serving::Borrowing(_))
+                    && interest != Interest::Entries;
+                if access::is_locked(node, shard, table::spec(command), waiter.args.args()) {
+                    node.loans.has_unserved = true;
+                } else if interest != Interest::Entries
+                    || parsed(node, waiter).is_some_and(|it| has_entries(node, &it, &key))
+                {
                     serve_waiter(node, net, number, handle);
+                }
+                if is_last {
+                    break;
                 }
             }
         }
@@ -71,6 +83,7 @@ fn touch_consumer(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket, arg
     let parsed = parse::data(table::spec(command), args, node.engine.time(), db);
     if let Some(Ok(Command::Many(Many::ReadGroup(read)))) = parsed
         && blocking::can_write(node, shard)
+        && !access::is_locked(node, shard, table::spec(command), args)
     {
         run::resume(node, net, Ticket::of_node(command, db, shard), |ctx| {
             run::effect(ctx, command, shard, |ctx| {
@@ -108,14 +121,50 @@ fn parsed<'w>(node: &Node, waiter: &'w Waiter) -> Option<Command<'w>> {
 }
 
 /// Whether a stream has entries that a client of XREAD does not know.
-fn has_entries(node: &Node, waiter: &Waiter, key: &DbKey) -> bool {
-    let (Some(Command::Many(Many::ReadStreams { keys, after, .. })), Some(entry)) =
-        (parsed(node, waiter), lookup(node, key, ValueType::Stream))
+fn has_entries(node: &Node, command: &Command<'_>, key: &DbKey) -> bool {
+    let (Command::Many(Many::ReadStreams { keys, after, .. }), Some(entry)) =
+        (command, lookup(node, key, ValueType::Stream))
     else {
         return false;
     };
     let mut streams = keys.iter().zip(after);
-    streams.any(|(name, after)| *name == *key.1 && stream::has_news(entry, after))
+    streams.any(|(name, after)| *name == *key.1 && stream::has_news(entry, *after))
+}
+
+fn parse_blocking<'a>(node: &Node, db: u8, args: Args<'a>) -> Option<Command<'a>> {
+    let spec = resolve::command(args).filter(|spec| spec.takes(args.len()))?;
+    parse::data(spec, args, node.engine.time(), db)?.ok()
+}
+
+/// The keys in this shard of which one must exist before a blocking command gets a reply. Empty: that is not necessary.
+pub(super) fn needed_keys(node: &Node, shard: u16, db: u8, args: Args<'_>) -> Vec<Box<[u8]>> {
+    match parse_blocking(node, db, args) {
+        // It fails when its stream is deleted.
+        Some(Command::Many(Many::ReadGroup(_)) | Command::One(_)) | None => Vec::new(),
+        Some(Command::Many(many)) => {
+            let keys = blocking::awaited(&many).into_iter().flat_map(|it| it.1);
+            keys.filter(|key| node.owners().of_key(key) == shard)
+                .map(Into::into)
+                .collect()
+        }
+    }
+}
+
+/// Whether a blocking command would get a reply from one of its keys in this shard that is not lent.
+pub(super) fn can_serve(node: &Node, shard: u16, db: u8, args: Args<'_>) -> bool {
+    let Some(command @ Command::Many(many)) = &parse_blocking(node, db, args) else {
+        return false;
+    };
+    let keyspace = &node.engine.keyspace;
+    blocking::awaited(many).is_some_and(|(_, keys, interest)| {
+        let free = keys
+            .into_iter()
+            .filter(|key| keyspace.shard_of(key) == shard && !keyspace.is_locked(key));
+        free.map(|key| (db, key.into())).any(|key| {
+            is_ready(node, &key, &interest)
+                && (interest != Interest::Entries || has_entries(node, command, &key))
+        })
+    })
 }
 
 /// Whether the command of a client may be executed now.
@@ -127,12 +176,12 @@ fn may_serve(node: &Node, now: Nanos, waiter: &Waiter) -> bool {
             link.is_some_and(|link| now.saturating_sub(link.connection.active) < SILENCE_NANOS_MAX)
                 && term == node.engine.keyspace.term(waiter.ticket.shard)
         }
-        Serving::Never => false,
+        Serving::Never | Serving::Borrowing(_) => false,
     }
 }
 
 /// Lets the node of a client send its command again.
-fn notify(node: &mut Node, now: Nanos, waiter: Waiter) {
+pub(super) fn notify(node: &mut Node, now: Nanos, waiter: Waiter) {
     answer::respond(
         node,
         waiter.ticket.conn,
@@ -199,7 +248,10 @@ pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
     blocked
         .queues
         .forget_notified(now.saturating_sub(NOTIFIED_NANOS_MAX));
-    let is_stale = |it: &Waiter| matches!(it.serving, Serving::InTerm(term) if term != keyspace.term(it.ticket.shard));
+    let is_stale = |it: &Waiter| match it.serving {
+        Serving::InTerm(term) | Serving::Borrowing(term) => term != keyspace.term(it.ticket.shard),
+        Serving::Always | Serving::Never => false,
+    };
     for number in blocked.queues.select(is_stale) {
         let waiter = node.waiting.blocked.queues.take(number);
         waiter

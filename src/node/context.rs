@@ -3,6 +3,7 @@
 use std::io;
 use std::rc::Rc;
 
+use super::loans::Progress;
 use crate::command::data::Command;
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
@@ -215,6 +216,8 @@ pub struct Context<'c, 'n, 'o> {
     pub pushed: Vec<u8>,
     /// What the present unit waits for, if it was not admitted.
     pub stall: Option<Stall>,
+    /// What earlier runs of the present unit have left, if it is forwarded and keys may be lent.
+    pub progress: Option<&'c mut Progress>,
     /// The scope of the present unit.
     pub scope: Scope,
     /// [`Keyspace::logged`](crate::engine::keyspace::Keyspace::logged) when the unit began.
@@ -248,6 +251,7 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             is_typed: false,
             pushed: Vec::new(),
             stall: None,
+            progress: None,
             scope: Scope::default(),
             logged: 0,
             abort: None,

@@ -9,7 +9,7 @@
 //! - [`catalog`]: stored users, functions, tables and settings. [`migrating`]: the keys that MIGRATE is sending.
 //! - [`sql`]: SQL, which another process computes.
 //! - [`stats`]: what is measured and reported.
-//! - [`peers`]: the other nodes of the cluster.
+//! - [`peers`]: the other nodes of the cluster. [`loans`]: units across shards.
 //! - [`context`]: what a command runs with, and what it returns.
 //!
 //! Time: every command runs as of [`Engine::at_ms`], which never decreases. Expired keys are absent at once and removed
@@ -21,6 +21,7 @@ pub mod clients;
 pub mod context;
 pub mod dump;
 pub mod functions;
+pub mod loans;
 pub mod long_script;
 pub mod memory;
 pub mod migrating;
@@ -48,6 +49,7 @@ use crate::engine::eviction::Candidates;
 use crate::engine::keyspace::Keyspace;
 use crate::engine::snapshots::Policy;
 use crate::engine::startup::LoadOptions;
+use crate::loan::LOANS_VERSION;
 use crate::machine::account::Account;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -170,6 +172,8 @@ pub enum Stall {
     Lease(u16),
     /// The commit of earlier writes, of which there are too many.
     Commit,
+    /// Keys that are lent, or in another shard. Only a forwarded unit waits for them.
+    Keys,
     /// The next turn.
     Turn,
 }
@@ -285,6 +289,8 @@ pub struct Node {
     pub scripts: Scripts,
     /// The other nodes, if this one belongs to a cluster or is about to.
     pub peers: Option<Box<Peers>>,
+    /// Units across shards.
+    pub loans: loans::Loans,
     /// The limit of the memory.
     pub memory: Memory,
     /// Counters.
@@ -320,6 +326,7 @@ impl Node {
             catalog: CatalogState::default(),
             scripts: Scripts::default(),
             peers: None,
+            loans: loans::Loans::default(),
             memory: Memory::default(),
             metrics: Metrics::default(),
             config: Config {
@@ -580,6 +587,20 @@ impl Node {
         map.map_or(peers::VERSION, |map| map.version)
     }
 
+    /// Whether keys may be lent. Other nodes may learn before this one that all members know loans.
+    #[inline]
+    pub fn may_have_loans(&self) -> bool {
+        self.lifecycle.peer_version >= LOANS_VERSION
+            && self.peers.is_some()
+            && self.engine.keyspace.count() > 1
+    }
+
+    /// Whether units may have keys of several shards of the cluster.
+    #[inline]
+    pub fn has_loans(&self) -> bool {
+        self.may_have_loans() && self.common_version() >= LOANS_VERSION
+    }
+
     /// Ends CLIENT PAUSE.
     pub fn end_pause(&mut self, net: &mut Net<'_, Node>) {
         if let Some(pause) = self.waiting.pause.take() {
@@ -605,9 +626,9 @@ impl Node {
         }
     }
 
-    /// Ends the watches of a client. Returns false if this node does not keep them.
-    pub fn end_watches(&mut self, watcher: Watcher) -> bool {
-        let is_kept = self.listeners.watches.remove(watcher);
+    /// Ends the watches of a client in one shard, or in all. Returns false if this node does not keep them.
+    pub fn end_watches(&mut self, watcher: Watcher, shard: Option<u16>) -> bool {
+        let is_kept = self.listeners.watches.remove(watcher, shard);
         if is_kept {
             self.update_recording();
         }
@@ -622,7 +643,7 @@ impl Node {
         if let Some(subscriptions) = &client.subscriptions {
             self.listeners.pubsub.remove_all(subscriptions, conn);
         }
-        self.end_watches(client.watcher());
+        self.end_watches(client.watcher(), None);
         if let Some(tracking) = &client.tracking {
             self.listeners.tracking.remove(conn, &tracking.prefixes);
             self.update_recording();

@@ -27,6 +27,7 @@ mod pack;
 mod pattern;
 mod value;
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -57,6 +58,7 @@ struct Script {
     compiled: RegistryKey,
     /// Its key in [`Scripts::evaluated`]; `None` if it was loaded.
     last_use: Option<u64>,
+    is_confined: OnceCell<bool>,
 }
 
 /// All scripts of a node.
@@ -129,6 +131,7 @@ impl Scripts {
             text,
             compiled,
             last_use,
+            is_confined: OnceCell::new(),
         };
         self.scripts.insert(hash.clone(), script);
         self.forget_oldest();
@@ -172,6 +175,16 @@ impl Scripts {
         self.scripts.get(hash).map(|script| &script.text[..])
     }
 
+    /// Whether a program uses only its declared keys. `decide` examines the text of a script, once.
+    pub fn is_confined(&self, program: &Program, decide: fn(&[u8]) -> bool) -> bool {
+        let Program::Script(hash) = program else {
+            return false;
+        };
+        self.scripts
+            .get(hash)
+            .is_some_and(|it| *it.is_confined.get_or_init(|| decide(&it.text)))
+    }
+
     /// The texts of the scripts that were loaded, and not only evaluated.
     pub fn loaded(&self) -> impl Iterator<Item = &[u8]> {
         let loaded = self.scripts.values().filter(|it| it.last_use.is_none());
@@ -201,6 +214,13 @@ impl Scripts {
             self.machine = Some(machine);
         }
         self.machine.as_ref().ok_or_else(String::new)
+    }
+
+    /// Lets `math.random` continue from a seed, so that each run of a unit draws the same numbers.
+    pub fn seed(&self, seed: u64) {
+        for machine in self.machine.iter().chain(self.functions.machine()) {
+            machine.present.random.set(seed >> 16);
+        }
     }
 
     /// Runs a script, which [`add`](Self::add) has returned, or a function, and replies with its result.

@@ -82,6 +82,7 @@ fn run(cx: &mut Cx<'_, Node>) {
         are_clients_first |= admit::resume_stalled(cx.app, &mut cx.net);
         if (are_clients_first || !serve::resume(cx, handle))
             && !cluster::blocking::advance(cx, handle)
+            && !(serve::resume_aside(cx, handle) | cluster::loans::advance(cx, handle))
             && (cx.app.is_loading() || !cx.app.engine.keyspace.has_ready())
         {
             break;

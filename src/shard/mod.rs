@@ -97,6 +97,10 @@ pub struct Shard {
     catch_up: catch_up::CatchUp,
     /// Contents of the store before a snapshot replaced them.
     replaced: Option<DeferredFree>,
+    /// Whether the open batch has the record of a loan. Other shards rely on it, so it is synced whatever `--sync` is.
+    has_open_loan: bool,
+    /// Whether Raft has such an entry that is not in a record yet.
+    must_sync: bool,
 }
 
 impl Recovery {
@@ -114,6 +118,8 @@ impl Recovery {
             unused_snapshot: None,
             catch_up: Default::default(),
             replaced: None,
+            has_open_loan: false,
+            must_sync: false,
         };
         shard.advance_expiry();
         shard
@@ -221,6 +227,7 @@ impl Shard {
         at: Stamp,
         touched: &mut dyn FnMut(u8, &[u8], Effect),
     ) {
+        self.has_open_loan |= matches!(change, Change::Loan(_));
         self.store.change(change, at, touched);
         encode::encode(change, self.open_entry(at));
     }
@@ -268,6 +275,11 @@ impl Shard {
     #[inline]
     pub fn has_open_entry(&self) -> bool {
         self.uncommitted.has_open()
+    }
+
+    /// The encoded changes of the open entry.
+    pub fn open_changes(&self) -> &[u8] {
+        self.uncommitted.open_changes()
     }
 
     /// Whether anything was executed that is not committed.
@@ -344,6 +356,7 @@ impl Shard {
             self.undo_open();
             return None;
         };
+        self.must_sync |= std::mem::take(&mut self.has_open_loan);
         Some(ProposedEntries {
             first: batch.first,
             last: batch.last,
@@ -380,7 +393,10 @@ impl Shard {
         if matches!(ready, Ready::SnapshotInstalled(_)) {
             self.install_snapshot();
         }
-        ready
+        match ready {
+            Ready::Written if std::mem::take(&mut self.must_sync) => Ready::Synced,
+            ready => ready,
+        }
     }
 
     /// Reports that all records up to this one are persisted. Raft then has more output.

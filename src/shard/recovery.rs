@@ -370,7 +370,7 @@ impl Recovery {
     pub fn check(&self) -> Result<(), String> {
         for entry in self.unapplied() {
             let checked = match entry.get_entry_type() {
-                EntryType::EntryNormal => section::check_body(&entry.data),
+                EntryType::EntryNormal => section::check_body(&entry.data).map(drop),
                 _ => check_change(&entry.data).map(drop),
             };
             checked.map_err(|error| self.error(&format!("entry {}: {error}", entry.index)))?;
@@ -448,6 +448,11 @@ impl Recovery {
     /// The id of the replica.
     pub fn replica(&self) -> u64 {
         self.replica
+    }
+
+    /// Whether it has applied an entry, and was not removed since.
+    pub fn has_replica(&self) -> bool {
+        self.replica != NO_REPLICA && self.applied.index > 0
     }
 
     /// Number of the shard.

@@ -250,7 +250,7 @@ impl Shard {
 
     /// Whether the entries of a message can be applied once they are committed. Membership changes were checked when
     /// they were decoded. An entry in fragments is checked when its last one arrives.
-    fn has_valid_changes(&self, message: &Message) -> bool {
+    fn has_valid_changes(&mut self, message: &Message) -> bool {
         let (mut joiner, entries) = (Joiner::default(), message.get_entries());
         // Joined once, when the last fragment arrives: each message has only a few of them.
         let mut kinds = entries.iter().map(Fragment::of);
@@ -263,7 +263,9 @@ impl Shard {
         let mut complete = entries.iter().filter_map(|entry| joiner.add(entry.clone()));
         complete.all(|entry| {
             entry.get_entry_type() != EntryType::EntryNormal
-                || section::check_body(&entry.data).is_ok()
+                || section::check_body(&entry.data)
+                    .map(|has_loan| self.must_sync |= has_loan)
+                    .is_ok()
         })
     }
 

@@ -345,18 +345,20 @@ pub fn body(data: &[u8]) -> Result<Option<(u64, &[u8])>, String> {
     }
 }
 
-/// Checks that the changes of an entry can be applied.
+/// Checks that the changes of an entry can be applied. Returns whether one is the record of a loan.
 ///
 /// # Errors
 /// The first invalid change.
-pub(super) fn check_body(data: &[u8]) -> Result<(), String> {
+pub(super) fn check_body(data: &[u8]) -> Result<bool, String> {
+    let mut has_loan = false;
     let mut changes = body(data)?.map_or(&[][..], |(_, changes)| changes);
     while !changes.is_empty() {
-        let (_, used) = encode::decode(changes).map_err(|error| error.to_string())?;
+        let (change, used) = encode::decode(changes).map_err(|error| error.to_string())?;
+        has_loan |= matches!(change, encode::Change::Loan(_));
         pulse::tick_bytes(used);
         changes = &changes[used..];
     }
-    Ok(())
+    Ok(has_loan)
 }
 
 /// A committed entry that is not applied completely.

@@ -74,6 +74,10 @@ impl Uncommitted {
         self.closed_bytes + self.entry.len()
     }
 
+    pub(super) fn open_changes(&self) -> &[u8] {
+        self.entry.get(STAMP_BYTES..).unwrap_or_default()
+    }
+
     /// Number of entries of the open batch, at most.
     pub(super) fn open_entries(&self) -> usize {
         self.closed.len() + 1

@@ -6,6 +6,7 @@
 //! ```text
 //! 80 05 | entries          database 5
 //! 81 | sessions            client sessions
+//! 82 | change              a record of the ledger
 //! ```
 //!
 //! SWAPDB exchanges the stores, and with them what a snapshot in progress still has to gather: `labels` are the numbers
@@ -13,7 +14,9 @@
 
 use std::collections::VecDeque;
 
+use super::ledger::{self, Ledger};
 use crate::command::encode::{Change, Transfer};
+use crate::command::loan::{Encoded, Record};
 use crate::command::notification::ChangedFields;
 use crate::command::op::{Action, Effect, Op};
 use crate::config::DATABASES;
@@ -42,6 +45,7 @@ pub struct Databases {
     tracking: Tracking,
     settled_ms: u64,
     sessions: Sessions,
+    ledger: Ledger,
     transaction: OpenTransaction,
     /// The sessions of the snapshot in progress, until they are taken.
     session_blocks: Vec<Vec<u8>>,
@@ -78,6 +82,12 @@ pub fn read_block(
             .map(|()| 0)
             .map_err(|error| error.to_string());
     }
+    if let [ledger::BLOCK_MARK, rest @ ..] = block {
+        return Ledger::default()
+            .load(rest)
+            .map(|()| 0)
+            .map_err(|error| error.to_string());
+    }
     let (db, entries) = split_block(block)?;
     read_entries(entries, &mut |key, entry| f(db, key, entry))
 }
@@ -93,12 +103,20 @@ impl Databases {
             tracking: Tracking::default(),
             settled_ms: u64::MAX,
             sessions: Sessions::default(),
+            ledger: Ledger::default(),
             transaction: OpenTransaction::default(),
             session_blocks: Vec::new(),
             swaps: VecDeque::new(),
 
             is_rewound: false,
         }
+    }
+
+    /// No keys, with the same seed and the same record of their use.
+    pub fn empty_twin(&self) -> Databases {
+        let mut twin = Databases::new(self.seed);
+        twin.set_tracking(self.tracking);
+        twin
     }
 
     /// The hash seed.
@@ -235,6 +253,10 @@ impl Databases {
             Change::Transaction(transaction) => self.transaction.begin(transaction),
             Change::Replies(ref replies) => self.sessions.add(replies, at.mark, at.at_ms),
             Change::Finished(id, numbers) => self.sessions.finish(id, numbers, at.at_ms),
+            Change::Loan(record) => {
+                let record = Record::decode(record).expect("a decoded change is valid");
+                self.ledger.apply(record, at.mark);
+            }
         }
     }
 
@@ -286,6 +308,7 @@ impl Databases {
         assert!(!self.is_rewound, "keys are rewound only during a read");
         while self.swaps.pop_front_if(|(of, ..)| *of <= mark).is_some() {}
         self.sessions.commit(mark);
+        self.ledger.commit(mark);
         self.stores.iter_mut().for_each(|store| store.commit(mark));
     }
 
@@ -297,6 +320,7 @@ impl Databases {
             self.swap(one, other);
         }
         self.sessions.undo(mark);
+        self.ledger.undo(mark);
         self.stores.iter_mut().for_each(|store| store.undo(mark));
     }
 
@@ -359,6 +383,12 @@ impl Databases {
             self.sessions.add_single(id, &text, COMMITTED, at_ms);
         }
         effect
+    }
+
+    /// The locks and the outbox of loans.
+    #[inline]
+    pub fn ledger(&self) -> &Ledger {
+        &self.ledger
     }
 
     /// The client sessions.
@@ -451,6 +481,7 @@ impl Databases {
         if !self.swaps.is_empty() {
             return 0;
         }
+        let at_ms = at_ms.min(self.ledger.oldest_ms());
         let stores = (0..).zip(&mut self.stores);
         stores
             .map(|(db, store)| {
@@ -504,9 +535,10 @@ impl Databases {
         });
     }
 
-    /// Adds the client sessions to the snapshot that has just begun. Returns false if there are none.
+    /// Adds the client sessions and the loans to the snapshot that has just begun. Returns false if there are none.
     pub fn snapshot_sessions(&mut self) -> bool {
         self.session_blocks = self.sessions.blocks();
+        self.session_blocks.extend(self.ledger.blocks());
         !self.session_blocks.is_empty()
     }
 
@@ -590,6 +622,13 @@ impl Databases {
         if let [sessions::BLOCK_MARK, rest @ ..] = block {
             return self
                 .sessions
+                .load(rest)
+                .map(|()| 0)
+                .map_err(|error| error.to_string());
+        }
+        if let [ledger::BLOCK_MARK, rest @ ..] = block {
+            return self
+                .ledger
                 .load(rest)
                 .map(|()| 0)
                 .map_err(|error| error.to_string());

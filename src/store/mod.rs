@@ -27,6 +27,8 @@ pub mod columns;
 pub mod database;
 pub mod databases;
 pub mod gatherer;
+pub mod images;
+pub mod ledger;
 mod load;
 pub mod memory;
 pub mod serialized;

@@ -15,6 +15,7 @@ import time
 sys.path.insert(1, str(pathlib.Path(__file__).resolve().parents[1]))
 
 from cases import Batch, Blocked, Case, Command, Counted, DistantCase, Monitored, Notified, RawBytes, Scan, Sleep, Tracked, ValkeyCase  # noqa: E402
+from sharded import ShardedCase, ShardedFieldCase
 from commands import Commands  # noqa: E402
 from differences import are_equivalent, counts_otherwise, is_intended  # noqa: E402
 from documented import grammar  # noqa: E402
@@ -46,11 +47,11 @@ class Pair:
     """Both servers, with a connection to each for every name that a case uses. `change` alters the commands for the
     second server, for the self-test. `nodes`: those behind the second one, if it is not a single node."""
 
-    def __init__(self, redis, marline, change=lambda args: args, nodes=None):
+    def __init__(self, redis, marline, change=lambda args: args, nodes=None, has_shards=False):
         self.servers, self.change = (redis, marline), change
         self.nodes, self.grammar = ([redis], nodes or [marline]), grammar(redis)
         self.connections, self.markers, self.sent = {}, 0, 0
-        self.inspectors, self.caches = {}, []
+        self.inspectors, self.caches, self.has_shards = {}, [], has_shards
 
     def reset(self):
         """Closes all connections, and deletes all keys, functions and users."""
@@ -90,6 +91,7 @@ class Pair:
                            f"{show(command.args)} is neither answered nor blocked", interval=0.001)
             # This read reaches the leader after the command.
             self.batch(Batch("a", [Command(False, (b"EXISTS", b"absent"))]))
+            self.hear_from_leaders(self.connect("a")[1])
         self.batch(Batch("a", step.writes))
         for check in checks:
             check()
@@ -114,6 +116,7 @@ class Pair:
         with self.servers[0].connect() as redis, self.servers[1].connect() as marline:
             def events_until(name):
                 for control in controls:
+                    self.hear_from_leaders(control)
                     control.call("HSET", "marker", name, 1)
                     control.call("DEL", "marker")
                 last = [b"pmessage", b"__*", b"__subkeyspaceevent@0__:hset|marker", b"%d:%s" % (len(name), name)]
@@ -127,11 +130,19 @@ class Pair:
             events_until(b"start")
             self.batch(Batch("a", step.commands))
             events = events_until(b"end")
+        if self.has_shards:
+            # Events of different shards have no order.
+            events = map(sorted, events)
         for control in controls:
             control.call("CONFIG", "SET", "notify-keyspace-events", "")
         for pair in itertools.zip_longest(*events):
             if pair[0] != pair[1]:
                 raise Difference(f"NOTIFICATIONS of\n{lines(step.commands)}", *(repr(it).encode() for it in pair))
+
+    def hear_from_leaders(self, connection):
+        """Returns when the messages that the leaders of several shards have sent so far have arrived."""
+        for _ in range(3 * self.has_shards):
+            connection.call("DBSIZE")
 
     def counted(self, step):
         """Compares the lookups of each command that succeeds."""
@@ -171,12 +182,13 @@ class Pair:
         """Compares the keys that are invalidated; None stands for all."""
         # While a node has no client with a cache, the leader does not report to it. It begins by emptying the caches.
         if not self.caches:
-            self.caches = [server.connect() for server in self.servers]
+            self.caches = [node.connect() for nodes in self.nodes for node in nodes]
             for cache in self.caches:
                 cache.call("HELLO", 3)
                 cache.call("CLIENT", "TRACKING", "ON")
                 while has_reply(cache, 1):
                     cache.read_reply()
+        self.hear_from_leaders(self.connect("b")[1])
         # The message for an earlier FLUSHALL may follow its reply, but not that of a later read.
         self.batch(Batch("b", [Command(False, (b"TYPE", b"absent"))]))
         self.batch(Batch("cache", [Command(False, tuple(line.encode().split())) for line in ("HELLO 3", f"CLIENT TRACKING ON {step.mode}")]))
@@ -185,7 +197,7 @@ class Pair:
         messages = []
         for connection in self.connections.pop("cache"):
             # The leader answers this after it has reported the writes.
-            connection.send(b"TYPE absent\r\n")
+            connection.send(b"DBSIZE\r\n")
             pushed = itertools.takewhile(lambda it: isinstance(it, Push), iter(connection.read_reply, None))
             messages.append({key for _, keys in pushed for key in keys or [None]})
             connection.close()
@@ -383,6 +395,8 @@ def run_case(pair, seed, number, kind=Case):
 def kind_of(options, number):
     if options.valkey:
         return ValkeyCase
+    if options.shards > 1:
+        return ShardedFieldCase if number % 3 == 1 else ShardedCase
     if options.through:
         return DistantFieldCase if number % 3 == 1 else DistantCase
     return FieldCase if number % 5 == 4 else Case
@@ -447,6 +461,7 @@ def main():
     parser.add_argument("--durable", action="store_true", help="give Marline a data directory")
     parser.add_argument("--valkey", action="store_true", help="compare with Valkey instead of Redis, only its additions")
     parser.add_argument("--through", choices=("follower", "balancer"), help="send the commands to three nodes")
+    parser.add_argument("--shards", type=int, default=1, help="with --through: the number of shards")
     parser.add_argument("--balanced", action="store_true", help="send all commands through a balancer to the one node")
     parser.add_argument("--self-test", action="store_true", help="test that simulated bugs are found")
     options = parser.parse_args()
@@ -460,9 +475,9 @@ def main():
                 node.port = stack.enter_context(Balancer([node])).port
                 Commands.redirects = 0
             return run(Pair(redis, node), options)
-        cluster = stack.enter_context(Deployment(True))
+        cluster = stack.enter_context(Deployment(True, shards=options.shards))
         front = cluster.front if options.through == "follower" else stack.enter_context(Balancer(cluster.nodes))
-        code = run(Pair(redis, front, nodes=cluster.nodes), options)
+        code = run(Pair(redis, front, nodes=cluster.nodes, has_shards=options.shards > 1), options)
         cluster.check_health()
         return code
 

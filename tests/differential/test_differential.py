@@ -35,6 +35,11 @@ def test_cluster_replies_as_redis(seed, path):
     compare("--seed", seed + 2, "--commands", 6_000, "--through", path)
 
 
+@pytest.mark.parametrize("path", ["follower", "balancer"])
+def test_sixteen_shards_reply_as_one_redis(seed, path):
+    compare("--seed", seed + 4, "--commands", 20_000, "--through", path, "--shards", 16)
+
+
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("path", ["node", "follower", "balancer"])
 def test_a_million_commands_reply_as_redis(seed, path):

@@ -7,6 +7,7 @@ mod disk;
 #[path = "../fuzz/replay.rs"]
 mod fuzz;
 mod layers;
+mod loan_model;
 mod manual;
 mod node;
 mod reactor;

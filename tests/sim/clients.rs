@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::backups::Backups;
 use super::caches::Caches;
 use super::invalidations::Invalidations;
 use super::models::ModelWorkload;
@@ -24,9 +25,10 @@ const MODEL_COMMANDS_MIN: u64 = 20;
 pub struct Clients {
     order: Order,
     caches: Caches,
+    backups: Option<Backups>,
     workload: Option<Workload>,
     invalidations: Option<Invalidations>,
-    model: Option<ModelWorkload>,
+    models: Vec<ModelWorkload>,
     rights: Option<Rights>,
 }
 
@@ -38,12 +40,16 @@ impl Clients {
         if swarm.has_balancer {
             world.start_balancer();
         }
+        let drawn = (swarm.losses != Losses::Evicted).then(|| ModelWorkload::draw(swarm));
+        let across = (swarm.losses != Losses::Evicted && swarm.plan.has_loans)
+            .then(|| ModelWorkload::across_shards(swarm));
         Clients {
             order: Order::new(swarm),
             caches: Caches::default(),
+            backups: swarm.has_bank().then(Backups::default),
             workload: keeps_all.then(|| Workload::new(swarm, count.unwrap_or(swarm.clients))),
             invalidations: keeps_all.then(Invalidations::default),
-            model: (swarm.losses != Losses::Evicted).then(|| ModelWorkload::draw(swarm)),
+            models: drawn.into_iter().chain(across).collect(),
             rights: (swarm.losses != Losses::Unsynced).then(Rights::default),
         }
     }
@@ -52,9 +58,10 @@ impl Clients {
     pub fn run(&mut self, world: &mut World) {
         self.order.run(world);
         self.caches.run(world);
+        self.backups.iter_mut().for_each(|it| it.run(world));
         self.workload.iter_mut().for_each(|it| it.run(world));
         self.invalidations.iter_mut().for_each(|it| it.run(world));
-        self.model.iter_mut().for_each(|it| it.run(world));
+        self.models.iter_mut().for_each(|it| it.run(world));
         self.rights.iter_mut().for_each(|it| it.run(world));
     }
 
@@ -73,13 +80,17 @@ impl Clients {
 
     /// Whether enough commands have succeeded to end the run.
     pub fn have_enough(&self) -> bool {
-        let (workload, model) = (self.workload.as_ref(), self.model.as_ref());
+        let workload = self.workload.as_ref();
         workload.map_or(self.order.checked, |it| it.counts.ok) >= COMMANDS
-            && model.is_none_or(|it| it.replies >= MODEL_COMMANDS_MIN)
+            && self
+                .models
+                .iter()
+                .all(|it| it.replies >= MODEL_COMMANDS_MIN)
     }
 
     /// Checks the last replies, when all faults have ended.
     pub fn wait_for_replies(&mut self, world: &mut World) {
+        self.backups.iter_mut().for_each(|it| it.end(world));
         world.run_within(LAST_REPLIES, |world| {
             self.order.receive_all(world)
                 & self
@@ -100,7 +111,7 @@ impl Clients {
         self.invalidations
             .iter_mut()
             .for_each(|it| it.disconnect_all(world));
-        self.model
+        self.models
             .iter_mut()
             .for_each(|it| it.disconnect_all(world));
     }
@@ -109,7 +120,7 @@ impl Clients {
     pub fn check(&mut self, world: &mut World) {
         self.order.check(world);
         self.rights.iter_mut().for_each(|it| it.check(world));
-        self.model.iter_mut().for_each(|it| it.check(world));
+        self.models.iter_mut().for_each(|it| it.check(world));
         if let Some(Err(why)) = self.workload.as_mut().map(|it| it.check(world)) {
             panic!("{why}");
         }
@@ -121,7 +132,7 @@ impl Clients {
             self.order.checked,
             self.workload.as_ref().map(|it| it.counts),
         );
-        let of_model = self.model.as_ref().map(|it| it.replies);
+        let of_model = self.models.iter().map(|it| it.replies).min();
         assert!(
             of_order >= COMMANDS_MIN
                 && counts.is_none_or(|it| it.ok >= COMMANDS_MIN)

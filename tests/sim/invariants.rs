@@ -36,6 +36,8 @@ const UNDERWAY_MAX: usize = 500;
 /// A link takes appends until it has more than 256 KiB. A follower whose disk has hung asks for that much at once.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
 const TIMERS_MAX: usize = 20;
+/// While a disk hangs, the jobs that free and replace each removed replica wait.
+const JOBS_PER_SHARD: usize = 2;
 /// Interval of the checks for readers and for new processes, in nanoseconds.
 const FREQUENT_CHECK_NS: u64 = 40_000_000;
 /// How long a process counts as new. Its replicas are checked often, before other nodes send them missing entries.
@@ -272,7 +274,7 @@ fn check_resources(world: &World, node: usize, underway_max: usize) {
     let is_bounded = underway.iter().all(|(_, count)| *count <= underway_max)
         && holdings.unsent_bytes <= UNSENT_BYTES_MAX
         && holdings.timers <= TIMERS_MAX
-        && holdings.deferred <= TIMERS_MAX;
+        && holdings.deferred <= TIMERS_MAX + JOBS_PER_SHARD * usize::from(world.plan().shards);
     assert!(
         is_bounded,
         "node {node} exceeds a resource limit: {underway:?}, {holdings:?}"

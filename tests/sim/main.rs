@@ -25,6 +25,7 @@
     reason = "a campaign has threads and reads the clock"
 )]
 
+mod backups;
 mod caches;
 pub mod campaign;
 mod clients;
@@ -105,6 +106,7 @@ fn main() {
     };
     let mut options = RunOptions::new(0);
     options.clients = number("clients").map(|clients| clients as usize);
+    options.needs_loans = matches.opt_present("loans");
     options.seconds = number("seconds").unwrap_or(options.seconds);
     if let Some(text) = matches.opt_str("without") {
         let numbers: Result<BTreeSet<usize>, _> = text.split(',').map(str::parse).collect();
@@ -157,6 +159,7 @@ fn grammar() -> getopts::Options {
             "how long the clients run, in simulated seconds",
             "N",
         )
+        .optflag("", "loans", "give every seed several shards that lend keys")
         .optopt("", "clients", "number of clients", "N")
         .optopt(
             "",

@@ -7,12 +7,16 @@
 //! | [`priorities`] | sorted set | elements are delivered once, the smallest score first |
 //! | [`counters`] | hashes, sorted set | transactions are atomic, and counters never decrease |
 //! | [`places`] | all of these | elements that scripts move from type to type are never missing or duplicated |
+//! | [`appends`] | lists of several shards | units are strictly serializable |
+//! | [`bank`] | numbers of several shards | their sum is constant. A seed with loans also runs this or `appends` |
 //! | [`streams`] | stream | each entry is new to one consumer, and pending until its XACK |
 //!
 //! A seed runs one of them, at the same time as the [`workload`](super::workload). Each client sends one command at a
 //! time, to any node or the balancer. A command without a reply may be applied once, now or later: the models allow for
 //! both.
 
+mod appends;
+pub mod bank;
 mod counters;
 mod elements;
 mod members;
@@ -99,6 +103,21 @@ impl ModelWorkload {
             4 => Box::new(places::Places),
             _ => Box::new(streams::Streams::new(swarm.clocks_agree())),
         };
+        ModelWorkload::new(rng, model)
+    }
+
+    /// The model of units across shards.
+    pub fn across_shards(swarm: &Swarm) -> ModelWorkload {
+        ModelWorkload::new(
+            Rng::with_seed(swarm.plan.seed.rotate_left(28)),
+            match swarm.has_bank() {
+                true => Box::new(bank::Bank::default()),
+                false => Box::new(appends::Appends::default()),
+            },
+        )
+    }
+
+    fn new(rng: Rng, model: Box<dyn Model>) -> ModelWorkload {
         ModelWorkload {
             rng,
             model,

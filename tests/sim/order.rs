@@ -32,6 +32,8 @@ use group::{Effect, Group};
 pub const CLIENTS: usize = 4;
 /// Most units in a third of all pipelines. After a disconnect, longer ones may leave too many possible states.
 const SHORT_PIPELINE: usize = 10;
+/// After this empty tag, the keys of a group are hashed as a whole.
+const SCATTERED: &str = "{}";
 /// Possible states of a group above which its client takes new keys.
 const STATES_MAX: usize = 500;
 /// The shortest pause of a client that was disconnected, in nanoseconds.
@@ -186,7 +188,7 @@ impl Session {
 /// What a reply shows about a unit.
 fn effect(world: &World, command: Command, sent_at: u64, reply: &str) -> Effect {
     let plan = world.plan();
-    let has_parts = plan.shards > 1 && !plan.is_standalone;
+    let has_parts = plan.shards > 1 && !plan.is_standalone && !plan.has_loans;
     let has_waited = |ms: u64| world.net.now() - sent_at >= ms * 970_000;
     match command {
         _ if reply.starts_with("-UNKNOWN") => Effect::Unknown,
@@ -276,8 +278,12 @@ impl Order {
         let mut groups = Vec::new();
         for _ in 0..self.rng.u8(1..=3) {
             self.last_tag += 1;
+            // A power failure may set the shards of a scattered group back to different times.
+            let is_scattered =
+                world.plan().has_loans && self.losses != Losses::Unsynced && self.rng.u8(..3) == 0;
+            let prefix = if is_scattered { SCATTERED } else { "" };
             groups.push(Group::new(
-                format!("{{order{}}}", self.last_tag),
+                format!("{prefix}{{order{}}}", self.last_tag),
                 (entrance, format),
                 now,
             ));
@@ -332,7 +338,7 @@ impl Order {
         for _ in 0..self.rng.usize(1..=most) {
             let group = self.rng.usize(..expected.len());
             self.last_value += 1_000;
-            let can_swap = plan.shards == 1 || plan.is_standalone;
+            let can_swap = plan.shards == 1 || plan.is_standalone || plan.has_loans;
             let (group, command) = match self.rng.u8(..64) {
                 0..4 => (None, Command::GetAll),
                 4 if session.databases.is_some() => (None, Command::Flush),
@@ -341,6 +347,14 @@ impl Order {
                     Some(group),
                     Command::draw(&mut self.rng, expected[group][0], self.last_value, may_wait),
                 ),
+            };
+            // DEL of keys in several shards runs in parts.
+            let is_scattered =
+                group.is_some_and(|it| session.groups[it].tag.starts_with(SCATTERED));
+            let command = if is_scattered && command == Command::ClearBoth {
+                Command::Clear
+            } else {
+                command
             };
             match group {
                 Some(group) => {

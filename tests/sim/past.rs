@@ -3,6 +3,7 @@
 //! - The log leads from the oldest snapshot of a node to the state with which the node would start.
 //! - All nodes that have the state of some moment have the same one.
 
+use marline::data::settlement::Settlement;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use marline::data::past::{self, Past, Plan};
 use marline::disk::{Disk, FileInfo, ReadOnly};
 use marline::shard::recovery::Recovery;
 
+use super::models::bank;
 use super::swarm::Losses;
 use super::world::World;
 
@@ -54,6 +56,16 @@ fn restore(past: Past, until_ms: u64) -> Vec<Recovery> {
     pasts[0].load(&plans.collect()).unwrap()
 }
 
+/// The shards of one moment have each unit completely, or not at all.
+fn check_units(shards: &mut [Recovery], db: u8) {
+    assert_eq!(Settlement::of(shards).apply(shards), [""; 0]);
+    let accounts = shards
+        .iter()
+        .flat_map(|it| bank::ACCOUNTS.map(|key| it.store().lookup(db, key.as_bytes(), 0)));
+    let sum: i64 = accounts.flatten().map(|it| bank::balance(it.value)).sum();
+    assert_eq!(sum, 0, "a restored state has a part of a transfer");
+}
+
 pub fn check(world: &World, losses: Losses) {
     let (mut end_ms, mut digests) = (None, BTreeMap::new());
     for node in world.members().into_iter().filter(|&it| !world.has_rot(it)) {
@@ -84,7 +96,8 @@ pub fn check(world: &World, losses: Losses) {
             continue;
         };
         for until_ms in AGES_S.map(|age_s| end_ms.saturating_sub(age_s * 1000)) {
-            for shard in read(until_ms) {
+            let mut shards = read(until_ms);
+            for shard in &shards {
                 let (number, digest) = (shard.number(), shard.store().digest(until_ms));
                 let (other, expected) =
                     *digests.entry((until_ms, number)).or_insert((node, digest));
@@ -92,6 +105,9 @@ pub fn check(world: &World, losses: Losses) {
                     digest, expected,
                     "nodes {node} and {other} restore shard {number} of {until_ms} differently"
                 );
+            }
+            if losses == Losses::None && shards.len() == usize::from(world.plan().shards) {
+                check_units(&mut shards, world.plan().db);
             }
         }
     }

@@ -51,6 +51,8 @@ pub struct RunOptions {
     pub clients: Option<usize>,
     /// How long the clients run, in simulated seconds.
     pub seconds: u64,
+    /// Whether the cluster has several shards and loans, whatever the seed draws.
+    pub needs_loans: bool,
 }
 
 impl RunOptions {
@@ -60,6 +62,7 @@ impl RunOptions {
             without: BTreeSet::new(),
             clients: None,
             seconds: SECONDS,
+            needs_loans: false,
         }
     }
 
@@ -71,6 +74,9 @@ impl RunOptions {
         }
         if self.seconds != SECONDS {
             text.push_str(&format!(" --seconds {}", self.seconds));
+        }
+        if self.needs_loans {
+            text.push_str(" --loans");
         }
         if !self.without.is_empty() {
             let numbers: Vec<String> = self.without.iter().map(usize::to_string).collect();
@@ -182,7 +188,7 @@ fn set_sizes(swarm: &Swarm) {
 }
 
 fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
-    let swarm = Swarm::draw(options.seed);
+    let swarm = Swarm::draw(options.seed, options.needs_loans);
     set_sizes(&swarm);
     let mut world = World::new(swarm.plan);
     let choices = swarm

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use marline::config::DATABASES;
+use marline::loan::LOANS_VERSION;
+use marline::node::peers::VERSION;
 use marline::testing::buggify::Size;
 use marline::testing::failpoint::Point;
 use simulation::failpoints;
@@ -214,7 +216,15 @@ fn draw_shards(seed: u64, failpoint: Option<Point>, changes_members: bool) -> u1
 }
 
 impl Swarm {
-    pub fn draw(seed: u64) -> Swarm {
+    /// Whether clients transfer between shards, while backups are taken.
+    pub fn has_bank(&self) -> bool {
+        self.plan.has_loans
+            && (self.losses == Losses::Unsynced
+                || self.losses == Losses::None && self.plan.seed.is_multiple_of(3))
+    }
+
+    /// `needs_loans`: the seed gets a cluster whose shards lend keys, whatever it would draw.
+    pub fn draw(seed: u64, needs_loans: bool) -> Swarm {
         let mut rng = Rng::with_seed(seed);
         // In turn, so that few seeds cover all points. Everything else about failpoints is drawn from a separate
         // generator.
@@ -224,7 +234,7 @@ impl Swarm {
         let needs_changes = failpoint.is_some_and(failpoints::needs_membership_changes);
         let needs_snapshots = failpoint.is_some_and(failpoints::needs_snapshots);
         let changes_members = rng.u8(..4) == 0 || needs_changes;
-        let is_standalone = !changes_members && rng.u8(..7) == 0;
+        let is_standalone = !changes_members && rng.u8(..7) == 0 && !needs_loans;
         let replicas = match is_standalone {
             true => 1,
             false => choose(&mut rng, &[1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5]),
@@ -261,7 +271,17 @@ impl Swarm {
         // The faults that lose data choose their moment by a placement that only they change.
         let mut placing_rng = Rng::with_seed(seed.rotate_left(8));
         let mut varies = || changes_members && disk_loss.is_none() && placing_rng.bool();
+        let mut loan_rng = Rng::with_seed(seed.rotate_left(20));
+        let shards = draw_shards(seed, failpoint, changes_members);
+        let has_loans = needs_loans || shards > 1 && !is_standalone && loan_rng.u8(..4) > 0;
         let plan = Plan {
+            has_loans,
+            // The other clusters with several shards begin as before an upgrade.
+            version: if has_loans || shards == 1 || is_standalone {
+                VERSION
+            } else {
+                LOANS_VERSION - 1
+            },
             zones: 3 * usize::from(varies()),
             replace_after: ["10m", "1s"][usize::from(varies())],
             keep_history: choose(
@@ -283,7 +303,10 @@ impl Swarm {
             unknown_outcome: choose(&mut rng, &["error", "disconnect"]),
             has_containers: nodes > 1 && rng.u8(..8) == 0,
             joiners: if changes_members { 5 - nodes } else { 0 },
-            shards: draw_shards(seed, failpoint, changes_members),
+            shards: match has_loans {
+                true => shards.max(loan_rng.u16(2..=4)),
+                false => shards,
+            },
             is_encrypted: rng.bool(),
             segment_bytes: [16 << 10, 64 << 10][rng.usize(..2)],
             mixes_versions: rng.u8(..3) == 0,
@@ -407,6 +430,7 @@ impl Swarm {
             ("balancer", self.has_balancer),
             ("FLUSHDB and SWAPDB", self.flushes),
             ("history", plan.keep_history != "0"),
+            ("loans", plan.has_loans),
             ("TLS", plan.has_tls),
             ("host names", plan.has_containers),
             ("cluster secret", plan.has_secret),

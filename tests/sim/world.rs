@@ -27,7 +27,6 @@ use std::time::Duration;
 use marline::data::files::Keys;
 use marline::disk::encryption::{Entropy, Keyring};
 use marline::node::Node;
-use marline::node::peers::VERSION;
 use marline::node::peers::secrets::ClusterSecrets;
 use marline::pulse;
 use marline::reactor::Reactor;
@@ -278,7 +277,7 @@ impl World {
             address: first_address(number + 1, plan.has_containers),
             is_paused: false,
             hidden_until: 0,
-            version: VERSION,
+            version: plan.version,
             joins: number >= plan.nodes,
             incarnation: 0,
             keys: plan.is_encrypted.then(|| keys(plan.seed + number as u64)),
@@ -448,12 +447,13 @@ impl World {
                 seed,
                 has_disks,
                 mixes_versions,
+                version,
                 ..
             },
             net,
         ) = (self.plan, self.net.clone());
         let tls = self.tls.clone();
-        let is_required = self.map().is_some_and(|map| map.version > VERSION);
+        let is_required = self.map().is_some_and(|map| map.version > version);
         let files = self.open_files(node);
         let machine = self.machine(node);
         assert!(machine.process.is_none(), "node {node} is running");
@@ -464,7 +464,7 @@ impl World {
         let mut state = Node::new(values, options, seed);
         if mixes_versions && (is_required || net.random().is_multiple_of(4)) {
             // A node is never downgraded.
-            machine.version = VERSION + 1;
+            machine.version = version + 1;
         }
         state = state.with_peer_version(machine.version);
         // The balancer receives them, and the length of a message changes the run.

@@ -43,7 +43,8 @@ pub(super) fn command_of(change: &Change<'_>) -> Option<String> {
         | Change::Transaction(_)
         | Change::Transfer(_)
         | Change::Replies(_)
-        | Change::Finished(..) => None,
+        | Change::Finished(..)
+        | Change::Loan(_) => None,
     }
 }
 

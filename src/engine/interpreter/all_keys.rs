@@ -12,11 +12,16 @@ use crate::wire::reply::Reply;
 use super::Interpreter;
 
 impl Interpreter<'_> {
+    /// Lets the present unit, which changes whole databases, [begin an entry](super::Keyspace::separate_unit).
+    pub fn separate_unit(&mut self) {
+        let shards = self.keyspace.range_of(self.scope.only);
+        self.keyspace.separate_unit(shards, self.time.at_ms);
+    }
+
     /// FLUSHALL, FLUSHDB, SWAPDB.
     pub(super) fn change_all(&mut self, change: &Change<'_>, reply: &mut Reply<'_>) {
-        let shards = self.keyspace.range_of(self.scope.only);
-        self.keyspace.separate_unit(shards.clone(), self.time.at_ms);
-        for index in shards {
+        self.separate_unit();
+        for index in self.keyspace.range_of(self.scope.only) {
             self.keyspace
                 .change(index as u16, change, self.time.at_ms, self.changes);
         }
@@ -66,6 +71,11 @@ impl Interpreter<'_> {
         let mut end = keyspace.range_of(self.scope.only).end;
         let mut position = cursor >> CURSOR_SHARD_BITS;
         let mut all_end = usize::from(keyspace.count());
+        // The images of all lenders are in one store, which is scanned once for each.
+        let is_borrowed = keyspace.borrowed().is_some();
+        if is_borrowed {
+            end = all_end;
+        }
         if let Some(own) = slot.map(|slot| usize::from(slot::shard_of(slot, keyspace.count()))) {
             if shard < own {
                 (shard, position) = (own, 0);
@@ -73,9 +83,16 @@ impl Interpreter<'_> {
             (end, all_end) = (end.min(own + 1), own + 1);
         }
         while shard < end && seen < count {
-            let store = keyspace.shards()[shard].store().get(db);
+            let store = keyspace.shards()[keyspace.index_in_unit(shard)]
+                .store()
+                .get(db);
             position = store.map_or(0, |store| {
                 store.scan(position, count - seen, at_ms, &mut |key| {
+                    if is_borrowed
+                        && shard != usize::from(slot::shard_of(slot::of_key(key), keyspace.count()))
+                    {
+                        return;
+                    }
                     seen += 1;
                     let has_type = |name| {
                         let entry = store.lookup(key, at_ms);

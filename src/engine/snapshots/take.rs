@@ -20,6 +20,11 @@ use super::{
     Target,
 };
 
+/// For so long after the preparation of a cut, no queued snapshot begins.
+const HELD_NANOS: Nanos = 2_000_000_000;
+/// The longest time by which cuts delay one snapshot.
+const HELD_NANOS_MAX: Nanos = 10_000_000_000;
+
 /// The job that begins a file of the format `version`.
 fn create_file(
     files: Files,
@@ -83,6 +88,31 @@ impl<T: Default + 'static> Engine<T> {
         }
     }
 
+    /// Queues a backup, which ends with an [`Event::BackupFinished`]. Returns false if its name is queued already.
+    pub fn queue_backup(&mut self, backup: QueuedBackup) -> bool {
+        let queued = &mut self.snapshots.queue.backups;
+        let is_new = queued.iter().all(|it| it.name != backup.name);
+        if is_new {
+            queued.push_back(backup);
+            self.begin_next();
+        }
+        is_new
+    }
+
+    /// Delays queued snapshots, so that all nodes become free for those of a cut. Returns whether this one is.
+    pub fn prepare_cut(&mut self) -> bool {
+        let (snapshots, now) = (&mut self.snapshots, self.clock.now);
+        if !snapshots.queue.shards.is_empty() {
+            let held = snapshots.held.get_or_insert(now..now);
+            held.end = (now + HELD_NANOS).min(held.start + HELD_NANOS_MAX);
+        }
+        let is_in_use =
+            |shard| self.keyspace.is_leader(shard) && self.keyspace.is_snapshotting(shard);
+        snapshots.active.is_none()
+            && snapshots.queue.backups.is_empty()
+            && !(0..self.keyspace.count()).any(is_in_use)
+    }
+
     fn queue_due(&mut self, policy: &Policy) {
         let (snapshots, now) = (&mut self.snapshots, self.clock.now);
         let log_bytes_max = policy.log_bytes_max.max(snapshots.last.bytes);
@@ -106,6 +136,7 @@ impl<T: Default + 'static> Engine<T> {
     /// The next queued shard that has to be saved, with the index up to which it will be.
     fn next_queued(&mut self) -> Option<(u16, u64)> {
         let snapshots = &mut self.snapshots;
+        snapshots.held = None;
         while let Some(shard) = snapshots.queue.shards.pop_first() {
             let index = self.keyspace.applied(shard);
             let is_forced = snapshots.queue.forced.remove(&shard);
@@ -119,7 +150,9 @@ impl<T: Default + 'static> Engine<T> {
 
     /// Starts the next snapshot or backup, unless one is being taken.
     fn begin_next(&mut self) {
-        if self.snapshots.active.is_some() || self.clock.now < self.snapshots.paused_until {
+        let is_paused =
+            self.clock.now < self.snapshots.paused_until && self.snapshots.queue.backups.is_empty();
+        if self.snapshots.active.is_some() || is_paused {
             return;
         }
         let Some(files) = self.snapshots.files.clone().filter(|_| !self.is_founding()) else {
@@ -131,6 +164,13 @@ impl<T: Default + 'static> Engine<T> {
             }
             let shards = VecDeque::from(backup.shards.clone());
             (Target::Backup(backup), shards)
+        } else if self
+            .snapshots
+            .held
+            .as_ref()
+            .is_some_and(|it| self.clock.now < it.end)
+        {
+            return;
         } else if let Some((shard, index)) = self.next_queued() {
             (Target::Snapshot(shard, index), VecDeque::from([shard]))
         } else {
@@ -146,15 +186,23 @@ impl<T: Default + 'static> Engine<T> {
             }
             return;
         }
+        self.begin_file(files, target, shards);
+    }
+
+    /// Starts the snapshots of these shards, and their file.
+    fn begin_file(&mut self, files: Files, target: Target, shards: VecDeque<u16>) {
         failpoint::reach(Point::SnapshotBegun);
+        if let Target::Backup(backup) = &target {
+            self.snapshots.last_begun.clone_from(&backup.name);
+        }
         let parts = shards
             .iter()
             .map(|&shard| self.keyspace.begin_snapshot(shard));
         let parts: Vec<_> = parts.collect();
         let version = match target {
-            Target::Snapshot(shard, _) if self.snapshot_sessions(shard) => SESSIONS_FORMAT,
+            Target::Snapshot(shard, _) if self.snapshot_sessions(shard) => self.log.version(),
             // No log accompanies a backup. A log of format 2 needs no later format of entries.
-            Target::Backup(..) if self.log.version() > 2 => self.log.version(),
+            Target::Backup(..) if self.log.version() > 2 => SESSIONS_FORMAT,
             _ => FIRST_VERSION,
         };
         let keys = parts.iter().map(|part| part.keys).sum();

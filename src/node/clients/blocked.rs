@@ -4,8 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::command::loan::MAIN;
+use crate::command::route::Owners;
 use crate::command::session::RequestId;
 use crate::engine::keyspace::DbKey;
+use crate::loan::message::RemoteWaiter;
+use crate::node::peers::frames;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::{Nanos, TimerId};
 use crate::topology::map::NodeId;
@@ -159,6 +163,18 @@ pub struct Waiter {
     pub serving: Serving,
 }
 
+impl Waiter {
+    /// Its command for each shard other than `main` that has one of its keys.
+    pub fn by_lender(&self, owners: Owners) -> impl Iterator<Item = (u16, RemoteWaiter)> + use<> {
+        let shards = owners.shards_of(&self.keys);
+        let waiter: RemoteWaiter = (self.ticket.db, frames::encode_args(self.args.args()).into());
+        shards
+            .into_iter()
+            .filter(|&it| it != MAIN)
+            .map(move |it| (it, waiter.clone()))
+    }
+}
+
 /// When the command of a waiting client may be executed. Otherwise its node is notified, and sends it again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Serving {
@@ -166,6 +182,8 @@ pub enum Serving {
     Always,
     /// In this term, while the node of the client is not silent.
     InTerm(u64),
+    /// Never: it has to borrow keys first. It has begun to wait in this term.
+    Borrowing(u64),
     /// Never: the node of the client is of an earlier version.
     Never,
 }
@@ -264,6 +282,15 @@ impl Queues {
     /// Forgets the commands that were notified before this time.
     pub fn forget_notified(&mut self, before: Nanos) {
         self.notified.retain(|_, (since, _)| *since >= before);
+    }
+
+    /// The clients that wait for keys of several shards, with their numbers.
+    pub fn borrowing(&self) -> impl Iterator<Item = (u64, &Waiter)> {
+        let all = self
+            .waiters
+            .iter()
+            .map(|(&number, waiter)| (number, waiter));
+        all.filter(|(_, waiter)| matches!(waiter.serving, Serving::Borrowing(_)))
     }
 
     /// The numbers of the clients for which `condition` holds.

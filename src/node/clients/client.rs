@@ -10,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::spread::Spread;
 use crate::access::failures::network_of;
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
@@ -174,6 +175,10 @@ pub struct PendingReplies {
     pub drops_input: bool,
     /// The database that a forwarded transaction selects if it runs.
     pub selected: Option<u8>,
+    /// The shards that keep watches of the forwarded transaction, but do not execute it.
+    pub watching: Box<[u16]>,
+    /// Their shards.
+    pub spread: Spread,
     /// Whether the session waits for a [`Message::Drained`](super::message::Message::Drained).
     pub notify_when_drained: bool,
     /// Replies that the front end of the client has to convert; `None` if they are sent as they are.

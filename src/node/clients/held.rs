@@ -72,6 +72,8 @@ pub enum Notice {
     Changed(DbKey, Effect, Writer),
     /// The fields of the hash in the preceding notice.
     Fields(ChangedFields),
+    /// A lent key has come back changed.
+    Returned(DbKey),
     /// Any key may have changed.
     AllChanged(Writer),
 }

@@ -11,5 +11,6 @@ pub mod message;
 pub mod output;
 pub mod popped;
 pub mod reply_queue;
+pub mod spread;
 pub mod ticket;
 pub mod transaction;

@@ -10,6 +10,7 @@
 //! own clients and of the clients of other nodes alike.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::command::route::Reach;
@@ -78,7 +79,7 @@ pub struct LeaderTerm {
 /// field of it has expired, or the end of time.
 pub type WatchedKey = Option<u64>;
 
-/// Keys that a client watches.
+/// Keys that a client watches in one shard.
 #[derive(Debug)]
 struct Watch {
     leader_term: LeaderTerm,
@@ -89,8 +90,9 @@ struct Watch {
 /// Which clients watch which keys.
 #[derive(Debug, Default)]
 pub struct Watches {
-    keys: BTreeMap<DbKey, Vec<Watcher>>,
-    by_client: BTreeMap<Watcher, Watch>,
+    keys: BTreeMap<DbKey, Vec<(Watcher, u16)>>,
+    /// By client and shard.
+    by_client: BTreeMap<(Watcher, u16), Watch>,
 }
 
 impl Watches {
@@ -109,7 +111,7 @@ impl Watches {
         for &watcher in self.keys.get(key).into_iter().flatten() {
             let watch = self.by_client.get_mut(&watcher);
             watch.expect("each client of a key has a watch").is_broken = true;
-            on_broken(watcher);
+            on_broken(watcher.0);
         }
     }
 
@@ -119,7 +121,7 @@ impl Watches {
         keys.filter(|key| condition(key)).cloned().collect()
     }
 
-    fn remove_key(&mut self, key: &DbKey, watcher: Watcher) {
+    fn remove_key(&mut self, key: &DbKey, watcher: (Watcher, u16)) {
         if let Some(watchers) = self.keys.get_mut(key) {
             watchers.retain(|&other| other != watcher);
             if watchers.is_empty() {
@@ -136,6 +138,7 @@ impl Watches {
         key: DbKey,
         watched: WatchedKey,
     ) {
+        let watcher = (watcher, leader_term.shard);
         let watch = self.by_client.entry(watcher).or_insert_with(|| Watch {
             leader_term,
             keys: BTreeMap::new(),
@@ -156,33 +159,65 @@ impl Watches {
         (leader_term, count): (LeaderTerm, usize),
         has_expired: impl Fn(&DbKey, u64) -> bool,
     ) -> bool {
-        self.by_client.get(&watcher).is_some_and(|watch| {
-            let mut keys = watch.keys.iter();
-            let is_one_gone =
-                keys.any(|(key, until)| until.is_some_and(|until_ms| has_expired(key, until_ms)));
-            !watch.is_broken
-                && watch.leader_term == leader_term
-                && !is_one_gone
-                && watch.keys.len() >= count
-        })
+        self.by_client
+            .get(&(watcher, leader_term.shard))
+            .is_some_and(|watch| {
+                let mut keys = watch.keys.iter();
+                let is_one_gone = keys
+                    .any(|(key, until)| until.is_some_and(|until_ms| has_expired(key, until_ms)));
+                !watch.is_broken
+                    && watch.leader_term == leader_term
+                    && !is_one_gone
+                    && watch.keys.len() >= count
+            })
     }
 
-    /// Ends the watches of a client. Returns false if it has none here.
-    pub fn remove(&mut self, watcher: Watcher) -> bool {
-        let watch = self.by_client.remove(&watcher);
-        let keys = watch.iter().flat_map(|watch| watch.keys.keys());
-        keys.for_each(|key| self.remove_key(key, watcher));
-        watch.is_some()
+    /// The keys that a client watches in a shard.
+    pub fn keys_of(&self, watcher: Watcher, shard: u16) -> impl Iterator<Item = &DbKey> {
+        self.by_client
+            .get(&(watcher, shard))
+            .into_iter()
+            .flat_map(|it| it.keys.keys())
+    }
+
+    /// What was known of a key when the client with this id began to watch it; `None` if that watch is lost or broken.
+    pub fn unbroken_key(
+        &self,
+        id: u64,
+        leader_term: LeaderTerm,
+        key: &DbKey,
+    ) -> Option<WatchedKey> {
+        let own = self
+            .keys
+            .get(key)?
+            .iter()
+            .filter(|(watcher, _)| watcher.id == id);
+        let watch = own
+            .map(|it| &self.by_client[it])
+            .find(|it| !it.is_broken && it.leader_term == leader_term)?;
+        watch.keys.get(key).copied()
+    }
+
+    /// Ends the watches of a client in one shard, or in all. Returns false if it has none here.
+    pub fn remove(&mut self, watcher: Watcher, shard: Option<u16>) -> bool {
+        self.remove_range((watcher, shard.unwrap_or(0))..=(watcher, shard.unwrap_or(u16::MAX)))
     }
 
     /// Ends the watches of a closed connection: those of its client, or of all clients of another node.
     pub fn remove_link(&mut self, link: ConnId) {
         let watcher = |id: u64| Watcher { conn: link, id };
-        let all = self.by_client.range(watcher(0)..=watcher(u64::MAX));
-        let all: Vec<Watcher> = all.map(|(&watcher, _)| watcher).collect();
-        for watcher in all {
-            self.remove(watcher);
+        self.remove_range((watcher(0), 0)..=(watcher(u64::MAX), u16::MAX));
+    }
+
+    fn remove_range(&mut self, range: RangeInclusive<(Watcher, u16)>) -> bool {
+        let ended: Vec<_> = self.by_client.extract_if(range, |_, _| true).collect();
+        for (watcher, watch) in &ended {
+            watch
+                .keys
+                .keys()
+                .for_each(|key| self.remove_key(key, *watcher));
         }
+        !ended.is_empty()
     }
 
     /// Ends all watches that are not in a leader term for which `is_current` holds. Returns true if there were
@@ -190,9 +225,9 @@ impl Watches {
     pub fn retain_terms(&mut self, is_current: impl Fn(LeaderTerm) -> bool) -> bool {
         let all = self.by_client.iter();
         let over = all.filter(|(_, watch)| !is_current(watch.leader_term));
-        let over: Vec<Watcher> = over.map(|(&watcher, _)| watcher).collect();
-        for &watcher in &over {
-            self.remove(watcher);
+        let over: Vec<(Watcher, u16)> = over.map(|(&watcher, _)| watcher).collect();
+        for &(watcher, shard) in &over {
+            self.remove(watcher, Some(shard));
         }
         !over.is_empty()
     }

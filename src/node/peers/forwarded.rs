@@ -25,6 +25,15 @@ pub struct Parked {
 }
 
 impl ParkedCommand {
+    /// A copy of a request.
+    pub fn new(request: &Request<'_>) -> ParkedCommand {
+        ParkedCommand {
+            head: request.head,
+            pipeline: request.pipeline.into(),
+            args: OwnedArgs::copy(request.args),
+        }
+    }
+
     /// The request.
     pub fn request(&self) -> Request<'_> {
         Request {
@@ -103,14 +112,9 @@ impl Forwarded {
 
     /// Lets a command wait.
     pub fn park(&mut self, lane: Lane, request: &Request<'_>, is_independent: bool) {
-        let command = ParkedCommand {
-            head: request.head,
-            pipeline: request.pipeline.into(),
-            args: OwnedArgs::copy(request.args),
-        };
         let parked = self.parked.entry(lane).or_default();
         parked.has_independent |= is_independent;
-        parked.commands.push_back(command);
+        parked.commands.push_back(ParkedCommand::new(request));
     }
 
     /// Takes all waiting commands; [`put_back`](Self::put_back) returns those that must go on waiting.

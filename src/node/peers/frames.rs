@@ -2,7 +2,9 @@
 //!
 //! ```text
 //!   requests  = request request ...
-//!   request   = id u64 | shard u16 | database * 16 + reply format u8 | flags u8 | [request id] | [guard] | arguments
+//!   request   = id u64 | shard u16 | database * 16 + reply format u8 | flags u8
+//!               | [client] | [request id] | [guard] | arguments
+//!   client    = u64                                       if 4 is added to the reply format
 //!   request id = session u64 | number u64 | owner u64     with the flag `NUMBERED`
 //!   guard     = session u64 | number u64 | [pipeline]     if 8 is added to the reply format
 //!   pipeline  = length u32 | encoded numbers              with the flag `REPEATED`
@@ -40,6 +42,8 @@ pub const NO_TOUCH: u8 = 1;
 const NUMBERED: u8 = 1 << 7;
 /// Added to the code of the reply format: a guard follows.
 const GUARDED: u8 = 1 << 3;
+/// Added to the code of the reply format: a client follows.
+const OF_CLIENT: u8 = 1 << 2;
 /// The arguments contain an id, with which the command can be repeated if the leader is lost.
 pub const REPEATABLE: u8 = 1 << 1;
 /// Another leader may have executed the command, or this one.
@@ -88,6 +92,8 @@ pub struct Head {
     pub request: Option<RequestId>,
     /// The guard of its client's connection.
     pub guard: Option<RequestId>,
+    /// Requests with the same number keep their order while one waits for keys. 0 while a member has no loans.
+    pub client: u64,
 }
 
 /// The response to a request.
@@ -124,6 +130,7 @@ impl Head {
             flags: 0,
             request: None,
             guard: None,
+            client: 0,
         }
     }
 
@@ -144,9 +151,15 @@ pub fn put_head(out: &mut Vec<u8>, head: Head, pipeline: &[u8]) {
     out.extend_from_slice(&head.shard.to_le_bytes());
     let flags = head.flags | head.request.map_or(0, |_| NUMBERED);
     out.extend_from_slice(&[
-        head.db << 4 | format_code(head.format) | head.guard.map_or(0, |_| GUARDED),
+        head.db << 4
+            | format_code(head.format)
+            | head.guard.map_or(0, |_| GUARDED)
+            | if head.client == 0 { 0 } else { OF_CLIENT },
         flags,
     ]);
+    if head.client != 0 {
+        out.extend_from_slice(&head.client.to_le_bytes());
+    }
     if let Some(id) = head.request {
         out.extend_from_slice(
             [id.session, id.number, id.owner]
@@ -237,8 +250,12 @@ fn take_head<'f>(frame: &mut &'f [u8]) -> Result<(Head, &'f [u8]), &'static str>
     let id = u64::from_le_bytes(array(frame)?);
     let shard = u16::from_le_bytes(array(frame)?);
     let [db_and_format, flags] = array(frame)?;
-    let format = format_of(db_and_format & 0xf & !GUARDED)?;
+    let format = format_of(db_and_format & 0xf & !(GUARDED | OF_CLIENT))?;
     let mut number = || array(frame).map(u64::from_le_bytes);
+    let client = match db_and_format & OF_CLIENT {
+        0 => 0,
+        _ => number()?,
+    };
     let request = match flags & NUMBERED {
         0 => None,
         _ => Some(RequestId {
@@ -266,6 +283,7 @@ fn take_head<'f>(frame: &mut &'f [u8]) -> Result<(Head, &'f [u8]), &'static str>
         flags: flags & !NUMBERED,
         request,
         guard,
+        client,
     };
     let pipeline = head.has_pipeline().then(|| bytes(frame)).transpose()?;
     Ok((head, pipeline.unwrap_or_default()))
@@ -381,6 +399,7 @@ mod tests {
             flags: REPEATED,
             request: Some(RequestId::single(9)),
             guard: Some(RequestId::single(8)),
+            client: 5,
         };
         put_head(&mut frame, head, &[9, 2]);
         frame.extend_from_slice(&encode_args(args.args()));

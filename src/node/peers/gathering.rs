@@ -51,6 +51,8 @@ pub enum Combined {
     Keys(Vec<Value>),
     /// `OK`.
     Ok,
+    /// For MIGRATE: no part has found a key.
+    NoKey,
     /// For RANDOMKEY: the number of keys of each shard.
     Sizes(Vec<u64>),
     /// The sizes of shards that were not asked, and a random key of one that was.
@@ -148,6 +150,7 @@ impl Combined {
                     };
                 }
             }
+            (all @ Combined::NoKey, Value::Simple(text)) if text == b"OK" => *all = Combined::Ok,
             (Combined::Keys(keys), Value::Array(mut all)) => keys.append(&mut all),
             (Combined::Sizes(sizes), Value::Int(count)) => sizes[part] = count.unsigned_abs(),
             (Combined::Key(_, key), Value::Bulk(found)) => *key = Some(found),
@@ -185,6 +188,7 @@ impl Combined {
                 least.into_iter().for_each(|count| reply.int(count));
             }
             Combined::Ok => reply.ok(),
+            Combined::NoKey => reply.simple("NOKEY"),
             Combined::Keys(keys) => {
                 reply.array(keys.len());
                 keys.iter().for_each(|key| write_bulk(key, reply));

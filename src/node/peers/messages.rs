@@ -13,6 +13,7 @@
 //!   a fence            REPL FENCE session numbers                 since version 13
 //!   an element         RETURN command                             since version 13
 //!   a revocation       REVOKE command                             since version 13
+//!   across shards      BORROW crossing message                    since version 16
 //! ```
 //!
 //! `client` is the id of a client on its node, 8 bytes; in EXEC it is empty without watches. `watched` has 4 bytes.
@@ -24,8 +25,10 @@
 use std::borrow::Cow;
 
 use crate::command::id::CommandId;
+use crate::command::loan::Encoded;
 use crate::command::spec::CommandSpec;
 use crate::command::{resolve, table};
+use crate::loan::message::Crossing;
 use crate::wire::number;
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -292,6 +295,19 @@ impl ScriptCall<'_> {
         values.for_each(|value| args.push(value));
         args
     }
+}
+
+/// The [encoded](Message::encode) message of a unit for which `main` borrows keys.
+pub fn with_crossing(crossing: &Crossing, message: Args<'_>) -> Box<[u8]> {
+    frames::encode_args(joined(&[b"BORROW", &crossing.encode()], message).args())
+}
+
+/// The inverse of [`with_crossing`]; `None` if the arguments are those of another message.
+pub fn split_crossing(args: Args<'_>) -> Option<(Crossing, Args<'_>)> {
+    let crossing = args
+        .get(1)
+        .filter(|_| args.len() > 2 && args.at(0) == b"BORROW")?;
+    Some((Crossing::decode(crossing).ok()?, args.skip(2)))
 }
 
 /// The arguments in the result of [`Message::encode`]; `None` if they are malformed.

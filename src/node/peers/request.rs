@@ -23,6 +23,8 @@ pub enum ReplyTo {
         /// Number of the part.
         part: usize,
     },
+    /// To the [referral](crate::node::loans::Referral) with this token.
+    Referral(u64),
     /// Nowhere.
     None,
 }
@@ -33,7 +35,7 @@ impl ReplyTo {
         match self {
             ReplyTo::Client(reply) => Some(reply.conn),
             ReplyTo::Part { gathering, .. } => Some(gatherings.get(*gathering)?.as_ref().conn),
-            ReplyTo::None => None,
+            ReplyTo::Referral(_) | ReplyTo::None => None,
         }
     }
 }
@@ -60,6 +62,8 @@ pub struct ForwardedRequest {
     pub guard: Option<RequestId>,
     /// With a guard, if a balancer repeats it: the encoded numbers of all that it repeats for the same client.
     pub pipeline: Option<Rc<[u8]>>,
+    /// Its [client](super::frames::Head::client).
+    pub client: u64,
     /// Whether it is a read that needs an id if a write of its client follows.
     pub is_unnumbered_read: bool,
 }
@@ -89,6 +93,7 @@ impl ForwardedRequest {
             id: None,
             guard: None,
             pipeline: None,
+            client: 0,
             is_unnumbered_read: false,
         }
     }

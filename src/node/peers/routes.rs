@@ -177,6 +177,11 @@ impl<T> Routes<T> {
         self.routes.get(&shard)?.hint
     }
 
+    /// Notes the leader of a shard according to another node.
+    pub fn set_hint(&mut self, shard: u16, leader: Option<NodeId>) {
+        self.routes.entry(shard).or_default().hint = leader;
+    }
+
     /// Adds a request, which waits until [`send`](Self::send). Returns its position.
     pub fn add(&mut self, shard: u16, kind: Kind, now: Nanos, request: T) -> u64 {
         self.last_position += 1;

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
+use crate::node::clients::ticket::Ticket;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::wire::reply::{Reply, ReplyFormat};
@@ -70,6 +71,30 @@ pub fn on_script(node: &mut Node, conn: ConnId, number: Option<u64>, keys: Optio
     }
 }
 
+/// As [`on_script`], after the report of a leader. If that `may_be_late`, changes of its keys may have preceded it.
+pub fn on_forwarded_script(
+    node: &mut Node,
+    ticket: &Ticket,
+    keys: Option<Args<'_>>,
+    may_be_late: bool,
+) {
+    let client = node.clients.get_mut(ticket.conn);
+    let (table, Some(tracking)) = (
+        &mut node.listeners.tracking,
+        client.and_then(|it| it.tracking.as_mut()),
+    ) else {
+        return;
+    };
+    let keys = keys.filter(|_| ticket.number >= tracking.emptied_before);
+    for key in keys.iter().filter(|_| may_be_late).flat_map(|it| it.iter()) {
+        if table.may_have_changed(key, tracking.changes_before) {
+            tracking.add(Invalidation::Keys(vec![key.into()]), true);
+            table.with_messages.insert(ticket.conn);
+        }
+    }
+    on_script(node, ticket.conn, Some(ticket.number), keys);
+}
+
 /// Notes the keys that the next request of a client reads, and forgets those of the answered ones. A script counts when
 /// it has run.
 pub fn on_request(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<'_>) {
@@ -80,6 +105,9 @@ pub fn on_request(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<
         return;
     };
     tracking.keep_requested(&client.pending.queue.pending());
+    if client.pending.count == 0 {
+        tracking.changes_before = node.listeners.tracking.changes;
+    }
     let transaction = client
         .transaction
         .as_ref()

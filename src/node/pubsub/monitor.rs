@@ -44,6 +44,9 @@ pub fn report(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>)
         };
         let mut bytes = Vec::new();
         Reply::new(&mut bytes, client.modes.format).simple(&line);
-        ctx.push(conn, &bytes);
+        match &mut ctx.node.loans.monitored {
+            Some(lines) if conn != ctx.conn => lines.push((conn, bytes)),
+            _ => ctx.push(conn, &bytes),
+        }
     }
 }

@@ -64,6 +64,26 @@ pub fn collect(node: &mut Node, writer: Writer) {
     changes.fields.clear();
 }
 
+/// As [`collect`], for a key that `main` has changed and returned. That shard has sent the notifications. Caches are
+/// invalidated from here too: only that precedes the later replies of this shard.
+pub fn collect_returned(node: &mut Node, key: DbKey) {
+    node.waiting.blocked.queues.on_change(&key);
+    node.listeners
+        .watches
+        .on_change(&key, |watcher| break_watch(&mut node.clients, watcher));
+    if node.listeners.wants_changes {
+        node.listeners.notices.push(Notice::Returned(key));
+    }
+}
+
+/// Holds the notices of writes that belong to no reply until they are committed.
+pub fn hold(node: &mut Node, shard: u16) {
+    collect(node, Writer::NONE);
+    if let Some(batch) = node.engine.hold(shard, 0, 0) {
+        batch.held.notices.append(&mut node.listeners.notices);
+    }
+}
+
 /// Invalidates the caches that committed notices concern. Precedes the replies to their commands.
 pub fn invalidate(node: &mut Node, notices: &[Notice]) {
     for notice in notices {
@@ -71,6 +91,7 @@ pub fn invalidate(node: &mut Node, notices: &[Notice]) {
             Notice::Changed((_, key), effect, writer) if effect.is_modified() => {
                 invalidation::on_change(node, key, *writer);
             }
+            Notice::Returned((_, key)) => invalidation::on_change(node, key, Writer::NONE),
             Notice::AllChanged(writer) => invalidation::on_all_changed(node, *writer),
             Notice::Changed(..) | Notice::Fields(_) | Notice::Published(..) => {}
         }
@@ -113,7 +134,7 @@ pub fn publish(ctx: &mut Context<'_, '_, '_>, notices: &[Notice]) {
                     send_event(ctx, event, key, names.map(|(_, names)| names.args()));
                 }
             }
-            Notice::Fields(_) | Notice::AllChanged(_) => {}
+            Notice::Fields(_) | Notice::AllChanged(_) | Notice::Returned(_) => {}
         }
     }
 }

@@ -51,7 +51,7 @@ fn append_lines(lines: &mut Vec<String>, head: &str, mut changes: &[u8]) {
             0 => String::new(),
             db => format!(" db={db}"),
         };
-        if !change.is_of_session() {
+        if !change.is_bookkeeping() {
             lines.push(format!("{head}{db} {}", describe(&change)));
         }
         changes = &changes[used..];

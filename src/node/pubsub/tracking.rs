@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{Bound, Range};
 
 use crate::reactor::id::ConnId;
+use crate::slot;
 
 /// Bytes of keys in the messages of a client beyond which a single one invalidates its whole cache.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -81,6 +82,8 @@ pub struct ClientTracking {
     pub prefixes: BTreeSet<Box<[u8]>>,
     /// The replies before this number were pending when its cache was last emptied.
     pub emptied_before: u64,
+    /// The [number of changes](Tracking::changes) before its oldest pending request.
+    pub changes_before: u64,
     /// Messages that have no place yet, each with whether the client has made the change itself.
     new: Vec<(Invalidation, bool)>,
     /// The keys that pending requests read, each after the number of the reply.
@@ -225,6 +228,10 @@ pub struct Tracking {
     items: usize,
     /// The key that was removed last because there were too many.
     removed: Box<[u8]>,
+    /// Number of changes so far.
+    pub changes: u64,
+    /// By slot: that number after the last change of one of its keys.
+    changed: Vec<u64>,
 }
 
 impl Tracking {
@@ -280,11 +287,21 @@ impl Tracking {
     /// A key was changed, by the client or link `writer` if it is known. Returns the clients that have read it; they
     /// have to read it again.
     pub fn on_change(&mut self, key: &[u8], writer: ConnId) -> Vec<ConnId> {
+        self.changes += 1;
+        self.changed.resize(slot::SLOTS.into(), 0);
+        self.changed[usize::from(slot::of_key(key))] = self.changes;
         let prefixes = self.prefixes.iter_mut();
         for (_, prefix) in prefixes.filter(|(prefix, _)| key.starts_with(prefix)) {
             prefix.changed.insert(key.into(), writer);
         }
         self.forget(key)
+    }
+
+    /// Whether a key may have changed after so many changes.
+    pub fn may_have_changed(&self, key: &[u8], changes: u64) -> bool {
+        self.changed
+            .get(usize::from(slot::of_key(key)))
+            .is_some_and(|&it| it > changes)
     }
 
     fn forget(&mut self, key: &[u8]) -> Vec<ConnId> {

@@ -50,7 +50,7 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
         return;
     };
     let is_idle = scan.converter.is_some() && !scan.is_scheduled;
-    let has_more = !scan.is_complete && scan.loss.is_none();
+    let has_more = !scan.shards.is_empty();
     if scan.is_awaited && (!scan.batches.is_empty() || is_idle && !has_more) {
         scan.is_awaited = false;
         let result = match scan.loss {
@@ -71,15 +71,22 @@ fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
     };
     scan.is_scheduled = false;
     let keyspace = &mut cx.app.engine.keyspace;
-    if scan.loss.is_none() && keyspace.has_snapshot_failed(scan.shard) {
-        keyspace.abandon_snapshot(scan.shard);
+    if scan
+        .shards
+        .iter()
+        .any(|&it| keyspace.has_snapshot_failed(it))
+    {
+        scan.shards
+            .drain(..)
+            .for_each(|it| keyspace.abandon_snapshot(it));
         scan.loss = Some(NO_MEMORY);
     }
     let Some(mut converter) = scan.converter.take_if(|_| scan.loss.is_none()) else {
         return advance(cx.app, &mut cx.net, conn);
     };
-    let (block, is_last) = cx.app.engine.keyspace.next_scan_block(scan.shard);
-    scan.is_complete = is_last;
+    let (block, is_done) = cx.app.engine.keyspace.next_scan_block(scan.shards[0]);
+    scan.shards.pop_front_if(|_| is_done);
+    let is_last = scan.shards.is_empty();
     let is_long = block.len() > INLINE_BYTES_MAX;
     let convert = move || (converter.convert(&block, is_last), converter);
     let enqueue = move |cx: &mut Cx<'_, Node>, (batches, converter): (Vec<Vec<u8>>, Converter)| {
@@ -97,14 +104,17 @@ fn take_slice(cx: &mut Cx<'_, Node>, conn: ConnId) {
 
 /// Ends a scan that may be incomplete.
 pub fn abandon(node: &mut Node, scan: &Scan) {
-    if !scan.is_complete && scan.loss.is_none() {
-        node.engine.keyspace.abandon_snapshot(scan.shard);
+    for &shard in &scan.shards {
+        node.engine.keyspace.abandon_snapshot(shard);
     }
 }
 
 /// A replica was replaced, and with it what a scan would still read.
 pub fn forget(node: &mut Node, shard: u16) {
     let scans = node.waiting.queries.scans();
-    let on_shard = scans.filter(|scan| scan.shard == shard && !scan.is_complete);
-    on_shard.for_each(|scan| scan.loss = Some(MOVED));
+    for scan in scans.filter(|scan| scan.shards.contains(&shard)) {
+        let others = scan.shards.drain(..).filter(|&it| it != shard);
+        others.for_each(|it| node.engine.keyspace.abandon_snapshot(it));
+        scan.loss = Some(MOVED);
+    }
 }

@@ -35,6 +35,17 @@ pub struct CommandStats {
     pub histogram: [u64; BUCKETS],
 }
 
+/// Counters of the shards that this node leads.
+#[derive(Debug, Default)]
+pub struct LoanStats {
+    /// Units that have run on borrowed keys.
+    pub units: u64,
+    /// Runs that were undone because they lacked a key of another shard.
+    pub reruns: u64,
+    /// Units that have waited for a lent key.
+    pub waits: u64,
+}
+
 /// Counters since the start or CONFIG RESETSTAT.
 #[derive(Debug, Default)]
 pub struct Stats {
@@ -43,6 +54,8 @@ pub struct Stats {
     pub commands: u64,
     /// Commands of clients that another node executed.
     pub forwarded: u64,
+    /// Units across shards.
+    pub loans: LoanStats,
     /// The time from the arrival of requests to their replies.
     pub latencies: Histogram,
     /// Accepted connections.

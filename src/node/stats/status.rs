@@ -43,11 +43,22 @@ impl Node {
             ("pauses", self.waiting.paused.len()),
         ];
         if let Some(peers) = &self.peers {
+            let ledgers = self
+                .engine
+                .keyspace
+                .replicas()
+                .map(|it| it.store().ledger().latest());
             all.extend([
                 ("requests", peers.requests.len()),
                 ("gatherings", peers.gatherings.len()),
                 ("publishes", peers.broadcast.publishes.len()),
                 ("forwarded", peers.forwarded.len()),
+                ("units that wait for keys", self.loans.aside.len()),
+                ("units that borrow", self.loans.borrower.units()),
+                (
+                    "locks and returns",
+                    ledgers.map(|it| it.locks().len() + it.outbox().len()).sum(),
+                ),
             ]);
         }
         all

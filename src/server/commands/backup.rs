@@ -6,6 +6,8 @@
 //!   BACKUP READ name offset count    a part of it, at most 1 MiB; empty at the end
 //!   BACKUP REMOVE name               removes it
 //!   BACKUP STORED AGE seconds        notes for the health that a complete backup of this age is stored elsewhere
+//!   BACKUP CUT BEGIN | END token     with loans: backups that begin in between show one moment of the cluster
+//!   BACKUP CUT STATE name            `begun`; else `idle` if it could begin at once, or `busy`. Delays other snapshots
 //! ```
 //!
 //! A name is not a path: clients cannot write elsewhere on the disk. In a cluster, `marline backup` requests each shard
@@ -17,6 +19,7 @@ use std::sync::Arc;
 
 use crate::catalog::CATALOG_VERSION;
 use crate::catalog::settings::LAST_BACKUP;
+use crate::cluster::cut;
 use crate::command::parse;
 use crate::data::backup::CatalogBlock;
 use crate::data::opening;
@@ -75,9 +78,31 @@ pub fn backup(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         4 if parse::is(word, "STORED") && parse::is(args.at(2), "AGE") => {
             note_stored(ctx, args.at(3))
         }
+        3.. if parse::is(word, "CUT")
+            && ctx.node.has_loans()
+            && let Some(flow) = of_cut(ctx, args) =>
+        {
+            flow
+        }
         _ if RESERVED.iter().any(|reserved| parse::is(word, reserved)) => ctx.error(USAGE),
         _ => create(ctx, disk, args),
     }
+}
+
+/// BACKUP CUT; `None` if that is the name of a backup.
+fn of_cut(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Option<Flow> {
+    let is = |word: &str, len: usize| parse::is(args.at(2), word) && args.len() == len;
+    if is("STATE", 4) {
+        let engine = &mut ctx.node.engine;
+        ctx.reply
+            .simple(match engine.snapshots.has_begun(args.at(3)) {
+                true => "begun",
+                false if engine.prepare_cut() => "idle",
+                false => "busy",
+            });
+        return Some(Flow::Continue);
+    }
+    (is("BEGIN", 3) || is("END", 4)).then(|| cut::request(ctx, args.get(3)))
 }
 
 fn note_stored(ctx: &mut Context<'_, '_, '_>, age_s: &[u8]) -> Flow {
@@ -146,7 +171,7 @@ fn queue(node: &mut Node, name: &str, shards: Vec<u16>, keyring: Option<Arc<Keyr
         false => CatalogBlock::of_libraries,
     };
     let catalog = shards.contains(&0).then(|| node.catalog.current.clone());
-    node.engine.snapshots.queue_backup(QueuedBackup {
+    node.engine.queue_backup(QueuedBackup {
         name: name.to_owned(),
         shards,
         catalog: catalog.and_then(encode),

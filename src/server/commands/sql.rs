@@ -1,24 +1,27 @@
 //! SQL and TABLE, which the engine computes, and what the engine requests of its node.
 
 use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
 
 use crate::access::user::User;
+use crate::cluster::cut;
 use crate::cluster::forward;
 use crate::command::parse;
 use crate::config::address::Address;
+use crate::engine::keyspace::Keyspace;
 use crate::node::Node;
 use crate::node::context::{Context, Flow};
 use crate::node::sql::queries;
 use crate::node::sql::queries::state::Task;
 use crate::node::sql::scan::state::{Scan, Selection};
 use crate::node::sql::scan::{self, MOVED};
+use crate::shard::state::Clocks;
 use crate::store::columns::{ColumnReader, Table};
 use crate::wire::request::Args;
 
 const ONLY_ENGINE: &str =
     "NOPERM only nodes may send this command: it is for the SQL engine of each";
-const USAGE: &str =
-    "ERR usage: REPL SQL <NEXT|ROWS bytes|END [error]|CLUSTER|SCAN json|SHARE json|FETCH>";
+const USAGE: &str = "ERR usage: REPL SQL <NEXT|ROWS bytes|END [error]|CLUSTER|SCAN json|SHARE json|FETCH|IDLE|CUT [token]>";
 const SAVING: &str = "TRYAGAIN a snapshot of the shard is being taken";
 const LAGGING: &str = "TRYAGAIN the replica has not applied the entry of the scan";
 const AHEAD: &str = "ERR the replica has applied entries after that of the scan";
@@ -42,6 +45,16 @@ pub fn engine(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         None if is("CLUSTER") => {
             let text = cluster(ctx.node).to_string();
             ctx.reply.bulk(text.as_bytes());
+            Flow::Continue
+        }
+        None if is("IDLE") => {
+            ctx.reply.int(ctx.node.engine.prepare_cut().into());
+            Flow::Continue
+        }
+        token if is("CUT") && ctx.node.has_loans() => cut::request(ctx, token),
+        // A standalone node begins all snapshots with one request.
+        _ if is("CUT") => {
+            ctx.reply.ok();
             Flow::Continue
         }
         Some(bytes) if is("ROWS") => queries::rows(ctx, bytes),
@@ -83,7 +96,8 @@ fn cluster(node: &Node) -> Json {
             .clone()
             .with_port(node.lifecycle.listening.port());
         let leaders: Vec<u32> = shards.map(|_| 0).collect();
-        return json!({"own": 0, "nodes": [address(0, &own)], "leaders": leaders});
+        let has_cuts = leaders.len() > 1;
+        return json!({"own": 0, "nodes": [address(0, &own)], "leaders": leaders, "cuts": has_cuts});
     };
     let own = peers.own.node;
     let members = map.nodes.iter();
@@ -96,7 +110,7 @@ fn cluster(node: &Node) -> Json {
     let is_follower = |id: &u32| matches!(leaders[..], [Some(leader)] if leader != *id);
     let followers: Vec<u32> = replicas.filter(is_follower).collect();
     let keys = node.engine.keyspace.len();
-    json!({"own": own, "nodes": nodes, "leaders": leaders, "followers": followers, "keys": keys})
+    json!({"own": own, "nodes": nodes, "leaders": leaders, "followers": followers, "keys": keys, "cuts": node.has_loans()})
 }
 
 /// The columns and keys of a table that a scan returns. `None`: the request is invalid.
@@ -121,16 +135,23 @@ fn scan_part(
     ))
 }
 
-/// Begins to read a shard: one table, or the `parts` of the request. Returns its moment: the index of the last
+/// Begins to read a `shard`, or a list of them: one table, or the `parts`. Returns the moment: the index of the last
 /// applied entry, and the time by which keys expire. A follower reads its `share` at the `moment` of the leader.
 fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<(u64, u64), String> {
     let invalid = || "ERR invalid scan".to_owned();
     let request: Json = serde_json::from_slice(request).map_err(|_| invalid())?;
     let number = |name: &str| request[name].as_u64();
-    let shard = number("shard").and_then(|shard| u16::try_from(shard).ok());
-    let shard = shard.filter(|&shard| shard < ctx.node.engine.keyspace.count());
+    let shards = request["shard"]
+        .as_array()
+        .map_or(std::slice::from_ref(&request["shard"]), Vec::as_slice);
+    let shard = |it: &Json| {
+        u16::try_from(it.as_u64()?)
+            .ok()
+            .filter(|&it| it < ctx.node.engine.keyspace.count())
+    };
+    let shards: Option<BTreeSet<u16>> = shards.iter().map(shard).collect();
     let db = number("db").and_then(|db| u8::try_from(db).ok());
-    let (shard, db) = shard.zip(db).ok_or_else(invalid)?;
+    let (shards, db) = shards.zip(db).ok_or_else(invalid)?;
     let readers = request["readers"].as_array().into_iter().flatten();
     let users = readers.map(|rules| User::parse("reader", rules.as_str()?).ok());
     let users: Vec<User> = users.collect::<Option<_>>().ok_or_else(invalid)?;
@@ -147,26 +168,41 @@ fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<(u64, u64
     let prefix = prefixes
         .reduce(|one, other| &one[..one.iter().zip(other).take_while(|(a, b)| a == b).count()]);
     let prefix = prefix.ok_or_else(invalid)?;
-    let applied = engine.keyspace.applied(shard);
-    match moment {
-        None if !engine.keyspace.can_read(shard, clocks) => return Err(MOVED.to_owned()),
-        Some((index, _)) if applied < index || engine.keyspace.is_absent(shard) => {
-            return Err(LAGGING.to_owned());
+    for &shard in &shards {
+        check_readable(&mut engine.keyspace, shard, moment, clocks)?;
+    }
+    let mut index = 0;
+    for &shard in &shards {
+        index = engine.keyspace.begin_scan(shard, db, prefix);
+        if let Some((number, count)) = share {
+            log::debug!("shard {shard}: SQL reads share {number} of {count} at index {index}");
         }
-        Some((index, _)) if applied > index => return Err(AHEAD.to_owned()),
-        _ => {}
     }
-    if engine.keyspace.is_snapshotting(shard) {
-        return Err(SAVING.to_owned());
-    }
-    let index = engine.keyspace.begin_scan(shard, db, prefix);
-    if let Some((number, count)) = share {
-        log::debug!("shard {shard}: SQL reads share {number} of {count} at index {index}");
-    }
-    let scan = Box::new(Scan::new(shard, parts, listed.is_some()));
+    let scan = Box::new(Scan::new(
+        shards.into_iter().collect(),
+        parts,
+        listed.is_some(),
+    ));
     if let Some(task) = ctx.node.waiting.queries.task(ctx.conn) {
         *task = Task::Scan(scan);
     }
     scan::advance(ctx.node, ctx.net, ctx.conn);
     Ok((index, at_ms))
+}
+
+/// Checks that a scan of a shard can begin now: at the `moment` of its leader, or as the leader.
+fn check_readable(
+    keyspace: &mut Keyspace,
+    shard: u16,
+    moment: Option<(u64, u64)>,
+    clocks: Clocks,
+) -> Result<(), &'static str> {
+    let applied = keyspace.applied(shard);
+    match moment {
+        None if !keyspace.can_read(shard, clocks) => Err(MOVED),
+        Some((index, _)) if applied < index || keyspace.is_absent(shard) => Err(LAGGING),
+        Some((index, _)) if applied > index => Err(AHEAD),
+        _ if keyspace.is_snapshotting(shard) => Err(SAVING),
+        _ => Ok(()),
+    }
 }

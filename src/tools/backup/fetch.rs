@@ -15,7 +15,7 @@
 //! After a failure there is no new file. An existing file is never replaced. An encrypted backup is
 //! verified without its keys, which the tool does not need.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -24,16 +24,18 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
+use super::cut;
 use crate::client::error::Cause;
 use crate::data::backup::{self, Backup};
 use crate::disk::encryption::Keyring;
+use crate::loan::LOANS_VERSION;
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::output::{counted, print_error, print_warning, progress_bar};
 use crate::tools::streams::{Output, print_summary};
 use crate::tools::{Tool, members, unix_time};
-use crate::topology::map::{Map, NodeId};
+use crate::topology::map::Map;
 use crate::wire::decode::Value;
 
 /// Bytes of one `BACKUP READ`, the maximum of a node.
@@ -131,6 +133,21 @@ struct Section {
     name: String,
 }
 
+/// A node, and the shards that it is to save; without any, all.
+struct Leader<'o> {
+    target: Target<'o>,
+    connection: Connection,
+    shards: Vec<u16>,
+}
+
+impl Leader<'_> {
+    fn request(&mut self, name: &str) -> Result<(), ConnectionError> {
+        let mut args = words(&["BACKUP", name]);
+        args.extend(self.shards.iter().map(|it| it.to_string().into_bytes()));
+        self.connection.send(&args).map(drop)
+    }
+}
+
 struct Fetch {
     sections: Vec<Section>,
     /// Set by Ctrl-C.
@@ -151,7 +168,12 @@ impl Fetch {
             Ok(map) => self.create_all(target, map)?,
             // The node is not in a cluster.
             Err(ConnectionError::Rejected(..)) => {
-                self.create(target, connection, &[])?;
+                let (target, shards) = (target.clone(), Vec::new());
+                self.create(Leader {
+                    target,
+                    connection,
+                    shards,
+                })?;
             }
             Err(error) => return Err(error.into()),
         }
@@ -176,21 +198,27 @@ impl Fetch {
         })
     }
 
-    /// Creates a backup of these shards on their leader; without any, of all shards.
-    fn create(
+    /// Creates a backup on one node.
+    fn create(&mut self, mut leader: Leader<'_>) -> Result<(), ConnectionError> {
+        let name = unique_name();
+        leader.request(&name)?;
+        self.add_section(leader, name)
+    }
+
+    /// Waits for a backup that was requested.
+    fn add_section(
         &mut self,
-        target: &Target<'_>,
-        mut connection: Connection,
-        shards: &[u16],
+        Leader {
+            target,
+            mut connection,
+            ..
+        }: Leader<'_>,
+        name: String,
     ) -> Result<(), ConnectionError> {
-        let (node, name) = (target.to_string(), unique_name());
-        let shards = shards.iter().map(u16::to_string);
-        let args = ["BACKUP".to_owned(), name.clone()]
-            .into_iter()
-            .chain(shards);
-        let args: Vec<Vec<u8>> = args.map(String::into_bytes).collect();
-        connection.send(&args)?;
-        let created = self.wait_for_creation(target, &mut connection);
+        let (node, created) = (
+            target.to_string(),
+            self.wait_for_creation(&target, &mut connection),
+        );
         if created.is_err() {
             print_leftover(&node, &name);
         }
@@ -201,6 +229,30 @@ impl Fetch {
             name,
         });
         Ok(())
+    }
+
+    /// Creates the backups of all leaders at one moment, or none.
+    fn create_together(&mut self, mut leaders: Vec<Leader<'_>>) -> Result<(), ConnectionError> {
+        let open = |it: &Leader<'_>| {
+            Connection::open(
+                &it.target.with_default_timeout(PROBE_TIMEOUT),
+                Some(&self.interrupt),
+            )
+        };
+        let mut others: Vec<Connection> = leaders.iter().map(open).collect::<Result<_, _>>()?;
+        let (name, mut sent) = (unique_name(), 0);
+        let mut result = cut::take(&mut others, &name, || {
+            leaders
+                .iter_mut()
+                .try_for_each(|it| it.request(&name).map(|()| sent += 1))
+        });
+        for leader in leaders.into_iter().take(sent) {
+            result = self.add_section(leader, name.clone()).and(result);
+        }
+        if result.is_err() {
+            self.clean_up();
+        }
+        result
     }
 
     /// The reply to `BACKUP`. Its time depends on the amount of data, so the wait lasts as long as the node replies on
@@ -232,49 +284,53 @@ impl Fetch {
         loop {
             // A round that has waited for a frozen leader is followed by one that finds its successor.
             let is_last = begun.elapsed() >= LEADER_TIMEOUT;
-            let mut errors = BTreeMap::new();
-            for (id, member) in map.nodes.clone() {
+            let (mut errors, mut leaders, has_loans) = (Vec::new(), Vec::new(), needs_cut(&map));
+            for member in map.nodes.clone().into_values() {
                 let target = target.with_address(member.address);
-                let created = self.create_led(&target, &mut missing, &mut map);
-                match created {
-                    Err(ConnectionError::Interrupted) => {
-                        return Err(ConnectionError::Interrupted.into());
-                    }
-                    // A missing permission or keyring is no reason to wait for a leader.
-                    Err(ConnectionError::Rejected(command, text))
-                        if text.starts_with(b"NOPERM") || text.starts_with(b"ERR backup-keys") =>
-                    {
-                        return Err(Failure::error(
-                            ConnectionError::Rejected(command, text).message(&target),
-                        ));
-                    }
-                    Err(error) => drop(errors.insert(id, error.message(&target))),
-                    Ok(()) => {}
+                let found = self.find_leader(&target, &missing, &mut map);
+                let Some(leader) = tolerate(found, &target, &mut errors)?.flatten() else {
+                    continue;
+                };
+                let shards = leader.shards.clone();
+                if has_loans {
+                    leaders.push(leader);
+                } else if tolerate(self.create(leader), &target, &mut errors)?.is_none() {
+                    continue;
                 }
+                missing.retain(|shard| !shards.contains(shard));
             }
-            if missing.is_empty() {
+            if missing.is_empty()
+                && has_loans == needs_cut(&map)
+                && (!has_loans
+                    || tolerate(self.create_together(leaders), target, &mut errors)?.is_some())
+            {
                 return Ok(());
             }
             if is_last {
                 return Err(without_leader(&missing, &errors));
             }
+            if needs_cut(&map) {
+                self.clean_up();
+                missing = (0..map.shards).collect();
+            }
             thread::sleep(LEADER_PAUSE);
         }
     }
 
-    /// Creates a backup of those `missing` shards that the node of `target` leads. Updates the map if that of the node
-    /// is newer.
-    fn create_led(
-        &mut self,
-        target: &Target<'_>,
-        missing: &mut BTreeSet<u16>,
+    /// The node of `target`, if it leads some of the `missing` shards. Updates the map if that of the node is newer.
+    fn find_leader<'o>(
+        &self,
+        target: &Target<'o>,
+        missing: &BTreeSet<u16>,
         map: &mut Map,
-    ) -> Result<(), ConnectionError> {
+    ) -> Result<Option<Leader<'o>>, ConnectionError> {
         if missing.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
-        let target = target.with_default_timeout(members::TIMEOUT);
-        let mut connection = Connection::open(&target, Some(&self.interrupt))?;
+        let mut connection = Connection::open(
+            &target.with_default_timeout(members::TIMEOUT),
+            Some(&self.interrupt),
+        )?;
         let theirs = members::map(&mut connection)?;
         if theirs.epoch > map.epoch {
             *map = theirs;
@@ -282,12 +338,12 @@ impl Fetch {
         let replicas = members::replicas(&mut connection)?;
         let led = replicas.iter().filter(|replica| replica.is_leader);
         let led = led.map(|replica| replica.shard);
-        let led: Vec<u16> = led.filter(|shard| missing.contains(shard)).collect();
-        if !led.is_empty() {
-            self.create(&target, connection, &led)?;
-            missing.retain(|shard| !led.contains(shard));
-        }
-        Ok(())
+        let shards: Vec<u16> = led.filter(|shard| missing.contains(shard)).collect();
+        Ok((!shards.is_empty()).then(|| Leader {
+            target: target.clone(),
+            connection,
+            shards,
+        }))
     }
 
     /// Appends a section to the output.
@@ -315,12 +371,43 @@ impl Fetch {
 
     /// Removes the backups from the nodes.
     fn clean_up(&mut self) {
-        for section in &mut self.sections {
+        for mut section in self.sections.drain(..) {
             let args = words(&["BACKUP", "REMOVE", &section.name]);
             let removed = section.connection.call(&args);
             if !matches!(removed, Ok(reply) if reply.error().is_none()) {
                 print_leftover(&section.node, &section.name);
             }
+        }
+    }
+}
+
+/// Whether units may have keys of several shards.
+fn needs_cut(map: &Map) -> bool {
+    map.shards > 1 && map.version >= LOANS_VERSION
+}
+
+/// Adds an error that another attempt may avoid to `errors`.
+///
+/// # Errors
+/// Ctrl-C, or a permission or a keyring is missing.
+fn tolerate<T>(
+    result: Result<T, ConnectionError>,
+    target: &Target<'_>,
+    errors: &mut Vec<String>,
+) -> Result<Option<T>, Failure> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(ConnectionError::Interrupted) => Err(ConnectionError::Interrupted.into()),
+        Err(ConnectionError::Rejected(command, text))
+            if text.starts_with(b"NOPERM") || text.starts_with(b"ERR backup-keys") =>
+        {
+            Err(Failure::error(
+                ConnectionError::Rejected(command, text).message(target),
+            ))
+        }
+        Err(error) => {
+            errors.push(error.message(target));
+            Ok(None)
         }
     }
 }
@@ -334,13 +421,19 @@ fn print_leftover(node: &str, name: &str) {
 }
 
 /// The failure if shards have no leader. `errors`: of members that do not reply.
-fn without_leader(missing: &BTreeSet<u16>, errors: &BTreeMap<NodeId, String>) -> Failure {
+fn without_leader(missing: &BTreeSet<u16>, errors: &[String]) -> Failure {
+    if missing.is_empty() {
+        return Failure::error(format!(
+            "the shards cannot be saved at one moment:\n  {}",
+            errors.join("\n  ")
+        ));
+    }
     let shards: Vec<String> = missing.iter().map(u16::to_string).collect();
     let mut message = format!(
         "these shards have no leader that can save them: {}",
         shards.join(", ")
     );
-    for error in errors.values() {
+    for error in errors {
         message.push_str(&format!("\n  {error}"));
     }
     message.push_str(

@@ -1,6 +1,6 @@
 //! Executes the commands of a source on the target, in order and each exactly once.
 //!
-//! The commands are pipelined, but not in transactions: a cluster rejects those over several shards, and one unknown
+//! The commands are pipelined, but not in transactions: those over several shards are slow, and one unknown
 //! command would void a whole one. If the target was not ready for the last commands of a batch, they are sent again.
 //! If an outcome is unknown, or a later command has overtaken one, their keys are [repaired](super::repair).
 

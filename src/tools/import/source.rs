@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use crate::catalog::Catalog;
+use crate::data::settlement::Settlement;
 use crate::data::{backup, loading, opening};
 use crate::disk::encryption::Keyring;
 use crate::disk::real::Lock;
@@ -271,7 +272,11 @@ fn load(
              a backup instead: marline backup. If most of them are lost, --incomplete imports what this one has"
         )));
     }
-    let shards = directory.shards;
+    let mut shards = directory.shards;
+    let warnings = Settlement::of(&shards).apply(&mut shards);
+    warnings
+        .iter()
+        .for_each(|text| print_error(Tool::Import, text));
     let is_absent = |shard: &&Recovery| {
         directory.is_member && (shard.replica() == NO_REPLICA || shard.last_index() == 0)
     };

@@ -87,7 +87,14 @@ fn recover_directory(line: &CommandLine) -> Result<i32, i32> {
     }
     compare_with_running(line, &survivor, |name| directories.contains_key(name)).map_err(fail)?;
     let taken = survivor.taken.clone();
-    let Recovered { map, keys } = survivor.recover(&files).map_err(fail)?;
+    let Recovered {
+        map,
+        keys,
+        warnings,
+    } = survivor.recover(&files).map_err(fail)?;
+    for text in warnings {
+        print_error(line.tool, &format!("warning: {text}"));
+    }
     for (shard, name) in taken {
         print(&format!(
             "shard {}: taken from {}, which has a later entry",

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::catalog::{Catalog, settings};
 use crate::data::past::{self, Past, Plan};
+use crate::data::settlement::Settlement;
 use crate::data::{catalog_file, opening};
 use crate::disk::Disk;
 use crate::disk::encryption::Keyring;
@@ -68,6 +69,8 @@ pub(super) fn load(
             );
         }
     }
+    let warnings = Settlement::of(&shards).apply(&mut shards);
+    warnings.iter().for_each(|text| print_warning(text));
     let disk: Arc<dyn Disk> = Arc::new(opening::open_existing(Path::new(&paths[0]))?);
     let mut catalog = catalog_file::read_stored(&disk)
         .map_err(|damage| directories::message(&paths[0], damage))?;
@@ -119,7 +122,7 @@ fn warn_of_unconfirmed(past: &Past, path: &str, plans: &BTreeMap<u16, Plan>) {
     }
 }
 
-/// A transaction that writes before it flushes shares its log entry with earlier writes of the same millisecond.
+/// A script that writes before it flushes shares its log entry with earlier writes of the same millisecond.
 fn warn_of_shared_entry(pasts: &[Past], until_ms: u64) {
     let flush = past::flushes(pasts)
         .into_iter()
@@ -127,7 +130,7 @@ fn warn_of_shared_entry(pasts: &[Past], until_ms: u64) {
     if let Some(flush) = flush.filter(|it| it.earlier_writes > 0) {
         let (command, writes) = (flush.command, counted(flush.earlier_writes, "write"));
         print_warning(&format!(
-            "{command} is left out with {writes} before it: those of its transaction or script, and possibly others of \
+            "{command} is left out with {writes} before it: those of its transaction or script, and after a script possibly others of \
              the same millisecond"
         ));
     }

@@ -3,12 +3,16 @@
 Each library has a producer and workers, which never stop. A job appends its number to a file. Every job whose enqueue call has
 succeeded must be executed. Prints how many were lost, and how many were executed more than once.
 
+With --shards, there are five nodes, of which any is killed. All libraries use the balancer and their default names, RQ and
+Dramatiq take part, and no job may be executed twice.
+
 With MARLINE_BIN=tests/support/redis-wrapper, a redis-server that syncs every write is killed and started again.
 """
 
 import argparse
 import collections
 import contextlib
+import functools
 import pathlib
 import random
 import signal
@@ -90,8 +94,8 @@ def celery(ports, jobs):
 @contextlib.contextmanager
 def sidekiq(ports, jobs):
     url = f"redis://127.0.0.1:{ports[0]}/2"
-    with worker("sidekiq", "-r", "./sidekiq_appends.rb", "-c", WORKERS, log=jobs.worker_log, REDIS_URL=url), contextlib.ExitStack() as stack:
-        stack.enter_context(worker("ruby", "sidekiq_appends.rb", jobs.executed, jobs.enqueued, log=jobs.producer_log, REDIS_URL=url))
+    with worker("sidekiq", "-r", "./sidekiq_appends.rb", "-c", WORKERS, "-q", "even", "-q", "default", log=jobs.worker_log, REDIS_URL=url), contextlib.ExitStack() as stack:
+        stack.enter_context(worker("ruby", "sidekiq_appends.rb", jobs.executed, jobs.enqueued, log=jobs.producer_log, REDIS_URL=url, EVEN_QUEUE="even"))
         yield stack.close
 
 
@@ -104,14 +108,23 @@ def bullmq(ports, jobs):
         yield stack.close
 
 
+@contextlib.contextmanager
+def python_queue(name, ports, jobs):
+    command = [sys.executable, "queue_appends.py", name, ports[0], jobs.executed]
+    with worker(*command, log=jobs.worker_log), contextlib.ExitStack() as stack:
+        stack.enter_context(worker(*command, jobs.enqueued, log=jobs.producer_log))
+        yield stack.close
+
+
 # Each with whether it connects to the nodes themselves, in place of the balancer.
 LIBRARIES = {"Celery": (celery, False), "Sidekiq": (sidekiq, False), "BullMQ": (bullmq, True)}
 # Not part of a run without names: a job is lost if the killed node was about to deliver it, as with Redis.
 OTHERS = {"Celery-without-balancer": (celery, True)}
+OTHERS |= {name: (functools.partial(python_queue, name), False) for name in ("RQ", "Dramatiq")}
 
 
 @contextlib.contextmanager
-def servers():
+def servers(shards, rng):
     """The ports of all nodes, that of the balancer, and a function that kills and restarts the leader."""
     if is_redis():
         with Server(data="data") as server:
@@ -121,16 +134,17 @@ def servers():
                 server.start()
             yield [server.port], server.port, restart
         return
-    with Cluster() as cluster, Balancer(cluster.nodes) as balancer:
+    places = [("127.0.0.1", ())] * (3 if shards == 1 else 5)
+    with Cluster(places=places, shards=shards) as cluster, Balancer(cluster.nodes) as balancer:
         eventually(balancer.knows_leaders, "the balancer does not know the leaders")
 
         def restart(seconds):
-            leader = cluster.busiest_leader()
+            leader = cluster.busiest_leader() if shards == 1 or rng.random() < 0.5 else rng.choice(cluster.nodes)
             leader.kill()
             time.sleep(seconds)
             leader.start()
             cluster.wait_until_caught_up()
-        yield cluster.ports, balancer.port, restart
+        yield cluster.ports if shards == 1 else [balancer.port], balancer.port, restart
 
 
 def main():
@@ -138,12 +152,13 @@ def main():
     parser.add_argument("libraries", nargs="*", choices=[*LIBRARIES, *OTHERS, []], metavar="LIBRARY", help="without one, all at once")
     parser.add_argument("--kills", type=int, default=100, help="how often a leader is killed (100)")
     parser.add_argument("--seed", type=int, default=time.time_ns() % 10**9, help="seed of the times between kills; printed first")
+    parser.add_argument("--shards", type=int, default=1, help="number of shards (1)")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     print(f"seed {options.seed}", flush=True)
     rng, home = random.Random(options.seed), pathlib.Path(tempfile.mkdtemp(prefix="marline-jobs-"))
-    all_jobs = {library: Jobs(home, library) for library in options.libraries or LIBRARIES}
-    with servers() as (ports, balancer, restart), contextlib.ExitStack() as stack:
+    all_jobs = {library: Jobs(home, library) for library in options.libraries or [*LIBRARIES, *["RQ", "Dramatiq"] * (options.shards > 1)]}
+    with servers(options.shards, rng) as (ports, balancer, restart), contextlib.ExitStack() as stack:
         producers = []
         for library, jobs in all_jobs.items():
             run, is_direct = (LIBRARIES | OTHERS)[library]
@@ -169,7 +184,7 @@ def main():
         print(f"lost jobs of {library}: {numbers}")
     if lost:
         print(f"the files with the numbers of all jobs, and the output of the programs, are in {home}")
-    return 1 if lost else 0
+    return 1 if lost or options.shards > 1 and any(row[4] for row in rows) else 0
 
 
 if __name__ == "__main__":

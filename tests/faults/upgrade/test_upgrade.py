@@ -35,8 +35,8 @@ def restart(cluster, load, node, binary, is_killed):
 # With one shard, the two orders make a new node lead old ones, and the reverse.
 @pytest.mark.parametrize(
     ("shards", "order", "is_killed"),
-    [(1, [0, 1, 2], False), (1, [2, 1, 0], True), (4, [1, 2, 0], False)],
-    ids=["stopped", "killed", "4-shards"],
+    [(1, [0, 1, 2], False), (1, [2, 1, 0], True), (16, [1, 2, 0], False)],
+    ids=["stopped", "killed", "16-shards"],
 )
 def test_upgrade(commit, shards, order, is_killed):
     old = os.path.abspath(OLD_BINARY) if OLD_BINARY else release.binary(commit)
@@ -55,6 +55,10 @@ def test_upgrade(commit, shards, order, is_killed):
                     restart(cluster, load, nodes[2], old, is_killed=True)
                     if not OLD_BINARY:
                         eventually(lambda: b"kind=versions" in nodes[0].call("INFO", "NODES"), "no finding")
+            for node in nodes:
+                eventually(lambda node=node: node.call("MSET", "a", 1, "b", 2) == "OK", "no units across shards")
+                assert node.call("EVAL", "return redis.call('INCRBY', KEYS[1], redis.call('GET', 'b'))", 1, "a") == 3
+            restart(cluster, load, nodes[0], marline_binary(), is_killed=True)
         cluster.wait_until_equal()
         for node in nodes:
             load.verify(node)

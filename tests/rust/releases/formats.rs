@@ -10,7 +10,7 @@ use marline::command::encode;
 use marline::data::{identity, map_file, opening};
 use marline::disk::Disk;
 use marline::disk::encryption::KEYRING_VERSION;
-use marline::disk::header::{HEADER_BYTES, VERSION};
+use marline::disk::header::{HEADER_BYTES, SESSIONS_FORMAT, VERSION};
 use marline::disk::snapshot_file::read;
 use marline::node::peers;
 use marline::shard::meta::Meta;
@@ -87,7 +87,7 @@ fn a_backup_without_a_catalog_has_the_format_of_its_entries() {
     assert_eq!(node.call("XNACK x g FAIL IDS 1 1-1"), ":1\r\n");
     sandbox.run(&format!("backup {} new.backup", node.address), 0, "");
     let file = fs::read(sandbox.path("new.backup")).unwrap();
-    assert_eq!(file[8..12], VERSION.to_le_bytes().repeat(2));
+    assert_eq!(file[8..12], SESSIONS_FORMAT.to_le_bytes().repeat(2));
     sandbox.run("restore new.backup --data restored", 0, "restored");
     let pending = sandbox.node("--data restored").call("XPENDING x g");
     assert!(pending.starts_with("*4\r\n:1\r\n"), "{pending}");

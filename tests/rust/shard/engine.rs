@@ -69,7 +69,7 @@ fn loaded() -> Engine<()> {
 #[test]
 fn a_backup_that_loses_a_shard_releases_the_others() {
     let mut engine = loaded();
-    engine.snapshots.queue_backup(QueuedBackup {
+    engine.queue_backup(QueuedBackup {
         keyring: None,
         name: "monday".to_owned(),
         shards: (0..SHARDS).collect(),

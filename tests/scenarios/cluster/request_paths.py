@@ -33,7 +33,7 @@ def reads_after_watch_are_current_after_readonly(deployment):
 
 
 @scenario(only_marline=True, quick=True, counts_writes=True)
-def script_that_meets_a_key_of_another_shard_is_undone():
+def script_that_meets_a_key_of_another_shard_has_one_effect():
     with Cluster(shards=16) as cluster:
         for node in cluster.nodes:
             with node.connect() as client:
@@ -41,10 +41,9 @@ def script_that_meets_a_key_of_another_shard_is_undone():
                     command = ("EVAL", TAKE_JOB % call, 1, "{q}jobs")
                     for number in range(20):
                         pipeline(client, "DEL {q}jobs {q}n", f"RPUSH {{q}}jobs {number}", f"SET job:{number} data")
-                        if client.call(*command) == b"data":
-                            continue
-                        equal(transaction(client, "INCR {q}n", command), Error("non local key"))
-                        expect(client, ("LRANGE {q}jobs 0 -1", [b"%d" % number]), ("GET {q}n", None))
+                        equal(transaction(client, "INCR {q}n", command), [1, b"data"])
+                        pipeline(client, f"RPUSH {{q}}jobs {number} last")
+                        expect(client, (command, b"data"), ("LRANGE {q}jobs 0 -1", [b"last"]), ("GET {q}n", b"1"))
 
 
 @scenario(only_marline=True, quick=True)

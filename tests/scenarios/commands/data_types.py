@@ -247,7 +247,4 @@ def sort_uses_keys_of_one_shard(_server):
                     replies = list(client.pipeline([["SORT", "{t}l", "GET", "w_*"], ["SORT", "{t}l", "GET", "w_*", "STORE", "{t}d"], ["MULTI"], tagged,
                                                     ["SORT", "{t}l", "BY", "{t}w_*", "STORE", "{t}d"], ["EXEC"]]))
                     equal(replies[-1], [[b"2", b"1", b"1", b"2"], 2])
-                    if shards == 1:
-                        equal(replies[:2], [[None, None], 2])
-                    else:
-                        check(all(str(reply).startswith("CROSSSLOT BY and GET patterns") for reply in replies[:2]), replies[:2])
+                    equal(replies[:2], [[None, None], 2])

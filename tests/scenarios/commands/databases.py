@@ -170,7 +170,7 @@ def databases_of_a_cluster_are_on_every_node(_server):
     with Cluster(shards=4) as cluster, cluster.nodes[0].connect() as client:
         fill(client)
         equal(contents(client), FULL, "four shards")
-        contains(error(client, "SWAPDB", 0, 7), "ERR SWAPDB needs a single shard")
+        equal([client.call("SWAPDB", 0, 7), contents(client)[0], client.call("SWAPDB", 0, 7)], ["OK", FULL[7], "OK"])
         equal([client.call("SELECT", 7), client.call("MGET", "k", "only:7"), client.call("FLUSHDB"), client.call("DBSIZE")],
               ["OK", [b"7", b"v"], "OK", 0])
         equal(sorted(contents(client)), [0, 15])

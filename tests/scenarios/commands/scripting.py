@@ -146,9 +146,8 @@ def scripts_are_atomic_on_every_node_of_a_cluster(_server):
             node = cluster.running()[0]
             reply = node.call("EVAL", text, 1, "n")
             equal(reply, b"1201", "after a leader was killed")
-            if shards > 1:
-                contains(str(node.call("EVAL", "return 1", 2, "a", "b")), "CROSSSLOT")
-                contains(str(node.call("EVAL", "return redis.call('MGET', 'a', 'b', 'c', 'd')", 0)), "non local key")
+            equal(node.call("EVAL", "return 1", 2, "a", "b"), 1)
+            equal(node.call("EVAL", "return redis.call('MGET', 'a', 'b', 'c', 'n')", 0), [None, None, None, b"1201"])
 
 
 @scenario(only_marline=True, quick=True)

@@ -22,6 +22,7 @@ mod failover;
 mod formats;
 mod founding;
 mod leaders;
+mod loans;
 mod losses;
 mod machines;
 mod membership;

@@ -11,6 +11,9 @@ use super::connection::RespReader;
 use super::contract::Contract;
 use super::{Client, Connection, Counter, Entrance, TIMEOUT, World};
 
+/// With loans, the keys with these tags are spread over the shards: after an empty tag, the whole key is hashed.
+const SCATTERED: [&str; 4] = ["{counters}", "{set}", "{places}", "{queue}"];
+
 impl World {
     /// Connects a client with replies in the format LINE.
     pub fn connect(&mut self, node: usize) -> Client {
@@ -153,6 +156,12 @@ impl World {
     pub fn send(&mut self, client: Client, text: &str) {
         let Some(connection) = self.connections.get_mut(&client) else {
             return;
+        };
+        let text = &match self.plan.has_loans {
+            true => SCATTERED.iter().fold(text.to_owned(), |text, tag| {
+                text.replace(tag, &format!("{{}}{tag}"))
+            }),
+            false => text.to_owned(),
         };
         log::trace!("client {} > {text:.1000?}", connection.token);
         if let Some(contract) = &mut connection.contract {

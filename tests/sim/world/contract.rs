@@ -8,6 +8,7 @@
 //! | `OOM`, `NOSPACE` | a node lacked memory or space |
 //! | `TRYAGAIN` | its node was deposed, or the balancer has lost an error that no leader keeps |
 //! | `CLUSTERDOWN` | the command has waited for ten seconds, two nodes were lost, or its node is no member |
+//! | the same, for a locked key | the cluster has had trouble just before |
 //! | `UNKNOWN`, a disconnect | the same; its node was deposed; a write was repeated while a disk was full |
 //! | a disconnect while it blocks | also if a majority was lost |
 //! | a disconnect by the balancer | also after a failover, with `HELLO LINE` or if it blocks after a half-close |
@@ -27,6 +28,8 @@ use super::{Entrance, World};
 const SECOND: Nanos = 1_000_000_000;
 /// How long a command waits for a leader before it fails: ten seconds, by a clock that drifts.
 const NO_LEADER_NS: Nanos = 9_700_000_000;
+/// The same for the keys of other shards.
+const NO_LOAN_NS: Nanos = NO_LEADER_NS - SECOND / 2;
 /// How long a trouble has effects after its end: retransmissions, reconnects, elections.
 const AFTERMATH_NS: Nanos = 5 * SECOND;
 /// How long a node may reject writes after its disk has space again.
@@ -160,6 +163,15 @@ impl Contract {
                 machine == BALANCER && (lacks_memory() || lacks_space() || had_loading())
             }
             "-TRYAGAIN" => self.is_deposed(sent_at, troubles),
+            // The ten seconds count from the beginning of the lock.
+            "-CLUSTERDOWN" if reply.contains("a key is locked") => {
+                troubles.any_since(sent_at.saturating_sub(AFTERMATH_NS), |_| true)
+            }
+            "-CLUSTERDOWN"
+                if reply.contains("keys of another shard") && now - sent_at >= NO_LOAN_NS =>
+            {
+                true
+            }
             "-CLUSTERDOWN" => self.may_fail(sent_at, troubles, now),
             "-UNKNOWN" => {
                 self.may_fail(sent_at, troubles, now)

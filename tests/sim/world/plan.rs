@@ -57,6 +57,10 @@ pub struct Plan {
     pub has_tls: bool,
     /// Whether each process reports either the current or the next protocol version, as in a rolling upgrade.
     pub mixes_versions: bool,
+    /// The version of the protocol between nodes with which they start.
+    pub version: u32,
+    /// Whether clients send units with keys of several shards.
+    pub has_loans: bool,
     /// The database of all clients.
     pub db: u8,
 }
@@ -90,6 +94,8 @@ impl Plan {
             has_secret: false,
             has_tls: false,
             mixes_versions: false,
+            version: marline::node::peers::VERSION,
+            has_loans: false,
             db: 0,
         }
     }

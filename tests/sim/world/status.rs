@@ -283,7 +283,9 @@ impl World {
                 machine if machine.is_paused => "paused",
                 _ => "up",
             };
-            lines.push_str(&format!("node {node}: {state}\n"));
+            let mut pending = self.node(node).map(Node::pending_work).unwrap_or_default();
+            pending.retain(|(_, count)| *count > 0);
+            lines.push_str(&format!("node {node}: {state}, pending: {pending:?}\n"));
             for status in self.node(node).into_iter().flat_map(Node::replica_statuses) {
                 lines.push_str(&format!("  {status:?}\n"));
             }

@@ -8,15 +8,13 @@ use crate::store::columns::ColumnReader;
 /// Bytes of columns in one reply, or up to one block more.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// A scan of one shard.
+/// A scan of shards whose snapshots have begun together.
 pub struct Scan {
-    /// The shard.
-    pub shard: u16,
+    /// The shards whose snapshots have not ended. The first one is being read.
+    pub(super) shards: VecDeque<u16>,
     /// Converts blocks, unless another thread is doing that.
     pub(super) converter: Option<Converter>,
     pub(super) batches: VecDeque<Vec<u8>>,
-    /// Whether the snapshot has ended.
-    pub(super) is_complete: bool,
     pub(super) is_scheduled: bool,
     /// Whether the engine waits for the next columns.
     pub(super) is_awaited: bool,
@@ -75,12 +73,15 @@ impl Selection {
 impl Scan {
     /// A scan that has begun. It has a part for each table that a query reads. `is_numbered`: each batch begins with
     /// the index of its part.
-    pub fn new(shard: u16, parts: Vec<(ColumnReader, Selection)>, is_numbered: bool) -> Scan {
+    pub fn new(
+        shards: VecDeque<u16>,
+        parts: Vec<(ColumnReader, Selection)>,
+        is_numbered: bool,
+    ) -> Scan {
         Scan {
-            shard,
+            shards,
             converter: Some(Converter { parts, is_numbered }),
             batches: VecDeque::new(),
-            is_complete: false,
             is_scheduled: false,
             is_awaited: false,
             loss: None,

@@ -63,19 +63,19 @@ fn commands_over_shards(cluster: &mut Cluster) {
         1> MGET a b c
         *3 (nil) (nil) (nil)
         1> MSET a 1 b 2
-        -CROSSSLOT…
+        OK
         2> MSETNX a 1 b 2
-        -CROSSSLOT…
-        3> RENAME a b
-        -CROSSSLOT…
-        1> COPY a b
-        -CROSSSLOT…
-        2> BITOP AND a b c
-        -CROSSSLOT…
-        3> LCS a b
-        -CROSSSLOT…
-        1> EXISTS a b c
         0
+        3> RENAME a b
+        OK
+        1> COPY a b
+        0
+        2> BITOP AND a b c
+        1
+        3> LCS a b
+        \"\"
+        1> DEL a b c
+        2
         1> MSET {t}a 1 {t}b 2
         OK
         2> RENAME {t}a {t}c
@@ -95,9 +95,9 @@ fn commands_over_shards(cluster: &mut Cluster) {
         3> GEORADIUS {t}a 13 38 1 km STORE {t}b
         1
         1> GEORADIUS {t}a 13 38 1 km STORE b
-        -CROSSSLOT…
-        2> DEL {t}a {t}b
-        2
+        1
+        2> DEL {t}a {t}b b
+        3
         ",
     );
 }
@@ -179,17 +179,17 @@ fn transactions(cluster: &mut Cluster) {
         3> SET a 1
         QUEUED
         3> SET b 1
-        -CROSSSLOT…
+        QUEUED
         3> EXEC
-        -EXECABORT…
-        3> EXISTS a b
-        0
+        *2 OK OK
+        3> DEL a b
+        2
         3> MULTI
         OK
         3> MGET a b
-        -CROSSSLOT…
+        QUEUED
         3> DBSIZE
-        -CROSSSLOT…
+        QUEUED
         3> DISCARD
         OK
         3> MULTI
@@ -266,7 +266,7 @@ fn watch(cluster: &mut Cluster, node: usize, key: &str) {
         N> WATCH K
         OK
         N> WATCH K another
-        -CROSSSLOT…
+        OK
         M> FLUSHALL
         OK
         N> MULTI

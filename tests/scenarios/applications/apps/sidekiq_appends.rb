@@ -1,6 +1,6 @@
 # `ruby sidekiq_appends.rb EXECUTED ENQUEUED` enqueues numbered jobs until it is ended, and appends the number of each that was
 # enqueued to the second file. `sidekiq -r sidekiq_appends.rb` runs them: each appends its number to the first file.
-# REDIS_URL is the server, or SENTINEL_PORTS lists sentinels.
+# REDIS_URL is the server, or SENTINEL_PORTS lists sentinels. EVEN_QUEUE is a second queue, for the even numbers.
 require "sidekiq"
 
 if ENV["SENTINEL_PORTS"]
@@ -22,7 +22,7 @@ unless Sidekiq.server?
   executed, enqueued = ARGV
   (0..).each do |number|
     begin
-      id = AppendJob.perform_async(executed, number)
+      id = AppendJob.set(queue: ENV["EVEN_QUEUE"] && number.even? ? ENV["EVEN_QUEUE"] : "default").perform_async(executed, number)
       File.open(enqueued, "a") { |file| file.syswrite("#{number}\n") } if id
     rescue StandardError => error
       warn "job #{number}: #{error.class}: #{error.message}"

@@ -10,11 +10,12 @@ const [ports, executed, enqueued] = process.argv.slice(2);
 const nodes = ports.split(",").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
 const options = { maxRetriesPerRequest: null };
 const connection = nodes.length > 1 ? new Cluster(nodes, { redisOptions: options }) : new Redis({ ...nodes[0], ...options });
+const prefix = nodes.length > 1 ? "{bull}" : "bull";
 const report = (error) => console.log(`${new Date().toISOString()} ${error}`);
 connection.on("error", report);
 
 if (enqueued) {
-  const queue = new Queue("appends", { connection, prefix: "{bull}" });
+  const queue = new Queue("appends", { connection, prefix });
   queue.on("error", report);
   for (let number = 0; ; number++) {
     // Jobs are enqueued every 20 ms, however long one takes.
@@ -24,5 +25,5 @@ if (enqueued) {
 } else {
   const run = async (job) => appendFileSync(executed, `${job.data} ${Date.now() / 1000}\n`);
   const recovery = { lockDuration: 5000, stalledInterval: 5000, maxStalledCount: 10 };
-  new Worker("appends", run, { connection, prefix: "{bull}", concurrency: 5, ...recovery }).on("error", report);
+  new Worker("appends", run, { connection, prefix, concurrency: 5, ...recovery }).on("error", report);
 }

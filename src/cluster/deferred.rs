@@ -1,0 +1,138 @@
+//! The order of a pipeline over several shards: data precede their signal.
+//!
+//! ```text
+//!   SET job:1 …    SET job:2 …     ─▶ their shards ─▶ answered ─┐
+//!   LPUSH queue 1  LPUSH queue 2   ─▶ deferred ─────────────────┴─▶ the shard of the queue
+//! ```
+//!
+//! A unit is deferred while its connection has pending writes of a lower [rank](Rank) in other shards. Later writes to
+//! its shard queue behind it, and the other commands of the same turn go on. A deferred unit is a request that has its
+//! place among the replies, but no route yet.
+//!
+//! A script may use any key, unless it is [confined](confinement). So it keeps its order in all shards.
+
+use crate::command::route::Reach;
+use crate::command::session::RequestId;
+use crate::command::spec::{CommandSpec, Group, flag};
+use crate::exec::command::Step;
+use crate::exec::loans::confinement;
+use crate::exec::unit::{Unit, Work};
+use crate::node::Node;
+use crate::node::clients::spread::{Rank, Spread};
+use crate::node::context::{Context, Flow};
+use crate::node::peers::request::ForwardedRequest;
+use crate::reactor::app::Cx;
+use crate::reactor::id::ConnId;
+
+use super::{forward, outbound};
+
+fn rank(unit: &Unit<'_>) -> Rank {
+    match unit.spec.group {
+        _ if unit.spec.is_script() || matches!(unit.work, Work::Transaction(_)) => Rank::Compound,
+        Group::List | Group::SortedSet | Group::Stream if unit.spec.is(flag::DENYOOM) => Rank::Push,
+        _ => Rank::Plain,
+    }
+}
+
+/// The shards of the present client's pending units.
+fn spread<'c>(ctx: &'c mut Context<'_, '_, '_>) -> &'c mut Spread {
+    let pending = &mut ctx.client().pending;
+    if pending.count == 0 {
+        pending.spread = Spread::default();
+    }
+    &mut pending.spread
+}
+
+/// Defers a client's unit for one shard, or lets it wait. `None`: it starts now.
+#[inline]
+pub(super) fn order(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<Flow> {
+    if ctx.request.ticket.is_some() {
+        return None;
+    }
+    let (rank, deferred) = (rank(unit), ctx.node.loans.deferred.get(&ctx.conn));
+    // Deferred units wait for the replies of all others.
+    if deferred.is_some_and(|it| it.since != ctx.net.now() || unit.spec.is(flag::BLOCKING)) {
+        return Some(Flow::Drain);
+    }
+    let is_queued = deferred.is_some_and(|it| it.shards.contains(&shard));
+    let is_open = match unit.work {
+        Work::Command(_, Step::Script(Ok(call))) => !ctx
+            .node
+            .scripts
+            .is_confined(&call.program, confinement::is_confined),
+        _ => rank == Rank::Compound && unit.has_script(),
+    };
+    let spread = spread(ctx);
+    spread.add(Reach::One(shard), unit.needs.may_write.then_some(rank));
+    spread.has_open_script |= is_open;
+    if spread.may_collide() {
+        return Some(Flow::Drain);
+    }
+    (is_queued || spread.defers(shard, rank)).then(|| defer(ctx, unit, shard, rank))
+}
+
+fn defer(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, rank: Rank) -> Flow {
+    let is_plain = !unit.spec.is(flag::BLOCKING) && unit.watched().is_none();
+    if !is_plain || !outbound::is_write(unit) || ctx.request.is_repeated {
+        return Flow::Drain;
+    }
+    ctx.node.loans.deferring = Some(rank);
+    let flow = outbound::send(ctx, unit, shard);
+    ctx.node.loans.deferring = None;
+    flow
+}
+
+/// Whether a client's command may start that runs in parts.
+pub(super) fn may_split(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bool {
+    let (has_deferred, spread) = (ctx.node.loans.deferred.contains_key(&ctx.conn), spread(ctx));
+    spread.add(Reach::Several, spec.is(flag::WRITE).then_some(Rank::Plain));
+    !has_deferred && !spread.may_collide()
+}
+
+/// Sends the deferred units of the clients whose other units are answered. Returns those that must fail, because a
+/// balancer repeats an earlier one.
+pub(super) fn release(cx: &mut Cx<'_, Node>) -> Vec<ForwardedRequest> {
+    let mut refused = Vec::new();
+    let (clients, all) = (&cx.app.clients, &mut cx.app.loans.deferred);
+    // Nothing may follow the fence of a connection that this node closes.
+    all.retain(|&conn, _| clients.get(conn).is_some() && !cx.net.is_disconnecting_of(conn));
+    let due = all.iter().filter(|(conn, it)| {
+        clients
+            .get(**conn)
+            .is_some_and(|client| client.pending.count as usize == it.requests.len())
+    });
+    for conn in due.map(|(&conn, _)| conn).collect::<Vec<ConnId>>() {
+        release_client(cx, conn, &mut refused);
+    }
+    refused
+}
+
+fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<ForwardedRequest>) {
+    let Some(mut deferred) = cx.app.loans.deferred.remove(&conn) else {
+        return;
+    };
+    let mut requests = std::mem::take(&mut deferred.requests);
+    if cx
+        .app
+        .clients
+        .get(conn)
+        .is_some_and(|it| !it.pending.order.may_start())
+    {
+        let numbered =
+            requests.extract_if(.., |(it, _)| it.id.is_some_and(RequestId::is_of_balancer));
+        refused.extend(numbered.map(|(request, _)| request));
+    }
+    deferred.shards.clear();
+    let mut spread = Spread::default();
+    for (request, rank) in requests {
+        let shard = request.shard;
+        spread.add(Reach::One(shard), Some(rank));
+        match deferred.shards.contains(&shard) || spread.defers(shard, rank) {
+            true => deferred.add(request, rank),
+            false => forward::send(cx.app, cx.net.now(), shard, true, request),
+        }
+    }
+    if !deferred.requests.is_empty() {
+        cx.app.loans.deferred.insert(conn, deferred);
+    }
+}

@@ -1,0 +1,119 @@
+//! Ends the [loans](crate::loan) of shards that a tool has read from files, so that it shows no half of a unit.
+//!
+//! `main` decides: each return of its outbox that a lender lacks is applied there, and all other locks are released.
+//! That is exact for the states of one moment. The logs of a member that was behind may end at different moments:
+//! what cannot be completed then is reported.
+
+use std::collections::BTreeMap;
+
+use crate::command::encode::{self, Change};
+use crate::command::loan::{Encoded, LockName, MAIN, Record, Return};
+use crate::shard::recovery::Recovery;
+use crate::store::Stamp;
+use crate::store::ledger::State;
+
+/// Most keys that a warning names.
+const NAMED_MAX: usize = 8;
+
+/// What ends the loans of some shards.
+#[derive(Debug, Default)]
+pub struct Settlement {
+    /// By lender: the encoded changes.
+    pub changes: BTreeMap<u16, Vec<u8>>,
+    /// The shards that may have a part of a unit, as sentences.
+    pub warnings: Vec<String>,
+}
+
+impl Settlement {
+    /// The settlement of shards whose logs are applied. A shard without entries counts as missing.
+    pub fn of(shards: &[Recovery]) -> Settlement {
+        let present = || shards.iter().filter(|it| it.has_replica());
+        let main = present()
+            .find(|it| it.number() == MAIN)
+            .map(|it| it.store().ledger().latest());
+        let mut all = Settlement::default();
+        for lender in present().filter(|it| it.number() != MAIN) {
+            let (number, state) = (lender.number(), lender.store().ledger().latest());
+            all.changes.insert(
+                number,
+                changes(main.unwrap_or(&State::default()), number, state),
+            );
+            all.warnings.extend(
+                main.map_or_else(|| undecided(number, state), |main| gap(main, number, state)),
+            );
+        }
+        all
+    }
+
+    /// Applies it to the same shards. Returns its warnings.
+    pub fn apply(self, shards: &mut [Recovery]) -> Vec<String> {
+        for shard in shards {
+            let (own, at) = (
+                self.changes.get(&shard.number()),
+                Stamp::committed(shard.at_ms()),
+            );
+            for change in own.into_iter().flat_map(|it| encode::changes(it)) {
+                shard.store_mut().change(&change, at, &mut |_, _, _| {});
+            }
+        }
+        self.warnings
+    }
+}
+
+fn returns_to(main: &State, lender: u16) -> impl Iterator<Item = &Return> {
+    main.outbox().values().filter(move |it| it.lender == lender)
+}
+
+/// The changes that end the loans of one lender. It never uses a serial again that `main` knows.
+fn changes(main: &State, lender: u16, state: &State) -> Vec<u8> {
+    let mut missing: Vec<&Return> = returns_to(main, lender)
+        .filter(|it| !state.has_ended(it.lock))
+        .collect();
+    missing.sort_by_key(|it| it.at_ms);
+    let mut out: Vec<u8> = missing.iter().flat_map(|it| &it.changes).copied().collect();
+    let serial = missing
+        .iter()
+        .map(|it| it.lock.serial)
+        .fold(main.last_forgotten(lender), u64::max);
+    let used = (serial > state.last_serial()).then_some(LockName { serial, attempt: 0 });
+    for name in state.locks().values().map(|lock| lock.name).chain(used) {
+        encode::encode(&Change::Loan(&Record::Unlock(name).encode()), &mut out);
+    }
+    out
+}
+
+/// The warning if one of the two logs ends before loans that the other has completed.
+fn gap(main: &State, lender: u16, state: &State) -> Option<String> {
+    let forgotten = main.last_forgotten(lender);
+    let known = returns_to(main, lender)
+        .map(|it| it.lock.serial)
+        .fold(forgotten, u64::max);
+    let held = || state.locks().values().map(|lock| lock.name.serial);
+    let (behind, ahead) = if forgotten > state.last_serial() || held().any(|it| it == forgotten) {
+        (lender, MAIN)
+    } else if state.last_serial() > known + held().filter(|&it| it > known).count() as u64 {
+        (MAIN, lender)
+    } else {
+        return None;
+    };
+    Some(format!(
+        "the log of shard {behind} ends before that of shard {ahead}: it may lack its part of the last commands across shards"
+    ))
+}
+
+/// The warning about the locks of a lender, if `main` is missing.
+fn undecided(lender: u16, state: &State) -> Option<String> {
+    state.locks().first_key_value()?;
+    let keys = state.locks().values().flat_map(|lock| &lock.claim.keys);
+    let mut names: Vec<String> = keys
+        .take(NAMED_MAX + 1)
+        .map(|key| format!("\"{}\"", key.escape_ascii()))
+        .collect();
+    if names.len() > NAMED_MAX || state.locks().values().any(|lock| lock.claim.is_whole()) {
+        names.splice(names.len().min(NAMED_MAX).., ["any other key".to_owned()]);
+    }
+    let names = names.join(", ");
+    Some(format!(
+        "without shard {MAIN}, shard {lender} may lack the last write across shards to: {names}"
+    ))
+}

@@ -1,0 +1,219 @@
+//! A unit in `main` whose keys are in several shards: it requests them, and runs on their images.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::outbox::TOO_LARGE;
+use super::replica;
+use crate::command::loan::{Claim, MAIN};
+use crate::exec::command::Handle;
+use crate::exec::run::Place;
+use crate::exec::unit::Unit;
+use crate::exec::{admit, blocking, once};
+use crate::loan::borrower::Status;
+use crate::loan::message::{Crossing, Demand, Refusal};
+use crate::node::context::{Context, Flow};
+use crate::node::loans::Awaited;
+use crate::node::peers::messages::Attempt;
+use crate::wire::reply::NO_MEMORY_LEFT;
+
+/// The error of a unit whose keys have not arrived in time.
+pub const UNAVAILABLE: &str = "CLUSTERDOWN the keys of another shard were not available in time: the command was not executed";
+
+/// The error of a script whose runs have not come to an end.
+const TOO_MANY_RUNS: &str = "ERR the script keeps naming further keys of other shards: nothing was changed; declare its keys";
+/// Runs after which the time of a script stands still.
+const RUNS_BEFORE_PIN: u32 = 3;
+/// Runs that have computed other names than the one before, after which the other writes of `main` wait.
+const CHANGES_BEFORE_PAUSE: u32 = 2;
+
+/// What becomes of a unit.
+pub(super) enum Verdict {
+    /// It has run, or was not admitted.
+    Ran(Flow),
+    /// It has done nothing, and waits.
+    Waits(Awaited),
+    /// It is not executed, and gets this error.
+    Fails(&'static str),
+}
+
+/// Takes the next step of an admitted unit.
+pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle) -> Verdict {
+    if admit::refusal(ctx.node, MAIN, unit.needs).is_some()
+        && ctx.request.attempt != Attempt::Withdraw
+    {
+        return Verdict::Ran(unit.run(ctx, Place::Leader(MAIN), handle));
+    }
+    let Some(progress) = ctx
+        .progress
+        .as_ref()
+        .filter(|_| blocking::can_write(ctx.node, MAIN))
+    else {
+        return Verdict::Waits(Awaited::Tick);
+    };
+    replica::update_roles(ctx.node, ctx.net);
+    match progress
+        .unit
+        .and_then(|it| Some((it, ctx.node.loans.borrower.status(it)?)))
+    {
+        Some((number, Status::Ready(..))) => return execute(ctx, unit, number, handle),
+        Some((_, Status::Failed(refusal))) => {
+            return Verdict::Fails(match refusal {
+                Refusal::Unavailable => UNAVAILABLE,
+                Refusal::TooManyRuns => TOO_MANY_RUNS,
+                Refusal::TooLarge => TOO_LARGE,
+                Refusal::NoMemory => NO_MEMORY_LEFT,
+                Refusal::Overtaken => once::OVERTAKEN,
+            });
+        }
+        Some((_, Status::Waiting)) => {}
+        None => {
+            let demands = demands(
+                ctx,
+                unit,
+                progress.crossing.as_ref().unwrap_or(&Crossing::default()),
+            );
+            let number = ctx.node.loans.borrower.add(demands);
+            ctx.progress
+                .iter_mut()
+                .for_each(|it| it.unit = Some(number));
+            // Without foreign keys among the declared ones, it is ready at once.
+            return run(ctx, unit, handle);
+        }
+    }
+    Verdict::Waits(Awaited::Loan)
+}
+
+/// What every lender has to know of the present request.
+fn base_demand(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> Demand {
+    let own = ctx.request.id.filter(|id| !id.is_of_client());
+    Demand {
+        guard: ctx.request.guard.or(own.map(|id| id.outside_of(MAIN))),
+        only_reads: !unit.needs.may_write,
+        ..Demand::default()
+    }
+}
+
+/// What a unit needs for its first run, by lender.
+fn demands(
+    ctx: &Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    crossing: &Crossing,
+) -> BTreeMap<u16, Demand> {
+    let (owners, mut claim) = (ctx.node.owners(), unit.claim(Claim::of_command));
+    claim.add(&crossing.claim);
+    claim
+        .keys
+        .extend(crossing.watched.keys.iter().map(|(_, key)| key.clone()));
+    // Later commands do not wait for a unit whose sender has taken it for one within a shard.
+    let pipeline = ctx
+        .pipeline
+        .as_deref()
+        .filter(|_| crossing.claim.is_empty() && unit.needs.may_write);
+    let base = Demand {
+        pipeline: ctx.request.id.zip(pipeline.map(Bytes::copy_from_slice)),
+        ..base_demand(ctx, unit)
+    };
+    let read = unit.claim(Claim::of_values);
+    let demand = |(lender, claim): (u16, Claim)| {
+        let unread = claim
+            .keys
+            .difference(&read.keys)
+            .filter(|_| !read.is_whole() && !unit.has_script());
+        (
+            lender,
+            Demand {
+                unread: unread.cloned().collect(),
+                claim,
+                ..base.clone()
+            },
+        )
+    };
+    let mut demands: BTreeMap<u16, Demand> =
+        owners.lenders(claim).into_iter().map(demand).collect();
+    for key in &crossing.watched.keys {
+        if let Some(Demand { watched, .. }) = demands.get_mut(&owners.of_key(&key.1)) {
+            watched.client = crossing.watched.client;
+            watched.keys.insert(key.clone());
+        }
+    }
+    if let Some((home, token)) = crossing.referral {
+        demands.entry(home).or_insert(base).referral = Some(token);
+    }
+    demands
+}
+
+/// Runs a unit that has its grants. If it lacks further keys, it is undone and requests them.
+fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: Handle) -> Verdict {
+    let (engine, state) = (&mut ctx.node.engine, &mut ctx.node.loans);
+    let Some(Status::Ready(loans, runs)) = state.borrower.status(number) else {
+        unreachable!("the caller has seen the status");
+    };
+    let granted = || {
+        loans
+            .values()
+            .filter_map(|it| Some((&it.demand.claim, &it.grant.as_ref()?.contents)))
+    };
+    for (_, contents) in granted() {
+        state.lacks_memory |= contents.lacks_memory;
+        state.lacks_space |= contents.lacks_space;
+        if contents.watches_until_ms < engine.at_ms() {
+            ctx.request.attempt = Attempt::Withdraw;
+        }
+    }
+    engine.keyspace.begin_borrowing(
+        granted().map(|(claim, it)| (claim, &it.images[..])),
+        ctx.progress.as_mut().and_then(|it| it.missed.0.take()),
+        engine.at_ms(),
+    );
+    pin(ctx, unit, runs);
+    // The lenders have the write only after its commit.
+    ctx.request.acks_on_leader = false;
+    let mut unit = Unit { ..*unit };
+    (unit.needs.sees_latest, unit.needs.borrows) = (true, true);
+    let flow = unit.run(ctx, Place::Leader(MAIN), handle);
+    ctx.node.engine.pin_random(None);
+    (ctx.node.loans.lacks_memory, ctx.node.loans.lacks_space) = (false, false);
+    let missed = ctx.node.engine.keyspace.end_borrowing();
+    if missed.claim.is_empty() {
+        ctx.node.metrics.stats.loans.units += 1;
+        return Verdict::Ran(flow);
+    }
+    ctx.node.metrics.stats.loans.reruns += 1;
+    assert!(flow.is_retried(), "a unit that has lacked a key is undone");
+    let (claims, base) = (
+        ctx.node.owners().lenders(missed.claim),
+        base_demand(ctx, &unit),
+    );
+    replica::with_borrower(ctx.node, |borrower, replica| {
+        borrower.extend(replica, number, &claims, &base);
+    });
+    if let Some(progress) = &mut ctx.progress {
+        progress.missed = (
+            missed.first,
+            progress.missed.1 + u32::from(missed.unused.is_some()),
+        );
+        if missed.unused.is_some() && progress.missed.1 >= CHANGES_BEFORE_PAUSE {
+            ctx.node.loans.borrower.pause(number);
+        }
+    }
+    Verdict::Waits(Awaited::Loan)
+}
+
+/// Lets a script compute the same names as in its last run: with the same random numbers, and in the end the same TIME.
+fn pin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, runs: u32) {
+    let Some(progress) = ctx.progress.as_mut().filter(|_| unit.has_script()) else {
+        return;
+    };
+    let now_us = ctx.node.engine.unit_us(ctx.net.clock());
+    let (seed, unix_us) = progress
+        .pinned
+        .get_or_insert_with(|| (ctx.net.random(), now_us));
+    if runs < RUNS_BEFORE_PIN {
+        *unix_us = now_us;
+    }
+    ctx.node.engine.pin_time(*unix_us);
+    ctx.node.engine.pin_random(Some(*seed));
+    ctx.node.scripts.seed(*seed);
+}

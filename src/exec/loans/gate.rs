@@ -1,0 +1,277 @@
+//! What a unit does next on the leader of its shard: it runs, waits for locks, borrows, or is referred to `main`.
+//!
+//! A script that meets a foreign key outside of `main` keeps its place in its own shard, which *refers* it: `main`
+//! executes it, and always borrows from that shard. The lock has the id of the request, and the return its reply. So
+//! one shard decides on every attempt of a request, whichever keys that attempt would use.
+
+use super::borrow::{self, Verdict};
+use crate::command::loan::{Claim, MAIN};
+use crate::command::route::Reach;
+use crate::exec::admit::{self, Needs};
+use crate::exec::command::{Handle, Step};
+use crate::exec::run::{self, Place, Plan};
+use crate::exec::unit::{Unit, Work};
+use crate::exec::{blocking, once};
+use crate::loan::message::{Crossing, Watched};
+use crate::node::Stall;
+use crate::node::clients::answer::UNKNOWN;
+use crate::node::context::{Context, Flow};
+use crate::node::loans::{Awaited, Obstacle, Referral};
+use crate::node::peers::messages::Attempt;
+use crate::reactor::timer::Nanos;
+use crate::wire::reply::encoded;
+
+/// The error of a unit whose key has been lent for too long.
+const LOCKED: &str = "CLUSTERDOWN a key is locked by a command across shards that has not ended: the command was not executed";
+
+/// Time for the return of an overdue lock, after `main` has answered its unit.
+const RETURN_NANOS_MAX: Nanos = 1_000_000_000;
+
+/// Runs a unit on the leader of a shard, unless it has to wait.
+pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Handle) -> Flow {
+    if let (Attempt::Revoke, Work::Command(args, _)) = (ctx.request.attempt, unit.work) {
+        return unit.revoke(ctx, args, Place::Leader(shard), &|ctx, unit| {
+            run(ctx, unit, shard, handle)
+        });
+    }
+    if let Some(flow) = admit::wait(ctx, shard, unit.needs) {
+        return flow;
+    }
+    let mut unit = Unit { ..*unit };
+    unit.needs.is_admitted = true;
+    ctx.node.loans.monitored = Some(Vec::new());
+    let mut verdict = decide(ctx, &unit, shard, handle);
+    // An element that is put back has no client that could try again.
+    if unit.needs.is_due && matches!(verdict, Verdict::Fails(_)) {
+        if let Some(progress) = &mut ctx.progress {
+            ctx.node.loans.end(progress);
+        }
+        verdict = Verdict::Waits(Awaited::Tick);
+    }
+    let lines = ctx.node.loans.monitored.take();
+    match verdict {
+        Verdict::Ran(flow) => {
+            lines
+                .iter()
+                .flatten()
+                .for_each(|(conn, line)| ctx.push(*conn, line));
+            flow
+        }
+        Verdict::Waits(awaited) => {
+            match &mut ctx.progress {
+                Some(progress) => progress.awaited = Some(awaited),
+                None => ctx.stall = Some(Stall::Keys),
+            }
+            Flow::Locked
+        }
+        Verdict::Fails(text) => {
+            let error = encoded(ctx.reply.format(), |it| it.error(text));
+            answer(ctx, &unit, shard, &error)
+        }
+    }
+}
+
+fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Handle) -> Verdict {
+    if let Some(verdict) = follow_referral(ctx, unit, shard) {
+        return verdict;
+    }
+    let own = ctx.progress.as_ref().and_then(|it| it.unit);
+    let is_paused = shard == MAIN
+        && unit.needs.may_write
+        && !unit.needs.is_due
+        && ctx
+            .node
+            .loans
+            .borrower
+            .pausing()
+            .is_some_and(|it| Some(it) != own);
+    let (crosses, locked) = (
+        shard == MAIN && crosses(ctx, unit),
+        locked_claim(ctx, unit, shard),
+    );
+    if (is_paused || crosses || locked.is_some()) && !needs_no_keys(ctx, unit, shard) {
+        return match locked {
+            Some(claim) => await_unlock(ctx, shard, claim),
+            None if is_paused => Verdict::Waits(Awaited::Pause),
+            None => borrow::run(ctx, unit, handle),
+        };
+    }
+    let flow = unit.run(ctx, Place::Leader(shard), handle);
+    match ctx.node.loans.obstacle.take() {
+        None => Verdict::Ran(flow),
+        Some(Obstacle::Locked(claim)) => await_unlock(ctx, shard, claim),
+        Some(Obstacle::Foreign(claim)) => on_foreign(ctx, unit, shard, claim, handle),
+    }
+}
+
+/// Whether a unit in `main` is known to need other shards. Otherwise a command on all keys is the part of `main`.
+fn crosses(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
+    let reach = unit.reach(ctx.node.owners());
+    ctx.progress
+        .as_ref()
+        .is_some_and(|it| it.crossing.is_some())
+        || reach != Reach::All && !reach.is_within(MAIN)
+}
+
+/// The keys that the client of a transaction watches in a shard.
+fn watched(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Watched {
+    unit.watched()
+        .map_or_else(Watched::default, |(watcher, _)| Watched {
+            client: watcher.id,
+            keys: ctx
+                .node
+                .listeners
+                .watches
+                .keys_of(watcher, shard)
+                .cloned()
+                .collect(),
+        })
+}
+
+/// The keys that a unit declares or watches, if one of them is lent.
+fn locked_claim(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<Claim> {
+    let ledger = Some(ctx.node.engine.keyspace.ledger(shard)).filter(|it| it.has_locks())?;
+    let mut claim = unit.claim(Claim::of_access);
+    claim.keys.extend(
+        watched(ctx, unit, shard)
+            .keys
+            .into_iter()
+            .map(|(_, key)| key),
+    );
+    let is_locked = ledger.holders(&claim).next().is_some();
+    is_locked.then_some(claim)
+}
+
+fn await_unlock(ctx: &Context<'_, '_, '_>, shard: u16, claim: Claim) -> Verdict {
+    let ledger = ctx.node.engine.keyspace.ledger(shard);
+    let is_overdue = ledger
+        .holders(&claim)
+        .any(|it| ctx.node.loans.is_overdue(shard, it));
+    match is_overdue {
+        true => Verdict::Fails(LOCKED),
+        false => Verdict::Waits(Awaited::Unlock(claim)),
+    }
+}
+
+/// Whether a request has its reply already, or is fenced.
+fn is_decided(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
+    let guard = ctx
+        .request
+        .guard
+        .filter(|_| unit.needs.may_write || ctx.request.id.is_some());
+    ctx.request
+        .id
+        .into_iter()
+        .chain(guard)
+        .any(|id| once::is_decided(ctx.node, shard, id))
+}
+
+/// Whether a unit is answered without an execution.
+fn needs_no_keys(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
+    let can_withdraw = match unit.work {
+        Work::Command(_, Step::Data(Ok(command))) => blocking::timeout_ms(command).is_some(),
+        Work::Transaction(_) => true,
+        Work::Command(..) | Work::Watch(..) => false,
+    };
+    can_withdraw && ctx.request.attempt == Attempt::Withdraw
+        || unit
+            .watched()
+            .is_some_and(|it| run::is_watch_broken(ctx.node, (it, shard)))
+        || is_decided(ctx, unit, shard)
+}
+
+/// A script has met keys of other shards, and is undone.
+fn on_foreign(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    shard: u16,
+    claim: Claim,
+    handle: Handle,
+) -> Verdict {
+    ctx.node.metrics.stats.loans.reruns += 1;
+    let watched = watched(ctx, unit, shard);
+    let Some(progress) = &mut ctx.progress else {
+        return Verdict::Waits(Awaited::Tick);
+    };
+    progress.referral = (shard != MAIN).then(|| ctx.net.random().max(1));
+    let referral = progress.referral.map(|token| (shard, token));
+    progress.crossing = Some(Crossing {
+        referral,
+        claim,
+        watched,
+    });
+    let Some(token) = progress.referral else {
+        return borrow::run(ctx, unit, handle);
+    };
+    let (term, id) = (ctx.node.engine.keyspace.term(shard), ctx.request.id);
+    ctx.node.loans.referrals.insert(
+        token,
+        Referral {
+            term,
+            id,
+            ticket: ctx.request.ticket,
+            response: None,
+        },
+    );
+    Verdict::Waits(Awaited::Referral)
+}
+
+/// Waits for the outcome of a request that this or an earlier leader has referred to `main`. `None`: it is not there.
+fn follow_referral(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<Verdict> {
+    let id = ctx.request.id.filter(|_| unit.has_script());
+    if let Some(attempt) = id.and_then(|id| ctx.node.engine.keyspace.ledger(shard).holder_of(id)) {
+        // A script may run for longer than a lock should last.
+        let referral = ctx
+            .progress
+            .as_ref()
+            .and_then(|it| ctx.node.loans.referrals.get(&it.referral?));
+        let is_running = referral.is_some_and(|it| {
+            it.response
+                .as_ref()
+                .is_none_or(|(_, at)| ctx.net.now() < at + RETURN_NANOS_MAX)
+        });
+        return Some(
+            match !is_running && ctx.progress.is_some() && ctx.node.loans.is_overdue(shard, attempt)
+            {
+                true => Verdict::Ran(ctx.error(UNKNOWN)),
+                false => Verdict::Waits(Awaited::Referral),
+            },
+        );
+    }
+    let token = ctx
+        .progress
+        .as_ref()?
+        .referral
+        .filter(|_| !is_decided(ctx, unit, shard))?;
+    if ctx.node.loans.referrals.get(&token)?.response.is_none() {
+        return Some(Verdict::Waits(Awaited::Referral));
+    }
+    // It only reads, or it was not executed and gets no lock from now on.
+    let (response, _) = ctx.node.loans.referrals.remove(&token)?.response?;
+    let is = |text: &str| response == encoded(ctx.reply.format(), |it| it.error(text));
+    if is(UNKNOWN) || is(once::FENCED) {
+        return Some(Verdict::Waits(Awaited::Tick));
+    }
+    Some(Verdict::Ran(answer(ctx, unit, shard, &response)))
+}
+
+/// Ends a unit with this reply, which is kept and held like that of an execution.
+fn answer(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, reply: &[u8]) -> Flow {
+    let needs = Needs {
+        may_write: unit.needs.may_write,
+        is_admitted: true,
+        ..Needs::LATEST
+    };
+    if let Some((watcher, _)) = unit.watched() {
+        ctx.node.end_watches(watcher, None);
+    }
+    run::run(
+        ctx,
+        &Plan::new(unit.spec, Place::Leader(shard), needs),
+        |ctx, _| {
+            ctx.remove_attempts();
+            ctx.reply.raw(reply);
+            Flow::Continue
+        },
+    )
+}

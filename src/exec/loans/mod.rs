@@ -1,0 +1,23 @@
+//! Units in a cluster whose shards [lend](crate::loan) keys.
+//!
+//! ```text
+//!   gate ─┬─ its keys are here and free ─▶ run ─▶ a script meets a lock or a foreign key: undone ─┐
+//!         ├─ a key is lent ─▶ waits ◀─────────────────────────────────────────────────────────────┤
+//!         └─ in main, with foreign keys ─▶ borrows ─▶ run ─▶ outbox       in another shard: referred to main
+//! ```
+//!
+//! A unit that waits has done nothing, and is retried with its [progress](crate::node::loans::Progress). Only
+//! forwarded units wait: a node forwards those of its own clients to itself.
+//!
+//! - [`gate`]: what a unit does next. `access`: the check of each command of a script.
+//! - `borrow`: the runs of a unit in `main`. `outbox`: the end of the last one.
+//! - [`confinement`]: scripts that cannot use other keys than their declared ones.
+//! - [`replica`]: a shard as the state machines see it. [`waiters`]: blocked commands across shards.
+
+pub(super) mod access;
+pub mod borrow;
+pub mod confinement;
+pub mod gate;
+pub(super) mod outbox;
+pub mod replica;
+pub mod waiters;

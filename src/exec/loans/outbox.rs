@@ -1,0 +1,55 @@
+//! The end of a unit on borrowed keys: what it has changed joins its own entry, and returns from there.
+
+use bytes::Bytes;
+
+use super::replica;
+use crate::exec::hold::{self, Running};
+use crate::exec::once;
+use crate::loan::BYTES_MAX;
+use crate::node::clients::ticket::REPEATED;
+use crate::node::context::Context;
+
+/// The error of a unit whose keys are too large for a loan.
+pub(super) const TOO_LARGE: &str = "ERR the command needs several shards, and more than 64 MiB of the keys or values of one: nothing was changed";
+
+/// Returns the borrowed keys of the present unit, which has been executed.
+#[cold]
+pub(in crate::exec) fn fill(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
+    let mut changed = ctx
+        .node
+        .engine
+        .keyspace
+        .changed_images(ctx.node.engine.at_ms());
+    if changed.values().any(|changes| changes.len() > BYTES_MAX) {
+        hold::abort(ctx, unit, TOO_LARGE);
+        changed.clear();
+    }
+    let missed = ctx.node.engine.keyspace.end_borrowing();
+    assert!(
+        missed.claim.is_empty(),
+        "a unit commits only on its own keys"
+    );
+    let progress = ctx
+        .progress
+        .as_ref()
+        .expect("the unit has waited for its keys");
+    let number = progress.unit.expect("the borrower has the unit");
+    let referral = progress
+        .crossing
+        .as_ref()
+        .and_then(|crossing| crossing.referral);
+    // The shard that has referred the unit keeps its reply.
+    let home = referral
+        .map(|(shard, _)| shard)
+        .filter(|_| unit.flags & REPEATED == 0);
+    let mut reply = home.map(|shard| (shard, once::copy_reply(ctx, unit.before)));
+    replica::with_borrower(ctx.node, |borrower, replica| {
+        borrower.on_executed(replica, number, |lender| {
+            let reply = reply
+                .take_if(|(home, _)| *home == lender)
+                .map(|(_, reply)| reply);
+            [changed.remove(&lender), reply].map(|it| it.map_or_else(Bytes::new, Bytes::from))
+        });
+    });
+    assert!(changed.is_empty(), "each changed key has a lender");
+}

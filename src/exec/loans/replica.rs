@@ -1,0 +1,284 @@
+//! A shard that this node leads, as the state machines of [loans](crate::loan) see it.
+
+use std::collections::BTreeMap;
+
+use crate::command::encode::{self, Change};
+use crate::command::loan::{Claim, Encoded, MAIN, Record, Return};
+use crate::command::op::{Action, Op};
+use crate::command::session::{RequestId, decode_numbers};
+use crate::disk::header::LOANS_FORMAT;
+use crate::engine::keyspace::replicas::Keeping;
+use crate::engine::keyspace::{DbKey, KeyChanges};
+use crate::exec::admit::{self, Space};
+use crate::exec::once;
+use crate::loan::borrower::Borrower;
+use crate::loan::lender::{Admission, Keys, Lender};
+use crate::loan::message::{Contents, Demand, Message, Refusal, Request, Watched};
+use crate::loan::{BYTES_MAX, Replica};
+use crate::node::Node;
+use crate::node::clients::transaction::LeaderTerm;
+use crate::node::loans::Lending;
+use crate::node::pubsub::notifications;
+use crate::reactor::net::Net;
+use crate::store::images::Lent;
+use crate::store::ledger::Ledger;
+use crate::wire::reply::Reply;
+
+/// A shard that this node leads.
+pub struct Leading<'n> {
+    node: &'n mut Node,
+    shard: u16,
+}
+
+/// Ends the roles of earlier terms, and gives a new leader of `main` its borrower.
+pub fn update_roles(node: &mut Node, net: &mut Net<'_, Node>) {
+    let (keyspace, loans) = (&node.engine.keyspace, &mut node.loans);
+    let term = |shard| keyspace.can_execute(shard).then(|| keyspace.term(shard));
+    loans
+        .lending
+        .retain(|&shard, it| term(shard) == Some(it.term));
+    if loans.term != term(MAIN) {
+        (loans.term, loans.borrower) = (term(MAIN), Borrower::new(net.random() >> 1));
+    }
+}
+
+/// Calls `step` with the borrower. This node must be able to write to `main`.
+pub fn with_borrower(node: &mut Node, step: impl FnOnce(&mut Borrower, &mut Leading<'_>)) {
+    debug_assert_eq!(node.loans.term, Some(node.engine.keyspace.term(MAIN)));
+    let mut borrower = std::mem::take(&mut node.loans.borrower);
+    step(&mut borrower, &mut Leading { node, shard: MAIN });
+    node.loans.borrower = borrower;
+}
+
+/// Calls `step` with the state of a lender, to which this node must be able to write.
+pub fn with_lender(node: &mut Node, shard: u16, step: impl FnOnce(&mut Lending, &mut Leading<'_>)) {
+    let term = node.engine.keyspace.term(shard);
+    let mut lending = node
+        .loans
+        .lending
+        .remove(&shard)
+        .unwrap_or_else(|| Lending {
+            term,
+            lender: Lender::new(shard),
+            waiters: BTreeMap::new(),
+            checked: 0,
+        });
+    debug_assert!(lending.term == term && shard != MAIN);
+    step(&mut lending, &mut Leading { node, shard });
+    node.loans.lending.insert(shard, lending);
+}
+
+impl Replica for Leading<'_> {
+    fn ledger(&self) -> &Ledger {
+        self.node.engine.keyspace.ledger(self.shard)
+    }
+
+    fn log(&mut self, record: Record) {
+        let engine = &mut self.node.engine;
+        // Another node may have got the map first.
+        engine.log.raise_version(LOANS_FORMAT);
+        engine.keyspace.change(
+            self.shard,
+            &Change::Loan(&record.encode()),
+            engine.at_ms(),
+            &mut engine.changes,
+        );
+    }
+
+    fn send(&mut self, lender: u16, message: Message) {
+        self.node.loans.outgoing.push((lender, message));
+    }
+
+    fn at_ms(&self) -> u64 {
+        self.node.engine.at_ms()
+    }
+}
+
+impl Keys for Leading<'_> {
+    fn admit(&mut self, request: &Request, arrival: u64) -> Admission {
+        let (node, shard, demand) = (&*self.node, self.shard, &request.demand);
+        let is_decided =
+            |id: Option<RequestId>| id.is_some_and(|id| once::is_decided(node, shard, id));
+        let id = match demand
+            .referral
+            .map(|token| node.loans.referrals.get(&token))
+        {
+            None => None,
+            Some(Some(it)) if it.term == node.engine.keyspace.term(shard) && !is_decided(it.id) => {
+                it.id
+            }
+            Some(_) => return Admission::Refuse(Refusal::Unavailable),
+        };
+        let holder = id.and_then(|id| self.ledger().holder_of(id));
+        // The unit ends when its own shard gets the fence too. An attempt that has locks must not wait for units that
+        // may wait for those.
+        if is_decided(demand.guard)
+            || holder.is_some_and(|attempt| attempt != request.attempt)
+            || node
+                .waiting
+                .pause
+                .is_some_and(|it| it.includes_reads || !demand.only_reads)
+            || request.round == 0 && node.loans.is_awaited(shard, &demand.claim, arrival)
+        {
+            return Admission::Wait;
+        }
+        if let Some(refusal) = self.refusal(demand) {
+            return Admission::Refuse(refusal);
+        }
+        self.remove_expired(&demand.claim);
+        Admission::Lock(id)
+    }
+
+    fn contents(&mut self, request: &Request) -> Contents {
+        admit::evict(self.node);
+        if request.round == 0 {
+            self.touch(&request.demand);
+        }
+        let lacks = |space| admit::write_error(self.node, self.shard, space).is_some();
+        Contents {
+            images: self.lent(&request.demand).images().into(),
+            watches_until_ms: self.watches_until_ms(&request.demand.watched),
+            lacks_memory: lacks(Space::Memory) && !lacks(Space::Log),
+            lacks_space: lacks(Space::Log),
+        }
+    }
+
+    fn take_back(&mut self, returned: &Return, request: Option<RequestId>) {
+        self.node.engine.raise_time(returned.at_ms);
+        self.node.engine.keyspace.begin_unit();
+        let (at_ms, shard, node) = (self.at_ms(), self.shard, &mut *self.node);
+        for change in encode::changes(&returned.changes) {
+            let engine = &mut node.engine;
+            if !matches!(change, Change::One(_)) {
+                engine
+                    .keyspace
+                    .separate_unit(shard.into()..usize::from(shard) + 1, at_ms);
+                engine.changes.has_flushed = true;
+            }
+            engine
+                .keyspace
+                .change(shard, &change, at_ms, &mut KeyChanges::default());
+            engine.changes.writes += 1;
+            if let Change::SwapDatabases(one, other) = change {
+                engine.changes.swaps.push((one, other));
+            } else if let Change::One(op) = change
+                && engine.changes.recording
+            {
+                notifications::collect_returned(node, (op.db, op.key.into()));
+            }
+        }
+        node.engine.keyspace.open_entry(shard, at_ms);
+        if let Some(id) =
+            request.filter(|&id| !returned.reply.is_empty() && !once::is_decided(node, shard, id))
+        {
+            let keeping = Keeping {
+                is_due: true,
+                is_latest: true,
+            };
+            node.engine
+                .keyspace
+                .keep_reply(shard, id, &returned.reply, at_ms, keeping);
+        }
+        notifications::hold(node, shard);
+    }
+}
+
+impl Leading<'_> {
+    fn lent<'a>(&'a self, demand: &'a Demand) -> Lent<'a> {
+        Lent {
+            store: self.node.engine.keyspace.shard(self.shard).store(),
+            claim: &demand.claim,
+            unread: &demand.unread,
+            at_ms: self.at_ms(),
+        }
+    }
+
+    fn refusal(&self, demand: &Demand) -> Option<Refusal> {
+        let lent = self.lent(demand);
+        let is_overtaken = demand.pipeline.as_ref().is_some_and(|(id, numbers)| {
+            decode_numbers(numbers).is_ok_and(|it| lent.store.sessions().is_overtaken(*id, &it))
+        });
+        match lent.bytes() {
+            _ if is_overtaken => Some(Refusal::Overtaken),
+            ..=admit::LONG_BYTES => None,
+            bytes if bytes > BYTES_MAX => Some(Refusal::TooLarge),
+            bytes => admit::length_error(self.node, bytes).map(|_| Refusal::NoMemory),
+        }
+    }
+
+    /// Counts a loan as a use of its keys, for eviction.
+    fn touch(&mut self, demand: &Demand) {
+        let used: Vec<DbKey> = self
+            .lent(demand)
+            .named()
+            .map(|(db, key, _)| (db, key.into()))
+            .collect();
+        let (at_ms, store) = (
+            self.at_ms(),
+            self.node.engine.keyspace.shard_mut(self.shard).store_mut(),
+        );
+        for (db, key) in used.iter().filter(|(_, key)| !demand.unread.contains(key)) {
+            store.apply(
+                &Op {
+                    db: *db,
+                    key,
+                    action: Action::Touch,
+                },
+                at_ms,
+                &mut Reply::discarded(&mut Vec::new()),
+            );
+        }
+    }
+
+    /// Removes and reports the expired keys of a claim before they are locked: they have no images.
+    fn remove_expired(&mut self, claim: &Claim) {
+        let (at_ms, engine) = (self.at_ms(), &mut self.node.engine);
+        let (all, mut expired) = (engine.keyspace.shard(self.shard).store(), Vec::new());
+        for (db, store) in all.iter().filter(|(_, store)| store.expiring() > 0) {
+            let has_expired =
+                |key: &&[u8]| store.lookup(key, at_ms).is_none() && store.lookup(key, 0).is_some();
+            let keys = claim.keys.iter().map(|key| &key[..]).filter(has_expired);
+            expired.extend(
+                keys.filter(|key| !all.ledger().is_locked(key))
+                    .map(|key| (db, key)),
+            );
+        }
+        for (db, key) in expired {
+            let (engine, action) = (&mut self.node.engine, Action::Del);
+            engine.keyspace.change(
+                self.shard,
+                &Change::One(Op { db, key, action }),
+                at_ms,
+                &mut engine.changes,
+            );
+            notifications::hold(self.node, self.shard);
+        }
+    }
+
+    /// The time after which a watched key or a field of it has expired; 0 if a watch is broken.
+    fn watches_until_ms(&self, watched: &Watched) -> u64 {
+        let (keyspace, shard) = (&self.node.engine.keyspace, self.shard);
+        let leader_term = LeaderTerm {
+            shard,
+            term: keyspace.term(shard),
+        };
+        let until_ms = |key: &DbKey| {
+            let Some(fields_ms) =
+                self.node
+                    .listeners
+                    .watches
+                    .unbroken_key(watched.client, leader_term, key)?
+            else {
+                return Some(u64::MAX);
+            };
+            let entry = keyspace.lookup(key.0, &key.1, self.at_ms())?;
+            Some(entry.expire_at_ms.unwrap_or(u64::MAX).min(fields_ms))
+        };
+        watched
+            .keys
+            .iter()
+            .map(|key| until_ms(key).unwrap_or(0))
+            .min()
+            .unwrap_or(u64::MAX)
+    }
+}

@@ -1,0 +1,176 @@
+//! The messages between the leaders of `main` and of a lender.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use crate::command::binary::{Malformed, Reader};
+use crate::command::encode;
+use crate::command::loan::{Claim, Encoded, Key, LockName, Return, encoded, unknown};
+use crate::command::session::RequestId;
+
+/// The keys that a client watches.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Watched {
+    /// The id of the client.
+    pub client: u64,
+    /// The keys, each with its database.
+    pub keys: BTreeSet<(u8, Key)>,
+}
+
+/// What `main` needs to know of a forwarded unit besides its commands.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Crossing {
+    /// The shard that has referred the unit to `main`, and its token for that.
+    pub referral: Option<(u16, u64)>,
+    /// The undeclared keys that the unit has met so far.
+    pub claim: Claim,
+    /// The keys that its client watches.
+    pub watched: Watched,
+}
+
+/// What a unit needs of one lender.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Demand {
+    /// The keys.
+    pub claim: Claim,
+    /// Those among them whose values the unit does not read.
+    pub unread: BTreeSet<Key>,
+    /// Whether it changes none of them.
+    pub only_reads: bool,
+    /// Those among them that its client watches.
+    pub watched: Watched,
+    /// The id that is fenced when the unit is given up.
+    pub guard: Option<RequestId>,
+    /// If a balancer repeats the unit: its id, and the encoded numbers of the requests that are repeated with it.
+    pub pipeline: Option<(RequestId, Bytes)>,
+    /// The token with which this lender has referred the unit to `main`.
+    pub referral: Option<u64>,
+}
+
+/// LEND.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Request {
+    /// The attempt.
+    pub attempt: u64,
+    /// 0, or a higher number each time that the attempt needs further keys.
+    pub round: u32,
+    /// All that it needs of this lender so far.
+    pub demand: Demand,
+}
+
+/// The state of a lender's locked keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Contents {
+    /// Their [images](crate::store::images).
+    pub images: Bytes,
+    /// The time until which the watches of the client hold; 0 if one is broken.
+    pub watches_until_ms: u64,
+    /// Whether the lender rejects writes that need memory.
+    pub lacks_memory: bool,
+    /// Whether it rejects writes that need space in the log.
+    pub lacks_space: bool,
+}
+
+/// GRANT.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Grant {
+    /// The lock, which is committed.
+    pub lock: LockName,
+    /// The round of the request.
+    pub round: u32,
+    /// The keys.
+    pub contents: Contents,
+}
+
+/// Why a unit does not get its keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Refusal {
+    /// A lender has not granted them in time, or no longer waits for the unit that it has referred.
+    Unavailable,
+    /// They exceed [`BYTES_MAX`](super::BYTES_MAX).
+    TooLarge,
+    /// A lender lacks the memory for their images.
+    NoMemory,
+    /// The unit is repeated, and a lender has executed a later one of its pipeline.
+    Overtaken,
+    /// Each run of the unit has needed further keys, until its time was over.
+    TooManyRuns,
+}
+
+/// A blocked command that waits for keys of a lender: its database and its encoded arguments.
+pub type RemoteWaiter = (u8, Bytes);
+
+/// A message about the loans of one lender.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum Message {
+    /// To the lender: lock these keys.
+    Lend(Request),
+    /// To `main`: the keys are locked.
+    Grant(Grant),
+    /// To `main`: this attempt gets no lock.
+    Refuse(u64, Refusal),
+    /// To `main`: these committed locks have lasted for a while.
+    Held(BTreeSet<LockName>),
+    /// To the lender: apply these changes, and release the lock.
+    Return(Return),
+    /// To `main`: the end of this lock is committed.
+    Returned(LockName),
+    /// To the lender: report when a key of this command has an element.
+    Await(RemoteWaiter),
+    /// To `main`: a key of this command has an element.
+    Ready(RemoteWaiter),
+}
+
+impl Message {
+    /// Whether its receiver is the lender, and not `main`.
+    pub fn is_for_lender(&self) -> bool {
+        match self {
+            Self::Lend(_) | Self::Return(_) | Self::Await(_) => true,
+            Self::Grant(_)
+            | Self::Refuse(..)
+            | Self::Held(_)
+            | Self::Returned(_)
+            | Self::Ready(_) => false,
+        }
+    }
+
+    /// The time, the lender and the message in the bytes of another node.
+    ///
+    /// # Errors
+    /// They are malformed, or the images within them.
+    pub fn parse(bytes: &[u8]) -> Result<(u64, (u16, Message)), Malformed> {
+        let (at_ms, (lender, message)) = Encoded::decode(bytes)?;
+        if let Message::Grant(Grant {
+            contents: Contents { images, .. },
+            ..
+        })
+        | Message::Return(Return {
+            changes: images, ..
+        }) = &message
+        {
+            encode::check_images(images)?;
+        }
+        Ok((at_ms, (lender, message)))
+    }
+}
+
+encoded! { struct Watched { client, keys } }
+encoded! { struct Crossing { referral, claim, watched } }
+encoded! { struct Demand { claim, unread, only_reads, watched, guard, pipeline, referral } }
+encoded! { struct Request { attempt, round, demand } }
+encoded! { struct Contents { images, watches_until_ms, lacks_memory, lacks_space } }
+encoded! { struct Grant { lock, round, contents } }
+encoded! { enum Refusal, "a refusal" { 0 => Unavailable, 1 => TooLarge, 2 => NoMemory, 3 => Overtaken, 4 => TooManyRuns } }
+encoded! {
+    enum Message, "the message of a loan" {
+        0 => Lend(request),
+        1 => Grant(grant),
+        2 => Refuse(attempt, refusal),
+        3 => Held(locks),
+        4 => Return(returned),
+        5 => Returned(lock),
+        6 => Await(waiter),
+        7 => Ready(waiter),
+    }
+}

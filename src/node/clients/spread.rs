@@ -1,0 +1,51 @@
+//! The shards of a client's pending units, by which later ones are deferred.
+
+use crate::command::route::Reach;
+
+/// A unit follows the earlier writes of its connection that have a lower rank, in all shards. Units of one rank do not
+/// wait for each other, so that a pipeline of them shares its commits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rank {
+    /// Any other command.
+    Plain,
+    /// A script or a transaction: it may store data, and wake a client.
+    Compound,
+    /// A command that adds to a list, a sorted set or a stream.
+    Push,
+}
+
+/// The shards of some units.
+#[derive(Debug, Default)]
+pub struct Spread {
+    /// Of all.
+    all: Reach,
+    /// Of the writes, by rank.
+    writes: [Reach; 3],
+    /// Whether one is a script that may use undeclared keys.
+    pub has_open_script: bool,
+}
+
+impl Spread {
+    /// Adds a unit, with its rank if it may write.
+    #[inline]
+    pub fn add(&mut self, reach: Reach, write: Option<Rank>) {
+        self.all = self.all.and(reach);
+        if let Some(writes) = write.map(|rank| &mut self.writes[rank as usize]) {
+            *writes = writes.and(reach);
+        }
+    }
+
+    /// Whether two of them in different shards may use the same key, so that their order matters.
+    #[inline]
+    pub fn may_collide(&self) -> bool {
+        self.has_open_script && self.all == Reach::Several && self.writes != [Reach::None; 3]
+    }
+
+    /// Whether a later unit has to wait for them.
+    #[inline]
+    pub fn defers(&self, shard: u16, rank: Rank) -> bool {
+        self.writes[..rank as usize]
+            .iter()
+            .any(|it| !it.is_within(shard))
+    }
+}

@@ -1,0 +1,189 @@
+//! The state of [loans](crate::loan) on a node: its roles, and the forwarded units that wait for keys.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::peers::forwarded::{Lane, ParkedCommand};
+use crate::command::loan::{Claim, Key};
+use crate::command::session::RequestId;
+use crate::loan::borrower::Borrower;
+use crate::loan::lender::Lender;
+use crate::loan::message::{Crossing, Message, RemoteWaiter};
+use crate::node::clients::spread::Rank;
+use crate::node::clients::ticket::Ticket;
+use crate::node::peers::request::ForwardedRequest;
+use crate::reactor::id::ConnId;
+use crate::reactor::timer::Nanos;
+use crate::topology::map::NodeId;
+
+/// What a unit waits for. It also runs again at each tick.
+#[derive(Debug)]
+pub enum Awaited {
+    /// The end of the locks on these keys.
+    Unlock(Claim),
+    /// The end of the pause of `main`.
+    Pause,
+    /// The keys that it borrows.
+    Loan,
+    /// The outcome of its referral to `main`.
+    Referral,
+    /// Nothing else.
+    Tick,
+}
+
+/// What lasts from one run of a forwarded unit to the next.
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// What its last run has lacked; `None`: no keys.
+    pub awaited: Option<Awaited>,
+    /// Set if its sender or an earlier run has found that it needs several shards.
+    pub crossing: Option<Crossing>,
+    /// In `main`: its number at the borrower.
+    pub unit: Option<u64>,
+    /// The seed of its random numbers, and the reply of TIME in its latest run.
+    pub pinned: Option<(u64, u64)>,
+    /// The first key that its last run has lacked, and the number of runs that have not needed such a key any more.
+    pub missed: (Option<Key>, u32),
+    /// In another shard: the token of its latest [`Referral`].
+    pub referral: Option<u64>,
+}
+
+/// The forwarded units of one client for one shard, of which the first waits for keys.
+pub struct Aside {
+    /// The units, in order.
+    pub commands: VecDeque<ParkedCommand>,
+    /// The progress of the first one.
+    pub progress: Progress,
+    /// Orders it among all that wait for locks.
+    pub arrival: u64,
+}
+
+/// A unit that has met a key of another shard, and that its own shard has sent to `main`.
+pub struct Referral {
+    /// The term of its shard at that time. Only that leader has executed the earlier units of its client.
+    pub term: u64,
+    /// Its id.
+    pub id: Option<RequestId>,
+    /// Where its own response goes.
+    pub ticket: Option<Ticket>,
+    /// The response of `main`, and its time.
+    pub response: Option<(Vec<u8>, Nanos)>,
+}
+
+/// Why a script cannot continue in its shard.
+#[derive(Debug)]
+pub enum Obstacle {
+    /// Some of these keys are lent.
+    Locked(Claim),
+    /// Some of these keys are in other shards.
+    Foreign(Claim),
+}
+
+/// A shard other than `main` that this node leads.
+pub struct Lending {
+    /// The term.
+    pub term: u64,
+    /// Its locks and requests.
+    pub lender: Lender,
+    /// The blocked commands of `main` that wait for its keys, with those keys and the ticks until each is forgotten.
+    pub waiters: BTreeMap<RemoteWaiter, (Vec<Key>, u32)>,
+    /// The applied index at which they were last checked.
+    pub checked: u64,
+}
+
+/// The writes of a client that wait for its earlier ones in other shards.
+#[derive(Default)]
+pub struct Deferred {
+    /// The turn in which they have arrived.
+    pub since: Nanos,
+    /// Their shards.
+    pub shards: BTreeSet<u16>,
+    /// The writes in order, with their ranks.
+    pub requests: Vec<(ForwardedRequest, Rank)>,
+}
+
+impl Deferred {
+    /// Adds a write.
+    pub fn add(&mut self, request: ForwardedRequest, rank: Rank) {
+        self.shards.insert(request.shard);
+        self.requests.push((request, rank));
+    }
+}
+
+/// The loans of a node.
+#[derive(Default)]
+pub struct Loans {
+    /// The borrower.
+    pub borrower: Borrower,
+    /// The term in which it leads `main`; `None` if another node does.
+    pub term: Option<u64>,
+    /// By lender: the node to which the borrower's messages go.
+    pub leaders: Vec<Option<NodeId>>,
+    /// The other shards that this node leads, once they have had a loan.
+    pub lending: BTreeMap<u16, Lending>,
+    /// The messages of this turn, each with its lender.
+    pub outgoing: Vec<(u16, Message)>,
+    /// The units that wait, by lane and client.
+    pub aside: BTreeMap<(Lane, u64), Aside>,
+    /// Whether all of them run again at the end of this turn.
+    pub is_due: bool,
+    /// The referred units, by token.
+    pub referrals: BTreeMap<u64, Referral>,
+    /// The unit of the present cut, and the ticks that it has left.
+    pub cut: Option<(u64, u32)>,
+    /// The deferred writes, by client.
+    pub deferred: BTreeMap<ConnId, Deferred>,
+    /// While a unit that is deferred becomes a request: its rank.
+    pub deferring: Option<Rank>,
+    /// What has stopped the present unit.
+    pub obstacle: Option<Obstacle>,
+    /// The lines of MONITOR, while the present unit may still be undone and run again.
+    pub monitored: Option<Vec<(ConnId, Vec<u8>)>>,
+    /// Whether a lender of the present unit rejects writes that need memory.
+    pub lacks_memory: bool,
+    /// Whether one rejects writes that need space in its log.
+    pub lacks_space: bool,
+    /// Whether a blocked client was not served because one of its keys is lent.
+    pub has_unserved: bool,
+    arrivals: u64,
+}
+
+impl Loans {
+    /// The place of a unit or a request that begins to wait for locks.
+    pub fn next_arrival(&mut self) -> u64 {
+        self.arrivals += 1;
+        self.arrivals
+    }
+
+    /// Whether a unit has waited since before `arrival` for keys of a claim.
+    pub fn is_awaited(&self, shard: u16, claim: &Claim, arrival: u64) -> bool {
+        self.aside.iter().any(|(((_, of), _), it)| {
+            *of == shard && it.arrival < arrival
+                && matches!(&it.progress.awaited, Some(Awaited::Unlock(own)) if own.conflicts(claim))
+        })
+    }
+
+    /// Whether units fail instead of waiting for the lock of an attempt.
+    pub fn is_overdue(&self, shard: u16, attempt: u64) -> bool {
+        self.lending
+            .get(&shard)
+            .is_some_and(|it| it.lender.is_overdue(attempt))
+    }
+
+    /// A unit has ended: it borrows nothing any more, and gets no further lock.
+    pub fn end(&mut self, progress: &Progress) {
+        if let Some(unit) = progress.unit {
+            self.borrower.remove(unit);
+        }
+        if let Some(token) = progress.referral {
+            self.referrals.remove(&token);
+        }
+    }
+
+    /// Ends the units of a closed link.
+    pub fn remove_link(&mut self, link: ConnId) {
+        let ended = self.aside.extract_if(.., |((conn, _), _), _| *conn == link);
+        for (_, aside) in ended.collect::<Vec<_>>() {
+            self.end(&aside.progress);
+        }
+    }
+}

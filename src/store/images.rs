@@ -1,0 +1,98 @@
+//! Images: the state of keys as operations of the log, with which a [loan](crate::loan) hands them to another shard.
+
+use std::collections::BTreeSet;
+
+use super::Entry;
+use super::databases::Databases;
+use crate::command::encode;
+use crate::command::loan::{Claim, Extent, Key};
+use crate::command::op::{Action, Encoding, Event, Op, ValueType};
+
+/// What each key of a listing counts for in the size of a loan, in bytes.
+const LISTED_BYTES: usize = 64;
+
+/// Appends the operation that gives a key this state.
+pub fn put(db: u8, key: &[u8], entry: Option<Entry<'_>>, out: &mut Vec<u8>) {
+    let value = entry.map(|entry| entry.flat()).unwrap_or_default();
+    let action = entry.map_or(Action::Del, |entry| Action::Put {
+        event: Event::Restore,
+        encoding: entry.encoding,
+        value: &value,
+        expire_at_ms: entry.expire_at_ms,
+    });
+    encode::encode_op(&Op { db, key, action }, out);
+}
+
+/// The shortest entry with the same type and expiry, for a unit that does not read the value.
+fn placeholder(entry: Entry<'_>) -> Entry<'_> {
+    let (encoding, value): (_, &[u8]) = match entry.encoding.value_type() {
+        ValueType::String => (Encoding::Plain, &[]),
+        ValueType::List => (Encoding::ListFlat, &[0]),
+        ValueType::Set => (Encoding::SetFlat, &[0]),
+        ValueType::SortedSet => (Encoding::SortedSetFlat, &[1, 0]),
+        ValueType::Hash => (Encoding::HashFlat, &[1, 0]),
+        ValueType::Stream => (Encoding::Stream, &[]),
+    };
+    Entry {
+        value,
+        encoding,
+        large: None,
+        ..entry
+    }
+}
+
+/// The keys of a claim in one shard at one time.
+pub struct Lent<'a> {
+    /// The store of the shard.
+    pub store: &'a Databases,
+    /// The claim.
+    pub claim: &'a Claim,
+    /// Its keys whose values the unit does not read.
+    pub unread: &'a BTreeSet<Key>,
+    /// The time, in Unix milliseconds.
+    pub at_ms: u64,
+}
+
+impl Lent<'_> {
+    /// The named keys that exist, with their databases.
+    pub fn named(&self) -> impl Iterator<Item = (u8, &[u8], Entry<'_>)> {
+        self.store.iter().flat_map(move |(db, store)| {
+            self.claim.keys.iter().filter_map(move |key| {
+                let entry = store.lookup(key, self.at_ms)?;
+                Some((
+                    db,
+                    &key[..],
+                    if self.unread.contains(key) && !entry.encoding.has_expiring_fields() {
+                        placeholder(entry)
+                    } else {
+                        entry
+                    },
+                ))
+            })
+        })
+    }
+
+    /// An estimate of the length of the [images](Self::images), which reads no value.
+    pub fn bytes(&self) -> usize {
+        let len = |entry: Entry<'_>| {
+            entry
+                .large
+                .map_or(entry.value.len(), |it| it.items.allocated())
+        };
+        let named: usize = self.named().map(|(_, key, it)| key.len() + len(it)).sum();
+        named + usize::from(self.claim.extent == Extent::Listing) * LISTED_BYTES * self.store.len()
+    }
+
+    /// The operations that create these keys in an empty store.
+    pub fn images(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        if self.claim.extent == Extent::Listing {
+            self.store.for_each(self.at_ms, &mut |db, key, entry| {
+                put(db, key, Some(placeholder(entry)), &mut out);
+            });
+        }
+        self.named()
+            .for_each(|(db, key, entry)| put(db, key, Some(entry), &mut out));
+        out
+    }
+}

@@ -1,0 +1,219 @@
+//! The replicated state of [loans](crate::loan): the locks of a lender, and the outbox of `main`.
+//!
+//! Messages depend on the committed state and new records on the latest one, so a shard keeps both. They are small:
+//! a loan lasts for a few commits.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::undo::undo_log::{COMMITTED, Mark};
+use crate::command::binary::Malformed;
+use crate::command::encode::{self, Change};
+use crate::command::loan::{Claim, Encoded, Key, Lock, LockName, Record, Return};
+use crate::command::session::RequestId;
+
+/// First byte of a block of a snapshot that holds a record of the ledger. No entry begins with it.
+pub(super) const BLOCK_MARK: u8 = 0x82;
+
+/// The locks and the outbox after some entry of the log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct State {
+    last_serial: u64,
+    /// By attempt.
+    locks: BTreeMap<u64, Lock>,
+    /// The attempt that has locked each key.
+    keys: BTreeMap<Key, u64>,
+    outbox: BTreeMap<(u16, LockName), Return>,
+    /// By lender: the highest serial that has left the outbox.
+    forgotten: BTreeMap<u16, u64>,
+}
+
+impl State {
+    /// The serial of the last lock.
+    pub fn last_serial(&self) -> u64 {
+        self.last_serial
+    }
+
+    /// The locks, by attempt.
+    pub fn locks(&self) -> &BTreeMap<u64, Lock> {
+        &self.locks
+    }
+
+    /// The lock with this name.
+    pub fn lock(&self, name: LockName) -> Option<&Lock> {
+        self.locks.get(&name.attempt).filter(|it| it.name == name)
+    }
+
+    /// The returns that are not known to be committed at their lenders.
+    pub fn outbox(&self) -> &BTreeMap<(u16, LockName), Return> {
+        &self.outbox
+    }
+
+    /// The highest serial of a lender whose return has left the outbox.
+    pub fn last_forgotten(&self, lender: u16) -> u64 {
+        self.forgotten.get(&lender).copied().unwrap_or(0)
+    }
+
+    /// Whether it includes the beginning and the end of a lock. A deposed leader may know of neither.
+    pub fn has_ended(&self, name: LockName) -> bool {
+        self.last_serial >= name.serial && self.lock(name).is_none()
+    }
+
+    /// The attempt that has locked the whole shard. It has the only lock then.
+    fn whole(&self) -> Option<u64> {
+        let (&attempt, lock) = self.locks.first_key_value()?;
+        lock.claim.is_whole().then_some(attempt)
+    }
+
+    fn holders(&self, claim: &Claim) -> impl Iterator<Item = u64> {
+        let all = self.locks.keys().take_while(|_| claim.is_whole());
+        let named = claim.keys.iter().filter_map(|key| self.keys.get(key));
+        all.chain(named).copied().chain(self.whole())
+    }
+
+    fn apply(&mut self, record: &Record) {
+        match record {
+            Record::Lock(lock) => {
+                let LockName { serial, attempt } = lock.name;
+                self.last_serial = self.last_serial.max(serial);
+                self.keys
+                    .extend(lock.claim.keys.iter().map(|key| (key.clone(), attempt)));
+                self.locks.insert(attempt, lock.clone());
+            }
+            Record::Unlock(name) => {
+                self.last_serial = self.last_serial.max(name.serial);
+                if self.lock(*name).is_some()
+                    && let Some(lock) = self.locks.remove(&name.attempt)
+                {
+                    for key in &lock.claim.keys {
+                        self.keys.remove(key);
+                    }
+                }
+            }
+            Record::Outbox(it) => drop(self.outbox.insert((it.lender, it.lock), it.clone())),
+            Record::Forget(lender, name) => {
+                self.outbox.remove(&(*lender, *name));
+                self.forgotten
+                    .insert(*lender, self.last_forgotten(*lender).max(name.serial));
+            }
+        }
+    }
+}
+
+/// The committed and the latest state of a shard's loans.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Ledger {
+    committed: State,
+    latest: State,
+    uncommitted: VecDeque<(Mark, Record)>,
+}
+
+impl Ledger {
+    /// The state after the committed records.
+    pub fn committed(&self) -> &State {
+        &self.committed
+    }
+
+    /// The state after all records.
+    pub fn latest(&self) -> &State {
+        &self.latest
+    }
+
+    /// Whether a key may be locked. A lock holds from its execution until the commit of its return.
+    #[inline]
+    pub fn has_locks(&self) -> bool {
+        !self.latest.locks.is_empty() || !self.committed.locks.is_empty()
+    }
+
+    /// Whether the keys with this name are locked.
+    pub fn is_locked(&self, key: &[u8]) -> bool {
+        let has = |state: &State| state.keys.contains_key(key) || state.whole().is_some();
+        has(&self.committed) || has(&self.latest)
+    }
+
+    /// The attempts whose locks conflict with a claim, some of them repeatedly.
+    pub fn holders(&self, claim: &Claim) -> impl Iterator<Item = u64> {
+        self.committed
+            .holders(claim)
+            .chain(self.latest.holders(claim))
+    }
+
+    /// The attempt that may be executing a request of this shard in `main`.
+    pub fn holder_of(&self, id: RequestId) -> Option<u64> {
+        let lock = self.locks().find(|lock| lock.request == Some(id))?;
+        Some(lock.name.attempt)
+    }
+
+    /// The time of the oldest lock. `main` may still find a key alive that has expired since.
+    pub(super) fn oldest_ms(&self) -> u64 {
+        self.locks().map(|it| it.at_ms).min().unwrap_or(u64::MAX)
+    }
+
+    fn locks(&self) -> impl Iterator<Item = &Lock> {
+        self.committed
+            .locks
+            .values()
+            .chain(self.latest.locks.values())
+    }
+
+    /// Applies a record of the write with this mark.
+    pub fn apply(&mut self, record: Record, mark: Mark) {
+        self.latest.apply(&record);
+        if mark == COMMITTED {
+            assert!(self.uncommitted.is_empty(), "records commit in order");
+            self.committed.apply(&record);
+        } else {
+            self.uncommitted.push_back((mark, record));
+        }
+    }
+
+    /// The writes up to `mark` are committed.
+    pub fn commit(&mut self, mark: Mark) {
+        while let Some((_, record)) = self.uncommitted.pop_front_if(|it| it.0 <= mark) {
+            self.committed.apply(&record);
+        }
+    }
+
+    /// Undoes the records with this mark and later ones.
+    pub fn undo(&mut self, mark: Mark) {
+        let kept = self.uncommitted.partition_point(|it| it.0 < mark);
+        if kept < self.uncommitted.len() {
+            self.uncommitted.truncate(kept);
+            self.latest = self.committed.clone();
+            for (_, record) in &self.uncommitted {
+                self.latest.apply(record);
+            }
+        }
+    }
+
+    /// The committed state as blocks of a snapshot: each is the mark and one change.
+    pub(super) fn blocks(&self) -> impl Iterator<Item = Vec<u8>> {
+        let (state, serial) = (&self.committed, self.committed.last_serial);
+        let last = (serial > 0).then_some(Record::Unlock(LockName { serial, attempt: 0 }));
+        let locks = state.locks.values().cloned().map(Record::Lock);
+        let outbox = state.outbox.values().cloned().map(Record::Outbox);
+        let forgotten = state
+            .forgotten
+            .iter()
+            .map(|(&lender, &serial)| Record::Forget(lender, LockName { serial, attempt: 0 }));
+        forgotten
+            .chain(last)
+            .chain(locks)
+            .chain(outbox)
+            .map(|record| {
+                let mut block = vec![BLOCK_MARK];
+                encode::encode(&Change::Loan(&record.encode()), &mut block);
+                block
+            })
+    }
+
+    /// Adds the record of a block, without its mark.
+    pub(super) fn load(&mut self, block: &[u8]) -> Result<(), Malformed> {
+        match encode::decode(block)? {
+            (Change::Loan(record), len) if len == block.len() => {
+                self.apply(Record::decode(record)?, COMMITTED);
+                Ok(())
+            }
+            _ => Err(Malformed::Tag(block[0])),
+        }
+    }
+}

@@ -1,0 +1,1 @@
+"""Units whose keys are in several shards."""

@@ -1,0 +1,403 @@
+//! Units across shards, in interleavings that random faults seldom produce.
+//!
+//! There are three shards: `b` and `f` are in `main`, `c` and `g` in shard 1, `a` and `d` in shard 2.
+
+use std::time::Duration;
+
+use marline::data::recover::Survivor;
+use marline::disk::header::LOANS_FORMAT;
+use marline::loan::LOANS_VERSION;
+use marline::store::ledger::Ledger;
+
+use super::script::play_in;
+use super::seed;
+use super::world::plan::Plan;
+use super::world::{Client, World};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A cluster in which each node leads one shard, and those nodes. Each message takes 20 ms.
+fn cluster(sync: &'static str) -> (World, [usize; 3]) {
+    let mut world = World::bootstrapped(Plan {
+        shards: 3,
+        sync,
+        ..Plan::new(seed())
+    });
+    assert_eq!(
+        ["b", "f", "c", "g", "a", "d"].map(|it| world.shard_of(it)),
+        [0, 0, 1, 1, 2, 2]
+    );
+    world.run_for(3 * SECOND);
+    let leaders = [0, 1, 2].map(|it| world.leader(it).unwrap());
+    assert_eq!(leaders.iter().product::<usize>(), 6);
+    world.set_round_trips(Duration::from_millis(40));
+    (world, leaders)
+}
+
+fn send(world: &mut World, node: usize, text: &str) -> Client {
+    let client = world.connect(node);
+    world.send(client, text);
+    client
+}
+
+fn reply(world: &mut World, client: Client) -> String {
+    world.wait_for_line(client, 15 * SECOND).unwrap_or_default()
+}
+
+fn until(world: &mut World, (node, shard): (usize, u16), condition: impl Fn(&Ledger) -> bool) {
+    world.run_until("the loan has advanced", |it| {
+        condition(it.node(node).unwrap().engine.keyspace.ledger(shard))
+    });
+}
+
+fn is_locked(ledger: &Ledger) -> bool {
+    !ledger.committed().locks().is_empty()
+}
+
+/// Ends all faults, checks the reply of a command, and that all loans have ended.
+fn finish(world: World, step: &str) {
+    let world = play_in(
+        world,
+        &format!("heal\nsleep 6 s\nnode 1: {step}\nsleep 1 s\nreplicas are equal"),
+    );
+    for node in world.members() {
+        let pending = world.node(node).unwrap().pending_work();
+        assert!(pending.contains(&("locks and returns", 0)), "{pending:?}");
+    }
+}
+
+/// Increments its declared keys, and those that its arguments name.
+fn increment(keys: &str) -> String {
+    format!(
+        "EVAL \"for _, l in ipairs{{KEYS, ARGV}} do for _, k in ipairs(l) do redis.call('INCR', k) end end return 1\" {keys}"
+    )
+}
+
+#[test]
+fn no_key_is_granted_before_its_lock_is_committed() {
+    let (mut world, [main, x, y]) = cluster("always");
+    world.stall_disk(main, SECOND / 2);
+    world.stall_disk(y, SECOND / 2);
+    let client = send(&mut world, main, &increment("2 b c"));
+    until(&mut world, (x, 1), Ledger::has_locks);
+    world.run_for(SECOND / 4);
+    assert_eq!(world.node(main).unwrap().metrics.stats.loans.units, 0);
+    world.crash(x);
+    assert_eq!(reply(&mut world, client), "1");
+    world.start(x);
+    finish(world, "MGET b c -> *2 1 1");
+}
+
+#[test]
+fn a_unit_has_one_effect_whichever_leader_is_lost_at_whichever_step() {
+    for (keys, lost) in [
+        ("3 a b c", 0),
+        ("3 a b c", 1),
+        ("1 c a b", 0),
+        ("1 c a b", 1),
+    ] {
+        for step in 0..12 {
+            let (mut world, leaders) = cluster("always");
+            let client = send(&mut world, leaders[2], &increment(keys));
+            world.run_for(Duration::from_millis(20 + 30 * step));
+            world.isolate(leaders[lost]);
+            let later = send(&mut world, leaders[2], "INCRBY c 10");
+            assert_eq!(reply(&mut world, client), "1");
+            assert!(["10", "11"].contains(&&*reply(&mut world, later)));
+            finish(world, "MGET a b c -> *3 1 1 11");
+        }
+    }
+}
+
+#[test]
+fn a_repeated_return_does_not_overwrite_later_writes() {
+    let (mut world, [main, x, _]) = cluster("always");
+    assert_eq!(world.request(main, "MSET b 1 c 1"), "OK");
+    until(&mut world, (x, 1), |it| !it.has_locks());
+    let steps = format!("crash {main}\nnode {x}: SET c 2 -> OK\nsleep 3 s\nstart {main}");
+    finish(play_in(world, &steps), "MGET b c -> *2 1 2");
+}
+
+#[test]
+fn a_read_waits_until_the_return_is_committed() {
+    let (mut world, [main, x, y]) = cluster("always");
+    assert_eq!(world.request(main, "MSET b 1 c 1"), "OK");
+    let early = send(&mut world, x, "GET c");
+    world.stall_disk(main, SECOND / 4);
+    world.stall_disk(y, SECOND / 4);
+    until(&mut world, (x, 1), |it| it.latest().locks().is_empty());
+    assert_eq!(world.request(x, "GET c"), "1");
+    assert_eq!(reply(&mut world, early), "1");
+}
+
+#[test]
+fn a_woken_client_does_not_write_to_a_lent_key() {
+    let (mut world, [main, x, _]) = cluster("always");
+    let worker = send(&mut world, x, "BLMOVE c g LEFT RIGHT 0");
+    assert_eq!(world.request(main, "RPUSH b first"), "1");
+    let mover = send(&mut world, main, "LMOVE b g LEFT RIGHT");
+    until(&mut world, (x, 1), is_locked);
+    assert_eq!(world.request(x, "RPUSH c second"), "1");
+    assert_eq!(
+        [mover, worker].map(|it| reply(&mut world, it)),
+        ["first", "second"]
+    );
+    finish(world, "LRANGE g 0 -1 -> *2 first second");
+}
+
+#[test]
+fn a_repeated_script_does_not_take_another_branch_in_its_own_shard() {
+    let (mut world, [main, x, y]) = cluster("always");
+    let client = send(
+        &mut world,
+        y,
+        "EVAL \"if redis.call('INCR', KEYS[1]) == 1 then return redis.call('INCR', 'b') end\" 1 c",
+    );
+    until(&mut world, (main, 0), |it| {
+        !it.committed().outbox().is_empty()
+    });
+    world.crash(x);
+    assert_eq!(reply(&mut world, client), "1");
+    world.start(x);
+    finish(world, "MGET b c -> *2 1 1");
+}
+
+#[test]
+fn a_unit_survives_a_power_failure_although_other_writes_are_not_synced() {
+    for step in 0..6 {
+        let (world, [main, ..]) = cluster("never");
+        let steps = format!(
+            "node {main}: MSET a 1 b 1 c 1 -> OK\nsleep {} ms\npower off\nstart all",
+            step * 40
+        );
+        finish(play_in(world, &steps), "MGET a b c -> *3 1 1 1");
+    }
+}
+
+#[test]
+fn a_script_ends_although_its_names_change_while_it_borrows() {
+    let (mut world, [main, ..]) = cluster("always");
+    let counter = world.connect(main);
+    for name in [
+        "redis.call('INCR', 'b')",
+        "redis.call('XADD', 'f', '*', 'k', 'v')",
+        "redis.call('TIME')[2]",
+        "math.random(1e9)",
+    ] {
+        let client = send(
+            &mut world,
+            main,
+            &format!("EVAL \"local n = {name} redis.call('SET', '{{c}}' .. n, 'job') return n\" 0"),
+        );
+        let id = (0..600).find_map(|_| {
+            world.send(counter, "INCR b");
+            world.wait_for_line(client, Duration::from_millis(5))
+        });
+        assert_eq!(
+            world.request(main, &format!("GET {{c}}{}", id.unwrap())),
+            "job",
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_script_that_follows_a_chain_delays_no_other_write() {
+    let (mut world, [main, ..]) = cluster("always");
+    let chain: String = (0..200)
+        .map(|it| format!(" {{c}}{it} {{c}}{}", it + 1))
+        .collect();
+    assert_eq!(world.request(main, &format!("MSET{chain}")), "OK");
+    let follow = |count| {
+        format!(
+            "EVAL \"local k = '{{c}}0' for i = 1, {count} do k = redis.call('GET', k) end return k\" 0"
+        )
+    };
+    assert_eq!(world.request(main, &follow(20)), "{c}20");
+    let client = send(&mut world, main, &follow(200));
+    world.run_for(2 * SECOND);
+    let mut world = play_in(
+        world,
+        &format!("node {main} receives SET b 1\nnode {main} replies OK within 100 ms"),
+    );
+    assert!(reply(&mut world, client).starts_with("-ERR the script keeps naming further keys"));
+}
+
+#[test]
+fn a_forwarded_command_does_not_hold_back_the_return_that_it_waits_for() {
+    let (mut world, [main, x, _]) = cluster("always");
+    send(&mut world, main, "MSET b 1 c 1");
+    until(&mut world, (x, 1), Ledger::has_locks);
+    let steps = format!("node {main} receives INCR c\nnode {main} replies 2 within 400 ms");
+    finish(play_in(world, &steps), "MGET b c -> *2 1 2");
+}
+
+#[test]
+fn a_key_that_has_expired_during_its_loan_stays_expired() {
+    let (world, [main, x, _]) = cluster("always");
+    let steps = format!(
+        "node {x}: SET c 1 PX 115 -> OK\nnode {main}: COPY c b -> 0\nnode {x}: GET c -> (nil)"
+    );
+    finish(play_in(world, &steps), "DBSIZE -> 0");
+}
+
+#[test]
+fn a_cut_follows_the_returns_of_earlier_units_and_fails_if_its_locks_were_released() {
+    let (mut world, [main, x, y]) = cluster("always");
+    let begin = |world: &mut World| world.request(main, "BACKUP CUT BEGIN");
+    assert_eq!(world.request(main, "MSET b 1 c 1"), "OK");
+    let token = begin(&mut world);
+    assert_eq!(
+        world
+            .node(x)
+            .unwrap()
+            .engine
+            .keyspace
+            .shard(1)
+            .store()
+            .len(),
+        1
+    );
+    let writer = send(&mut world, x, "SET g 1");
+    assert_eq!(world.wait_for_line(writer, 2 * SECOND), None);
+    assert_eq!(world.request(y, &format!("BACKUP CUT END {token}")), "OK");
+    assert_eq!(reply(&mut world, writer), "OK");
+    for fault in [String::new(), format!("crash {main}")] {
+        let token = begin(&mut world);
+        world = play_in(
+            world,
+            &format!(
+                "{fault}\nnode {x}: SET g 2 -> OK\nnode {y}: BACKUP CUT END {token} -> -TRYAGAIN*"
+            ),
+        );
+    }
+}
+
+#[test]
+fn data_precede_their_signal_and_a_pipeline_shares_its_commits() {
+    for write in ["INCR c", "EVAL \"redis.call('INCR', KEYS[1])\" 1 c"] {
+        let (mut world, [main, x, _]) = cluster("always");
+        let worker = send(&mut world, main, "BLPOP b 0");
+        world.pause(x);
+        send(
+            &mut world,
+            main,
+            &format!("{write}\nRPUSH b job\n").repeat(50),
+        );
+        assert_eq!(world.wait_for_line(worker, SECOND / 4), None);
+        world.resume(x);
+        assert_eq!(reply(&mut world, worker), "*2 b job");
+        play_in(
+            world,
+            "sleep 1 s\nnode 1: LLEN b -> 49\nnode 1: GET c -> 50",
+        );
+    }
+}
+
+#[test]
+fn a_script_with_undeclared_keys_keeps_its_place_in_a_pipeline() {
+    let (mut world, [_, x, _]) = cluster("always");
+    let client = send(
+        &mut world,
+        x,
+        &format!("INCR c\n{}\nINCR c", increment("1 a c")),
+    );
+    assert_eq!([(); 3].map(|()| reply(&mut world, client)), ["1", "1", "3"]);
+}
+
+#[test]
+fn a_lender_that_grants_nothing_fails_its_units_and_hardly_delays_others() {
+    let (world, [main, x, y]) = cluster("always");
+    let other =
+        format!("sleep 900 ms\nnode {y} receives GET a\nnode {y} replies (nil) within 100 ms\n")
+            .repeat(8);
+    let steps = format!(
+        "node {x}: CLIENT PAUSE 12000 WRITE -> OK
+         node {main}: SINTERCARD 2 a c -> 0
+         node {main} receives MSET a 1 c 1
+         sleep 1 s
+         {other}
+         node {main} replies -CLUSTERDOWN* within 1700 ms"
+    );
+    finish(play_in(world, &steps), "DBSIZE -> 0");
+}
+
+#[test]
+fn units_within_one_shard_borrow_nothing() {
+    let (mut world, _) = cluster("always");
+    for (node, keys) in [(1, "2 c g"), (2, "1 c g"), (3, "0 b f")] {
+        assert_eq!(world.request(node, &increment(keys)), "1");
+    }
+    assert!(
+        world
+            .nodes()
+            .all(|it| world.node(it).unwrap().metrics.stats.loans.units == 0)
+    );
+}
+
+#[test]
+fn recovery_completes_a_unit_whose_lock_the_member_has_or_lacks() {
+    for lacks_lock in [false, true] {
+        let (mut world, [main, x, y]) = cluster("always");
+        if lacks_lock {
+            world.cut(x, y);
+        }
+        send(&mut world, main, "MSET b 1 c 1");
+        until(&mut world, (y, 0), |it| !it.committed().outbox().is_empty());
+        let mut world = play_in(world, "power off\nheal");
+        let files = world.open_files(y);
+        let recovered = Survivor::load(&files.disk, &|id| files.secret(id))
+            .unwrap()
+            .recover(&files)
+            .unwrap();
+        assert_eq!((recovered.keys, recovered.warnings), (2, Vec::new()));
+        world.start(y);
+        play_in(
+            world,
+            &format!(
+                "sleep 1 s\nnode {y}: MGET b c -> *2 1 1\nnode {y}: MSET b 2 c 2 -> OK\nnode {y}: GET c -> 2"
+            ),
+        );
+    }
+}
+
+#[test]
+fn units_across_shards_are_rejected_until_the_last_member_is_upgraded() {
+    let mut world = World::bootstrapped(Plan {
+        shards: 3,
+        version: LOANS_VERSION - 1,
+        ..Plan::new(seed())
+    });
+    for node in 1..=3 {
+        let (script, formats) = (
+            increment("1 c a"),
+            world
+                .nodes()
+                .map(|it| world.node(it).unwrap().engine.log.version()),
+        );
+        assert!(formats.max() < Some(LOANS_FORMAT));
+        let steps = format!(
+            "node 1: MSET a 1 b 2 -> -CROSSSLOT*
+             node 1: SORT a BY w* -> -CROSSSLOT BY and GET patterns*
+             node 1: SWAPDB 0 1 -> -ERR SWAPDB needs a single shard*
+             node 1: WATCH a b -> -CROSSSLOT*
+             node 1: {script} -> -ERR Script attempted to access a non local key*
+             node 1: MULTI -> OK
+             node 1: SET a 1 -> QUEUED
+             node 1: SET b 1 -> -CROSSSLOT*
+             node 1: DBSIZE -> -CROSSSLOT*
+             node 1: EXEC -> -EXECABORT*
+             node 1: DBSIZE -> 0
+             upgrade {node}
+             restart {node}
+             sleep 5 s"
+        );
+        world = play_in(world, &steps);
+    }
+    assert!(
+        world
+            .nodes()
+            .all(|it| world.node(it).unwrap().engine.log.version() >= LOANS_FORMAT)
+    );
+    finish(world, "MSET a 1 b 2 -> OK");
+}
