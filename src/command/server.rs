@@ -224,7 +224,7 @@ macro_rules! server_commands {
             "Returns one line per shard: this node's role, leader, term, log indices, lag of the other replicas.",
         ReplTail "repl|tail" -2 [ADMIN NOSCRIPT NO_MULTI] NONE Server "7.0.15"
             {Protocol OwnNode Movable Base [] []} "O(1) for each change that it sends"
-            "[shard [from-index]]"
+            "[shard [from-index] | MARK | VALUES]"
             "Streams the changes as this node applies them, of one shard or all; from a log entry on if it is in memory.",
         ReplSql "repl|sql" -3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             {Admin OwnNode Movable Base [] []} "Depends on the query"

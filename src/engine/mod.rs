@@ -22,6 +22,7 @@
 //! - [`clock`]: the time by which keys expire.
 //! - [`log_writer`]: records on their way to the disk.
 //! - [`snapshots`]: snapshots and backups.
+//! - [`marks`]: the keys that have changed since a client's mark.
 //! - [`eviction`]: the choice of keys to remove for lack of memory.
 //! - [`recovery`]: from the files of a data directory to shards in memory.
 
@@ -36,6 +37,7 @@ mod history;
 pub mod interpreter;
 pub mod keyspace;
 pub mod log_writer;
+pub mod marks;
 mod received;
 pub mod recovery;
 mod reruns;
@@ -181,6 +183,8 @@ pub struct Engine<T> {
     pub changes: KeyChanges,
     /// Whether applied entries are reported as [`Event::Applied`].
     pub reports_entries: bool,
+    /// By the id of their client.
+    pub marks: BTreeMap<u64, marks::Marked>,
     /// Milliseconds of a write or sync after which the disk counts as impaired; 0: never.
     pub slow_disk_ms: u64,
     /// By shard: the bytes that a majority of its replicas can still log, if their disks are full.
@@ -209,6 +213,7 @@ impl<T: Default + 'static> Engine<T> {
             history: snapshots::History::default(),
             changes: KeyChanges::default(),
             reports_entries: false,
+            marks: BTreeMap::new(),
             slow_disk_ms: 0,
             replica_room: BTreeMap::new(),
             has_denied_room: false,
@@ -665,6 +670,9 @@ impl<T: Default + 'static> Engine<T> {
                     at_ms: entry.at_ms,
                     changes: entry.changes.clone(),
                 }));
+            }
+            for marked in self.marks.values_mut().filter(|_| !entry.is_members) {
+                marked.on_applied(self.keyspace.shards()[index].number(), &entry.changes);
             }
             failpoint::reach(Point::EntryCommitted);
             self.keyspace.apply_entry(index, &mut self.changes);

@@ -650,6 +650,7 @@ impl Node {
         }
         self.listeners.monitors.retain(|&monitor| monitor != conn);
         self.listeners.tails.remove(conn);
+        self.engine.marks.remove(&client.id);
         self.engine.reports_entries = !self.listeners.tails.is_empty();
         self.waiting.paused.retain(|&paused| paused != conn);
     }

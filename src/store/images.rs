@@ -74,12 +74,7 @@ impl Lent<'_> {
 
     /// An estimate of the length of the [images](Self::images), which reads no value.
     pub fn bytes(&self) -> usize {
-        let len = |entry: Entry<'_>| {
-            entry
-                .large
-                .map_or(entry.value.len(), |it| it.items.allocated())
-        };
-        let named: usize = self.named().map(|(_, key, it)| key.len() + len(it)).sum();
+        let named: usize = self.named().map(|(_, key, it)| key.len() + bytes(it)).sum();
         named + usize::from(self.claim.extent == Extent::Listing) * LISTED_BYTES * self.store.len()
     }
 
@@ -95,4 +90,11 @@ impl Lent<'_> {
             .for_each(|(db, key, entry)| put(db, key, Some(entry), &mut out));
         out
     }
+}
+
+/// About the size of the image of a value.
+pub fn bytes(entry: Entry<'_>) -> usize {
+    entry
+        .large
+        .map_or(entry.value.len(), |it| it.items.allocated())
 }

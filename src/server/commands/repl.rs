@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use crate::command::parse;
+use crate::exec::admit::{self, Needs};
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::pubsub::tail;
 use crate::shard::Shard;
@@ -9,6 +11,9 @@ use crate::topology::map::{ReplicaId, shard_name};
 use crate::wire::number;
 use crate::wire::reply::{Reply, ReplyFormat};
 use crate::wire::request::Args;
+
+const NO_MARK: &str = "TRYAGAIN the connection has no mark, or a leader has changed since";
+const TOO_MANY_VALUES: &str = "ERR the keys that have changed since the mark take more than 8 MiB, or a database was flushed or swapped";
 
 /// REPL STATUS: a line for each replica on this node.
 pub fn status(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
@@ -72,6 +77,8 @@ pub fn tail(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let shards = u64::from(ctx.node.engine.keyspace.count());
     let shard = match args.get(2) {
         None => None,
+        Some(word) if args.len() == 3 && parse::is(word, "MARK") => return mark(ctx),
+        Some(word) if args.len() == 3 && parse::is(word, "VALUES") => return values(ctx),
         Some(text) => match number::parse_u64(text).filter(|&shard| shard < shards) {
             Some(shard) => Some(shard as u16),
             None => return ctx.error("ERR no such shard"),
@@ -96,4 +103,35 @@ pub fn tail(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     ctx.node.listeners.tails.add(ctx.conn, shard);
     ctx.node.engine.reports_entries = true;
     Flow::Continue
+}
+
+/// REPL TAIL MARK.
+fn mark(ctx: &mut Context<'_, '_, '_>) -> Flow {
+    let id = ctx.client().id;
+    ctx.node.engine.mark(id);
+    ctx.reply.ok();
+    Flow::Continue
+}
+
+/// REPL TAIL VALUES: the keys that have changed since the mark, which ends.
+fn values(ctx: &mut Context<'_, '_, '_>) -> Flow {
+    let (id, engine) = (ctx.client().id, &mut ctx.node.engine);
+    let Some(marked) = engine
+        .marks
+        .remove(&id)
+        .filter(|it| engine.has_led_since(it))
+    else {
+        return ctx.error(NO_MARK);
+    };
+    let waiting = marked
+        .shards()
+        .find_map(|shard| admit::wait(ctx, shard, Needs::default()));
+    if let Some(flow) = waiting {
+        ctx.node.engine.marks.insert(id, marked);
+        return flow;
+    }
+    match ctx.node.engine.put_marked(&marked, &mut ctx.reply) {
+        true => Flow::Continue,
+        false => ctx.error(TOO_MANY_VALUES),
+    }
 }

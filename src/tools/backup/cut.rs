@@ -13,7 +13,10 @@ const BEGUN_PAUSE: Duration = Duration::from_millis(1);
 const BEGUN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends `BACKUP CUT` with these words to all nodes at once, and returns the texts of their replies.
-fn ask(nodes: &mut [Connection], words: &[&str]) -> Result<Vec<String>, ConnectionError> {
+pub(in crate::tools) fn ask(
+    nodes: &mut [Connection],
+    words: &[&str],
+) -> Result<Vec<String>, ConnectionError> {
     let args: Vec<Vec<u8>> = ["BACKUP", "CUT"]
         .iter()
         .chain(words)
@@ -37,14 +40,17 @@ fn are_all(nodes: &mut [Connection], name: &str, state: &str) -> Result<bool, Co
 }
 
 /// Calls `send`, which requests the backup `name` from each of the leaders, on other connections than these.
+/// `timeout` limits the wait for their other snapshots.
 ///
 /// # Errors
 /// The backups may show different moments.
 pub(super) fn take(
     leaders: &mut [Connection],
     name: &str,
+    timeout: Option<Duration>,
     send: impl FnOnce() -> Result<(), ConnectionError>,
 ) -> Result<(), ConnectionError> {
+    let since = Instant::now();
     let token = loop {
         if are_all(leaders, name, "idle")? {
             let token = ask(&mut leaders[..1], &["BEGIN"])?.concat();
@@ -53,6 +59,10 @@ pub(super) fn take(
                 break token;
             }
             ask(&mut leaders[..1], &["END", &token])?;
+        }
+        if timeout.is_some_and(|it| since.elapsed() > it) {
+            let text = b"ERR a leader has not ended its snapshot or query within --timeout";
+            return Err(ConnectionError::Rejected("BACKUP", text.to_vec()));
         }
         thread::sleep(IDLE_PAUSE);
     };

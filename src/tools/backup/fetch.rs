@@ -241,7 +241,8 @@ impl Fetch {
         };
         let mut others: Vec<Connection> = leaders.iter().map(open).collect::<Result<_, _>>()?;
         let (name, mut sent) = (unique_name(), 0);
-        let mut result = cut::take(&mut others, &name, || {
+        let timeout = leaders.first().and_then(|it| it.target.given_timeout());
+        let mut result = cut::take(&mut others, &name, timeout, || {
             leaders
                 .iter_mut()
                 .try_for_each(|it| it.request(&name).map(|()| sent += 1))

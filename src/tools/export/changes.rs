@@ -7,7 +7,7 @@
 //!
 //! A source that has restarted without its data fails the export: a pass would delete the keys of the target.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -90,7 +90,9 @@ impl Changed {
 
 /// What the threads share with the export.
 #[derive(Default)]
-struct State {
+struct State<'o> {
+    /// By shard: the node that its thread has last followed.
+    leaders: BTreeMap<u16, Target<'o>>,
     changed: Changed,
     /// The number of the latest request, and of the latest one that each shard has confirmed.
     requested: u64,
@@ -107,7 +109,7 @@ pub(super) struct Changes<'o> {
     is_cluster: bool,
     /// `None`: the user may not read it.
     pub(super) data_id: Option<DataId>,
-    state: Mutex<State>,
+    state: Mutex<State<'o>>,
 }
 
 impl<'o> Changes<'o> {
@@ -145,8 +147,22 @@ impl<'o> Changes<'o> {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, State<'o>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The last known leaders, by address.
+    pub(super) fn leaders(&self) -> BTreeMap<String, Target<'o>> {
+        self.state()
+            .leaders
+            .values()
+            .map(|it| (it.to_string(), it.clone()))
+            .collect()
+    }
+
+    /// Whether the shards commit independently of each other.
+    pub(super) fn needs_cuts(&self) -> bool {
+        self.is_cluster && self.shards > 1
     }
 
     /// Requests a confirmation that all writes up to now are collected.
@@ -235,6 +251,10 @@ impl<'o> Tail<'_, 'o> {
             self.call(connection, "DBSIZE")?.checked("DBSIZE")?;
         }
         let leader = self.status(connection, None)?;
+        self.changes
+            .state()
+            .leaders
+            .insert(self.shard, node.clone());
         // In a cluster, a leader that was replaced has fewer entries, too.
         if !self.changes.is_cluster && leader.index < self.reached {
             return Err(ConnectionError::DataLost);

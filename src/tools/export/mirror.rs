@@ -7,7 +7,7 @@
 //!
 //! The export copies the current value of a key, not the commands that have changed it. So every step can be repeated
 //! after a lost connection, and the target needs none of the source's commands. The price: a changed collection is
-//! copied completely, and the keys of the target are consistent with each other only at the end.
+//! copied completely. After a pass, each round takes the target to a later [moment](super::moment) of the source.
 //!
 //! Invariant: a key differs only if it has changed since it was read, or if the current pass has yet to reach it.
 
@@ -16,7 +16,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::changes::Changes;
-use super::witnesses::Witnesses;
+use super::moment::Marks;
+use super::replica::Replica;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::options::Copying;
@@ -67,9 +68,9 @@ pub(super) fn run(
         source: link,
         losses: Losses::begin(&mut target, copying.allows_loss)?,
         allows_loss: copying.allows_loss,
-        writer: Writer::new(target, false, &bar),
+        target: Replica::new(Writer::new(target, false, &bar)),
         progress: Progress::new(Tool::Export, &bar),
-        witnesses: Witnesses::default(),
+        marks: Ok(Marks::default()),
         pass: None,
         libraries: None,
     };
@@ -83,12 +84,12 @@ pub(super) fn run(
         changes.stop();
         result
     });
-    bar.suspend(|| mirror.writer.tally.print("exported"))?;
-    let result = result.and_then(|()| mirror.losses.finish(&mut mirror.writer.link));
+    bar.suspend(|| mirror.target.writer.tally.print("exported"))?;
+    let result = result.and_then(|()| mirror.losses.finish(&mut mirror.target.writer.link));
     result.map_err(|failure| failure.followed_by(START_AGAIN))?;
-    let mut is_complete = mirror.writer.tally.is_complete();
+    let mut is_complete = mirror.target.writer.tally.is_complete();
     if copying.verify {
-        let mut verifier = Verifier::new(&mut mirror.writer.link, &bar);
+        let mut verifier = Verifier::new(&mut mirror.target.writer.link, &bar);
         verifier.compare_server(&mut mirror.source, &Slots::All, &interrupt)?;
         is_complete &= verifier.finish()?;
     }
@@ -118,11 +119,12 @@ struct Pass {
 
 struct Mirror<'s, 't> {
     source: Link<'s>,
-    writer: Writer<'t>,
+    target: Replica<'t>,
     progress: Progress,
     losses: Losses,
     allows_loss: bool,
-    witnesses: Witnesses,
+    /// Those of the present round, or why it has none.
+    marks: Result<Marks, String>,
     pass: Option<Pass>,
     /// The function libraries that were copied last.
     libraries: Option<Vec<Vec<u8>>>,
@@ -149,7 +151,7 @@ impl Mirror<'_, '_> {
             // A pass is complete only if every shard is followed before it begins.
             has_started |= is_confirmed;
             let count = changed.keys.len() as u64;
-            self.copy_changed(&changed.keys.into_iter().collect::<Vec<_>>())?;
+            self.updating(|it| it.copy(&Vec::from_iter(changed.keys)))?;
             let mut is_due = false;
             if has_started && self.pass.is_some() {
                 self.advance()?;
@@ -158,14 +160,19 @@ impl Mirror<'_, '_> {
                 is_announced = false;
                 self.begin_pass();
             } else if let Some(since) = requested.take_if(|_| is_confirmed) {
-                self.copy_libraries()?;
-                if is_ending || !follows {
-                    return Ok(());
-                }
-                reached = since;
-                if self.writer.tally.is_complete() && !std::mem::replace(&mut is_announced, true) {
-                    has_caught_up = true;
-                    self.progress.print(CAUGHT_UP);
+                is_due = !self.updating(|it| it.end_round(changes))?;
+                if !is_due {
+                    self.copy_libraries()?;
+                    if is_ending || !follows {
+                        return Ok(());
+                    }
+                    reached = since;
+                    if self.target.writer.tally.is_complete()
+                        && !std::mem::replace(&mut is_announced, true)
+                    {
+                        has_caught_up = true;
+                        self.progress.print(CAUGHT_UP);
+                    }
                 }
             } else {
                 thread::sleep(ROUND_PAUSE);
@@ -176,30 +183,34 @@ impl Mirror<'_, '_> {
                 }
                 (is_ending, is_due) = (true, true);
             }
-            if is_due || requested.is_none() && reached.elapsed() >= REQUEST_INTERVAL {
-                requested = Some(Instant::now());
-                changes.request();
+            // Clients wait during a cut.
+            let is_early = self.target.is_holding() && !changes.needs_cuts();
+            if is_due || requested.is_none() && (is_early || reached.elapsed() >= REQUEST_INTERVAL)
+            {
+                requested = Some(self.begin_round(changes));
             }
-            let (copied, seconds) = (
-                counted(self.writer.tally.written + self.writer.tally.updated, "key"),
-                reached.elapsed().as_secs(),
-            );
-            self.progress.show(match self.pass {
-                Some(_) => format!("copying all keys: {copied} written"),
-                None => format!(
-                    "{copied} written, {count} in the last round, at most {} s behind",
-                    seconds + 1
-                ),
-            });
+            self.show(count, reached.elapsed().as_secs() + 1);
         }
+    }
+
+    fn show(&mut self, changed: u64, lag_s: u64) {
+        let tally = &self.target.writer.tally;
+        let copied = counted(tally.written + tally.updated, "key");
+        self.progress.show(match self.pass {
+            Some(_) => format!("copying all keys: {copied} written"),
+            None => {
+                format!("{copied} written, {changed} in the last round, at most {lag_s} s behind")
+            }
+        });
     }
 
     /// Whether the target may lack keys that were copied.
     fn has_target_lost_keys(&mut self) -> Result<bool, Failure> {
-        let link = &mut self.writer.link;
+        let link = &mut self.target.writer.link;
         // A key that the target has rejected or may evict would be missing after each pass.
-        let has_all = self.writer.tally.is_complete() && !self.allows_loss;
-        let has_lost = self.losses.poll(link)? || has_all && self.witnesses.is_one_missing(link)?;
+        let has_all = self.target.writer.tally.is_complete() && !self.allows_loss;
+        let has_lost =
+            self.losses.poll(link)? || has_all && self.target.witnesses.is_one_missing(link)?;
         if has_lost {
             self.progress.print(LOST_KEYS);
         }
@@ -208,8 +219,36 @@ impl Mirror<'_, '_> {
 
     fn begin_pass(&mut self) {
         (self.pass, self.libraries) = (Some(Pass::default()), None);
-        self.witnesses = Witnesses::default();
-        self.writer.tally.written = 0;
+        self.target.reset();
+    }
+
+    /// Sets the marks, and asks for the names of all keys that have changed before them. Returns the time.
+    fn begin_round(&mut self, changes: &Changes<'_>) -> Instant {
+        let (now, marks) = (Instant::now(), self.marks.as_mut().map(std::mem::take));
+        self.marks = marks
+            .unwrap_or_default()
+            .renew(changes)
+            .map_err(|it| it.message(&"the source"));
+        changes.request();
+        now
+    }
+
+    /// Adds the keys that have changed after the marks. Returns whether the target has all writes before the round.
+    fn end_round(&mut self, changes: &Changes<'_>) -> Result<bool, Failure> {
+        if self.target.is_settled() {
+            return Ok(true);
+        }
+        let marks = self.marks.as_mut().map_err(|reason| reason.clone());
+        match marks.and_then(|it| it.values(changes).map_err(|it| it.message(&"the source"))) {
+            Ok(values) => {
+                self.target.put(values)?;
+                self.target.commit()
+            }
+            Err(reason) => {
+                self.marks = Ok(Marks::default());
+                self.target.fail(&reason)
+            }
+        }
     }
 
     /// Copies the next keys of the pass.
@@ -217,7 +256,7 @@ impl Mirror<'_, '_> {
         let Some(pass) = &mut self.pass else {
             return Ok(());
         };
-        let keys = match pass.target.next(&mut self.writer.link)? {
+        let keys = match pass.target.next(&mut self.target.writer.link)? {
             Some(keys) => Some(reader::absent(&mut self.source, keys)?),
             None => pass.source.next(&mut self.source)?,
         };
@@ -227,33 +266,29 @@ impl Mirror<'_, '_> {
         self.copy(&keys.unwrap_or_default())
     }
 
-    /// Copies keys that have changed, and counts them apart from those of the pass.
-    fn copy_changed(&mut self, keys: &[Name]) -> Result<(), Failure> {
-        let before = self.writer.tally.written;
-        let result = self.copy(keys);
-        let tally = &mut self.writer.tally;
+    /// Counts the keys that `step` writes apart from those of the pass.
+    fn updating<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
+        let before = self.target.writer.tally.written;
+        let result = step(self);
+        let tally = &mut self.target.writer.tally;
         tally.updated += std::mem::replace(&mut tally.written, before) - before;
         result
     }
 
     fn copy(&mut self, keys: &[Name]) -> Result<(), Failure> {
         reader::read(&mut self.source, keys, &mut |keys, values| {
-            let mut pairs = keys.iter().zip(&values);
-            pairs.try_for_each(|(name, stored)| {
-                self.witnesses.on_write(name, stored.as_ref());
-                self.writer.mirror(name, stored.as_ref())
-            })
-        })?;
-        self.writer.flush()
+            self.target.put(keys.iter().cloned().zip(values))
+        })
     }
 
     fn copy_libraries(&mut self) -> Result<(), Failure> {
         let libraries = reader::libraries(&mut self.source)?;
         if self.libraries.as_ref() != Some(&libraries)
-            && reader::libraries(&mut self.writer.link)? != libraries
+            && reader::libraries(&mut self.target.writer.link)? != libraries
         {
             let payload = libraries_payload(libraries.iter().map(Vec::as_slice));
-            self.writer
+            self.target
+                .writer
                 .link
                 .execute(0, "FUNCTION RESTORE", &[&payload, b"FLUSH"])?;
         }

@@ -2,11 +2,14 @@
 //!
 //! - `file`: writes an RDB file.
 //! - `mirror`: keeps a server equal to a running node or cluster, whose changed keys `changes` collects.
+//! - `moment` and `replica`: let it copy whole transactions.
 //! - `witnesses`: detects that another client has flushed that server.
 
 mod changes;
 mod file;
 mod mirror;
+mod moment;
+mod replica;
 mod witnesses;
 
 use super::connection::Target;

@@ -260,6 +260,59 @@ impl<'o> Link<'o> {
         Ok(replies.collect())
     }
 
+    /// Sends the commands once, as a transaction. Returns their replies, or why it may not have been executed.
+    pub(in crate::tools) fn transact(
+        &mut self,
+        batch: &Batch,
+    ) -> Result<Vec<Value>, ConnectionError> {
+        let mut connection = self.take_connection()?;
+        let replies = self.transact_on(&mut connection, batch);
+        // After an error, its database is unknown.
+        self.connection = replies.is_ok().then_some(connection);
+        self.losses += u64::from(replies.is_err());
+        replies
+    }
+
+    fn transact_on(
+        &mut self,
+        connection: &mut Connection,
+        batch: &Batch,
+    ) -> Result<Vec<Value>, ConnectionError> {
+        // A transaction goes on after a SELECT that fails.
+        batch
+            .commands
+            .iter()
+            .try_for_each(|(db, _)| self.select(connection, *db))?;
+        connection.call_words(&["MULTI"])?.checked("MULTI")?;
+        let mut is_own = Vec::new();
+        for window in batch.commands.chunks(WINDOW_COMMANDS) {
+            let (mut bytes, before) = (Vec::new(), is_own.len());
+            for (db, range) in window {
+                if std::mem::replace(&mut self.db, *db) != *db {
+                    encode_request(&["SELECT", &db.to_string()], &mut bytes);
+                    is_own.push(false);
+                }
+                bytes.extend_from_slice(&batch.bytes[range.clone()]);
+                is_own.push(true);
+            }
+            connection.send_encoded(&bytes)?;
+            (before..is_own.len())
+                .try_for_each(|_| connection.receive()?.checked("a command").map(drop))?;
+        }
+        match connection.call_words(&["EXEC"])?.checked("EXEC")? {
+            Reply::Value(Value::Array(replies)) if replies.len() == is_own.len() => Ok(replies
+                .into_iter()
+                .zip(is_own)
+                .filter(|it| it.1)
+                .map(|it| it.0)
+                .collect()),
+            _ => Err(ConnectionError::Unexpected(
+                "EXEC",
+                "it has another format".to_owned(),
+            )),
+        }
+    }
+
     /// Sends the commands at `positions` once, in order, and returns their outcomes.
     pub(in crate::tools) fn attempt(
         &mut self,

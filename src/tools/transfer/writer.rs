@@ -53,6 +53,8 @@ pub(in crate::tools) struct Writer<'o> {
     whole_bytes_max: Option<usize>,
     /// Whether [`REDUCED_STREAMS`] was printed.
     has_reduced_streams: bool,
+    /// Whether the batch becomes a transaction.
+    is_together: bool,
 }
 
 impl<'o> Writer<'o> {
@@ -68,6 +70,7 @@ impl<'o> Writer<'o> {
             dialect: None,
             whole_bytes_max: None,
             has_reduced_streams: false,
+            is_together: false,
         }
     }
 
@@ -111,6 +114,32 @@ impl<'o> Writer<'o> {
             Some(stored) => self.write(*db, key, &stored.value, stored.expires_ms),
             None => self.add(*db, &[b"UNLINK", key], key),
         }
+    }
+
+    /// The same for all these keys, in one transaction. The inner error says why that may not have been executed.
+    pub(in crate::tools) fn mirror_together(
+        &mut self,
+        keys: &BTreeMap<Name, Option<Stored>>,
+    ) -> Result<Result<(), String>, Failure> {
+        let largest = keys
+            .values()
+            .flatten()
+            .map(|it| it.value.bytes())
+            .max()
+            .unwrap_or(0);
+        if largest > SMALL_BYTES && largest > self.whole_bytes_max()? {
+            return Ok(Err("a value is too large for a transaction".to_owned()));
+        }
+        self.flush()?;
+        self.is_together = true;
+        keys.iter()
+            .try_for_each(|(name, stored)| self.mirror(name, stored.as_ref()))?;
+        (self.is_together, self.begun) = (false, None);
+        let labels = std::mem::take(&mut self.labels);
+        let replies = self.link.transact(&std::mem::take(&mut self.batch));
+        Ok(replies
+            .map(|it| self.count_all(&labels, &it))
+            .map_err(|error| error.message(self.link.target())))
     }
 
     fn write(
@@ -218,7 +247,7 @@ impl<'o> Writer<'o> {
         self.batch.push(db, words);
         self.labels.push(label.to_vec());
         let age = self.begun.get_or_insert_with(Instant::now).elapsed();
-        match self.batch.is_full() || age >= BATCH_AGE_MAX {
+        match !self.is_together && (self.batch.is_full() || age >= BATCH_AGE_MAX) {
             true => self.flush(),
             false => Ok(()),
         }
@@ -229,14 +258,18 @@ impl<'o> Writer<'o> {
         self.begun = None;
         let labels = std::mem::take(&mut self.labels);
         let replies = self.link.exchange(&std::mem::take(&mut self.batch))?;
-        for (label, reply) in labels.iter().zip(&replies) {
+        self.count_all(&labels, &replies);
+        Ok(())
+    }
+
+    fn count_all(&mut self, labels: &[Vec<u8>], replies: &[Reply]) {
+        for (label, reply) in labels.iter().zip(replies) {
             match reply {
                 // Only UNLINK has such a reply.
                 Reply::Int(count) => self.tally.deleted += count.unsigned_abs(),
                 reply => self.count(label, reply),
             }
         }
-        Ok(())
     }
 
     fn count(&mut self, key: &[u8], reply: &Reply) {

@@ -1,0 +1,111 @@
+//! The keys that have changed since a client's mark, and their values at one moment.
+//!
+//! `marline export` reads keys one after the other. With these values, they form a state that has existed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Engine;
+use super::keyspace::{DbKey, View};
+use crate::command::encode::{self, Change};
+use crate::command::op::{Action, Op, TtlForm};
+use crate::store::images;
+use crate::wire::reply::Reply;
+
+/// The most that the keys of a mark and their values may take: other clients wait while they are read.
+const BYTES_MAX: usize = 8 << 20;
+/// What a key counts besides its name and value.
+const KEY_BYTES: usize = 128;
+
+/// The changes since a mark.
+pub struct Marked {
+    /// The shards that this node has led at the mark, with their terms. Only a leader applies every entry.
+    terms: BTreeMap<u16, u64>,
+    keys: BTreeSet<DbKey>,
+    /// Above the limit, `keys` is incomplete.
+    bytes: usize,
+}
+
+impl Marked {
+    /// The shards whose changes it has.
+    pub fn shards(&self) -> impl Iterator<Item = u16> {
+        self.terms.keys().copied()
+    }
+
+    /// Adds the keys of a committed entry.
+    pub(super) fn on_applied(&mut self, shard: u16, changes: &[u8]) {
+        if !self.terms.contains_key(&shard) || self.bytes > BYTES_MAX {
+            return;
+        }
+        for change in encode::changes(changes) {
+            match change {
+                Change::One(op) => self.add((op.db, op.key)),
+                Change::Transfer(it) => [it.from, it.to].into_iter().for_each(|key| self.add(key)),
+                _ if change.is_bookkeeping() => {}
+                _ => self.bytes = usize::MAX,
+            }
+        }
+    }
+
+    fn add(&mut self, (db, key): (u8, &[u8])) {
+        if self.bytes <= BYTES_MAX && self.keys.insert((db, key.into())) {
+            self.bytes += KEY_BYTES + key.len();
+        }
+    }
+}
+
+impl<T: Default + 'static> Engine<T> {
+    /// Sets the mark of a client.
+    pub fn mark(&mut self, client: u64) {
+        let led = (0..self.keyspace.count()).filter(|&it| self.keyspace.is_leader(it));
+        let terms = led.map(|it| (it, self.keyspace.term(it))).collect();
+        self.marks.insert(
+            client,
+            Marked {
+                terms,
+                keys: BTreeSet::new(),
+                bytes: 0,
+            },
+        );
+    }
+
+    /// Whether this node has led the shards of a mark ever since.
+    pub fn has_led_since(&self, marked: &Marked) -> bool {
+        marked.terms.iter().all(|(&shard, &term)| {
+            self.keyspace.is_leader(shard) && self.keyspace.term(shard) == term
+        })
+    }
+
+    /// Replies with the shards of a mark, and then for each key with its database, name, DUMP and PEXPIRETIME in the
+    /// committed state, also if it is lent. Returns false instead if that is too much.
+    pub fn put_marked(&mut self, marked: &Marked, reply: &mut Reply<'_>) -> bool {
+        let (time, keyspace) = (self.time(), &mut self.keyspace);
+        let entries = marked.keys.iter().filter_map(|(db, key)| {
+            keyspace
+                .shard(keyspace.shard_of(key))
+                .lookup(*db, key, time.at_ms)
+        });
+        let bytes: usize = entries.map(images::bytes).sum();
+        if marked.bytes.saturating_add(bytes) > BYTES_MAX {
+            return false;
+        }
+        reply.array(1 + marked.keys.len());
+        reply.array(marked.terms.len());
+        marked.shards().for_each(|shard| reply.int(shard.into()));
+        for &(db, ref key) in &marked.keys {
+            reply.array(4);
+            reply.int(db.into());
+            reply.bulk(key);
+            let ahead_ms = time.ahead_ms;
+            for action in [
+                Action::Dump { ahead_ms },
+                Action::Ttl {
+                    form: TtlForm::UnixMilliseconds { ahead_ms },
+                },
+            ] {
+                keyspace.read(&Op { db, key, action }, View::Committed, time.at_ms, reply);
+                keyspace.forward();
+            }
+        }
+        true
+    }
+}
