@@ -1,6 +1,6 @@
 """Three nodes with 16 shards: commands across shards, beside the same work within one shard.
 
-    across   MSET of 8 keys beside SET, one client; transfers among 100,000 accounts and between two, 50 clients; a queue
+    across   MSET of 8 keys beside SET, one client; transfers among 100,000 accounts or two, 50 clients; a queue
     within   CPU time of commands that borrow nothing, beside the binary of --earlier; 50 clients, P=16
 
 Every sync is replaced by a sleep of 2 ms. All nodes and redis-benchmark share all cores; clients use the first node.
@@ -12,14 +12,17 @@ import functools
 
 from bench_applications import sleeping_sync
 from benchmark import Benchmark, main
-
 from support.cluster import Cluster
 from support.harness import run
 from support.server import marline_binary
 
 KEY = "key:__rand_int__"
 TRANSFER = "EVAL", "redis.call('DECR', KEYS[1]) return redis.call('INCR', KEYS[2])", "2"
-QUEUE = "EVAL", "redis.call('LPUSH', KEYS[1], 1) redis.call('RPOPLPUSH', KEYS[1], KEYS[2]) redis.call('LPOP', KEYS[2])", "2"
+QUEUE = (
+    "EVAL",
+    "redis.call('LPUSH', KEYS[1], 1) redis.call('RPOPLPUSH', KEYS[1], KEYS[2]) redis.call('LPOP', KEYS[2])",
+    "2",
+)
 
 
 def new_cluster(binary: str) -> Cluster:
@@ -42,7 +45,12 @@ def across(benchmark: Benchmark) -> None:
     with new_cluster(marline_binary()) as cluster:
         keys = list({cluster.shard_of(f"k{number}"): f"k{number}" for number in range(100)}.values())[:8]
         loads = {
-            "MSET of 8 keys, beside SET": (1, 300, ["SET", KEY, "1"], ["MSET", *(it for key in keys for it in (key, "1"))]),
+            "MSET of 8 keys, beside SET": (
+                1,
+                300,
+                ["SET", KEY, "1"],
+                ["MSET", *(it for key in keys for it in (key, "1"))],
+            ),
             "transfers among 100,000": (50, 15_000, [*TRANSFER, "{a}" + KEY, "{a}" + KEY], [*TRANSFER, KEY, KEY]),
             "transfers between two keys": (50, 500, [*TRANSFER, "{a}a", "{a}b"], [*TRANSFER, "a", "b"]),
             "a queue of two lists": (50, 500, [*QUEUE, "{c}c", "{c}d"], [*QUEUE, "c", "d"]),

@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 use tonic::Streaming;
 use url::Url;
 
+use crate::channels::Channels;
 use crate::engine::Engine;
 use crate::node::Connection;
 use crate::shares;
@@ -36,29 +37,28 @@ pub async fn begin(
     // A shard has one snapshot at a time, so further cuts would be in vain.
     static TURN: Mutex<()> = Mutex::const_new(());
     let _turn = TURN.lock().await;
-    let (mut node, mut pause) = (Connection::open(&engine.config.socket).await?, PAUSE_MIN);
+    let mut pause = PAUSE_MIN;
     loop {
         let states = try_join_all(
             homes
                 .iter()
-                .map(|(url, _)| call(engine, url, json!({"idle": true}))),
+                .map(|(url, _)| call(&engine.channels, url, json!({"idle": true}))),
         );
         if states.await?.iter().all(|(is_idle, _)| *is_idle == true) {
-            let token = node.call(&[b"REPL", b"SQL", b"CUT"]).await?;
-            let token = token.map_err(|text| exec_datafusion_err!("TRYAGAIN {text}"))?;
-            let scans = try_join_all(homes.iter().map(|(url, shards)| {
-                let mut request = request.clone();
-                (request["shard"], request["engine"]) = (json!(shards), url.as_str().into());
-                call(engine, url, request)
-            }));
-            let scans = scans.await;
-            let ended = node.call(&[b"REPL", b"SQL", b"CUT", &token]).await?;
-            if !scans
-                .as_ref()
-                .is_err_and(|it| it.to_string().contains("TRYAGAIN a snapshot"))
+            let node = Connection::open(&engine.config.socket).await?;
+            // It ends the cut also if the query is cancelled.
+            let task = tokio::spawn(attempt(
+                node,
+                engine.channels.clone(),
+                homes.to_vec(),
+                request.clone(),
+            ));
+            match task
+                .await
+                .map_err(|cause| exec_datafusion_err!("{cause}"))?
             {
-                ended.map_err(|text| exec_datafusion_err!("TRYAGAIN {text}"))?;
-                return Ok(scans?.into_iter().map(|(_, response)| response).collect());
+                Err(error) if error.to_string().contains("TRYAGAIN a snapshot") => {}
+                scans => return scans,
             }
         }
         tokio::time::sleep(pause).await;
@@ -66,7 +66,30 @@ pub async fn begin(
     }
 }
 
-async fn call(engine: &Engine, url: &Url, request: Json) -> Result<(Json, Streaming<Json>)> {
-    let response = shares::call(&engine.channels, url, request).await;
+async fn attempt(
+    mut node: Connection,
+    channels: Channels,
+    homes: Vec<(Url, Vec<u64>)>,
+    request: Json,
+) -> Result<Vec<Streaming<Json>>> {
+    let again = |text| exec_datafusion_err!("TRYAGAIN {text}");
+    let token = node
+        .call(&[b"REPL", b"SQL", b"CUT"])
+        .await?
+        .map_err(again)?;
+    let scans = try_join_all(homes.iter().map(|(url, shards)| {
+        let mut request = request.clone();
+        (request["shard"], request["engine"]) = (json!(shards), url.as_str().into());
+        call(&channels, url, request)
+    }));
+    let scans = scans.await;
+    node.call(&[b"REPL", b"SQL", b"CUT", &token])
+        .await?
+        .map_err(again)?;
+    Ok(scans?.into_iter().map(|(_, response)| response).collect())
+}
+
+async fn call(channels: &Channels, url: &Url, request: Json) -> Result<(Json, Streaming<Json>)> {
+    let response = shares::call(channels, url, request).await;
     response.map_err(|cause| exec_datafusion_err!("TRYAGAIN {}", shares::reason(&cause)))
 }

@@ -136,3 +136,18 @@ fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<Forward
         cx.app.loans.deferred.insert(conn, deferred);
     }
 }
+
+/// Sends the deferred units of a client that has left by itself. A balancer repeats its own.
+pub fn send_left(cx: &mut Cx<'_, Node>, conn: ConnId) {
+    let deferred = cx
+        .app
+        .loans
+        .deferred
+        .remove(&conn)
+        .filter(|_| !cx.app.waiting.fences.closed.contains(&conn));
+    for (request, _) in deferred.into_iter().flat_map(|it| it.requests) {
+        if !request.id.is_some_and(RequestId::is_of_balancer) {
+            forward::send(cx.app, cx.net.now(), request.shard, true, request);
+        }
+    }
+}

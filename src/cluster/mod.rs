@@ -48,7 +48,7 @@ pub mod busy;
 pub mod catalog;
 mod condition;
 pub mod cut;
-mod deferred;
+pub mod deferred;
 pub mod election;
 pub mod failover;
 pub mod fence;

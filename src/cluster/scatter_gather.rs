@@ -8,7 +8,7 @@
 //! Each part is [forwarded](super::forward) like any command, also to shards that this node leads, and so keeps its
 //! order among the others. The replies to the parts are requested in RESP2 and written in the client's format.
 //!
-//! The parts run at different times: what is read is not a snapshot, and of `DEL` and `FLUSHALL` some parts may be
+//! The parts run at different times: what is read is not a snapshot, and of `DEL` some parts may be
 //! executed and others not. The most severe error is then the reply.
 //!
 //! | command | parts | combination |
@@ -18,7 +18,7 @@
 //! | MIGRATE, with loans | the keys of each shard | `NOKEY` if all parts have that reply, else `OK` |
 //! | DBSIZE | all shards | the sum |
 //! | KEYS | all shards | all keys, one shard after the other |
-//! | FLUSHALL, FLUSHDB | all shards | `OK` |
+//! | FLUSHALL, FLUSHDB, without loans | all shards | `OK` |
 //! | WAIT, WAITAOF | all shards | the fewest copies |
 //! | RANDOMKEY | DBSIZE of all shards, then RANDOMKEY of one, chosen by its size | that key |
 //!

@@ -201,7 +201,7 @@ impl Survivor {
         let replica = |shard| ReplicaId(replicas[&shard]);
         let map = plan::continue_alone(old, u64::from_le_bytes(cluster), node, replica);
         let map = map.map_err(unchanged)?;
-        let settlement = Settlement::of(&self.stored.shards);
+        let settlement = Settlement::of(&self.stored.shards, false);
         let written = self.write(files, &map, &replicas, &settlement);
         written.map_err(|error| format!("{error}; repeat the command when the disk works"))?;
         let warnings = settlement.apply(&mut self.stored.shards);

@@ -2,7 +2,7 @@
 //!
 //! `main` decides: each return of its outbox that a lender lacks is applied there, and all other locks are released.
 //! That is exact for the states of one moment. The logs of a member that was behind may end at different moments:
-//! what cannot be completed then is reported.
+//! that is reported as far as the serials of their locks show it.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,8 @@ pub struct Settlement {
 
 impl Settlement {
     /// The settlement of shards whose logs are applied. A shard without entries counts as missing.
-    pub fn of(shards: &[Recovery]) -> Settlement {
+    /// `is_one_moment`: they are applied up to the same time, if they reach it.
+    pub fn of(shards: &[Recovery], is_one_moment: bool) -> Settlement {
         let present = || shards.iter().filter(|it| it.has_replica());
         let main = present()
             .find(|it| it.number() == MAIN)
@@ -38,9 +39,10 @@ impl Settlement {
                 number,
                 changes(main.unwrap_or(&State::default()), number, state),
             );
-            all.warnings.extend(
-                main.map_or_else(|| undecided(number, state), |main| gap(main, number, state)),
-            );
+            all.warnings.extend(main.map_or_else(
+                || undecided(number, state),
+                |main| gap(main, number, state, is_one_moment),
+            ));
         }
         all
     }
@@ -83,13 +85,20 @@ fn changes(main: &State, lender: u16, state: &State) -> Vec<u8> {
 }
 
 /// The warning if one of the two logs ends before loans that the other has completed.
-fn gap(main: &State, lender: u16, state: &State) -> Option<String> {
+fn gap(main: &State, lender: u16, state: &State, is_one_moment: bool) -> Option<String> {
     let forgotten = main.last_forgotten(lender);
     let known = returns_to(main, lender)
         .map(|it| it.lock.serial)
         .fold(forgotten, u64::max);
     let held = || state.locks().values().map(|lock| lock.name.serial);
-    let (behind, ahead) = if forgotten > state.last_serial() || held().any(|it| it == forgotten) {
+    // Locks end in any order, so one before the last forgotten one may have ended or not.
+    let may_have_ended = |serial| {
+        serial == forgotten
+            || serial < forgotten
+                && !is_one_moment
+                && returns_to(main, lender).all(|it| it.lock.serial != serial)
+    };
+    let (behind, ahead) = if known > state.last_serial() || held().any(may_have_ended) {
         (lender, MAIN)
     } else if state.last_serial() > known + held().filter(|&it| it > known).count() as u64 {
         (MAIN, lender)
@@ -97,7 +106,7 @@ fn gap(main: &State, lender: u16, state: &State) -> Option<String> {
         return None;
     };
     Some(format!(
-        "the log of shard {behind} ends before that of shard {ahead}: it may lack its part of the last commands across shards"
+        "the log of shard {behind} may end before that of shard {ahead}, and lack its part of the last commands across shards"
     ))
 }
 

@@ -44,6 +44,9 @@ use super::{blocking, once, run};
 /// The error of a RESTORE that this node has sent itself.
 pub(super) const OWN_TARGET: &str =
     "ERR MIGRATE is sending this key from here: its target must be another server or database";
+/// The time between two checks whether its keys are still lent, and their number.
+const LOCK_PAUSE: Duration = Duration::from_millis(5);
+const LOCK_PAUSES_MAX: u32 = 1_000;
 const NOT_CONNECTED: &str = "IOERR error or timeout connecting to the client";
 const NO_REPLY: &str = "IOERR error or timeout reading to target instance";
 const CHANGED: &str =
@@ -171,8 +174,23 @@ impl Factory<Node> for Dialer {
             let migrating = &mut cx.app.waiting.migrating;
             migrating.remove(migration.ticket.db, key, &value.payload);
         }
-        migration.finish(cx);
+        finish_unlocked(cx, Rc::clone(&self.0), LOCK_PAUSES_MAX);
     }
+}
+
+/// Ends a migration when none of its keys is lent: only then is it known whether they have changed.
+fn finish_unlocked(cx: &mut Cx<'_, Node>, migration: Rc<RefCell<Migration>>, pauses: u32) {
+    let is_lent = migration
+        .borrow()
+        .keys
+        .iter()
+        .any(|(key, _)| cx.app.engine.keyspace.is_locked(key));
+    if !is_lent || pauses == 0 || migration.borrow().is_copy {
+        return migration.borrow().finish(cx);
+    }
+    cx.net.call_later(LOCK_PAUSE, move |cx| {
+        finish_unlocked(cx, migration, pauses - 1);
+    });
 }
 
 impl ClientFactory<Node> for Dialer {}

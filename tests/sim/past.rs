@@ -58,7 +58,7 @@ fn restore(past: Past, until_ms: u64) -> Vec<Recovery> {
 
 /// The shards of one moment have each unit completely, or not at all.
 fn check_units(shards: &mut [Recovery], db: u8) {
-    assert_eq!(Settlement::of(shards).apply(shards), [""; 0]);
+    assert_eq!(Settlement::of(shards, true).apply(shards), [""; 0]);
     let accounts = shards
         .iter()
         .flat_map(|it| bank::ACCOUNTS.map(|key| it.store().lookup(db, key.as_bytes(), 0)));

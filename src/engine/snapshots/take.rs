@@ -22,8 +22,9 @@ use super::{
 
 /// For so long after the preparation of a cut, no queued snapshot begins.
 const HELD_NANOS: Nanos = 2_000_000_000;
-/// The longest time by which cuts delay one snapshot.
+/// The longest time by which the cuts of queries delay one snapshot, and those of backups.
 const HELD_NANOS_MAX: Nanos = 10_000_000_000;
+const RESERVED_NANOS_MAX: Nanos = 600_000_000_000;
 
 /// The job that begins a file of the format `version`.
 fn create_file(
@@ -94,23 +95,41 @@ impl<T: Default + 'static> Engine<T> {
         let is_new = queued.iter().all(|it| it.name != backup.name);
         if is_new {
             queued.push_back(backup);
+            self.snapshots.reserved_until = 0;
             self.begin_next();
         }
         is_new
     }
 
     /// Delays queued snapshots, so that all nodes become free for those of a cut. Returns whether this one is.
-    pub fn prepare_cut(&mut self) -> bool {
+    /// A backup precedes queries, and so does a snapshot that has waited too long.
+    pub fn prepare_cut(&mut self, is_for_backup: bool) -> bool {
         let (snapshots, now) = (&mut self.snapshots, self.clock.now);
+        if is_for_backup {
+            snapshots.reserved_until = now + HELD_NANOS;
+        } else if now < snapshots.reserved_until {
+            return false;
+        }
         if !snapshots.queue.shards.is_empty() {
             let held = snapshots.held.get_or_insert(now..now);
-            held.end = (now + HELD_NANOS).min(held.start + HELD_NANOS_MAX);
+            let longest = if is_for_backup {
+                RESERVED_NANOS_MAX
+            } else {
+                HELD_NANOS_MAX
+            };
+            held.end = (now + HELD_NANOS).min(held.start + longest);
+            if held.end <= now && snapshots.paused_until <= now {
+                return false;
+            }
         }
-        let is_in_use =
-            |shard| self.keyspace.is_leader(shard) && self.keyspace.is_snapshotting(shard);
         snapshots.active.is_none()
             && snapshots.queue.backups.is_empty()
-            && !(0..self.keyspace.count()).any(is_in_use)
+            && !(0..self.keyspace.count()).any(|it| self.is_scanned(it))
+    }
+
+    /// Whether a shard that this node leads is being read for a query, a file or another node.
+    fn is_scanned(&self, shard: u16) -> bool {
+        self.keyspace.is_leader(shard) && self.keyspace.is_snapshotting(shard)
     }
 
     fn queue_due(&mut self, policy: &Policy) {
@@ -136,7 +155,6 @@ impl<T: Default + 'static> Engine<T> {
     /// The next queued shard that has to be saved, with the index up to which it will be.
     fn next_queued(&mut self) -> Option<(u16, u64)> {
         let snapshots = &mut self.snapshots;
-        snapshots.held = None;
         while let Some(shard) = snapshots.queue.shards.pop_first() {
             let index = self.keyspace.applied(shard);
             let is_forced = snapshots.queue.forced.remove(&shard);
@@ -174,8 +192,13 @@ impl<T: Default + 'static> Engine<T> {
         } else if let Some((shard, index)) = self.next_queued() {
             (Target::Snapshot(shard, index), VecDeque::from([shard]))
         } else {
+            self.snapshots.held = None;
             return self.finish_queue();
         };
+        // A snapshot that waits for a scan keeps its turn.
+        if matches!(target, Target::Snapshot(shard, _) if !self.is_scanned(shard)) {
+            self.snapshots.held = None;
+        }
         let is_in_use = |shard: &u16| {
             self.keyspace.is_snapshotting(*shard) || self.snapshots.receiving.contains(shard)
         };

@@ -1,7 +1,8 @@
 //! SQL and TABLE, which the engine computes, and what the engine requests of its node.
 
-use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
+
+use serde_json::{Value as Json, json};
 
 use crate::access::user::User;
 use crate::cluster::cut;
@@ -48,7 +49,7 @@ pub fn engine(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             Flow::Continue
         }
         None if is("IDLE") => {
-            ctx.reply.int(ctx.node.engine.prepare_cut().into());
+            ctx.reply.int(ctx.node.engine.prepare_cut(false).into());
             Flow::Continue
         }
         token if is("CUT") && ctx.node.has_loans() => cut::request(ctx, token),

@@ -273,7 +273,7 @@ fn load(
         )));
     }
     let mut shards = directory.shards;
-    let warnings = Settlement::of(&shards).apply(&mut shards);
+    let warnings = Settlement::of(&shards, false).apply(&mut shards);
     warnings
         .iter()
         .for_each(|text| print_error(Tool::Import, text));

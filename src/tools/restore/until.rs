@@ -69,7 +69,7 @@ pub(super) fn load(
             );
         }
     }
-    let warnings = Settlement::of(&shards).apply(&mut shards);
+    let warnings = Settlement::of(&shards, true).apply(&mut shards);
     warnings.iter().for_each(|text| print_warning(text));
     let disk: Arc<dyn Disk> = Arc::new(opening::open_existing(Path::new(&paths[0]))?);
     let mut catalog = catalog_file::read_stored(&disk)

@@ -9,7 +9,7 @@ from support.commands import rows
 from support.deployment import info
 from support.harness import PROGRAMS, check, contains, equal, run, scenario
 from support.programs import APPS
-from support.server import Server
+from support.server import Server, eventually
 
 # Of different shards, none of which is the first.
 KEYS = ["a", "b", "c", "d"]
@@ -22,20 +22,35 @@ def sharded():
 @scenario(only_marline=True, quick=True)
 def no_command_is_rejected_for_the_shards_of_its_keys(_server):
     """Each command with several keys, and each shape of its arguments, has the reply of a standalone node."""
-    shapes = [[*before, *KEYS[:count], *after] for count in (2, 3) for before in ([], [count], ["d", count], [0.01, count], ["AND"])
-              for after in ([], [0.01], ["LEFT"], ["MIN"], ["LEFT", "LEFT"], [0, -1])]  # fmt: skip
+    shapes = [
+        [*before, *KEYS[:count], *after]
+        for count in (2, 3)
+        for before in ([], [count], ["d", count], [0.01, count], ["AND"])
+        for after in ([], [0.01], ["LEFT"], ["MIN"], ["LEFT", "LEFT"], [0, -1])
+    ]
     with sharded() as cluster, Server() as single, cluster.nodes[1].connect() as client, single.connect() as other:
         equal(len({cluster.shard_of(key) for key in KEYS}), len(KEYS))
         table = rows(client.call("COMMAND"))
-        names = [name for name, _, first, last, _, flags in table if (first != last or "movablekeys" in flags) and {"write", "readonly"} & {*flags}]
+        names = [
+            name
+            for name, _, first, last, _, flags in table
+            if (first != last or "movablekeys" in flags) and {"write", "readonly"} & {*flags}
+        ]
         check(len(names) > 40, f"only {names}")
         for name in sorted(set(names) - {"migrate"}):
             commands = [(name, *shape) for shape in shapes]
-            unit = [("MULTI",), ("FLUSHALL",), *(it for it in commands if isinstance(other.call("COMMAND", "GETKEYS", *it), list)), ("EXEC",)]
+            unit = [
+                ("MULTI",),
+                ("FLUSHALL",),
+                *(it for it in commands if isinstance(other.call("COMMAND", "GETKEYS", *it), list)),
+                ("EXEC",),
+            ]
             equal(list(client.pipeline(unit)), list(other.pipeline(unit)), name)
             for command in unit[2:-1][:2]:
                 equal(client.call(*command), other.call(*command), command)
-        check(sum(int(info(node)["marline_loan_units"]) for node in cluster.nodes) > len(names), "few units have borrowed")
+        check(
+            sum(int(info(node)["marline_loan_units"]) for node in cluster.nodes) > len(names), "few units have borrowed"
+        )
 
 
 @scenario(only_marline=True)
@@ -48,8 +63,20 @@ def migrate_sends_the_keys_of_all_shards(_server):
 
 
 @scenario(only_marline=True)
+def migrate_waits_for_the_end_of_a_loan(_server):
+    with sharded() as cluster, Server() as target, concurrent.futures.ThreadPoolExecutor() as pool:
+        node = cluster.nodes[0]
+        equal([node.call("SET", "a", 1), target.call("CLIENT", "PAUSE", 60_000, "WRITE")], ["OK"] * 2)
+        reply = pool.submit(node.call, "MIGRATE", target.host, target.port, "a", 0, 30_000)
+        eventually(lambda: b"cmdstat_select" in target.call("INFO", "commandstats"), "MIGRATE does not connect")
+        node.call("BACKUP", "CUT", "BEGIN")
+        equal([target.call("CLIENT", "UNPAUSE"), reply.result(), node.call("EXISTS", "a")], ["OK", "OK", 0])
+
+
+@scenario(only_marline=True)
 def a_function_never_takes_a_key_of_another_shard_for_absent(_server):
-    code = "#!lua name=l\nlocal kept redis.register_function('f', function() kept = kept or redis.call('GET', 'c') or 'none' return kept end)"
+    code = "#!lua name=l\nlocal kept redis.register_function('f', function() "
+    code += "kept = kept or redis.call('GET', 'c') or 'none' return kept end)"
     with sharded() as cluster, cluster.nodes[0].connect() as client:
         commands = [("FUNCTION", "LOAD", code), ("SET", "c", 3), ("FCALL", "f", 2, "a", "b")]
         equal(list(client.pipeline(commands)), [b"l", "OK", b"3"])

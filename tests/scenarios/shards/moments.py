@@ -1,4 +1,4 @@
-"""Backups, queries and restored states have each transaction across shards completely, or not at all."""
+"""Backups, queries, exports and restored states have each transaction across shards completely, or not at all."""
 
 import concurrent.futures
 import contextlib
@@ -8,8 +8,9 @@ import threading
 import time
 
 from support.cluster import Cluster
+from support.copying import Tool, compare, peer, url
 from support.harness import check, equal, run, scenario
-from support.server import Server, eventually, marline_binary
+from support.server import REDIS_8, Server, eventually, marline_binary
 from support.sql import ask, engine, rows, sql_cluster
 
 ACCOUNTS = [f"account:{number}" for number in range(200)]
@@ -85,6 +86,31 @@ def queries_see_one_moment(tmp_path):
 
 
 @scenario(only_marline=True, counts_writes=True)
+def queries_starve_neither_a_backup_nor_a_snapshot(tmp_path):
+    with (
+        sql_cluster(tmp_path, shards=2) as cluster,
+        transfers(cluster.nodes),
+        concurrent.futures.ThreadPoolExecutor(3) as pool,
+    ):
+        stopped = threading.Event()
+
+        def query(node):
+            while not stopped.is_set():
+                equal(int(rows(ask(node, SUM))[0][1]), 0)
+
+        clients, first = pool.map(query, cluster.nodes), cluster.nodes[0]
+        try:
+            saved = first.call("LASTSAVE")
+            time.sleep(2)
+            run(marline_binary(), "backup", "-p", first.port, tmp_path / "backup")
+            first.call("BGSAVE")
+            eventually(lambda: first.call("LASTSAVE") > saved, "there is no snapshot", 45)
+        finally:
+            stopped.set()
+        list(clients)
+
+
+@scenario(only_marline=True, counts_writes=True)
 def earlier_states_and_recovered_directories_have_whole_units(tmp_path):
     with Cluster(["--keep-history", "1h"], shards=16) as cluster:
         first, directories = cluster.nodes[0], [node.data for node in cluster.nodes]
@@ -106,3 +132,44 @@ def earlier_states_and_recovered_directories_have_whole_units(tmp_path):
         with Server() as target:
             run(marline_binary(), "import", "--incomplete", "-p", target.port, first.data)
             check_balanced(target)
+
+
+def check_export(nodes, target, fault=lambda: None):
+    def watch():
+        states = set()
+        while len(states) < 4:
+            check_balanced(target)
+            states.add(tuple(target.call("MGET", *ACCOUNTS)))
+            time.sleep(0.01)
+
+    with contextlib.ExitStack() as stack:
+        with transfers(nodes):
+            running = stack.enter_context(Tool("export", "--follow", "--replace", nodes[0].address, url(target)))
+            running.wait_for()
+            watch()
+            fault()
+            watch()
+        check("warning" not in running.interrupt(), running.output())
+    compare(target, nodes[0])
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=240)
+def the_target_of_an_export_shows_one_moment():
+    with peer(REDIS_8) as target:
+        for shards in (1, 16):
+            with Server(options=["--shards", str(shards)]) as node:
+                check_export([node], target, lambda: target.call("CLIENT", "KILL", "TYPE", "normal"))
+            with Cluster(shards=shards) as cluster:
+                check_export(cluster.nodes[1:], target, cluster.nodes[0].kill)
+
+
+@scenario(only_marline=True)
+def an_export_without_transactions_warns_and_loses_nothing(server):
+    for rule, size in (("-multi", 1), ("-exec", 1), ("+@all", 40 << 20)):
+        with peer(REDIS_8) as target, Tool("export", "--follow", server.address, url(target)) as running:
+            running.wait_for()
+            equal(target.call("ACL", "SETUSER", "default", rule), "OK")
+            equal(server.call("MSET", "a", rule, "b", "v" * size), "OK")
+            equal(server.call("COPY", "a", "a", "DB", 3, "REPLACE"), 1)
+            equal(running.interrupt().count("may show a part of a transaction"), 1)
+            compare(target, server)

@@ -131,6 +131,19 @@ fn a_read_waits_until_the_return_is_committed() {
 }
 
 #[test]
+fn a_write_to_a_watched_key_of_a_lender_ends_the_transaction() {
+    let (world, [_, x, y]) = cluster("always");
+    let steps = format!(
+        "node {y}: WATCH b c -> OK
+         node {x}: SET c 1 -> OK
+         node {y}: MULTI -> OK
+         node {y}: SET b 1 -> QUEUED
+         node {y}: EXEC -> (nil)"
+    );
+    finish(play_in(world, &steps), "EXISTS b -> 0");
+}
+
+#[test]
 fn a_woken_client_does_not_write_to_a_lent_key() {
     let (mut world, [main, x, _]) = cluster("always");
     let worker = send(&mut world, x, "BLMOVE c g LEFT RIGHT 0");
@@ -295,6 +308,53 @@ fn data_precede_their_signal_and_a_pipeline_shares_its_commits() {
 }
 
 #[test]
+fn the_deferred_writes_of_a_client_that_has_left_are_executed() {
+    let (mut world, [main, x, _]) = cluster("always");
+    world.pause(x);
+    let client = send(&mut world, main, "SET f 1\nSET a 1\nSET c 1\nRPUSH b job");
+    world.run_for(SECOND / 50);
+    world.close(client);
+    world.run_for(SECOND / 4);
+    world.resume(x);
+    finish(world, "EXISTS a b c f -> 4");
+}
+
+#[test]
+fn a_lock_ends_although_its_attempt_is_lost_with_the_leader_of_main() {
+    let (mut world, [main, x, _]) = cluster("always");
+    send(&mut world, main, "MSET b 1 c 1");
+    until(&mut world, (x, 1), Ledger::has_locks);
+    let steps = format!("crash {main}\nnode {x}: INCR c -> 1\nstart {main}");
+    finish(play_in(world, &steps), "DBSIZE -> 1");
+}
+
+#[test]
+fn a_return_that_its_lender_has_not_committed_is_repeated_to_the_next_leader() {
+    for lost in 0..2 {
+        let (mut world, leaders @ [main, x, y]) = cluster("always");
+        assert_eq!(world.request(main, "MSET b 1 c 1"), "OK");
+        // The return stays uncommitted, while messages get through.
+        world.stall_disk(x, SECOND);
+        world.stall_disk(y, SECOND);
+        world.run_for(SECOND / 2);
+        assert!(
+            !world
+                .node(main)
+                .unwrap()
+                .engine
+                .keyspace
+                .ledger(0)
+                .latest()
+                .outbox()
+                .is_empty()
+        );
+        world.crash(leaders[lost]);
+        world.start(leaders[lost]);
+        finish(world, "MGET b c -> *2 1 1");
+    }
+}
+
+#[test]
 fn a_script_with_undeclared_keys_keeps_its_place_in_a_pipeline() {
     let (mut world, [_, x, _]) = cluster("always");
     let client = send(
@@ -350,7 +410,10 @@ fn recovery_completes_a_unit_whose_lock_the_member_has_or_lacks() {
             .unwrap()
             .recover(&files)
             .unwrap();
-        assert_eq!((recovered.keys, recovered.warnings), (2, Vec::new()));
+        assert_eq!(
+            (recovered.keys, recovered.warnings.len()),
+            (2, lacks_lock.into())
+        );
         world.start(y);
         play_in(
             world,

@@ -35,6 +35,8 @@ fn an_isolated_leader_acknowledges_writes_with_client_ack_leader() {
              other is follower of a
              node old: CLIENT ACK LEADER -> OK
              node old: SET a 2 -> OK
+             # Other clients see it after its commit.
+             sleep 100 ms
              node other: GET a -> 2
              partition old from rest
              node old: SET a 3 -> OK
