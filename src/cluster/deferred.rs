@@ -94,12 +94,13 @@ pub(super) fn may_split(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bo
 pub(super) fn release(cx: &mut Cx<'_, Node>) -> Vec<ForwardedRequest> {
     let mut refused = Vec::new();
     let (clients, all) = (&cx.app.clients, &mut cx.app.loans.deferred);
-    // Nothing may follow the fence of a connection that this node closes.
-    all.retain(|&conn, _| clients.get(conn).is_some() && !cx.net.is_disconnecting_of(conn));
+    all.retain(|&conn, _| clients.get(conn).is_some());
     let due = all.iter().filter(|(conn, it)| {
-        clients
-            .get(**conn)
-            .is_some_and(|client| client.pending.count as usize == it.requests.len())
+        // Nothing may follow the fence of a connection that this node closes.
+        !cx.net.is_disconnecting_of(**conn)
+            && clients
+                .get(**conn)
+                .is_some_and(|client| client.pending.count as usize == it.requests.len())
     });
     for conn in due.map(|(&conn, _)| conn).collect::<Vec<ConnId>>() {
         release_client(cx, conn, &mut refused);
@@ -139,12 +140,7 @@ fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<Forward
 
 /// Sends the deferred units of a client that has left by itself. A balancer repeats its own.
 pub fn send_left(cx: &mut Cx<'_, Node>, conn: ConnId) {
-    let deferred = cx
-        .app
-        .loans
-        .deferred
-        .remove(&conn)
-        .filter(|_| !cx.app.waiting.fences.closed.contains(&conn));
+    let deferred = cx.app.loans.deferred.remove(&conn);
     for (request, _) in deferred.into_iter().flat_map(|it| it.requests) {
         if !request.id.is_some_and(RequestId::is_of_balancer) {
             forward::send(cx.app, cx.net.now(), request.shard, true, request);

@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Engine;
-use super::keyspace::{DbKey, View};
+use super::keyspace::{DbKey, Keyspace, View};
+use crate::command::data::Time;
 use crate::command::encode::{self, Change};
 use crate::command::op::{Action, Op, TtlForm};
 use crate::store::images;
@@ -26,6 +26,17 @@ pub struct Marked {
 }
 
 impl Marked {
+    /// Sets a mark.
+    pub fn new(keyspace: &Keyspace) -> Marked {
+        let led = (0..keyspace.count()).filter(|&it| keyspace.is_leader(it));
+        let terms = led.map(|it| (it, keyspace.term(it))).collect();
+        Marked {
+            terms,
+            keys: BTreeSet::new(),
+            bytes: 0,
+        }
+    }
+
     /// The shards whose changes it has.
     pub fn shards(&self) -> impl Iterator<Item = u16> {
         self.terms.keys().copied()
@@ -51,47 +62,30 @@ impl Marked {
             self.bytes += KEY_BYTES + key.len();
         }
     }
-}
 
-impl<T: Default + 'static> Engine<T> {
-    /// Sets the mark of a client.
-    pub fn mark(&mut self, client: u64) {
-        let led = (0..self.keyspace.count()).filter(|&it| self.keyspace.is_leader(it));
-        let terms = led.map(|it| (it, self.keyspace.term(it))).collect();
-        self.marks.insert(
-            client,
-            Marked {
-                terms,
-                keys: BTreeSet::new(),
-                bytes: 0,
-            },
-        );
+    /// Whether this node has led its shards ever since.
+    pub fn is_valid(&self, keyspace: &Keyspace) -> bool {
+        self.terms
+            .iter()
+            .all(|(&shard, &term)| keyspace.is_leader(shard) && keyspace.term(shard) == term)
     }
 
-    /// Whether this node has led the shards of a mark ever since.
-    pub fn has_led_since(&self, marked: &Marked) -> bool {
-        marked.terms.iter().all(|(&shard, &term)| {
-            self.keyspace.is_leader(shard) && self.keyspace.term(shard) == term
-        })
-    }
-
-    /// Replies with the shards of a mark, and then for each key with its database, name, DUMP and PEXPIRETIME in the
+    /// Replies with its shards, and then for each key with its database, name, DUMP and PEXPIRETIME in the
     /// committed state, also if it is lent. Returns false instead if that is too much.
-    pub fn put_marked(&mut self, marked: &Marked, reply: &mut Reply<'_>) -> bool {
-        let (time, keyspace) = (self.time(), &mut self.keyspace);
-        let entries = marked.keys.iter().filter_map(|(db, key)| {
+    pub fn put(&self, time: Time, keyspace: &mut Keyspace, reply: &mut Reply<'_>) -> bool {
+        let entries = self.keys.iter().filter_map(|(db, key)| {
             keyspace
                 .shard(keyspace.shard_of(key))
                 .lookup(*db, key, time.at_ms)
         });
         let bytes: usize = entries.map(images::bytes).sum();
-        if marked.bytes.saturating_add(bytes) > BYTES_MAX {
+        if self.bytes.saturating_add(bytes) > BYTES_MAX {
             return false;
         }
-        reply.array(1 + marked.keys.len());
-        reply.array(marked.terms.len());
-        marked.shards().for_each(|shard| reply.int(shard.into()));
-        for &(db, ref key) in &marked.keys {
+        reply.array(1 + self.keys.len());
+        reply.array(self.terms.len());
+        self.shards().for_each(|shard| reply.int(shard.into()));
+        for &(db, ref key) in &self.keys {
             reply.array(4);
             reply.int(db.into());
             reply.bulk(key);

@@ -38,7 +38,9 @@ pub fn is_audited(spec: &CommandSpec) -> bool {
 
 /// Logs an [audited](is_audited) command of a client, which runs or is queued by MULTI.
 pub fn command(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) {
-    let level = match spec.effect.is_read() {
+    let is_repeated =
+        is_frequent(spec, args) && std::mem::replace(&mut ctx.client().modes.is_polling, true);
+    let level = match spec.effect.is_read() || is_repeated {
         true => Level::Debug,
         false => Level::Info,
     };
@@ -51,6 +53,19 @@ pub fn command(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>
     let connection = &ctx.client().connection;
     let (user, address) = (&connection.login.user.name, &connection.peer);
     log::log!(target: TARGET, level, "audit: command user={user} address={address} {}", text(spec, args));
+}
+
+/// Whether a tool repeats a command many times: a line for the first one of a connection is enough.
+fn is_frequent(spec: &CommandSpec, args: Args<'_>) -> bool {
+    let is = |at, words: &[&str]| {
+        args.get(at)
+            .is_some_and(|it| words.iter().any(|word| parse::is(it, word)))
+    };
+    match spec.id {
+        CommandId::Backup => is(1, &["CUT"]) && is(2, &["BEGIN", "STATE", "END"]),
+        CommandId::ReplTail => is(2, &["MARK", "VALUES"]),
+        _ => false,
+    }
 }
 
 /// Whether a command reads the next piece of a backup: a line for the first one is enough.

@@ -597,7 +597,7 @@ impl Protocol<Node> for Session {
         // The commands of a client that has left by itself are executed, as by Redis.
         if matches!(reason, Reason::Aborted | Reason::Overflow) {
             answer::note_doubt(cx.app, conn);
-        } else {
+        } else if matches!(reason, Reason::Lost(_) | Reason::Tls(_)) {
             cluster::deferred::send_left(cx, conn);
         }
         blocking::end(cx.app, &mut cx.net, conn, Ending::Left);

@@ -139,6 +139,8 @@ pub struct Modes {
     pub ack_on_leader: bool,
     /// MONITOR.
     pub is_monitor: bool,
+    /// Whether the audit log has one of the commands that tools repeat.
+    pub is_polling: bool,
     /// REPLCONF RDB-ONLY: SYNC returns a file, and no commands after it.
     pub rdb_only: bool,
     /// REPLCONF VERSION: that file is in the format of Valkey 9.

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use crate::command::parse;
+use crate::engine::marks::Marked;
 use crate::exec::admit::{self, Needs};
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::pubsub::tail;
@@ -108,7 +109,10 @@ pub fn tail(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 /// REPL TAIL MARK.
 fn mark(ctx: &mut Context<'_, '_, '_>) -> Flow {
     let id = ctx.client().id;
-    ctx.node.engine.mark(id);
+    ctx.node
+        .engine
+        .marks
+        .insert(id, Marked::new(&ctx.node.engine.keyspace));
     ctx.reply.ok();
     Flow::Continue
 }
@@ -119,7 +123,7 @@ fn values(ctx: &mut Context<'_, '_, '_>) -> Flow {
     let Some(marked) = engine
         .marks
         .remove(&id)
-        .filter(|it| engine.has_led_since(it))
+        .filter(|it| it.is_valid(&engine.keyspace))
     else {
         return ctx.error(NO_MARK);
     };
@@ -130,7 +134,11 @@ fn values(ctx: &mut Context<'_, '_, '_>) -> Flow {
         ctx.node.engine.marks.insert(id, marked);
         return flow;
     }
-    match ctx.node.engine.put_marked(&marked, &mut ctx.reply) {
+    match marked.put(
+        ctx.node.engine.time(),
+        &mut ctx.node.engine.keyspace,
+        &mut ctx.reply,
+    ) {
         true => Flow::Continue,
         false => ctx.error(TOO_MANY_VALUES),
     }

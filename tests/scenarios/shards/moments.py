@@ -169,7 +169,8 @@ def an_export_without_transactions_warns_and_loses_nothing(server):
         with peer(REDIS_8) as target, Tool("export", "--follow", server.address, url(target)) as running:
             running.wait_for()
             equal(target.call("ACL", "SETUSER", "default", rule), "OK")
-            equal(server.call("MSET", "a", rule, "b", "v" * size), "OK")
+            equal(server.call("MSET", "a", rule, "b", ""), "OK")
+            equal(server.call("SETRANGE", "b", size, "v"), size + 1)
             equal(server.call("COPY", "a", "a", "DB", 3, "REPLACE"), 1)
             equal(running.interrupt().count("may show a part of a transaction"), 1)
             compare(target, server)

@@ -311,7 +311,7 @@ fn data_precede_their_signal_and_a_pipeline_shares_its_commits() {
 fn the_deferred_writes_of_a_client_that_has_left_are_executed() {
     let (mut world, [main, x, _]) = cluster("always");
     world.pause(x);
-    let client = send(&mut world, main, "SET f 1\nSET a 1\nSET c 1\nRPUSH b job");
+    let client = send(&mut world, main, "SET f 1\nSET a 1\nSET c 1\nRPUSH b job\n");
     world.run_for(SECOND / 50);
     world.close(client);
     world.run_for(SECOND / 4);
