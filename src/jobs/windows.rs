@@ -47,9 +47,10 @@ const OUTPUT_LINES_MAX: u64 = 200_000;
 /// Entries that are read at once, unless they are large.
 const ENTRIES: &str = "1000";
 
-/// What the scripts have in common. KEYS: stream, state. ARGV: group, worker.
+/// What the scripts have in common. KEYS: state, stream. ARGV: group, worker. `advance` moves the position over
+/// processed windows, and removes their state.
 const COMMON: &str = "
-local stream, state, group, me = KEYS[1], KEYS[2], ARGV[1], ARGV[2]
+local state, stream, group, me = KEYS[1], KEYS[2], ARGV[1], ARGV[2]
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local size = tonumber(redis.call('HGET', state, 'size') or 0)
@@ -64,6 +65,28 @@ local function lease(start)
   local found = redis.call('HGET', state, text(start))
   if found then return string.match(found, '(%S+) (%d+) (.*)') end
 end
+local function advance()
+  local before = redis.call('HGET', state, 'position')
+  local position = before
+  while position do
+    local id, start = find(position)
+    if not id then break end
+    local done, _, worker = lease(start)
+    if worker ~= '' or done == position then break end
+    position = done
+  end
+  if position == before then return position end
+  redis.call('HSET', state, 'position', position)
+  redis.pcall('XGROUP', 'SETID', stream, group, position)
+  for _, field in ipairs(redis.call('HKEYS', state)) do
+    local start = tonumber(field)
+    if start and start <= tonumber(string.match(position, '%d+')) then
+      local _, lease_end, worker = lease(start)
+      if worker == '' or tonumber(lease_end) <= now then redis.call('HDEL', state, field) end
+    end
+  end
+  return position
+end
 ";
 
 /// Gives the first free window to a worker. Returns its start, the last processed entry before it, and its last entry;
@@ -77,7 +100,7 @@ if size == 0 then
 elseif size ~= tonumber(ARGV[3]) then
   return redis.error_reply('ERR the windows of ' .. group .. ' have ' .. size / 1000 .. ' s: use another name')
 end
-local after = redis.call('HGET', state, 'position')
+local after = advance()
 for _ = 1, 1000 do
   local id, start = find(after)
   if not id then return false end
@@ -103,30 +126,14 @@ if worker ~= me then return 0 end
 redis.call('HSET', state, ARGV[3], done .. ' ' .. text(now + ARGV[4]) .. ' ' .. me)
 return 1";
 
-/// Stores the output of a window, if the worker has its lease, and removes the state of processed windows. Returns
-/// whether the output was stored. KEYS: the stream for the output. ARGV: start, last entry, start in seconds, lines.
+/// Stores the output of a window, if the worker has its lease. Returns whether it has. Its second key is the stream for
+/// the output: the other one may be too long to be [borrowed](crate::loan). ARGV: start, last entry, start in seconds,
+/// lines.
 const FINISH: &str = "
 local _, _, worker = lease(ARGV[3])
 if worker ~= me then return 0 end
-for i = 6, #ARGV do redis.call('XADD', KEYS[3], '*', 'window', ARGV[5], 'line', ARGV[i]) end
+for i = 6, #ARGV do redis.call('XADD', stream, '*', 'window', ARGV[5], 'line', ARGV[i]) end
 redis.call('HSET', state, ARGV[3], ARGV[4] .. ' 0 ')
-local position = redis.call('HGET', state, 'position')
-while true do
-  local id, start = find(position)
-  if not id then break end
-  local done, _, worker = lease(start)
-  if worker ~= '' or done == position then break end
-  position = done
-end
-redis.call('HSET', state, 'position', position)
-redis.pcall('XGROUP', 'SETID', stream, group, position)
-for _, field in ipairs(redis.call('HKEYS', state)) do
-  local start = tonumber(field)
-  if start and start <= tonumber(string.match(position, '%d+')) then
-    local _, lease_end, worker = lease(start)
-    if worker == '' or tonumber(lease_end) <= now then redis.call('HDEL', state, field) end
-  end
-end
 return 1";
 
 /// A window with a lease. If another worker takes it over, `start_ms` and `after` are the same.
@@ -152,8 +159,8 @@ pub(super) struct Slot<'w> {
     /// Its name in the cluster.
     consumer: String,
     size_ms: String,
-    /// The stream, the state of the windows, and the stream for the output.
-    keys: Vec<String>,
+    /// The key of the state of the windows.
+    state: String,
 }
 
 impl<'w> Slot<'w> {
@@ -164,16 +171,11 @@ impl<'w> Slot<'w> {
         size: Duration,
     ) -> Result<Slot<'w>, Failure> {
         let state = companion("windows", &worker.stream, &worker.name).map_err(Failure::usage)?;
-        let keys = [
-            Some(worker.stream.clone()),
-            Some(state),
-            worker.into.clone(),
-        ];
         Ok(Slot {
             worker,
             consumer,
             size_ms: size.as_millis().to_string(),
-            keys: keys.into_iter().flatten().collect(),
+            state,
         })
     }
 
@@ -195,7 +197,8 @@ impl<'w> Slot<'w> {
         args: &[&[u8]],
         client: &mut RetryingClient,
     ) -> Result<Value, Error> {
-        let keys: Vec<&str> = self.keys.iter().map(String::as_str).collect();
+        let into = self.worker.into.as_ref().filter(|_| script == FINISH);
+        let keys: [&str; 2] = [&self.state, into.unwrap_or(&self.worker.stream)];
         let names = [self.worker.name.as_bytes(), self.consumer.as_bytes()];
         client.eval(
             &format!("{COMMON}{script}"),
@@ -318,6 +321,7 @@ impl<'w> Slot<'w> {
             print_lines(output).map_err(|error| Failure::error(error.to_string()))?;
         }
         self.eval(FINISH, &args, client)?;
+        self.eval("advance()", &[], client)?;
         Ok(())
     }
 }

@@ -6,6 +6,7 @@ import sys
 from support.balancer import Balancer
 from support.cluster import Cluster
 from support.commands import rows
+from support.copying import Tool
 from support.deployment import info
 from support.harness import PROGRAMS, check, contains, equal, run, scenario
 from support.programs import APPS
@@ -71,6 +72,19 @@ def migrate_waits_for_the_end_of_a_loan(_server):
         eventually(lambda: b"cmdstat_select" in target.call("INFO", "commandstats"), "MIGRATE does not connect")
         node.call("BACKUP", "CUT", "BEGIN")
         equal([target.call("CLIENT", "UNPAUSE"), reply.result(), node.call("EXISTS", "a")], ["OK", "OK", 0])
+
+
+@scenario(only_marline=True)
+def windows_do_not_borrow_their_long_input(_server):
+    with sharded() as cluster:
+        node = cluster.nodes[0]
+        for number in range(1, 67):
+            node.call("XADD", "a", f"{number}-1", "line", "x" * (1 << 20))
+        work = "work", "-p", node.port, "count", "--stream", "a", "--window", "1s", "--into", "b", "--", "wc", "-l"
+        with Tool(*work):
+            eventually(lambda: node.call("XLEN", "b") == 1, "the window has no result", 30)
+            eventually(lambda: b"66-1" in node.call("XINFO", "GROUPS", "a")[0], "the group has not advanced")
+        equal(node.call("XRANGE", "b", "-", "+")[0][1], [b"window", b"0", b"line", b"66"])
 
 
 @scenario(only_marline=True)
