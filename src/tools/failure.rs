@@ -70,7 +70,13 @@ impl ConnectionError {
 
     /// Whether the node may be ready later: it starts, loads its data, or has no leader.
     pub(super) fn is_temporary(&self) -> bool {
-        const CODES: [&[u8]; 4] = [b"LOADING", b"CLUSTERDOWN", b"TRYAGAIN", b"MASTERDOWN"];
+        const CODES: [&[u8]; 5] = [
+            b"BUSY ",
+            b"LOADING",
+            b"CLUSTERDOWN",
+            b"TRYAGAIN",
+            b"MASTERDOWN",
+        ];
         match self {
             ConnectionError::Cause(cause) => !matches!(cause, Cause::Protocol(_)),
             ConnectionError::Rejected(_, text) => CODES.iter().any(|code| text.starts_with(code)),

@@ -7,7 +7,7 @@
 //!
 //! The export copies the current value of a key, not the commands that have changed it. So every step can be repeated
 //! after a lost connection, and the target needs none of the source's commands. The price: a changed collection is
-//! copied completely. After a pass, each round takes the target to a later [moment](super::moment) of the source.
+//! copied completely. After the first pass, each round takes the target to a later [moment](super::moment).
 //!
 //! Invariant: a key differs only if it has changed since it was read, or if the current pass has yet to reach it.
 
@@ -146,7 +146,7 @@ impl Mirror<'_, '_> {
         loop {
             let (changed, is_confirmed) = changes.take()?;
             if changed.is_all {
-                self.begin_pass();
+                self.begin_pass(true);
             }
             // A pass is complete only if every shard is followed before it begins.
             has_started |= is_confirmed;
@@ -158,7 +158,7 @@ impl Mirror<'_, '_> {
                 is_due = self.pass.is_none();
             } else if is_confirmed && requested.is_some() && self.has_target_lost_keys()? {
                 is_announced = false;
-                self.begin_pass();
+                self.begin_pass(false);
             } else if let Some(since) = requested.take_if(|_| is_confirmed) {
                 is_due = !self.updating(|it| it.end_round(changes))?;
                 if !is_due {
@@ -217,9 +217,9 @@ impl Mirror<'_, '_> {
         Ok(has_lost)
     }
 
-    fn begin_pass(&mut self) {
+    fn begin_pass(&mut self, is_intact: bool) {
         (self.pass, self.libraries) = (Some(Pass::default()), None);
-        self.target.reset();
+        self.target.reset(is_intact);
     }
 
     /// Sets the marks, and asks for the names of all keys that have changed before them. Returns the time.
@@ -268,6 +268,9 @@ impl Mirror<'_, '_> {
 
     /// Counts the keys that `step` writes apart from those of the pass.
     fn updating<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
+        if self.target.holds_all() {
+            return step(self);
+        }
         let before = self.target.writer.tally.written;
         let result = step(self);
         let tally = &mut self.target.writer.tally;

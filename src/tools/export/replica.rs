@@ -21,6 +21,7 @@ const FAILURES_MAX: u32 = 4;
 struct Held {
     keys: BTreeMap<Name, Option<Stored>>,
     bytes: usize,
+    is_all: bool,
 }
 
 /// Writes the keys of the source to the target.
@@ -46,7 +47,9 @@ impl<'t> Replica<'t> {
 
     /// Whether it has a state of the source, and no key waits.
     pub(super) fn is_settled(&self) -> bool {
-        self.held.as_ref().is_some_and(|it| it.keys.is_empty())
+        self.held
+            .as_ref()
+            .is_some_and(|it| it.keys.is_empty() && !it.is_all)
     }
 
     /// Whether keys wait for the end of a round.
@@ -54,9 +57,19 @@ impl<'t> Replica<'t> {
         self.held.is_some() && !self.is_settled()
     }
 
-    /// Before a copy of all keys.
-    pub(super) fn reset(&mut self) {
-        (self.held, self.witnesses, self.writer.tally.written) = (None, Witnesses::default(), 0);
+    /// Before a copy of all keys. It becomes one transaction too, if the target `is_intact`.
+    pub(super) fn reset(&mut self, is_intact: bool) {
+        let all = Held {
+            is_all: true,
+            ..Held::default()
+        };
+        self.held = (is_intact && self.held.is_some()).then_some(all);
+        (self.witnesses, self.writer.tally.written) = (Witnesses::default(), 0);
+    }
+
+    /// Whether the keys that wait are those of a copy of all keys.
+    pub(super) fn holds_all(&self) -> bool {
+        self.held.as_ref().is_some_and(|it| it.is_all)
     }
 
     /// Gives distinct keys these values, now or at the end of the round.
@@ -80,7 +93,7 @@ impl<'t> Replica<'t> {
             held.bytes -= held.keys.insert(name, stored).as_ref().map_or(0, bytes);
         }
         match held.bytes > BYTES_MAX {
-            true => self.give_up("the changed keys take more than 32 MiB"),
+            true => self.give_up("the keys to copy take more than 32 MiB"),
             false => Ok(()),
         }
     }

@@ -149,6 +149,9 @@ def check_export(nodes, target, fault=lambda: None):
             watch()
             fault()
             watch()
+            # All keys are copied again.
+            equal([nodes[0].call("COPY", ACCOUNTS[0], "copy", "DB", 1), nodes[0].call("SWAPDB", 1, 2)], [1, "OK"])
+            watch()
         check("warning" not in running.interrupt(), running.output())
     compare(target, nodes[0])
 
