@@ -3,8 +3,8 @@
 Each library has a producer and workers, which never stop. A job appends its number to a file. Every job whose enqueue call has
 succeeded must be executed. Prints how many were lost, and how many were executed more than once.
 
-With --shards, there are five nodes, of which any is killed. All libraries use the balancer and their default names, RQ and
-Dramatiq take part, and no job may be executed twice.
+With --shards, there are five nodes, of which any is killed. All libraries use the balancer and their default names, RQ,
+Dramatiq and Django take part, and no job may be executed twice.
 
 With MARLINE_BIN=tests/support/redis-wrapper, a redis-server that syncs every write is killed and started again.
 """
@@ -110,7 +110,7 @@ def bullmq(ports, jobs):
 
 @contextlib.contextmanager
 def python_queue(name, ports, jobs):
-    command = [sys.executable, "queue_appends.py", name, ports[0], jobs.executed]
+    command = [sys.executable, "django_appends.py" if name == "Django" else "queue_appends.py", name, ports[0], jobs.executed]
     with worker(*command, log=jobs.worker_log), contextlib.ExitStack() as stack:
         stack.enter_context(worker(*command, jobs.enqueued, log=jobs.producer_log))
         yield stack.close
@@ -120,7 +120,7 @@ def python_queue(name, ports, jobs):
 LIBRARIES = {"Celery": (celery, False), "Sidekiq": (sidekiq, False), "BullMQ": (bullmq, True)}
 # Not part of a run without names: a job is lost if the killed node was about to deliver it, as with Redis.
 OTHERS = {"Celery-without-balancer": (celery, True)}
-OTHERS |= {name: (functools.partial(python_queue, name), False) for name in ("RQ", "Dramatiq")}
+OTHERS |= {name: (functools.partial(python_queue, name), False) for name in ("RQ", "Dramatiq", "Django")}
 
 
 @contextlib.contextmanager
@@ -157,7 +157,7 @@ def main():
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     print(f"seed {options.seed}", flush=True)
     rng, home = random.Random(options.seed), pathlib.Path(tempfile.mkdtemp(prefix="marline-jobs-"))
-    all_jobs = {library: Jobs(home, library) for library in options.libraries or [*LIBRARIES, *["RQ", "Dramatiq"] * (options.shards > 1)]}
+    all_jobs = {library: Jobs(home, library) for library in options.libraries or [*LIBRARIES, *["RQ", "Dramatiq", "Django"] * (options.shards > 1)]}
     with servers(options.shards, rng) as (ports, balancer, restart), contextlib.ExitStack() as stack:
         producers = []
         for library, jobs in all_jobs.items():
