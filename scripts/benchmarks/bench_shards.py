@@ -51,6 +51,12 @@ def across(benchmark: Benchmark) -> None:
                 ["SET", KEY, "1"],
                 ["MSET", *(it for key in keys for it in (key, "1"))],
             ),
+            "the same, other keys each time": (
+                1,
+                300,
+                ["SET", KEY, "1"],
+                ["MSET", *(it for key in keys for it in (f"{{{key}}}{KEY}", "1"))],
+            ),
             "transfers among 100,000": (50, 15_000, [*TRANSFER, "{a}" + KEY, "{a}" + KEY], [*TRANSFER, KEY, KEY]),
             "transfers between two keys": (50, 500, [*TRANSFER, "{a}a", "{a}b"], [*TRANSFER, "a", "b"]),
             "a queue of two lists": (50, 500, [*QUEUE, "{c}c", "{c}d"], [*QUEUE, "c", "d"]),

@@ -64,7 +64,9 @@ pub fn by_keys(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>
         let part = &mut part_of_shard[usize::from(shard)];
         if *part == u16::MAX {
             *part = parts.len() as u16;
-            parts.push((shard, OwnedArgs::copy(args.take(first))));
+            let mut words = OwnedArgs::with_capacity(first + 2, spec.name.len() + 2 * key.len());
+            args.take(first).iter().for_each(|word| words.push(word));
+            parts.push((shard, words));
         }
         parts[usize::from(*part)].1.push(key);
         part_of_key.push(*part);

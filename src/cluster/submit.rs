@@ -39,7 +39,7 @@ pub fn submit(
         },
     };
     let flow = match place {
-        Place::Leader(shard) if ctx.node.may_have_loans() => {
+        Place::Leader(shard) if ctx.node.may_have_loans() && !gate::is_free(ctx, unit, shard) => {
             run_with_loans(ctx, unit, (shard, to), handle)
         }
         _ => unit.run(ctx, place, handle),

@@ -12,17 +12,22 @@
 //! for each if all return within a sync: the answered ones within their share of it. That time is the *window*. The
 //! next batch is delayed until as many commands have arrived as were answered, at most for the window.
 //!
-//! A delay in vain leaves the disk idle, and timers of the kernel add up to a millisecond to it. Each window is
+//! A delay in vain leaves the disk idle, and timers of the kernel may add up to a millisecond to it. Each window is
 //! therefore observed, also without a delay, and a batch is delayed only if most recent windows were met. Clients that
 //! compute between their writes, and writes that do not follow replies, cause no delay.
 //!
 //! In a cluster, the next batch also waits for the commit of the last one, at most for one more sync; the window begins
 //! then. Otherwise it would reach followers that are still syncing, and from then on each batch would take two syncs.
+//!
+//! The lenders of a unit write at the same time, and replicate each other. A record of lenders therefore *gathers* for a
+//! moment, so that one sync has the entries of all, and often the locks of the next unit too.
 
 use crate::reactor::timer::Nanos;
 
 /// Shortest sync after which a batch is delayed.
 const SLOW_SYNC_NANOS: Nanos = 1_000_000;
+/// The time for which a record of lenders gathers, if a sync takes at least twice as long.
+const GATHERING_NANOS: Nanos = 800_000;
 /// Longest window, and longest wait for a commit.
 const WINDOW_NANOS_MAX: Nanos = 10_000_000;
 /// If a commit takes longer than so many syncs, the followers are too far away to wait for them.
@@ -55,6 +60,8 @@ pub(super) struct Delay {
     score: usize,
     /// The end of the last delay for which a timer was set.
     timer: Nanos,
+    /// The number of the last record that has gathered, and until when.
+    gathering: (u64, Nanos),
 }
 
 impl Delay {
@@ -80,6 +87,19 @@ impl Delay {
             window.missing += answered;
             window.weight += FULL_WEIGHT * answered / (answered + waiting);
         }
+    }
+
+    /// The open record, which has this number, has only entries of lenders. Returns the time for a timer, once.
+    pub(super) fn gather(&mut self, now: Nanos, record: u64, sync_ns: Nanos) -> Option<Nanos> {
+        (self.gathering.0 != record && sync_ns >= 2 * GATHERING_NANOS).then(|| {
+            self.gathering = (record, now + GATHERING_NANOS);
+            self.gathering.1
+        })
+    }
+
+    /// Whether that record still waits.
+    pub(super) fn is_gathering(&self, now: Nanos, record: u64) -> bool {
+        self.gathering.0 == record && now < self.gathering.1
     }
 
     /// Commands have joined an open batch.

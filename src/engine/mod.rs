@@ -624,6 +624,14 @@ impl<T: Default + 'static> Engine<T> {
 
     /// Hands the open record to the log writer, if that is ready.
     fn write_record(&mut self) -> bool {
+        if self.keyspace.is_record_of_lenders() {
+            let (now, number) = (self.clock.now, self.record.number);
+            let timer = self.delay.gather(now, number, self.log.stats.last_ns);
+            self.events.extend(timer.map(Event::WakeAt));
+            if self.delay.is_gathering(now, number) {
+                return false;
+            }
+        }
         let is_ready = self.record.writing.is_none() && self.log.is_ready();
         if self.record.open.is_empty() || !is_ready {
             return false;

@@ -61,6 +61,8 @@ pub(super) struct RecordProgress {
     pub(super) written_state: Vec<HardState>,
     /// Whether the open record is synced whatever `--sync` is.
     pub(super) must_sync: bool,
+    /// Whether each shard in it has a lock or a return.
+    pub(super) is_of_lenders: bool,
 }
 
 impl RecordProgress {
@@ -72,6 +74,7 @@ impl RecordProgress {
             open_state: states.clone(),
             written_state: states,
             must_sync: false,
+            is_of_lenders: false,
         }
     }
 }

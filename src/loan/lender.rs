@@ -188,7 +188,14 @@ impl Waiting {
             }
             (_, Some(lock)) if lock.claim.covers(&demand.claim) => return true,
             _ if self.is_logged => return false,
-            _ if ledger.holders(&demand.claim).any(|it| it != attempt) => return true,
+            // A lock may follow an uncommitted return: its grant waits for both.
+            _ if ledger
+                .latest()
+                .holders(&demand.claim)
+                .any(|it| it != attempt) =>
+            {
+                return true;
+            }
             _ => {}
         }
         let serial = ledger.latest().last_serial() + 1;

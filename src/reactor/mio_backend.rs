@@ -117,8 +117,25 @@ impl MioBackend {
     }
 }
 
+/// Waits for events if `wait` is below a millisecond, to which epoll would round it up. Returns the time that is left.
+#[cfg(target_os = "linux")]
+fn wait_briefly(poll: &Poll, wait: Duration) -> Duration {
+    use rustix::event::{self, PollFd, PollFlags, Timespec};
+    let is_brief = !wait.is_zero() && wait < Duration::from_millis(1);
+    let (mut all, timeout) = (
+        [PollFd::new(poll.registry(), PollFlags::IN)],
+        Timespec::try_from(wait).ok(),
+    );
+    match is_brief && event::poll(&mut all, timeout.as_ref()).is_ok() {
+        true => Duration::ZERO,
+        false => wait,
+    }
+}
+
 impl Backend for MioBackend {
     fn poll(&mut self, wait: Option<Duration>, ready: &mut Vec<Ready>) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        let wait = wait.map(|it| wait_briefly(&self.poll, it));
         match self.poll.poll(&mut self.events, wait) {
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(()),
             polled => polled?,

@@ -380,6 +380,11 @@ impl Shard {
         !self.has_open_entry() && self.group.propose(&[entry]).is_some()
     }
 
+    /// Whether the next entries that it persists have a record of a loan.
+    pub fn has_loan_ready(&self) -> bool {
+        self.must_sync
+    }
+
     /// Whether [`process_ready`](Self::process_ready) has something to do.
     pub fn has_ready(&self) -> bool {
         self.group.has_ready()

@@ -64,10 +64,16 @@ impl State {
         lock.claim.is_whole().then_some(attempt)
     }
 
-    fn holders(&self, claim: &Claim) -> impl Iterator<Item = u64> {
+    /// The attempts whose locks conflict with a claim, some of them repeatedly.
+    pub fn holders(&self, claim: &Claim) -> impl Iterator<Item = u64> {
         let all = self.locks.keys().take_while(|_| claim.is_whole());
         let named = claim.keys.iter().filter_map(|key| self.keys.get(key));
         all.chain(named).copied().chain(self.whole())
+    }
+
+    /// Whether the keys with this name are locked.
+    pub fn is_locked(&self, key: &[u8]) -> bool {
+        self.keys.contains_key(key) || self.whole().is_some()
     }
 
     fn apply(&mut self, record: &Record) {
@@ -126,8 +132,7 @@ impl Ledger {
 
     /// Whether the keys with this name are locked.
     pub fn is_locked(&self, key: &[u8]) -> bool {
-        let has = |state: &State| state.keys.contains_key(key) || state.whole().is_some();
-        has(&self.committed) || has(&self.latest)
+        self.committed.is_locked(key) || self.latest.is_locked(key)
     }
 
     /// The attempts whose locks conflict with a claim, some of them repeatedly.

@@ -1,5 +1,6 @@
 //! Progress of the shards: from proposed changes over the log record that all shards share to committed entries.
 
+use crate::command::loan::MAIN;
 use crate::shard::section::{self, HardState, RecordBuffer};
 use crate::shard::state::Ready;
 use crate::shard::{ProposedEntries, Shard};
@@ -68,8 +69,11 @@ impl Keyspace {
                 Some(record) => Some(&mut **record),
                 None => None,
             };
+            let is_lending = shard.has_loan_ready() && shard.number() != MAIN;
             let ready = shard.process_ready(record, number);
             if ready != Ready::Nothing {
+                self.record.is_of_lenders =
+                    is_lending && (self.record.is_of_lenders || self.record.open.is_empty());
                 self.record.open.push(index);
                 self.record.open_state[index] = shard.hard_state();
             }
@@ -128,6 +132,11 @@ impl Keyspace {
             self.mark_dirty(index);
         }
         self.record.writing = written;
+    }
+
+    /// Whether each shard in the open record has a lock or a return.
+    pub fn is_record_of_lenders(&self) -> bool {
+        self.record.is_of_lenders && !self.record.open.is_empty()
     }
 
     /// Whether the open record is synced whatever `--sync` is. Resets the flag.

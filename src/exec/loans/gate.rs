@@ -27,6 +27,17 @@ const LOCKED: &str = "CLUSTERDOWN a key is locked by a command across shards tha
 /// Time for the return of an overdue lock, after `main` has answered its unit.
 const RETURN_NANOS_MAX: Nanos = 1_000_000_000;
 
+/// Whether a unit can run without [`run`]: it is a command on keys of its own shard, none of which is lent.
+#[inline]
+pub fn is_free(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
+    matches!(unit.work, Work::Command(_, Step::Data(_)))
+        && ctx.request.attempt != Attempt::Revoke
+        && match shard {
+            MAIN => ctx.node.loans.borrower.pausing().is_none() && !crosses(ctx, unit),
+            _ => !ctx.node.engine.keyspace.ledger(shard).has_locks(),
+        }
+}
+
 /// Runs a unit on the leader of a shard, unless it has to wait.
 pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Handle) -> Flow {
     if let (Attempt::Revoke, Work::Command(args, _)) = (ctx.request.attempt, unit.work) {

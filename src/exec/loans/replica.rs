@@ -110,9 +110,16 @@ impl Keys for Leading<'_> {
             Some(_) => return Admission::Refuse(Refusal::Unavailable),
         };
         let holder = id.and_then(|id| self.ledger().holder_of(id));
+        // Blocked clients are served between two loans.
+        let is_serving = node.loans.has_unserved
+            && self
+                .ledger()
+                .holders(&demand.claim)
+                .any(|it| it != request.attempt);
         // The unit ends when its own shard gets the fence too. An attempt that has locks must not wait for units that
         // may wait for those.
-        if is_decided(demand.guard)
+        if is_serving
+            || is_decided(demand.guard)
             || holder.is_some_and(|attempt| attempt != request.attempt)
             || node
                 .waiting
@@ -239,7 +246,7 @@ impl Leading<'_> {
                 |key: &&[u8]| store.lookup(key, at_ms).is_none() && store.lookup(key, 0).is_some();
             let keys = claim.keys.iter().map(|key| &key[..]).filter(has_expired);
             expired.extend(
-                keys.filter(|key| !all.ledger().is_locked(key))
+                keys.filter(|key| !all.ledger().latest().is_locked(key))
                     .map(|key| (db, key)),
             );
         }
