@@ -83,10 +83,9 @@ async fn attempt(
         call(&channels, url, request)
     }));
     let scans = scans.await;
-    node.call(&[b"REPL", b"SQL", b"CUT", &token])
-        .await?
-        .map_err(again)?;
-    Ok(scans?.into_iter().map(|(_, response)| response).collect())
+    let (ended, scans) = (node.call(&[b"REPL", b"SQL", b"CUT", &token]).await?, scans?);
+    ended.map_err(again)?;
+    Ok(scans.into_iter().map(|(_, response)| response).collect())
 }
 
 async fn call(channels: &Channels, url: &Url, request: Json) -> Result<(Json, Streaming<Json>)> {

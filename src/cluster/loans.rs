@@ -98,6 +98,8 @@ fn deliver(node: &mut Node, now: Nanos, lender: u16, message: Message) {
         }
         Message::Return(returned) => with_lender(node, lender, |it, keys| {
             it.lender.on_return(keys, &returned);
+            // The next lock may follow in the same entry.
+            it.checked = 0;
         }),
         Message::Await(waiter) => waiters::on_await(node, lender, waiter),
         Message::Grant(grant) => borrower.on_grant(lender, grant),

@@ -19,8 +19,8 @@
 //! In a cluster, the next batch also waits for the commit of the last one, at most for one more sync; the window begins
 //! then. Otherwise it would reach followers that are still syncing, and from then on each batch would take two syncs.
 //!
-//! The lenders of a unit write at the same time, and replicate each other. A record of lenders therefore *gathers* for a
-//! moment, so that one sync has the entries of all, and often the locks of the next unit too.
+//! The lenders of a unit write at the same time, and replicate each other. A record of lenders therefore *gathers* for
+//! a moment, so that one sync has the entries of all, and often the locks of the next unit too.
 
 use crate::reactor::timer::Nanos;
 

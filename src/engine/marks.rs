@@ -73,12 +73,16 @@ impl Marked {
     /// Replies with its shards, and then for each key with its database, name, DUMP and PEXPIRETIME in the
     /// committed state, also if it is lent. Returns false instead if that is too much.
     pub fn put(&self, time: Time, keyspace: &mut Keyspace, reply: &mut Reply<'_>) -> bool {
-        let entries = self.keys.iter().filter_map(|(db, key)| {
-            keyspace
+        let size = |(db, key): &DbKey| {
+            keyspace.rewind(*db, key);
+            let bytes = keyspace
                 .shard(keyspace.shard_of(key))
                 .lookup(*db, key, time.at_ms)
-        });
-        let bytes: usize = entries.map(images::bytes).sum();
+                .map_or(0, images::bytes);
+            keyspace.forward();
+            bytes
+        };
+        let bytes: usize = self.keys.iter().map(size).sum();
         if self.bytes.saturating_add(bytes) > BYTES_MAX {
             return false;
         }

@@ -157,9 +157,9 @@ pub(super) fn can_serve(node: &Node, shard: u16, db: u8, args: Args<'_>) -> bool
     };
     let keyspace = &node.engine.keyspace;
     blocking::awaited(many).is_some_and(|(_, keys, interest)| {
-        let free = keys
-            .into_iter()
-            .filter(|key| keyspace.shard_of(key) == shard && !keyspace.is_locked(key));
+        let free = keys.into_iter().filter(|key| {
+            keyspace.shard_of(key) == shard && !keyspace.ledger(shard).latest().is_locked(key)
+        });
         free.map(|key| (db, key.into())).any(|key| {
             is_ready(node, &key, &interest)
                 && (interest != Interest::Entries || has_entries(node, command, &key))

@@ -112,7 +112,7 @@ impl<T: Default + 'static> Engine<T> {
         }
         if !snapshots.queue.shards.is_empty() {
             let held = snapshots.held.get_or_insert(now..now);
-            let longest = if is_for_backup {
+            let longest = if is_for_backup && !self.log.is_full() {
                 RESERVED_NANOS_MAX
             } else {
                 HELD_NANOS_MAX

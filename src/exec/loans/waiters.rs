@@ -1,7 +1,7 @@
 //! Blocked commands whose keys are in several shards.
 //!
 //! Such a command waits in `main`, which sends it to the lenders of its keys again and again. A lender
-//! reports after each commit which ones it could serve. The command then runs again, and borrows its keys. Both
+//! reports after each commit and return which ones it could serve. The command then runs again, with a loan. Both
 //! messages state what holds rather than what has changed, so neither a lost one nor an election leaves a client
 //! blocked.
 

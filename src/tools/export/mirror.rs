@@ -37,6 +37,9 @@ use crate::wire::rdb::write::libraries_payload;
 const ROUND_PAUSE: Duration = Duration::from_millis(50);
 /// How often the lag is measured.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a cut as a multiple of its duration, and its limit.
+const REST_FACTOR: u32 = 10;
+const REST_MAX: Duration = Duration::from_secs(15);
 const CAUGHT_UP: &str = "the target has all data. To move the application: stop it, press Ctrl-C here, wait for the end of \
     the export, and start the application with the address of the target";
 const START_AGAIN: &str =
@@ -71,6 +74,7 @@ pub(super) fn run(
         target: Replica::new(Writer::new(target, false, &bar)),
         progress: Progress::new(Tool::Export, &bar),
         marks: Ok(Marks::default()),
+        next_round: Instant::now(),
         pass: None,
         libraries: None,
     };
@@ -123,8 +127,10 @@ struct Mirror<'s, 't> {
     progress: Progress,
     losses: Losses,
     allows_loss: bool,
-    /// Those of the present round, or why it has none.
+    /// Those of the current round, or why it has none.
     marks: Result<Marks, String>,
+    /// The earliest beginning of the next round.
+    next_round: Instant,
     pass: Option<Pass>,
     /// The function libraries that were copied last.
     libraries: Option<Vec<Vec<u8>>>,
@@ -224,6 +230,7 @@ impl Mirror<'_, '_> {
 
     /// Sets the marks, and asks for the names of all keys that have changed before them. Returns the time.
     fn begin_round(&mut self, changes: &Changes<'_>) -> Instant {
+        thread::sleep(self.next_round.saturating_duration_since(Instant::now()));
         let (now, marks) = (Instant::now(), self.marks.as_mut().map(std::mem::take));
         self.marks = marks
             .unwrap_or_default()
@@ -239,7 +246,13 @@ impl Mirror<'_, '_> {
             return Ok(true);
         }
         let marks = self.marks.as_mut().map_err(|reason| reason.clone());
-        match marks.and_then(|it| it.values(changes).map_err(|it| it.message(&"the source"))) {
+        let begun = Instant::now();
+        let values =
+            marks.and_then(|it| it.values(changes).map_err(|it| it.message(&"the source")));
+        if changes.needs_cuts() {
+            self.next_round = Instant::now() + REST_MAX.min(REST_FACTOR * begun.elapsed());
+        }
+        match values {
             Ok(values) => {
                 self.target.put(values)?;
                 self.target.commit()

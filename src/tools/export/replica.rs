@@ -30,7 +30,9 @@ pub(super) struct Replica<'t> {
     pub(super) witnesses: Witnesses,
     /// `None`: the target has keys of different moments.
     held: Option<Held>,
+    /// Rounds that have failed one after the other, and whether a transaction was among the causes.
     failures: u32,
+    has_refused: bool,
     has_warned: bool,
 }
 
@@ -41,6 +43,7 @@ impl<'t> Replica<'t> {
             witnesses: Witnesses::default(),
             held: None,
             failures: 0,
+            has_refused: false,
             has_warned: false,
         }
     }
@@ -106,18 +109,22 @@ impl<'t> Replica<'t> {
                 held.keys
                     .keys()
                     .for_each(|name| self.witnesses.on_write(name, None));
+                self.has_refused = true;
                 return self.fail(&reason);
             }
             held.keys
                 .iter()
                 .for_each(|(name, stored)| self.witnesses.on_write(name, stored.as_ref()));
+            self.has_refused = false;
+        }
+        if !self.has_refused {
             self.failures = 0;
         }
         self.held = Some(Held::default());
         Ok(true)
     }
 
-    /// Ends a round whose values do not. Returns whether the target has them all.
+    /// Ends a round that cannot become a transaction. Returns whether the target has them all.
     pub(super) fn fail(&mut self, reason: &str) -> Result<bool, Failure> {
         self.failures = self.failures.saturating_add(1);
         if self.failures > FAILURES_MAX {

@@ -269,7 +269,10 @@ impl<'o> Link<'o> {
         let replies = self.transact_on(&mut connection, batch);
         // After an error, its database is unknown.
         self.connection = replies.is_ok().then_some(connection);
-        self.losses += u64::from(replies.is_err());
+        if replies.is_err() {
+            self.losses += 1;
+            thread::sleep(RETRY_PAUSE);
+        }
         replies
     }
 

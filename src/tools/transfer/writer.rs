@@ -116,7 +116,7 @@ impl<'o> Writer<'o> {
         }
     }
 
-    /// The same for all these keys, in one transaction. The inner error says why that may not have been executed.
+    /// Writes or deletes keys in one transaction. After the inner error, that may not have been executed.
     pub(in crate::tools) fn mirror_together(
         &mut self,
         keys: &BTreeMap<Name, Option<Stored>>,

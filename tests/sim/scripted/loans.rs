@@ -144,6 +144,29 @@ fn a_write_to_a_watched_key_of_a_lender_ends_the_transaction() {
 }
 
 #[test]
+fn clients_are_served_while_one_loan_of_their_key_follows_another() {
+    for (command, expected) in [
+        ("BLPOP c a 0", "*2 c job"),
+        ("BLPOP c 0", "*2 c job"),
+        ("XLEN c", "-WRONGTYPE"),
+    ] {
+        let (mut world, [main, x, _]) = cluster("always");
+        world.request(main, &format!("RPUSH b{}", " job".repeat(999)));
+        let worker = command
+            .starts_with('B')
+            .then(|| send(&mut world, x, command));
+        world.run_for(SECOND);
+        for _ in 0..3 {
+            send(&mut world, main, &"LMOVE b c LEFT LEFT\n".repeat(100));
+        }
+        world.run_for(SECOND / 2);
+        let client = worker.unwrap_or_else(|| send(&mut world, x, command));
+        let reply = world.wait_for_line(client, SECOND).unwrap_or_default();
+        assert!(reply.starts_with(expected), "{command}: {reply}");
+    }
+}
+
+#[test]
 fn a_woken_client_does_not_write_to_a_lent_key() {
     let (mut world, [main, x, _]) = cluster("always");
     let worker = send(&mut world, x, "BLMOVE c g LEFT RIGHT 0");
