@@ -262,6 +262,14 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
     };
     failpoint::reach(Point::MembershipRequested);
     let next = match request {
+        _ if ctx
+            .node
+            .peers
+            .as_ref()
+            .is_some_and(|it| is_outdated(it, &map, request)) =>
+        {
+            Ok(map.clone())
+        }
         MembershipRequest::Join(name, address) => {
             let peers = ctx.node.peers.as_ref();
             let is_reachable = |node| peers.is_some_and(|peers| peers.is_reachable(node));
@@ -310,6 +318,29 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
         }),
         Err(reason) => ctx.error(&format!("ERR {reason}")),
     }
+}
+
+/// Whether a request may be that of an earlier process. It would displace the newest member, which has its address and
+/// may still be starting, although its node has not answered there.
+fn is_outdated(peers: &Peers, map: &Map, request: &MembershipRequest) -> bool {
+    let (name, former, address) = match request {
+        MembershipRequest::Join(name, address) => (name, None, address),
+        MembershipRequest::Replace(name, former, address) => (name, Some(former), address),
+        _ => return false,
+    };
+    let has_answered = peers.links.at(address).is_some_and(|link| {
+        link.identity().is_some_and(|it| it.name == *name)
+            || link
+                .failures
+                .reason
+                .as_ref()
+                .is_some_and(|it| it.ends_with(name.as_str()))
+    });
+    let newest = map
+        .nodes
+        .last_key_value()
+        .filter(|(node, _)| Some(*node) != former);
+    !has_answered && newest.is_some_and(|(_, it)| it.address == *address && !it.is_lost)
 }
 
 /// Checks that the cluster can do without the data of a member.
