@@ -270,10 +270,15 @@ fn a_forwarded_command_does_not_hold_back_the_return_that_it_waits_for() {
 
 #[test]
 fn a_key_that_has_expired_during_its_loan_stays_expired() {
-    let (world, [main, x, _]) = cluster("always");
-    let steps = format!(
-        "node {x}: SET c 1 PX 115 -> OK\nnode {main}: COPY c b -> 0\nnode {x}: GET c -> (nil)"
-    );
+    let (mut world, [main, x, _]) = cluster("always");
+    assert_eq!(world.request(x, "SET c 1 PX 400"), "OK");
+    let client = send(&mut world, main, "COPY c b");
+    until(&mut world, (x, 1), Ledger::has_locks);
+    world.pause(main);
+    world.run_for(SECOND / 2);
+    world.resume(main);
+    assert_eq!(reply(&mut world, client), "0");
+    let steps = format!("node {x}: GET c -> (nil)");
     finish(play_in(world, &steps), "DBSIZE -> 0");
 }
 

@@ -8,7 +8,8 @@ const [port, count, gate] = process.argv.slice(2);
 const connection = { host: "127.0.0.1", port: Number(port), maxRetriesPerRequest: null };
 const report = (error) => console.log(`error ${error.message}`);
 
-const queue = new Queue("backlog", { connection });
+// BullMQ counts a rejected completion as a failed attempt, if the server accepts that a moment later.
+const queue = new Queue("backlog", { connection, defaultJobOptions: { attempts: 1000 } });
 queue.on("error", report);
 await queue.addBulk(Array.from({ length: Number(count) }, (_, data) => ({ name: "print", data })));
 
