@@ -80,9 +80,11 @@ fn run(cx: &mut Cx<'_, Node>) {
         notifications::report_committed(cx.app, &mut cx.net);
         release::acknowledge(cx);
         are_clients_first |= admit::resume_stalled(cx.app, &mut cx.net);
+        // They may hold locks, so they get the room that a commit has made before all other writes.
+        let has_resumed = serve::resume_aside(cx, handle);
         if (are_clients_first || !serve::resume(cx, handle))
             && !cluster::blocking::advance(cx, handle)
-            && !(serve::resume_aside(cx, handle) | cluster::loans::advance(cx, handle))
+            && !(has_resumed | cluster::loans::advance(cx, handle))
             && (cx.app.is_loading() || !cx.app.engine.keyspace.has_ready())
         {
             break;

@@ -313,6 +313,12 @@ impl Contract {
             return;
         }
         let (name, at) = (self.name(), first.describe());
+        // A unit across shards, and the command after it, are queued only after the reply before them.
+        let queued_at = if world.plan.has_loans {
+            since
+        } else {
+            first.sent_at
+        };
         assert!(
             !is_healthy(
                 troubles,
@@ -321,7 +327,7 @@ impl Contract {
                 now - PROGRESS_NS
             ) || world
                 .late_results
-                .has_moved(first.sent_at, now - PROGRESS_NS / 2),
+                .has_moved(queued_at, now - PROGRESS_NS / 2),
             "{name}: no reply to {at}, although a majority is healthy"
         );
         let delays = |trouble| match trouble {
