@@ -24,6 +24,7 @@ if (enqueued) {
   }
 } else {
   const run = async (job) => appendFileSync(executed, `${job.data} ${Date.now() / 1000}\n`);
-  const recovery = { lockDuration: 5000, stalledInterval: 5000, maxStalledCount: 10 };
+  // A client of the nodes may lose a reply with its node. Its job runs again when the lock has expired.
+  const recovery = nodes.length > 1 ? { lockDuration: 5000, stalledInterval: 5000, maxStalledCount: 10 } : {};
   new Worker("appends", run, { connection, prefix, concurrency: 5, ...recovery }).on("error", report);
 }
