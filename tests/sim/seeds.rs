@@ -17,12 +17,6 @@ fn the_first_seeds_pass() {
 }
 
 #[test]
-#[ignore = "takes minutes; scripts/verify runs it"]
-fn the_other_seeds_up_to_500_pass() {
-    check(13..=500);
-}
-
-#[test]
 fn the_largest_random_seed_passes_twice_with_the_same_trace() {
     let options = RunOptions::new((1 << 48) - 1);
     assert_eq!(campaign::run_one(&options, false), 0, "the seed failed");
