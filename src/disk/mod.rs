@@ -66,6 +66,12 @@ pub trait Disk: Send + Sync + 'static {
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 
+    /// Waits until no other process changes the files that it shares with this one, and keeps others from doing so
+    /// until the returned file is closed. `None`: no files are shared.
+    fn exclude_others(&self) -> io::Result<Option<std::fs::File>> {
+        Ok(None)
+    }
+
     /// The device number of the directory's file system, if it is known. Does not block.
     fn device(&self) -> Option<u64> {
         None

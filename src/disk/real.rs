@@ -249,6 +249,12 @@ pub fn read_at(file: &File, offset: u64, into: &mut [u8]) -> io::Result<usize> {
 }
 
 impl Disk for RealDisk {
+    fn exclude_others(&self) -> io::Result<Option<File>> {
+        // The directory stays the same when a file is replaced. Some network file systems cannot lock it.
+        let directory = File::open(&self.path).map_err(named(self.path.display()))?;
+        Ok(directory.lock().is_ok().then_some(directory))
+    }
+
     fn list(&self) -> io::Result<Vec<FileInfo>> {
         let about = || named(self.path.display());
         let mut files = Vec::new();

@@ -30,6 +30,7 @@ pub fn rotate(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     };
     let (conn, at_ms) = (ctx.conn, ctx.node.engine.unix_ms());
     let rotate = move || {
+        let _lock = keys.disk.exclude_others()?;
         // The file is read again: another rotation may have finished since.
         let keyring = Keyring::open(&*keys.disk, &keys.name);
         let mut keyring = keyring.map_err(|damage| io::Error::other(damage.to_string()))?;

@@ -1,5 +1,6 @@
 """Backups on a schedule and through pipes, and the keys that encrypt them."""
 
+import concurrent.futures
 import contextlib
 import datetime
 import select
@@ -109,6 +110,17 @@ def members_that_share_a_keyring_read_their_data_after_a_rotation(tmp_path):
             node.kill()
             tool("check", "--encryption-keys", tmp_path / "keys", node.data)
         equal([output.count(f"key {key},") for key in (2, 3, 4)], [1, 1, 1])
+
+
+@scenario(only_marline=True)
+def simultaneous_rotations_of_a_shared_keyring_keep_every_key(tmp_path):
+    tool("keys", "add", tmp_path / "keys")
+    with Cluster(keyrings=[tmp_path / "keys"] * 3) as cluster, concurrent.futures.ThreadPoolExecutor(3) as pool:
+        ids = pool.map(lambda node: int(node.call("KEY", "ROTATE")), cluster.nodes * 10)
+        equal(sorted(ids), list(range(2, 32)))
+        for node in cluster.nodes:
+            node.kill()
+            tool("check", "--encryption-keys", tmp_path / "keys", node.data)
 
 
 @scenario(only_marline=True, quick=True)
