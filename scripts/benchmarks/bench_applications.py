@@ -217,10 +217,10 @@ class Library:
     consumer: Command
     backlog: str
 
-    def measure(self, server: Server, seconds: float) -> tuple[float, float]:
+    def measure(self, server: Server, seconds: float, keeps_keys: bool = False) -> tuple[float, float]:
         """(jobs added per second, jobs run per second)"""
         url = f"redis://127.0.0.1:{server.port}/0"
-        send(server, [("FLUSHALL",)])
+        send(server, [("DEL", self.backlog) if keeps_keys else ("FLUSHALL",)])
         added = float(run("env", f"REDIS_URL={url}", *self.producer, seconds, cwd=APPS).split()[-1])
         with server.connect() as connection:
             total = connection.call("LLEN", self.backlog)

@@ -30,18 +30,19 @@ pub(super) fn of(node: &Node, now: Nanos, map: &Map) -> Absences {
     absences
 }
 
-/// The nodes that would reject writes if they had their part of the target. All shards are taken to be equally large.
+/// The nodes that would reject writes if they had their part of the target. The map has the sizes of the shards.
 pub(super) fn too_small(node: &Node, map: &Map, absences: &Absences) -> BTreeSet<NodeId> {
     let target = Target::of(map, absences);
     let mut counts: BTreeMap<NodeId, [u64; 2]> = BTreeMap::new();
     for shard in 0..map.shards {
+        let weight = u64::from(map.weight(shard));
         map.voters(shard)
             .iter()
-            .for_each(|it| counts.entry(it.node()).or_default()[0] += 1);
+            .for_each(|it| counts.entry(it.node()).or_default()[0] += weight);
         target
             .nodes(shard)
             .iter()
-            .for_each(|&it| counts.entry(it).or_default()[1] += 1);
+            .for_each(|&it| counts.entry(it).or_default()[1] += weight);
     }
     counts.retain(|id, _| !absences.unreachable.contains(id));
     let states: BTreeMap<NodeId, String> =

@@ -12,7 +12,8 @@ pub(super) fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
     if ctx.has_earlier_replies() {
         return Flow::Drain;
     }
-    let (owners, client, mut crossing) = (ctx.node.owners(), ctx.client(), Crossing::default());
+    let (owners, client, mut crossing) =
+        (ctx.node.owners().clone(), ctx.client(), Crossing::default());
     if unit.watched().is_some() {
         (crossing.watched.client, crossing.watched.keys) = (client.id, client.watched.keys.clone());
         client.pending.watching = owners.shards_of(&client.watched.keys).into_iter().collect();

@@ -16,6 +16,8 @@ use crate::node::dump;
 use crate::node::sql::scan;
 use crate::reactor::app::Cx;
 use crate::reactor::net::Net;
+use crate::shard::members::Members;
+use crate::shard::recovery::Recovery;
 use crate::shard::state::NO_REPLICA;
 use crate::store::HashSeed;
 use crate::testing::failpoint::{self, Point};
@@ -142,8 +144,12 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
             "this is node {own} of the cluster {cluster:016x}: {nodes} nodes, {shards} shards"
         );
     }
-    let (replicas, epoch) = (map.replicas_on(own), map.epoch);
     let old = peers.map.replace(map.clone());
+    if let Some(growth) = &map.growth {
+        cx.app.engine.grow(map.shards);
+        cx.app.engine.keyspace.set_first_shards(growth.first_shards);
+        cx.app.set_shard_count(growth.used_shards);
+    }
     cx.app.apply_catalog(map.catalog.clone(), &mut cx.net);
     apply_replicas(cx.app, &map, old.is_none());
     renewal::on_map(cx);
@@ -161,7 +167,7 @@ pub fn apply(cx: &mut Cx<'_, Node>, map: Map) {
     links::reconcile(cx);
     persist(cx, map, false);
     failpoint::reach(Point::MapApplied);
-    reconcile_replicas(cx.app, epoch, &replicas);
+    reconcile_replicas(cx.app);
 }
 
 /// Lets the node report the number of replicas that the map has. `is_first`: it is the first map of this process.
@@ -188,9 +194,21 @@ fn persist(cx: &mut Cx<'_, Node>, map: Map, is_retry: bool) {
         return persist_later(cx, epoch, FOUNDING_INTERVAL, is_retry);
     }
     // The disk thread runs its jobs in order: an older map never replaces a newer one.
-    let write = move || map_file::write(files.disk.clone(), &mut (files.entropy)(), &map);
+    let (shards, seed) = (map.shards, cx.app.engine.hash_seed());
+    let has_grown = map.growth.is_some() && !cx.app.engine.snapshots.has_shard(shards - 1);
+    let write = move || {
+        map_file::write(files.disk.clone(), &mut (files.entropy)(), &map)?;
+        match has_grown {
+            true => persist_identity(&files, shards, seed),
+            false => Ok(()),
+        }
+    };
     cx.net.defer_to_disk(write, move |cx, written| {
         let Err(error) = written else {
+            if has_grown {
+                cx.app.engine.on_shards_stored(shards);
+                reconcile_replicas(cx.app);
+            }
             return renewal::on_persisted(cx.app, epoch);
         };
         if !is_retry {
@@ -211,7 +229,11 @@ fn persist_later(cx: &mut Cx<'_, Node>, epoch: u64, pause: Duration, is_retry: b
 
 /// Creates the replicas that the map assigns to this node, and removes all others. Replicas that were planned by a
 /// later map stay.
-fn reconcile_replicas(node: &mut Node, epoch: u64, replicas: &[(u16, ReplicaId)]) {
+fn reconcile_replicas(node: &mut Node) {
+    let Some((map, own)) = node.place().map(|(map, own)| (map.clone(), own)) else {
+        return;
+    };
+    let (epoch, replicas) = (map.epoch, map.replicas_on(own));
     for number in node.engine.keyspace.numbers() {
         let wanted = replicas.iter().find(|(shard, _)| *shard == number);
         let wanted = wanted.map(|&(_, replica)| replica.0);
@@ -219,7 +241,24 @@ fn reconcile_replicas(node: &mut Node, epoch: u64, replicas: &[(u16, ReplicaId)]
         let (present, is_absent) = (shard.replica(), shard.is_absent());
         let is_later = u64::from(ReplicaId(present).generation()) > epoch;
         let is_as_wanted = wanted.map_or(is_absent, |wanted| wanted == present);
-        if present != NO_REPLICA && is_later || is_as_wanted {
+        if present != NO_REPLICA && is_later
+            || is_as_wanted
+            || !node.engine.snapshots.has_shard(number)
+        {
+            continue;
+        }
+        let is_new = present == NO_REPLICA
+            && shard.hard_state().term == 0
+            && map
+                .growth
+                .as_ref()
+                .is_some_and(|it| it.unchanged.contains(&number));
+        let voters: Vec<u64> = map.voters(number).iter().map(|it| it.0).collect();
+        if let Some(replica) = wanted.filter(|it| is_new && voters.contains(it)) {
+            node.engine.bootstrap_replica(
+                number,
+                &Recovery::bootstrap(replica, &Members::from_voters(&voters), Vec::new()),
+            );
             continue;
         }
         if !is_absent {

@@ -15,6 +15,7 @@ use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
 use crate::reactor::net::Net;
+use crate::wire::request::OwnedArgs;
 
 /// Runs or rejects a request. Returns false if it has to wait.
 pub(super) type Run<'r> =
@@ -98,9 +99,16 @@ fn refer(node: &mut Node, net: &Net<'_, Node>, request: &Request<'_>, progress: 
     else {
         return;
     };
+    let other = progress
+        .referred
+        .take()
+        .and_then(|it| messages::arguments(&it));
     let (head, message) = (
         request.head,
-        messages::with_crossing(&crossing, request.args),
+        messages::with_crossing(
+            &crossing,
+            other.as_ref().map_or(request.args, OwnedArgs::args),
+        ),
     );
     let own = head.request.filter(|id| !id.is_of_client());
     let referred = ForwardedRequest {
@@ -135,6 +143,10 @@ fn is_due(node: &Node, shard: u16, aside: &Aside) -> bool {
                 let id = aside.commands[0].request().head.request;
                 referral.is_none_or(|it| it.response.is_some())
                     && id.is_none_or(|id| keyspace.ledger(shard).holder_of(id).is_none())
+            }
+            Some(Awaited::Poll(token)) => loans.polls.get(token).is_none_or(|it| it.missing == 0),
+            Some(Awaited::Step) => {
+                node.moves.mover.step.is_none() && !keyspace.ledger(shard).is_stepping()
             }
             Some(Awaited::Tick) => false,
         }

@@ -2,10 +2,13 @@
 //! See [`exec::blocking`](crate::exec::blocking).
 
 use crate::command::id::CommandId;
+use crate::command::loan::MAIN;
 use crate::command::session::RequestId;
 use crate::command::{resolve, table};
 use crate::exec::admit::Needs;
 use crate::exec::command::{Handle, Step};
+use crate::exec::loans::gate::GOES_TO_MAIN;
+use crate::exec::once;
 use crate::exec::unit::Unit;
 use crate::exec::{blocking, run, wake};
 use crate::node::Node;
@@ -14,6 +17,7 @@ use crate::node::clients::blocked::{BlockedCommand, State};
 use crate::node::clients::ticket::Ticket;
 use crate::node::peers::SESSIONS_VERSION;
 use crate::node::peers::frames::{REPEATABLE, WAITS};
+use crate::node::peers::messages;
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::reactor::app::Cx;
@@ -139,9 +143,19 @@ pub fn on_served(cx: &mut Cx<'_, Node>, client: u64, id: u64, reply: &[u8]) {
 
 /// The reply to an attempt. The command may have been served meanwhile.
 pub fn on_attempt_reply(cx: &mut Cx<'_, Node>, ticket: &Ticket, reply: &[u8]) {
-    if command_of(cx.app, ticket).is_some() {
-        on_reply(cx, ticket.conn, reply);
-    }
+    let Some(command) = command_of(cx.app, ticket) else {
+        return;
+    };
+    let Some(args) = reply
+        .strip_prefix(&[GOES_TO_MAIN])
+        .and_then(messages::arguments)
+    else {
+        return on_reply(cx, ticket.conn, reply);
+    };
+    (command.args, command.ticket.shard, command.state) = (args, MAIN, State::Due);
+    // The numbers of this node count for one shard.
+    command.ticket.id.take_if(|id| !id.is_of_client());
+    cx.app.waiting.blocked.due.push(ticket.conn);
 }
 
 /// The leader has not answered an attempt in time, but may still run it. Returns true if another attempt follows.
@@ -230,6 +244,16 @@ fn retry(cx: &mut Cx<'_, Node>, conn: ConnId, handle: Handle) {
     };
     let (ticket, args) = (command.ticket, command.args.clone());
     let is_here = cx.app.peers.is_none() || route::runs_here(cx.app, ticket.shard);
+    // The response of an earlier leader was lost.
+    let kept = ticket
+        .id
+        .and_then(|id| once::kept_reply(cx.app, ticket.shard, id));
+    if let Some(response) = kept
+        .filter(|it| it.starts_with(&[GOES_TO_MAIN]))
+        .map(<[u8]>::to_vec)
+    {
+        return on_attempt_reply(cx, &ticket, &response);
+    }
     if blocking::is_given_up(command, &cx.net)
         || command.ending.is_some() && !command.may_be_served && !is_here
     {

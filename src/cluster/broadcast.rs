@@ -318,6 +318,9 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         }
         b"REACH" => return leader_transfer::on_reach(ctx, args.get(1).unwrap_or_default()),
         b"LOAN" => return loans::receive(ctx, args.get(1).unwrap_or_default()),
+        b"LAYOUT" => {
+            return super::moves::announce::receive(ctx.node, args.get(1).unwrap_or_default());
+        }
         b"LEADER" => return loans::on_leader(ctx.node, args.get(1).unwrap_or_default()),
         b"INVALIDATE" => return invalidate(ctx.node, 0, args.skip(1)),
         b"EVENT" => {

@@ -60,11 +60,16 @@ pub(super) fn serve(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 }
 
 fn begin(ctx: &mut Context<'_, '_, '_>) -> Flow {
-    let (owners, loans) = (ctx.node.owners(), &mut ctx.node.loans);
+    let (owners, loans) = (ctx.node.engine.keyspace.owners(), &mut ctx.node.loans);
     let progress = ctx
         .progress
         .as_mut()
         .expect("only a node with loans serves cuts");
+    if ctx.node.engine.keyspace.ledger(MAIN).is_stepping() {
+        progress.awaited = Some(Awaited::Step);
+        return Flow::Locked;
+    }
+    loans.renew(progress, owners.steps());
     match progress
         .unit
         .and_then(|it| Some((it, loans.borrower.status(it)?)))

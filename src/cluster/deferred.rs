@@ -9,7 +9,10 @@
 //! its shard queue behind it, and the other commands of the same turn go on. A deferred unit is a request that has its
 //! place among the replies, but no route yet.
 //!
-//! A script may use any key, unless it is [confined](confinement). So it keeps its order in all shards.
+//! After a step of a move, the same key may lead to another shard. A unit then waits for all pending ones.
+//!
+//! A script may use any key, unless it is [confined](confinement). So it keeps its order in all shards. So
+//! does a unit with a `{tag}` whose keys are moving.
 
 use crate::command::route::Reach;
 use crate::command::session::RequestId;
@@ -36,9 +39,9 @@ fn rank(unit: &Unit<'_>) -> Rank {
 
 /// The shards of the present client's pending units.
 fn spread<'c>(ctx: &'c mut Context<'_, '_, '_>) -> &'c mut Spread {
-    let pending = &mut ctx.client().pending;
+    let (none, pending) = (Spread::new(ctx.node.owners()), &mut ctx.client().pending);
     if pending.count == 0 {
-        pending.spread = Spread::default();
+        pending.spread = none;
     }
     &mut pending.spread
 }
@@ -62,13 +65,27 @@ pub(super) fn order(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
             .is_confined(&call.program, confinement::is_confined),
         _ => rank == Rank::Compound && unit.has_script(),
     };
-    let spread = spread(ctx);
-    spread.add(Reach::One(shard), unit.needs.may_write.then_some(rank));
-    spread.has_open_script |= is_open;
-    if spread.may_collide() {
+    let is_open = is_open
+        || ctx
+            .node
+            .owners()
+            .layout()
+            .is_some_and(|it| unit.has_split_tag(it));
+    // While keys move, a repeated read fails if a later request has a reply in `main`.
+    let is_kept = unit.needs.may_write
+        || ctx.request.id.is_some()
+            && ctx
+                .node
+                .owners()
+                .layout()
+                .is_some_and(|it| it.is_recent(ctx.node.engine.at_ms()));
+    let (steps, spread) = (ctx.node.owners().steps(), spread(ctx));
+    spread.add(Reach::One(shard), is_kept.then_some(rank));
+    spread.is_strict |= is_open;
+    if spread.may_collide() || spread.steps != steps {
         return Some(Flow::Drain);
     }
-    (is_queued || spread.defers(shard, rank)).then(|| defer(ctx, unit, shard, rank))
+    (is_queued || spread.defers(shard, rank, is_kept)).then(|| defer(ctx, unit, shard, rank))
 }
 
 fn defer(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, rank: Rank) -> Flow {
@@ -84,9 +101,10 @@ fn defer(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, rank: Rank)
 
 /// Whether a client's command may start that runs in parts.
 pub(super) fn may_split(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> bool {
+    let steps = ctx.node.owners().steps();
     let (has_deferred, spread) = (ctx.node.loans.deferred.contains_key(&ctx.conn), spread(ctx));
     spread.add(Reach::Several, spec.is(flag::WRITE).then_some(Rank::Plain));
-    !has_deferred && !spread.may_collide()
+    !has_deferred && !spread.may_collide() && spread.steps == steps
 }
 
 /// Sends the deferred units of the clients whose other units are answered. Returns those that must fail, because a
@@ -124,11 +142,11 @@ fn release_client(cx: &mut Cx<'_, Node>, conn: ConnId, refused: &mut Vec<Forward
         refused.extend(numbered.map(|(request, _)| request));
     }
     deferred.shards.clear();
-    let mut spread = Spread::default();
+    let mut spread = Spread::new(cx.app.owners());
     for (request, rank) in requests {
         let shard = request.shard;
         spread.add(Reach::One(shard), Some(rank));
-        match deferred.shards.contains(&shard) || spread.defers(shard, rank) {
+        match deferred.shards.contains(&shard) || spread.defers(shard, rank, true) {
             true => deferred.add(request, rank),
             false => forward::send(cx.app, cx.net.now(), shard, true, request),
         }

@@ -115,6 +115,27 @@ pub fn send(node: &mut Node, now: Nanos, shard: u16, session: u64, numbers: &[u8
     peers.requests.add(shard, Kind::Fence, now, request);
 }
 
+/// Passes the pending fences on to the shards that were added since the last call.
+pub fn extend(node: &mut Node, now: Nanos) {
+    let count = node.engine.keyspace.count();
+    let old = std::mem::replace(&mut node.moves.fenced_shards, count);
+    for shard in (0..old).take_while(|_| old < count) {
+        let Some(peers) = &node.peers else { return };
+        let (own, pending): (u64, Vec<_>) = (
+            peers.session.id,
+            peers.requests.fences(shard).map(decode).collect(),
+        );
+        for (session, numbers) in pending {
+            let session = if session == own {
+                RequestId::single(own).outside_of(shard).session
+            } else {
+                session
+            };
+            (old..count).for_each(|added| send(node, now, added, session, &numbers));
+        }
+    }
+}
+
 /// The session and the numbers of a fence that this node has sent.
 fn decode(request: &ForwardedRequest) -> (u64, Vec<u8>) {
     let args = messages::arguments(&request.args).unwrap_or_default();

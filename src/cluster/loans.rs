@@ -136,6 +136,7 @@ pub fn advance(cx: &mut Cx<'_, Node>, handle: Handle) -> bool {
             with_lender(node, shard, |it, keys| it.lender.advance(keys));
         }
     }
+    super::moves::mover::advance(node, &mut cx.net);
     if can_write(node, MAIN)
         && !node
             .loans
@@ -159,6 +160,8 @@ fn advance_borrower(node: &mut Node) {
         std::mem::take(&mut node.loans.leaders),
         node.engine.keyspace.shard(MAIN).has_open_entry(),
     );
+    // The units that wait may need other lenders after the step.
+    let may_start = !node.engine.keyspace.ledger(MAIN).is_stepping();
     with_borrower(node, |borrower, replica| {
         for (lender, (new, old)) in (0..).zip(leaders.iter().zip(&before)) {
             if new != old && new.is_some() {
@@ -166,9 +169,10 @@ fn advance_borrower(node: &mut Node) {
             }
         }
         borrower.advance(replica, |lender| {
-            leaders
-                .get(usize::from(lender))
-                .is_some_and(Option::is_some)
+            may_start
+                && leaders
+                    .get(usize::from(lender))
+                    .is_some_and(Option::is_some)
         });
         if is_open {
             borrower.forget(replica);

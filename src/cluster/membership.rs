@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use crate::command::encode;
 use crate::command::id::CommandId;
+use crate::command::ranges::SHARDS_MAX;
 use crate::command::spec::{CommandSpec, flag};
 use crate::config::address::Address;
 use crate::data::map_file::put_text;
@@ -66,6 +67,8 @@ pub enum MembershipRequest {
     Cancel(u16, u64),
     /// In the map of this epoch, these nodes shall lead these shards; without any, the leaders shall be balanced.
     Leaders(u64, Vec<(u16, NodeId)>),
+    /// So many shards shall be in use, and `main` has this weight.
+    Grow(u16, u16),
 }
 
 /// Parses a request; `None` for other commands and for invalid arguments.
@@ -230,6 +233,13 @@ fn difference(map: &Map, next: &Map) -> String {
     if next.version != map.version {
         return format!("all nodes speak version {}", next.version);
     }
+    if (next.used_shards(), next.weight(0)) != (map.used_shards(), map.weight(0)) {
+        return format!(
+            "{} shards, of which the first counts as {}",
+            next.used_shards(),
+            next.weight(0)
+        );
+    }
     if next.replicas != map.replicas {
         return format!("{} replicas of each shard", next.replicas);
     }
@@ -303,7 +313,12 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
         MembershipRequest::Leaders(epoch, leaders) if *epoch == map.epoch => {
             plan::choose_leaders(&map, leaders)
         }
-        MembershipRequest::Complete(..)
+        MembershipRequest::Grow(shards @ 1..=SHARDS_MAX, weight) => {
+            let absences = absences::of(ctx.node, ctx.net.now(), &map);
+            Ok(plan::grow(&map, (*shards, *weight), &absences).unwrap_or_else(|| map.clone()))
+        }
+        MembershipRequest::Grow(..)
+        | MembershipRequest::Complete(..)
         | MembershipRequest::Cancel(..)
         | MembershipRequest::Leaders(..) => Ok(map.clone()),
     };

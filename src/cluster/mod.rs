@@ -22,6 +22,7 @@
 //! - [`serve`], [`received`]: units that other nodes forwarded. [`sessions`], [`fence`]: they run once, and not late.
 //! - `across`: units across shards; [`loans`]: their messages; `aside`: forwarded units that wait for keys;
 //!   `deferred`: the order of pipelines over several shards; [`cut`]: snapshots of all shards at one moment.
+//! - [`moves`]: keys are spread over shards, and gathered. [`validation`]: atomic reads of spread keys.
 //! - [`bootstrap`]: from a list of addresses to a cluster; [`founding`]: from a standalone node to a cluster.
 //! - [`joining`]: the address of a new node; [`apply_map`], [`membership`]: nodes join and leave; `absences`: when
 //!   others take over from a member; `reconfiguration`: a shard changes its replicas;
@@ -67,6 +68,7 @@ pub mod loans;
 pub mod log_format;
 pub mod lost;
 pub mod membership;
+pub mod moves;
 pub mod outbound;
 mod overdue;
 pub mod received;
@@ -86,6 +88,7 @@ pub mod subscriptions;
 pub mod survey;
 pub mod time;
 pub mod transaction;
+pub mod validation;
 pub mod wait;
 
 use crate::engine::keyspace::Keyspace;
@@ -166,6 +169,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     sessions::acknowledge(cx.app, cx.net.now(), true);
     responses::tick(cx);
     loans::tick(cx);
+    moves::tick(cx);
     broadcast::tick(cx);
     snapshot_send::tick(cx);
     transaction::tick(cx.app);
@@ -249,12 +253,14 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     catalog::lease::flush(cx);
     log_format::announce(cx);
     sentinel::announce(cx);
+    fence::extend(cx.app, cx.net.now());
     responses::give_up_closed(cx);
     if !cx.app.loans.deferred.is_empty() {
         let refused = deferred::release(cx);
         responses::answer_with(cx, refused, responses::NO_LEADER);
     }
     forward::pump_all(cx.app, false);
+    moves::announce::flush(cx.app);
     loans::flush(cx.app);
     subscriptions::announce(cx.app);
     let (engine, Some(peers)) = (&mut cx.app.engine, &mut cx.app.peers) else {

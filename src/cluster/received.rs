@@ -1,6 +1,9 @@
 //! A [message](Message) for a shard that this node leads becomes a unit, and is submitted.
 
 use super::cut;
+use super::moves;
+use super::validation::OF_READ;
+use crate::cluster::membership::MembershipRequest;
 use crate::command::id::CommandId;
 use crate::command::loan::MAIN;
 use crate::command::resolve;
@@ -10,6 +13,7 @@ use crate::exec::account::{self, Shown};
 use crate::exec::admit::Needs;
 use crate::exec::call;
 use crate::exec::command::{Handle, Step};
+use crate::exec::loans::inquiry;
 use crate::exec::unit::{self, Exec, Part, Unit};
 use crate::node::clients::answer;
 use crate::node::clients::ticket::{Origin, Ticket};
@@ -117,7 +121,11 @@ fn state_facts(
     };
     let id = head
         .request
-        .filter(|_| resolve::is_unit(spec) || catalog::is_change(spec.id))
+        .filter(|_| {
+            resolve::is_unit(spec)
+                || catalog::is_change(spec.id)
+                || moves::commands::is_move(spec.id)
+        })
         .or(token.map(RequestId::single));
     let has_waited = || {
         ctx.node.waiting.blocked.queues.has(Watcher {
@@ -125,9 +133,21 @@ fn state_facts(
             id: client,
         })
     };
+    let is_validation = matches!(
+        message,
+        Message::Watch(OF_READ.., _)
+            | Message::Transaction {
+                client: Some(OF_READ..),
+                ..
+            }
+    );
     let is_again = attempt == Attempt::Withdraw
+        || is_validation
         || client != 0 && has_waited()
-        || matches!(message, Message::Return(_) | Message::Revoke(_));
+        || matches!(
+            message,
+            Message::Return(_) | Message::Revoke(_) | Message::Part(_)
+        );
     ctx.db = head.db;
     ctx.pipeline = (!request.pipeline.is_empty()).then(|| request.pipeline.into());
     ctx.request = context::Request {
@@ -213,6 +233,17 @@ impl Received {
                 ctx.reply.ok();
                 Flow::Continue
             }
+            // The layout is on its way, and gives a cursor its meaning.
+            Message::Part(_) if ctx.node.owners().layout().is_none() => Flow::Locked,
+            Message::Part(args) => {
+                ctx.progress.iter_mut().for_each(|it| it.is_part = true);
+                self.run_command(ctx, args, None)
+            }
+            Message::Ask(id, guard, numbers) => inquiry::answer(ctx, shard, (id, guard), numbers),
+            Message::Census(count) => moves::sizes::serve(ctx, shard, count),
+            Message::Grow(shards, weight) => {
+                membership::decide(ctx, &MembershipRequest::Grow(shards, weight))
+            }
             Message::Fence(session, numbers) => fence::serve(ctx, shard, session, numbers),
             Message::Acknowledge(session, numbers) => sessions::serve(ctx, shard, session, numbers),
         }
@@ -282,6 +313,10 @@ impl Received {
             wait::serve(ctx, command, args, self.shard)
         } else if command == CommandId::Backup && self.shard == MAIN && ctx.progress.is_some() {
             cut::serve(ctx, args)
+        } else if self.shard == MAIN
+            && let Some(flow) = moves::commands::serve(ctx, command, args)
+        {
+            flow
         } else {
             ctx.error(NOT_FORWARDABLE)
         }

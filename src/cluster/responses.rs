@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use super::moves;
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::command::session::RequestId;
+use crate::exec::loans::poll;
+use crate::exec::once::FENCED;
 use crate::node::Node;
 use crate::node::catalog::is_change;
 use crate::node::clients::answer;
@@ -77,8 +80,18 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
         }
         Response::Reply(reply) => peers.requests.on_reply(id).map(|(shard, request)| {
             failpoint::reach(Point::ForwardedReplyReceived);
-            if let Some(request) = request {
-                finish(cx, &request, reply);
+            match request {
+                // The later requests of its connection must not reach the next leader, or another shard.
+                Some(it)
+                    if reply.starts_with(b"-")
+                        && it.id.is_some()
+                        && cx.app.owners().layout().is_some()
+                        && reply[1..].trim_ascii_end() == FENCED.as_bytes() =>
+                {
+                    fail(cx, vec![it], FENCED)
+                }
+                Some(it) => finish(cx, &it, reply),
+                None => {}
             }
             shard
         }),
@@ -137,7 +150,7 @@ fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
                     .respond_first(ticket.conn, ticket.number, Response::Read(keys));
             }
         }
-        Some(ReplyTo::Part { .. } | ReplyTo::None) | None => {}
+        Some(ReplyTo::Part { .. } | ReplyTo::Poll(..) | ReplyTo::None) | None => {}
     }
 }
 
@@ -159,6 +172,9 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
             }
             match pending.command {
                 CommandId::Wait | CommandId::Waitaof => wait::deliver(cx, &pending, reply),
+                CommandId::ClusterSpread | CommandId::ClusterGather | CommandId::ClusterReshard => {
+                    moves::announce::on_accepted(cx, &pending, reply)
+                }
                 command if is_change(command) => {
                     catalog::on_response(cx, pending, &request.args, reply);
                 }
@@ -179,6 +195,7 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
                 referral.response = Some((reply.to_vec(), cx.net.now()));
             }
         }
+        ReplyTo::Poll(token, number) => poll::on_reply(cx.app, (token, number), reply),
         ReplyTo::None => {}
     }
 }
@@ -240,7 +257,9 @@ fn give_up_writes(cx: &mut Cx<'_, Node>, clients: &BTreeSet<ConnId>) {
     let ended = peers.requests.cancel(|request| {
         let is_put_back = match request.reply_to {
             ReplyTo::Client(ticket) => resolve::is_put_back(ticket.command),
-            ReplyTo::Part { .. } | ReplyTo::Referral(_) | ReplyTo::None => false,
+            ReplyTo::Part { .. } | ReplyTo::Referral(_) | ReplyTo::Poll(..) | ReplyTo::None => {
+                false
+            }
         };
         let conn = request.reply_to.client(gatherings);
         request.is_write && !is_put_back && conn.is_some_and(|conn| clients.contains(&conn))

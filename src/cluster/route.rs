@@ -7,10 +7,14 @@ use std::time::Duration;
 
 use crate::command::data::{Command, Many};
 use crate::command::id::CommandId;
+use crate::command::layout::MOVES_VERSION;
 use crate::command::loan::MAIN;
+use crate::command::ranges::SHARDS_MAX;
+use crate::command::route::Owners;
 use crate::command::route::Reach;
 use crate::command::sort;
 use crate::command::spec::{CommandSpec, flag};
+use crate::engine::cursor::ALL_SLOTS;
 use crate::engine::keyspace::cursor_shard;
 use crate::exec::account;
 use crate::exec::command::Step;
@@ -130,6 +134,7 @@ pub fn forward(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Fl
 fn check_received(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Route {
     match unit.reach(ctx.node.owners()) {
         reach if reach == Reach::All || reach.is_within(shard) => Route::Here(Place::Leader(shard)),
+        _ if ctx.node.owners().layout().is_some() => Route::Here(Place::Leader(shard)),
         _ if shard == MAIN && ctx.node.may_have_loans() && unit.spec.id != CommandId::Migrate => {
             Route::Here(Place::Leader(shard))
         }
@@ -166,15 +171,22 @@ fn shard_of(
     if reach != Reach::None && has_no_map(ctx.node) {
         return Err(rejected(ctx, spec, &bootstrap::waiting_text(ctx.node)));
     }
-    if ctx.node.has_loans() && borrows(unit, reach) {
-        return Err(Route::Done(across::send(ctx, unit)));
+    if ctx.node.has_loans() && borrows(ctx, unit, reach) {
+        // No one shard could keep the reply of a read with an id.
+        let is_validated = scatter_gather::is_divisible(spec.id)
+            && !unit.needs.may_write
+            && matches!(step, Step::Data(Ok(_)))
+            && ctx.request.id.is_none();
+        return Err(Route::Done(match is_validated {
+            true => scatter_gather::validated(ctx, spec, args),
+            false => across::send(ctx, unit),
+        }));
     }
     let shard = match (reach, step) {
         (Reach::One(shard), _) => shard,
         (Reach::Any, _) => 0,
         (Reach::All, Step::Data(Ok(Command::Many(Many::Scan { cursor, .. })))) => {
-            let shard =
-                Some(cursor_shard(*cursor)).filter(|&it| it < ctx.node.engine.keyspace.count());
+            let shard = Some(cursor_shard(*cursor)).filter(|&it| it < ctx.node.owners().shards());
             return shard.ok_or(Route::Here(Place::Node));
         }
         (Reach::All, Step::Data(Ok(_))) => {
@@ -198,7 +210,7 @@ fn shard_of(
     } else if ctx.client().allows_stale_reads()
         // A read that a balancer has numbered must not see the write that follows it when both are repeated.
         && (!ctx.request.must_commit || spec.is(flag::BLOCKING))
-        && let Some(route) = route_stale_read(ctx, shard)
+        && let Some(route) = route_stale_read(ctx, unit, shard)
     {
         return Err(route);
     }
@@ -206,11 +218,37 @@ fn shard_of(
 }
 
 /// Whether a command runs in `main` on borrowed keys, and not in parts.
-fn borrows(unit: &Unit<'_>, reach: Reach) -> bool {
+fn borrows(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, reach: Reach) -> bool {
+    let layout = ctx.node.owners().layout();
     match reach {
-        Reach::All => unit.needs.may_write,
+        Reach::All => {
+            unit.needs.may_write
+                || match unit.work {
+                    // Another node may have got the layout first.
+                    Work::Command(_, Step::Data(Ok(Command::Many(Many::Scan { cursor, .. }))))
+                        if cursor_shard(*cursor) == ALL_SLOTS =>
+                    {
+                        ctx.node.owners().shards() <= SHARDS_MAX
+                            && ctx.node.common_version() >= MOVES_VERSION
+                    }
+                    Work::Command(_, Step::Data(Ok(_))) => {
+                        layout.is_some()
+                            || ctx
+                                .node
+                                .place()
+                                .is_some_and(|(map, _)| map.growth.is_some())
+                    }
+                    Work::Command(..) | Work::Transaction(_) | Work::Watch(..) => false,
+                }
+        }
         Reach::Several => {
-            !scatter_gather::is_divisible(unit.spec.id) && unit.spec.id != CommandId::Migrate
+            // It was atomic before the keys were spread, or their tag was split. And a balancer may repeat it when
+            // it would have other parts.
+            let is_whole = layout.is_some_and(|it| {
+                it.first_shards == 1 || ctx.request.id.is_some() || unit.has_split_tag(it)
+            });
+            (is_whole || !scatter_gather::is_divisible(unit.spec.id))
+                && unit.spec.id != CommandId::Migrate
         }
         Reach::None | Reach::Any | Reach::One(_) => false,
     }
@@ -233,10 +271,19 @@ fn in_parts(
 
 /// After READONLY the local replica answers, after everything that the client has requested before. Until it has caught
 /// up, that is left to the leader (`None`), unless there can be none.
-fn route_stale_read(ctx: &mut Context<'_, '_, '_>, shard: u16) -> Option<Route> {
+fn route_stale_read(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<Route> {
     let keyspace = &ctx.node.engine.keyspace;
     let replica = (!keyspace.is_absent(shard)).then(|| keyspace.shard(shard));
     let replica = replica.filter(|replica| replica.was_complete())?;
+    // The keys may be on their way to it.
+    let state = replica.store().ledger().committed();
+    if state.steps() != keyspace.owners().steps()
+        && !unit
+            .reach(&Owners::of(state.layout()?.clone()))
+            .is_within(shard)
+    {
+        return None;
+    }
     if !replica.has_caught_up() && !isolation::lacks_quorum(ctx.node.peers.as_ref()?, shard) {
         let conn = ctx.conn;
         return replica.leader().is_none().then(|| {

@@ -22,20 +22,23 @@
 //! | WAIT, WAITAOF | all shards | the fewest copies |
 //! | RANDOMKEY | DBSIZE of all shards, then RANDOMKEY of one, chosen by its size | that key |
 //!
-//! SCAN is forwarded unchanged to the shard in its cursor.
+//! SCAN is forwarded unchanged to the shard in its cursor. Once keys can move, `main` runs the reads of all keys.
 
 use std::collections::BTreeMap;
 
 use crate::command::id::CommandId;
+use crate::command::layout::MOVES_VERSION;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::table;
 use crate::node::Node;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames;
+use crate::node::peers::gathering::Validation;
 use crate::node::peers::gathering::{Combined, Gathering};
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::node::pubsub::monitor;
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
@@ -54,6 +57,32 @@ pub fn is_divisible(command: CommandId) -> bool {
 
 /// Splits a command by the shards of its keys.
 pub fn by_keys(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Flow {
+    let (combined, parts) = split_by_keys(ctx, spec, args);
+    match scatter(ctx, spec, (combined, None), parts) {
+        _ if spec.id == CommandId::Migrate => Flow::Barrier,
+        flow => flow,
+    }
+}
+
+/// Runs MGET, EXISTS or TOUCH as an [atomic read](super::validation), between the other commands of its
+/// client.
+pub fn validated(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Flow {
+    if ctx.has_earlier_replies() {
+        return Flow::Drain;
+    }
+    monitor::report(ctx, spec, args);
+    let (combined, parts) = split_by_keys(ctx, spec, args);
+    let mut validation = Validation::new(OwnedArgs::copy(args), parts, ctx.net.random());
+    let watches = validation.next_round().expect("a read has a first round");
+    scatter(ctx, spec, (combined, Some(validation)), watches);
+    Flow::Barrier
+}
+
+fn split_by_keys(
+    ctx: &Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+) -> (Combined, Vec<(u16, OwnedArgs)>) {
     let keyspace = &ctx.node.engine.keyspace;
     let mut part_of_shard = vec![u16::MAX; keyspace.count().into()];
     let mut part_of_key = Vec::with_capacity(args.len() - 1);
@@ -76,13 +105,10 @@ pub fn by_keys(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>
             values: parts.iter().map(|_| Vec::new().into_iter()).collect(),
             part_of_key,
         },
-        CommandId::Migrate => {
-            scatter(ctx, spec, Combined::NoKey, parts);
-            return Flow::Barrier;
-        }
+        CommandId::Migrate => Combined::NoKey,
         _ => Combined::Sum(0),
     };
-    scatter(ctx, spec, combined, parts)
+    (combined, parts)
 }
 
 /// Splits WATCH by the shards of its keys.
@@ -95,12 +121,17 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, client: u64, keys: Args<'_>) -> Flow
         Some((shard, messages::arguments(&message)?))
     });
     let parts = parts.collect();
-    scatter(ctx, table::spec(CommandId::Watch), Combined::Ok, parts)
+    scatter(
+        ctx,
+        table::spec(CommandId::Watch),
+        (Combined::Ok, None),
+        parts,
+    )
 }
 
 /// Splits a command on all keys by shards.
 pub fn by_shards(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) -> Flow {
-    let shards = ctx.node.engine.keyspace.count();
+    let shards = ctx.node.owners().shards();
     let (combined, part) = match spec.id {
         CommandId::Dbsize => (Combined::Sum(0), OwnedArgs::copy(args)),
         CommandId::Keys => (Combined::Keys(Vec::new()), OwnedArgs::copy(args)),
@@ -114,13 +145,13 @@ pub fn by_shards(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'
         _ => (Combined::Ok, OwnedArgs::copy(args)),
     };
     let parts = (0..shards).map(|shard| (shard, part.clone())).collect();
-    scatter(ctx, spec, combined, parts)
+    scatter(ctx, spec, (combined, None), parts)
 }
 
 fn scatter(
     ctx: &mut Context<'_, '_, '_>,
     spec: &CommandSpec,
-    combined: Combined,
+    (combined, validation): (Combined, Option<Validation>),
     parts: Vec<(u16, OwnedArgs)>,
 ) -> Flow {
     let is_write = spec.is(flag::WRITE);
@@ -133,6 +164,7 @@ fn scatter(
         parts_left: 0,
         error: None,
         combined,
+        validation,
     };
     let now = ctx.net.now();
     if matches!(gathering.combined, Combined::Least(_)) {
@@ -167,6 +199,10 @@ fn send_parts(node: &mut Node, now: Nanos, key: usize, parts: Vec<(u16, OwnedArg
         };
         let mut request =
             ForwardedRequest::new(reply_to, db, ReplyFormat::Resp2, flags, args.args());
+        let id = id.map(|id| match node.common_version() >= MOVES_VERSION {
+            true => id.of_part(shard),
+            false => id,
+        });
         (request.id, request.is_unnumbered_read) = (id, !is_write && is_numbered);
         forward::send(node, now, shard, is_write, request);
     }
@@ -190,6 +226,18 @@ pub fn on_reply(
         send_parts(cx.app, now, key, vec![(shard, part)]);
         return None;
     }
+    if let Some(requests) = gathering.next_round() {
+        send_parts(cx.app, now, key, requests);
+        return None;
+    }
     failpoint::reach(Point::PartsGathered);
-    Some(gatherings.remove(key).finish())
+    let gathering = gatherings.remove(key);
+    let failed = gathering
+        .validation
+        .iter()
+        .filter(|_| gathering.error.is_some());
+    for (shard, watcher) in failed.flat_map(Validation::watchers) {
+        forward::send_own(cx.app, now, shard, false, &Message::Unwatch(watcher));
+    }
+    Some(gathering.finish())
 }

@@ -95,7 +95,7 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
     drop_earlier(cx, part.shard);
     let node = &mut *cx.app;
     let keyspace = &mut node.engine.keyspace;
-    let is_own = meta.shards == keyspace.count() && keyspace.has_replica(part.shard, part.replica);
+    let is_own = keyspace.has_replica(part.shard, part.replica);
     if is_own {
         (keyspace.shard_mut(part.shard)).on_snapshot_offered(part.applied, source.node);
     }

@@ -6,6 +6,7 @@
 //!   retry  ─┘                      └─ elsewhere ─▶ message ─▶ submit there
 //! ```
 
+use crate::command::loan::MAIN;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::{self, Handle, Step};
 use crate::exec::loans::gate;
@@ -38,12 +39,23 @@ pub fn submit(
             Route::Done(flow) => return flow,
         },
     };
+    let is_counted =
+        unit.needs.may_write && place == Place::Leader(MAIN) && ctx.node.peers.is_some();
+    if is_counted && ctx.node.moves.writes.is_due() {
+        unit.sample(&mut ctx.node.moves.writes);
+    }
     let flow = match place {
         Place::Leader(shard) if ctx.node.may_have_loans() && !gate::is_free(ctx, unit, shard) => {
             run_with_loans(ctx, unit, (shard, to), handle)
         }
         _ => unit.run(ctx, place, handle),
     };
+    if is_counted {
+        ctx.node
+            .moves
+            .writes
+            .end(flow.is_retried() || flow == Flow::Pending);
+    }
     // A read that runs again serves no blocked command: further reads may precede one in its pipeline.
     if ctx.node.waiting.blocked.queues.has_ready()
         && !flow.is_retried()

@@ -73,7 +73,7 @@ pub fn check_queued(
 /// A standalone node has become a cluster: notes where the open transactions run, and fails those that cannot.
 pub(super) fn route_open(node: &mut Node) {
     let (owners, conns): (_, Vec<ConnId>) = (
-        node.owners(),
+        node.owners().clone(),
         node.clients.iter().map(|it| it.conn).collect(),
     );
     for conn in conns {
@@ -118,7 +118,7 @@ fn add_reach(
 
 /// The shards of the first so many keys that the client watches.
 fn watched_reach(ctx: &mut Context<'_, '_, '_>, count: usize) -> Reach {
-    let (owners, keys) = (ctx.node.owners(), &ctx.client().watched.keys);
+    let (owners, keys) = (ctx.node.owners().clone(), &ctx.client().watched.keys);
     match keys.is_empty() {
         true => Reach::None,
         false => owners.of_keys(keys.iter().take(count).map(|(_, key)| &key[..])),
@@ -139,7 +139,13 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction, handle: Ha
         |part: &Part<'_>| matches!(part.spec.id, CommandId::Publish | CommandId::Spublish);
     let is_kept =
         ctx.request.id.is_some() && !transaction.is_local && exec.parts.iter().any(publishes);
-    let reach = transaction.reach.and(watched_reach(ctx, usize::MAX));
+    let unit = Unit::transaction(ctx, &exec);
+    // Keys may have moved since they were queued.
+    let reach = match is_clustered && ctx.node.owners().layout().is_some() {
+        true => unit.reach(ctx.node.owners()),
+        false => transaction.reach,
+    };
+    let reach = reach.and(watched_reach(ctx, usize::MAX));
     let shard = match reach {
         Reach::One(shard) => Some(shard),
         Reach::None if !is_kept => None,
@@ -149,7 +155,6 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, transaction: &Transaction, handle: Ha
         Reach::Several | Reach::All => Destination::Across,
         _ => shard.map_or(Destination::Node, Destination::Shard),
     };
-    let unit = Unit::transaction(ctx, &exec);
     let flow = submit::submit(ctx, &unit, to, handle);
     if !flow.is_retried() {
         let (db, client) = (ctx.db, ctx.client());
@@ -259,7 +264,7 @@ pub fn on_watch_reply(
 
 /// Ends the watches of a client on the nodes that lead their keys.
 pub fn unwatch(node: &mut Node, now: Nanos, conn: ConnId) {
-    let (owners, is_clustered) = (node.owners(), node.peers.is_some());
+    let (owners, is_clustered) = (node.owners().clone(), node.peers.is_some());
     let Some(client) = node.clients.get_mut(conn) else {
         return;
     };

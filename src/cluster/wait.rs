@@ -151,7 +151,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, wanted: Wanted) -> Fl
     }
     // A balancer may have sent the writes of its client through other connections.
     let may_have_written = is_alone || has_map && ctx.client().connection.is_proxied;
-    let has_one_shard = is_alone || ctx.node.engine.keyspace.count() == 1;
+    let has_one_shard = is_alone || ctx.node.owners().shards() == 1;
     let only = (may_have_written && has_one_shard).then_some(0);
     let Some(shard) = ctx.client().last_write.or(only) else {
         if may_have_written {

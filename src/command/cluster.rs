@@ -6,6 +6,9 @@ macro_rules! cluster_commands {
             {Read OwnNode Movable Base [] []} "Depends on subcommand."
             ""
             "Shows and changes the cluster, as in Redis Cluster.",
+        ClusterCrossings "cluster|crossings" 2 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
+            {Read OwnNode Movable Base [] [Varying]} "O(1)"
+            "" "Returns the prefixes, commands and scripts of the recent writes across shards.",
         ClusterFailover "cluster|failover" -2 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "3.0.0"
             {Admin OwnNode Movable Failover [] []} "O(N) where N is the size of the cluster map"
             "[FORCE]"
@@ -14,6 +17,9 @@ macro_rules! cluster_commands {
             {Admin OwnNode Movable Base [] []} "O(N) where N is the size of the cluster map"
             "node-id"
             "Removes a node, reachable or not: its replicas are rebuilt on other nodes first.",
+        ClusterGather "cluster|gather" 3 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
+            {Admin OwnNode Movable Base [] []} "O(N) where N is the number of shards"
+            "prefix" "Moves the keys with a prefix into the first shard, and keeps them there.",
         ClusterHelp "cluster|help" 2 [LOADING] NONE Cluster "5.0.0"
             {Read OwnNode Movable Base [] []} "O(1)"
             ""
@@ -46,6 +52,15 @@ macro_rules! cluster_commands {
             {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of nodes and shards"
             ""
             "Returns the nodes, one line each, with the slots that they lead.",
+        ClusterPrefixes "cluster|prefixes" 2 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
+            {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of shards"
+            "" "Returns the largest key prefixes, and whether they are worth spreading.",
+        ClusterRanges "cluster|ranges" 2 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
+            {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of shards"
+            "" "Returns the ranges of keys with their sizes, and the progress of their moves.",
+        ClusterReshard "cluster|reshard" 3 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
+            {Admin OwnNode Movable Base [] []} "O(N) where N is the number of shards"
+            "shards" "Changes the number of shards over which keys are spread.",
         ClusterShards "cluster|shards" 2 [] NONE Cluster "7.0.0"
             {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of nodes and shards"
             ""
@@ -58,6 +73,9 @@ macro_rules! cluster_commands {
             {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of nodes and shards"
             ""
             "Returns the ranges of slots with their leader and followers.",
+        ClusterSpread "cluster|spread" -3 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
+            {Admin OwnNode Movable Base [] []} "O(N) where N is the number of shards"
+            "prefix [FORCE]" "Distributes the keys with a prefix over all nodes.",
         Failover "failover" -1 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "6.2.0"
             {Admin OwnNode Movable Failover [] []} "O(N) where N is the size of the cluster map"
             "[TO host port [FORCE]|BALANCE|ABORT] [TIMEOUT milliseconds]"

@@ -333,10 +333,9 @@ fn checked_loan(record: &[u8]) -> Result<&[u8], Malformed> {
 /// One of them is malformed, or does not concern keys.
 pub fn check_images(mut bytes: &[u8]) -> Result<(), Malformed> {
     while let Some(&tag) = bytes.first() {
-        if matches!(
-            tag,
-            REPLY | TRANSACTION | TRANSFER | REPLIES | FINISHED | LOAN
-        ) {
+        if matches!(tag, REPLY | TRANSACTION | TRANSFER | REPLIES)
+            || tag == LOAN && !loan::is_of_move(Reader::new(&bytes[1..]).string()?)
+        {
             return Err(Malformed::Tag(tag));
         }
         bytes = &bytes[decode(bytes)?.1..];

@@ -5,23 +5,24 @@
 //!        | 1, name                                                it releases the lock
 //!        | 2, return                                              `main` adds a return to its outbox
 //!        | 3, lender, name                                        it removes one
+//!        | 4, layout                                              a move begins, changes or ends
+//!        | 5, boundary                                            a step of a move
 //! name   = serial (fixed), attempt (fixed)
 //! claim  = extent, number of keys, each key as a string
 //! return = lender, name, time (fixed), changes as a string, reply as a string
 //! ```
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::binary::{Malformed, Reader, put_fixed, put_number, put_string};
+use super::binary::{Malformed, Reader};
+pub use super::codec::{Encoded, Key};
+use super::codec::{encoded, unknown};
+use super::layout::{Boundary, Layout};
+pub use super::ranges::MAIN;
 use super::session::RequestId;
-
-/// The shard that executes the units whose keys are in several shards. It never lends.
-pub const MAIN: u16 = 0;
-
-/// The name of a key. A loan covers the keys of that name in all databases.
-pub type Key = Box<[u8]>;
 
 /// How much of a shard a unit needs besides the keys that it names, in ascending order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,6 +34,8 @@ pub enum Extent {
     Shard,
     /// All other keys, with their names and types: DBSIZE, KEYS, SCAN and RANDOMKEY.
     Listing,
+    /// The keys that a move hands over between these two positions in the order of hashes.
+    Step(u64, u64),
 }
 
 /// The keys that a unit needs.
@@ -120,84 +123,18 @@ pub enum Record {
     Outbox(Return),
     /// The return of a lock is committed at this lender.
     Forget(u16, LockName),
+    /// The shard has this layout from now on.
+    Layout(Arc<Layout>),
+    /// A step of a move. The changes up to the next record are those of the keys that it hands over.
+    Step(Boundary),
 }
 
-/// A value within a record or a message of loans.
-pub trait Encoded: Sized {
-    /// Appends its bytes.
-    fn put(&self, out: &mut Vec<u8>);
-
-    /// Reads it.
-    ///
-    /// # Errors
-    /// The bytes are malformed.
-    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed>;
-
-    /// Its bytes.
-    fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::new();
-        self.put(&mut out);
-        out
-    }
-
-    /// The value that consists of exactly these bytes.
-    ///
-    /// # Errors
-    /// They are malformed.
-    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut reader = Reader::new(bytes);
-        let value = Self::take(&mut reader)?;
-        match reader.rest().first() {
-            Some(&code) => Err(unknown("the end of a loan", code)),
-            None => Ok(value),
-        }
-    }
+/// Whether an encoded record is one of a move. Only those may be among the changes of a return.
+pub fn is_of_move(record: &[u8]) -> bool {
+    matches!(record.first(), Some(4 | 5))
 }
 
-/// The error of a code without a meaning.
-pub fn unknown(field: &'static str, code: u8) -> Malformed {
-    Malformed::Code { field, code }
-}
-
-/// Encodes a struct as its fields in this order, or an enum as a code and the fields of its variant.
-macro_rules! encoded {
-    (struct $type:ident { $($field:ident),+ }) => {
-        impl Encoded for $type {
-            fn put(&self, out: &mut Vec<u8>) {
-                $(Encoded::put(&self.$field, out);)+
-            }
-
-            fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-                Ok($type { $($field: Encoded::take(reader)?),+ })
-            }
-        }
-    };
-    (enum $type:ident, $name:literal { $($code:literal => $variant:ident $(($($field:ident),+))?),+ $(,)? }) => {
-        impl Encoded for $type {
-            fn put(&self, out: &mut Vec<u8>) {
-                match self {
-                    $($type::$variant $(($($field),+))? => {
-                        out.push($code);
-                        $($(Encoded::put($field, out);)+)?
-                    })+
-                }
-            }
-
-            fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-                match reader.byte()? {
-                    $($code => {
-                        $($(let $field = Encoded::take(reader)?;)+)?
-                        Ok($type::$variant $(($($field),+))?)
-                    })+
-                    code => Err(unknown($name, code)),
-                }
-            }
-        }
-    };
-}
-pub(crate) use encoded;
-
-encoded! { enum Extent, "the extent of a claim" { 0 => Keys, 1 => Shard, 2 => Listing } }
+encoded! { enum Extent, "the extent of a claim" { 0 => Keys, 1 => Shard, 2 => Listing, 3 => Step(start, end) } }
 encoded! { struct Claim { extent, keys } }
 encoded! { struct LockName { serial, attempt } }
 encoded! { struct Lock { name, at_ms, claim, request } }
@@ -207,110 +144,6 @@ encoded! {
         0 => Lock(lock),
         1 => Unlock(name),
         2 => Outbox(returned),
-        3 => Forget(lender, name),
-    }
-}
-
-macro_rules! numbers {
-    ($($type:ty),+) => {
-        $(impl Encoded for $type {
-            fn put(&self, out: &mut Vec<u8>) {
-                put_number((*self).into(), out);
-            }
-
-            fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-                reader.number()?.try_into().map_err(|_| Malformed::Number)
-            }
-        })+
-    };
-}
-numbers!(u8, u16, u32);
-
-impl Encoded for u64 {
-    fn put(&self, out: &mut Vec<u8>) {
-        put_fixed(*self, out);
-    }
-
-    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        reader.fixed()
-    }
-}
-
-impl Encoded for bool {
-    fn put(&self, out: &mut Vec<u8>) {
-        out.push((*self).into());
-    }
-
-    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        reader.code()
-    }
-}
-
-impl Encoded for RequestId {
-    fn put(&self, out: &mut Vec<u8>) {
-        (self.session, (self.number, self.owner)).put(out);
-    }
-
-    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let (session, (number, owner)) = Encoded::take(reader)?;
-        let id = RequestId {
-            session,
-            number,
-            owner,
-        };
-        (number < u64::MAX).then_some(id).ok_or(Malformed::Number)
-    }
-}
-
-impl Encoded for Key {
-    fn put(&self, out: &mut Vec<u8>) {
-        put_string(self, out);
-    }
-
-    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        reader.string().map(Key::from)
-    }
-}
-
-impl Encoded for Bytes {
-    fn put(&self, out: &mut Vec<u8>) {
-        put_string(self, out);
-    }
-
-    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        reader.string().map(Bytes::copy_from_slice)
-    }
-}
-
-impl<T: Encoded> Encoded for Option<T> {
-    fn put(&self, out: &mut Vec<u8>) {
-        self.is_some().put(out);
-        self.iter().for_each(|value| value.put(out));
-    }
-
-    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        bool::take(reader)?.then(|| T::take(reader)).transpose()
-    }
-}
-
-impl<A: Encoded, B: Encoded> Encoded for (A, B) {
-    fn put(&self, out: &mut Vec<u8>) {
-        self.0.put(out);
-        self.1.put(out);
-    }
-
-    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        Ok((A::take(reader)?, B::take(reader)?))
-    }
-}
-
-impl<T: Encoded + Ord> Encoded for BTreeSet<T> {
-    fn put(&self, out: &mut Vec<u8>) {
-        put_number(self.len() as u64, out);
-        self.iter().for_each(|value| value.put(out));
-    }
-
-    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
-        (0..reader.number()?).map(|_| T::take(reader)).collect()
+        3 => Forget(lender, name), 4 => Layout(layout), 5 => Step(boundary),
     }
 }

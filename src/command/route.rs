@@ -2,11 +2,14 @@
 //! of a forwarded unit all use it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::id::CommandId::{
     Del, Exists, Mset, Msetex, Msetnx, Psetex, Set, Setex, Setnx, Type, Unlink,
 };
+use super::layout::Layout;
 use super::loan::{Claim, Extent, Key, MAIN};
+use super::ranges::Slots;
 use crate::slot;
 use crate::wire::request::Args;
 
@@ -94,30 +97,88 @@ impl Claim {
 }
 
 /// The ownership table: which shard has which keys.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Owners {
     shards: u16,
+    layout: Option<Arc<Layout>>,
 }
 
 impl Owners {
     /// The slots are divided evenly among so many shards.
     #[inline]
     pub fn new(shards: u16) -> Owners {
-        Owners { shards }
+        Owners {
+            shards,
+            layout: None,
+        }
+    }
+
+    /// The owners in a layout.
+    pub fn of(layout: Arc<Layout>) -> Owners {
+        Owners {
+            shards: layout.shards,
+            layout: Some(layout),
+        }
+    }
+
+    /// The layout; `None` before the first move.
+    #[inline]
+    pub fn layout(&self) -> Option<&Arc<Layout>> {
+        self.layout.as_ref()
+    }
+
+    /// Number of shards that may have keys.
+    #[inline]
+    pub fn shards(&self) -> u16 {
+        self.shards
+    }
+
+    /// Number of shards with which the cluster was created.
+    #[inline]
+    pub fn first_shards(&self) -> u16 {
+        self.layout().map_or(self.shards, |it| it.first_shards)
+    }
+
+    /// Number of the steps of all moves so far.
+    #[inline]
+    pub fn steps(&self) -> u64 {
+        self.layout().map_or(0, |it| it.boundary.steps)
+    }
+
+    /// The slots as cluster clients see them. A cluster that was created with one shard keeps its one master.
+    pub fn shown_slots(&self) -> Slots {
+        match self.layout() {
+            None => Slots::even(self.shards),
+            Some(it) => {
+                let ranges = if it.boundary.preparing > 0 && it.boundary.left > 0 {
+                    &it.from
+                } else {
+                    &it.to
+                };
+                match it.first_shards > 1 && ranges.range_of(b"").1 {
+                    true => ranges.slots.clone(),
+                    false => Slots::even(1),
+                }
+            }
+        }
     }
 
     /// The shard that has a key.
-    pub fn of_key(self, key: &[u8]) -> u16 {
-        slot::shard_of(slot::of_key(key), self.shards)
+    #[inline]
+    pub fn of_key(&self, key: &[u8]) -> u16 {
+        match &self.layout {
+            None => slot::shard_of(slot::of_key(key), self.shards),
+            Some(layout) => layout.owner(key),
+        }
     }
 
     /// The shards that have these keys of any databases.
-    pub fn shards_of<'k>(self, keys: impl IntoIterator<Item = &'k (u8, Key)>) -> BTreeSet<u16> {
+    pub fn shards_of<'k>(&self, keys: impl IntoIterator<Item = &'k (u8, Key)>) -> BTreeSet<u16> {
         keys.into_iter().map(|(_, key)| self.of_key(key)).collect()
     }
 
     /// The parts of a claim that other shards than [`MAIN`] have to lend.
-    pub fn lenders(self, claim: Claim) -> BTreeMap<u16, Claim> {
+    pub fn lenders(&self, claim: Claim) -> BTreeMap<u16, Claim> {
         let mut parts = BTreeMap::<u16, Claim>::new();
         for shard in (0..self.shards).take_while(|_| claim.is_whole()) {
             parts.entry(shard).or_default().extent = claim.extent;
@@ -131,13 +192,18 @@ impl Owners {
 
     /// What a unit with these keys needs.
     #[inline]
-    pub fn of_keys<'k>(self, keys: impl Iterator<Item = &'k [u8]>) -> Reach {
-        self.of_slots(keys.map(slot::of_key))
+    pub fn of_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> Reach {
+        match self.shards {
+            1 => Reach::One(0),
+            _ => keys.fold(Reach::Any, |reach, key| {
+                reach.and(Reach::One(self.of_key(key)))
+            }),
+        }
     }
 
-    /// What a unit with keys in these slots needs; [`slot::ALL`] stands for any.
+    /// Before the first move: what a unit with keys in these slots needs; [`slot::ALL`] stands for any.
     #[inline]
-    pub fn of_slots(self, slots: impl Iterator<Item = u16>) -> Reach {
+    pub fn of_slots(&self, slots: impl Iterator<Item = u16>) -> Reach {
         if self.shards == 1 {
             return Reach::One(0);
         }
@@ -149,10 +215,14 @@ impl Owners {
 
     /// What a command or a call of a script needs.
     #[inline]
-    pub fn of_command(self, spec: &CommandSpec, args: Args<'_>) -> Reach {
+    pub fn of_command(&self, spec: &CommandSpec, args: Args<'_>) -> Reach {
         let has_keys = spec.keys != Keys::NONE && spec.is(flag::WRITE | flag::READONLY);
         match () {
-            () if has_keys || spec.is_script() => self.of_slots(spec.slots(args)),
+            () if has_keys || spec.is_script() => match self.shards > 1 && self.layout.is_some() {
+                true if spec.reads_other_keys(args) => Reach::Several,
+                true => self.of_keys(spec.keys.positions(args).map(|at| args.at(at))),
+                false => self.of_slots(spec.slots(args)),
+            },
             () if spec.is_on_all_keys() && self.shards > 1 => Reach::All,
             () if spec.is_on_all_keys() => Reach::One(0),
             () if spec.group == Group::Cluster => self.of_named_slot(spec, args),
@@ -161,11 +231,14 @@ impl Owners {
     }
 
     /// CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT need the shard of their slot, if their arguments are valid.
-    fn of_named_slot(self, spec: &CommandSpec, args: Args<'_>) -> Reach {
+    fn of_named_slot(&self, spec: &CommandSpec, args: Args<'_>) -> Reach {
         match parse::data(spec, args, Time::default(), 0) {
             Some(Ok(Command::Many(
                 Many::CountKeysInSlot { slot } | Many::GetKeysInSlot { slot, .. },
-            ))) => self.of_slots([slot].into_iter()),
+            ))) => match self.shards > 1 && self.layout.is_some() {
+                true => Reach::All,
+                false => self.of_slots([slot].into_iter()),
+            },
             _ => Reach::None,
         }
     }

@@ -62,6 +62,31 @@ impl RequestId {
         }
     }
 
+    /// The id that is finished if the attempt with this guard must not run, because a later one runs in another shard.
+    pub fn of_attempt(self, guard: RequestId) -> RequestId {
+        RequestId {
+            session: self.token().wrapping_mul(0xbf58_476d_1ce4_e5b9) & !OF_BALANCER,
+            ..guard
+        }
+    }
+
+    /// The id that is finished if a balancer has numbered this request before a move began.
+    pub fn before_move(self) -> RequestId {
+        RequestId {
+            session: self.session & !OF_BALANCER,
+            ..self
+        }
+    }
+
+    /// The id of the part of a client's command for one shard, or the reverse. Once keys have moved, its reply must not
+    /// pass for that of another part, or of the whole.
+    pub fn of_part(self, shard: u16) -> RequestId {
+        RequestId {
+            owner: self.owner ^ ((u64::from(shard) + 1) << 48),
+            ..self
+        }
+    }
+
     /// Whether a client has chosen it. That client may send other attempts through other nodes at any time.
     pub fn is_of_client(self) -> bool {
         self.owner != 0

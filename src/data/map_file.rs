@@ -40,7 +40,9 @@ pub fn put_text<'o>(key: &'o [u8], text: &'o [u8]) -> Op<'o> {
 /// The disk's.
 pub fn write(disk: Arc<dyn Disk>, entropy: &mut Entropy, map: &Map) -> io::Result<()> {
     failpoint::reach(Point::MapFileBegun);
-    let format = if map.version >= CATALOG_VERSION {
+    let format = if map.growth.is_some() {
+        crate::disk::header::MOVES_FORMAT
+    } else if map.version >= CATALOG_VERSION {
         3
     } else {
         FIRST_VERSION

@@ -9,7 +9,9 @@
 //! end in order.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
+use crate::engine::shard_sets;
 use crate::reactor::timer::Nanos;
 use crate::shard::ProposedEntries;
 
@@ -80,6 +82,16 @@ impl<T: Default> Batches<T> {
     pub fn set_shards(&mut self, shards: usize) {
         assert!(self.is_empty(), "no batch is pending");
         self.lanes.resize_with(shards, Lane::default);
+    }
+
+    /// Inserts the lanes of shards with these indices.
+    pub(super) fn insert(&mut self, added: &Range<usize>) {
+        shard_sets::insert(&mut self.lanes, added);
+        let batches = self.lanes.iter_mut().flat_map(|lane| &mut lane.proposed);
+        shard_sets::shift(
+            batches.flat_map(|it| &mut it.entries).map(|it| &mut it.0),
+            added,
+        );
     }
 
     /// Gives each shard a lane of its own. No batch may be pending.

@@ -165,7 +165,9 @@ impl Candidates {
             .store()
             .get(best.key.0)?
             .sample_of(&best.key.1, at_ms)?;
-        let is_valid = keyspace.can_execute(shard.number()) && score(order, &sample) >= best.score;
+        let is_valid = keyspace.can_execute(shard.number())
+            && keyspace.shard_of(&best.key.1) == shard.number()
+            && score(order, &sample) >= best.score;
         is_valid.then_some((best.key, sample.bytes))
     }
 }

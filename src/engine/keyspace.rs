@@ -3,6 +3,7 @@
 //! An operation concerns one key and therefore one shard. A write is executed here at once, handed to Raft with the
 //! rest of its batch, and undone if that is not committed. A read has one of two [views](View).
 //!
+//! - `growth`: the owners of keys, and shards that are added.
 //! - `images`: units on borrowed keys.
 //! - [`keys`]: the command KEYS.
 //! - [`memory`]: how much there is, and what another thread frees.
@@ -12,6 +13,7 @@
 //!
 //! A SCAN cursor is `position << 14 | shard`; 0 is both the beginning and the end.
 
+mod growth;
 mod images;
 pub mod keys;
 pub mod memory;
@@ -27,6 +29,7 @@ use super::borrowed::{Borrowed, IMAGES};
 use crate::command::encode::Change;
 use crate::command::notification::ChangedFields;
 use crate::command::op::{Effect, Event, Op};
+use crate::command::route::Owners;
 use crate::config::DATABASES;
 use crate::config::streams::StreamSettings;
 use crate::shard::Shard;
@@ -42,9 +45,6 @@ use crate::topology::map::META;
 use crate::wire::reply::Reply;
 
 use super::shard_sets::{RecordProgress, ShardSet};
-
-/// Keys that CLUSTER GETKEYSINSLOT examines at a time.
-const SCAN_KEYS: usize = 1_000;
 
 /// Bits of a SCAN cursor that hold the shard.
 pub(super) const CURSOR_SHARD_BITS: u32 = 14;
@@ -189,6 +189,9 @@ pub struct Keyspace {
     shards: Vec<Shard>,
     /// Number of data shards.
     data_shards: usize,
+    owners: Owners,
+    /// Whether reads update the access time of keys.
+    touching: bool,
     writes: Writes,
     /// Shards in which Raft may have work.
     dirty: ShardSet,
@@ -226,6 +229,8 @@ impl Keyspace {
         Keyspace {
             streams: StreamSettings::default(),
             data_shards: shards.len() - usize::from(has_meta),
+            owners: Owners::new(shards.len() as u16 - u16::from(has_meta)),
+            touching: true,
             writes: Writes {
                 open: ShardSet::empty(shards.len()),
                 mark: COMMITTED + 1,
@@ -530,8 +535,10 @@ impl Keyspace {
 
     /// Whether reads from now on update the access time of keys; see [`Shard::set_touching`].
     pub fn set_touching(&mut self, touching: bool) {
-        let shards = self.shards.iter_mut();
-        shards.for_each(|shard| shard.set_touching(touching));
+        if std::mem::replace(&mut self.touching, touching) != touching {
+            let shards = self.shards.iter_mut();
+            shards.for_each(|shard| shard.set_touching(touching));
+        }
     }
 
     /// Number of keys, including expired ones that have not been removed yet.
@@ -576,26 +583,6 @@ impl Keyspace {
         shards.map(|shard| shard.applied().index).sum()
     }
 
-    /// Up to `count` keys of a slot that this node holds. Examines every key of the shard.
-    pub fn keys_of_slot(&self, slot: u16, count: usize, at_ms: u64) -> Vec<Box<[u8]>> {
-        let mut found: Vec<Box<[u8]>> = Vec::new();
-        let Some(store) = self.shards[self.index_of_slot(slot)].store().get(0) else {
-            return found;
-        };
-        let mut cursor = 0;
-        while found.len() < count {
-            cursor = store.scan(cursor, SCAN_KEYS, at_ms, &mut |key| {
-                if slot::of_key(key) == slot && found.len() < count {
-                    found.push(key.into());
-                }
-            });
-            if cursor == 0 {
-                break;
-            }
-        }
-        found
-    }
-
     /// Number of data shards.
     pub fn count(&self) -> u16 {
         self.data_shards as u16
@@ -621,6 +608,8 @@ impl Keyspace {
     pub fn index_of(&self, number: u16) -> usize {
         match number {
             META => self.data_shards,
+            // Another node may know a shard before this one.
+            number if usize::from(number) == self.data_shards => usize::MAX,
             number => number.into(),
         }
     }
@@ -628,10 +617,6 @@ impl Keyspace {
     /// Number of the shard that holds `key`.
     pub fn shard_of(&self, key: &[u8]) -> u16 {
         self.index_of_key(key) as u16
-    }
-
-    fn index_of_slot(&self, slot: u16) -> usize {
-        self.index_in_unit(slot::shard_of(slot, self.data_shards as u16).into())
     }
 
     /// Where the present unit finds the keys of a data shard.
@@ -645,7 +630,7 @@ impl Keyspace {
         match self.data_shards {
             1 => 0,
             _ => {
-                let index = self.index_of_slot(slot::of_key(key));
+                let index = self.index_in_unit(self.owners.of_key(key).into());
                 if let Some(borrowed) = self.borrowed.as_ref().filter(|_| index == IMAGES) {
                     borrowed.access(key);
                 }

@@ -73,7 +73,13 @@ impl Marked {
     /// Replies with its shards, and then for each key with its database, name, DUMP and PEXPIRETIME in the
     /// committed state, also if it is lent. Returns false instead if that is too much.
     pub fn put(&self, time: Time, keyspace: &mut Keyspace, reply: &mut Reply<'_>) -> bool {
-        let size = |(db, key): &DbKey| {
+        // The mark at its new owner has a key that has moved away.
+        let keys: Vec<&DbKey> = self
+            .keys
+            .iter()
+            .filter(|it| self.terms.contains_key(&keyspace.shard_of(&it.1)))
+            .collect();
+        let size = |(db, key): &&DbKey| {
             keyspace.rewind(*db, key);
             let bytes = keyspace
                 .shard(keyspace.shard_of(key))
@@ -82,14 +88,14 @@ impl Marked {
             keyspace.forward();
             bytes
         };
-        let bytes: usize = self.keys.iter().map(size).sum();
+        let bytes: usize = keys.iter().map(size).sum();
         if self.bytes.saturating_add(bytes) > BYTES_MAX {
             return false;
         }
-        reply.array(1 + self.keys.len());
+        reply.array(1 + keys.len());
         reply.array(self.terms.len());
         self.shards().for_each(|shard| reply.int(shard.into()));
-        for &(db, ref key) in &self.keys {
+        for &(db, ref key) in keys {
             reply.array(4);
             reply.int(db.into());
             reply.bulk(key);

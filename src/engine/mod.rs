@@ -29,9 +29,11 @@
 pub mod batches;
 pub mod borrowed;
 mod clock;
+pub mod cursor;
 mod delay;
 pub mod eviction;
 mod founding;
+mod growth;
 pub mod histogram;
 mod history;
 pub mod interpreter;
@@ -125,6 +127,8 @@ pub enum Event<T> {
     Applied(AppliedEntry),
     /// The cluster map in the meta shard has changed.
     MapChanged,
+    /// Keys may have other owners.
+    LayoutChanged,
     /// A snapshot from the leader has replaced a shard.
     SnapshotInstalled(u16),
     /// All requested snapshots are done (true) or failed.
@@ -521,6 +525,7 @@ impl<T: Default + 'static> Engine<T> {
             false => self.keyspace.take_committed(),
         };
         committed.iter().for_each(|&shard| self.apply_shard(shard));
+        self.take_layouts(committed.iter().copied());
         let has_progress = has_proposed || has_processed || has_written || !committed.is_empty();
         if has_progress {
             self.keyspace.count_uncommitted();
@@ -608,6 +613,7 @@ impl<T: Default + 'static> Engine<T> {
         };
         for (shard, index) in self.keyspace.take_installed() {
             self.on_snapshot_installed(shard, index);
+            self.take_layouts([self.keyspace.index_of(shard)].into_iter());
         }
         has_processed
     }

@@ -142,7 +142,16 @@ fn read_directory(
 /// The identity of an existing directory, which must have `shards` shards if that is given.
 fn stored_identity(files: &Files, shards: Option<u16>) -> Result<Identity, Damage> {
     let stored = identity::read(Arc::clone(&files.disk))?;
-    if shards.is_some_and(|shards| stored.shards != shards) {
+    // The command lines of the members stay the same when a cluster gets other shards.
+    let has_grown = || match map_file::read(Arc::clone(&files.disk)) {
+        Ok(map) => map.growth.is_some(),
+        // A damaged map is reported next.
+        Err(_) => files
+            .disk
+            .list()
+            .is_ok_and(|all| all.iter().any(|it| it.name == MAP)),
+    };
+    if shards.is_some_and(|shards| stored.shards != shards) && !has_grown() {
         let stored = stored.shards;
         let reason = format!("the directory has {stored} shards: start with --shards {stored}");
         return Err(Damage::new(IDENTITY, 0, reason).of_intact_file());
@@ -468,6 +477,7 @@ impl<T: Default + 'static> Engine<T> {
         let open = &mut self.record.open;
         self.keyspace.process_ready(Some(open), self.record.number);
         self.keyspace.apply_recovered();
+        self.take_layouts(0..self.keyspace.count().into());
         let took_ms = self.clock.now.saturating_sub(loading.started) / 1_000_000;
         log::info!("ready: {} keys loaded in {took_ms} ms", self.keyspace.len());
         failpoint::reach(Point::StartEnded);

@@ -1,5 +1,7 @@
 //! Sets of shards, by their index in the keyspace.
 
+use std::ops::Range;
+
 use crate::shard::Shard;
 use crate::shard::section::HardState;
 
@@ -36,6 +38,12 @@ impl ShardSet {
         self.shards.iter().copied()
     }
 
+    /// Makes room for shards with these indices.
+    pub(super) fn insert(&mut self, added: &Range<usize>) {
+        shift(&mut self.shards, added);
+        insert(&mut self.is_member, added);
+    }
+
     /// Removes and returns the shards for which `is_taken` returns true.
     pub(super) fn take_if(&mut self, is_taken: impl Fn(usize) -> bool) -> Vec<usize> {
         let taken: Vec<usize> = self
@@ -47,6 +55,22 @@ impl ShardSet {
             .for_each(|&index| self.is_member[index] = false);
         taken
     }
+}
+
+/// Corrects indices after shards were inserted.
+pub(super) fn shift<'i>(indices: impl IntoIterator<Item = &'i mut usize>, added: &Range<usize>) {
+    indices
+        .into_iter()
+        .filter(|it| **it >= added.start)
+        .for_each(|it| *it += added.len());
+}
+
+/// Inserts the default values of shards with these indices.
+pub(super) fn insert<T: Default>(by_shard: &mut Vec<T>, added: &Range<usize>) {
+    by_shard.splice(
+        added.start..added.start,
+        added.clone().map(|_| T::default()),
+    );
 }
 
 /// What the open log record and the one that is being written hold of each shard.

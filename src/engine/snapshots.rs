@@ -222,6 +222,11 @@ impl Snapshots {
         self.queue.forced.retain(|shard| shards.contains(shard));
     }
 
+    /// Whether the data directory, if there is one, may hold data of a shard.
+    pub fn has_shard(&self, shard: u16) -> bool {
+        self.files.is_none() || self.saved.contains_key(&shard)
+    }
+
     /// The data directory; `None` if the node keeps its data in memory only.
     pub fn files(&self) -> Option<&Files> {
         self.files.as_ref()

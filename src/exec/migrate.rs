@@ -311,6 +311,10 @@ impl Migration {
                     error.get_or_insert_with(|| NOT_COMPARED.into());
                 } else if interpreter.keyspace.is_locked(key)
                     || interpreter
+                        .scope
+                        .only
+                        .is_some_and(|it| it != interpreter.keyspace.shard_of(key))
+                    || interpreter
                         .serialize(key, self.at_ms)
                         .is_some_and(|value| value != *sent)
                 {

@@ -18,10 +18,10 @@ use crate::wire::reply::encoded;
 use crate::wire::request::{Args, OwnedArgs};
 
 /// The reply to a request that may have been executed, if its first reply is not available.
-const FORGOTTEN: &str =
+pub(super) const FORGOTTEN: &str =
     "UNKNOWN the command may have been executed, and its reply is no longer kept";
 /// The reply to a write whose connection the balancer has given up. No client receives it.
-pub(super) const FENCED: &str =
+pub const FENCED: &str =
     "ERR the balancer has closed the connection of this command: it was not executed";
 /// The reply to a repeated request that has failed before, if it would now take effect behind a later one.
 pub(super) const OVERTAKEN: &str = "TRYAGAIN the command has failed on a node that was lost, and later ones have run: it was not executed";
@@ -34,9 +34,16 @@ const UNLOGGED_BYTES_MAX: usize = 16 << 20;
 /// Acknowledgements wait for the next write, unless they free more than this on the followers.
 const FREED_BYTES_MAX: usize = 256 << 10;
 
-fn find<'n>(node: &'n Node, shard: u16, id: RequestId, is_repeated: bool) -> Found<'n> {
+pub(super) fn find<'n>(node: &'n Node, shard: u16, id: RequestId, is_repeated: bool) -> Found<'n> {
     let sessions = node.engine.keyspace.shard(shard).store().sessions();
-    sessions.find(id, is_repeated, node.engine.at_ms())
+    let find = |id| sessions.find(id, is_repeated, node.engine.at_ms());
+    match find(id) {
+        // One attempt of a part was sent before all members were upgraded, and the other one afterwards.
+        Found::Unknown if id.is_of_client() && node.owners().layout().is_none() => {
+            find(id.of_part(shard))
+        }
+        found => found,
+    }
 }
 
 /// Whether a request must not be executed any more.
@@ -45,6 +52,14 @@ pub fn is_decided(node: &Node, shard: u16, id: RequestId) -> bool {
         find(node, shard, id, false),
         Found::Reply(_) | Found::Unknown
     )
+}
+
+/// Whether the connection with this guard is fenced, or its request has been repeated in another shard since.
+#[inline]
+pub fn is_fenced(node: &Node, shard: u16, id: Option<RequestId>, guard: RequestId) -> bool {
+    is_decided(node, shard, guard)
+        || node.owners().layout().is_some()
+            && id.is_some_and(|id| is_decided(node, shard, id.of_attempt(guard)))
 }
 
 /// Whether a request has a reply that only this leader knows.
@@ -67,11 +82,41 @@ pub fn reject_late(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
     let is_late = ctx
         .request
         .guard
-        .is_some_and(|guard| is_decided(ctx.node, shard, guard));
+        .is_some_and(|guard| is_fenced(ctx.node, shard, ctx.request.id, guard));
     if is_late {
+        end_connection(ctx, shard);
         ctx.reply.error(FENCED);
     }
     is_late
+}
+
+/// Fences the guard of the present request, which is not executed here: the later ones of its connection would
+/// overtake its attempt in another shard.
+#[cold]
+pub(super) fn end_connection(ctx: &mut Context<'_, '_, '_>, shard: u16) {
+    let Some(guard) = ctx
+        .request
+        .guard
+        .filter(|&it| !is_decided(ctx.node, shard, it))
+    else {
+        return;
+    };
+    let (at_ms, keyspace) = (ctx.node.engine.at_ms(), &mut ctx.node.engine.keyspace);
+    if keyspace.can_execute(shard) {
+        keyspace.shard_mut(shard).sessions_mut().fence(
+            guard.session,
+            std::slice::from_ref(&(guard.number..guard.number + 1)),
+            at_ms,
+        );
+    }
+    if let Some(client) = ctx
+        .node
+        .clients
+        .get_mut(ctx.conn)
+        .filter(|it| it.is_guarded())
+    {
+        client.pending.order.on_refused();
+    }
 }
 
 /// Replies to the present request as before, if it must not be executed. Returns true if it did.

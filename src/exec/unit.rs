@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::command::data::{Command, Many};
 use crate::command::id::CommandId;
+use crate::command::layout::Layout;
 use crate::command::loan::Claim;
 use crate::command::op::{Action, SetAnswer};
 use crate::command::route::{Owners, Reach};
@@ -15,8 +16,10 @@ use crate::node::clients::held::Again;
 use crate::node::clients::popped;
 use crate::node::clients::transaction::Watcher;
 use crate::node::context::{Context, Flow};
+use crate::node::moves::writes::{Writes, Written};
 use crate::node::peers::messages::{Attempt, ScriptCall};
 use crate::node::pubsub::invalidation;
+use crate::script::Program;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::admit::Needs;
@@ -87,7 +90,7 @@ impl<'a> Part<'a> {
         }
     }
 
-    fn reach(&self, owners: Owners) -> Reach {
+    fn reach(&self, owners: &Owners) -> Reach {
         match &self.call {
             Some(Ok(call)) => owners.of_keys(call.keys.iter()),
             Some(Err(_)) => Reach::Any,
@@ -132,7 +135,7 @@ impl<'a> Unit<'a> {
 
     /// The shards that its keys are in.
     #[inline]
-    pub fn reach(&self, owners: Owners) -> Reach {
+    pub fn reach(&self, owners: &Owners) -> Reach {
         match self.work {
             Work::Command(_, Step::Script(Ok(call))) => owners.of_keys(call.keys.iter()),
             Work::Command(args, _) => owners.of_command(self.spec, args),
@@ -161,6 +164,42 @@ impl<'a> Unit<'a> {
             Work::Transaction(exec) => exec.parts.iter().fold(Claim::default(), add),
             Work::Watch(_, keys) => Claim::of_keys(keys.iter()),
         }
+    }
+
+    /// Whether it declares a key whose `{tag}` may have keys in several shards, because they are moving.
+    #[inline]
+    pub fn has_split_tag(&self, layout: &Layout) -> bool {
+        layout.may_split_tags()
+            && self
+                .claim(Claim::of_command)
+                .keys
+                .iter()
+                .any(|key| layout.splits_tag(key))
+    }
+
+    /// Begins its sample, with the keys that it declares.
+    #[cold]
+    pub fn sample(&self, writes: &mut Writes) {
+        let written = writes.begin(match self.work {
+            Work::Command(_, Step::Script(Ok(call))) => match &call.program {
+                Program::Script(hash) => format!("evalsha {hash}").into(),
+                Program::Function(name) => format!("fcall {name}").into(),
+            },
+            _ => self.spec.name.into(),
+        });
+        let add = |written: &mut Written, spec: &CommandSpec, args: Args<'_>| {
+            written.add(spec.keys.positions(args).map(|at| args.at(at)))
+        };
+        match self.work {
+            Work::Command(_, Step::Script(Ok(call))) => written.add(call.keys.iter()),
+            Work::Command(_, Step::Script(Err(_))) | Work::Watch(..) => {}
+            Work::Command(args, _) => add(written, self.spec, args),
+            Work::Transaction(exec) => exec.parts.iter().for_each(|part| match &part.call {
+                Some(call) => written.add(call.iter().flat_map(|it| it.keys.iter())),
+                None => add(written, part.spec, part.args),
+            }),
+        }
+        written.needs_main = written.names.is_empty();
     }
 
     /// Whether it runs a script, and so may use keys that it does not declare.
@@ -359,6 +398,10 @@ fn run_watch(
         let (node, db) = (&mut *ctx.node, ctx.db);
         let leader_term = run::leader_term(node, shard);
         for key in keys.iter() {
+            // The key has just moved away. Its watch is missing, so EXEC returns nil.
+            if node.peers.is_some() && node.owners().of_key(key) != shard {
+                continue;
+            }
             let watched = node
                 .engine
                 .keyspace

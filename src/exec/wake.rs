@@ -260,3 +260,27 @@ pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
     }
     node.update_recording();
 }
+
+/// Keys have moved: the clients that wait for them in their former shard send their commands again.
+pub fn on_moved(node: &mut Node, now: Nanos) {
+    let has_moved = |it: &Waiter| {
+        let reach = || {
+            node.owners()
+                .of_command(table::spec(it.ticket.command), it.args.args())
+        };
+        !matches!(it.serving, Serving::Borrowing(_)) && !reach().is_within(it.ticket.shard)
+    };
+    for number in node.waiting.blocked.queues.select(has_moved) {
+        let blocked = &mut node.waiting.blocked;
+        let Some(waiter) = blocked.queues.take(number) else {
+            continue;
+        };
+        match blocked.commands.get_mut(&waiter.ticket.conn) {
+            Some(command) => {
+                (command.state, command.args) = (State::Due, waiter.args);
+                blocked.due.push(waiter.ticket.conn);
+            }
+            None => notify(node, now, waiter),
+        }
+    }
+}

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::command::binary::{Malformed, Reader};
+use crate::command::codec::{Trailing, encoded, unknown};
 use crate::command::encode;
-use crate::command::loan::{Claim, Encoded, Key, LockName, Return, encoded, unknown};
+use crate::command::loan::{Claim, Encoded, Key, LockName, Return};
 use crate::command::session::RequestId;
+use crate::store::departure::Departure;
 
 /// The keys that a client watches.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -70,6 +72,8 @@ pub struct Contents {
     pub lacks_memory: bool,
     /// Whether it rejects writes that need space in the log.
     pub lacks_space: bool,
+    /// What it has found for a step of a move.
+    pub departure: Trailing<Departure>,
 }
 
 /// GRANT.
@@ -159,7 +163,7 @@ encoded! { struct Watched { client, keys } }
 encoded! { struct Crossing { referral, claim, watched } }
 encoded! { struct Demand { claim, unread, only_reads, watched, guard, pipeline, referral } }
 encoded! { struct Request { attempt, round, demand } }
-encoded! { struct Contents { images, watches_until_ms, lacks_memory, lacks_space } }
+encoded! { struct Contents { images, watches_until_ms, lacks_memory, lacks_space, departure } }
 encoded! { struct Grant { lock, round, contents } }
 encoded! { enum Refusal, "a refusal" { 0 => Unavailable, 1 => TooLarge, 2 => NoMemory, 3 => Overtaken, 4 => TooManyRuns } }
 encoded! {

@@ -84,6 +84,13 @@ pub fn begin(cx: &mut Cx<'_, Node>, conn: ConnId, dialect: Dialect) {
         );
         return cx.net.post(conn, Message::Done(TaskResult::Error(text)));
     }
+    let steps = |shard| keyspace.ledger(shard).committed().steps();
+    if (0..node.owners().shards()).any(|it| steps(it) != steps(0)) {
+        // The keys of a step would be missing, or be there twice.
+        let text =
+            "TRYAGAIN keys are moving between shards; marline export saves every key".to_owned();
+        return cx.net.post(conn, Message::Done(TaskResult::Error(text)));
+    }
     if node.waiting.dump.is_some() || shards.clone().any(|shard| keyspace.is_snapshotting(shard)) {
         cx.net
             .call_later(POLL_INTERVAL, move |cx| begin(cx, conn, dialect));

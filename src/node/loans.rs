@@ -26,6 +26,10 @@ pub enum Awaited {
     Loan,
     /// The outcome of its referral to `main`.
     Referral,
+    /// The replies of the poll with this token.
+    Poll(u64),
+    /// The end of the present step of a move.
+    Step,
     /// Nothing else.
     Tick,
 }
@@ -45,6 +49,35 @@ pub struct Progress {
     pub missed: (Option<Key>, u32),
     /// In another shard: the token of its latest [`Referral`].
     pub referral: Option<u64>,
+    /// The message that is referred in place of its own: the command that puts back its element.
+    pub referred: Option<Box<[u8]>>,
+    /// The number of steps of moves at which its loans were requested.
+    pub steps: u64,
+    /// Whether it is this shard's part of a read of all keys.
+    pub is_part: bool,
+    /// The tokens of its polls.
+    pub polls: Vec<u64>,
+}
+
+/// What a poll is about.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Topic {
+    /// All keys after so many steps. The next step waits for it.
+    Keys(u64),
+    /// Earlier attempts of a request in these shards.
+    Request(RequestId, BTreeSet<u16>),
+    /// The sizes of so many shards.
+    Sizes(u16),
+}
+
+/// Requests of one leader to those of other shards.
+pub struct Poll {
+    /// What they are about.
+    pub topic: Topic,
+    /// Their replies, in order.
+    pub replies: Vec<Vec<u8>>,
+    /// Number of those that have not arrived.
+    pub missing: usize,
 }
 
 /// The forwarded units of one client for one shard, of which the first waits for keys.
@@ -63,6 +96,8 @@ pub struct Referral {
     pub term: u64,
     /// Its id.
     pub id: Option<RequestId>,
+    /// The guard of its connection.
+    pub guard: Option<RequestId>,
     /// Where its own response goes.
     pub ticket: Option<Ticket>,
     /// The response of `main`, and its time.
@@ -128,6 +163,8 @@ pub struct Loans {
     pub is_due: bool,
     /// The referred units, by token.
     pub referrals: BTreeMap<u64, Referral>,
+    /// The polls, by token.
+    pub polls: BTreeMap<u64, Poll>,
     /// The unit of the present cut, and the ticks that it has left.
     pub cut: Option<(u64, u32)>,
     /// The deferred writes, by client.
@@ -174,8 +211,20 @@ impl Loans {
         if let Some(unit) = progress.unit {
             self.borrower.remove(unit);
         }
+        for token in &progress.polls {
+            self.polls.remove(token);
+        }
         if let Some(token) = progress.referral {
             self.referrals.remove(&token);
+        }
+    }
+
+    /// Drops the loans of a unit if keys have moved since it requested them: their lenders may be wrong.
+    pub fn renew(&mut self, progress: &mut Progress, steps: u64) {
+        if std::mem::replace(&mut progress.steps, steps) != steps
+            && let Some(unit) = progress.unit.take()
+        {
+            self.borrower.remove(unit);
         }
     }
 

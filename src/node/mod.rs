@@ -9,7 +9,7 @@
 //! - [`catalog`]: stored users, functions, tables and settings. [`migrating`]: the keys that MIGRATE is sending.
 //! - [`sql`]: SQL, which another process computes.
 //! - [`stats`]: what is measured and reported.
-//! - [`peers`]: the other nodes of the cluster. [`loans`]: units across shards.
+//! - [`peers`]: the other nodes of the cluster. [`loans`]: units across shards. [`moves`]: keys change shards.
 //! - [`context`]: what a command runs with, and what it returns.
 //!
 //! Time: every command runs as of [`Engine::at_ms`], which never decreases. Expired keys are absent at once and removed
@@ -25,6 +25,7 @@ pub mod loans;
 pub mod long_script;
 pub mod memory;
 pub mod migrating;
+pub mod moves;
 pub mod peers;
 pub mod prefetch;
 pub mod pubsub;
@@ -291,6 +292,8 @@ pub struct Node {
     pub peers: Option<Box<Peers>>,
     /// Units across shards.
     pub loans: loans::Loans,
+    /// Moves of keys between shards.
+    pub moves: moves::Moves,
     /// The limit of the memory.
     pub memory: Memory,
     /// Counters.
@@ -327,6 +330,7 @@ impl Node {
             scripts: Scripts::default(),
             peers: None,
             loans: loans::Loans::default(),
+            moves: moves::Moves::default(),
             memory: Memory::default(),
             metrics: Metrics::default(),
             config: Config {
@@ -532,7 +536,7 @@ impl Node {
     pub fn shows_cluster(&self, conn: ConnId) -> bool {
         let is_proxied =
             (self.clients.get(conn)).is_some_and(|client| client.connection.is_proxied);
-        let has_one_address = is_proxied && self.engine.keyspace.count() == 1;
+        let has_one_address = is_proxied && self.owners().first_shards() == 1;
         self.is_clustered()
             && self
                 .config
@@ -543,8 +547,8 @@ impl Node {
 
     /// Which shard has which keys.
     #[inline]
-    pub fn owners(&self) -> Owners {
-        Owners::new(self.engine.keyspace.count())
+    pub fn owners(&self) -> &Owners {
+        self.engine.keyspace.owners()
     }
 
     /// Whether the leadership of a shard is being transferred, or about to be.

@@ -212,6 +212,8 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::LatencyReset => Admin(latency::reset),
         // The cluster.
         Id::ClusterFailover => Admin(failover::cluster_failover),
+        Id::ClusterSpread | Id::ClusterGather | Id::ClusterReshard => Admin(cluster::on_moves),
+        Id::ClusterRanges | Id::ClusterPrefixes | Id::ClusterCrossings => Admin(cluster::on_moves),
         Id::ClusterForget => Admin(cluster::forget),
         Id::ClusterInfo => Report(cluster::info),
         Id::ClusterKeyslot => Report(cluster::key_slot),

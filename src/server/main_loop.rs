@@ -69,6 +69,7 @@ impl App for Node {
 /// Moves everything on as far as possible: at the end of each turn, and after each job of the engine.
 fn run(cx: &mut Cx<'_, Node>) {
     cluster::process_link_events(cx);
+    cluster::moves::announce::adopt(cx.app);
     leader_transfer::advance(cx.app);
     let mut are_clients_first = false;
     loop {
@@ -129,6 +130,7 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             }
         }
         Event::Applied(entry) => tail::report(cx.app, &mut cx.net, &entry),
+        Event::LayoutChanged => cluster::moves::on_layout(cx),
         Event::MapChanged => apply_map::on_meta_changed(cx),
         Event::SnapshotInstalled(shard) => {
             snapshot_send::forget(cx.app, shard);

@@ -529,6 +529,7 @@ impl Databases {
     /// # Panics
     /// A snapshot is in progress.
     pub fn begin_snapshot(&mut self) {
+        self.session_blocks = self.ledger.layout_block().into_iter().collect();
         self.with_committed(|all| {
             all.labels = (0..all.stores.len() as u8).collect();
             all.stores.iter_mut().for_each(Store::begin_snapshot);
@@ -537,7 +538,7 @@ impl Databases {
 
     /// Adds the client sessions and the loans to the snapshot that has just begun. Returns false if there are none.
     pub fn snapshot_sessions(&mut self) -> bool {
-        self.session_blocks = self.sessions.blocks();
+        self.session_blocks.extend(self.sessions.blocks());
         self.session_blocks.extend(self.ledger.blocks());
         !self.session_blocks.is_empty()
     }

@@ -4,10 +4,14 @@
 //! a loan lasts for a few commits.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
 
 use super::undo::undo_log::{COMMITTED, Mark};
 use crate::command::binary::Malformed;
 use crate::command::encode::{self, Change};
+use crate::command::layout::Layout;
+use crate::command::loan::Extent;
 use crate::command::loan::{Claim, Encoded, Key, Lock, LockName, Record, Return};
 use crate::command::session::RequestId;
 
@@ -25,9 +29,33 @@ pub struct State {
     outbox: BTreeMap<(u16, LockName), Return>,
     /// By lender: the highest serial that has left the outbox.
     forgotten: BTreeMap<u16, u64>,
+    layout: Option<Arc<Layout>>,
+    /// The attempt that has locked the keys of a step, and their positions.
+    step: Option<(u64, Range<u64>)>,
 }
 
 impl State {
+    /// The layout; `None` before the first move.
+    #[inline]
+    pub fn layout(&self) -> Option<&Arc<Layout>> {
+        self.layout.as_ref()
+    }
+
+    /// Number of the steps of all moves so far.
+    #[inline]
+    pub fn steps(&self) -> u64 {
+        self.layout().map_or(0, |it| it.boundary.steps)
+    }
+
+    /// The attempt that has locked the keys with this name, unless it has locked the whole shard.
+    fn holder(&self, key: &[u8]) -> Option<u64> {
+        let of_step = || {
+            let (attempt, positions) = self.step.as_ref()?;
+            self.layout()?.moves_in(positions, key).then_some(*attempt)
+        };
+        self.keys.get(key).copied().or_else(of_step)
+    }
+
     /// The serial of the last lock.
     pub fn last_serial(&self) -> u64 {
         self.last_serial
@@ -61,19 +89,19 @@ impl State {
     /// The attempt that has locked the whole shard. It has the only lock then.
     fn whole(&self) -> Option<u64> {
         let (&attempt, lock) = self.locks.first_key_value()?;
-        lock.claim.is_whole().then_some(attempt)
+        (lock.claim.is_whole() && self.step.is_none()).then_some(attempt)
     }
 
     /// The attempts whose locks conflict with a claim, some of them repeatedly.
     pub fn holders(&self, claim: &Claim) -> impl Iterator<Item = u64> {
         let all = self.locks.keys().take_while(|_| claim.is_whole());
-        let named = claim.keys.iter().filter_map(|key| self.keys.get(key));
-        all.chain(named).copied().chain(self.whole())
+        let named = claim.keys.iter().filter_map(|key| self.holder(key));
+        all.copied().chain(named).chain(self.whole())
     }
 
     /// Whether the keys with this name are locked.
     pub fn is_locked(&self, key: &[u8]) -> bool {
-        self.keys.contains_key(key) || self.whole().is_some()
+        self.holder(key).is_some() || self.whole().is_some()
     }
 
     fn apply(&mut self, record: &Record) {
@@ -84,16 +112,24 @@ impl State {
                 self.keys
                     .extend(lock.claim.keys.iter().map(|key| (key.clone(), attempt)));
                 self.locks.insert(attempt, lock.clone());
+                if let Extent::Step(start, end) = lock.claim.extent {
+                    self.step = Some((attempt, start..end));
+                }
             }
             Record::Unlock(name) => {
                 self.last_serial = self.last_serial.max(name.serial);
                 if self.lock(*name).is_some()
                     && let Some(lock) = self.locks.remove(&name.attempt)
                 {
+                    self.step.take_if(|it| it.0 == name.attempt);
                     for key in &lock.claim.keys {
                         self.keys.remove(key);
                     }
                 }
+            }
+            Record::Layout(layout) => self.layout = Some(Arc::clone(layout)),
+            Record::Step(boundary) => {
+                self.layout = self.layout().map(|it| Arc::new(it.at(*boundary)))
             }
             Record::Outbox(it) => drop(self.outbox.insert((it.lender, it.lock), it.clone())),
             Record::Forget(lender, name) => {
@@ -127,19 +163,34 @@ impl Ledger {
     /// Whether a key may be locked. A lock holds from its execution until the commit of its return.
     #[inline]
     pub fn has_locks(&self) -> bool {
-        !self.latest.locks.is_empty() || !self.committed.locks.is_empty()
+        !self.latest.locks.is_empty() || !self.committed.locks.is_empty() || self.is_stepping()
+    }
+
+    /// Whether a step is not committed. Its keys count as locked, by the attempt 0.
+    #[inline]
+    pub fn is_stepping(&self) -> bool {
+        self.latest.steps() != self.committed.steps()
+    }
+
+    /// Whether that step gives a key another owner.
+    fn is_moving(&self, key: &[u8]) -> bool {
+        let layouts = self.committed.layout().zip(self.latest.layout());
+        self.is_stepping() && layouts.is_some_and(|(old, new)| old.owner(key) != new.owner(key))
     }
 
     /// Whether the keys with this name are locked.
     pub fn is_locked(&self, key: &[u8]) -> bool {
-        self.committed.is_locked(key) || self.latest.is_locked(key)
+        self.committed.is_locked(key) || self.latest.is_locked(key) || self.is_moving(key)
     }
 
     /// The attempts whose locks conflict with a claim, some of them repeatedly.
     pub fn holders(&self, claim: &Claim) -> impl Iterator<Item = u64> {
+        let is_moving = self.is_stepping()
+            && (claim.is_whole() || claim.keys.iter().any(|key| self.is_moving(key)));
         self.committed
             .holders(claim)
             .chain(self.latest.holders(claim))
+            .chain(is_moving.then_some(0))
     }
 
     /// The attempt that may be executing a request of this shard in `main`.
@@ -204,11 +255,12 @@ impl Ledger {
             .chain(last)
             .chain(locks)
             .chain(outbox)
-            .map(|record| {
-                let mut block = vec![BLOCK_MARK];
-                encode::encode(&Change::Loan(&record.encode()), &mut block);
-                block
-            })
+            .map(|record| block(&record))
+    }
+
+    /// The committed layout as such a block. A backup needs it too.
+    pub(super) fn layout_block(&self) -> Option<Vec<u8>> {
+        Some(block(&Record::Layout(self.committed.layout.clone()?)))
     }
 
     /// Adds the record of a block, without its mark.
@@ -221,4 +273,10 @@ impl Ledger {
             _ => Err(Malformed::Tag(block[0])),
         }
     }
+}
+
+fn block(record: &Record) -> Vec<u8> {
+    let mut block = vec![BLOCK_MARK];
+    encode::encode(&Change::Loan(&record.encode()), &mut block);
+    block
 }

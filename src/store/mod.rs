@@ -23,9 +23,11 @@
 //! Not here: operations on several keys (split above the store), the choice of keys to evict, files.
 
 mod apply;
+pub mod census;
 pub mod columns;
 pub mod database;
 pub mod databases;
+pub mod departure;
 pub mod gatherer;
 pub mod images;
 pub mod ledger;
@@ -91,6 +93,13 @@ impl HashSeed {
 /// The hash of a key in one store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyHash(u64);
+
+impl KeyHash {
+    /// The position of the key in the order of a scan.
+    pub fn position(self) -> u64 {
+        self.0 >> (64 - crate::command::layout::POSITION_BITS)
+    }
+}
 
 /// A key's value as it is stored.
 #[derive(Clone, Copy, Debug)]

@@ -55,11 +55,15 @@ pub enum Size {
     Job,
     /// Uncommitted bytes above which writers wait.
     Uncommitted,
+    /// Keys that a step of a move examines.
+    StepKeys,
+    /// Bytes of a key that is not too large to move.
+    MovedKey,
 }
 
 impl Size {
     /// All sizes, in the order of their declaration.
-    pub const ALL: [Size; 16] = [
+    pub const ALL: [Size; 18] = [
         Size::LogRetained,
         Size::LogSnapshot,
         Size::Message,
@@ -76,6 +80,8 @@ impl Size {
         Size::StorePages,
         Size::Job,
         Size::Uncommitted,
+        Size::StepKeys,
+        Size::MovedKey,
     ];
 }
 

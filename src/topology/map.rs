@@ -10,6 +10,7 @@
 //!   next-node 5                                          number of the next node that joins
 //!   version 8                                            version that every node speaks; absent if it is 0
 //!   leaders chosen                                       optional: FAILOVER has chosen the leaders
+//!   growth 1 16 3                                        optional: keys have moved; see the module `growth`
 //!   node 1 3f9c… 127.0.0.1:8001                          number, name, address
 //!   node 2 77ab… node-2:8001 leaving                     is drained: its replicas move away, then it is forgotten
 //!   node 3 e001… 127.0.0.1:8004 lost                     the same, unless it returns: a new node has its address
@@ -37,6 +38,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 use std::str::{FromStr, Lines};
 
+use super::growth::Growth;
 use crate::catalog::{CATALOG_VERSION, Catalog};
 use crate::config::NODES_MAX;
 use crate::config::address::Address;
@@ -191,6 +193,8 @@ pub struct Map {
     pub version: u32,
     /// Whether the preferred leaders stay as FAILOVER has chosen them, until the replicas of a shard change.
     pub has_chosen_leaders: bool,
+    /// Set from the first move on.
+    pub growth: Option<Growth>,
     /// The members by number.
     pub nodes: BTreeMap<NodeId, Member>,
     /// The replicas of the meta shard.
@@ -202,6 +206,21 @@ pub struct Map {
 }
 
 impl Map {
+    /// Number of shards that are in use.
+    pub fn used_shards(&self) -> u16 {
+        self.growth
+            .as_ref()
+            .map_or(self.shards, |it| it.used_shards)
+    }
+
+    /// The size of a shard relative to the others.
+    pub fn weight(&self, shard: u16) -> u16 {
+        match &self.growth {
+            Some(growth) if shard == 0 => growth.main_weight,
+            _ => (shard < self.used_shards()).into(),
+        }
+    }
+
     /// The number of the member with this name.
     pub fn node_by_name(&self, name: &str) -> Option<NodeId> {
         let mut nodes = self.nodes.iter();
@@ -271,6 +290,9 @@ impl Map {
         }
         if self.has_chosen_leaders {
             writeln!(text, "leaders chosen")?;
+        }
+        if let Some(growth) = &self.growth {
+            writeln!(text, "growth {growth}")?;
         }
         for (node, member) in &self.nodes {
             write!(text, "node {node} {} {}", member.name, member.address)?;
@@ -448,11 +470,14 @@ impl<'t> Reader<'t> {
         let replicas = number(self.field("replicas")?)?;
         let next_node = number(self.field("next-node")?)?;
         let mut nodes = BTreeMap::<NodeId, Member>::new();
-        let (mut version, mut has_chosen_leaders) = (0, false);
+        let (mut version, mut has_chosen_leaders, mut growth) = (0, false, None);
         let meta = loop {
             let line = self.next();
             match line.and_then(|line| line.split_once(' ')) {
                 Some(("version", text)) if nodes.is_empty() => version = number(text)?,
+                Some(("growth", text)) => {
+                    growth = Some(Growth::parse(text, shards).ok_or("invalid numbers of shards")?)
+                }
                 Some(("leaders", "chosen")) => has_chosen_leaders = true,
                 Some(("node", _)) if nodes.len() == NODES_MAX => {
                     return Err(format!("there are at most {NODES_MAX} nodes"));
@@ -485,6 +510,7 @@ impl<'t> Reader<'t> {
             next_node,
             version,
             has_chosen_leaders,
+            growth,
             nodes,
             meta,
             placements,

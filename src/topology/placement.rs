@@ -57,6 +57,17 @@ pub fn place(
     replicas: usize,
     current: Option<&[Vec<NodeId>]>,
 ) -> Vec<Vec<NodeId>> {
+    place_beside((&[], 0), nodes, zones, (shards, replicas), current)
+}
+
+/// As [`place`], beside a shard on the nodes `holders` that is as large as `weight` of these.
+pub fn place_beside(
+    (holders, weight): (&[NodeId], usize),
+    nodes: &[NodeId],
+    zones: &Zones<'_>,
+    (shards, replicas): (u16, usize),
+    current: Option<&[Vec<NodeId>]>,
+) -> Vec<Vec<NodeId>> {
     let nodes: Vec<NodeId> = BTreeSet::from_iter(nodes).into_iter().copied().collect();
     let each = replicas.min(nodes.len());
     let mut assignment = Assignment::keep(
@@ -66,8 +77,14 @@ pub fn place(
         each,
         current.unwrap_or(&[]),
     );
+    // However small it is, the other nodes are the first choice for new replicas.
+    let holders = holders.iter().filter_map(|it| nodes.binary_search(it).ok());
+    holders
+        .clone()
+        .for_each(|at| assignment.loads[at] += weight.max(1));
     assignment.fill(&nodes, each);
     assignment.balance(Kind::Replica);
+    holders.for_each(|at| assignment.loads[at] -= usize::from(weight == 0));
     assignment.level();
     assignment.balance(Kind::Leader);
     let named = |list: &Vec<usize>| list.iter().map(|&node| nodes[node]).collect();

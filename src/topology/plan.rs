@@ -26,6 +26,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::growth::Growth;
 use crate::catalog::{Catalog, settings};
 use crate::config::NODES_MAX;
 use crate::config::address::Address;
@@ -112,6 +113,7 @@ pub fn bootstrap(
         next_node: nodes.len() as NodeId + 1,
         version: 0,
         has_chosen_leaders: false,
+        growth: None,
         nodes,
         meta: Placement::new(Vec::new()),
         placements: Vec::new(),
@@ -213,6 +215,7 @@ pub fn continue_alone(
     let mut next = map.clone();
     (next.cluster, next.has_chosen_leaders) = (cluster, false);
     next.nodes.retain(|&id, _| id == node);
+    next.growth.iter_mut().for_each(|it| it.unchanged.clear());
     for member in next.nodes.values_mut() {
         (member.is_draining, member.is_lost) = (false, false);
     }
@@ -248,6 +251,45 @@ pub fn locate(map: &Map, found: Vec<(NodeId, Address)>) -> Option<Map> {
         }
     }
     Some(next)
+}
+
+/// The map in which so many shards are in use, and `main` has this weight. Missing shards are created on reachable
+/// nodes; `None` if there are too few of those for a majority, or if nothing changes.
+pub fn grow(map: &Map, (used_shards, main_weight): (u16, u16), absences: &Absences) -> Option<Map> {
+    let mut next = next_epoch(map)?;
+    let old = next.growth.take().map(|it| (it.first_shards, it.unchanged));
+    let ((first_shards, mut unchanged), added) = (
+        old.unwrap_or((map.shards, BTreeSet::new())),
+        map.shards..used_shards,
+    );
+    unchanged.extend(added.clone());
+    next.growth = Some(Growth {
+        first_shards,
+        used_shards,
+        main_weight,
+        unchanged,
+    });
+    next.shards = map.shards.max(used_shards);
+    next.placements
+        .resize(next.shards.into(), Placement::new(Vec::new()));
+    let (unplaced, absences) = (
+        next.clone(),
+        Absences {
+            overdue: absences.unreachable.clone(),
+            ..absences.clone()
+        },
+    );
+    let target = Target::of(&unplaced, &absences);
+    for shard in added {
+        let replicas: Vec<ReplicaId> = target
+            .nodes(shard)
+            .iter()
+            .map(|&it| ReplicaId::new(it, next.epoch as u32))
+            .collect();
+        *next.placement_mut(shard)? =
+            Placement::new(Some(replicas).filter(|it| absences.leave_majority(it))?);
+    }
+    Some(next).filter(|it| it.growth != map.growth)
 }
 
 /// Records the version that every member speaks.
@@ -392,6 +434,9 @@ pub fn complete(map: &Map, shard: u16) -> Option<Map> {
     let changed = map.placement(shard)?.next.clone()?;
     let mut next = with_placement(map, shard, Placement::new(changed))?;
     next.has_chosen_leaders = false;
+    if let Some(growth) = &mut next.growth {
+        growth.unchanged.remove(&shard);
+    }
     Some(next)
 }
 

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::map::{META, Map, NodeId, Placement, ReplicaId};
-use super::placement::place;
+use super::placement::{place, place_beside};
 use super::zones::Zones;
 
 /// The members that cannot take replicas now.
@@ -25,7 +25,7 @@ pub struct Absences {
 
 impl Absences {
     /// Whether a majority of these replicas is reachable.
-    fn leave_majority(&self, replicas: &[ReplicaId]) -> bool {
+    pub(super) fn leave_majority(&self, replicas: &[ReplicaId]) -> bool {
         let reachable = replicas
             .iter()
             .filter(|it| !self.unreachable.contains(&it.node()));
@@ -79,9 +79,24 @@ impl<'m> Target<'m> {
         let zones = map.separation(&active);
         let now: Vec<Vec<NodeId>> = map.placements.iter().map(nodes_of).collect();
         let meta = place(&active, &zones, 1, each, Some(&[nodes_of(&map.meta)]));
+        let place_some = |beside: (&[NodeId], usize), now: &[Vec<NodeId>]| {
+            place_beside(beside, &active, &zones, (now.len() as u16, each), Some(now))
+        };
+        let mut shards = place_some(
+            (&[], 0),
+            &now[..map.growth.as_ref().map_or(now.len(), |_| 1)],
+        );
+        if let Some(growth) = &map.growth {
+            let (used, unused) = now.split_at(growth.used_shards.into());
+            shards.extend(place_some(
+                (&shards[0], growth.main_weight.into()),
+                &used[1..],
+            ));
+            shards.extend(place_some((&[], 0), unused));
+        }
         Target {
             meta: meta.into_iter().next().unwrap_or_default(),
-            shards: place(&active, &zones, map.shards, each, Some(&now)),
+            shards,
             active: active.into_iter().collect(),
             map,
             absences,

@@ -20,6 +20,7 @@ pub struct Backups {
     token: Option<String>,
     /// The balances of the shards so far.
     sums: Vec<i64>,
+    is_ending: bool,
 }
 
 /// The sum of the accounts in the backup of one shard.
@@ -54,7 +55,12 @@ impl Backups {
 
     pub fn run(&mut self, world: &mut World) {
         let Some((client, node)) = self.pending else {
-            if self.due_at <= world.net.now() {
+            if self.due_at <= world.net.now()
+                && world
+                    .nodes()
+                    .filter_map(|it| world.node(it))
+                    .all(|it| it.has_loans() || !world.plan().has_moves)
+            {
                 self.send(world, None, "CUT BEGIN");
             }
             return;
@@ -67,10 +73,10 @@ impl Backups {
     }
 
     fn on_reply(&mut self, world: &mut World, node: usize, reply: &str) {
-        let shards = usize::from(world.plan().shards);
+        let shards = usize::from(world.shard_count());
         if self.token.is_none() {
             self.token = Some(reply.trim_matches('"').to_owned());
-        } else if self.sums.len() == shards {
+        } else if self.is_ending {
             assert_eq!(
                 self.sums.iter().sum::<i64>(),
                 0,
@@ -83,6 +89,7 @@ impl Backups {
         } else {
             return self.end(world);
         }
+        self.is_ending = self.sums.len() >= shards;
         match self.sums.len() {
             shard if shard < shards => self.send(
                 world,

@@ -6,6 +6,7 @@ use super::backups::Backups;
 use super::caches::Caches;
 use super::invalidations::Invalidations;
 use super::models::ModelWorkload;
+use super::moves::{self, Operator};
 use super::order::Order;
 use super::rights::Rights;
 use super::scan;
@@ -26,6 +27,7 @@ pub struct Clients {
     order: Order,
     caches: Caches,
     backups: Option<Backups>,
+    operator: Option<Operator>,
     workload: Option<Workload>,
     invalidations: Option<Invalidations>,
     models: Vec<ModelWorkload>,
@@ -46,6 +48,7 @@ impl Clients {
         Clients {
             order: Order::new(swarm),
             caches: Caches::default(),
+            operator: swarm.plan.has_moves.then(Operator::default),
             backups: swarm.has_bank().then(Backups::default),
             workload: keeps_all.then(|| Workload::new(swarm, count.unwrap_or(swarm.clients))),
             invalidations: keeps_all.then(Invalidations::default),
@@ -58,6 +61,7 @@ impl Clients {
     pub fn run(&mut self, world: &mut World) {
         self.order.run(world);
         self.caches.run(world);
+        self.operator.iter_mut().for_each(|it| it.run(world));
         self.backups.iter_mut().for_each(|it| it.run(world));
         self.workload.iter_mut().for_each(|it| it.run(world));
         self.invalidations.iter_mut().for_each(|it| it.run(world));
@@ -86,6 +90,15 @@ impl Clients {
                 .models
                 .iter()
                 .all(|it| it.replies >= MODEL_COMMANDS_MIN)
+    }
+
+    /// Runs until the accepted moves have ended, when all faults have.
+    pub fn finish_moves(&mut self, world: &mut World) {
+        if let Some(operator) = self.operator.take() {
+            operator.leave(world);
+            self.wait_for_replies(world);
+            moves::finish(world);
+        }
     }
 
     /// Checks the last replies, when all faults have ended.

@@ -137,6 +137,7 @@ impl Invariants {
                 // A standalone node removes expired keys without an entry.
                 if has_moved && !world.plan().is_standalone {
                     self.check_state(world, node, shard, status.applied);
+                    super::moves::check_owners(world, node, shard);
                 }
                 if status.is_leader {
                     leaders.push((shard, status.term, replica));
@@ -274,7 +275,7 @@ fn check_resources(world: &World, node: usize, underway_max: usize) {
     let is_bounded = underway.iter().all(|(_, count)| *count <= underway_max)
         && holdings.unsent_bytes <= UNSENT_BYTES_MAX
         && holdings.timers <= TIMERS_MAX
-        && holdings.deferred <= TIMERS_MAX + JOBS_PER_SHARD * usize::from(world.plan().shards);
+        && holdings.deferred <= TIMERS_MAX + JOBS_PER_SHARD * usize::from(world.shard_count());
     assert!(
         is_bounded,
         "node {node} exceeds a resource limit: {underway:?}, {holdings:?}"

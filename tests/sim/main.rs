@@ -34,6 +34,7 @@ mod history;
 mod invalidations;
 mod invariants;
 mod models;
+pub mod moves;
 mod nemesis;
 mod nonces;
 mod order;
@@ -106,6 +107,7 @@ fn main() {
     };
     let mut options = RunOptions::new(0);
     options.clients = number("clients").map(|clients| clients as usize);
+    options.needs_moves = matches.opt_present("moves");
     options.needs_loans = matches.opt_present("loans");
     options.seconds = number("seconds").unwrap_or(options.seconds);
     if let Some(text) = matches.opt_str("without") {
@@ -160,6 +162,7 @@ fn grammar() -> getopts::Options {
             "N",
         )
         .optflag("", "loans", "give every seed several shards that lend keys")
+        .optflag("", "moves", "let every seed spread and gather its keys")
         .optopt("", "clients", "number of clients", "N")
         .optopt(
             "",

@@ -106,7 +106,7 @@ pub fn check(world: &World, losses: Losses) {
                     "nodes {node} and {other} restore shard {number} of {until_ms} differently"
                 );
             }
-            if losses == Losses::None && shards.len() == usize::from(world.plan().shards) {
+            if losses == Losses::None && shards.len() == usize::from(world.shard_count()) {
                 check_units(&mut shards, world.plan().db);
             }
         }

@@ -84,13 +84,13 @@ impl Probe {
     }
 }
 
-/// A key of each shard.
+/// A key of each shard that can have one.
 fn keys(world: &World) -> Vec<String> {
     let of_shard = |shard| {
-        let mut keys = (0..).map(|number| format!("live{number}"));
-        keys.find(|key| world.shard_of(key) == shard).unwrap()
+        let mut keys = (0..1_000).map(|number| format!("live{number}"));
+        keys.find(|key| world.shard_of(key) == shard)
     };
-    (0..world.plan().shards).map(of_shard).collect()
+    (0..world.shard_count()).filter_map(of_shard).collect()
 }
 
 /// The number of snapshots that the running nodes have begun to send.

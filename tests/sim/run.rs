@@ -53,6 +53,8 @@ pub struct RunOptions {
     pub seconds: u64,
     /// Whether the cluster has several shards and loans, whatever the seed draws.
     pub needs_loans: bool,
+    /// Whether its keys move, whatever the seed draws.
+    pub needs_moves: bool,
 }
 
 impl RunOptions {
@@ -63,6 +65,15 @@ impl RunOptions {
             clients: None,
             seconds: SECONDS,
             needs_loans: false,
+            needs_moves: false,
+        }
+    }
+
+    /// Keys move in a fifth of the fresh seeds. Those up to a million stay what tests and mutations have chosen.
+    fn swarm(&self) -> Swarm {
+        match self.needs_moves || self.seed > 1_000_000 && self.seed.is_multiple_of(5) {
+            true => Swarm::draw_with_moves(self.seed),
+            false => Swarm::draw(self.seed, self.needs_loans),
         }
     }
 
@@ -74,6 +85,9 @@ impl RunOptions {
         }
         if self.seconds != SECONDS {
             text.push_str(&format!(" --seconds {}", self.seconds));
+        }
+        if self.needs_moves {
+            text.push_str(" --moves");
         }
         if self.needs_loans {
             text.push_str(" --loans");
@@ -188,7 +202,7 @@ fn set_sizes(swarm: &Swarm) {
 }
 
 fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
-    let swarm = Swarm::draw(options.seed, options.needs_loans);
+    let swarm = options.swarm();
     set_sizes(&swarm);
     let mut world = World::new(swarm.plan);
     let choices = swarm
@@ -228,7 +242,8 @@ fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
         clients.run(&mut world);
         world.run_within(Duration::from_millis(50), World::take_has_received);
     }
-    if swarm.moves_replicas || !swarm.tolerates_failure() {
+    clients.finish_moves(&mut world);
+    if swarm.moves_replicas || swarm.plan.has_moves || !swarm.tolerates_failure() {
         wait_until_balanced(&mut world);
     }
     if swarm.is_throttled() {

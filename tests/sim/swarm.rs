@@ -76,6 +76,7 @@ fn draw_sizes(rng: &mut Rng) -> Vec<(Size, usize)> {
             Size::SweepRounds => 40,
             // The clients expect that their writes are accepted.
             Size::StorePages => return None,
+            Size::StepKeys | Size::MovedKey => return None,
             Size::Inflight | Size::SnapshotSlice | Size::BlocksAhead | Size::PendingReplies => 6,
         };
         let chosen = rng.usize(1..=most);
@@ -221,6 +222,23 @@ impl Swarm {
         self.plan.has_loans
             && (self.losses == Losses::Unsynced
                 || self.losses == Losses::None && self.plan.seed.is_multiple_of(3))
+    }
+
+    /// The configuration of a seed whose keys move. Half of these begin with one shard.
+    pub fn draw_with_moves(seed: u64) -> Swarm {
+        let (mut swarm, mut rng) = (
+            Swarm::draw(seed, true),
+            Rng::with_seed(seed.rotate_left(28)),
+        );
+        swarm.plan.has_moves = true;
+        swarm.plan.shards = if rng.bool() { 1 } else { swarm.plan.shards };
+        swarm
+            .sizes
+            .push((Size::StepKeys, choose(&mut rng, &[5, 20, 20, 80])));
+        swarm
+            .sizes
+            .extend((rng.u8(..4) == 0).then(|| (Size::MovedKey, rng.usize(20..200))));
+        swarm
     }
 
     /// `needs_loans`: the seed gets a cluster whose shards lend keys, whatever it would draw.
@@ -431,6 +449,7 @@ impl Swarm {
             ("FLUSHDB and SWAPDB", self.flushes),
             ("history", plan.keep_history != "0"),
             ("loans", plan.has_loans),
+            ("moves", plan.has_moves),
             ("TLS", plan.has_tls),
             ("host names", plan.has_containers),
             ("cluster secret", plan.has_secret),

@@ -136,7 +136,7 @@ impl Workload {
             timeout_ns: swarm.timeout_ms * 1_000_000,
             clocks_agree: swarm.clocks_agree(),
             evicts: swarm.plan.eviction != "noeviction",
-            has_one_shard: swarm.plan.shards == 1,
+            has_one_shard: swarm.plan.shards == 1 && !swarm.plan.has_moves,
             clients: (0..clients).map(state).collect(),
             history: BTreeMap::new(),
             next_value: 0,

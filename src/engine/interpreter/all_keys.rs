@@ -3,6 +3,7 @@
 use crate::command::data::Time;
 use crate::command::encode::Change;
 use crate::command::glob::Glob;
+use crate::engine::cursor::Cursor;
 use crate::engine::keyspace::{CURSOR_SHARD_BITS, cursor_shard, put_keys};
 use crate::slot;
 use crate::store::database::Store;
@@ -50,7 +51,8 @@ impl Interpreter<'_> {
 
     pub(super) fn keys_of_slot(&mut self, slot: u16, count: usize) -> Vec<Box<[u8]>> {
         self.prepare_all();
-        self.keyspace.keys_of_slot(slot, count, self.time.at_ms)
+        self.keyspace
+            .keys_of_slot((slot, self.scope.only), count, self.time.at_ms)
     }
 
     /// Returns about `count` keys, less those without the pattern, the type or the slot.
@@ -65,18 +67,31 @@ impl Interpreter<'_> {
         let (keyspace, db, at_ms) = (&*self.keyspace, self.db, self.time.at_ms);
         let mut found = Vec::new();
         let glob = pattern.map(Glob::new);
-        let mut seen = 0;
+        let is_wanted = |store: &Store, key: &[u8]| {
+            let has_type = |name| {
+                store
+                    .lookup(key, at_ms)
+                    .is_some_and(|it| it.encoding.value_type().is_named(name))
+            };
+            glob.as_ref().is_none_or(|glob| glob.matches(key))
+                && slot.is_none_or(|slot| slot == slot::of_key(key))
+                && of_type.is_none_or(has_type)
+        };
+        if keyspace.owners().layout().is_some() {
+            return self.scan_moved(cursor, count, &is_wanted, reply);
+        }
+        let (mut seen, shards) = (0, keyspace.owners().shards());
         let mut shard = usize::from(cursor_shard(cursor));
         // A forwarded SCAN reads one shard; its next cursor names the shard after that one all the same.
         let mut end = keyspace.range_of(self.scope.only).end;
         let mut position = cursor >> CURSOR_SHARD_BITS;
-        let mut all_end = usize::from(keyspace.count());
+        let mut all_end = usize::from(shards);
         // The images of all lenders are in one store, which is scanned once for each.
         let is_borrowed = keyspace.borrowed().is_some();
         if is_borrowed {
             end = all_end;
         }
-        if let Some(own) = slot.map(|slot| usize::from(slot::shard_of(slot, keyspace.count()))) {
+        if let Some(own) = slot.map(|slot| usize::from(slot::shard_of(slot, shards))) {
             if shard < own {
                 (shard, position) = (own, 0);
             }
@@ -89,19 +104,12 @@ impl Interpreter<'_> {
             position = store.map_or(0, |store| {
                 store.scan(position, count - seen, at_ms, &mut |key| {
                     if is_borrowed
-                        && shard != usize::from(slot::shard_of(slot::of_key(key), keyspace.count()))
+                        && shard != usize::from(slot::shard_of(slot::of_key(key), shards))
                     {
                         return;
                     }
                     seen += 1;
-                    let has_type = |name| {
-                        let entry = store.lookup(key, at_ms);
-                        entry.is_some_and(|entry| entry.encoding.value_type().is_named(name))
-                    };
-                    if glob.as_ref().is_none_or(|glob| glob.matches(key))
-                        && slot.is_none_or(|slot| slot == slot::of_key(key))
-                        && of_type.is_none_or(has_type)
-                    {
+                    if is_wanted(store, key) {
                         found.push(key);
                     }
                 })
@@ -115,6 +123,29 @@ impl Interpreter<'_> {
         reply.array(2);
         reply.bulk(itoa::Buffer::new().format(next).as_bytes());
         put_keys(&found, reply);
+    }
+
+    /// SCAN in a cluster whose keys can move, or on a node that was restored from one.
+    fn scan_moved(
+        &self,
+        cursor: u64,
+        count: usize,
+        is_wanted: &dyn Fn(&Store, &[u8]) -> bool,
+        reply: &mut Reply<'_>,
+    ) {
+        let shards = &self.keyspace.shards()[self.keyspace.range_of(self.scope.only)];
+        let cursor = Cursor::parse(cursor, (shards.len() > 1).then_some(Cursor::FIRST));
+        let (first_shards, mut found) = (self.keyspace.owners().first_shards(), Vec::new());
+        let mut next = cursor.advanced(0, first_shards);
+        for store in shards.iter().filter_map(|it| it.store().get(self.db)) {
+            let position = store.scan(cursor.position, count, self.time.at_ms, &mut |key| {
+                found.extend(
+                    (cursor.has_slot(key, first_shards) && is_wanted(store, key)).then_some(key),
+                );
+            });
+            next = next.min(cursor.advanced(position, first_shards));
+        }
+        cursor.reply(next, found, shards[0].store(), reply);
     }
 
     pub(super) fn random_key(&mut self, reply: &mut Reply<'_>) {

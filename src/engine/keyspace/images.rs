@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Keyspace;
 use crate::command::encode::{self, Change, TransferKind};
 use crate::command::loan::{Claim, Key, MAIN};
-use crate::command::route::Owners;
 use crate::engine::borrowed::{Borrowed, IMAGES, Missed};
 use crate::shard::Shard;
 use crate::store::ledger::Ledger;
@@ -100,12 +99,10 @@ impl Keyspace {
                 }
             }
         }
-        let lenders = (MAIN + 1..self.count()).take_while(|_| !of_all.is_empty());
+        let lenders = (MAIN + 1..self.owners.shards()).take_while(|_| !of_all.is_empty());
         let mut changed: BTreeMap<u16, Vec<u8>> = lenders.map(|it| (it, of_all.clone())).collect();
         for (db, key) in keys {
-            let out = changed
-                .entry(Owners::new(self.count()).of_key(key))
-                .or_default();
+            let out = changed.entry(self.owners.of_key(key)).or_default();
             images::put(db, key, shard.lookup(db, key, at_ms), out);
         }
         changed

@@ -23,6 +23,38 @@ pub struct SlotScan {
 }
 
 impl Keyspace {
+    /// Up to `count` keys of a slot, in one shard or in all. Examines every key of the shards that may have some.
+    pub fn keys_of_slot(
+        &self,
+        (slot, only): (u16, Option<u16>),
+        count: usize,
+        at_ms: u64,
+    ) -> Vec<Box<[u8]>> {
+        let own = self.index_in_unit(slot::shard_of(slot, self.owners.shards()).into());
+        let shards = self
+            .owners
+            .layout()
+            .map_or(own..own + 1, |_| self.range_of(only));
+        let mut found: Vec<Box<[u8]>> = Vec::new();
+        for store in self.shards[shards]
+            .iter()
+            .filter_map(|it| it.store().get(0))
+        {
+            let mut cursor = 0;
+            while found.len() < count {
+                cursor = store.scan(cursor, VISIT_KEYS_MIN, at_ms, &mut |key| {
+                    if slot::of_key(key) == slot && found.len() < count {
+                        found.push(key.into());
+                    }
+                });
+                if cursor == 0 {
+                    break;
+                }
+            }
+        }
+        found
+    }
+
     /// Begins to count the keys of these shards.
     pub fn begin_slots(&self, shards: &[u16], counts_bytes: bool) -> SlotScan {
         let databases = |&shard: &u16| {

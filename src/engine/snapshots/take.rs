@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::data::backup;
 use crate::data::files::{self, Files};
+use crate::disk::header::MOVES_FORMAT;
 use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::wal::is_full;
@@ -224,6 +225,7 @@ impl<T: Default + 'static> Engine<T> {
         let parts: Vec<_> = parts.collect();
         let version = match target {
             Target::Snapshot(shard, _) if self.snapshot_sessions(shard) => self.log.version(),
+            _ if self.keyspace.owners().layout().is_some() => MOVES_FORMAT,
             // No log accompanies a backup. A log of format 2 needs no later format of entries.
             Target::Backup(..) if self.log.version() > 2 => SESSIONS_FORMAT,
             _ => FIRST_VERSION,

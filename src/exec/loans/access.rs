@@ -15,6 +15,9 @@ pub(in crate::exec) fn check(
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> bool {
+    if let Some(written) = &mut node.moves.writes.open {
+        written.add(spec.keys.positions(args).map(|at| args.at(at)));
+    }
     if let Some(borrowed) = node.engine.keyspace.borrowed() {
         borrowed.require(Claim::of_command(spec, args).extent);
         return true;

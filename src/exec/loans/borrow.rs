@@ -45,6 +45,14 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
     {
         return Verdict::Ran(unit.run(ctx, Place::Leader(MAIN), handle));
     }
+    if ctx.node.engine.keyspace.ledger(MAIN).is_stepping() {
+        return Verdict::Waits(Awaited::Step);
+    }
+    if let Some(progress) = &mut ctx.progress {
+        ctx.node
+            .loans
+            .renew(progress, ctx.node.engine.keyspace.owners().steps());
+    }
     let Some(progress) = ctx
         .progress
         .as_ref()

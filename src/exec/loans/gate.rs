@@ -2,9 +2,14 @@
 //!
 //! A script that meets a foreign key outside of `main` keeps its place in its own shard, which *refers* it: `main`
 //! executes it, and always borrows from that shard. The lock has the id of the request, and the return its reply. So
-//! one shard decides on every attempt of a request, whichever keys that attempt would use.
+//! one shard decides on every attempt of a request, whichever keys that attempt would use. The same happens to any
+//! unit whose keys have moved since its sender has chosen the shard.
 
 use super::borrow::{self, Verdict};
+use super::{all_keys, inquiry};
+use crate::command::id::CommandId;
+use crate::command::layout::MOVES_VERSION;
+use crate::command::layout::PREPARING_STEPS;
 use crate::command::loan::{Claim, MAIN};
 use crate::command::route::Reach;
 use crate::exec::admit::{self, Needs};
@@ -17,13 +22,22 @@ use crate::node::Stall;
 use crate::node::clients::answer::UNKNOWN;
 use crate::node::context::{Context, Flow};
 use crate::node::loans::{Awaited, Obstacle, Referral};
+use crate::node::peers::frames;
 use crate::node::peers::messages::Attempt;
+use crate::node::peers::messages::Message;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::encoded;
+use crate::wire::request::Args;
+use crate::wire::request::OwnedArgs;
 
 /// The error of a unit whose key has been lent for too long.
 const LOCKED: &str = "CLUSTERDOWN a key is locked by a command across shards that has not ended: the command was not executed";
 
+/// The error of the part of a command whose sender has missed that keys move.
+pub const OUTDATED: &str =
+    "TRYAGAIN keys have just moved to other shards: the command was not executed";
+/// The first byte of the response to a blocking command that has to wait in `main` instead. Its arguments follow.
+pub const GOES_TO_MAIN: u8 = 1;
 /// Time for the return of an overdue lock, after `main` has answered its unit.
 const RETURN_NANOS_MAX: Nanos = 1_000_000_000;
 
@@ -32,15 +46,20 @@ const RETURN_NANOS_MAX: Nanos = 1_000_000_000;
 pub fn is_free(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
     matches!(unit.work, Work::Command(_, Step::Data(_)))
         && ctx.request.attempt != Attempt::Revoke
-        && match shard {
-            MAIN => ctx.node.loans.borrower.pausing().is_none() && !crosses(ctx, unit),
-            _ => !ctx.node.engine.keyspace.ledger(shard).has_locks(),
-        }
+        && !ctx.node.engine.keyspace.ledger(shard).has_locks()
+        && (shard != MAIN || ctx.node.loans.borrower.pausing().is_none() && !crosses(ctx, unit))
+        && (ctx.node.owners().layout().is_none()
+            || unit.reach(ctx.node.owners()).is_within(shard)
+                && inquiry::doubted(ctx, unit, shard).is_none()
+                && ctx.progress.as_ref().is_none_or(|it| it.referral.is_none()))
 }
 
 /// Runs a unit on the leader of a shard, unless it has to wait.
 pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Handle) -> Flow {
     if let (Attempt::Revoke, Work::Command(args, _)) = (ctx.request.attempt, unit.work) {
+        if let Some(verdict) = inquiry::run(ctx, unit, shard) {
+            return conclude(ctx, unit, shard, verdict);
+        }
         return unit.revoke(ctx, args, Place::Leader(shard), &|ctx, unit| {
             run(ctx, unit, shard, handle)
         });
@@ -59,6 +78,10 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: H
         }
         verdict = Verdict::Waits(Awaited::Tick);
     }
+    conclude(ctx, &unit, shard, verdict)
+}
+
+fn conclude(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, verdict: Verdict) -> Flow {
     let lines = ctx.node.loans.monitored.take();
     match verdict {
         Verdict::Ran(flow) => {
@@ -77,13 +100,15 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: H
         }
         Verdict::Fails(text) => {
             let error = encoded(ctx.reply.format(), |it| it.error(text));
-            answer(ctx, &unit, shard, &error)
+            answer(ctx, unit, shard, &error)
         }
     }
 }
 
 fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Handle) -> Verdict {
-    if let Some(verdict) = follow_referral(ctx, unit, shard) {
+    if let Some(verdict) =
+        follow_referral(ctx, unit, shard).or_else(|| inquiry::run(ctx, unit, shard))
+    {
         return verdict;
     }
     let own = ctx.progress.as_ref().and_then(|it| it.unit);
@@ -100,6 +125,13 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
         shard == MAIN && crosses(ctx, unit),
         locked_claim(ctx, unit, shard),
     );
+    if locked.is_none()
+        && ctx.node.owners().layout().is_some()
+        && !needs_no_keys(ctx, unit, shard)
+        && let Some(verdict) = among_moved(ctx, unit, shard, handle)
+    {
+        return verdict;
+    }
     if (is_paused || crosses || locked.is_some()) && !needs_no_keys(ctx, unit, shard) {
         return match locked {
             Some(claim) => await_unlock(ctx, shard, claim),
@@ -121,7 +153,89 @@ fn crosses(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> bool {
     ctx.progress
         .as_ref()
         .is_some_and(|it| it.crossing.is_some())
-        || reach != Reach::All && !reach.is_within(MAIN)
+        || match (reach, unit.work) {
+            (_, Work::Watch(..)) => false,
+            (Reach::All, Work::Command(..)) => {
+                unit.needs.may_write && ctx.node.owners().layout().is_some()
+            }
+            _ => !reach.is_within(MAIN),
+        }
+}
+
+/// Handles reads of all keys in a cluster whose keys can move, and units whose keys have left a lender.
+fn among_moved(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    shard: u16,
+    handle: Handle,
+) -> Option<Verdict> {
+    let (owners, progress) = (ctx.node.owners(), ctx.progress.as_ref());
+    match (unit.reach(owners), unit.work) {
+        (Reach::All, Work::Command(args, Step::Data(Ok(command))))
+            if !unit.needs.may_write && !progress.is_some_and(|it| it.is_part) =>
+        {
+            // A sender without the layout has sent these to all of its shards, and the other commands to one.
+            let is_split = matches!(
+                unit.spec.id,
+                CommandId::Dbsize | CommandId::Keys | CommandId::Randomkey
+            );
+            if shard != MAIN && !is_split {
+                return Some(on_foreign(ctx, unit, shard, Claim::default(), handle));
+            }
+            if is_split
+                && owners.first_shards() > 1
+                && progress.is_none_or(|it| it.crossing.is_none())
+            {
+                return (owners.steps() > PREPARING_STEPS.into())
+                    .then_some(Verdict::Fails(OUTDATED));
+            }
+            Some(
+                all_keys::read(ctx, args, command).map_or_else(Verdict::Waits, |reply| {
+                    Verdict::Ran(answer(ctx, unit, shard, &reply))
+                }),
+            )
+        }
+        (Reach::All, Work::Command(..)) | (_, Work::Watch(..)) => None,
+        (reach, _) if reach.is_within(shard) => None,
+        _ if unit.spec.id == CommandId::Migrate => Some(Verdict::Fails(OUTDATED)),
+        _ if shard == MAIN => None,
+        (_, Work::Command(args, Step::Data(Ok(command))))
+            if blocking::timeout_ms(command).is_some() =>
+        {
+            Some(send_to_main(ctx, unit, shard, args))
+        }
+        _ => Some(on_foreign(
+            ctx,
+            unit,
+            shard,
+            unit.claim(Claim::of_command),
+            handle,
+        )),
+    }
+}
+
+/// Returns a blocking command to its node, with the ids that `$` has stood for. In `main` it can wait for any key.
+fn send_to_main(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    shard: u16,
+    args: Args<'_>,
+) -> Verdict {
+    if ctx.progress.is_none() {
+        return Verdict::Waits(Awaited::Tick);
+    }
+    let earlier = once::note(ctx, shard).or(ctx.remove_attempts().map(|it| it.args));
+    let mut response = vec![GOES_TO_MAIN];
+    frames::put_args(
+        &mut response,
+        earlier.as_ref().map_or(args, OwnedArgs::args),
+    );
+    // The id of a balancer goes with it, and is not decided here.
+    let id = ctx.request.id;
+    ctx.request.id.take_if(|id| id.is_of_client());
+    let flow = answer(ctx, unit, shard, &response);
+    ctx.request.id = id;
+    Verdict::Ran(flow)
 }
 
 /// The keys that the client of a transaction watches in a shard.
@@ -172,9 +286,8 @@ fn is_decided(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool {
         .filter(|_| unit.needs.may_write || ctx.request.id.is_some());
     ctx.request
         .id
-        .into_iter()
-        .chain(guard)
-        .any(|id| once::is_decided(ctx.node, shard, id))
+        .is_some_and(|id| once::is_decided(ctx.node, shard, id))
+        || guard.is_some_and(|guard| once::is_fenced(ctx.node, shard, ctx.request.id, guard))
 }
 
 /// Whether a unit is answered without an execution.
@@ -191,7 +304,7 @@ fn needs_no_keys(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> bool
         || is_decided(ctx, unit, shard)
 }
 
-/// A script has met keys of other shards, and is undone.
+/// A unit has met keys of other shards, and has done nothing.
 fn on_foreign(
     ctx: &mut Context<'_, '_, '_>,
     unit: &Unit<'_>,
@@ -214,12 +327,18 @@ fn on_foreign(
     let Some(token) = progress.referral else {
         return borrow::run(ctx, unit, handle);
     };
+    if let Work::Command(args, _) = unit.work
+        && unit.needs.is_due
+    {
+        progress.referred = Some(Message::Return(args).encode(MOVES_VERSION));
+    }
     let (term, id) = (ctx.node.engine.keyspace.term(shard), ctx.request.id);
     ctx.node.loans.referrals.insert(
         token,
         Referral {
             term,
             id,
+            guard: ctx.request.guard,
             ticket: ctx.request.ticket,
             response: None,
         },
@@ -229,7 +348,7 @@ fn on_foreign(
 
 /// Waits for the outcome of a request that this or an earlier leader has referred to `main`. `None`: it is not there.
 fn follow_referral(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<Verdict> {
-    let id = ctx.request.id.filter(|_| unit.has_script());
+    let id = ctx.request.id;
     if let Some(attempt) = id.and_then(|id| ctx.node.engine.keyspace.ledger(shard).holder_of(id)) {
         // A script may run for longer than a lock should last.
         let referral = ctx
@@ -260,7 +379,7 @@ fn follow_referral(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -
     // It only reads, or it was not executed and gets no lock from now on.
     let (response, _) = ctx.node.loans.referrals.remove(&token)?.response?;
     let is = |text: &str| response == encoded(ctx.reply.format(), |it| it.error(text));
-    if is(UNKNOWN) || is(once::FENCED) {
+    if is(UNKNOWN) || is(once::FENCED) || unit.needs.is_due {
         return Some(Verdict::Waits(Awaited::Tick));
     }
     Some(Verdict::Ran(answer(ctx, unit, shard, &response)))

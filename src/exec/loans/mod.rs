@@ -11,13 +11,19 @@
 //!
 //! - [`gate`]: what a unit does next. `access`: the check of each command of a script.
 //! - `borrow`: the runs of a unit in `main`. `outbox`: the end of the last one.
+//! - [`step`]: a step of a move. [`inquiry`]: repeated requests whose keys have moved. `all_keys`: SCAN and the like
+//!   among keys that move. [`poll`]: their requests to other shards.
 //! - [`confinement`]: scripts that cannot use other keys than their declared ones.
 //! - [`replica`]: a shard as the state machines see it. [`waiters`]: blocked commands across shards.
 
 pub(super) mod access;
+mod all_keys;
 pub mod borrow;
 pub mod confinement;
 pub mod gate;
+pub mod inquiry;
 pub(super) mod outbox;
+pub mod poll;
 pub mod replica;
+pub mod step;
 pub mod waiters;

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use super::step;
+use crate::command::codec::Trailing;
 use crate::command::encode::{self, Change};
+use crate::command::loan::Extent;
 use crate::command::loan::{Claim, Encoded, MAIN, Record, Return};
 use crate::command::op::{Action, Op};
 use crate::command::session::{RequestId, decode_numbers};
@@ -18,6 +21,7 @@ use crate::loan::{BYTES_MAX, Replica};
 use crate::node::Node;
 use crate::node::clients::transaction::LeaderTerm;
 use crate::node::loans::Lending;
+use crate::node::loans::Referral;
 use crate::node::pubsub::notifications;
 use crate::reactor::net::Net;
 use crate::store::images::Lent;
@@ -99,12 +103,18 @@ impl Keys for Leading<'_> {
         let (node, shard, demand) = (&*self.node, self.shard, &request.demand);
         let is_decided =
             |id: Option<RequestId>| id.is_some_and(|id| once::is_decided(node, shard, id));
+        let is_superseded =
+            |it: &Referral| is_decided(it.id.zip(it.guard).map(|(id, guard)| id.of_attempt(guard)));
         let id = match demand
             .referral
             .map(|token| node.loans.referrals.get(&token))
         {
             None => None,
-            Some(Some(it)) if it.term == node.engine.keyspace.term(shard) && !is_decided(it.id) => {
+            Some(Some(it))
+                if it.term == node.engine.keyspace.term(shard)
+                    && !is_decided(it.id)
+                    && !is_superseded(it) =>
+            {
                 it.id
             }
             Some(_) => return Admission::Refuse(Refusal::Unavailable),
@@ -119,6 +129,7 @@ impl Keys for Leading<'_> {
         // The unit ends when its own shard gets the fence too. An attempt that has locks must not wait for units that
         // may wait for those.
         if is_serving
+            || matches!(demand.claim.extent, Extent::Step(start, end) if !step::is_ordered(node, shard, &(start..end)))
             || is_decided(demand.guard)
             || holder.is_some_and(|attempt| attempt != request.attempt)
             || node
@@ -142,8 +153,20 @@ impl Keys for Leading<'_> {
             self.touch(&request.demand);
         }
         let lacks = |space| admit::write_error(self.node, self.shard, space).is_some();
+        let (departure, images) = match request.demand.claim.extent {
+            Extent::Step(start, end) => {
+                // No sweep removes a key that was alive then.
+                let at_ms = self.ledger().committed().locks()[&request.attempt].at_ms;
+                let (departure, images) = step::departure(self.node, self.shard, start..end, at_ms);
+                (Some(departure), images)
+            }
+            Extent::Keys | Extent::Shard | Extent::Listing => {
+                (None, self.lent(&request.demand).images())
+            }
+        };
         Contents {
-            images: self.lent(&request.demand).images().into(),
+            images: images.into(),
+            departure: Trailing(departure),
             watches_until_ms: self.watches_until_ms(&request.demand.watched),
             lacks_memory: lacks(Space::Memory) && !lacks(Space::Log),
             lacks_space: lacks(Space::Log),
@@ -152,6 +175,9 @@ impl Keys for Leading<'_> {
 
     fn take_back(&mut self, returned: &Return, request: Option<RequestId>) {
         self.node.engine.raise_time(returned.at_ms);
+        if step::is_step(&returned.changes) {
+            return step::apply(self.node, self.shard, &returned.changes);
+        }
         self.node.engine.keyspace.begin_unit();
         let (at_ms, shard, node) = (self.at_ms(), self.shard, &mut *self.node);
         for change in encode::changes(&returned.changes) {

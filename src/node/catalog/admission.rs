@@ -98,6 +98,9 @@ fn needs_leader(spec: &CommandSpec) -> bool {
                 | CommandId::ClusterFailover
                 | CommandId::ClusterForget
                 | CommandId::ClusterLeave
+                | CommandId::ClusterSpread
+                | CommandId::ClusterGather
+                | CommandId::ClusterReshard
                 | CommandId::ClusterCountkeysinslot
                 | CommandId::ClusterGetkeysinslot
         )

@@ -165,7 +165,7 @@ pub struct Waiter {
 
 impl Waiter {
     /// Its command for each shard other than `main` that has one of its keys.
-    pub fn by_lender(&self, owners: Owners) -> impl Iterator<Item = (u16, RemoteWaiter)> + use<> {
+    pub fn by_lender(&self, owners: &Owners) -> impl Iterator<Item = (u16, RemoteWaiter)> + use<> {
         let shards = owners.shards_of(&self.keys);
         let waiter: RemoteWaiter = (self.ticket.db, frames::encode_args(self.args.args()).into());
         shards

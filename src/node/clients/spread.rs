@@ -1,5 +1,7 @@
 //! The shards of a client's pending units, by which later ones are deferred.
 
+use crate::command::loan::MAIN;
+use crate::command::route::Owners;
 use crate::command::route::Reach;
 
 /// A unit follows the earlier writes of its connection that have a lower rank, in all shards. Units of one rank do not
@@ -21,11 +23,25 @@ pub struct Spread {
     all: Reach,
     /// Of the writes, by rank.
     writes: [Reach; 3],
-    /// Whether one is a script that may use undeclared keys.
-    pub has_open_script: bool,
+    /// Whether one is a script that may use undeclared keys, or has a `{tag}` whose keys are in two shards.
+    pub is_strict: bool,
+    /// The number of steps of moves at which they were routed.
+    pub steps: u64,
+    /// Whether a write in `main` follows all earlier writes, as it did while that was the only shard.
+    is_main_last: bool,
 }
 
 impl Spread {
+    /// No units, which are routed by these owners.
+    #[inline]
+    pub fn new(owners: &Owners) -> Spread {
+        Spread {
+            steps: owners.steps(),
+            is_main_last: owners.first_shards() == 1,
+            ..Spread::default()
+        }
+    }
+
     /// Adds a unit, with its rank if it may write.
     #[inline]
     pub fn add(&mut self, reach: Reach, write: Option<Rank>) {
@@ -38,13 +54,18 @@ impl Spread {
     /// Whether two of them in different shards may use the same key, so that their order matters.
     #[inline]
     pub fn may_collide(&self) -> bool {
-        self.has_open_script && self.all == Reach::Several && self.writes != [Reach::None; 3]
+        self.is_strict && self.all == Reach::Several && self.writes != [Reach::None; 3]
     }
 
     /// Whether a later unit has to wait for them.
     #[inline]
-    pub fn defers(&self, shard: u16, rank: Rank) -> bool {
-        self.writes[..rank as usize]
+    pub fn defers(&self, shard: u16, rank: Rank, may_write: bool) -> bool {
+        let is_last = self.is_main_last && shard == MAIN && may_write;
+        self.writes[..if is_last {
+            self.writes.len()
+        } else {
+            rank as usize
+        }]
             .iter()
             .any(|it| !it.is_within(shard))
     }

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use crate::command::route::Owners;
 use crate::command::route::Reach;
 use crate::engine::keyspace::DbKey;
 use crate::reactor::id::ConnId;
@@ -218,6 +219,17 @@ impl Watches {
                 .for_each(|key| self.remove_key(key, *watcher));
         }
         !ended.is_empty()
+    }
+
+    /// Ends the watches of which a key has left its shard. EXEC then returns nil.
+    pub fn remove_moved(&mut self, owners: &Owners) {
+        let moved = self
+            .by_client
+            .iter()
+            .filter(|((_, shard), it)| it.keys.keys().any(|key| owners.of_key(&key.1) != *shard));
+        for (watcher, shard) in moved.map(|(&it, _)| it).collect::<Vec<_>>() {
+            self.remove(watcher, Some(shard));
+        }
     }
 
     /// Ends all watches that are not in a leader term for which `is_current` holds. Returns true if there were

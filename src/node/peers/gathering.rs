@@ -4,6 +4,7 @@ use crate::command::session::RequestId;
 use crate::testing::failpoint::{self, Point};
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::reply::Reply;
+use crate::wire::request::OwnedArgs;
 
 use crate::node::clients::ticket::Ticket;
 
@@ -32,6 +33,24 @@ pub struct Gathering {
     pub error: Option<Vec<u8>>,
     /// The combination of the replies so far.
     pub combined: Combined,
+    /// Set if the parts are those of an atomic read.
+    pub validation: Option<Validation>,
+}
+
+/// The state of an [atomic read](crate::cluster::validation).
+pub struct Validation {
+    /// The command.
+    pub whole: OwnedArgs,
+    /// Its parts, each with its shard.
+    pub parts: Vec<(u16, OwnedArgs)>,
+    /// The number from which the ids of its watches follow.
+    pub random: u64,
+    /// Number of the rounds that have begun.
+    pub rounds: u32,
+    /// Whether a watch of the present attempt was broken.
+    pub is_broken: bool,
+    /// Whether the present round is the one that borrows.
+    pub borrows: bool,
 }
 
 /// The combined replies of the parts.
@@ -76,7 +95,14 @@ impl Gathering {
                     self.error = Some(text);
                 }
             }
-            value => self.combined.add(part, value),
+            value => match (self.validation.as_mut().filter(|it| !it.borrows), value) {
+                (None, value) => self.combined.add(part, value),
+                (Some(_), Value::Array(replies)) => replies
+                    .into_iter()
+                    .for_each(|it| self.combined.add(part, it)),
+                (Some(_), Value::Simple(_)) => {}
+                (Some(validation), _) => validation.is_broken = true,
+            },
         }
         self.parts_left -= 1;
         self.parts_left == 0

@@ -92,6 +92,8 @@ pub struct Announced {
     pub reach: usize,
     /// The version of the format that this node's log entries may need.
     pub log_format: u16,
+    /// The layout of this version.
+    pub layout: u64,
     /// The state of the lease on the catalog.
     pub lease: lease::Message,
 }

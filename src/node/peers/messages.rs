@@ -14,6 +14,10 @@
 //!   an element         RETURN command                             since version 13
 //!   a revocation       REVOKE command                             since version 13
 //!   across shards      BORROW crossing message                    since version 16
+//!   all keys           PART command                               since version 17, like the next three
+//!   earlier attempts   ASK id-and-guard numbers
+//!   a sample of keys   CENSUS count
+//!   further shards     GROW number-and-weight
 //! ```
 //!
 //! `client` is the id of a client on its node, 8 bytes; in EXEC it is empty without watches. `watched` has 4 bytes.
@@ -26,6 +30,7 @@ use std::borrow::Cow;
 
 use crate::command::id::CommandId;
 use crate::command::loan::Encoded;
+use crate::command::session::RequestId;
 use crate::command::spec::CommandSpec;
 use crate::command::{resolve, table};
 use crate::loan::message::Crossing;
@@ -115,6 +120,15 @@ pub enum Message<'a> {
     Return(Args<'a>),
     /// The client of this blocking command has left the balancer.
     Revoke(Args<'a>),
+    /// The part of this shard in a read of all keys, for the leader of `main`.
+    Part(Args<'a>),
+    /// What does this shard know of a request? No attempt of it with a lower guard runs here any more. If the
+    /// shard has recently owned its keys, the encoded numbers of its pipeline follow.
+    Ask(RequestId, Option<RequestId>, &'a [u8]),
+    /// The size of this shard, and a sample of so many keys.
+    Census(u16),
+    /// For the meta shard: so many shards are in use, and `main` has this weight.
+    Grow(u16, u16),
 }
 
 fn joined(head: &[&[u8]], rest: Args<'_>) -> OwnedArgs {
@@ -132,6 +146,14 @@ impl<'a> Message<'a> {
     pub fn encode(&self, version: u32) -> Box<[u8]> {
         let args = match *self {
             Message::Return(args) if version >= ORDER_VERSION => joined(&[b"RETURN"], args),
+            Message::Part(args) => joined(&[b"PART"], args),
+            Message::Ask(id, guard, numbers) => {
+                frames::command(&[b"ASK", &(id, guard).encode(), numbers])
+            }
+            Message::Census(count) => frames::command(&[b"CENSUS", &count.encode()]),
+            Message::Grow(shards, weight) => {
+                frames::command(&[b"GROW", &(shards, weight).encode()])
+            }
             Message::Revoke(args) => joined(&[b"REVOKE"], args),
             Message::Command(args) | Message::Return(args) => return frames::encode_args(args),
             Message::Script(Ok(ref call)) => call.encode(version),
@@ -185,7 +207,8 @@ impl<'a> Message<'a> {
             let found = rest.and_then(|rest| match args.at(0) {
                 b"RETURN" => Some((resolve::command(rest)?, Message::Return(rest))),
                 b"REVOKE" => Some((resolve::command(rest)?, Message::Revoke(rest))),
-                _ => None,
+                b"PART" => Some((resolve::command(rest)?, Message::Part(rest))),
+                name => Some((table::spec(CommandId::Repl), decode_of_move(name, rest)?)),
             });
             return found.ok_or_else(|| resolve::unknown(args));
         };
@@ -216,6 +239,20 @@ impl<'a> Message<'a> {
             false => Message::Command(args),
         };
         Some((spec, message))
+    }
+}
+
+fn decode_of_move<'a>(name: &[u8], args: Args<'a>) -> Option<Message<'a>> {
+    let bytes = args.at(0);
+    match name {
+        b"ASK" => Encoded::decode(bytes)
+            .ok()
+            .map(|(id, guard)| Message::Ask(id, guard, args.get(1).unwrap_or_default())),
+        b"CENSUS" => Encoded::decode(bytes).ok().map(Message::Census),
+        b"GROW" => Encoded::decode(bytes)
+            .ok()
+            .map(|(shards, weight)| Message::Grow(shards, weight)),
+        _ => None,
     }
 }
 

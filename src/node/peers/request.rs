@@ -25,6 +25,8 @@ pub enum ReplyTo {
     },
     /// To the [referral](crate::node::loans::Referral) with this token.
     Referral(u64),
+    /// To the [poll](crate::node::loans::Poll) with this token, as the reply with this number.
+    Poll(u64, usize),
     /// Nowhere.
     None,
 }
@@ -35,7 +37,7 @@ impl ReplyTo {
         match self {
             ReplyTo::Client(reply) => Some(reply.conn),
             ReplyTo::Part { gathering, .. } => Some(gatherings.get(*gathering)?.as_ref().conn),
-            ReplyTo::Referral(_) | ReplyTo::None => None,
+            ReplyTo::Referral(_) | ReplyTo::Poll(..) | ReplyTo::None => None,
         }
     }
 }

@@ -233,6 +233,15 @@ impl<T> Routes<T> {
         fences.filter_map(|entry| entry.request.as_mut())
     }
 
+    /// The fences for a shard that are not answered.
+    pub fn fences(&self, shard: u16) -> impl Iterator<Item = &T> {
+        let fences = self
+            .all
+            .iter()
+            .filter(move |(_, it)| (it.shard, it.kind) == (shard, Kind::Fence));
+        fences.filter_map(|(_, entry)| entry.request.as_ref())
+    }
+
     /// Whether the request that was sent with this id is a fence.
     pub fn is_fence(&mut self, id: u64) -> bool {
         self.sent(id)

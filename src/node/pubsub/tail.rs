@@ -6,10 +6,13 @@
 //!
 //! One line for each change, in the order of the shard's log; several lines may have the same index. `db=3` precedes a
 //! command in database 3. A client that reconnects names the entry to continue after, as long as that is still in
-//! memory; on a standalone node none is. Changes of members, time stamps and kept replies have no line.
+//! memory; on a standalone node none is. Changes of members, time stamps and kept replies have no line. `moved=1`
+//! marks the changes by which a key only leaves its shard or arrives in another one.
 
 use crate::command::encode;
+use crate::command::encode::Change;
 use crate::command::encode::describe;
+use crate::command::loan::{self, Encoded, Record};
 use crate::engine::AppliedEntry;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -46,13 +49,19 @@ pub fn lines_after(node: &Node, shard: u16, index: u64) -> Option<Vec<String>> {
 }
 
 fn append_lines(lines: &mut Vec<String>, head: &str, mut changes: &[u8]) {
+    let mut moved = "";
     while let Ok((change, used)) = encode::decode(changes) {
+        if let Change::Loan(record) = change {
+            let is_step =
+                loan::is_of_move(record) && matches!(Record::decode(record), Ok(Record::Step(_)));
+            moved = if is_step { " moved=1" } else { "" };
+        }
         let db = match change.db() {
             0 => String::new(),
             db => format!(" db={db}"),
         };
         if !change.is_bookkeeping() {
-            lines.push(format!("{head}{db} {}", describe(&change)));
+            lines.push(format!("{head}{moved}{db} {}", describe(&change)));
         }
         changes = &changes[used..];
         if changes.is_empty() {

@@ -54,6 +54,10 @@ impl Node {
                 ("publishes", peers.broadcast.publishes.len()),
                 ("forwarded", peers.forwarded.len()),
                 ("units that wait for keys", self.loans.aside.len()),
+                (
+                    "polls",
+                    self.loans.polls.len() - usize::from(self.moves.mover.weighing.is_some()),
+                ),
                 ("units that borrow", self.loans.borrower.units()),
                 (
                     "locks and returns",

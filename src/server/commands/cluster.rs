@@ -3,8 +3,10 @@
 pub mod view;
 
 use crate::catalog::Catalog;
+use crate::cluster::moves;
 use crate::cluster::{forward, membership};
 use crate::command::id::CommandId;
+use crate::command::resolve;
 use crate::command::table;
 use crate::exec::command::NO_CLUSTER;
 use crate::node::Node;
@@ -28,7 +30,9 @@ fn view_of(node: &Node, peers: &Peers) -> View {
         return View::of_single_node(&own.name, own.address.clone());
     };
     let leader = |shard| forward::leader_of(node, shard);
-    let mut view = View::new(map, own.node, leader, |id| peers.is_reachable(id));
+    let mut view = View::new((map, node.owners()), own.node, leader, |id| {
+        peers.is_reachable(id)
+    });
     if own.node == 0 {
         view.add_node(0, &own.name, Some(own.address.clone()), true);
     }
@@ -56,7 +60,11 @@ fn report(
 /// CLUSTER INFO.
 pub fn info(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     report(it, reply, |view, peers, reply| {
-        reply.verbatim(&view.info(peers.requests.len()));
+        let pending = it.node.owners().layout().map_or(0, |it| it.moves.len());
+        reply.verbatim(&format!(
+            "{}marline_moves_pending:{pending}\r\n",
+            view.info(peers.requests.len())
+        ));
     });
 }
 
@@ -161,6 +169,14 @@ pub fn leave(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
             let name = peers.own.name.clone();
             membership::leave(ctx, table::spec(CommandId::ClusterLeave), &name)
         }
+        None => ctx.error(NO_CLUSTER),
+    }
+}
+
+/// CLUSTER SPREAD, GATHER, RESHARD, RANGES, PREFIXES and CROSSINGS.
+pub fn on_moves(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
+    match resolve::command(args).filter(|_| ctx.node.peers.is_some()) {
+        Some(spec) => moves::commands::request(ctx, spec.id, args),
         None => ctx.error(NO_CLUSTER),
     }
 }

@@ -4,6 +4,7 @@
 //! once.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
 use crate::node::stats::slots::SlotStats;
 use crate::reactor::net::Net;
-use crate::slot::{self, SLOTS};
+use crate::slot::SLOTS;
 use crate::wire::number;
 use crate::wire::reply::{Reply, encoded};
 use crate::wire::request::Args;
@@ -138,10 +139,10 @@ pub fn slot_stats(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             return Flow::Continue;
         }
     };
-    let [first, last] = [query.slots.start(), query.slots.end()]
-        .map(|&slot| slot::shard_of(slot, keyspace.count()));
+    let slots = keyspace.owners().shown_slots();
+    let named: BTreeSet<u16> = query.slots.clone().map(|it| slots.of(it)).collect();
     let mut shards = own_shards(ctx.node);
-    shards.retain(|shard| (first..=last).contains(shard));
+    shards.retain(|shard| named.contains(shard));
     let scan = keyspace.begin_slots(&shards, stats.has_memory);
     let mut counting = Counting {
         query,
@@ -184,11 +185,11 @@ impl Counting {
     /// Replies, without the shards that have left the node during the count.
     fn reply(&self, node: &Node, reply: &mut Reply<'_>) {
         let (keyspace, query) = (&node.engine.keyspace, &self.query);
-        let shards = self
-            .shards
-            .iter()
-            .filter(|&&shard| !keyspace.is_absent(shard));
-        let slots = shards.flat_map(|&shard| slot::range_of_shard(shard, keyspace.count()));
+        let shown = keyspace.owners().shown_slots();
+        let runs = shown
+            .runs()
+            .filter(|(_, it)| self.shards.binary_search(it).is_ok() && !keyspace.is_absent(*it));
+        let slots = runs.flat_map(|it| it.0);
         let row = |slot: u16| {
             let [keys, bytes] = self.scan.totals[usize::from(slot)];
             let [nanos, received, sent] = node.metrics.slots.of(slot);

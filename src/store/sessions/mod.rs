@@ -22,6 +22,7 @@ use std::ops::Range;
 
 use crate::command::binary::{Malformed, Reader, put_fixed, put_string};
 use crate::command::encode::{self, Change};
+use crate::command::session::OF_BALANCER;
 use crate::command::session::{Replies, RequestId, decode_numbers, encode_numbers};
 
 use super::undo::undo_log::{COMMITTED, Mark};
@@ -316,6 +317,17 @@ impl Sessions {
         self.active.remove(&(used_ms, id));
         self.expired.insert((used_ms, id));
         self.edit(id, Session::expire);
+    }
+
+    /// The sessions of balancers, whose numbers are the same in all shards: the id of each, its finished numbers, and
+    /// the end of those that have a reply.
+    pub fn of_balancers(&self) -> impl Iterator<Item = (u64, &[Range<u64>], u64)> {
+        let all = self
+            .by_id
+            .range(OF_BALANCER..)
+            .map(|(&id, it)| (id, it.finished(), it.replied_end()));
+        // A request without a session has the number 0.
+        all.filter(|(_, finished, end)| *end > 1 || finished.last().is_some_and(|it| it.end > 1))
     }
 
     /// Number of sessions.

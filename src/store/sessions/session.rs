@@ -236,6 +236,12 @@ impl Session {
         logged.map(move |(&first, run)| run.replies(session, first))
     }
 
+    pub(super) fn replied_end(&self) -> u64 {
+        self.runs
+            .last_key_value()
+            .map_or(0, |(first, run)| first + run.count)
+    }
+
     pub(super) fn has_unlogged(&self) -> bool {
         self.runs.values().any(|run| !run.is_logged)
     }

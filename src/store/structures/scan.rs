@@ -11,7 +11,7 @@ use crate::store::is_expired;
 use crate::store::memory::entry;
 
 /// Bits of a scan cursor; `0..2^38`.
-pub(in crate::store) const CURSOR_BITS: u32 = 38;
+pub(in crate::store) const CURSOR_BITS: u32 = crate::command::layout::POSITION_BITS;
 /// Most tables that one scan call visits, empty ones included.
 const SCAN_TABLES_MAX: usize = 1024;
 /// Tables that a sweep may check for each one that it may sweep.

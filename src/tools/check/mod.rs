@@ -207,7 +207,8 @@ impl Check {
             Some(shards) if shard >= shards && shard != META => {
                 Some(format!("the node has only {shards} shards"))
             }
-            Some(shards) if meta.shards != shards => {
+            // The number of shards of a cluster may have changed since.
+            Some(shards) if meta.shards != shards && meta.parts[0].replica == SOLE_REPLICA => {
                 Some(format!("written by a node with {} shards", meta.shards))
             }
             _ => None,

@@ -87,6 +87,7 @@ impl History {
         }
         for record in &entry.records {
             match record {
+                Record::Layout(_) | Record::Step(_) => unreachable!("the model has no moves"),
                 Record::Lock(lock) => {
                     let mut others = self.locks.iter().filter(|it| *it.0 != lock.name);
                     assert!(

@@ -3,6 +3,7 @@
 mod cases;
 mod encode;
 mod fields;
+mod layout;
 mod model;
 mod redis;
 mod snapshot;

@@ -26,6 +26,7 @@ mod loans;
 mod losses;
 mod machines;
 mod membership;
+mod moves;
 mod once;
 mod order;
 mod placement;

@@ -6,7 +6,7 @@
 //! | anything | its node or balancer has died |
 //! | `LOADING` | its node was loading |
 //! | `OOM`, `NOSPACE` | a node lacked memory or space |
-//! | `TRYAGAIN` | its node was deposed, or the balancer has lost an error that no leader keeps |
+//! | `TRYAGAIN` | its node was deposed, or the balancer has lost an error that no leader keeps, or a node during moves |
 //! | `CLUSTERDOWN` | the command has waited for ten seconds, two nodes were lost, or its node is no member |
 //! | the same, for a locked key | the cluster has had trouble just before |
 //! | `UNKNOWN`, a disconnect | the same; its node was deposed; a write was repeated while a disk was full |
@@ -160,7 +160,9 @@ impl Contract {
             // Meant for the balancer: the command may have been executed.
             "-TRYAGAIN" if reply.contains("repeat the request") => false,
             "-TRYAGAIN" if reply.contains("later ones have run") => {
-                machine == BALANCER && (lacks_memory() || lacks_space() || had_loading())
+                let has_moved = troubles.has_moves && troubles.any_since(sent_at, |_| true);
+                machine == BALANCER
+                    && (lacks_memory() || lacks_space() || had_loading() || has_moved)
             }
             "-TRYAGAIN" => self.is_deposed(sent_at, troubles),
             // The ten seconds count from the beginning of the lock.

@@ -61,6 +61,8 @@ pub struct Plan {
     pub version: u32,
     /// Whether clients send units with keys of several shards.
     pub has_loans: bool,
+    /// Whether an operator moves keys between shards.
+    pub has_moves: bool,
     /// The database of all clients.
     pub db: u8,
 }
@@ -96,6 +98,7 @@ impl Plan {
             mixes_versions: false,
             version: marline::node::peers::VERSION,
             has_loans: false,
+            has_moves: false,
             db: 0,
         }
     }

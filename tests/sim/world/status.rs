@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use marline::command::layout::Layout;
 use marline::config::address::Address;
 use marline::node::Node;
 use marline::node::stats::status::ReplicaStatus;
@@ -52,7 +53,22 @@ impl World {
 
     /// The shard of a key.
     pub fn shard_of(&self, key: &str) -> u16 {
-        slot::shard_of(slot::of_key(key.as_bytes()), self.plan.shards)
+        let first = || slot::shard_of(slot::of_key(key.as_bytes()), self.plan.shards);
+        self.layout()
+            .map_or_else(first, |it| it.owner(key.as_bytes()))
+    }
+
+    /// The latest layout of all running nodes.
+    pub fn layout(&self) -> Option<&Layout> {
+        let layouts = self
+            .nodes()
+            .filter_map(|node| self.node(node)?.owners().layout());
+        layouts.max_by_key(|it| it.boundary.version).map(|it| &**it)
+    }
+
+    /// Number of shards, with those that were added.
+    pub fn shard_count(&self) -> u16 {
+        self.map().map_or(0, |it| it.shards).max(self.plan.shards)
     }
 
     /// The running node that leads a shard in the latest term.
@@ -95,7 +111,7 @@ impl World {
     pub fn has_leaders(&self) -> bool {
         let shards = self.shards();
         let meta = usize::from(!self.plan.is_standalone);
-        shards.len() >= usize::from(self.plan.shards) + meta
+        shards.len() >= usize::from(self.shard_count()) + meta
             && shards.iter().all(|&shard| self.leader(shard).is_some())
     }
 

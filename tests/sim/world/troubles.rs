@@ -55,7 +55,11 @@ pub struct Period {
 
 /// All troubles of a world, in the order of their beginning.
 #[derive(Default)]
-pub struct Troubles(Vec<Period>);
+pub struct Troubles {
+    periods: Vec<Period>,
+    /// Whether an operator has requested a move.
+    pub has_moves: bool,
+}
 
 impl Troubles {
     /// Records a trouble that lasts until [`end`](Self::end), unless it has begun already.
@@ -67,7 +71,7 @@ impl Troubles {
 
     /// Records a trouble that ends by itself.
     pub fn add(&mut self, trouble: Trouble, from: Nanos, until: Nanos) {
-        self.0.push(Period {
+        self.periods.push(Period {
             trouble,
             from,
             until,
@@ -76,7 +80,7 @@ impl Troubles {
 
     /// Ends the matching troubles that [`begin`](Self::begin) has recorded.
     pub fn end(&mut self, now: Nanos, is_match: impl Fn(Trouble) -> bool) {
-        let open = self.0.iter_mut().filter(|it| it.until == Nanos::MAX);
+        let open = self.periods.iter_mut().filter(|it| it.until == Nanos::MAX);
         open.filter(|it| is_match(it.trouble))
             .for_each(|it| it.until = now);
     }
@@ -91,7 +95,7 @@ impl Troubles {
 
     /// The troubles that had not ended at this time.
     pub fn since(&self, time: Nanos) -> impl Iterator<Item = &Period> {
-        self.0.iter().filter(move |it| it.until >= time)
+        self.periods.iter().filter(move |it| it.until >= time)
     }
 
     /// Whether a matching trouble had not ended at this time.

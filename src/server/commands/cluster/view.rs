@@ -20,11 +20,13 @@
 //! [`View`] is independent of the network, so that its tests can compare it with Redis's replies.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use crate::command::route::Owners;
 use crate::config::address::Address;
 use crate::config::renamed;
-use crate::slot::{self, SLOTS};
+use crate::slot::SLOTS;
 use crate::topology::map::{Map, NodeId};
 use crate::wire::reply::{Reply, ReplyFormat};
 
@@ -36,8 +38,9 @@ struct NodeView {
     is_reachable: bool,
 }
 
-/// A shard as clients see it.
+/// A run of slots of one shard, as clients see it.
 struct ShardView {
+    number: u16,
     slots: RangeInclusive<u16>,
     /// The node that clients should use; `None`: no node of the shard is a member.
     master: Option<NodeId>,
@@ -54,6 +57,8 @@ pub struct View {
     epoch: u64,
     nodes: BTreeMap<NodeId, NodeView>,
     shards: Vec<ShardView>,
+    /// Number of the shards in use, also those that clients do not see, and whether all have a leader.
+    used: (u16, bool),
     /// By shard and node: the log index up to which the node has replicated the shard, if known.
     offsets: BTreeMap<(usize, NodeId), u64>,
 }
@@ -64,6 +69,7 @@ impl View {
         let mut view = View {
             own: 0,
             epoch: 0,
+            used: (0, false),
             nodes: BTreeMap::new(),
             shards: Vec::new(),
             offsets: BTreeMap::new(),
@@ -74,7 +80,7 @@ impl View {
 
     /// The view of node `own`.
     pub fn new(
-        map: &Map,
+        (map, owners): (&Map, &Owners),
         own: NodeId,
         leader: impl Fn(u16) -> Option<NodeId>,
         is_reachable: impl Fn(NodeId) -> bool,
@@ -82,6 +88,7 @@ impl View {
         let mut view = View {
             own,
             epoch: map.epoch,
+            used: (map.used_shards(), true),
             nodes: BTreeMap::new(),
             shards: Vec::new(),
             offsets: BTreeMap::new(),
@@ -91,13 +98,11 @@ impl View {
             let is_reachable = node == own || address.is_some() && is_reachable(node);
             view.add_node(node, &member.name, address, is_reachable);
         }
-        for shard in 0..map.shards {
+        view.used.1 = (0..owners.shards().min(view.used.0))
+            .all(|it| leader(it).is_some_and(|it| view.is_reachable(it)));
+        for (slots, shard) in owners.shown_slots().runs() {
             let voters: Vec<NodeId> = map.voters(shard).iter().map(|id| id.node()).collect();
-            let shard_view = view.shard_view(
-                slot::range_of_shard(shard, map.shards),
-                &voters,
-                leader(shard),
-            );
+            let shard_view = view.shard_view((shard, slots), &voters, leader(shard));
             view.shards.push(shard_view);
         }
         view
@@ -128,7 +133,7 @@ impl View {
 
     fn shard_view(
         &self,
-        slots: RangeInclusive<u16>,
+        (number, slots): (u16, RangeInclusive<u16>),
         voters: &[NodeId],
         leader: Option<NodeId>,
     ) -> ShardView {
@@ -144,6 +149,7 @@ impl View {
         let mut followers: Vec<NodeId> = followers.filter(|&node| Some(node) != master).collect();
         followers.sort_unstable();
         ShardView {
+            number,
             slots,
             master,
             followers,
@@ -291,9 +297,14 @@ impl View {
     pub fn shards(&self, reply: &mut Reply<'_>) {
         if !is_for_libraries(reply) {
             reply.array(self.shards.len());
-            for (number, it) in self.shards.iter().enumerate() {
+            for it in &self.shards {
                 let slots = std::slice::from_ref(&it.slots);
-                self.entry(slots, &[number], (it.master, &it.followers), reply);
+                self.entry(
+                    slots,
+                    &[it.number.into()].into(),
+                    (it.master, &it.followers),
+                    reply,
+                );
             }
             return;
         }
@@ -302,8 +313,12 @@ impl View {
         ranges.sort_by_key(|(_, slots)| *slots[0].start());
         reply.array(ranges.len());
         for (master, slots) in ranges {
-            let is_led = |number: &usize| self.shards[*number].master == Some(master);
-            let shards: Vec<usize> = (0..self.shards.len()).filter(is_led).collect();
+            let shards = self
+                .shards
+                .iter()
+                .filter(|it| it.master == Some(master))
+                .map(|it| it.number.into())
+                .collect();
             self.entry(&slots, &shards, (Some(master), &replicas[&master]), reply);
         }
     }
@@ -312,7 +327,7 @@ impl View {
     fn entry(
         &self,
         slots: &[RangeInclusive<u16>],
-        shards: &[usize],
+        shards: &BTreeSet<usize>,
         (master, replicas): (Option<NodeId>, &[NodeId]),
         reply: &mut Reply<'_>,
     ) {
@@ -366,7 +381,7 @@ impl View {
         let assigned: usize = self.shards.iter().map(slots).sum();
         let led = self.shards.iter().filter(|shard_view| shard_view.is_led);
         let led: usize = led.map(slots).sum();
-        let is_ok = led == usize::from(SLOTS);
+        let is_ok = led == usize::from(SLOTS) && self.used.1;
         let unreachable = self.nodes.values().filter(|known| !known.is_reachable);
         let facts = [
             ("cluster_slots_assigned", assigned as u64),
@@ -380,7 +395,7 @@ impl View {
             ("cluster_stats_messages_sent", 0),
             ("cluster_stats_messages_received", 0),
             ("total_cluster_links_buffer_limit_exceeded", 0),
-            ("marline_shards", self.shards.len() as u64),
+            ("marline_shards", self.used.0.into()),
             ("marline_nodes_unreachable", unreachable.count() as u64),
             ("marline_commands_forwarded", requests as u64),
         ];
@@ -433,7 +448,9 @@ mod tests {
     fn view(leaders: [Option<NodeId>; 4], reachable: &[NodeId]) -> View {
         let map = Map::decode(MAP.as_bytes()).unwrap();
         let leader = |shard: u16| leaders[usize::from(shard)];
-        View::new(&map, 2, leader, |node| reachable.contains(&node))
+        View::new((&map, &Owners::new(map.shards)), 2, leader, |node| {
+            reachable.contains(&node)
+        })
     }
 
     fn written(write: impl Fn(&mut Reply<'_>)) -> String {

@@ -1,0 +1,242 @@
+//! The leader of `main` takes one step after the other.
+//!
+//! ```text
+//!   due ─▶ reads of all keys end ─▶ LEND to all shards ─▶ all grants ─┬─▶ logged ─▶ committed ─▶ due
+//!                                                                     └─▶ no room: paused for a second
+//! ```
+//!
+//! A step queues among the other loans, and none runs beside it.
+
+use bytes::Bytes;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::room;
+use crate::command::layout::{Layout, POSITIONS, PREPARING_STEPS};
+use crate::command::loan::{Claim, Extent, MAIN};
+use crate::exec::blocking::can_write;
+use crate::exec::loans::replica::with_borrower;
+use crate::exec::loans::step::{self, Handover};
+use crate::loan::borrower::Status;
+use crate::loan::message::Demand;
+use crate::node::Node;
+use crate::node::loans::Topic;
+use crate::node::moves::{Mover, NextStep};
+use crate::reactor::net::Net;
+use crate::reactor::timer::Nanos;
+
+/// The time after which a step is tried again that was given up.
+const PAUSE_NANOS: Nanos = 1_000_000_000;
+/// The time in which all nodes learn of the first move, before a key moves.
+const NOTICE_NANOS: Nanos = 300_000_000;
+/// The positions of the first step, before the sizes of keys are known, and by what factor the next one may have more.
+const FIRST_WIDTH: u64 = POSITIONS >> 12;
+const GROWTH_MAX: u64 = 16;
+
+/// The layout, if this node leads `main` and has committed it. Ends the mover of an earlier term.
+pub(super) fn led_layout(node: &mut Node) -> Option<Arc<Layout>> {
+    node.owners().layout()?;
+    let keyspace = &node.engine.keyspace;
+    let term = keyspace.can_execute(MAIN).then(|| keyspace.term(MAIN));
+    if node.moves.mover.term != term {
+        let old = std::mem::replace(
+            &mut node.moves.mover,
+            Mover {
+                term,
+                ..Mover::default()
+            },
+        );
+        old.weighing
+            .and_then(|(token, _)| node.loans.polls.remove(&token));
+    }
+    let (latest, known) = (
+        keyspace.ledger(MAIN).latest().layout()?,
+        node.owners().layout()?,
+    );
+    (can_write(node, MAIN) && latest.boundary.version == known.boundary.version)
+        .then(|| Arc::clone(latest))
+}
+
+/// At the end of a turn: begins the next step, or executes it.
+pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
+    let Some(layout) = led_layout(node) else {
+        return;
+    };
+    let (version, is_due) = (layout.boundary.version, is_due(node, &layout, net.now()));
+    let (mover, loans) = (&mut node.moves.mover, &mut node.loans);
+    if let Some(NextStep {
+        unit: Some(unit), ..
+    }) = mover.step.take_if(|it| it.version != version)
+    {
+        loans.borrower.remove(unit);
+    }
+    if mover.step.is_none() && is_due {
+        let positions = layout.next_positions(if mover.width == 0 {
+            FIRST_WIDTH
+        } else {
+            mover.width
+        });
+        (mover.step, mover.last) = (
+            Some(NextStep {
+                version,
+                positions,
+                unit: None,
+            }),
+            (net.now(), 0),
+        );
+    }
+    let Some(NextStep {
+        positions, unit, ..
+    }) = &mut mover.step
+    else {
+        return;
+    };
+    // A cut among the first shard alone has no lock.
+    if unit.is_none()
+        && (loans.cut.is_some()
+            || loans
+                .polls
+                .values()
+                .any(|it| matches!(it.topic, Topic::Keys(_))))
+    {
+        return;
+    }
+    let unit = *unit.get_or_insert_with(|| {
+        let claim = Claim {
+            extent: Extent::Step(positions.start, positions.end),
+            ..Claim::default()
+        };
+        let demand = Demand {
+            claim,
+            ..Demand::default()
+        };
+        loans.borrower.add(
+            (MAIN + 1..layout.shards_in_step())
+                .map(|it| (it, demand.clone()))
+                .collect(),
+        )
+    });
+    let positions = positions.clone();
+    let result = match loans.borrower.status(unit) {
+        Some(Status::Waiting) => return,
+        Some(Status::Ready(..)) => execute(node, net, &layout, (unit, positions)),
+        Some(Status::Failed(_)) | None => {
+            Err("a shard has no leader, or does not answer".to_owned())
+        }
+    };
+    end_step(node, net.now(), (&layout, unit), result);
+}
+
+/// A step was logged, or is given up.
+fn end_step(
+    node: &mut Node,
+    now: Nanos,
+    (layout, unit): (&Layout, u64),
+    result: Result<(), String>,
+) {
+    let mover = &mut node.moves.mover;
+    if let Err(reason) = &result {
+        node.loans.borrower.remove(unit);
+        mover.rests_until = now + PAUSE_NANOS;
+        if mover.pause.as_ref() != Some(reason) {
+            log::warn!("{} is paused: {reason}", layout.moves[0]);
+        }
+    }
+    (mover.step, mover.pause) = (None, result.err());
+}
+
+/// The time that so many bytes take at the rate of the option.
+fn paced(node: &Node, bytes: u64) -> Nanos {
+    (bytes * 1_000_000_000)
+        .checked_div(node.config.values.number("move-rate"))
+        .unwrap_or(0)
+}
+
+/// Whether a move runs, has its shards, and may take its next step.
+fn is_due(node: &Node, layout: &Layout, now: Nanos) -> bool {
+    let Mover {
+        rests_until, last, ..
+    } = node.moves.mover;
+    !layout.moves.is_empty()
+        && now >= rests_until
+        && (layout.boundary.preparing > 0 || now >= last.0 + paced(node, last.1))
+        && node.waiting.pause.is_none()
+        && node.place().is_some_and(|(map, _)| {
+            map.growth.is_some() && map.used_shards() == layout.to.slots.shards
+        })
+}
+
+/// Logs a step that has its grants.
+///
+/// # Errors
+/// Why it cannot be taken now.
+fn execute(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    layout: &Layout,
+    (unit, positions): (u64, Range<u64>),
+) -> Result<(), String> {
+    let Some(Status::Ready(loans, _)) = node.loans.borrower.status(unit) else {
+        unreachable!("the caller has seen the status");
+    };
+    let granted = || {
+        loans
+            .values()
+            .filter_map(|it| Some(&it.grant.as_ref()?.contents))
+    };
+    if granted().any(|it| it.lacks_space) || node.engine.lacks_space(MAIN) {
+        return Err("a disk or a shard is full".to_owned());
+    }
+    let own = step::departure(node, MAIN, positions.clone(), node.engine.at_ms());
+    let lent = granted().filter_map(|it| Some((it.departure.0.as_ref()?, &it.images[..])));
+    let found: Vec<_> = [(&own.0, &own.1[..])]
+        .into_iter()
+        .chain(lent)
+        .filter(|it| it.0.end >= positions.start)
+        .collect();
+    if found.len() != usize::from(layout.shards_in_step())
+        || !step::is_ordered(node, MAIN, &positions)
+    {
+        return Err("the shards do not agree on the order of their keys yet".to_owned());
+    }
+    let keys: u64 = found.iter().map(|it| it.0.keys).sum();
+    let mut handover = Handover::of(layout, &found, node);
+    room::take(node, &handover.gains)?;
+    step::apply(node, MAIN, &handover.changes[0]);
+    with_borrower(node, |borrower, replica| {
+        borrower.on_executed(replica, unit, |it| {
+            [
+                std::mem::take(&mut handover.changes[usize::from(it)]).into(),
+                Bytes::new(),
+            ]
+        });
+    });
+    for (key, shard) in &handover.pinned {
+        log::warn!(
+            "the key \"{}\" stays in shard {shard}: it has more than 16 MiB",
+            key[..key.len().min(100)].escape_ascii()
+        );
+    }
+    let (budget, width, delay) = (
+        step::budget(node),
+        handover.end - positions.start,
+        paced(node, handover.bytes),
+    );
+    if layout.boundary.left == width && layout.boundary.preparing <= 1 {
+        log::info!("{} is complete", layout.moves[0]);
+    }
+    let mover = &mut node.moves.mover;
+    let by_bytes = (width * budget.bytes as u64 / handover.bytes.max(1))
+        .clamp(width / GROWTH_MAX, width * GROWTH_MAX);
+    mover.width = by_bytes.min(POSITIONS * budget.keys as u64 / keys.max(1));
+    mover.last.1 = handover.bytes;
+    if layout.boundary.steps + 1 == u64::from(PREPARING_STEPS) {
+        mover.rests_until = net.now() + NOTICE_NANOS;
+    }
+    net.call_later(
+        Duration::from_nanos((mover.last.0 + delay).saturating_sub(net.now())),
+        |_| {},
+    );
+    Ok(())
+}

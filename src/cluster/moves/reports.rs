@@ -1,0 +1,231 @@
+//! CLUSTER RANGES, PREFIXES and CROSSINGS. Each replies with rows of named fields.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+
+use super::forecast::Forecast;
+use crate::command::layout::{Layout, POSITIONS};
+use crate::command::ranges::{MAIN, Move, Ranges, common_len};
+use crate::node::Node;
+use crate::store::census::Census;
+use crate::wire::reply::Reply;
+
+/// Rows of PREFIXES and CROSSINGS.
+const ROWS_MAX: usize = 20;
+/// A prefix with a smaller part of all bytes is not worth spreading.
+const WORTH_DIVISOR: u64 = 20;
+
+enum Field<'f> {
+    Text(&'f [u8]),
+    Count(u64),
+}
+
+fn put_row(reply: &mut Reply<'_>, fields: &[(&str, Field<'_>)]) {
+    reply.map(fields.len());
+    for (name, field) in fields {
+        reply.bulk(name.as_bytes());
+        match field {
+            Field::Text(text) => reply.bulk(text),
+            Field::Count(count) => reply.int(count.cast_signed()),
+        }
+    }
+}
+
+fn placement(ranges: &Ranges, prefix: &[u8]) -> Field<'static> {
+    Field::Text(if ranges.range_of(prefix).1 {
+        b"spread"
+    } else {
+        b"main"
+    })
+}
+
+/// The ranges after the accepted moves, those that these end, and the pinned keys.
+pub(super) fn ranges(node: &Node, layout: &Layout, shards: &[Census], reply: &mut Reply<'_>) {
+    let (goal, mut all) = (layout.goal(), layout.from.clone());
+    all.prefixes.extend(
+        layout
+            .to
+            .prefixes
+            .clone()
+            .into_iter()
+            .chain(goal.prefixes.clone()),
+    );
+    let mut sizes: BTreeMap<&[u8], [u64; 2]> =
+        all.prefixes.keys().map(|it| (&it[..], [0; 2])).collect();
+    for share in shards.iter().flat_map(|it| &it.shares) {
+        let [keys, bytes] = sizes.entry(all.range_of(&share.name.text).0).or_default();
+        (*keys, *bytes) = (*keys + share.keys, *bytes + share.bytes);
+    }
+    reply.array(sizes.len() + layout.to.pinned.len());
+    let mut put = |prefix: &[u8],
+                   place: Field<'_>,
+                   [keys, bytes]: [u64; 2],
+                   (state, progress, reason): (&str, u64, &str)| {
+        put_row(
+            reply,
+            &[
+                ("prefix", Field::Text(prefix)),
+                ("placement", place),
+                ("keys", Field::Count(keys)),
+                ("bytes", Field::Count(bytes)),
+                ("state", Field::Text(state.as_bytes())),
+                ("progress", Field::Count(progress)),
+                ("reason", Field::Text(reason.as_bytes())),
+            ],
+        );
+    };
+    let progress = ((POSITIONS - layout.boundary.left) * 100 / POSITIONS).min(99);
+    for (prefix, size) in sizes {
+        let state = match (
+            layout.from.differs_at(&layout.to, prefix),
+            &node.moves.mover.pause,
+        ) {
+            (true, Some(reason)) => ("paused", progress, reason.as_str()),
+            (true, None) => ("moving", progress, ""),
+            (false, _) if layout.to.differs_at(&goal, prefix) => ("queued", 0, ""),
+            (false, _) => ("stable", 100, ""),
+        };
+        put(prefix, placement(&goal, prefix), size, state);
+    }
+    for (key, shard) in &layout.to.pinned {
+        put(
+            key,
+            Field::Text(b"pinned"),
+            [0; 2],
+            (
+                "stable",
+                100,
+                &format!("this key stays in shard {shard}: it had more than 16 MiB"),
+            ),
+        );
+    }
+}
+
+/// The beginning of a name that its family shares: up to the first separator after a word, or else the first digit.
+fn family(name: &[u8]) -> &[u8] {
+    let separator = name
+        .windows(2)
+        .position(|it| !is_separator(&it[0]) && is_separator(&it[1]));
+    &name[..separator
+        .map(|at| at + 2)
+        .or_else(|| name.iter().position(u8::is_ascii_digit))
+        .unwrap_or(name.len())]
+}
+
+fn is_separator(byte: &u8) -> bool {
+    byte.is_ascii_punctuation()
+}
+
+/// The family of a name, or its range if that is narrower.
+fn group<'n>(ranges: &Ranges, name: &'n [u8]) -> &'n [u8] {
+    &name[..family(name).len().max(ranges.range_of(name).0.len())]
+}
+
+/// The largest prefixes, with advice. A cluster with one shard would spread them over `default_shards`.
+pub(super) fn prefixes(
+    node: &Node,
+    (layout, default_shards): (&Layout, u16),
+    shards: &[Census],
+    reply: &mut Reply<'_>,
+) {
+    let (goal, mut groups) = (layout.goal(), BTreeMap::<&[u8], (&[u8], u64, u64)>::new());
+    for share in shards.iter().flat_map(|it| &it.shares) {
+        let name = &share.name.text[..];
+        let (common, keys, bytes) = groups.entry(group(&goal, name)).or_insert((name, 0, 0));
+        (*common, *keys, *bytes) = (
+            &name[..common_len(common, name)],
+            *keys + share.keys,
+            *bytes + share.bytes,
+        );
+    }
+    let (total, mut groups): (u64, Vec<_>) = (
+        groups.values().map(|it| it.2).sum(),
+        groups.into_iter().collect(),
+    );
+    groups.sort_by_key(|(_, (.., bytes))| Reverse(*bytes));
+    groups.truncate(ROWS_MAX);
+    reply.array(groups.len());
+    for (group, (common, keys, bytes)) in groups {
+        let longest = common
+            .iter()
+            .rposition(is_separator)
+            .filter(|_| !goal.prefixes.contains_key(group) && !group.ends_with(b":"));
+        let prefix = &common[..longest.map_or(0, |at| at + 1).max(group.len())];
+        let spread = goal.after(
+            &Move::Spread(prefix.into(), default_shards),
+            layout.first_shards,
+        );
+        let (forecast, is_spread) = (
+            Forecast::of(&node.moves.writes, prefix, &spread),
+            goal.range_of(prefix).1 && goal.slots.shards > 1,
+        );
+        let (advice, reason) = match (is_spread, forecast.objection.as_deref()) {
+            (true, _) if forecast.has_hot_key => {
+                ("gather", "writes across shards wait for its hottest key")
+            }
+            (true, _) => ("keep", "it is spread"),
+            (false, Some(objection)) => ("keep", objection),
+            (false, None) if keys < spread.slots.shards.into() => ("keep", "it has too few keys"),
+            (false, None) if bytes < total / WORTH_DIVISOR => ("keep", "it takes little memory"),
+            (false, None) => (
+                "spread",
+                "it takes much memory, and few of its writes would cross shards",
+            ),
+        };
+        // Only `main` is sampled, so the other writes to a spread prefix are unknown.
+        let crossing = (forecast.writes * forecast.percent as f64 / 100.0).ceil() as u64;
+        let (writes, percent) = if is_spread {
+            (0, 0)
+        } else {
+            (forecast.writes.ceil() as u64, forecast.percent)
+        };
+        put_row(
+            reply,
+            &[
+                ("prefix", Field::Text(prefix)),
+                ("placement", placement(&goal, prefix)),
+                ("keys", Field::Count(keys)),
+                ("bytes", Field::Count(bytes)),
+                ("writes_per_second", Field::Count(writes)),
+                ("crossing_percent", Field::Count(percent)),
+                ("crossings_per_second", Field::Count(crossing)),
+                ("advice", Field::Text(advice.as_bytes())),
+                ("reason", Field::Text(reason.as_bytes())),
+            ],
+        );
+    }
+}
+
+/// The commands and scripts that have recently written across shards, by the prefix of the keys that they borrow.
+pub(super) fn crossings(node: &Node, layout: &Layout, reply: &mut Reply<'_>) {
+    let (writes, ranges, mut counts) = (
+        &node.moves.writes,
+        &layout.to,
+        BTreeMap::<(&[u8], &str), u64>::new(),
+    );
+    for written in writes.recent.iter().filter(|it| it.crosses(ranges)) {
+        let borrowed = written.names.iter().filter(|it| it.owner(ranges) != MAIN);
+        for prefix in borrowed
+            .map(|it| group(ranges, &it.text))
+            .collect::<BTreeSet<_>>()
+        {
+            *counts.entry((prefix, &written.command)).or_default() += written.count;
+        }
+    }
+    let mut counts: Vec<_> = counts.into_iter().collect();
+    counts.sort_by_key(|it| Reverse(it.1));
+    counts.truncate(ROWS_MAX);
+    reply.array(counts.len());
+    for ((prefix, command), count) in counts {
+        let rate = Field::Count(writes.per_second(count).ceil() as u64);
+        put_row(
+            reply,
+            &[
+                ("prefix", Field::Text(prefix)),
+                ("command", Field::Text(command.as_bytes())),
+                ("per_second", rate),
+            ],
+        );
+    }
+}

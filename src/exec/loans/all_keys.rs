@@ -1,0 +1,159 @@
+//! DBSIZE, KEYS, SCAN and the like in a cluster whose keys can move.
+//!
+//! The leader of `main` polls all shards between two steps, so that each key is in exactly one part. Steps and such
+//! reads take turns.
+
+use super::poll::{self, Question};
+use crate::command::data::{Command, Many};
+use crate::command::layout::MOVES_VERSION;
+use crate::command::loan::MAIN;
+use crate::engine::cursor::Cursor;
+use crate::engine::keyspace::put_keys;
+use crate::node::Node;
+use crate::node::context::Context;
+use crate::node::loans::Awaited;
+use crate::node::loans::Topic;
+use crate::node::peers::frames;
+use crate::node::peers::gathering;
+use crate::node::peers::messages::Message;
+use crate::wire::decode::Value;
+use crate::wire::number;
+use crate::wire::reply;
+use crate::wire::reply::Reply;
+use crate::wire::request::Args;
+use crate::wire::request::OwnedArgs;
+
+/// Keys that SCAN requests of a shard at least. Its reply ends where the first shard has stopped.
+const PART_KEYS_MIN: usize = 4;
+
+/// The reply to a read of all keys.
+///
+/// # Errors
+/// What it has to wait for.
+pub(super) fn read(
+    ctx: &mut Context<'_, '_, '_>,
+    args: Args<'_>,
+    command: &Command<'_>,
+) -> Result<Vec<u8>, Awaited> {
+    let (shards, topic) = (
+        ctx.node.owners().shards(),
+        Topic::Keys(ctx.node.owners().steps()),
+    );
+    if ctx.node.moves.mover.step.is_some() && poll::find(ctx, &topic).is_none() {
+        return Err(Awaited::Step);
+    }
+    let token = poll::complete(ctx, topic, || questions(args, command, shards))?;
+    let parts: Vec<Value> = ctx.node.loans.polls[&token]
+        .replies
+        .iter()
+        .map(|it| gathering::decode(it))
+        .collect();
+    Ok(reply::encoded(ctx.reply.format(), |reply| {
+        match parts.iter().find(|it| matches!(it, Value::Error(_))) {
+            Some(Value::Error(text)) => reply.error_bytes(text),
+            _ => combine(ctx.node, command, &parts, reply),
+        }
+    }))
+}
+
+fn questions(args: Args<'_>, command: &Command<'_>, shards: u16) -> Vec<Question> {
+    let parts = match *command {
+        Command::Many(Many::Scan { cursor, count, .. }) => {
+            let cursor = Cursor::parse(cursor, Some(Cursor::FIRST))
+                .number()
+                .to_string();
+            let count = (count.div_ceil(shards.into()).saturating_mul(3) / 2)
+                .max(PART_KEYS_MIN)
+                .to_string();
+            let head = [args.at(0), cursor.as_bytes()].into_iter();
+            vec![
+                head.chain(args.skip(2).iter())
+                    .chain([b"COUNT", count.as_bytes()])
+                    .collect(),
+            ]
+        }
+        Command::Many(Many::RandomKey) => {
+            vec![frames::command(&[b"DBSIZE"]), OwnedArgs::copy(args)]
+        }
+        _ => vec![OwnedArgs::copy(args)],
+    };
+    let of_shard = |shard| {
+        parts
+            .iter()
+            .map(move |it| (shard, Message::Part(it.args()).encode(MOVES_VERSION)))
+    };
+    (0..shards).flat_map(of_shard).collect()
+}
+
+fn items(value: &Value) -> &[Value] {
+    if let Value::Array(all) = value {
+        all
+    } else {
+        &[]
+    }
+}
+
+fn text(value: &Value) -> Option<&[u8]> {
+    if let Value::Bulk(text) = value {
+        Some(text)
+    } else {
+        None
+    }
+}
+
+fn count(value: &Value) -> u64 {
+    if let Value::Int(count) = value {
+        count.unsigned_abs()
+    } else {
+        0
+    }
+}
+
+fn combine(node: &Node, command: &Command<'_>, parts: &[Value], reply: &mut Reply<'_>) {
+    let texts = || parts.iter().flat_map(items).filter_map(text);
+    match *command {
+        Command::Many(Many::Scan { cursor, .. }) => {
+            let next = texts()
+                .filter_map(number::parse_u64)
+                .map(|it| Cursor::parse(it, Some(Cursor::END)))
+                .min();
+            let keys = parts
+                .iter()
+                .flat_map(items)
+                .flat_map(items)
+                .filter_map(text)
+                .collect();
+            let order = node.engine.keyspace.shard(MAIN).store();
+            Cursor::parse(cursor, Some(Cursor::FIRST)).reply(
+                next.unwrap_or(Cursor::END),
+                keys,
+                order,
+                reply,
+            );
+        }
+        Command::Many(Many::RandomKey) => {
+            let mut found = parts
+                .as_chunks()
+                .0
+                .iter()
+                .filter_map(|[size, key]| Some((count(size).max(1), text(key)?)));
+            let mut nth = node
+                .engine
+                .time()
+                .random
+                .checked_rem(found.clone().map(|it| it.0).sum());
+            let chosen = found.find(|it| {
+                nth = nth.and_then(|nth| nth.checked_sub(it.0));
+                nth.is_none()
+            });
+            reply.bulk_or_nil(chosen.map(|it| it.1));
+        }
+        Command::Many(Many::DbSize | Many::CountKeysInSlot { .. }) => {
+            reply.int(parts.iter().map(count).sum::<u64>().cast_signed())
+        }
+        Command::Many(Many::GetKeysInSlot { count, .. }) => {
+            put_keys(&texts().take(count).collect::<Vec<_>>(), reply)
+        }
+        _ => put_keys(&texts().collect::<Vec<_>>(), reply),
+    }
+}

@@ -1,0 +1,188 @@
+//! A request runs once although its keys move between its attempts.
+//!
+//! A node sends all attempts of its own request to one shard, which decides on it wherever the keys are. A balancer
+//! repeats a request through another node, which may choose another shard. That one first *asks* each shard that may
+//! have got an earlier attempt. They return the reply if they have one, and promise not to run an attempt with a lower
+//! guard, as in the first phase of Paxos.
+
+use std::collections::BTreeSet;
+
+use super::borrow::Verdict;
+use super::poll;
+use crate::command::id::CommandId;
+use crate::command::layout::MOVES_VERSION;
+use crate::command::loan::Claim;
+use crate::command::session::RequestId;
+use crate::command::session::decode_numbers;
+use crate::engine::keyspace::replicas::Keeping;
+use crate::exec::command::Step;
+use crate::exec::run;
+use crate::exec::unit::Unit;
+use crate::exec::unit::Work;
+use crate::exec::{blocking, once};
+use crate::node::clients::answer::UNKNOWN;
+use crate::node::context::Context;
+use crate::node::context::Flow;
+use crate::node::loans::Awaited;
+use crate::node::loans::Topic;
+use crate::node::peers::messages::Attempt;
+use crate::node::peers::messages::Message;
+use crate::store::sessions::session::{Found, NOTE};
+use crate::wire::reply;
+
+/// The first byte of an answer. The greatest one counts, and an error is less than all.
+const NEW: u8 = b'a';
+const NOTED: u8 = b'b';
+const OVERTAKEN: u8 = b'c';
+const FORGOTTEN: u8 = b'd';
+const REPLIED: u8 = b'e';
+
+/// The id of the present request, if another shard may have got an attempt of it.
+#[inline]
+pub(super) fn doubted(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<RequestId> {
+    ctx.request.id.filter(|id| match id.is_of_client() {
+        true => ctx.request.is_repeated || once::is_decided(ctx.node, shard, id.before_move()),
+        // The element of a balancer's client is put back.
+        false => unit.needs.is_due && id.number == 0,
+    })
+}
+
+/// Gives this shard what others know of the present request. `None`: the unit goes on.
+pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Option<Verdict> {
+    let layout = ctx.node.owners().layout()?;
+    let id = doubted(ctx, unit, shard).filter(|&id| !once::is_decided(ctx.node, shard, id))?;
+    let (keys, at_ms) = (unit.claim(Claim::of_command).keys, ctx.node.engine.at_ms());
+    let mut homes: BTreeSet<u16> = keys.iter().flat_map(|key| layout.homes(key)).collect();
+    let mut recent: BTreeSet<u16> = keys
+        .iter()
+        .flat_map(|key| layout.recent_owners(key, at_ms))
+        .collect();
+    // Its watches have chosen the shard, or its node lacks the script and has not sent the keys.
+    if keys.is_empty()
+        && matches!(
+            unit.work,
+            Work::Transaction(_) | Work::Command(_, Step::Script(Err(_)))
+        )
+    {
+        homes.extend(0..layout.shards);
+    }
+    homes.remove(&shard);
+    homes.first()?;
+    // XREAD can read again, and an element is put back at any time.
+    recent.retain(|_| unit.spec.id != CommandId::Xread && !unit.needs.is_due);
+    let (guard, pipeline) = (ctx.request.guard, ctx.pipeline.clone().unwrap_or_default());
+    let numbers = |shard| {
+        if recent.contains(&shard) {
+            &pipeline[..]
+        } else {
+            &[]
+        }
+    };
+    let questions = || {
+        homes
+            .iter()
+            .map(|&it| {
+                (
+                    it,
+                    Message::Ask(id, guard, numbers(it)).encode(MOVES_VERSION),
+                )
+            })
+            .collect()
+    };
+    let token = match poll::complete(ctx, Topic::Request(id, homes.clone()), questions) {
+        Ok(token) if blocking::can_write(ctx.node, shard) => token,
+        result => return Some(Verdict::Waits(result.err().unwrap_or(Awaited::Tick))),
+    };
+    keep_answer(ctx, unit, (shard, id), token)
+}
+
+/// Keeps the reply or the note that a complete poll has found. `None`: the unit goes on.
+fn keep_answer(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    (shard, id): (u16, RequestId),
+    token: u64,
+) -> Option<Verdict> {
+    let answers = &ctx.node.loans.polls[&token].replies;
+    let is_complete = answers.iter().all(|it| it.first() >= Some(&NEW));
+    let known = match answers.iter().max()?.split_first() {
+        Some((&REPLIED, reply)) => reply.to_vec(),
+        Some((&FORGOTTEN, _)) => reply::encoded(ctx.reply.format(), |it| it.error(once::FORGOTTEN)),
+        _ if !is_complete && (unit.needs.is_due || ctx.request.attempt == Attempt::Revoke) => {
+            ctx.node.loans.polls.remove(&token);
+            return Some(Verdict::Waits(Awaited::Tick));
+        }
+        _ if !is_complete => {
+            once::end_connection(ctx, shard);
+            return Some(Verdict::Ran(ctx.error(UNKNOWN)));
+        }
+        Some((&OVERTAKEN, _)) => reply::encoded(ctx.reply.format(), |it| match unit.work {
+            Work::Command(_, Step::Data(Ok(command)))
+                if blocking::timeout_ms(command).is_some() =>
+            {
+                it.nil_array()
+            }
+            _ => it.error(once::OVERTAKEN),
+        }),
+        Some((&NOTED, note)) if once::find(ctx.node, shard, id, false) == Found::New => {
+            [&[NOTE], note].concat()
+        }
+        _ => return None,
+    };
+    let engine = &mut ctx.node.engine;
+    engine
+        .keyspace
+        .keep_reply(shard, id, &known, engine.at_ms(), Keeping::default());
+    None
+}
+
+/// ASK. The answer follows the commit of the promise.
+pub fn answer(
+    ctx: &mut Context<'_, '_, '_>,
+    shard: u16,
+    (id, guard): (RequestId, Option<RequestId>),
+    pipeline: &[u8],
+) -> Flow {
+    // `main` may be executing it.
+    if ctx
+        .node
+        .engine
+        .keyspace
+        .ledger(shard)
+        .holder_of(id)
+        .is_some()
+        || !ctx.node.lifecycle.stopping.accepts_writes()
+    {
+        ctx.progress
+            .iter_mut()
+            .for_each(|it| it.awaited = Some(Awaited::Tick));
+        return Flow::Locked;
+    }
+    run::effect(ctx, CommandId::Repl, shard, |ctx| {
+        let sessions = ctx.node.engine.keyspace.shard(shard).store().sessions();
+        let (kind, text): (u8, &[u8]) = match once::find(ctx.node, shard, id, true) {
+            Found::New
+                if decode_numbers(pipeline).is_ok_and(|it| sessions.is_overtaken(id, &it)) =>
+            {
+                (OVERTAKEN, &[])
+            }
+            Found::New => (NEW, &[]),
+            Found::Note(note) => (NOTED, note),
+            Found::Unknown => (FORGOTTEN, &[]),
+            Found::Reply(reply) => (REPLIED, reply),
+        };
+        ctx.reply.raw(&[&[kind], text].concat());
+        let (at_ms, keyspace) = (ctx.node.engine.at_ms(), &mut ctx.node.engine.keyspace);
+        if let Some(attempt) = guard
+            .map(|it| id.of_attempt(it))
+            .filter(|it| it.number > 1 && kind < FORGOTTEN)
+        {
+            keyspace.shard_mut(shard).sessions_mut().fence(
+                attempt.session,
+                std::slice::from_ref(&(1..attempt.number)),
+                at_ms,
+            );
+        }
+        keyspace.confirm(shard, at_ms);
+    })
+}

@@ -1,0 +1,97 @@
+//! A sample of the keys of a shard, from which the sizes of ranges and prefixes are estimated.
+
+use super::databases::Databases;
+use crate::command::binary::{Malformed, Reader};
+use crate::command::codec::{Encoded, Key, encoded};
+use crate::command::ranges::{PREFIX_BYTES_MAX, Ranges};
+use crate::slot;
+
+/// All that decides on the owner of a key, unless that is pinned.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Name {
+    /// The beginning of its name.
+    pub text: Key,
+    slot: u16,
+}
+
+impl Name {
+    /// That of a key.
+    pub fn of(key: &[u8]) -> Name {
+        let name = slot::hash_tag(key);
+        Name {
+            text: name[..name.len().min(PREFIX_BYTES_MAX)].into(),
+            slot: slot::of_key(key),
+        }
+    }
+
+    /// Its shard.
+    pub fn owner(&self, ranges: &Ranges) -> u16 {
+        ranges.owner_of_name(&self.text, || self.slot)
+    }
+}
+
+/// A sampled key, which stands for others.
+#[derive(Debug, Clone)]
+pub struct Share {
+    /// Its name.
+    pub name: Name,
+    /// Number of those keys.
+    pub keys: u64,
+    /// Their bytes of memory.
+    pub bytes: u64,
+}
+
+/// The sample of one shard.
+#[derive(Debug, Clone, Default)]
+pub struct Census {
+    /// Bytes of memory of all keys. Those of rare large ones are missing from the shares.
+    pub bytes: u64,
+    /// The sampled keys.
+    pub shares: Vec<Share>,
+}
+
+encoded! { struct Name { text, slot } }
+encoded! { struct Share { name, keys, bytes } }
+encoded! { struct Census { bytes, shares } }
+
+/// Bytes that the index takes for a key.
+pub const INDEX_BYTES: usize = 8;
+
+impl Databases {
+    /// Samples about so many keys: the first ones in the order of hashes. It is exact if there are no more.
+    pub fn census(&self, most: usize, at_ms: u64) -> Census {
+        let mut census = Census::default();
+        for (_, store) in self.iter().filter(|(_, it)| !it.is_empty()) {
+            let (all, all_bytes) = (
+                store.len() as u64,
+                (store.memory_bytes() - store.free_bytes()) as u64,
+            );
+            let (wanted, mut samples, mut cursor) =
+                ((most * store.len()).div_ceil(self.len()), Vec::new(), 0);
+            while samples.len() < wanted {
+                cursor = store.scan(cursor, wanted - samples.len(), 0, &mut |key| {
+                    samples.extend(store.sample_of(key, at_ms))
+                });
+                if cursor == 0 {
+                    break;
+                }
+            }
+            let count = samples.len() as u64;
+            // A sampled large key must not stand for more memory than there is.
+            let sampled: u64 = samples
+                .iter()
+                .map(|it| (it.bytes + INDEX_BYTES) as u64)
+                .sum();
+            let factor = (all as f64 / count as f64).min(all_bytes as f64 / sampled as f64);
+            census.bytes += all_bytes;
+            census
+                .shares
+                .extend((0..).zip(samples).map(|(nth, it)| Share {
+                    name: Name::of(it.key),
+                    keys: (nth + 1) * all / count - nth * all / count,
+                    bytes: ((it.bytes + INDEX_BYTES) as f64 * factor) as u64,
+                }));
+        }
+        census
+    }
+}

@@ -1,0 +1,89 @@
+//! Random sequences of moves and steps on a layout.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fastrand::Rng;
+use marline::command::layout::{Layout, POSITIONS};
+use marline::command::loan::{Encoded, Key};
+use marline::command::ranges::{Move, Ranges};
+use marline::slot::SLOTS;
+
+fn draw_move(rng: &mut Rng) -> Move {
+    let prefix = Key::from(rng.choice(["", "a", "ab", "b"]).unwrap().as_bytes());
+    match rng.u8(..5) {
+        0 => Move::Reshard(rng.u16(1..5)),
+        1 | 2 => Move::Gather(prefix),
+        _ => Move::Spread(prefix, 3),
+    }
+}
+
+#[test]
+fn only_a_step_changes_an_owner_and_only_that_of_a_key_which_it_locks() {
+    let mut rng = Rng::with_seed(crate::settings::seed());
+    let keys: Vec<Key> = (0..60)
+        .map(|it| {
+            format!("{}{it}", ["a", "ab", "b", "c", "x{ab}"][it % 5])
+                .as_bytes()
+                .into()
+        })
+        .collect();
+    for first in [1, 2, 3].repeat(6) {
+        let (mut layout, mut former) = (Layout::first(first), BTreeSet::new());
+        for _ in 0..100 {
+            let (mut positions, request) = (0..0, draw_move(&mut rng));
+            let next = if layout.moves.is_empty() || layout.moves.len() < 3 && rng.u8(..5) == 0 {
+                let next = layout.accept(&request, 0).unwrap_or_else(|| layout.clone());
+                match (&request, next.goal()) {
+                    (Move::Reshard(shards), goal) => assert_eq!(goal.slots.shards, *shards),
+                    (Move::Spread(prefix, _), goal) => assert!(goal.range_of(prefix).1),
+                    (Move::Gather(prefix), goal) => assert!(
+                        goal.prefixes
+                            .iter()
+                            .all(|it| !(*it.1 && it.0.starts_with(prefix)))
+                    ),
+                }
+                next
+            } else {
+                positions = layout.next_positions(rng.u64(1..POSITIONS / 2));
+                let large = keys
+                    .iter()
+                    .filter(|key| layout.moves_in(&positions, key) && rng.u8(..20) == 0);
+                let pinned: BTreeMap<Key, u16> =
+                    large.map(|key| (key.clone(), layout.owner(key))).collect();
+                layout.after_step(positions.end, pinned, ((rng.u64(..), 0), 0))
+            };
+            for key in &keys {
+                let (old, new) = (layout.owner(key), next.owner(key));
+                assert!(
+                    old == new
+                        || layout.moves_in(&positions, key)
+                            && (old == 0 || layout.from.loses(old, &layout.to)),
+                    "{layout:?}"
+                );
+                former.extend([(key, old), (key, new)]);
+            }
+            assert!(
+                former
+                    .iter()
+                    .all(|(key, shard)| next.homes(key).contains(shard))
+            );
+            layout = Layout::decode(&next.encode()).unwrap();
+            assert_eq!(layout, next);
+        }
+    }
+}
+
+#[test]
+fn further_shards_take_their_share_and_no_other_slot_moves() {
+    let (before, mut counts) = (Ranges::first(16), [0; 20]);
+    let after = before.after(&Move::Reshard(20), 16);
+    for slot in 0..SLOTS {
+        let shard = after.slots.of(slot);
+        assert!(shard >= 16 || shard == before.slots.of(slot));
+        counts[usize::from(shard)] += 1;
+    }
+    assert!(
+        counts.iter().all(|it| (819..=820).contains(it)),
+        "{counts:?}"
+    );
+}

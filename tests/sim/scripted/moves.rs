@@ -1,0 +1,313 @@
+//! Keys move between shards, in interleavings that random faults seldom produce.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use marline::command::layout::{MOVES_VERSION, POSITIONS};
+use marline::disk::header::MOVES_FORMAT;
+use marline::testing::buggify::{self, Size};
+
+use super::script::play_in;
+use super::seed;
+use super::world::plan::Plan;
+use super::world::{Client, World};
+use crate::sim::moves;
+
+const SECOND: Duration = Duration::from_secs(1);
+const KEYS: usize = 200;
+
+fn keys() -> impl Iterator<Item = String> {
+    (0..KEYS).map(|it| format!("c:{it}"))
+}
+
+/// Four nodes with the keys `c:N` in `main`, and two further shards. A move takes some twenty steps.
+fn cluster(sync: &'static str) -> World {
+    buggify::set(Size::StepKeys, Some(10));
+    let mut world = World::bootstrapped(Plan {
+        nodes: 4,
+        shards: 1,
+        sync,
+        resolution_ns: 1_000_000,
+        ..Plan::new(seed())
+    });
+    let pairs: String = keys().map(|key| format!(" {key} 1")).collect();
+    assert_eq!(world.request(1, &format!("MSET{pairs}")), "OK");
+    run_move(&mut world, 1, "RESHARD 3");
+    world.run_for(3 * SECOND);
+    world
+}
+
+fn run_move(world: &mut World, node: usize, words: &str) {
+    assert_eq!(world.request(node, &format!("CLUSTER {words}")), "OK");
+    moves::finish(world);
+}
+
+fn begin_half(world: &mut World, words: &str) {
+    assert_eq!(world.request(1, &format!("CLUSTER {words}")), "OK");
+    world.run_until("half has moved", |it| {
+        it.layout().unwrap().boundary.left < POSITIONS / 2
+    });
+}
+
+fn send(world: &mut World, node: usize, text: &str) -> Client {
+    let client = world.connect(node);
+    world.send(client, text);
+    client
+}
+
+fn reply(world: &mut World, client: Client) -> String {
+    world.wait_for_line(client, 15 * SECOND).unwrap_or_default()
+}
+
+/// Sends an attempt of a request as a balancer does, on a connection with this guard.
+fn attempt(world: &mut World, guard: &str, requests: &str) -> Client {
+    let client = send(world, 1, &format!("REPL GUARD {guard}"));
+    assert!(reply(world, client).starts_with("OK"));
+    world.send(client, requests);
+    client
+}
+
+fn once(world: &mut World, guard: &str, request: &str) -> String {
+    let client = attempt(world, guard, &format!("REPL ONCE {request}"));
+    reply(world, client)
+}
+
+/// Checks that every key exists once, in its owner.
+fn check_keys(world: &mut World) {
+    moves::finish(world);
+    world.wait_until_replicas_are_equal();
+    assert_eq!(world.request(1, "DBSIZE"), KEYS.to_string());
+    assert_eq!(
+        world.request(
+            2,
+            &format!("EXISTS {}", keys().collect::<Vec<_>>().join(" "))
+        ),
+        KEYS.to_string()
+    );
+    for node in world.members() {
+        (0..3).for_each(|shard| moves::check_owners(world, node, shard));
+    }
+}
+
+#[test]
+fn a_move_continues_whichever_leader_is_lost_at_whichever_moment() {
+    for (lost, moment) in (0..2).flat_map(|lost| (0..4).map(move |it| (lost, it))) {
+        let mut world = cluster("always");
+        world.set_round_trips(Duration::from_millis(40));
+        begin_half(&mut world, "SPREAD c:");
+        world.run_for(Duration::from_millis(30 * moment));
+        let node = world.leader(lost).unwrap();
+        let mut world = play_in(world, &format!("crash {node}\nsleep 3 s\nstart {node}"));
+        check_keys(&mut world);
+        assert!(keys().all(|key| world.shard_of(&key) != 0));
+    }
+}
+
+#[test]
+fn a_power_failure_without_syncs_loses_no_moved_key() {
+    let mut world = cluster("never");
+    for words in ["SPREAD c:", "RESHARD 2", "GATHER c:"] {
+        begin_half(&mut world, words);
+        world = play_in(world, "power off\nstart all\nall have leaders within 10 s");
+        check_keys(&mut world);
+    }
+}
+
+#[test]
+fn the_reverse_command_cancels_a_move() {
+    let mut world = cluster("always");
+    world.set_round_trips(Duration::from_millis(40));
+    begin_half(&mut world, "SPREAD c:");
+    assert_eq!(world.request(1, "CLUSTER GATHER c:"), "OK");
+    assert_eq!(world.layout().unwrap().moves.len(), 1);
+    check_keys(&mut world);
+    assert!(keys().all(|key| world.shard_of(&key) == 0));
+}
+
+#[test]
+fn a_repeated_request_gets_its_reply_after_its_key_has_moved() {
+    let mut world = cluster("always");
+    for (number, words) in (1..).zip(["SPREAD c:", "GATHER c:"]) {
+        let (command, value) = (format!("9:{number} INCR c:0"), (number + 1).to_string());
+        assert_eq!(once(&mut world, "8:1", &format!("1 {command}")), value);
+        run_move(&mut world, 1, words);
+        assert_eq!(once(&mut world, "8:2", &format!("2 {command}")), value);
+        assert_eq!(world.request(1, "GET c:0"), value);
+    }
+}
+
+#[test]
+fn a_late_first_attempt_does_not_run_at_the_new_owner() {
+    let mut world = cluster("always");
+    // Before the move, and when the shards know each other.
+    assert_eq!(once(&mut world, "8:2", "2 9:1 INCR c:0"), "2");
+    run_move(&mut world, 1, "SPREAD c:");
+    assert_eq!(once(&mut world, "8:1", "1 9:1 INCR c:0"), "2");
+    assert_eq!(world.request(1, "CONFIG SET move-rate 1"), "OK");
+    assert_eq!(world.request(1, "CLUSTER GATHER c:"), "OK");
+    world.run_until("keys move", |it| {
+        it.layout().unwrap().boundary.left < POSITIONS
+    });
+    let key = keys()
+        .skip(1)
+        .max_by_key(|key| world.layout().unwrap().position(key.as_bytes()))
+        .unwrap();
+    assert_eq!(once(&mut world, "8:4", &format!("2 9:2 INCR {key}")), "2");
+    assert_eq!(world.request(1, "CONFIG SET move-rate 0"), "OK");
+    moves::finish(&mut world);
+    let late = attempt(
+        &mut world,
+        "8:3",
+        &format!("REPL ONCE 1 9:2 INCR {key}\nREPL ONCE 1 9:3 INCR {key}"),
+    );
+    assert!(reply(&mut world, late).contains("not executed"));
+    world.run_for(SECOND);
+    assert_eq!(world.request(1, &format!("MGET c:0 {key}")), "*2 2 2");
+}
+
+#[test]
+fn a_repeated_request_does_not_follow_a_later_one_of_its_pipeline() {
+    let mut world = cluster("always");
+    assert_eq!(once(&mut world, "8:1", "1 9:2 SET c:0 second"), "OK");
+    run_move(&mut world, 1, "SPREAD c:");
+    assert!(once(&mut world, r#"8:2 "\x01\x02""#, "2 9:1 SET c:0 first").starts_with("-TRYAGAIN"));
+    assert_eq!(world.request(1, "GET c:0"), "second");
+}
+
+#[test]
+fn a_fence_holds_in_shards_that_are_added_later() {
+    let mut world = cluster("always");
+    assert_eq!(world.request(1, r#"REPL FENCE 8 "\x01\x01""#), "0");
+    assert_eq!(once(&mut world, "8:2", "1 9:1 SET c:0 2"), "OK");
+    run_move(&mut world, 1, "RESHARD 5");
+    run_move(&mut world, 1, "SPREAD c:");
+    let key = keys().find(|key| world.shard_of(key) == 4).unwrap();
+    let late = attempt(&mut world, "8:1", &format!("SET {key} old"));
+    assert!(reply(&mut world, late).contains("not executed"));
+}
+
+#[test]
+fn pipelines_on_moving_keys_keep_their_order_and_scans_find_each_key_once() {
+    let mut world = cluster("always");
+    world.set_round_trips(Duration::from_millis(10));
+    let (client, mut count) = (world.connect(4), 1);
+    for words in ["SPREAD c: FORCE", "GATHER c:"] {
+        assert_eq!(world.request(1, &format!("CLUSTER {words}")), "OK");
+        let first = count;
+        while !world.layout().unwrap().moves.is_empty() {
+            keys()
+                .take(10)
+                .for_each(|key| world.send(client, &format!("INCR {key}")));
+            world.run_for(Duration::from_millis(4));
+            count += 1;
+        }
+        for value in (first + 1..=count).flat_map(|it| [it; 10]) {
+            assert_eq!(reply(&mut world, client), value.to_string());
+        }
+    }
+    assert_eq!(world.request(1, "CLUSTER SPREAD c: FORCE"), "OK");
+    let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
+    while found.is_empty() || cursor != "0" {
+        assert_eq!(world.request(2, "DBSIZE"), KEYS.to_string());
+        let page = world.request(3, &format!("SCAN {cursor} COUNT 30"));
+        page.split(' ').nth(1).unwrap().clone_into(&mut cursor);
+        found.extend(page.split(' ').skip(3).map(str::to_owned));
+    }
+    assert_eq!(
+        (found.len(), BTreeSet::from_iter(found)),
+        (KEYS, keys().collect())
+    );
+}
+
+#[test]
+fn blocked_clients_follow_their_keys_and_watches_end() {
+    let mut world = cluster("always");
+    for (id, words) in (1..).zip(["SPREAD c: FORCE", "GATHER c:"]) {
+        let waiting = [1, 2, 3, 4].map(|node| {
+            ["BLPOP c:list 0", "XREAD BLOCK 0 STREAMS c:stream $"]
+                .map(|it| send(&mut world, node, it))
+        });
+        world.run_for(SECOND);
+        run_move(&mut world, 1, words);
+        assert_eq!(
+            world.request(1, &format!("XADD c:stream {id}-1 a b")),
+            format!("{id}-1")
+        );
+        assert_eq!(world.request(1, "RPUSH c:list x x x x"), "4");
+        for [popping, reading] in waiting {
+            assert_eq!(reply(&mut world, popping), "*2 c:list x");
+            assert!(reply(&mut world, reading).contains(&format!("{id}-1")));
+        }
+    }
+    let watching = send(&mut world, 1, "WATCH c:0");
+    assert_eq!(reply(&mut world, watching), "OK");
+    run_move(&mut world, 1, "SPREAD c: FORCE");
+    assert_eq!(world.request(1, "SET c:0 changed"), "OK");
+    run_move(&mut world, 1, "GATHER c:");
+    world.send(watching, "MULTI\nSET c:0 lost\nEXEC");
+    world.run_for(SECOND);
+    assert_eq!(world.request(1, "GET c:0"), "changed");
+}
+
+#[test]
+fn mget_of_spread_keys_is_atomic_and_takes_no_lock_unless_they_change() {
+    let mut world = cluster("always");
+    run_move(&mut world, 1, "SPREAD c:");
+    let [x, y] = [1, 2].map(|shard| keys().find(|key| world.shard_of(key) == shard).unwrap());
+    let loans = |world: &World| {
+        world
+            .nodes()
+            .map(|it| world.node(it).unwrap().metrics.stats.loans.units)
+            .sum::<u64>()
+    };
+    assert_eq!(
+        (
+            world.request(4, &format!("MGET {x} other {y} {x}")),
+            loans(&world)
+        ),
+        ("*4 1 (nil) 1 1".to_owned(), 0)
+    );
+    let [near, far] = [1, 2].map(|it| world.leader(it).unwrap());
+    let reader = world
+        .nodes()
+        .find(|it| ![near, far, world.leader(0).unwrap()].contains(it))
+        .unwrap();
+    world.delay_link(reader, far, SECOND / 10, 0);
+    send(
+        &mut world,
+        near,
+        &(2..200)
+            .map(|it| format!("MSET {x} {it} {y} {it}\n"))
+            .collect::<String>(),
+    );
+    for _ in 0..10 {
+        let values = world.request(reader, &format!("MGET {x} {y}"));
+        assert!(
+            matches!(values.split(' ').collect::<Vec<_>>()[..], ["*2", one, other] if one == other),
+            "{values}"
+        );
+    }
+}
+
+#[test]
+fn keys_move_and_the_format_rises_only_after_all_members_are_upgraded() {
+    let world = World::bootstrapped(Plan {
+        version: MOVES_VERSION - 1,
+        ..Plan::new(seed())
+    });
+    let mut world = play_in(
+        world,
+        "
+        upgrade 1
+        restart 1
+        sleep 4 s
+        node 1: CLUSTER RESHARD 3 -> -ERR a member has a version that cannot move keys*
+        upgrade all
+        restart all
+        sleep 6 s",
+    );
+    let formats = |world: &World| [1, 2, 3].map(|it| world.node(it).unwrap().engine.log.version());
+    assert_eq!(formats(&world), [MOVES_FORMAT - 1; 3]);
+    run_move(&mut world, 1, "RESHARD 3");
+    assert_eq!(formats(&world), [MOVES_FORMAT; 3]);
+}
