@@ -14,17 +14,19 @@
 //!
 //! A backup is independent of the number of shards and of the hash seed: its readers want keys, not shards.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
 use crate::catalog::{Catalog, settings};
+use crate::command::layout::{Layout, PREPARING_STEPS};
 use crate::disk::encryption::Keyring;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{Damage, Disk};
 use crate::shard::meta::{Meta, Part};
-use crate::store::{Entry, databases};
+use crate::store::databases::{self, Databases};
+use crate::store::{Entry, HashSeed};
 use crate::wire::rdb::write::libraries_payload;
 
 use super::catalog_file;
@@ -109,6 +111,8 @@ pub struct Backup {
     pub sections: Vec<Section>,
     /// Its catalog. Backups before format 3 have no users and no settings.
     pub catalog: Catalog,
+    /// The layouts of the shards that have one and could be read.
+    pub layouts: BTreeMap<u16, Arc<Layout>>,
 }
 
 /// Callback that receives keys, with their database, until it returns false.
@@ -119,16 +123,36 @@ struct KeyLoader<'l, 'k> {
     on_key: &'l mut OnKey<'k>,
     is_stopped: bool,
     catalog: &'l mut Catalog,
+    layouts: &'l mut BTreeMap<u16, Arc<Layout>>,
+    /// The shard whose first block is next. That is its layout, if it has one.
+    beginning: Option<u16>,
 }
 
 impl Loader for KeyLoader<'_, '_> {
-    fn begin(&mut self, _: &Part) {}
+    fn begin(&mut self, part: &Part) {
+        self.beginning = Some(part.shard);
+    }
 
     fn load(&mut self, entries: &[u8]) -> Result<usize, String> {
         let count = databases::read_block(entries, &mut |db, key, entry| {
             self.is_stopped |= !(self.on_key)(db, key, entry);
             !self.is_stopped
         })?;
+        if let Some(shard) = self
+            .beginning
+            .take()
+            .filter(|_| count == 0 && !self.is_stopped)
+        {
+            let mut store = Databases::new(HashSeed(0, 0));
+            store.load(entries, 0)?;
+            self.layouts.extend(
+                store
+                    .ledger()
+                    .latest()
+                    .layout()
+                    .map(|it| (shard, Arc::clone(it))),
+            );
+        }
         match self.is_stopped {
             true => Err("reading was stopped".to_owned()),
             false => Ok(count),
@@ -156,6 +180,7 @@ pub fn read(
     mut on_key: OnKey<'_>,
 ) -> Result<Backup, Damage> {
     let (mut at, mut count, mut sections, mut catalog) = (0, 0, Vec::new(), Catalog::default());
+    let (mut layouts, mut most) = (BTreeMap::new(), 0);
     loop {
         let (mut reader, meta) = open(disk, name, at, keyrings)?;
         let Some((shards, of_all)) = count_shards(&reader, &meta, sections.is_empty()) else {
@@ -172,6 +197,8 @@ pub fn read(
                 on_key: &mut on_key,
                 is_stopped: false,
                 catalog: &mut catalog,
+                layouts: &mut layouts,
+                beginning: None,
             };
             loading::read_parts(&mut reader, name, &meta, on_progress, &mut loader)?;
             parts = Some(meta.parts);
@@ -181,13 +208,16 @@ pub fn read(
             }
         }
         count += u64::from(shards);
+        // Some nodes know of added shards before others.
+        most = of_all.max(most);
         let key_id = reader.key_id();
         sections.push(Section { key_id, parts });
         at = reader.position();
         if !reader.is_longer_than(at)? {
             let backup = Backup {
                 bytes: at,
-                shards: of_all,
+                shards: most,
+                layouts,
                 sections,
                 catalog,
             };
@@ -245,6 +275,24 @@ impl Backup {
             return Err(format!(
                 "incomplete: of {shards} shards, these are missing: {missing}"
             ));
+        }
+        let owners = self.layouts.values().map(|it| it.shards).max().unwrap_or(0);
+        let steps = |shard| {
+            self.layouts
+                .get(shard)
+                .map_or(0, |it| it.boundary.steps)
+                .max(PREPARING_STEPS.into())
+        };
+        if found
+            .range(..owners)
+            .map(steps)
+            .collect::<BTreeSet<u64>>()
+            .len()
+            > 1
+        {
+            return Err(
+                "keys have moved between the moments of its shards: use marline backup".to_owned(),
+            );
         }
         match count == u64::from(shards) {
             true => Ok(()),

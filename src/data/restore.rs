@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use crate::catalog::Catalog;
 use crate::disk::encryption::Keyring;
+use crate::disk::header::MOVES_FORMAT;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{DIRECTORY, Disk};
 use crate::shard::members::Members;
@@ -78,7 +79,8 @@ pub fn restore_shards(
                 term: 1,
                 ..HardState::default()
             };
-            let writer = create_snapshot(target, identity.shards, &part)?;
+            let has_layout = shard.store().ledger().latest().layout().is_some();
+            let writer = create_snapshot(target, identity.shards, &part, has_layout)?;
             shard.store_mut().begin_snapshot();
             write_store(writer, shard.number(), shard.store_mut())?;
         }
@@ -140,7 +142,7 @@ fn copy_section(
     let meta = Meta::decode(&meta)
         .ok()
         .filter(|meta| Some(&*meta.parts) == verified);
-    let Meta { shards, parts } = meta.ok_or_else(changed)?;
+    let parts = meta.ok_or_else(changed)?.parts;
     let mut next = |block: &mut Vec<u8>| reader.next(block).map_err(io::Error::other);
     let mut block = Vec::new();
     let mut tag = next(&mut block)?;
@@ -149,7 +151,8 @@ fn copy_section(
     }
     for part in parts {
         let shard = u32::from(part.shard);
-        let mut writer = create_snapshot(target, shards, &part)?;
+        let has_layout = source.backup.layouts.contains_key(&part.shard);
+        let mut writer = create_snapshot(target, source.backup.shards, &part, has_layout)?;
         while let Some(of_shard) = tag.filter(|tag| tag & !CONTINUES == shard) {
             writer.block(of_shard, &block)?;
             tag = next(&mut block)?;
@@ -163,7 +166,12 @@ fn copy_section(
 }
 
 /// Begins the snapshot of a shard of a standalone node, which has this number of shards.
-fn create_snapshot(target: &Files, shards: u16, part: &Part) -> io::Result<SnapshotWriter> {
+fn create_snapshot(
+    target: &Files,
+    shards: u16,
+    part: &Part,
+    has_layout: bool,
+) -> io::Result<SnapshotWriter> {
     let name = files::snapshot_name(part.shard, part.applied.index);
     let parts = vec![Part {
         replica: SOLE_REPLICA,
@@ -173,7 +181,12 @@ fn create_snapshot(target: &Files, shards: u16, part: &Part) -> io::Result<Snaps
     let (disk, entropy) = (Arc::clone(&target.disk), &mut (target.entropy)());
     let (key, meta) = (target.active_key(), Meta { shards, parts }.encode());
     // Earlier releases must reject the directory: they would start without the users of its catalog.
-    SnapshotWriter::create_with(disk, &name, key, entropy, &meta, (catalog_file::FORMAT, 0))
+    let format = if has_layout {
+        MOVES_FORMAT
+    } else {
+        catalog_file::FORMAT
+    };
+    SnapshotWriter::create_with(disk, &name, key, entropy, &meta, (format, 0))
 }
 
 /// Writes and publishes the snapshot that the store of the shard `number` has begun.

@@ -132,7 +132,7 @@ struct Saved {
 pub struct QueuedBackup {
     /// Its name.
     pub name: String,
-    /// Its shards.
+    /// Its shards; without any, all that exist when it begins.
     pub shards: Vec<u16>,
     /// Its catalog, if it has one.
     pub catalog: Option<CatalogBlock>,

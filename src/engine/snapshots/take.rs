@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
+use crate::command::layout::PREPARING_STEPS;
+use crate::command::ranges::MAIN;
 use crate::data::backup;
 use crate::data::files::{self, Files};
 use crate::disk::header::MOVES_FORMAT;
@@ -177,25 +179,36 @@ impl<T: Default + 'static> Engine<T> {
         let Some(files) = self.snapshots.files.clone().filter(|_| !self.is_founding()) else {
             return;
         };
-        let (target, shards) = if let Some(backup) = self.snapshots.queue.backups.front().cloned() {
-            if !self.can_back_up(&backup.shards) {
+        let (target, shards) =
+            if let Some(mut backup) = self.snapshots.queue.backups.front().cloned() {
+                if backup.shards.is_empty() {
+                    backup.shards.extend(0..self.keyspace.count());
+                }
+                if !self.can_back_up(&backup.shards) {
+                    return;
+                }
+                if self.splits_step(&backup.shards) {
+                    // The step may wait for the space that the snapshots after this backup would free.
+                    if self.log.is_full() {
+                        self.finish_backup(Err(BackupError::Incomplete));
+                    }
+                    return;
+                }
+                let shards = VecDeque::from(backup.shards.clone());
+                (Target::Backup(backup), shards)
+            } else if self
+                .snapshots
+                .held
+                .as_ref()
+                .is_some_and(|it| self.clock.now < it.end)
+            {
                 return;
-            }
-            let shards = VecDeque::from(backup.shards.clone());
-            (Target::Backup(backup), shards)
-        } else if self
-            .snapshots
-            .held
-            .as_ref()
-            .is_some_and(|it| self.clock.now < it.end)
-        {
-            return;
-        } else if let Some((shard, index)) = self.next_queued() {
-            (Target::Snapshot(shard, index), VecDeque::from([shard]))
-        } else {
-            self.snapshots.held = None;
-            return self.finish_queue();
-        };
+            } else if let Some((shard, index)) = self.next_queued() {
+                (Target::Snapshot(shard, index), VecDeque::from([shard]))
+            } else {
+                self.snapshots.held = None;
+                return self.finish_queue();
+            };
         // A snapshot that waits for a scan keeps its turn.
         if matches!(target, Target::Snapshot(shard, _) if !self.is_scanned(shard)) {
             self.snapshots.held = None;
@@ -272,6 +285,19 @@ impl<T: Default + 'static> Engine<T> {
             self.finish_backup(Err(BackupError::NotLeader(shard)));
         }
         unreadable.is_none()
+    }
+
+    /// Whether `main` is among these shards, and has committed a step of a move that another one still lacks.
+    fn splits_step(&self, shards: &[u16]) -> bool {
+        let steps = |shard| {
+            self.keyspace
+                .ledger(shard)
+                .committed()
+                .steps()
+                .max(PREPARING_STEPS.into())
+        };
+        let is_behind = |&it: &u16| it < self.keyspace.owners().shards() && steps(it) < steps(MAIN);
+        shards.contains(&MAIN) && shards.iter().any(is_behind)
     }
 
     /// All queued snapshots are done.

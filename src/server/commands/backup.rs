@@ -123,15 +123,12 @@ fn valid_name(word: &[u8]) -> Option<String> {
     (is_valid && !is_temporary(text)).then(|| text.to_owned())
 }
 
-/// The shards named in the arguments, in order; without any, all. `None` if one does not exist.
+/// The shards named in the arguments, in order. `None` if one does not exist.
 fn shards(count: u16, args: Args<'_>) -> Option<Vec<u16>> {
-    if args.is_empty() {
-        return Some((0..count).collect());
-    }
     let parse = |word| u16::try_from(number::parse_u64(word)?).ok();
     let shards: Option<BTreeSet<u16>> = args.iter().map(parse).collect();
     let shards = shards?;
-    let exists = shards.last().is_some_and(|&last| last < count);
+    let exists = shards.last().is_none_or(|&last| last < count);
     exists.then(|| shards.into_iter().collect())
 }
 
@@ -170,7 +167,10 @@ fn queue(node: &mut Node, name: &str, shards: Vec<u16>, keyring: Option<Arc<Keyr
         true => CatalogBlock::new,
         false => CatalogBlock::of_libraries,
     };
-    let catalog = shards.contains(&0).then(|| node.catalog.current.clone());
+    let catalog = shards
+        .first()
+        .is_none_or(|&it| it == 0)
+        .then(|| node.catalog.current.clone());
     node.engine.queue_backup(QueuedBackup {
         name: name.to_owned(),
         shards,

@@ -165,7 +165,20 @@ impl Fetch {
         self.bar.set_message("creating the backup");
         let mut connection = Connection::open(target, Some(&self.interrupt))?;
         match members::map(&mut connection) {
-            Ok(map) => self.create_all(target, map)?,
+            Ok(mut map) => loop {
+                let shards = map.shards;
+                self.create_all(target, map)?;
+                // Keys may have moved into shards that were added meanwhile.
+                let mut maps = self
+                    .sections
+                    .iter_mut()
+                    .filter_map(|it| members::map(&mut it.connection).ok());
+                let Some(grown) = maps.find(|it| it.shards > shards) else {
+                    break;
+                };
+                map = grown;
+                self.clean_up();
+            },
             // The node is not in a cluster.
             Err(ConnectionError::Rejected(..)) => {
                 let (target, shards) = (target.clone(), Vec::new());
