@@ -7,7 +7,7 @@
 //! - [`backup`]: files with all shards of a node or cluster; [`restore`]: from a backup to a directory.
 //! - [`past`]: earlier states of a directory, from its log and its history.
 //! - [`repair`]: a member with damaged files starts again; [`recover`]: the last member of a cluster continues alone.
-//! - [`settlement`]: completes the units across shards of such states.
+//! - [`settlement`]: completes the units across shards of such states; [`relocation`]: and the steps of a move.
 //! - [`opening`]: from paths to locked directories and keyrings.
 //!
 //! Both the running node and the offline tools use this module.
@@ -21,6 +21,7 @@ pub mod map_file;
 pub mod opening;
 pub mod past;
 pub mod recover;
+pub mod relocation;
 pub mod repair;
 pub mod restore;
 pub mod settlement;

@@ -282,12 +282,21 @@ pub fn flushes(pasts: &[Past]) -> Vec<Flush> {
     flushes::join(pasts.iter().flat_map(|past| &past.flushes).collect())
 }
 
+/// Number of shards. A member that was down may not know those that were added.
+pub fn shard_count(pasts: &[Past]) -> u16 {
+    pasts
+        .iter()
+        .map(|past| past.identity.shards)
+        .max()
+        .unwrap_or(0)
+}
+
 /// How each shard is restored with the writes before `until_ms`; `None` if no directory has that state. If a flush has
 /// that time, each shard gets exactly the writes before its part.
 pub fn plan(pasts: &[Past], until_ms: u64) -> Vec<Option<Plan>> {
     let flush = flushes(pasts).into_iter().find(|it| it.at_ms == until_ms);
     let plan = |shard: u16, directory: usize| {
-        let timeline = &pasts[directory].timelines[usize::from(shard)];
+        let timeline = pasts[directory].timelines.get(usize::from(shard))?;
         let flushed = flush.as_ref().and_then(|it| it.before.get(&shard).copied());
         let parts = &pasts[directory].flushes;
         let is_here = |&before: &u64| {
@@ -309,8 +318,7 @@ pub fn plan(pasts: &[Past], until_ms: u64) -> Vec<Option<Plan>> {
             directory,
         })
     };
-    let shards = 0..pasts.first().map_or(0, |past| past.identity.shards);
-    shards
+    (0..shard_count(pasts))
         .map(|shard| (0..pasts.len()).filter_map(|at| plan(shard, at)).max())
         .collect()
 }

@@ -16,20 +16,23 @@ use std::sync::Arc;
 
 use super::settlement::Settlement;
 use crate::command::encode::encode_op;
+use crate::command::layout::Layout;
+use crate::command::ranges::MAIN;
 use crate::disk::encryption::KeyLookup;
-use crate::disk::header::{FIRST_VERSION, SESSIONS_FORMAT};
+use crate::disk::header::{FIRST_VERSION, MOVES_FORMAT, SESSIONS_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
+use crate::disk::wal::PAYLOAD_BYTES_MAX;
 use crate::disk::{DIRECTORY, Disk};
 use crate::shard::meta::Meta;
 use crate::shard::recovery::Recovery;
-use crate::shard::state::{LastEntry, NO_REPLICA, SOLE_REPLICA};
+use crate::shard::state::{LastEntry, SOLE_REPLICA};
 use crate::topology::map::{MAP_KEY, META, Map, NodeId, ReplicaId};
 use crate::topology::plan;
 
 use super::files::{self, Files, MAP, RECOVERING};
 use super::loading::{self, Stored};
 use super::map_file::{self, put_text};
-use super::restore;
+use super::{identity, relocation, restore};
 
 /// The last entry of each shard that a node has a replica of.
 pub type LastEntries = BTreeMap<u16, LastEntry>;
@@ -139,12 +142,12 @@ impl Survivor {
     ///
     /// # Errors
     /// It belongs to another cluster.
-    pub fn take_later(&mut self, other: Survivor) -> Result<(), String> {
-        if (other.map.cluster, other.stored.shards.len())
-            != (self.map.cluster, self.stored.shards.len())
-        {
+    pub fn take_later(&mut self, mut other: Survivor) -> Result<(), String> {
+        if other.map.cluster != self.map.cluster {
             return Err(unchanged("this directory belongs to another cluster"));
         }
+        self.grow(other.stored.identity.shards);
+        other.grow(self.stored.shards.len() as u16 - 1);
         let name = other.name().to_owned();
         for (own, theirs) in self.stored.shards.iter_mut().zip(other.stored.shards) {
             let number = own.number();
@@ -153,7 +156,8 @@ impl Survivor {
             if let Some(entry) = other.last_entries.get(&number)
                 && Some(entry) > self.last_entries.get(&number)
             {
-                own.replace_by(theirs, own_replica(own).unwrap_or(NO_REPLICA));
+                // A shard with `NO_REPLICA` would count as missing, and its loans would not be settled.
+                own.replace_by(theirs, own_replica(own).unwrap_or(SOLE_REPLICA));
                 self.last_entries.insert(number, *entry);
                 self.taken.insert(number, name.clone());
             }
@@ -165,6 +169,17 @@ impl Survivor {
         let version = &mut self.stored.end.version;
         *version = other.stored.end.version.max(*version);
         Ok(())
+    }
+
+    /// Adds absent shards up to this number: the cluster has got them after the last write to this directory.
+    fn grow(&mut self, shards: u16) {
+        let stored = &mut self.stored;
+        for number in stored.shards.len() as u16 - 1..shards {
+            stored
+                .shards
+                .insert(number.into(), Recovery::new(number, stored.identity.seed));
+            stored.snapshots.insert(number.into(), (number, 0));
+        }
     }
 
     /// The shards that had an election after their last entry here, with its term. Its winner may have written more.
@@ -182,10 +197,15 @@ impl Survivor {
     /// # Errors
     /// It lacks a shard, or is no member any more; or the disk's.
     pub fn recover(mut self, files: &Files) -> Result<Recovered, String> {
+        self.grow(self.map.shards);
         let old = &self.map;
+        let layout = relocation::latest_layout(&self.stored.shards);
+        let first_shards = old.growth.as_ref().map_or(old.shards, |it| it.first_shards);
+        // Later shards have never had a key.
+        let owners = layout.map_or(first_shards, |it| it.shards);
         let node = old.node_by_name(self.name());
         let node = node.ok_or_else(|| unchanged("this node was removed from its cluster"))?;
-        if let Some(missing) = (0..old.shards).find(|it| !self.last_entries.contains_key(it)) {
+        if let Some(missing) = (0..owners).find(|it| !self.last_entries.contains_key(it)) {
             return Err(unchanged(format!(
                 "this node has no replica of shard {missing}: also name the directory of a node that has one, or copy \
                  the keys of each remaining node into a new cluster with marline import --incomplete"
@@ -201,10 +221,23 @@ impl Survivor {
         let replica = |shard| ReplicaId(replicas[&shard]);
         let map = plan::continue_alone(old, u64::from_le_bytes(cluster), node, replica);
         let map = map.map_err(unchanged)?;
-        let settlement = Settlement::of(&self.stored.shards, false);
-        let written = self.write(files, &map, &replicas, &settlement);
-        written.map_err(|error| format!("{error}; repeat the command when the disk works"))?;
-        let warnings = settlement.apply(&mut self.stored.shards);
+        let mut settlement = Settlement::of(&self.stored.shards, false);
+        if map.growth.is_some() {
+            self.stored.end.version = self.stored.end.version.max(MOVES_FORMAT);
+            // Only a layout shows in a backup that the added shards own no slots.
+            if layout.is_none() {
+                settlement.changes.insert(
+                    MAIN,
+                    relocation::layout_changes(&Arc::new(Layout::first(first_shards))),
+                );
+            }
+        }
+        let written = self.write(files, &map, &replicas, &mut settlement);
+        written.map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidInput => error.to_string(),
+            _ => format!("{error}; repeat the command when the disk works"),
+        })?;
+        let warnings = settlement.warnings;
         let data = self.stored.shards.iter().filter(|it| it.number() != META);
         let keys = data.map(|shard| shard.store().len()).sum();
         Ok(Recovered {
@@ -219,28 +252,44 @@ impl Survivor {
         files: &Files,
         map: &Map,
         replicas: &BTreeMap<u16, u64>,
-        settlement: &Settlement,
+        settlement: &mut Settlement,
     ) -> io::Result<()> {
         let (stored, text, mut record) = (&mut self.stored, map.encode(), Vec::new());
         let (disk, entropy) = (&files.disk, &mut (files.entropy)());
-        if !self.taken.is_empty() {
+        let has_grown = stored.identity.shards < map.shards;
+        if has_grown || !self.taken.is_empty() {
             SnapshotWriter::create(Arc::clone(disk), RECOVERING, None, entropy, &[])?.finish()?;
         }
+        if has_grown {
+            stored.identity.shards = map.shards;
+            identity::write(Arc::clone(disk), entropy, &stored.identity)?;
+        }
         for (shard, snapshot) in stored.shards.iter_mut().zip(&mut stored.snapshots) {
+            if self.taken.contains_key(&shard.number()) {
+                write_snapshot(
+                    files,
+                    shard,
+                    replicas[&shard.number()],
+                    (map.shards, stored.end.version),
+                )?;
+                snapshot.1 = shard.applied().index;
+            }
+        }
+        settlement.complete(&mut stored.shards);
+        for shard in &stored.shards {
             let replica = replicas[&shard.number()];
             let mut changes = settlement
                 .changes
-                .get(&shard.number())
-                .cloned()
+                .remove(&shard.number())
                 .unwrap_or_default();
-            if self.taken.contains_key(&shard.number()) {
-                write_snapshot(files, shard, replica, (map.shards, stored.end.version))?;
-                snapshot.1 = shard.applied().index;
-            }
             if shard.number() == META {
                 encode_op(&put_text(MAP_KEY, text.as_bytes()), &mut changes);
             }
             shard.write_takeover(replica, &changes, &mut record);
+        }
+        if record.len() > PAYLOAD_BYTES_MAX {
+            let text = "over 1 GiB of keys would have to change their shard: use marline import --incomplete instead";
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
         let mut wal =
             files.open_log(&stored.identity.node, &stored.end, stored.snapshots.clone())?;

@@ -2,10 +2,12 @@
 //!
 //! `main` decides: each return of its outbox that a lender lacks is applied there, and all other locks are released.
 //! That is exact for the states of one moment. The logs of a member that was behind may end at different moments:
-//! that is reported as far as the serials of their locks show it.
+//! that is reported as far as the serials of their locks show it. During a move, keys are then
+//! [relocated](super::relocation).
 
 use std::collections::BTreeMap;
 
+use super::relocation::Relocation;
 use crate::command::encode::{self, Change};
 use crate::command::loan::{Encoded, LockName, MAIN, Record, Return};
 use crate::shard::recovery::Recovery;
@@ -18,7 +20,7 @@ const NAMED_MAX: usize = 8;
 /// What ends the loans of some shards.
 #[derive(Debug, Default)]
 pub struct Settlement {
-    /// By lender: the encoded changes.
+    /// By shard: the encoded changes.
     pub changes: BTreeMap<u16, Vec<u8>>,
     /// The shards that may have a part of a unit, as sentences.
     pub warnings: Vec<String>,
@@ -48,17 +50,40 @@ impl Settlement {
     }
 
     /// Applies it to the same shards. Returns its warnings.
-    pub fn apply(self, shards: &mut [Recovery]) -> Vec<String> {
-        for shard in shards {
-            let (own, at) = (
-                self.changes.get(&shard.number()),
-                Stamp::committed(shard.at_ms()),
-            );
-            for change in own.into_iter().flat_map(|it| encode::changes(it)) {
-                shard.store_mut().change(&change, at, &mut |_, _, _| {});
-            }
-        }
+    pub fn apply(mut self, shards: &mut [Recovery]) -> Vec<String> {
+        self.complete(shards);
         self.warnings
+    }
+
+    /// Applies it to the same shards, and extends it by what gives them one layout.
+    pub(super) fn complete(&mut self, shards: &mut [Recovery]) {
+        let relocation = Relocation::of(shards);
+        apply_changes(&self.changes, shards);
+        let Some(relocation) = relocation else { return };
+        let behind = relocation.behind(shards);
+        if behind.is_empty() {
+            return;
+        }
+        self.warnings.push(format!(
+"the logs of the shards {behind:?} end at an earlier step of a move: keys that have moved into them since \
+             may be missing or have earlier values"));
+        let changes = relocation.changes(shards);
+        apply_changes(&changes, shards);
+        for (shard, more) in changes {
+            self.changes.entry(shard).or_default().extend(more);
+        }
+    }
+}
+
+fn apply_changes(changes: &BTreeMap<u16, Vec<u8>>, shards: &mut [Recovery]) {
+    for shard in shards {
+        let (own, at) = (
+            changes.get(&shard.number()),
+            Stamp::committed(shard.at_ms()),
+        );
+        for change in own.into_iter().flat_map(|it| encode::changes(it)) {
+            shard.store_mut().change(&change, at, &mut |_, _, _| {});
+        }
     }
 }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::command::encode::Change;
 use crate::data::files::IDENTITY;
 use crate::data::opening;
-use crate::data::past::Past;
 use crate::data::past::timeline::Timeline;
+use crate::data::past::{self, Past};
 use crate::disk::encryption::Keyring;
 use crate::disk::{Damage, Disk};
 use crate::shard::committed::Step;
@@ -44,7 +44,7 @@ pub(in crate::tools) fn read<T: Default>(
     };
     let (pasts, gathered): (Vec<Past>, Vec<T>) =
         paths.iter().map(attempt).collect::<Result<_, String>>()?;
-    let cluster = |past: &Past| Some((past.map.as_ref()?.cluster, past.identity.shards));
+    let cluster = |past: &Past| Some(past.map.as_ref()?.cluster);
     match (1..pasts.len())
         .find(|&at| cluster(&pasts[at]).is_none_or(|it| Some(it) != cluster(&pasts[0])))
     {
@@ -78,11 +78,11 @@ pub(in crate::tools) fn first_ms(pasts: &[Past]) -> Option<u64> {
 
 /// How far back the directories reach, as a sentence.
 pub(in crate::tools) fn reach(pasts: &[Past]) -> String {
-    let shards = 0..pasts[0].timelines.len();
+    let shards = 0..usize::from(past::shard_count(pasts));
     let since_ms = |shard: usize| {
         pasts
             .iter()
-            .filter_map(|past| past.timelines[shard].since_ms())
+            .filter_map(|past| past.timelines.get(shard)?.since_ms())
             .min()
     };
     let absent: Vec<usize> = shards

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::command::encode::Change;
 use crate::command::glob::Glob;
+use crate::command::loan::{self, Encoded, Record};
 use crate::command::op::Action;
 use crate::data::past;
 use crate::shard::committed::Step;
@@ -42,6 +43,14 @@ struct Deletions {
 /// Deletions by second, database and shard.
 type Seconds = BTreeMap<(u64, u8, u16), Deletions>;
 
+/// What the log of a directory has shown so far.
+#[derive(Default)]
+struct Gathered {
+    seconds: Seconds,
+    /// Shard and index of the entry in which a step of a move has begun. Its keys leave the shard, but still exist.
+    moving: Option<(u16, u64)>,
+}
+
 /// Runs the tool with the arguments after `marline history`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
     run_tool("history", USAGE, &table::of_offline("history"), args, list)
@@ -53,12 +62,17 @@ fn list(line: &CommandLine) -> Result<i32, i32> {
     }
     let pattern = line.matches.opt_str("pattern");
     let glob = pattern.as_ref().map(|it| Glob::new(it.as_bytes()));
-    let gather = |seconds: &mut Seconds, shard, step: &Step<'_>, change: &Change<'_>| {
-        if let Change::One(op) = change
+    let gather = |all: &mut Gathered, shard, step: &Step<'_>, change: &Change<'_>| {
+        if let Change::Loan(record) = change {
+            let is_step =
+                loan::is_of_move(record) && matches!(Record::decode(record), Ok(Record::Step(_)));
+            all.moving = is_step.then_some((shard, step.index));
+        } else if let Change::One(op) = change
+            && all.moving != Some((shard, step.index))
             && matches!(op.action, Action::Del | Action::GetDel)
             && glob.as_ref().is_none_or(|it| it.matches(op.key))
         {
-            seconds
+            all.seconds
                 .entry((step.at_ms / 1000, op.db, shard))
                 .or_default()
                 .add(step.at_ms, op.key);
@@ -103,8 +117,8 @@ impl Deletions {
 }
 
 /// A line for each second and database, with its time. Each shard counts once, although several directories have it.
-fn deletion_lines(directories: Vec<Seconds>) -> Vec<(u64, String)> {
-    let mut all: Vec<_> = directories.into_iter().flatten().collect();
+fn deletion_lines(directories: Vec<Gathered>) -> Vec<(u64, String)> {
+    let mut all: Vec<_> = directories.into_iter().flat_map(|it| it.seconds).collect();
     all.sort_by_key(|(place, it)| (*place, u64::MAX - it.count));
     all.dedup_by_key(|(place, _)| *place);
     let line = |shards: &[((u64, u8, u16), Deletions)]| {

@@ -1,16 +1,19 @@
 //! `marline restore DIRECTORY --until TIME`: loads an [earlier state](past) of a node or cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::catalog::{Catalog, settings};
 use crate::data::past::{self, Past, Plan};
 use crate::data::settlement::Settlement;
-use crate::data::{catalog_file, opening};
+use crate::data::{catalog_file, opening, relocation};
 use crate::disk::Disk;
 use crate::disk::encryption::Keyring;
+use crate::shard::members::Members;
 use crate::shard::recovery::Recovery;
+use crate::shard::state::SOLE_REPLICA;
+use crate::store::HashSeed;
 use crate::tools::history::{directories, time};
 use crate::tools::offline::CommandLine;
 use crate::tools::output::{counted, print_warning};
@@ -32,7 +35,8 @@ pub(super) fn load(
 ) -> Result<State, String> {
     let (paths, until) = (&line.matches.free, time::format(until_ms));
     let (pasts, _) = directories::read(paths, keyrings, until_ms, |(): &mut (), _, _, _| {})?;
-    let plans = past::plan(&pasts, until_ms);
+    let mut plans = past::plan(&pasts, until_ms);
+    let mut shards = load_planned(&pasts, paths, &mut plans)?;
     let missing: Vec<usize> = (0..plans.len())
         .filter(|&shard| plans[shard].is_none())
         .collect();
@@ -54,20 +58,9 @@ pub(super) fn load(
         print_warning(&text);
     }
     warn_of_shared_entry(&pasts, until_ms);
-    let mut shards = Vec::new();
     for (at, (past, path)) in pasts.iter().zip(paths).enumerate() {
-        let own = (0..)
-            .zip(&plans)
-            .filter_map(|(shard, plan)| Some((shard, plan.filter(|it| it.directory == at)?)));
-        let own: BTreeMap<u16, Plan> = own.collect();
-        if !own.is_empty() {
-            warn_of_lag(past, path, &own);
-            warn_of_unconfirmed(past, path, &own);
-            shards.extend(
-                past.load(&own)
-                    .map_err(|damage| directories::message(path, damage))?,
-            );
-        }
+        warn_of_lag(past, path, &plans_of(&plans, at));
+        warn_of_unconfirmed(past, path, &plans_of(&plans, at));
     }
     let warnings = Settlement::of(&shards, true).apply(&mut shards);
     warnings.iter().for_each(|text| print_warning(text));
@@ -78,15 +71,74 @@ pub(super) fn load(
         .settings
         .retain(|name, _| !settings::is_of_node(name));
     let keys = counted(shards.iter().map(|it| it.store().len() as u64).sum(), "key");
-    Ok(State {
-        count: pasts[0].identity.shards,
-        summary: format!(
+    let (count, summary) = (
+        plans.len() as u16,
+        format!(
             "{}: {keys}, before {until}",
             counted(shards.len() as u64, "shard")
         ),
+    );
+    add_empty(&mut shards, count, pasts[0].identity.seed)?;
+    Ok(State {
+        count,
         shards,
         catalog,
+        summary,
     })
+}
+
+/// The plans that use the directory at this position, by shard.
+fn plans_of(plans: &[Option<Plan>], directory: usize) -> BTreeMap<u16, Plan> {
+    let own = |(shard, plan): (u16, &Option<Plan>)| {
+        Some((shard, plan.filter(|it| it.directory == directory)?))
+    };
+    (0..).zip(plans).filter_map(own).collect()
+}
+
+/// Loads the shards that the cluster has had at the time of the plans, and leaves one plan for each of them.
+fn load_planned(
+    pasts: &[Past],
+    paths: &[String],
+    plans: &mut Vec<Option<Plan>>,
+) -> Result<Vec<Recovery>, String> {
+    let mut shards = Vec::new();
+    for (at, (past, path)) in pasts.iter().zip(paths).enumerate() {
+        let own = plans_of(plans, at);
+        if !own.is_empty() {
+            shards.extend(
+                past.load(&own)
+                    .map_err(|damage| directories::message(path, damage))?,
+            );
+        }
+    }
+    let first_shards = pasts
+        .iter()
+        .find_map(|it| Some(it.map.as_ref()?.growth.as_ref()?.first_shards));
+    if let Some(count) = relocation::latest_layout(&shards)
+        .map(|it| it.shards)
+        .or(first_shards)
+    {
+        plans.resize(count.into(), None);
+        shards.retain(|it| it.number() < count);
+    }
+    Ok(shards)
+}
+
+/// Adds the shards below `count` that are left out or have no entry: a node needs all, each with the layout.
+fn add_empty(shards: &mut Vec<Recovery>, count: u16, seed: HashSeed) -> Result<(), String> {
+    shards.retain(|it| it.applied().index > 0);
+    let (present, members): (BTreeSet<u16>, _) = (
+        shards.iter().map(Recovery::number).collect(),
+        Members::from_voters(&[SOLE_REPLICA]),
+    );
+    for number in (0..count).filter(|it| !present.contains(it)) {
+        let mut shard = Recovery::new(number, seed);
+        shard.apply_base(&Recovery::bootstrap(SOLE_REPLICA, &members, Vec::new()))?;
+        shards.push(shard);
+    }
+    // Its warnings would only repeat that these shards are missing.
+    Settlement::of(shards, true).apply(shards);
+    Ok(())
 }
 
 /// A member whose log ends before the wanted time may have been down or behind.

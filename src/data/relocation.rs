@@ -1,0 +1,120 @@
+//! Gives shards whose logs end at different steps of a move one layout, and puts each key into its owner.
+//!
+//! The latest layout decides. If a key is in two shards, the one that has seen more steps has the later value. A key
+//! that has left one shard and has not reached the log of the other is lost.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::command::encode::{self, Change};
+use crate::command::layout::Layout;
+use crate::command::loan::{Encoded, MAIN, Record};
+use crate::shard::recovery::Recovery;
+use crate::store::images;
+use crate::store::ledger::State;
+
+fn state(shard: &Recovery) -> &State {
+    shard.store().ledger().latest()
+}
+
+/// The latest layout of these shards; `None` before the first move.
+pub fn latest_layout(shards: &[Recovery]) -> Option<&Arc<Layout>> {
+    let layouts = shards.iter().filter_map(|it| state(it).layout());
+    layouts.max_by_key(|it| (it.boundary.steps, it.boundary.version))
+}
+
+/// The changes that give a shard this layout. Those that follow in their entry count as a step.
+pub(super) fn layout_changes(layout: &Arc<Layout>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for record in [
+        Record::Layout(Arc::clone(layout)),
+        Record::Step(layout.boundary),
+    ] {
+        encode::encode(&Change::Loan(&record.encode()), &mut out);
+    }
+    out
+}
+
+/// The layouts at the ends of the logs, before the outbox of `main` is applied.
+pub(super) struct Relocation {
+    latest: Arc<Layout>,
+    /// By shard: its own layout, and whether its log reaches a lock that the outbox ends.
+    ends: BTreeMap<u16, (Arc<Layout>, bool)>,
+}
+
+impl Relocation {
+    /// That of these shards; `None` before the first move.
+    pub(super) fn of(shards: &[Recovery]) -> Option<Relocation> {
+        let latest = Arc::clone(latest_layout(shards)?);
+        let (first, main) = (
+            Arc::new(Layout::first(latest.first_shards)),
+            shards.iter().find(|it| it.number() == MAIN),
+        );
+        let end = |shard: &Recovery| {
+            let mut returns = main.into_iter().flat_map(|it| state(it).outbox().values());
+            let is_continued = returns
+                .any(|it| it.lender == shard.number() && state(shard).lock(it.lock).is_some());
+            (
+                shard.number(),
+                (
+                    Arc::clone(state(shard).layout().unwrap_or(&first)),
+                    is_continued,
+                ),
+            )
+        };
+        let ends = shards
+            .iter()
+            .filter(|it| it.has_replica() && it.number() < latest.shards)
+            .map(end)
+            .collect();
+        Some(Relocation { latest, ends })
+    }
+
+    /// After the outbox is applied: the shards that have missed a step.
+    pub(super) fn behind(&self, shards: &[Recovery]) -> Vec<u16> {
+        let steps = self.latest.boundary.steps;
+        let is_behind = |shard: &&Recovery| match self.ends.get(&shard.number()) {
+            Some((_, true)) => state(shard).steps() < steps,
+            Some((own, false)) => own.boundary.steps < steps,
+            None => false,
+        };
+        shards
+            .iter()
+            .filter(is_behind)
+            .map(Recovery::number)
+            .collect()
+    }
+
+    /// After the outbox is applied: the encoded changes of each shard. A key whose owner is missing stays.
+    pub(super) fn changes(&self, shards: &[Recovery]) -> BTreeMap<u16, Vec<u8>> {
+        let with_layout = shards
+            .iter()
+            .filter_map(|it| Some((it.number(), (it.store(), &self.ends.get(&it.number())?.0))));
+        let stores: BTreeMap<u16, _> = with_layout.collect();
+        let mut changes: BTreeMap<u16, Vec<u8>> = stores
+            .keys()
+            .map(|&it| (it, layout_changes(&self.latest)))
+            .collect();
+        let mut behind = self.behind(shards);
+        // Later values overwrite earlier ones.
+        behind.sort_by_key(|it| stores[it].1.boundary.steps);
+        for from in behind {
+            let (store, own) = stores[&from];
+            store.for_each(0, &mut |db, key, entry| {
+                let to = self.latest.owner(key);
+                let Some((target, theirs)) = stores.get(&to).filter(|_| to != from) else {
+                    return;
+                };
+                let has_arrived = match theirs.owner(key) == to {
+                    true => theirs.boundary.steps >= own.boundary.steps,
+                    false => target.lookup(db, key, 0).is_some(),
+                };
+                images::put(db, key, None, changes.entry(from).or_default());
+                if !has_arrived {
+                    images::put(db, key, Some(entry), changes.entry(to).or_default());
+                }
+            });
+        }
+        changes
+    }
+}
