@@ -5,6 +5,8 @@
 //! connection confirms the term, and with it the position. After a failure the thread continues from that position
 //! at the next leader. If that is impossible, or too many keys have changed, all keys count as changed.
 //!
+//! The thread of the first shard also finds the shards that a move adds. They are followed from their first entry.
+//!
 //! A source that has restarted without its data fails the export: a pass would delete the keys of the target.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +15,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::client::error::Cause;
+use crate::command::ranges::MAIN;
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
@@ -20,6 +23,7 @@ use crate::tools::members::{self, Replica};
 use crate::tools::transfer::data_id::DataId;
 use crate::tools::transfer::link::{REPLY_TIMEOUT, RETRY_PAUSE, RETRY_TIME};
 use crate::tools::transfer::reader::Name;
+use crate::topology::map::Map;
 use crate::wire::decode::Value;
 use crate::wire::quote::split_line;
 
@@ -28,6 +32,8 @@ const BYTES_MAX: usize = 128 << 20;
 const KEY_BYTES: usize = 64;
 /// How often a position is confirmed without a request.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
+/// How soon an added shard gets its thread.
+const SPAWN_INTERVAL: Duration = Duration::from_millis(50);
 /// The first words of a line of `REPL TAIL`.
 const LINE_START: &[u8] = b"shard=";
 const HEAD_WORDS: usize = 4;
@@ -57,6 +63,8 @@ impl Changed {
             .and_then(|word| number(word.strip_prefix(b"db=")?));
         let (db, words) = (db.unwrap_or(0), &words[usize::from(db.is_some())..]);
         match *words {
+            // The key has the same value in its next shard.
+            [b"moved=1", ..] => {}
             [b"RENAME", from, to] => {
                 self.add(db, from);
                 self.add(db, to);
@@ -105,7 +113,8 @@ struct State<'o> {
 pub(super) struct Changes<'o> {
     /// The members of the cluster, or the standalone node.
     pub(super) nodes: Vec<Target<'o>>,
-    pub(super) shards: u16,
+    /// Number of shards at the start.
+    first_shards: u16,
     is_cluster: bool,
     /// `None`: the user may not read it.
     pub(super) data_id: Option<DataId>,
@@ -140,7 +149,7 @@ impl<'o> Changes<'o> {
         };
         Ok(Changes {
             nodes,
-            shards,
+            first_shards: shards,
             is_cluster,
             data_id: DataId::read(&mut connection)?,
             state: Mutex::new(state),
@@ -160,9 +169,14 @@ impl<'o> Changes<'o> {
             .collect()
     }
 
+    /// Number of the shards that are known so far.
+    pub(super) fn shards(&self) -> u16 {
+        self.state().confirmed.len() as u16
+    }
+
     /// Whether the shards commit independently of each other.
     pub(super) fn needs_cuts(&self) -> bool {
-        self.is_cluster && self.shards > 1
+        self.is_cluster && self.shards() > 1
     }
 
     /// Requests a confirmation that all writes up to now are collected.
@@ -189,16 +203,31 @@ impl<'o> Changes<'o> {
         self.state().is_stopped = true;
     }
 
+    /// Collects the changes of all shards until [`Changes::stop`].
+    pub(super) fn collect_all(&self) {
+        thread::scope(|scope| {
+            let mut followed = 0;
+            while !self.state().is_stopped {
+                for shard in std::mem::replace(&mut followed, self.shards())..followed {
+                    scope.spawn(move || self.collect(shard));
+                }
+                thread::sleep(SPAWN_INTERVAL);
+            }
+        });
+    }
+
     /// Collects the changes of a shard until [`Changes::stop`], or until it has had no leader for too long.
-    pub(super) fn collect(&self, shard: u16) {
+    fn collect(&self, shard: u16) {
         let mut tail = Tail {
             changes: self,
             shard,
-            position: None,
+            // A group begins after the entry 1.
+            position: (shard >= self.first_shards).then_some(1),
             reached: 0,
             confirmed_at: Instant::now(),
         };
         let (mut nodes, mut at) = (self.nodes.clone(), 0);
+        nodes.extend(self.leaders().into_values());
         while !self.state().is_stopped {
             let node = nodes[at % nodes.len()].clone();
             let Err(error) = tail.follow(&node, &mut nodes) else {
@@ -290,6 +319,9 @@ impl<'o> Tail<'_, 'o> {
     fn confirm(&mut self, connection: &mut Connection, term: u64) -> Result<(), ConnectionError> {
         // A leader that was replaced without noticing it cannot answer this.
         self.call(connection, "DBSIZE")?.checked("DBSIZE")?;
+        if self.changes.is_cluster && self.shard == MAIN {
+            self.find_added_shards(connection)?;
+        }
         let mut replica = self.status(connection, Some(term))?;
         let last = replica.index;
         while replica.applied < last {
@@ -300,6 +332,21 @@ impl<'o> Tail<'_, 'o> {
         self.status(connection, Some(term))?;
         (self.position, self.confirmed_at) = (Some(replica.applied), Instant::now());
         self.reached = replica.applied;
+        Ok(())
+    }
+
+    /// Adds the shards of the current map, which have confirmed no request yet.
+    fn find_added_shards(&self, connection: &mut Connection) -> Result<(), ConnectionError> {
+        let command = "CLUSTER MAP";
+        let map = match self.call(connection, command)?.checked(command)? {
+            Reply::Value(Value::Bulk(text)) => Map::decode(&text),
+            _ => Err("not a string".to_owned()),
+        };
+        let shards = map
+            .map_err(|reason| ConnectionError::Unexpected(command, reason))?
+            .shards
+            .max(self.changes.shards());
+        self.changes.state().confirmed.resize(shards.into(), 0);
         Ok(())
     }
 

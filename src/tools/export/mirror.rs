@@ -81,9 +81,7 @@ pub(super) fn run(
     let interrupt = interrupt_flag();
     let result = thread::scope(|scope| {
         let changes = &changes;
-        for shard in 0..changes.shards {
-            scope.spawn(move || changes.collect(shard));
-        }
+        scope.spawn(|| changes.collect_all());
         let result = mirror.follow(changes, &interrupt, copying.follow);
         changes.stop();
         result

@@ -69,7 +69,7 @@ impl Marks {
             })?;
         }
         shards.sort_unstable();
-        match shards.into_iter().eq(0..changes.shards.into()) {
+        match shards.into_iter().eq(0..changes.shards().into()) {
             true => Ok(values),
             false => Err(ConnectionError::Rejected(
                 VALUES,
