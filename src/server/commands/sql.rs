@@ -156,6 +156,10 @@ fn begin_scan(ctx: &mut Context<'_, '_, '_>, request: &[u8]) -> Result<(u64, u64
     let readers = request["readers"].as_array().into_iter().flatten();
     let users = readers.map(|rules| User::parse("reader", rules.as_str()?).ok());
     let users: Vec<User> = users.collect::<Option<_>>().ok_or_else(invalid)?;
+    // Only a cut names a list of shards. A query without one was planned before the cluster had further shards.
+    if !request["shard"].is_array() && ctx.node.has_loans() && ctx.node.owners().steps() > 0 {
+        return Err(MOVED.to_owned());
+    }
     let engine = &mut ctx.node.engine;
     let clocks = engine.clocks(ctx.net.clock());
     let pair = |name: &str| request[name][0].as_u64().zip(request[name][1].as_u64());
