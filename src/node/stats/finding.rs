@@ -3,7 +3,7 @@
 use crate::topology::map::NodeId;
 
 /// The subjects of findings, as `INFO` and the metrics name them.
-pub const KINDS: [&str; 11] = [
+pub const KINDS: [&str; 12] = [
     "majority",
     "unreachable",
     "memory",
@@ -15,6 +15,7 @@ pub const KINDS: [&str; 11] = [
     "certificate",
     "clock",
     "backup",
+    "move",
 ];
 
 /// How urgent a finding is. The numbers are the exit codes of `marline doctor`.

@@ -15,6 +15,7 @@ use super::finding::Level::{Danger, Notice, Warning};
 use super::finding::{Finding, KINDS, Level};
 use super::overview::{number_in, text_in};
 use crate::catalog::settings::LAST_BACKUP;
+use crate::command::ranges::SHARDS_MAX;
 use crate::node::Node;
 use crate::node::peers::Peers;
 use crate::node::peers::clocks::DIFFERENCE_MS_MAX;
@@ -150,7 +151,15 @@ impl Health {
         let [keys, used, limit] =
             ["memory", "used_memory", "memory_limit"].map(|it| number(it).unwrap_or(0));
         let percent = used.saturating_mul(100).checked_div(limit).unwrap_or(0);
-        let fix = "delete keys, choose a maxmemory-policy that evicts, or raise maxmemory and the memory of the node";
+        let mut fix = "delete keys, choose a maxmemory-policy that evicts, or raise maxmemory and the memory of the node".to_owned();
+        let command = node
+            .place()
+            .and_then(|(map, _)| reshard_command(node, map, 1));
+        fix += &format!(
+            "; or add nodes and run {}",
+            command.as_deref().unwrap_or("marline spread")
+        );
+        let fix = &fix;
         if has("out_of_memory") {
             self.add(
                 (Danger, "memory", id),
@@ -186,6 +195,10 @@ impl Health {
                 "look at its other load, or replace it",
             );
         }
+        self.examine_certificate(id, &name, state);
+    }
+
+    fn examine_certificate(&mut self, id: NodeId, name: &str, state: &str) {
         let days = text_in(state, "certificate_days").and_then(|text| text.parse::<i64>().ok());
         if let Some(days) = days.filter(|&days| days <= CERTIFICATE_DAYS[0]) {
             let level = if days <= CERTIFICATE_DAYS[1] {
@@ -221,7 +234,11 @@ impl Health {
     }
 
     fn examine_members(&mut self, node: &Node, peers: &Peers, map: &Map, now: Nanos) {
-        let voters = map.placements.iter().flat_map(Placement::all);
+        let voters = map
+            .placements
+            .iter()
+            .take(shards_with_keys(node, map))
+            .flat_map(Placement::all);
         let with_keys: BTreeSet<NodeId> = voters.map(ReplicaId::node).collect();
         let (health, mut versions) = (&peers.membership.health, BTreeSet::new());
         for (&id, member) in &map.nodes {
@@ -250,16 +267,12 @@ impl Health {
                 let fix = "run marline keys add FILE, keep that file, and start all nodes with --backup-keys FILE";
                 self.add((Notice, "backup", id), text, fix);
             }
+            self.examine_move(&state);
             if !state.is_empty() {
                 versions.insert(text_in(&state, "version").unwrap_or("0.1.0").to_owned());
             }
             if member.is_active() && !with_keys.contains(&id) {
-                let fix = "keep it as a spare, use it with a higher CONFIG SET replicas, or remove it with marline leave";
-                self.add(
-                    (Notice, "idle", id),
-                    format!("node {id} is idle: it holds no keys"),
-                    fix,
-                );
+                self.add_idle(node, map, id);
             }
         }
         if versions.len() > 1 {
@@ -284,6 +297,36 @@ impl Health {
                 );
             }
         }
+    }
+
+    /// The state of the leader of `main` shows a pause.
+    fn examine_move(&mut self, state: &str) {
+        if text_in(state, "move_paused").is_some() {
+            let fix = "marline spread shows the reason; the move continues by itself";
+            self.add(
+                (Warning, "move", 0),
+                "a move of keys is paused".to_owned(),
+                fix,
+            );
+        }
+    }
+
+    fn add_idle(&mut self, node: &Node, map: &Map, id: NodeId) {
+        let first = match reshard_command(node, map, 0) {
+            Some(command) => format!("give it keys with {command}"),
+            None if shards_with_keys(node, map) > 1 => {
+                "wait until replicas have moved to it".to_owned()
+            }
+            None => "give it keys with marline spread".to_owned(),
+        };
+        let fix = format!(
+            "{first}, keep it as a spare, use it with a higher CONFIG SET replicas, or remove it with marline leave"
+        );
+        self.add(
+            (Notice, "idle", id),
+            format!("node {id} is idle: it holds no keys"),
+            &fix,
+        );
     }
 
     fn examine_replicas(&mut self, map: &Map) {
@@ -372,6 +415,25 @@ impl Health {
         };
         (stopped > 0, outlook)
     }
+}
+
+/// Number of the shards that own keys, or do so after the running move.
+fn shards_with_keys(node: &Node, map: &Map) -> usize {
+    let Some(layout) = node.owners().layout() else {
+        return map.shards.into();
+    };
+    let spread = [&layout.from, &layout.to]
+        .into_iter()
+        .filter(|it| it.prefixes.values().any(|&is_spread| is_spread));
+    spread.map(|it| it.slots.shards).max().unwrap_or(1).into()
+}
+
+/// The command that adds shards, if spread keys have too few replicas for the nodes and so many further ones.
+fn reshard_command(node: &Node, map: &Map, further: usize) -> Option<String> {
+    let (shards, nodes) = (shards_with_keys(node, map), map.nodes.len() + further);
+    let wanted = (2 * nodes).clamp(16, SHARDS_MAX.into());
+    (shards > 1 && shards * usize::from(map.replicas) < nodes)
+        .then(|| format!("CLUSTER RESHARD {wanted}"))
 }
 
 fn duration(seconds: u64) -> String {

@@ -77,6 +77,7 @@ impl Node {
                 "own_backup_key",
                 (options.encryption_keys.is_some() && options.backup_keys.is_none()).then_some(1),
             ),
+            ("move_paused", self.moves.mover.pause.as_ref().map(|_| 1)),
             ("evicts", evicts.then_some(1)),
             ("out_of_memory", is_full.then_some(1)),
             ("disk_full", engine.log.is_full().then_some(1)),

@@ -443,6 +443,10 @@ fn cluster(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         out.add("marline_unreachable_nodes", unreachable.join(","));
         let shards = health.shards_without_majority;
         out.add("marline_shards_without_majority", shards);
+        out.add(
+            "marline_moves_pending",
+            it.node.owners().layout().map_or(0, |it| it.moves.len()),
+        );
         let waiting = Some(&health.waiting).filter(|_| peers.map.is_none());
         out.add("marline_waiting", waiting.map_or("", String::as_str));
     }

@@ -29,7 +29,7 @@ use MetricType::{Counter, Gauge};
 type Field = (&'static str, &'static str, MetricType, f64, &'static str);
 
 #[rustfmt::skip]
-const FIELDS: [Field; 47] = [
+const FIELDS: [Field; 48] = [
     ("uptime_in_seconds", "redis_uptime_in_seconds", Gauge, 1.0, "Seconds since the start."),
     ("connected_clients", "redis_connected_clients", Gauge, 1.0, "Open connections."),
     ("maxclients", "redis_config_maxclients", Gauge, 1.0, "Limit of open connections."),
@@ -73,6 +73,7 @@ const FIELDS: [Field; 47] = [
     ("marline_snapshot_last_ms", "marline_snapshot_seconds", Gauge, 1e-3, "Time that it took."),
     ("marline_snapshot_queue", "marline_snapshot_queue", Gauge, 1.0, "Shards that wait for a snapshot."),
     ("marline_shards_without_majority", "marline_shards_without_majority", Gauge, 1.0, "Shards that cannot accept writes."),
+    ("marline_moves_pending", "marline_moves_pending", Gauge, 1.0, "Moves of keys between shards that are running or queued."),
     ("marline_leader_acked_writes_lost", "marline_leader_acked_writes_lost", Counter, 1.0, "Writes that only their leader had acknowledged (CLIENT ACK LEADER) and that may be lost."),
     ("marline_certificate_days_left", "marline_certificate_days_left", Gauge, 1.0, "Days until the certificate or its authority expires."),
     ("marline_memory_left", "marline_memory_left_bytes", Gauge, 1.0, "Memory of the process that data can still take."),

@@ -340,7 +340,7 @@ impl Report {
                 Color::Yellow.paint(&format!("{count} to move"), is_colored)
             }
         };
-        let (cluster, epoch, shards) = (self.map.cluster, self.map.epoch, self.map.shards);
+        let (cluster, epoch, shards) = (self.map.cluster, self.map.epoch, self.map.used_shards());
         let shards = counted(shards.into(), "shard");
         let keys = counted(self.keys(), "key");
         format!("cluster {cluster:016x}, epoch {epoch}, {shards}, {keys}: {leaders}; {moving}")
@@ -370,7 +370,7 @@ impl Report {
             "ok": leaderless.is_empty(),
             "cluster": format!("{:016x}", self.map.cluster),
             "epoch": self.map.epoch,
-            "shards": self.map.shards,
+            "shards": self.map.used_shards(),
             "keys": self.keys(),
             "leaderless": leaderless,
             "to_move": moves.changes,

@@ -5,6 +5,7 @@ import { startConsole } from "./console.js";
 import { closeKey, showLock } from "./editor.js";
 import { startJobs } from "./jobs.js";
 import { showDatabases, startKeys } from "./keys.js";
+import { showShares, startRanges } from "./ranges.js";
 
 const SILENCE = 5 * SECOND;
 const STATE = [["INFO", "SERVER", "KEYSPACE", "NODES"], ["SLOWLOG", "GET", "8"], ["CLIENT", "LIST"], ["CLUSTER", "SLOTS"], ["INFO", "LOG"]];
@@ -99,6 +100,7 @@ function show([text, slow, clients, slots, log]) {
   $("nodes").replaceChildren(...nodes.map(tile));
   showDatabases(counts);
   showSlots(slots, nodes);
+  showShares(nodes);
   showDetails(slow, clients, log);
   // The time of the node, which its history has too.
   addSamples(Math.floor(info.server_time_usec / 1e6), Object.fromEntries(nodes.filter(([, node]) => node.is_reachable === "1")));
@@ -118,6 +120,7 @@ closeKey();
 startKeys();
 startConsole();
 startJobs();
+startRanges();
 // Without a history, the charts begin now.
 await loadHistory().catch(() => {});
 for (;;) {
