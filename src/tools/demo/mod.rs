@@ -1,21 +1,21 @@
 //! `marline demo`: three nodes on this machine, of which the leader is killed while one connection counts.
 //!
-//! The nodes are processes of this program, with their data in a temporary directory. When the demo ends, they are
-//! stopped and the directory is removed.
+//! `marline demo grow` is in `grow`, with its clients in `load`. `nodes` has the processes of both.
 
 #![expect(
     clippy::disallowed_methods,
     reason = "the tool runs outside the reactor: it blocks, and reads the clock itself"
 )]
 
-use std::fs::{self, DirBuilder, File};
+mod grow;
+mod load;
+mod nodes;
+
+use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::net::TcpStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,23 +24,21 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::offline::{EXIT_ERROR, EXIT_OK, parse_arguments, print, print_error, usage_error};
 use super::options::table;
 use crate::client::Client;
-use crate::data::opening::kernel_entropy;
+use nodes::{Failure, HTTP_OFFSET, Nodes};
 
 const TOOL: &str = "demo";
 const USAGE: &str = "\
-Usage: marline demo
+Usage: marline demo [grow]
 
 Starts three nodes on this machine, counts with INCR on one connection, and kills the leader meanwhile. Afterwards the
 nodes go on working, to be tried out. Ctrl-C stops them and removes their data.
 
+With grow, one node with a job queue and a cache under load grows to three nodes and then to six. The cache is spread
+over them, and a node is killed in the middle of that move.
+
 Exit codes: 0 done · 1 failed · 2 usage";
 
 const NODES: usize = 3;
-/// The file with the cluster secret.
-const SECRET: &str = "cluster-secret";
-/// The first ports to try; HTTP has the same plus 100.
-const PORTS: std::ops::Range<u16> = 8001..8091;
-const HTTP_OFFSET: u16 = 100;
 /// How long the connection counts before and after the leader is killed.
 const PHASE: Duration = Duration::from_secs(3);
 /// Time between two writes.
@@ -54,14 +52,18 @@ pub fn run(args: &[String]) -> i32 {
         Ok(matches) => matches,
         Err(code) => return code,
     };
-    if let Some(word) = matches.free.first() {
+    let grows = matches.free.first().is_some_and(|it| it == "grow");
+    if let Some(word) = matches.free.get(usize::from(grows)) {
         return usage_error(TOOL, &format!("unexpected argument '{word}'"));
     }
     let interrupt = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         let _ = signal_hook::flag::register(signal, Arc::clone(&interrupt));
     }
-    let result = Demo::start(interrupt).and_then(|mut demo| demo.play());
+    let result = match grows {
+        true => grow::play(interrupt),
+        false => Demo::start(interrupt).and_then(|mut demo| demo.play()),
+    };
     match result {
         Ok(()) => EXIT_OK,
         Err(Failure::Interrupted) => {
@@ -75,23 +77,8 @@ pub fn run(args: &[String]) -> i32 {
     }
 }
 
-/// Why the demo ends.
-enum Failure {
-    Interrupted,
-    Error(String),
-}
-
-impl<E: std::error::Error> From<E> for Failure {
-    fn from(error: E) -> Failure {
-        Failure::Error(error.to_string())
-    }
-}
-
 struct Demo {
-    home: PathBuf,
-    ports: Vec<u16>,
-    nodes: Vec<Option<Child>>,
-    interrupt: Arc<AtomicBool>,
+    nodes: Nodes,
     /// The last reply to INCR.
     count: u64,
     /// The node that is killed after the next INCR is sent.
@@ -100,69 +87,25 @@ struct Demo {
 
 impl Demo {
     fn start(interrupt: Arc<AtomicBool>) -> Result<Demo, Failure> {
-        let home = std::env::temp_dir().join(format!("marline-demo-{}", std::process::id()));
-        DirBuilder::new().mode(0o700).create(&home)?;
         let mut demo = Demo {
-            home,
-            ports: free_ports()?,
-            nodes: Vec::new(),
-            interrupt,
+            nodes: Nodes::new(NODES, interrupt)?,
             count: 0,
             killed: None,
         };
-        demo.create_secret()?;
-        for node in 0..NODES {
-            let process = demo.launch(node)?;
-            demo.nodes.push(Some(process));
-        }
+        (0..NODES).try_for_each(|node| demo.launch(node))?;
         Ok(demo)
     }
 
-    /// Without a secret, every process of this machine could connect as a node.
-    fn create_secret(&self) -> io::Result<()> {
-        let mut secret = [0; 32];
-        kernel_entropy()(&mut secret);
-        let mut options = File::options();
-        let options = options.write(true).create_new(true).mode(0o600);
-        let mut file = options.open(self.home.join(SECRET))?;
-        secret
-            .iter()
-            .try_for_each(|byte| write!(file, "{byte:02x}"))
-    }
-
-    fn launch(&self, node: usize) -> io::Result<Child> {
-        let members: Vec<String> = (0..NODES).map(|node| self.address(node)).collect();
-        let log = File::options()
-            .create(true)
-            .append(true)
-            .open(self.log(node))?;
-        Command::new(std::env::current_exe()?)
-            .args(["--port", &self.ports[node].to_string()])
-            .args(["--cluster", &members.join(",")])
-            .arg("--cluster-secret-file")
-            .arg(self.home.join(SECRET))
-            .arg("--data")
-            .arg(self.home.join(format!("node-{}", node + 1)))
-            .env_clear()
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-    }
-
-    fn log(&self, node: usize) -> PathBuf {
-        self.home.join(format!("node-{}.log", node + 1))
-    }
-
-    fn address(&self, node: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[node])
+    fn launch(&mut self, node: usize) -> io::Result<()> {
+        let members: Vec<String> = (0..NODES).map(|node| self.nodes.address(node)).collect();
+        self.nodes.launch(node, &["--cluster", &members.join(",")])
     }
 
     fn play(&mut self) -> Result<(), Failure> {
         let mut leader = self.wait_for_leader()?;
         print("Three nodes work as one server:\n");
         for node in 0..NODES {
-            let port = self.ports[node];
+            let port = self.nodes.ports[node];
             let web = port + HTTP_OFFSET;
             print(&format!(
                 "  node {}   nc 127.0.0.1 {port}   http://127.0.0.1:{web}/\n",
@@ -174,7 +117,7 @@ impl Demo {
             "\nOne connection to node {} counts with INCR …\n",
             other + 1
         ));
-        let stream = TcpStream::connect(self.address(other))?;
+        let stream = TcpStream::connect(self.nodes.address(other))?;
         stream.set_read_timeout(Some(START_TIMEOUT))?;
         let mut connection = BufReader::new(stream);
         let (_, longest) = self.count_for(&mut connection, PHASE)?;
@@ -199,7 +142,7 @@ impl Demo {
             "\n1 to {} on the same connection: no error, no gap, no repeat\n",
             self.count
         ));
-        self.nodes[leader] = Some(self.launch(leader)?);
+        self.launch(leader)?;
         let stopped = leader;
         leader = self.wait_for_leader()?;
         print(&format!(
@@ -208,9 +151,9 @@ impl Demo {
             leader + 1
         ));
         // The user may stop nodes or change the counter now.
-        let mut client = Client::connect(&[&self.address(other)])?;
+        let mut client = Client::connect(&[&self.nodes.address(other)])?;
         loop {
-            self.check()?;
+            self.nodes.check()?;
             let _ = client.incr("counter");
             thread::sleep(PAUSE);
         }
@@ -220,7 +163,7 @@ impl Demo {
     fn wait_for_leader(&mut self) -> Result<usize, Failure> {
         let start = Instant::now();
         while start.elapsed() < START_TIMEOUT {
-            self.check()?;
+            self.nodes.check()?;
             let leaders: Vec<Option<usize>> =
                 (0..NODES).map(|node| self.leader_seen_by(node)).collect();
             if let Some(leader) = leaders[0].filter(|_| leaders.iter().all(|it| *it == leaders[0]))
@@ -229,7 +172,7 @@ impl Demo {
             }
             thread::sleep(Duration::from_millis(50));
         }
-        let log = fs::read_to_string(self.log(0)).unwrap_or_default();
+        let log = fs::read_to_string(self.nodes.log(0)).unwrap_or_default();
         let line = log.lines().last().unwrap_or_default();
         Err(Failure::Error(format!(
             "the nodes have not started: {line}"
@@ -238,9 +181,11 @@ impl Demo {
 
     /// The node that leads, according to this one.
     fn leader_seen_by(&self, node: usize) -> Option<usize> {
-        let client = Client::builder().nodes([self.address(node)]).retries(0);
+        let client = Client::builder()
+            .nodes([self.nodes.address(node)])
+            .retries(0);
         let leaders = client.connect().ok()?.leaders().ok()?;
-        (0..NODES).find(|&node| leaders.get(&self.address(node)) == Some(&1))
+        (0..NODES).find(|&node| leaders.get(&self.nodes.address(node)) == Some(&1))
     }
 
     /// Counts for some time, and at least twice. Any reply but the next number is an error. Returns the number that
@@ -255,11 +200,11 @@ impl Demo {
             let (sent, mut reply) = (Instant::now(), String::new());
             connection.get_mut().write_all(b"INCR counter\r\n")?;
             if let Some(node) = self.killed.take() {
-                self.kill(node);
+                self.nodes.kill(node);
             }
             let read = connection.read_line(&mut reply);
             // Ctrl-C also reaches the nodes.
-            self.check()?;
+            self.nodes.check()?;
             read?;
             self.count += 1;
             if reply != format!(":{}\r\n", self.count) {
@@ -275,50 +220,5 @@ impl Demo {
             thread::sleep(PAUSE);
         }
         Ok(slowest)
-    }
-
-    fn kill(&mut self, node: usize) {
-        if let Some(mut process) = self.nodes[node].take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-
-    fn check(&self) -> Result<(), Failure> {
-        match self.interrupt.load(Ordering::Relaxed) {
-            true => Err(Failure::Interrupted),
-            false => Ok(()),
-        }
-    }
-}
-
-impl Drop for Demo {
-    fn drop(&mut self) {
-        for node in 0..self.nodes.len() {
-            self.kill(node);
-        }
-        remove(&self.home);
-    }
-}
-
-fn remove(home: &Path) {
-    if let Err(error) = fs::remove_dir_all(home) {
-        let _ = writeln!(io::stderr(), "cannot remove {}: {error}", home.display());
-    }
-}
-
-/// Consecutive ports that are free, also those for HTTP.
-fn free_ports() -> Result<Vec<u16>, Failure> {
-    let is_free =
-        |port: u16| TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).is_ok();
-    let ports = |first: u16| first..first + NODES as u16;
-    let mut firsts = PORTS.step_by(10);
-    let first =
-        firsts.find(|&first| ports(first).all(|port| is_free(port) && is_free(port + HTTP_OFFSET)));
-    match first {
-        Some(first) => Ok(ports(first).collect()),
-        None => Err(Failure::Error(
-            "all ports from 8001 to 8093 are taken".to_owned(),
-        )),
     }
 }
