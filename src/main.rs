@@ -11,6 +11,7 @@
 //! marline keys rotate|add …    rotates or creates encryption keys
 //! marline recover DIR          continues a cluster without a majority with one node
 //! marline leave [options] …    removes a node from its cluster
+//! marline spread [PREFIX]      distributes keys over all nodes; marline gather PREFIX reverses that
 //! marline check [options] …    verifies a data directory
 //! marline balance --nodes …    one address for a cluster
 //! marline feed KEY             appends lines to a stream
@@ -71,6 +72,8 @@ fn main() {
         "keys" => tools::subcommands::run(Tool::Keys, rest),
         "history" => tools::history::run(rest),
         "leave" => tools::subcommands::run(Tool::Leave, rest),
+        "spread" => tools::subcommands::run(Tool::Spread, rest),
+        "gather" => tools::subcommands::run(Tool::Gather, rest),
         "doctor" => tools::subcommands::run(Tool::Doctor, rest),
         "restore" => tools::restore::run(rest),
         "recover" => tools::recover::run(rest),

@@ -62,7 +62,7 @@ const EXIT_CONFIG: i32 = 78;
 pub const USAGE: &str = "\
 Usage: marline [node] [options]               run a node
        marline balance --nodes LIST           one address for the nodes of a cluster
-       marline demo                           show three nodes, of which one fails
+       marline demo [grow]                    show three nodes, of which one fails; or one that grows to six
        marline cli [options] [command ...]    send commands to a node
        marline backup HOST:PORT FILE          back up a running node or cluster
        marline backup --verify FILE           verify a backup
@@ -75,6 +75,8 @@ Usage: marline [node] [options]               run a node
        marline feed KEY                       append lines of stdin, a file or connections to a stream
        marline check DIR                      verify a data directory
        marline leave HOST:PORT                remove a node from its cluster
+       marline spread HOST:PORT [PREFIX]      distribute the keys with a prefix over all nodes
+       marline gather HOST:PORT PREFIX        bring them back into one shard
        marline tls init DIR --nodes HOSTS     create certificates for encrypted connections
        marline keys rotate|add …              rotate the encryption keys of a cluster; create a key for backups
        marline doctor HOST:PORT               report what is open, weak or about to fail on a node

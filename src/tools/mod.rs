@@ -8,6 +8,7 @@
 //! - [`backup`]: fetches a backup of a node or cluster into a file, or verifies one.
 //! - `keys`: rotates the encryption keys of a cluster, and creates those of backups.
 //! - `leave`: removes a node from its cluster.
+//! - `spread`: distributes the keys with a prefix over all nodes, or gathers them.
 //! - `doctor`: what is open, weak or about to fail on a node.
 //!
 //! Tools that need no running node:
@@ -16,7 +17,7 @@
 //! - [`restore`]: creates a data directory from a backup, or from an earlier state of another one.
 //! - [`history`]: lists the commands that have deleted keys.
 //! - [`recover`]: continues a cluster that has lost its majority with one node.
-//! - [`demo`]: starts three nodes and kills one.
+//! - [`demo`]: starts three nodes and kills one, or grows one node to six.
 //! - [`tls`], [`token`]: create the certificates of a cluster, and tokens for clients.
 //!
 //! What they share:
@@ -62,6 +63,7 @@ pub mod output;
 mod prompt;
 pub mod recover;
 pub mod restore;
+mod spread;
 mod streams;
 pub mod subcommands;
 pub mod tls;
@@ -99,6 +101,10 @@ pub enum Tool {
     Keys,
     /// `marline leave`: removes a node from its cluster.
     Leave,
+    /// `marline spread`: distributes the keys with a prefix over all nodes.
+    Spread,
+    /// `marline gather`: brings them back into one shard.
+    Gather,
     /// `marline doctor`: reports what is open, weak or about to fail on a node.
     Doctor,
 }
@@ -112,6 +118,8 @@ impl fmt::Display for Tool {
             Tool::Backup => "backup",
             Tool::Keys => "keys",
             Tool::Leave => "leave",
+            Tool::Spread => "spread",
+            Tool::Gather => "gather",
             Tool::Doctor => "doctor",
         })
     }

@@ -118,8 +118,21 @@ pub(super) enum Mode {
     Cluster(Cluster),
     /// Remove the node from its cluster, and wait for this time; `None`: until it has left.
     Leave(Option<Duration>),
+    /// Spread or gather a prefix.
+    Move(Move),
+    /// Print the largest prefixes.
+    Prefixes,
     /// Report the weaknesses of the node.
     Doctor,
+}
+
+/// Which keys to spread or gather.
+#[derive(Debug)]
+pub(super) struct Move {
+    pub(super) prefix: String,
+    pub(super) is_forced: bool,
+    /// How long to wait; `None`: until the keys have moved.
+    pub(super) wait: Option<Duration>,
 }
 
 /// How to print the state of the cluster.
@@ -240,6 +253,7 @@ pub(super) fn parse(
         }
         (Tool::Leave, []) => (None, Mode::Leave(seconds(&matches, "wait")?)),
         (Tool::Leave, [node]) => (Some(node), Mode::Leave(seconds(&matches, "wait")?)),
+        (Tool::Spread | Tool::Gather, _) => move_mode(tool, &matches)?,
         (Tool::Doctor, []) => (None, Mode::Doctor),
         (Tool::Doctor, [node]) => (Some(node), Mode::Doctor),
         (Tool::Leave | Tool::Doctor, _) => {
@@ -326,6 +340,27 @@ fn backup_mode(matches: &Matches, path: &str) -> Result<Mode, String> {
         )?;
     }
     backups::parse(matches, path, keyrings(matches)).map(Mode::Backup)
+}
+
+/// The address and the mode. A single argument like `user:1` is an address, unless an option names the node.
+fn move_mode(tool: Tool, matches: &Matches) -> Result<(Option<&String>, Mode), String> {
+    let has_node = matches.opt_present("h") || matches.opt_present("p");
+    let (node, prefix) = match matches.free.as_slice() {
+        [node] if !has_node && address(node).is_ok() => (Some(node), None),
+        [node, prefix] => (Some(node), Some(prefix)),
+        [] | [_] => (None, matches.free.first()),
+        _ => return Err("expected arguments: [HOST:PORT] PREFIX".to_owned()),
+    };
+    let mode = match prefix {
+        Some(prefix) => Mode::Move(Move {
+            prefix: prefix.clone(),
+            is_forced: tool == Tool::Spread && matches.opt_present("force"),
+            wait: seconds(matches, "wait")?,
+        }),
+        None if tool == Tool::Gather => return Err("expected a PREFIX".to_owned()),
+        None => reject(matches, "force wait", "requires a PREFIX").map(|()| Mode::Prefixes)?,
+    };
+    Ok((node, mode))
 }
 
 fn import_mode(matches: &Matches, path: &str) -> Result<Mode, String> {

@@ -10,7 +10,9 @@ use super::cli::{cluster, once, pipe, scan, script, shell};
 use super::import::{importer, migrate};
 use super::options::{Mode, Parsed};
 use super::output::{print, print_error};
-use super::{EXIT_ERROR, EXIT_OK, EXIT_USAGE, Tool, backup, doctor, export, keys, leave, options};
+use super::{
+    EXIT_ERROR, EXIT_OK, EXIT_USAGE, Tool, backup, doctor, export, keys, leave, options, spread,
+};
 
 /// Runs a tool with the arguments after its name, and returns the exit code.
 pub fn run(tool: Tool, args: &[String]) -> i32 {
@@ -78,6 +80,8 @@ fn run_parsed(tool: Tool, parsed: Result<Parsed, String>) -> i32 {
         Mode::AddKey(path) => keys::add(path),
         Mode::Cluster(cluster) => cluster::run(&options, cluster),
         Mode::Leave(wait) => leave::run(&options, *wait),
+        Mode::Move(request) => spread::follow::run(&options, tool, request),
+        Mode::Prefixes => spread::advice::run(&options),
         Mode::Doctor => doctor::run(&options),
         Mode::Session if io::stdin().is_terminal() => shell::run(&options),
         Mode::Session => script::run(&options),

@@ -15,6 +15,7 @@ use super::members::{self, text};
 use super::options::Options;
 use super::output::print;
 use super::recover::survey::{self, Survey};
+use super::spread::report;
 use crate::data::recover;
 use crate::topology::map::Map;
 use crate::wire::decode::Value;
@@ -61,7 +62,8 @@ pub(super) fn run(options: &Options) -> Result<i32, Failure> {
     if let Some(map) = state.map.as_ref().filter(|_| !state.has_majority()) {
         state.advice = recovery_advice(&target, &state, map);
     }
-    let findings = examine(&state);
+    let mut findings = examine(&state);
+    findings.extend(examine_prefixes(&target, &mut connection, &state));
     let mut out = String::new();
     for Finding { level, text, fix } in &findings {
         let word = match level {
@@ -112,6 +114,43 @@ fn query(connection: &mut Connection) -> Result<State, ConnectionError> {
         name: name.unwrap_or_default(),
         advice: String::new(),
     })
+}
+
+/// The prefixes that are worth gathering, and if there are further nodes or memory is short, those worth spreading.
+fn examine_prefixes(
+    target: &Target<'_>,
+    connection: &mut Connection,
+    state: &State,
+) -> Vec<Finding> {
+    let Some(map) = state.map.as_ref().filter(|_| state.has_majority()) else {
+        return Vec::new();
+    };
+    let has_nodes = map.active_nodes().len() > map.replicas.into();
+    let is_short = state.info.values().any(|it| it.contains(",kind=memory,"));
+    let finding = |row: &report::Row| {
+        let (prefix, advice, command) = (
+            report::quoted(row.prefix()),
+            row.text("advice"),
+            row.command(&target.to_string())?,
+        );
+        let fix = match has_nodes || advice == "gather" {
+            true => command,
+            false => is_short.then(|| format!("add nodes with --join, then {command}"))?,
+        };
+        let text = format!(
+            "the prefix {prefix} ({}) is worth {advice}ing: {}",
+            row.size(),
+            row.text("reason")
+        );
+        Some(Finding {
+            level: Level::Notice,
+            text,
+            fix,
+        })
+    };
+    // Earlier releases lack the report, and the health names a shard that does not answer.
+    let rows = report::read(connection, "CLUSTER PREFIXES").unwrap_or_default();
+    rows.iter().filter_map(finding).collect()
 }
 
 /// Compares the last entries of the members that remain, and names those that `marline recover` needs.

@@ -63,6 +63,8 @@ const OPTIONS: &[Row] = &[
     ("export",        "",  "target-tls-key",       "FILE", "its key"),
 
     ("leave",         "",  "wait",          "SECONDS", "maximum time to wait (default: until the node has left)"),
+    ("spread gather", "",  "wait",          "SECONDS", "maximum time to wait (default: until the keys have moved)"),
+    ("spread",        "",  "force",         "",        "spread the prefix although many of its writes would cross shards"),
     ("backup",        "",  "every",         "TIME",    "repeat at this interval, such as 6h, into a directory"),
     ("backup",        "",  "keep",          "N",       "keep only the newest N backups in that directory"),
     ("history",       "",  "pattern",       "GLOB",    "list only the deletions of keys that match"),

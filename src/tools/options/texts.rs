@@ -11,6 +11,8 @@ pub(in crate::tools) fn help(tool: Tool) -> (&'static str, &'static str) {
         Tool::Backup => (BACKUP_USAGE, BACKUP_NOTES),
         Tool::Keys => (KEYS_USAGE, KEYS_NOTES),
         Tool::Leave => (LEAVE_USAGE, LEAVE_NOTES),
+        Tool::Spread => (SPREAD_USAGE, MOVE_NOTES),
+        Tool::Gather => (GATHER_USAGE, MOVE_NOTES),
         Tool::Doctor => (DOCTOR_USAGE, DOCTOR_NOTES),
     }
 }
@@ -223,6 +225,38 @@ MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
 
 Example:
   marline leave 127.0.0.1:8004
+";
+
+const SPREAD_USAGE: &str = "\
+Usage: marline spread [options] [HOST:PORT] [PREFIX]
+
+Distributes the keys that begin with PREFIX over all nodes of a cluster, while they are in use, and
+waits until that is done. Without a prefix, it changes nothing: it lists the largest prefixes, how
+often their writes would cross shards, and which are worth spreading.";
+
+const GATHER_USAGE: &str = "\
+Usage: marline gather [options] [HOST:PORT] PREFIX
+
+Brings the keys that begin with PREFIX back into one shard, while they are in use, and waits until
+that is done. It also cancels a running marline spread of that prefix.";
+
+const MOVE_NOTES: &str = "
+The prefix '' stands for all keys. A key with a {tag} is placed by that tag. Before a prefix that looks
+like an address, such as user:1, name the node.
+
+Ctrl-C and --wait end only this tool: the move continues, and running the tool again follows it.
+CONFIG SET move-rate 10mb limits its bytes per second.
+
+Exit codes: 0 done · 1 the move was refused or reversed, or --wait has expired · 2 usage · 4 cannot
+connect, connection lost, or Ctrl-C.
+
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
+
+Examples:
+  marline spread 127.0.0.1:8001
+  marline spread 127.0.0.1:8001 cache:
+  marline gather 127.0.0.1:8001 cache:
 ";
 
 const DOCTOR_USAGE: &str = "\

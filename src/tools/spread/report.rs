@@ -1,0 +1,106 @@
+//! The rows of `CLUSTER RANGES` and `CLUSTER PREFIXES`.
+
+use indicatif::HumanBytes;
+
+use crate::tools::connection::Connection;
+use crate::tools::failure::ConnectionError;
+use crate::tools::members;
+use crate::tools::output::counted;
+use crate::wire::decode::Value;
+
+/// Names of fields, each followed by its value.
+#[derive(Debug)]
+pub(in crate::tools) struct Row(Vec<Value>);
+
+impl Row {
+    fn field(&self, name: &str) -> Option<&Value> {
+        self.0
+            .chunks_exact(2)
+            .find(|it| it[0].text() == Some(name))
+            .map(|it| &it[1])
+    }
+
+    pub(in crate::tools) fn text(&self, name: &str) -> &str {
+        self.field(name).and_then(Value::text).unwrap_or_default()
+    }
+
+    pub(super) fn number(&self, name: &str) -> u64 {
+        match self.field(name) {
+            Some(Value::Int(number)) => number.unsigned_abs(),
+            _ => 0,
+        }
+    }
+
+    pub(in crate::tools) fn prefix(&self) -> &[u8] {
+        match self.field("prefix") {
+            Some(Value::Bulk(prefix)) => prefix,
+            _ => &[],
+        }
+    }
+
+    /// Its keys and their bytes.
+    pub(in crate::tools) fn size(&self) -> String {
+        format!(
+            "{}, {}",
+            counted(self.number("keys"), "key"),
+            HumanBytes(self.number("bytes"))
+        )
+    }
+
+    /// Of a range: the state of its move, and the reason of a pause.
+    pub(super) fn state(&self) -> String {
+        let text = format!(
+            "{} is {} at {} %",
+            quoted(self.prefix()),
+            self.text("state"),
+            self.number("progress")
+        );
+        match self.text("reason") {
+            "" => text,
+            reason => format!("{text}: {reason}"),
+        }
+    }
+
+    /// Of a prefix: the command that follows its advice on the node at `address`; `None` if it should stay.
+    pub(in crate::tools) fn command(&self, address: &str) -> Option<String> {
+        let (verb, prefix) = (self.text("advice"), quoted(self.prefix()));
+        let dashes = if self.prefix().starts_with(b"-") {
+            "-- "
+        } else {
+            ""
+        };
+        matches!(verb, "spread" | "gather")
+            .then(|| format!("marline {verb} -h {address} {dashes}{prefix}"))
+    }
+}
+
+/// A prefix as one word for Bash, without control characters.
+pub(in crate::tools) fn quoted(prefix: &[u8]) -> String {
+    let escaped = prefix.escape_ascii().to_string();
+    format!(
+        "{}'{escaped}'",
+        if escaped.len() == prefix.len() {
+            ""
+        } else {
+            "$"
+        }
+    )
+}
+
+/// Requests a report.
+pub(in crate::tools) fn read(
+    connection: &mut Connection,
+    command: &'static str,
+) -> Result<Vec<Row>, ConnectionError> {
+    let items = |value| match value {
+        Value::Array(items) => Ok(items),
+        _ => Err(ConnectionError::Unexpected(
+            command,
+            "not an array".to_owned(),
+        )),
+    };
+    items(members::value(connection, command)?)?
+        .into_iter()
+        .map(|it| items(it).map(Row))
+        .collect()
+}
