@@ -166,6 +166,17 @@ def undo_flushall(operator, application):
         equal(client.call("GET", "changed"), b"after")
 
 
+def add_capacity(operator, application, boot):
+    added = ("node-5", "node-6")
+    for name in added:
+        boot(name)
+    operator.follow("Add capacity")
+    operator.check_members((*LAST_MEMBERS, *added))
+    check_keys(application, application.acknowledged())
+    for host in added:
+        contains(operator.call(host, "INFO", "KEYSPACE"), b"db0:keys=")
+
+
 def check_backups(operator, contents):
     """The operator's keyring alone opens each backup, which has all writes from before its start."""
     for number, (file, keys) in enumerate(zip(operator.wait_for_backups(2), contents, strict=True), 1):
@@ -200,6 +211,7 @@ def the_production_walk_through_loses_no_acknowledged_write():
             check_backups(operator, backed_up)
             renew_certificates(operator)
             undo_flushall(operator, application)
+            add_capacity(operator, application, boot)
             equal(operator.sections, [], "sections that were not followed")
             for host in LAST_MEMBERS:
                 operator.machine.run(f"marline doctor --user admin {host}:{PORT}")
