@@ -3,6 +3,7 @@
 import os
 import subprocess
 
+from support import moves
 from support.cluster import Cluster
 from support.harness import PROGRAMS, equal, run, scenario
 from support.jobs import Worker, start
@@ -108,3 +109,14 @@ def page_shows_sql_results_as_a_table(tmp_path):
     with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
         fill(cluster.nodes[0])
         run(*browser(cluster.nodes[0], "sql"), timeout=120)
+
+
+@scenario(only_marline=True, seconds=180)
+def page_shows_a_move_and_the_writes_that_cross():
+    with Cluster() as cluster, cluster.nodes[0].connect() as client:
+        node = cluster.nodes[1]
+        moves.fill(node)
+        moves.move(node, "SPREAD", MARKUP)
+        moves.hold(node)
+        with moves.repeating(lambda number: client.call("MSET", f"{MARKUP}{number % 50}", 1, "other", 1)):
+            run(*browser(node, "move"), timeout=120)

@@ -179,6 +179,19 @@ async function cluster() {
   await shoot(page, "dark");
 }
 
+async function move() {
+  for (const [name, options] of Object.entries({ desktop: DESKTOP, phone: PHONE })) {
+    const page = await open(options);
+    await page.locator("#ranges").getByRole("row", { name: /"cache:" spread 2,000 .*\d+ % moving/ }).waitFor();
+    for (const id of ["#ranges", "#prefixes", "#crossings"]) await page.locator(id).getByText(MARKUP).waitFor();
+    await page.locator("#crossings").getByText("mset").waitFor();
+    assert.equal(await page.locator("#shares meter").count(), 3);
+    assert.equal(await page.locator("#placement img").count(), 0);
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth) <= options.viewport.width, "the page is too wide");
+    await shoot(page, `move-${name}`);
+  }
+}
+
 async function sql() {
   const page = await open(DESKTOP);
   const reply = await type(page, `SQL SELECT key, 'it''s' AS "a b", NULL AS nothing FROM keys WHERE key = 'text'`);
@@ -190,7 +203,7 @@ async function sql() {
 }
 
 try {
-  await { keys, search, cluster, sql }[part]();
+  await { keys, search, cluster, move, sql }[part]();
 } finally {
   await browser.close();
 }

@@ -1,0 +1,95 @@
+"""`marline spread` and `marline gather`, the advice that leads to them, and `marline demo grow`."""
+
+import re
+
+from support import moves
+from support.cluster import Cluster
+from support.copying import Tool, tool
+from support.harness import check, contains, equal, scenario
+from support.moves import PREFIX, check_keys, fill
+from support.server import eventually
+
+
+@scenario(only_marline=True)
+def an_idle_node_leads_to_the_command_that_fills_it():
+    with Cluster() as cluster:
+        first = cluster.nodes[0]
+        fill(first)
+        contains(tool("spread", first.address), "only with more than 3 nodes")
+        fourth = moves.join(cluster)
+        eventually(lambda: "give it keys with marline spread" in fourth.process_log(), "the log has no advice")
+        command = f"marline spread -h {first.address} 'cache:'"
+        with Tool("doctor", first.address) as doctor:
+            doctor.wait_for(f"fix: {command}")
+        advice = tool("spread", first.address)
+        check(re.search(r"'cache:' +main +2000 .* spread: ", advice), advice)
+        contains(advice, f"Next: {command}")
+        contains(tool("spread", "-h", first.address, PREFIX), "'cache:' is spread: 2000 keys")
+        eventually(lambda: fourth.key_count() and b"kind=idle" not in first.call("INFO", "NODES"), "a node is idle")
+        contains(tool("gather", first.address, PREFIX), "'cache:' is in one shard")
+        eventually(lambda: b"kind=idle" in first.call("INFO", "NODES"), "empty shards count as keys")
+        check_keys(fourth)
+
+
+@scenario(only_marline=True)
+def the_health_names_reshard_if_shards_are_too_few():
+    with Cluster(["--replicas", 1], shards=2) as cluster:
+        node = cluster.leader_of("0")
+        contains(node.call("INFO", "NODES"), b"give it keys with CLUSTER RESHARD 16")
+        fill(node, 4000)
+        equal(node.call("CONFIG", "SET", "maxmemory", "1mb"), "OK")
+        contains(node.call("INFO", "NODES"), b"add nodes and run CLUSTER RESHARD 16")
+
+
+@scenario(only_marline=True)
+def spread_reports_progress_a_reversal_and_survives_its_node():
+    with Cluster() as cluster:
+        first, second, _ = cluster.nodes
+        fill(first)
+        moves.set_rate(first, 10_000)
+        with Tool("spread", first.address, PREFIX) as spread:
+            spread.wait_for(" left")
+            moves.set_rate(first, 1)
+            contains(spread.interrupt(4), "The move continues")
+            spread.restart()
+            spread.wait_for("'cache:' is moving")
+            moves.request(second, "GATHER", PREFIX)
+            moves.finish(second)
+            contains(spread.finish(1), "another command has reversed the move")
+            moves.set_rate(first, 1)
+            spread.restart()
+            spread.wait_for("'cache:' is moving")
+            first.kill()
+            moves.finish(second)
+            contains(spread.finish(), "'cache:' is spread")
+        check_keys(second)
+
+
+@scenario(only_marline=True)
+def a_prefix_whose_writes_would_cross_needs_force(server):
+    contains(tool("spread", server.address, PREFIX, code=1), "is not in a cluster")
+    contains(tool("spread", "--force", server.address, code=2), "--force requires a PREFIX")
+    contains(tool("gather", server.address, code=2), "expected a PREFIX")
+    with Cluster() as cluster, cluster.nodes[0].connect() as client:
+        node = cluster.nodes[1]
+        with moves.repeating(lambda number: equal(client.call("MSET", "job:id", number, f"job:{number}", 1), "OK")):
+            eventually(lambda: "would" in tool("spread", node.address).partition("keep:")[2], "there is no objection")
+            contains(tool("spread", node.address, "job:", code=1), "add --force")
+            tool("spread", "--force", node.address, "job:")
+            eventually(lambda: [it["prefix"] for it in moves.report(node, "CROSSINGS")] == ["job:"], "nothing crosses")
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=240)
+def demo_grow_spreads_the_memory_and_leaves_nothing(tmp_path):
+    with Tool("demo", "grow", prefix=("env", f"TMPDIR={tmp_path}")) as demo:
+        try:
+            demo.wait_for("Ctrl-C")
+        finally:
+            text = demo.interrupt()
+    contains(text, "no error, no loss, no repeat")
+    check(re.search(r" \d\d %: node 5 is killed", text), text)
+    memory = [int(it) for it in re.findall(r"node \d +(\d+) MiB", text)]
+    equal(len(memory), 1 + 3 + 6 + 6, "lines with memory")
+    check(all(0.3 * memory[0] < it < 0.7 * memory[0] for it in memory[-6:]), text)
+    equal(list(tmp_path.glob("marline-demo-*")), [], "files")
+    return text
