@@ -29,6 +29,11 @@ rust_tests() {
     python3 scripts/lib/time_limit.py cargo test --locked --workspace --no-fail-fast "$@"
 }
 
+# The tests of the SQL engine's reader of text files, which needs no DataFusion.
+reader_tests() {
+    python3 scripts/lib/time_limit.py cargo test --locked --manifest-path sql/reader/Cargo.toml --target-dir "$SQL_TARGET"
+}
+
 passed=0 failed=0 failed_steps=() table=()
 
 # step NAME COMMAND...: runs a command under a heading, and remembers a failure for `finish`.

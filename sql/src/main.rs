@@ -11,12 +11,13 @@
 //! - [`tables`]: what the names in a query stand for. [`files`], [`text`], [`parquet`], [`keys`], [`shards`]: reading
 //!   them. [`shares`]: the replicas of a shard divide its keys.
 //! - [`syntax`], [`plan`], [`misled`], [`sift`]: what happens to a query before and after DataFusion plans it.
-//!   [`errors`]: its messages.
+//!   [`rules`]: orders and conversions of columns. [`corrections`]: of wrong plans. [`errors`]: its messages.
 //! - [`session`]: how DataFusion is set up for an attempt. [`functions`]: where the engine computes differently.
 //! - [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`limits`]: of this process.
 
 mod channels;
 mod config;
+mod corrections;
 mod cut;
 mod engine;
 mod errors;
@@ -34,6 +35,7 @@ mod partitions;
 mod plan;
 mod query;
 mod request;
+mod rules;
 mod schema;
 mod session;
 mod shards;

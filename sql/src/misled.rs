@@ -1,19 +1,20 @@
-//! Removes the dynamic filters that DataFusion may have applied to the wrong column.
+//! Keeps DataFusion from applying a filter to the wrong column.
 //!
-//! It takes the filter of a join or of `ORDER BY … LIMIT` down to the scans, and at each step finds the columns by their
-//! names. Where a name has another meaning below, a scan of Parquet would skip rows of the result.
+//! It takes the filter of `WHERE`, a join or `ORDER BY … LIMIT` down to the scans, and at each step finds the columns by
+//! their names. Where a name has another meaning below, the result would have other rows.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
 use datafusion::catalog::memory::DataSourceExec;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{JoinType, Result};
 use datafusion::config::ConfigOptions;
 use datafusion::datasource::physical_plan::{FileScanConfigBuilder, ParquetSource};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::utils::{conjunction, split_conjunction};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_optimizer::filter_pushdown::FilterPushdown;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::expressions::Column;
@@ -23,7 +24,35 @@ use crate::parquet;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
-/// See the module.
+/// Replaces DataFusion's rule for the filters of `WHERE`, and applies it only below the last misleading step.
+#[derive(Debug)]
+pub struct PushDownSafely;
+
+impl PhysicalOptimizerRule for PushDownSafely {
+    fn optimize(&self, plan: Plan, options: &ConfigOptions) -> Result<Plan> {
+        let pushed = plan.transform_down(|plan| {
+            if plan.exists(|it| Ok(is_misleading(it)))? {
+                return Ok(Transformed::no(plan));
+            }
+            Ok(Transformed::new(
+                FilterPushdown::new().optimize(plan, options)?,
+                true,
+                TreeNodeRecursion::Jump,
+            ))
+        });
+        pushed.data()
+    }
+
+    fn name(&self) -> &str {
+        "FilterPushdown"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+}
+
+/// Removes the dynamic filters that have passed a misleading step.
 #[derive(Debug)]
 pub struct RemoveMisledFilters;
 

@@ -427,6 +427,19 @@ fn write_line(cells: impl Iterator<Item = (String, bool)>, widths: &[usize], out
     out.push(b'\n');
 }
 
+/// Begins each row of CSV that has only commas with `""`. Otherwise it would be read as a blank row, and skipped.
+fn mark_empty_rows(csv: &[u8]) -> Vec<u8> {
+    let (mut marked, mut is_in_quotes) = (Vec::with_capacity(csv.len()), false);
+    for line in csv.split_inclusive(|it| *it == b'\n') {
+        if !is_in_quotes && line.iter().all(|it| b",\r\n".contains(it)) {
+            marked.extend_from_slice(b"\"\"");
+        }
+        is_in_quotes ^= memchr::memchr_iter(b'"', line).count() % 2 == 1;
+        marked.extend_from_slice(line);
+    }
+    marked
+}
+
 /// Writes a result to a new file, which appears when it is complete. Its name decides the format.
 pub struct FileWriter {
     file: tempfile::NamedTempFile,
@@ -515,6 +528,9 @@ impl FileWriter {
             FileFormat::Text(rows) => {
                 let mut bytes = Vec::new();
                 write_rows(*rows, Connection::Line, batch, &[], &mut bytes)?;
+                if *rows != Rows::Json {
+                    bytes = mark_empty_rows(&bytes);
+                }
                 Ok(self.file.write_all(&bytes)?)
             }
         }

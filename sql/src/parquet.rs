@@ -21,9 +21,10 @@ use url::Url;
 use crate::config::Config;
 use crate::files::{self, Found};
 use crate::partitions::Constants;
+use crate::rules::meant;
 use crate::schema::{self, fold};
 use crate::source::Source;
-use crate::syntax::uses::Uses;
+use crate::syntax::mentions::Mentions;
 
 /// A table of files, whose columns are joined by name. `declared`: its columns; `None`: those of the files.
 ///
@@ -33,19 +34,11 @@ pub async fn table(
     context: &SessionContext,
     files: &[Found],
     source: &Source,
-    uses: &Uses,
+    mentions: &Mentions,
     declared: Option<SchemaRef>,
 ) -> Result<Arc<dyn TableProvider>> {
-    let state = context.state();
     let options = ListingOptions::new(Arc::new(ParquetFormat::default())).with_file_extension("");
-    let (mut urls, mut schemas) = (Vec::new(), Vec::new());
-    for path in files.iter().map(|it| &it.file.path) {
-        let url = Url::from_file_path(path).map_err(|()| files::error(path, "invalid path"))?;
-        let url = ListingTableUrl::try_new(url, None)?;
-        let inferred = options.infer_schema(&state, &url).await;
-        schemas.push(inferred.map_err(|cause| files::error(path, cause.find_root()))?);
-        urls.push(url);
-    }
+    let (urls, schemas) = read_schemas(context, files, &options).await?;
     let is_declared = declared.is_some();
     let fields = match declared {
         Some(declared) => declared
@@ -55,7 +48,7 @@ pub async fn table(
             .collect(),
         None => join(files, &schemas, source)?,
     };
-    let constants = Constants::new(files, source, uses, &fields, is_declared);
+    let constants = Constants::new(files, source, mentions, &fields, is_declared);
     // DataFusion reads files together that spell their columns alike and have the same constants.
     let mut groups: BTreeMap<_, Vec<ListingTableUrl>> = BTreeMap::new();
     for ((url, schema), values) in urls.into_iter().zip(&schemas).zip(constants.values) {
@@ -92,14 +85,33 @@ pub async fn table(
             .zip(names)
             .map(|(field, name)| ident(name).alias(field.name()))
             .collect();
-        for (field, value) in constants.fields.iter().zip(values) {
-            columns.push(
-                lit(ScalarValue::Utf8(value).cast_to(field.data_type())?).alias(field.name()),
-            );
+        for ((field, meaning), value) in
+            constants.fields.iter().zip(&constants.meanings).zip(values)
+        {
+            let value = lit(ScalarValue::Utf8(value).cast_to(field.data_type())?);
+            columns.push(meant::attach(value, meaning).alias(field.name()));
         }
         parts.push(context.read_table(Arc::new(table))?.select(columns)?);
     }
     Ok(union(parts)?.into_view())
+}
+
+/// The address and the columns of each file.
+async fn read_schemas(
+    context: &SessionContext,
+    files: &[Found],
+    options: &ListingOptions,
+) -> Result<(Vec<ListingTableUrl>, Vec<SchemaRef>)> {
+    let state = context.state();
+    let (mut urls, mut schemas) = (Vec::new(), Vec::new());
+    for path in files.iter().map(|it| &it.file.path) {
+        let url = Url::from_file_path(path).map_err(|()| files::error(path, "invalid path"))?;
+        let url = ListingTableUrl::try_new(url, None)?;
+        let inferred = options.infer_schema(&state, &url).await;
+        schemas.push(inferred.map_err(|cause| files::error(path, cause.find_root()))?);
+        urls.push(url);
+    }
+    Ok((urls, schemas))
 }
 
 /// A union of at least one part, as a balanced tree: plans are walked recursively.

@@ -1,12 +1,16 @@
 //! Columns that follow from the paths of files: partitions such as `year=2025/`, and `filename`.
 
 use datafusion::arrow::datatypes::{DataType, Field};
+use marline_reader::chooser::{Chooser, Circumstances};
+use marline_reader::meaning::Meaning;
+use marline_reader::options::{Format, Options};
+use marline_reader::profile::Profile;
+use marline_reader::values::{self, Notation, Order, Precision, Width};
 
 use crate::files::Found;
 use crate::schema::fold;
 use crate::source::Source;
-use crate::syntax::uses::Uses;
-use crate::text::values::{self, Notation, Order, Precision, Width};
+use crate::syntax::mentions::Mentions;
 
 /// The name of the column with the path.
 pub const FILENAME: &str = "filename";
@@ -16,6 +20,7 @@ const NULLS: [&str; 3] = ["__HIVE_DEFAULT_PARTITION__", "NULL", ""];
 /// Columns with one value for each file.
 pub struct Constants {
     pub fields: Vec<Field>,
+    pub meanings: Vec<Meaning>,
     /// For each file, its values as Arrow parses them.
     pub values: Vec<Vec<Option<String>>>,
 }
@@ -26,12 +31,13 @@ impl Constants {
     pub fn new(
         files: &[Found],
         source: &Source,
-        uses: &Uses,
+        mentions: &Mentions,
         fields: &[Field],
         is_declared: bool,
     ) -> Constants {
         let mut constants = Constants {
             fields: Vec::new(),
+            meanings: Vec::new(),
             values: vec![Vec::new(); files.len()],
         };
         let mut add = |name: &str, values: Vec<Option<String>>, data_type: DataType| {
@@ -40,6 +46,7 @@ impl Constants {
                 .chain(&constants.fields)
                 .any(|it| fold(it.name()) == fold(name))
             {
+                constants.meanings.push(meaning(name, &values, &data_type));
                 constants.fields.push(Field::new(name, data_type, true));
                 constants
                     .values
@@ -53,7 +60,7 @@ impl Constants {
         for (name, _) in partitions.iter().flatten().filter(|it| seen.insert(&it.0)) {
             if source
                 .has_partitions
-                .unwrap_or(!is_declared || uses.is_named(name))
+                .unwrap_or(!is_declared || mentions.is_named(name))
             {
                 let value = |all: &Vec<(String, String)>| {
                     all.iter().find(|it| it.0 == *name).map(|it| it.1.clone())
@@ -62,11 +69,11 @@ impl Constants {
                     .iter()
                     .map(|it| value(it).filter(|it| !NULLS.contains(&it.as_str())))
                     .collect();
-                let data_type = data_type(&values, uses.of(name).is_number);
+                let data_type = data_type(&values);
                 add(name, values, data_type);
             }
         }
-        if source.has_filename.unwrap_or(uses.is_named(FILENAME)) {
+        if source.has_filename.unwrap_or(mentions.is_named(FILENAME)) {
             add(
                 FILENAME,
                 files.iter().map(|it| Some(it.name.clone())).collect(),
@@ -92,10 +99,10 @@ fn partitions(path: &str) -> Vec<(String, String)> {
         .collect()
 }
 
-fn data_type(texts: &[Option<String>], may_lose_zeros: bool) -> DataType {
+fn data_type(texts: &[Option<String>]) -> DataType {
     let is_integer = |text: &String| {
         let number = values::number(text, Notation::Plain).filter(|it| it.text == text.as_str());
-        number.is_some_and(|it| it.width == Width::Integer && (may_lose_zeros || !it.is_code))
+        number.is_some_and(|it| it.width == Width::Integer && !it.is_code)
     };
     let is_date = |text: &String| {
         values::is_iso(text)
@@ -109,4 +116,28 @@ fn data_type(texts: &[Option<String>], may_lose_zeros: bool) -> DataType {
         (false, true) => DataType::Date32,
         _ => DataType::Utf8,
     }
+}
+
+/// Texts of digits, as in `month=01`, have the meaning of such strings in JSON.
+fn meaning(name: &str, texts: &[Option<String>], data_type: &DataType) -> Meaning {
+    let texts = texts.iter().flatten();
+    if !data_type.is_string()
+        || !texts
+            .clone()
+            .flat_map(|it| it.bytes())
+            .all(|it| it.is_ascii_digit())
+    {
+        return Meaning::Plain;
+    }
+    let (options, mut profile) = (Options::default(), Profile::default());
+    texts.for_each(|it| profile.add_text(&options, 0, it));
+    let files = Circumstances {
+        name: name.to_owned(),
+        format: Format::Json,
+        delimiters: Vec::new(),
+        sampled: 0,
+    };
+    Chooser::new(&options, files, &[])
+        .detect(name, &profile)
+        .meaning
 }

@@ -11,26 +11,29 @@ use datafusion::prelude::{DataFrame, Expr, SessionContext, ident};
 use datafusion::sql::parser::Statement;
 use datafusion_functions_json::JSON_UNION_DATA_TYPE;
 use datafusion_functions_json::functions::json_union_to_text;
+use marline_reader::meaning::Meaning;
 
 use crate::config::Config;
+use crate::corrections;
 use crate::errors;
 use crate::files::InputFile;
 use crate::keys::TABLES;
 use crate::misfit::{self, Tables};
 use crate::request::Request;
+use crate::rules::{self, postponed};
 use crate::session::Session;
 use crate::sift;
 use crate::statement::split_word;
 use crate::syntax::names::Spellings;
 use crate::syntax::parse;
 use crate::tables::{self, Table};
-use crate::text::conversion::{self, Conversions};
 
 /// A query that can run.
 pub struct Plan {
     pub rows: DataFrame,
     /// The names of its columns.
     names: Vec<String>,
+    meanings: Vec<Meaning>,
     /// The files that it reads.
     pub files: Vec<InputFile>,
     /// The tables whose types follow from a sample.
@@ -84,18 +87,21 @@ impl Plan {
             _ => format!("SELECT * FROM {rest}"),
         };
         let (plan, tables) = Plan::of_query(config, session, request, &sql).await?;
+        plan.describe(session, &tables)
+    }
+
+    /// The result of `DESCRIBE`.
+    fn describe(self, session: &Session, tables: &[Table]) -> Result<Plan> {
         let layouts: Vec<_> = tables
             .iter()
             .map(|it| it.detection.layout.as_str())
             .filter(|it| !it.is_empty())
             .collect();
         let mut layout = layouts.join("; ");
-        let describe = |(field, name): (&Arc<Field>, &String)| {
-            let note = tables
-                .iter()
-                .find_map(|it| it.detection.notes.get(name))
-                .cloned()
-                .unwrap_or_default();
+        let describe = |((field, name), meaning): ((&Arc<Field>, &String), &Meaning)| {
+            let note = tables.iter().find_map(|it| it.detection.notes.get(name));
+            let note = note.map(String::as_str).filter(|it| !it.is_empty());
+            let note = Vec::from_iter(note.into_iter().chain(meaning.describe_order())).join("; ");
             let is_nullable = if field.is_nullable() { "YES" } else { "NO" };
             [
                 name.clone(),
@@ -105,12 +111,13 @@ impl Plan {
                 std::mem::take(&mut layout),
             ]
         };
-        let rows: Vec<_> = plan
+        let rows: Vec<_> = self
             .rows
             .schema()
             .fields()
             .iter()
-            .zip(&plan.names)
+            .zip(&self.names)
+            .zip(&self.meanings)
             .map(describe)
             .collect();
         Plan::of_texts(
@@ -123,7 +130,7 @@ impl Plan {
                 "file",
             ],
             &rows,
-            plan.files,
+            self.files,
         )
     }
 
@@ -142,6 +149,7 @@ impl Plan {
         Ok(Plan {
             rows: context.read_batch(batch)?,
             names: names.map(str::to_owned).into(),
+            meanings: Vec::new(),
             files,
             sampled: 0,
             reads_keys: false,
@@ -154,19 +162,13 @@ impl Plan {
         request: &Request,
         sql: &str,
     ) -> Result<(Plan, Vec<Table>)> {
-        let (context, mut query) = (&session.context, parse::parse(sql)?);
+        let (context, query) = (&session.context, parse::parse(sql)?);
         let tables = tables::find(config, session, request, &query).await?;
         let mut spellings = Spellings::default();
         tables
             .iter()
             .for_each(|it| spellings.add(&it.provider.schema()));
         spellings.has_implied_filename = tables.iter().any(|it| it.implies_filename);
-        if let Statement::Statement(tree) = &mut query.statement {
-            let all = tables
-                .iter()
-                .flat_map(|it| it.detection.conversions.all.clone());
-            Conversions { all: all.collect() }.apply(tree);
-        }
         let mut statement = query.statement.clone();
         let aliases = match &mut statement {
             Statement::Statement(tree) => spellings.apply(tree),
@@ -175,7 +177,7 @@ impl Plan {
         for table in &tables {
             register(context, table, &spellings)?;
         }
-        let (rows, aliases) = match to_rows(context, statement).await {
+        let ((rows, meanings), aliases) = match to_rows(context, statement).await {
             Ok(rows) => (rows, aliases),
             // An alias may differ from a column by its letter case alone.
             Err(error) => match to_rows(context, query.statement).await {
@@ -189,6 +191,7 @@ impl Plan {
         };
         let plan = Plan {
             names: rows.schema().fields().iter().map(name).collect(),
+            meanings,
             rows: with_json_as_text(rows)?,
             files: tables.iter().flat_map(|it| it.files.clone()).collect(),
             reads_keys: tables.iter().any(|it| it.files.is_empty()),
@@ -238,16 +241,24 @@ fn register(context: &SessionContext, table: &Table, spellings: &Spellings) -> R
         .map(drop)
 }
 
-async fn to_rows(context: &SessionContext, statement: Statement) -> Result<DataFrame> {
+/// The rows of a statement, and the meanings of their columns.
+async fn to_rows(
+    context: &SessionContext,
+    statement: Statement,
+) -> Result<(DataFrame, Vec<Meaning>)> {
     let state = context.state();
-    let plan = state.statement_to_plan(statement).await?;
+    let plan = match state.statement_to_plan(statement.clone()).await {
+        Ok(plan) => plan,
+        Err(_) => state.statement_to_plan(postponed::mark(statement)).await?,
+    };
     // Only queries: no statement may read, write or configure anything else.
     let allowed = SQLOptions::new()
         .with_allow_ddl(false)
         .with_allow_dml(false)
         .with_allow_statements(false);
     allowed.verify_plan(&plan)?;
-    Ok(DataFrame::new(state, plan))
+    let (plan, meanings) = rules::apply(plan)?;
+    Ok((DataFrame::new(state, corrections::apply(plan)?), meanings))
 }
 
 /// The error for a query that cannot be planned, with what its files have to do with that.
@@ -258,17 +269,13 @@ fn explain_failure(error: &DataFusionError, tables: &[Table]) -> DataFusionError
         .iter()
         .map(|it| &it.detection)
         .filter(|it| it.lacks_types || lacks_column && it.may_lack_columns);
-    match (
-        incomplete.fold(0, |all, it| all | it.sampled),
-        tables.iter().flat_map(|it| &it.detection.obstacles).next(),
-    ) {
-        (0, Some(obstacle)) if !lacks_column => plan_datafusion_err!("{text}; {obstacle}"),
-        (0, _) => plan_datafusion_err!("{text}"),
-        (tables, _) => plan_datafusion_err!("{}", misfit::text(tables, &text)),
+    match incomplete.fold(misfit::tables(error), |all, it| all | it.sampled) {
+        0 => plan_datafusion_err!("{text}"),
+        tables => plan_datafusion_err!("{}", misfit::text(tables, &text)),
     }
 }
 
-/// A text of DataFusion without conversions, and without files as qualifiers: `sum(x)` for `sum(data/a.csv.x)`.
+/// A text of DataFusion without marks, and without files as qualifiers: `sum(x)` for `sum(data/a.csv.x)`.
 fn without_paths(text: &str, tables: &[Table]) -> String {
     let paths = tables
         .iter()
@@ -278,7 +285,7 @@ fn without_paths(text: &str, tables: &[Table]) -> String {
     paths.sort_by_key(|it| std::cmp::Reverse(it.len()));
     paths
         .iter()
-        .fold(text.replace(conversion::MARK, ""), |text, path| {
+        .fold(text.replace(postponed::CAST_MARK, ""), |text, path| {
             text.replace(&format!("\"{path}\"."), "")
                 .replace(&format!("{path}."), "")
         })

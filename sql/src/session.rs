@@ -10,6 +10,7 @@ use datafusion::config::ConfigOptions;
 use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
@@ -18,12 +19,13 @@ use datafusion_distributed::{DistributedExt, SessionStateBuilderExt};
 use serde_json::Value as Json;
 use url::Url;
 
+use crate::corrections::top_rows::SeparateLimits;
 use crate::engine::Engine;
 use crate::functions::{self, casts};
 use crate::gathered::Gathered;
 use crate::keys::{self, Keys};
 use crate::misfit::{self, Tables};
-use crate::misled::RemoveMisledFilters;
+use crate::misled::{PushDownSafely, RemoveMisledFilters};
 use crate::node;
 use crate::shards::{Local, Scans};
 use crate::shares;
@@ -153,6 +155,11 @@ impl Strategy {
                 is_local: true,
                 ..self
             },
+            // A task does not know which columns of its input are equal, and so in order.
+            cause if cause.to_string().contains("Expects PARTITION BY") => Strategy {
+                is_local: true,
+                ..self
+            },
             _ => self,
         };
         (next != self).then_some(next)
@@ -253,9 +260,23 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
         .with_default_features()
         .with_config(config)
         .with_optimizer_rules(casts::optimizer_rules())
+        .with_physical_optimizer_rules(physical_rules())
         .with_runtime_env(Arc::clone(&engine.runtime))
-        .with_physical_optimizer_rule(Arc::new(RemoveMisledFilters))
-        .with_physical_optimizer_rule(Arc::new(CancellableJoins))
+}
+
+/// DataFusion's rules for the steps of a plan, with Marline's corrections.
+fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+    let mut rules = PhysicalOptimizer::new().rules;
+    for rule in rules
+        .iter_mut()
+        .filter(|it| it.name() == PushDownSafely.name())
+    {
+        *rule = Arc::new(PushDownSafely);
+    }
+    rules.insert(0, Arc::new(SeparateLimits));
+    rules.push(Arc::new(RemoveMisledFilters));
+    rules.push(Arc::new(CancellableJoins));
+    rules
 }
 
 fn distribute(

@@ -5,9 +5,8 @@
 use datafusion::common::{Result, plan_datafusion_err, plan_err};
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr, FunctionArg, FunctionArgExpr, Ident};
 use encoding_rs::Encoding;
-
-use crate::text::options::{Format, Options, Shape, Treatment};
-use crate::text::values::Notation;
+use marline_reader::options::{Format, Options, Shape, Treatment};
+use marline_reader::values::Notation;
 
 const FILE_OPTIONS: &str = "columns, filename, hive_partitioning, union_by_name";
 const TEXT_OPTIONS: &str = "types, all_varchar, encoding, nullstr, decimal_separator, dateformat, \

@@ -13,8 +13,7 @@ use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::common::{Result, exec_err};
 use flate2::write::DeflateEncoder;
 use flate2::{Compression, CrcWriter};
-
-use crate::text::values::{self, Order, Precision};
+use marline_reader::values::{self, Order, Precision};
 
 /// The limits of Excel.
 const ROWS_MAX: usize = 1 << 20;

@@ -10,6 +10,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::common::{Result, TableReference, exec_err, plan_datafusion_err, plan_err};
 use datafusion::logical_expr::{DdlStatement, LogicalPlan};
 use datafusion::prelude::SessionContext;
+use marline_reader::options::Format;
 use tokio::task::block_in_place;
 
 use crate::config::Config;
@@ -20,8 +21,6 @@ use crate::request::Request;
 use crate::session::Session;
 use crate::source::Source;
 use crate::syntax::parse::{self, Query};
-use crate::text::form::Patterns;
-use crate::text::options::Format;
 use crate::text::table::{Detection, Inputs};
 use crate::{parquet, text};
 
@@ -48,30 +47,6 @@ pub async fn find(
     session: &Session,
     request: &Request,
     query: &Query,
-) -> Result<Vec<Table>> {
-    let tables = find_with(config, session, request, query, &Patterns::new()).await?;
-    // The texts of each table may be in order, and those of their union not.
-    let all = || {
-        tables
-            .iter()
-            .map(|it| &it.detection.patterns)
-            .filter(|it| !it.is_empty())
-    };
-    let is_mixed = |pattern: &_| !all().all(|it| it.contains(pattern));
-    let mixed: Patterns = all().flatten().copied().filter(is_mixed).collect();
-    match mixed.is_empty() {
-        true => Ok(tables),
-        false => find_with(config, session, request, query, &mixed).await,
-    }
-}
-
-/// `mixed`: the patterns that only some of the tables have.
-async fn find_with(
-    config: &Config,
-    session: &Session,
-    request: &Request,
-    query: &Query,
-    mixed: &Patterns,
 ) -> Result<Vec<Table>> {
     let state = session.context.state();
     let mut all = Vec::new();
@@ -116,16 +91,7 @@ async fn find_with(
             None => {
                 let source = source(request, query, reference)?;
                 all.push(
-                    of_files(
-                        config,
-                        session,
-                        query,
-                        name,
-                        &source,
-                        misfit::table(index),
-                        mixed,
-                    )
-                    .await?,
+                    of_files(config, session, query, name, &source, misfit::table(index)).await?,
                 );
             }
         }
@@ -162,7 +128,6 @@ async fn of_files(
     name: &str,
     source: &Source,
     id: Tables,
-    mixed: &Patterns,
 ) -> Result<Table> {
     let mut files = Vec::new();
     for pattern in &source.patterns {
@@ -178,7 +143,7 @@ async fn of_files(
                 ..Detection::default()
             };
             (
-                parquet::table(context, &files, source, &query.uses(name, &[]), columns).await?,
+                parquet::table(context, &files, source, &query.mentions, columns).await?,
                 detection,
             )
         }
@@ -191,9 +156,7 @@ async fn of_files(
                 source,
                 columns,
                 types,
-                query,
-                name,
-                mixed,
+                mentions: &query.mentions,
                 id,
             };
             let (table, detection) =
@@ -215,7 +178,7 @@ async fn of_files(
 fn choose_format(source: &Source, files: &mut Vec<Found>) -> Result<Option<Format>> {
     let named = |found: &Found| match files::extension(&found.file.path).as_str() {
         "parquet" => None,
-        _ => Some(text::input::format(&found.file.path)),
+        _ => Some(text::stored::format(&found.file.path)),
     };
     let given = if source.is_parquet {
         Some(None)

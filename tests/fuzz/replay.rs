@@ -55,7 +55,9 @@ fn replay(module: &str, target: fn(&[u8])) {
 
 #[test]
 fn every_corpus_has_a_target() {
-    let corpora = entries("");
+    let mut corpora = entries("");
+    // The tests of sql/reader replay this one.
+    corpora.retain(|path| !path.ends_with("text"));
     let names: Vec<_> = corpora.iter().filter_map(|path| path.file_name()).collect();
     assert_eq!(names, TARGETS);
 }

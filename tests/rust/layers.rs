@@ -362,7 +362,7 @@ fn remove_intended_cycles(edges: &mut Edges, errors: &mut BTreeSet<String>) {
 #[test]
 fn files_do_not_import_each_other_in_cycles() {
     let mut errors = BTreeSet::new();
-    for folder in ["src", "sql/src"] {
+    for folder in ["src", "sql/src", "sql/reader/src"] {
         let sources = sources(folder);
         let mut edges = edges(&sources);
         if folder == "src" {

@@ -10,6 +10,9 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::execution::FunctionRegistry;
 
+use crate::rules::postponed::Postponer;
+use crate::text::conversion::Conversion;
+
 /// Adds the functions of JSON and Marline's own ones. Engines need the same ones to plan and to run a task.
 ///
 /// # Errors
@@ -18,6 +21,9 @@ pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
     registry.register_expr_planner(Arc::new(objects::Arrows))?;
     datafusion_functions_json::register_all(registry)?;
     registry.register_udaf(Arc::new(sum::CheckedSum::default().into()))?;
-    registry.register_udf(Arc::new(crate::text::conversion::function()))?;
+    for conversion in [Conversion::Value, Conversion::SortKey, Conversion::KeyText] {
+        registry.register_udf(Arc::new(conversion.function()))?;
+    }
+    registry.register_expr_planner(Arc::new(Postponer))?;
     arithmetic::register(registry)
 }

@@ -1,13 +1,9 @@
 //! The syntax tree of a query, before DataFusion plans it.
 
-mod collector;
 mod dialect;
+pub mod mentions;
 pub mod names;
 pub mod parse;
 mod paths;
-mod positions;
-mod results;
-mod rewritten;
-pub mod tree;
-pub mod uses;
+mod tree;
 pub mod walk;

@@ -10,12 +10,12 @@ use datafusion::sql::sqlparser::ast::{
     CastKind, DataType, ExactNumberInfo, Expr, Ident, ObjectName, Select, SelectFlavor, SelectItem,
     TableFactor, Value, VisitorMut, WildcardAdditionalOptions,
 };
+use marline_reader::values::DIGITS_MAX;
 
 use super::dialect::Marline;
-use super::uses::Uses;
-use super::{collector, paths, tree, walk};
+use super::mentions::Mentions;
+use super::{paths, tree, walk};
 use crate::source::Source;
-use crate::text::values::DIGITS_MAX;
 
 /// Parts of dates that DuckDB has as functions.
 const DATE_PARTS: [&str; 8] = [
@@ -29,16 +29,7 @@ pub struct Query {
     pub calls: BTreeMap<String, Source>,
     /// Names of tables that are in single quotes, as those of files are.
     pub quoted: BTreeSet<String>,
-}
-
-impl Query {
-    /// What the query does with the columns of a table. Positions count among `columns`.
-    pub fn uses(&self, table: &str, columns: &[&str]) -> Uses {
-        match &self.statement {
-            Statement::Statement(tree) => collector::collect(tree, table, columns),
-            _ => Uses::default(),
-        }
-    }
+    pub mentions: Mentions,
 }
 
 /// Parses one statement.
@@ -53,9 +44,10 @@ pub fn parse(sql: &str) -> Result<Query> {
     let (Some(mut statement), true) = (statements.pop_front(), statements.is_empty()) else {
         return plan_err!("SQL takes exactly one statement");
     };
-    let mut rewriter = Rewriter::default();
+    let (mut rewriter, mut mentions) = (Rewriter::default(), Mentions::default());
     if let Statement::Statement(tree) = &mut statement {
         walk::change(tree, &mut rewriter);
+        walk::change(tree, &mut mentions);
     }
     if let Some(error) = rewriter.error {
         return Err(error);
@@ -64,6 +56,7 @@ pub fn parse(sql: &str) -> Result<Query> {
         statement,
         calls: rewriter.calls,
         quoted: rewriter.quoted,
+        mentions,
     })
 }
 

@@ -13,14 +13,14 @@ use datafusion::arrow::compute::kernels::cast_utils::parse_decimal;
 use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Date32Type, Decimal128Type};
 use datafusion::arrow::error::ArrowError;
+use marline_reader::json::{self, Value};
+use marline_reader::kind::Kind;
+use marline_reader::options::Options;
+use marline_reader::records::{Problem, excerpt};
+use marline_reader::values::{self, DIGITS_MAX, Notation, Precision, Width};
 use serde::{Deserialize, Serialize};
 
-use super::form::Form;
-use super::json::{self, Value};
-use super::kind::Kind;
-use super::options::Options;
-use super::records::{Problem, excerpt};
-use super::values::{self, DIGITS_MAX, Notation, Precision, Width};
+use super::types;
 use crate::schema::fold;
 
 /// All that fit into 64 bits.
@@ -204,9 +204,6 @@ impl Column {
         if let Values::Text(values) = &mut self.values {
             match (&self.kind, &self.data_type) {
                 (Kind::Unknown, _) if !options.is_missing(text.trim()) => {
-                    return Err(self.misfit(text));
-                }
-                (Kind::Sorted(pattern), _) if Form::of(text.trim()).contradicts(*pattern) => {
                     return Err(self.misfit(text));
                 }
                 (_, DataType::Timestamp(..) | DataType::Time64(_) | DataType::Date32)
@@ -414,7 +411,7 @@ impl Column {
             (Values::Boolean(values), _) => Arc::new(values.finish()),
             (Values::Integer(values), DataType::Timestamp(..)) => cast(
                 &(Arc::new(values.finish()) as ArrayRef),
-                &self.kind.data_type(),
+                &types::data_type(&self.kind),
             )?,
             (Values::Integer(values), _) => Arc::new(values.finish()),
             (Values::Decimal(values, precision, scale), _) => Arc::new(

@@ -1,161 +1,85 @@
-//! Columns that stay text, and are converted only where a query compares them or computes with them.
+//! Functions that convert the texts of a column to their values, or to keys in the order of these.
 //!
-//! In `WHERE day LIKE '%/01/%' ORDER BY day`, the first `day` is the text in the file. The second becomes
-//! `convert_text(day, 'how')`. The function's second argument is a [`Reading`] in JSON, so that any engine can run it.
+//! Their second argument is a [`Reading`] in JSON, so that any engine can run them.
 
-use std::collections::HashMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::arrow::array::AsArray;
+use datafusion::arrow::array::{ArrayRef, AsArray, ListArray, StringArray};
 use datafusion::arrow::compute::cast;
+use datafusion::arrow::compute::kernels::substring::substring;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue, exec_err, internal_err, plan_datafusion_err};
 use datafusion::logical_expr::{
-    self, ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility,
+    ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility, lit,
 };
-use datafusion::sql::sqlparser::ast::{Expr, Statement, Value, VisitorMut};
-use datafusion::sql::sqlparser::tokenizer::Span;
-use serde::{Deserialize, Serialize};
+use marline_reader::kind::Kind;
+use marline_reader::reading::{RANK_CHARS, Rank, Reading};
+use marline_reader::records::{Problem, excerpt};
+use marline_reader::values::is_iso;
 
 use super::column::{Column, NewKeys};
-use super::kind::Kind;
-use super::options::Options;
-use super::records::Problem;
-use super::values::{self, Notation, Precision, Width};
-use crate::misfit::{self, Tables};
-use crate::source;
-use crate::syntax::{tree, walk};
+use super::types;
+use crate::misfit;
 
-const FUNCTION: &str = "convert_text";
-/// Follows the name of a converted column in a plan, which needs different names for `max(t)` with and without it.
-pub const MARK: &str = " (as converted)";
-
-/// How the texts of a column are converted.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Reading {
-    pub column: String,
-    pub kind: Kind,
-    pub options: Options,
-    /// The table if the kind follows from a sample.
-    pub sampled: Tables,
-    /// Texts up to this length are compared with the column as texts: they may be prefixes, as in `zip < '1'`.
-    #[serde(skip)]
-    pub prefix_len: usize,
+/// What a text is converted to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Conversion {
+    Value,
+    /// The result of [`Rank::key`]; NULL for a mark such as `NA`.
+    SortKey,
+    /// The text in such a key, also in a list.
+    KeyText,
 }
 
-impl Reading {
-    /// A value as DataFusion parses it; `None`: the column's reading does not accept it.
-    fn literal(&self, text: &str) -> Option<Value> {
-        match self.kind {
-            Kind::Moment(order, _) => {
-                let (moment, precision) = values::moment(text, order, &self.options.date_formats)?;
-                Some(Value::SingleQuotedString(match precision {
-                    Precision::Day => moment.date().to_string(),
-                    _ => moment.to_string(),
-                }))
-            }
-            Kind::Time => {
-                values::time_of_day(text).map(|_| Value::SingleQuotedString(text.to_owned()))
-            }
-            _ => match values::number(text, Notation::Plain)?.width {
-                Width::Float => Some(Value::Number(text.to_owned(), false)),
-                _ => Some(Value::SingleQuotedString(text.to_owned())),
-            },
-        }
-    }
-}
-
-/// The occurrences of columns in a query that have a reading.
-#[derive(Debug, Clone, Default)]
-pub struct Conversions {
-    /// By their place in the query: the reading, and the column unless it has that type already.
-    pub all: HashMap<Span, (Arc<Reading>, Option<Expr>)>,
-}
-
-impl Conversions {
-    /// Converts the columns in a statement, and the dates with which they are compared.
-    pub fn apply(mut self, statement: &mut Statement) {
-        walk::change(statement, &mut self);
+impl Conversion {
+    /// The function. It returns values of other types than text unchanged.
+    pub fn function(self) -> ScalarUDF {
+        Convert(self, Signature::any(2, Volatility::Immutable)).into()
     }
 
-    /// A comparison with a text that has no such reading, such as `t >= '2026-01'`, remains one of texts.
-    fn compare<'e>(&mut self, column: &Expr, others: impl IntoIterator<Item = &'e mut Expr>) {
-        let Some(span) = tree::subject(column).and_then(tree::place) else {
-            return;
-        };
-        let Some((reading, _)) = self.all.get(&span) else {
-            return;
-        };
-        let literals = others
-            .into_iter()
-            .filter_map(|it| Some((reading.literal(&source::text(it)?), it)));
-        let literals: Option<Vec<_>> = literals.map(|(text, it)| Some((text?, it))).collect();
-        let is_prefix = |it: &Value| matches!(it, Value::SingleQuotedString(text) if text.len() <= reading.prefix_len);
-        match literals.filter(|all| all.is_empty() || !all.iter().all(|it| is_prefix(&it.0))) {
-            Some(all) => all
-                .into_iter()
-                .for_each(|(value, it)| *it = Expr::value(value)),
-            None => drop(self.all.remove(&span)),
-        }
+    /// A call of the function.
+    pub fn call(self, text: Expr, reading: &Reading) -> Expr {
+        let how = serde_json::to_string(reading).expect("a reading has no maps");
+        self.function().call(vec![text, lit(how)])
     }
-}
 
-impl VisitorMut for Conversions {
-    type Break = ();
-
-    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+    /// The arguments of an expression that is such a call.
+    pub fn arguments(self, expr: &Expr) -> Option<(&Expr, Reading)> {
         match expr {
-            Expr::BinaryOp { left, op, right } if tree::is_range(op) || tree::is_equality(op) => {
-                self.compare(left, [&mut **right]);
-                self.compare(right, [&mut **left]);
-            }
-            Expr::Between {
-                expr, low, high, ..
-            } => self.compare(expr, [&mut **low, &mut **high]),
-            Expr::InList { expr, list, .. } => self.compare(expr, list),
-            _ => {}
+            Expr::ScalarFunction(call) if call.name() == self.name() => Some((
+                call.args.first()?,
+                self.parse(call.args.get(1)?.as_literal()).ok()?,
+            )),
+            _ => None,
         }
-        ControlFlow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        if let Some((reading, Some(column))) = tree::place(expr).and_then(|it| self.all.get(&it)) {
-            let how = serde_json::to_string(&**reading).expect("a reading has no maps");
-            let how = Expr::value(Value::SingleQuotedString(how));
-            *expr = tree::call(FUNCTION, [column.clone(), how]);
+    fn name(self) -> &'static str {
+        match self {
+            Conversion::Value => "convert_text",
+            Conversion::SortKey => "sort_key",
+            Conversion::KeyText => "key_text",
         }
-        ControlFlow::Continue(())
     }
-}
 
-/// The function that converts a text. It returns values of other types unchanged.
-pub fn function() -> ScalarUDF {
-    Convert(Signature::any(2, Volatility::Immutable)).into()
+    fn parse(self, argument: Option<&ScalarValue>) -> Result<Reading> {
+        let text = argument.and_then(|it| it.try_as_str()?);
+        text.and_then(|it| serde_json::from_str(it).ok())
+            .ok_or_else(|| plan_datafusion_err!("{} is internal: use CAST", self.name()))
+    }
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Convert(Signature);
-
-fn parse(argument: Option<&ScalarValue>) -> Result<Reading> {
-    let text = argument.and_then(|it| it.try_as_str()?);
-    text.and_then(|it| serde_json::from_str(it).ok())
-        .ok_or_else(|| plan_datafusion_err!("{FUNCTION} is internal: use CAST"))
-}
+struct Convert(Conversion, Signature);
 
 impl ScalarUDFImpl for Convert {
     fn name(&self) -> &str {
-        FUNCTION
-    }
-
-    fn schema_name(&self, args: &[logical_expr::Expr]) -> Result<String> {
-        let names = args.iter().take(1).map(|it| it.schema_name().to_string());
-        Ok(names.collect::<String>() + MARK)
+        self.0.name()
     }
 
     fn signature(&self) -> &Signature {
-        &self.0
+        &self.1
     }
 
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {
@@ -163,34 +87,98 @@ impl ScalarUDFImpl for Convert {
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
-        let data_type = match args.arg_fields[0].data_type() {
-            own if own.is_string() => parse(args.scalar_arguments[1])?.kind.data_type(),
-            own => own.clone(),
+        let data_type = match (args.arg_fields[0].data_type(), self.0) {
+            (own, _) if !own.is_string() => own.clone(),
+            (_, Conversion::Value) => {
+                types::data_type(&self.0.parse(args.scalar_arguments[1])?.kind)
+            }
+            _ => DataType::Utf8,
         };
-        Ok(Arc::new(Field::new(FUNCTION, data_type, true)))
+        Ok(Arc::new(Field::new(self.name(), data_type, true)))
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let reading = match &call.args[..] {
-            [texts, ColumnarValue::Scalar(how)] if texts.data_type().is_string() => {
-                parse(Some(how))?
+            [texts, ColumnarValue::Scalar(how)]
+                if texts.data_type().is_string() || self.0 == Conversion::KeyText =>
+            {
+                self.0.parse(Some(how))?
             }
             _ => return Ok(call.args[0].clone()),
         };
-        let texts = cast(&call.args[0].to_array(call.number_rows)?, &DataType::Utf8)?;
-        let (name, kind) = (&reading.column, &reading.kind);
-        let mut column = Column::new(name, kind, call.return_type(), NewKeys::Match);
-        for text in texts.as_string::<i32>() {
-            let Some(text) = text else {
+        let input = call.args[0].to_array(call.number_rows)?;
+        let texts = || cast(&input, &DataType::Utf8);
+        Ok(ColumnarValue::Array(match self.0 {
+            Conversion::Value => values(texts()?.as_string(), &reading, call.return_type())?,
+            Conversion::SortKey => sort_keys(texts()?.as_string(), &reading)?,
+            Conversion::KeyText => key_texts(&input)?,
+        }))
+    }
+}
+
+fn key_texts(keys: &ArrayRef) -> Result<ArrayRef> {
+    let Some(lists) = keys.as_list_opt::<i32>() else {
+        return Ok(substring(
+            &cast(keys, &DataType::Utf8)?,
+            RANK_CHARS as i64,
+            None,
+        )?);
+    };
+    let (field, offsets, keys, nulls) = lists.clone().into_parts();
+    Ok(Arc::new(ListArray::try_new(
+        field,
+        offsets,
+        key_texts(&keys)?,
+        nulls,
+    )?))
+}
+
+fn values(texts: &StringArray, reading: &Reading, data_type: &DataType) -> Result<ArrayRef> {
+    let new_keys = if reading.sampled == 0 {
+        NewKeys::Match
+    } else {
+        NewKeys::Reject
+    };
+    let mut column = Column::new(&reading.column, &reading.kind, data_type, new_keys);
+    for text in texts {
+        let pushed = match text {
+            Some(text) if data_type.is_nested() && text.starts_with(['{', '[']) => {
+                column.push_json(&reading.options, text)
+            }
+            Some(text) => column.push_text(&reading.options, text),
+            None => {
                 column.push_null();
                 continue;
-            };
-            if let Err(Problem::Misfit(reason) | Problem::Malformed(reason)) =
-                column.push_text(&reading.options, text)
-            {
-                return exec_err!("{}", misfit::text(reading.sampled, &reason));
             }
+        };
+        if let Err(Problem::Misfit(reason) | Problem::Malformed(reason)) = pushed {
+            return exec_err!("{}", misfit::text(reading.sampled, &reason));
         }
-        Ok(ColumnarValue::Array(column.finish()?))
     }
+    Ok(column.finish()?)
+}
+
+fn sort_keys(texts: &StringArray, reading: &Reading) -> Result<ArrayRef> {
+    // A date in a local form may give the column another type than its sample.
+    let needs_iso = reading.sampled != 0 && matches!(reading.kind, Kind::Moment(..));
+    let key = |text: &str| match reading.rank(text).filter(|_| !needs_iso || is_iso(text)) {
+        Some(rank) => Ok(Some(rank.key(text))),
+        None if reading.options.is_missing(text.trim()) => Ok(None),
+        // The query has added it, as in `UNION ALL SELECT 'Total'`.
+        None if reading.sampled == 0 => Ok(Some(Rank::LAST.key(text))),
+        None => {
+            let reason = format!(
+                "{} has no place in the order of the column {}",
+                excerpt(text),
+                reading.column
+            );
+            exec_err!("{}", misfit::text(reading.sampled, &reason))
+        }
+    };
+    Ok(Arc::new(
+        texts
+            .iter()
+            .map(|it| it.map_or(Ok(None), key))
+            .collect::<Result<StringArray>>()?,
+    ))
 }

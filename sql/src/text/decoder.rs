@@ -7,12 +7,13 @@ use std::sync::Arc;
 use datafusion::arrow::array::{RecordBatch, RecordBatchOptions};
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
+use marline_reader::kind::Kind;
+use marline_reader::options::Options;
+use marline_reader::records::{Layout, Malformed, Problem, Record, Records};
 use serde::{Deserialize, Serialize};
 
 use super::column::{Column, NewKeys, Object};
-use super::kind::Kind;
-use super::options::Options;
-use super::records::{Layout, Malformed, Problem, Record, Records};
+use super::stored;
 use crate::files::{self, InputFile};
 use crate::misfit::{self, Tables};
 
@@ -20,6 +21,9 @@ use crate::misfit::{self, Tables};
 const BATCH_BYTES: usize = 2 << 20;
 /// Values in a record batch, approximately. Sparse objects have many more than their text suggests.
 const BATCH_VALUES: usize = 1 << 20;
+
+const TOTALS: &str = "the last row has totals, which would count twice: use the option totals='skip' or \
+    totals='keep' of read_csv";
 
 /// A file of a table.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -95,7 +99,7 @@ impl Decoder {
                 }
             }
             Record::Json(text) if self.is_whole => {
-                super::json::validate(text)?;
+                marline_reader::json::validate(text)?;
                 only.map_or(Ok(()), |it| it.push_json(options, text))?;
             }
             Record::Json("null") => builders.push_null(),
@@ -133,13 +137,21 @@ impl Decoder {
         let (mut builders, mut rows, mut bytes) = (self.builders(), 0, 0);
         // A row that fails leaves its first values in the builders.
         let mut trial = self.options.ignores_errors.then(|| self.builders());
-        while rows < rows_max && (bytes < BATCH_BYTES || rows == 0) {
+        let is_refused = |records: &Records| {
+            records
+                .totals()
+                .is_some_and(|label| !self.options.labels.iter().any(|it| it.matches(label)))
+        };
+        while !is_refused(records) && rows < rows_max && (bytes < BATCH_BYTES || rows == 0) {
             let Some(len) = records
                 .advance(&self.options)
                 .map_err(|cause| fail(&cause))?
             else {
                 break;
             };
+            if is_refused(records) {
+                break;
+            }
             bytes += len;
             let push = |builders| self.push(builders, file, &records.current(&self.options)?);
             if trial.as_mut().is_some_and(|trial| push(trial).is_err()) {
@@ -159,6 +171,10 @@ impl Decoder {
                 }
             }
         }
+        // The rows above the totals come first: they may be all that the query needs.
+        if rows == 0 && is_refused(records) {
+            return Err(fail(&TOTALS));
+        }
         let batch = (rows > 0).then(|| self.finish(builders, file, rows));
         batch
             .transpose()
@@ -167,7 +183,8 @@ impl Decoder {
 
     /// Counts the malformed rows of a file and finds their lines, which the reader of a part does not know.
     fn check_rows(&self, file: &TextFile) -> io::Result<()> {
-        let mut records = Records::open(&file.file, &file.layout, 0..file.file.bytes)?;
+        let mut records =
+            Records::open(&stored::open(&file.file)?, &file.layout, 0..file.file.bytes)?;
         let (mut builders, mut malformed, mut bytes) = (self.builders(), Malformed::default(), 0);
         while let Some(len) = records.advance(&self.options)? {
             bytes += len + self.kinds.len();
@@ -199,7 +216,8 @@ impl Decoder {
     ) -> impl Iterator<Item = Result<RecordBatch>> {
         let kinds = self.columns.iter().filter_map(|at| self.kinds.get(*at));
         let rows = (BATCH_VALUES / kinds.map(Kind::size).sum::<usize>().max(1)).clamp(1, rows);
-        let opened = Records::open(&file.file, &file.layout, range);
+        let opened =
+            stored::open(&file.file).and_then(|it| Records::open(&it, &file.layout, range));
         let mut records = Some(opened.map_err(|cause| files::error(&file.file.path, cause)));
         std::iter::from_fn(move || {
             let error: Option<DataFusionError> = match records.take()? {

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::arrow::ipc::reader::StreamReader;
 use datafusion::arrow::ipc::writer::StreamWriter;
 use datafusion::catalog::Session;
@@ -27,11 +27,14 @@ use datafusion_distributed::{
     ScaleUpLeafNodeEvent, ScaleUpLeafNodeEventResponse,
 };
 use futures::StreamExt;
+use marline_reader::kind::Kind;
+use marline_reader::meaning::Meaning;
+use marline_reader::reading::Reading;
+use marline_reader::records::Structure;
+use marline_reader::survey::DIVIDED_BYTES_MIN;
 use serde::{Deserialize, Serialize};
 
 use super::decoder::{Decoder, TextFile};
-use super::records::Structure;
-use super::survey::DIVIDED_BYTES_MIN;
 use crate::config::Config;
 use crate::files;
 
@@ -49,9 +52,27 @@ pub struct TextTable {
     pub files: Vec<TextFile>,
     /// The estimated length of a row; at least 1.
     pub row_bytes: usize,
+    /// The meaning of each column, while the query is planned.
+    #[serde(skip)]
+    pub meanings: Vec<Meaning>,
 }
 
 impl TextTable {
+    /// The same table with one column as it is written, and how to convert that. `None`: its type is not detected.
+    pub fn with_text_at(&self, at: usize) -> Option<(TextTable, Reading)> {
+        self.decoder.is_detected.get(at).filter(|it| **it)?;
+        let (mut table, mut fields) = (self.clone(), self.decoder.schema.fields().to_vec());
+        let reading = Reading {
+            column: fields[at].name().clone(),
+            kind: std::mem::replace(&mut table.decoder.kinds[at], Kind::Mixed),
+            options: self.decoder.options.clone(),
+            sampled: self.decoder.sampled,
+        };
+        fields[at] = Arc::new(Field::new(&reading.column, DataType::Utf8, true));
+        table.decoder.schema = Arc::new(Schema::new(fields));
+        Some((table, reading))
+    }
+
     /// The estimated length of the uncompressed files.
     fn text_bytes(&self) -> u64 {
         let bytes = |text: &TextFile| {

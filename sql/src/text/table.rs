@@ -5,28 +5,31 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::{Result, plan_datafusion_err, plan_err};
+use marline_reader::chooser::{Chooser, Circumstances};
+use marline_reader::kind::Kind;
+use marline_reader::meaning::Meaning;
+use marline_reader::naming;
+use marline_reader::options::Format;
+use marline_reader::profile::Profile;
+use marline_reader::records::Structure;
+use marline_reader::survey::Survey;
 
-use super::chooser::{Chooser, Circumstances};
 use super::column::NewKeys;
-use super::conversion::Conversions;
 use super::decoder::{Decoder, TextFile};
-use super::form::Patterns;
-use super::kind::Kind;
-use super::options::{Format, Label};
-use super::profile::Profile;
-use super::records::Structure;
 use super::scan::TextTable;
-use super::survey::{Survey, survey};
-use super::{margins, naming};
+use super::surveys::survey;
+use super::types;
 use crate::files::{self, Found};
 use crate::misfit::Tables;
 use crate::partitions::Constants;
 use crate::schema::fold;
 use crate::source::Source;
-use crate::syntax::parse::Query;
+use crate::syntax::mentions::Mentions;
 
 /// Rows of each file that decide the types at first.
 const SAMPLE_ROWS: u64 = 1000;
+/// What `DESCRIBE` adds then.
+const SAMPLED: &str = "; types from the first rows";
 
 /// What a table is made of.
 pub struct Inputs<'a> {
@@ -37,11 +40,7 @@ pub struct Inputs<'a> {
     pub columns: Option<SchemaRef>,
     /// Types of some columns.
     pub types: Option<SchemaRef>,
-    /// The query, and its name for the table.
-    pub query: &'a Query,
-    pub name: &'a str,
-    /// The patterns that only some tables of a union have.
-    pub mixed: &'a Patterns,
+    pub mentions: &'a Mentions,
     /// The table, as a set.
     pub id: Tables,
 }
@@ -53,11 +52,6 @@ pub struct Detection {
     pub layout: String,
     /// A remark, which may be empty, on each column whose type is detected.
     pub notes: HashMap<String, String>,
-    /// Why columns with which the query computes are text.
-    pub obstacles: Vec<String>,
-    pub conversions: Conversions,
-    /// Those of the dates that the query sorts as texts after a union.
-    pub patterns: Patterns,
     /// The table if its types follow from a sample.
     pub sampled: Tables,
     /// Whether later rows could add a column.
@@ -75,87 +69,57 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
         files,
         format,
         source,
-        query,
-        name,
+        mentions,
         ..
     } = *inputs;
-    let uses = query.uses(name, &[]);
     let mut options = source.options.clone();
-    let labels = uses
-        .labels
-        .iter()
-        .filter(|it| margins::may_name_totals(&it.text));
-    options.labels = labels.filter(|_| format == Format::Csv).cloned().collect();
-    // A test for NULL may exclude totals without a label. Only the survey shows whether it concerns the first column.
-    let mut lenient = options.clone();
-    if format == Format::Csv && !uses.null_tests.is_empty() {
-        lenient.labels.push(Label::default());
-    }
     loop {
-        let rows = match (format, is_exact || options.ignores_errors) {
-            (Format::Lines, _) => SAMPLE_ROWS,
-            (_, true) => u64::MAX,
-            (_, false) => source.sample_rows.unwrap_or(SAMPLE_ROWS),
-        };
-        let mut surveys = Vec::new();
-        for Found { file, .. } in files {
-            surveys.push(
-                survey(file, format, &lenient, rows)
-                    .await
-                    .map_err(|cause| files::error(&file.path, cause))?,
-            );
-        }
+        let surveys = survey_all(inputs, is_exact).await?;
         is_exact = format == Format::Lines || surveys.iter().all(|it| it.is_complete);
         let columns = Columns::join(inputs, &surveys)?;
-        let names: Vec<_> = columns.all.iter().map(|it| it.0.as_str()).collect();
-        if names
-            .first()
-            .is_some_and(|it| uses.null_tests.contains(&fold(it)))
-        {
-            options.labels.clone_from(&lenient.labels);
+        let chooser = Chooser::new(
+            &options,
+            circumstances(inputs, &surveys, is_exact),
+            &columns.all,
+        );
+        let Types {
+            fields,
+            kinds,
+            meanings,
+            notes,
+            ambiguity,
+            is_tentative,
+        } = choose_types(inputs, &columns, &chooser)?;
+        if !is_exact && (is_tentative || ambiguity.is_some()) {
+            is_exact = true;
+            continue;
+        } else if let Some(reason) = ambiguity {
+            return plan_err!("{}: {reason}", files[0].name);
         }
-        let uses = &query.uses(name, &names);
-        let circumstances = circumstances(inputs, &surveys, is_exact);
-        let mut chooser = Chooser::new(&options, uses, circumstances, &columns.all);
-        let (fields, kinds, notes) = choose_types(inputs, &columns, &mut chooser)?;
-        match chooser.ambiguity {
-            Some(reason) if is_exact => return plan_err!("{}: {reason}", files[0].name),
-            Some(_) => {
-                is_exact = true;
-                continue;
-            }
-            None => {}
-        }
+        options.labels.clone_from(&mentions.labels);
         let is_detected = !is_exact && inputs.columns.is_none();
-        let is_needed =
-            |(field, kind): (&Field, &Kind)| kind.is_incomplete() && uses.is_named(field.name());
+        let is_needed = |(field, kind): (&Field, &Kind)| {
+            kind.is_incomplete() && mentions.is_named(field.name())
+        };
         let detected = fields
             .iter()
             .map(|it| notes.contains_key(it.name()))
             .collect();
         let detection = Detection {
-            layout: surveys[0].layout.describe()
-                + if is_detected {
-                    "; types from the first rows"
-                } else {
-                    ""
-                },
+            layout: surveys[0].layout.describe() + if is_detected { SAMPLED } else { "" },
             notes,
-            obstacles: chooser.obstacles,
-            conversions: chooser.conversions,
-            patterns: chooser.patterns,
             sampled: if is_detected { inputs.id } else { 0 },
             may_lack_columns: format == Format::Json,
             lacks_types: fields.iter().zip(&kinds).any(is_needed),
         };
-        let constants = Constants::new(files, source, uses, &fields, inputs.columns.is_some());
+        let constants = Constants::new(files, source, mentions, &fields, inputs.columns.is_some());
         let decoder = Decoder {
             schema: Arc::new(Schema::new([fields, constants.fields.clone()].concat())),
             kinds,
             is_detected: detected,
             columns: Vec::new(),
             is_whole: columns.is_whole,
-            new_keys: match (is_detected, uses.has_wildcard) {
+            new_keys: match (is_detected, mentions.has_wildcard) {
                 (false, _) => (NewKeys::Match, NewKeys::Match),
                 (true, true) => (NewKeys::Reject, NewKeys::Reject),
                 (true, false) => (NewKeys::RejectSimilar, NewKeys::Reject),
@@ -164,10 +128,25 @@ pub async fn table(inputs: &Inputs<'_>, mut is_exact: bool) -> Result<(TextTable
             options,
         };
         return Ok((
-            assemble(decoder, files, &surveys, columns.cells, constants),
+            assemble(decoder, files, &surveys, columns.cells, meanings, constants),
             detection,
         ));
     }
+}
+
+async fn survey_all(inputs: &Inputs<'_>, is_exact: bool) -> Result<Vec<Arc<Survey>>> {
+    let options = &inputs.source.options;
+    let rows = match (inputs.format, is_exact || options.ignores_errors) {
+        (Format::Lines, _) => SAMPLE_ROWS,
+        (_, true) => u64::MAX,
+        (_, false) => inputs.source.sample_rows.unwrap_or(SAMPLE_ROWS),
+    };
+    let mut surveys = Vec::new();
+    for Found { file, .. } in inputs.files {
+        let found = survey(file, inputs.format, options, rows).await;
+        surveys.push(found.map_err(|cause| files::error(&file.path, cause))?);
+    }
+    Ok(surveys)
 }
 
 fn circumstances(inputs: &Inputs, surveys: &[Arc<Survey>], is_exact: bool) -> Circumstances {
@@ -179,7 +158,7 @@ fn circumstances(inputs: &Inputs, surveys: &[Arc<Survey>], is_exact: bool) -> Ci
         format: inputs.format,
         delimiters: surveys.iter().filter_map(delimiter).collect(),
         sampled: if is_exact { 0 } else { inputs.id },
-        mixed: inputs.mixed.clone(),
+        name: inputs.files[0].name.clone(),
     }
 }
 
@@ -188,6 +167,7 @@ fn assemble(
     files: &[Found],
     surveys: &[Arc<Survey>],
     cells: Vec<Vec<Option<usize>>>,
+    meanings: Vec<Meaning>,
     constants: Constants,
 ) -> TextTable {
     let files = files
@@ -208,47 +188,72 @@ fn assemble(
     TextTable {
         decoder,
         files: files.collect(),
+        meanings: [meanings, constants.meanings].concat(),
         row_bytes: (bytes / rows.max(1)) as usize + 1,
     }
 }
 
-type Types = (Vec<Field>, Vec<Kind>, HashMap<String, String>);
+/// The types of the columns of a table.
+#[derive(Default)]
+struct Types {
+    fields: Vec<Field>,
+    kinds: Vec<Kind>,
+    meanings: Vec<Meaning>,
+    notes: HashMap<String, String>,
+    /// The error if the table would depend on a guess. Only all rows can confirm it.
+    ambiguity: Option<String>,
+    /// Whether only all rows can decide the type of a column that the query may read.
+    is_tentative: bool,
+}
 
-/// The field, the kind and the note of each column.
-fn choose_types(inputs: &Inputs, columns: &Columns, chooser: &mut Chooser) -> Result<Types> {
+fn choose_types(inputs: &Inputs, columns: &Columns, chooser: &Chooser) -> Result<Types> {
     let given: Vec<_> = inputs
         .columns
         .iter()
         .chain(&inputs.types)
         .flat_map(|it| it.fields().iter())
         .collect();
-    let (mut fields, mut kinds, mut notes) = Types::default();
-    chooser.ambiguity = columns.misspelling();
-    chooser.check_spellings(&columns.all, columns.objects);
+    let mentions = inputs.mentions;
+    let mut all = Types {
+        ambiguity: columns
+            .misspelling()
+            .or_else(|| mentions.find_twins(&columns.all, columns.objects)),
+        ..Types::default()
+    };
     for (name, profile) in &columns.all {
         let exact = given.iter().find(|it| it.name() == name);
         let declared = exact.or_else(|| given.iter().find(|it| fold(it.name()) == fold(name)));
-        let (kind, field) = match declared.filter(|_| inputs.format != Format::Lines) {
-            Some(field) => (
-                chooser.declare(name, field.data_type(), profile),
-                Field::clone(field).with_name(name),
-            ),
-            None if inputs.source.is_all_text || inputs.format == Format::Lines => {
-                (Kind::Mixed, Field::new(name, DataType::Utf8, true))
+        let (kind, meaning, field) = match declared.filter(|_| inputs.format != Format::Lines) {
+            Some(field) => {
+                let kind = types::declare(chooser, name, field.data_type(), profile);
+                all.ambiguity = all.ambiguity.or(kind.clone().err());
+                (
+                    kind.unwrap_or(Kind::Mixed),
+                    Meaning::Plain,
+                    Field::clone(field).with_name(name),
+                )
             }
+            None if inputs.source.is_all_text || inputs.format == Format::Lines => (
+                Kind::Mixed,
+                Meaning::Plain,
+                Field::new(name, DataType::Utf8, true),
+            ),
             None => {
-                let (kind, note) = chooser.detect(name, profile);
-                notes.insert(name.clone(), note);
-                let field = Field::new(name, kind.data_type(), true);
-                (kind, field)
+                let found = chooser.detect(name, profile);
+                all.notes.insert(name.clone(), found.note);
+                all.is_tentative |=
+                    found.is_tentative && (mentions.has_wildcard || mentions.is_named(name));
+                let field = Field::new(name, types::data_type(&found.kind), true);
+                (found.kind, found.meaning, field)
             }
         };
-        kinds.push(kind);
-        fields.push(field);
+        all.kinds.push(kind);
+        all.meanings.push(meaning);
+        all.fields.push(field);
     }
     let mut typed = inputs.types.iter().flat_map(|it| it.fields().iter());
     match typed.find(|it| {
-        !fields
+        !all.fields
             .iter()
             .any(|field| fold(field.name()) == fold(it.name()))
     }) {
@@ -257,7 +262,7 @@ fn choose_types(inputs: &Inputs, columns: &Columns, chooser: &mut Chooser) -> Re
             inputs.files[0].name,
             field.name()
         ),
-        None => Ok((fields, kinds, notes)),
+        None => Ok(all),
     }
 }
 

@@ -132,7 +132,7 @@ DATES = [
         "t\n2026-01-15 10:00:00\nNA\n",
         {"SELECT max(t) FROM read_csv(F, types={'t': 'DATE'})": [["2026-01-15"]]},
     ),
-    ("hours.csv", "t\n9:30\n10:15\n1:00 PM\n", {"SELECT min(t), max(t) FROM F": [["09:30:00", "13:00:00"]]}),
+    ("hours.csv", "t\n9:30\n10:15\n1:00 PM\n", {"SELECT min(t), max(t) FROM F": [["9:30", "1:00 PM"]]}),
     (
         "either.csv",
         "d\n01/02/2026\n03/01/2026\n",
@@ -159,7 +159,12 @@ LAYOUTS = [
     ("details.csv", "# Exported: today, 5 pm\nUser:,ada\nname,x\nZoë,3\nBob,4\n", TABLE),
     ("titles.csv", "Sales\nby person\nin 2026\nnot final\nname,x\nZoë,3\nBob,4\n", TABLE),
     ("sep.csv", "sep=:\nname:x\nZoë:3\nBob:4\n", TABLE),
-    ("units.csv", "name,x\n,kg\nZoë,3\nBob,4\n", TABLE),
+    ("units.csv", "name,x\n,[kg]\nZoë,3\nBob,4\n", TABLE),
+    (
+        "one-unit.csv",
+        "name,x\n,kg\nZoë,3\nBob,4\n",
+        {"SELECT sum(x) FROM F": Error("it has 'kg' in line 2"), "SELECT sum(x) FROM read_csv(F, units='skip')": [[7]]},
+    ),
     ("single-quotes.csv", "'name','x'\n'Zoë','3'\n'Bob','4'\n", TABLE),
     ("unnamed.csv", gzip.compress("name,x\nZoë,3\nBob,4\n".encode()), TABLE),
     ("packed.csv.xz", lzma.compress("name;x\nZoë;3\nBob;4\n".encode("utf-16")), TABLE),
@@ -295,7 +300,7 @@ ORDERS = [
         '{"t":"2025-12-31T23:30:00.5Z","x":3}\n',
         {
             "SELECT x FROM F ORDER BY t": [[1], [2], [3]],
-            "SELECT max(t) FROM F": [["2025-12-31T23:30:00.500"]],
+            "SELECT max(t) FROM F": [["2025-12-31T23:30:00.5Z"]],
             "SELECT DISTINCT t FROM F ORDER BY 1 LIMIT 1": [["2026-01-01T01:00:00+02:00"]],
             "SELECT * FROM F ORDER BY 1 LIMIT 1": [["2026-01-01T01:00:00+02:00", 1]],
             "SELECT row_number() OVER (ORDER BY t) FROM F ORDER BY x": [[1], [2], [3]],
@@ -308,7 +313,7 @@ ORDERS = [
         "d,x\n15/01/2026,9\n31/12/2025,NA\n02/01/2027,10\n",
         {
             "SELECT x, count(*) AS n FROM F WHERE x <> 'NA' GROUP BY ROLLUP(x) ORDER BY n DESC LIMIT 1": [[None, 2]],
-            "SELECT d FROM F WHERE d LIKE '%/01/%' ORDER BY d": [["15/01/2026"], ["02/01/2027"]],
+            "SELECT d FROM F WHERE d LIKE '%/01/%' ORDER BY d": [["2026-01-15"], ["2027-01-02"]],
             "SELECT count(*) FROM F WHERE d > '14/01/2026'": [[2]],
             "SELECT count(*) FROM F WHERE x = 'NA' OR x > 9": [[2]],
             "SELECT year(d) FROM F WHERE x = 9": [[2026]],
@@ -330,12 +335,12 @@ ORDERS = [
     (
         "points.csv",
         "v\n10.11.12\n12.04.10\n",
-        {"SELECT v FROM F": [["10.11.12"], ["12.04.10"]], "SELECT max(v) FROM F": [["2012-11-10"]]},
+        {"SELECT v FROM F": [["10.11.12"], ["12.04.10"]], "SELECT max(v) FROM F": [["10.11.12"]]},
     ),
     (
         "mail.csv",
         'd\n"Thu, 15 Jan 2026 10:00:00 GMT"\n"Wed, 31 Dec 2025 10:00:00 +0100"\n',
-        {"SELECT min(d) FROM F": [["2025-12-31T09:00:00"]]},
+        {"SELECT min(d) FROM F": [["Wed, 31 Dec 2025 10:00:00 +0100"]]},
     ),
     (
         "months.csv",
@@ -374,7 +379,7 @@ ORDERS = [
         "x\n9\n10\n007\n",
         {
             "SELECT x FROM F ORDER BY x": [["007"], ["9"], ["10"]],
-            "SELECT min(x) FROM F": [[7]],
+            "SELECT min(x) FROM F": [["007"]],
             "SELECT count(*) FROM (SELECT DISTINCT ON (x) x FROM F ORDER BY x)": [[3]],
             "SELECT cardinality(array_agg(DISTINCT x ORDER BY x)) FROM F": [[3]],
         },
@@ -387,12 +392,12 @@ DOUBTS = [
         "lists.csv",
         'price,tags\n1.250,"1,2"\n2.500,"3,10"\n',
         {
-            "SELECT sum(price) FROM F": Error("decimal_separator"),
+            "SELECT sum(price) FROM F": [[3.75]],
             "SELECT sum(price) FROM read_csv(F, decimal_separator='.')": [[3.75]],
             "SELECT tags FROM F": [["1,2"], ["3,10"]],
         },
     ),
-    ("lists.jsonl", '{"x":"1.250","ids":"1,2"}\n', {"SELECT sum(x) FROM F": Error("decimal_separator")}),
+    ("lists.jsonl", '{"x":"1.250","ids":"1,2"}\n', {"SELECT sum(x) FROM F": [[1.25]]}),
     ("lands/de.csv", "n;x\nb;10,5\n", {}),
     ("lands/._de.csv", b"\0\5\x16\7", {}),
     (
@@ -418,7 +423,7 @@ DOUBTS = [
     (
         "unlabelled.csv",
         "n,x\na,1\nb,2\n,3\n",
-        {"SELECT sum(x) FROM F WHERE x IS NOT NULL": TOTALS, "SELECT sum(x) FROM F WHERE n IS NOT NULL": [[3]]},
+        {"SELECT sum(x) FROM F WHERE x IS NOT NULL": [[6]], "SELECT sum(x) FROM F WHERE n IS NOT NULL": [[3]]},
     ),
     ("seasons.csv", "season,x\nWinter,1\nSpring,2\nSummer,3\n", {"SELECT sum(x) FROM F": [[6]]}),
     (
@@ -444,10 +449,18 @@ DOUBTS = [
     ("loss.csv", "n,x\na,(500)\nb,100\nc,7\n", {"SELECT count(*) FROM F": [[3]]}),
     ("unnamed.csv", "land,note,\nNorth,late,5\nEast,ok,6\n", {"SELECT sum(column2) FROM F": [[11]]}),
     ("comments.csv", "# a\nn,x\na,1\n# b\nb,2\n", SUM),
-    ("remarks.csv", "# a\nn,x\na,1\n# b, 7\n#f00,2\nc,0\n", SUM),
+    (
+        "remarks.csv",
+        "# a\nn,x\na,1\n# b, 7\n#f00,2\nc,0\n",
+        {
+            "SELECT sum(x) FROM F": Error("in line 4: it may be a comment or data"),
+            "SELECT sum(x) FROM read_csv(F, skip=1)": [[10]],
+            "SELECT sum(x) FROM read_csv(F, comment='#')": [[1]],
+        },
+    ),
     ("words.csv", "word\n" + "a\n" * 300 + "total\nzoo\n", {"SELECT count(*) FROM F": [[302]]}),
     ("pivot.csv", "name,age\n(blank),(blank)\na,1\nb,2\n", {"SELECT count(*) FROM F": [[3]]}),
-    ("unknown.csv", "name,age\n,unknown\nBob,30\nCy,40\n", {"SELECT count(*) FROM F": Error("units='keep'")}),
+    ("unknown.csv", "name,age\n,unknown\nBob,30\nCy,40\n", {"SELECT count(*) FROM F": [[3]]}),
     ("speed.csv", "name,x,y\n-,km/h,m²\nBob,30,1\n", {"SELECT count(*) FROM F": [[1]]}),
     ("unit.csv", "name,x\ntext,kg\nBob,30\n", {"SELECT count(*) FROM F": Error("units='skip'")}),
     (
@@ -464,7 +477,10 @@ DOUBTS = [
         (
             f"totals-{number}.csv",
             f"n,x\na,1\nb,2\n{end}\n",
-            {"SELECT sum(x) FROM F": TOTALS, "SELECT count(*), sum(x) FROM read_csv(F, totals='skip')": [[2, 3]]},
+            {
+                "SELECT sum(x) FROM F": TOTALS if number < 2 else [[6]],
+                "SELECT count(*), sum(x) FROM read_csv(F, totals='skip')": [[2, 3]],
+            },
         )
         for number, end in enumerate(["Total,3\n\nSource: ONS,", "Total (2 items),3", "Total sales,3", ",3"])
     ),
@@ -579,8 +595,8 @@ def a_late_row_widens_the_type_of_its_column(tmp_path):
         ),
         late("order.csv", "d,p\n", "01/02/2026,P\n", "13/01/2026,\n", {"SELECT max(d) FROM F": [["2026-02-01"]]}),
         ("latin.csv", late("", "x,p\n", "a,P\n", "é,\n", {})[1].encode("cp1252"), {"SELECT max(x) FROM F": [["é"]]}),
-        late("hours.csv", "t,p\n", "10:00,P\n", "9:30,\n", {"SELECT min(t) FROM F": [["09:30:00"]]}),
-        late("comma.csv", "x,y,p\n", "1.234,1,P\n", '2.000,"1,5",\n', {"SELECT max(x) FROM F": Error("decimal_sep")}),
+        late("hours.csv", "t,p\n", "10:00,P\n", "9:30,\n", {"SELECT min(t) FROM F": [["9:30"]]}),
+        late("comma.csv", "x,y,p\n", "1.234,1,P\n", '2.000,"1,5",\n', {"SELECT max(x) FROM F": [[2]]}),
         late("header.csv", "x,p\n", "9,P\n", "x,p\n10,\n", {"SELECT max(x) FROM F": [[10]]}),
         late(
             "dates.jsonl",
@@ -597,7 +613,7 @@ def a_late_row_widens_the_type_of_its_column(tmp_path):
             "",
             '{"t":"2026-01-01T10:00:00+01:00","p":"P"}\n',
             '{"t":"2026-01-01T09:30:00+00:00"}',
-            {"SELECT max(t) FROM F": [["2026-01-01T09:30:00"]]},
+            {"SELECT max(t) FROM F": [["2026-01-01T09:30:00+00:00"]]},
         ),
         late("decimal.jsonl", "", row, '{"x":2.5}', {"SELECT sum(x) FROM F": [[1012.5]]}),
         late("all.jsonl", "", row, '{"x":2,"y":"z"}', {"SELECT * FROM F WHERE x = 2": [[2, None, None, "z"]]}),

@@ -30,7 +30,7 @@ NAMES = [
         },
     ),
     ("gas.csv", "a;Import LNG;share\nA;1.250;1,5\nB;2.980;2,5\n", {'SELECT sum("Import LNG") FROM F': [[4230]]}),
-    ("degrees.csv", 'lat_deg,x\n"52,520",1.5\n', {"SELECT max(lat_deg) FROM F": [[52.52]]}),
+    ("degrees.csv", 'lat_deg,x\n"52,520",1.5\n', {"SELECT max(lat_deg) FROM F": Error("decimal_separator")}),
     ("beams.csv", "cross_section\n0.75\n1.50\n2.5\n", {"SELECT max(cross_section) FROM F": [[2.5]]}),
     ("users.json", '[{"user":{"login":"a"}}]', {"SELECT user.login, f.user.login AS b FROM F f": [["a", "a"]]}),
     ("users.csv", "User,n\nada,1\n", {"SELECT user FROM F WHERE user = 'ada' GROUP BY user": [["ada"]]}),
@@ -64,7 +64,8 @@ NAMES = [
 
 
 def with_totals(name, count, end, pack=bytes):
-    queries = {"SELECT sum(x) FROM F": TOTALS, "SELECT count(*) FROM read_csv(F, totals='skip')": [[count]]}
+    total = [[2 * count]] if end.startswith((",", "Total sales")) else TOTALS
+    queries = {"SELECT sum(x) FROM F": total, "SELECT count(*) FROM read_csv(F, totals='skip')": [[count]]}
     return (name, pack(("n,x\n" + "a,1\n" * count + end.replace("N", str(count))).encode()), queries)
 
 
@@ -81,14 +82,22 @@ ENDS = [
         {"SELECT sum(x) FROM F": TOTALS},
     ),
     with_totals("long.csv", 300_000, ",N\n"),
+    with_totals("labelled.csv", 300_000, "Total,N\n"),
+    with_totals("labelled.csv.gz", 2000, "Total,N\n", gzip.compress),
     with_totals("long.csv.gz", 2000, ",N\n", gzip.compress),
     *(
         with_totals(f"edge-{rows}.csv", BUFFER_BYTES // 4 - rows, "Total,N\nFigures of the year 2025,\n")
         for rows in range(2, 12)
     ),
     *(
-        (f"means-{number}.csv", f"n,x,mean\na,10,2\nb,30,4\n{end}\n", {"SELECT sum(x) FROM F": TOTALS})
-        for number, end in enumerate([",40,3", "All,40,$3", "Total sales,40,EUR"])
+        (
+            f"means-{number}.csv",
+            f"n,x,mean\na,10,2\nb,30,4\n{end}\n",
+            {"SELECT sum(x) FROM F": total, "SELECT sum(x) FROM read_csv(F, totals='skip')": [[40]]},
+        )
+        for number, (end, total) in enumerate(
+            [(",40,3", [[80]]), ("All,40,$3", TOTALS), ("Total sales,40,EUR", [[80]])]
+        )
     ),
     (
         "last.csv",
@@ -128,15 +137,15 @@ ORDERS = [
         "days.csv",
         "d,x\n02/01/2027,007\n15/01/2026,10\n31/12/2025,9\n",
         {
-            "SELECT * FROM F WHERE d LIKE '%/01/%' ORDER BY 1": [["15/01/2026", "10"], ["02/01/2027", "007"]],
+            "SELECT * FROM F WHERE d LIKE '%/01/%' ORDER BY 1": [["2026-01-15", "10"], ["2027-01-02", "007"]],
             "SELECT * FROM F WHERE x NOT LIKE '0%' ORDER BY 2": [["2025-12-31", "9"], ["2026-01-15", "10"]],
             "SELECT * FROM (SELECT * FROM F WHERE x NOT LIKE '0%') ORDER BY 2": [
                 ["2025-12-31", "9"],
                 ["2026-01-15", "10"],
             ],
             "SELECT d FROM F WHERE d LIKE '%/01/%' UNION SELECT NULL ORDER BY 1": [
-                ["15/01/2026"],
-                ["02/01/2027"],
+                ["2026-01-15"],
+                ["2027-01-02"],
                 [None],
             ],
         },
@@ -160,10 +169,10 @@ ORDERS = [
             "SELECT n FROM (SELECT 'c' AS n, '1' AS p UNION ALL BY NAME SELECT p, n FROM F) ORDER BY n LIMIT 1": [
                 ["a"]
             ],
-            "WITH c(m) AS (SELECT first_value(p) OVER (PARTITION BY n) FROM F) SELECT min(m) FROM c": [[9.5]],
-            "SELECT max(p) FROM (SELECT f.p FROM F f, (SELECT replace(p, '.', ',') AS p FROM F) c)": [[10]],
-            f"WITH o AS ({OTHER_PRICES}), j AS (SELECT p FROM F JOIN o USING (p)) SELECT max(p) FROM j": [[10]],
-            f"SELECT max(p) FROM F f JOIN ({OTHER_PRICES}) o USING (p)": [[10]],
+            "WITH c(m) AS (SELECT first_value(p) OVER (PARTITION BY n) FROM F) SELECT min(m) FROM c": [["9.50"]],
+            "SELECT max(p) FROM (SELECT f.p FROM F f, (SELECT replace(p, '.', ',') AS p FROM F) c)": [["10.00"]],
+            f"WITH o AS ({OTHER_PRICES}), j AS (SELECT p FROM F JOIN o USING (p)) SELECT max(p) FROM j": [["10.00"]],
+            f"SELECT max(p) FROM F f JOIN ({OTHER_PRICES}) o USING (p)": [["10.00"]],
         },
     ),
     ("tickets.csv", "n,x\na,1 day pass\nb,10 day pass\nc,7 days\n", {"SELECT min(x) FROM F": [["1 day pass"]]}),
@@ -193,7 +202,7 @@ ORDERS = [
             f"SELECT x FROM ({UNION} SELECT x, t FROM F) ORDER BY t DESC LIMIT 1": [[2]],
             f"{UNION} SELECT x, seen FROM F ORDER BY t LIMIT 1": [[1, "2026-01-01T01:00:00+02:00"]],
             f"{UNION} SELECT x, seen FROM F ORDER BY 2 LIMIT 1": [[1, "2026-01-01T01:00:00+02:00"]],
-            f"SELECT max(t) FROM ({UNION} SELECT x, t FROM F)": [["2025-12-31T23:30:00.500"]],
+            f"SELECT max(t) FROM ({UNION} SELECT x, t FROM F)": [["2025-12-31T23:30:00.5Z"]],
             f"SELECT max(t) FROM ({UNION} FROM 'later.jsonl')": [["2026-01-01T03:00:00+02:00"]],
         },
     ),

@@ -1,0 +1,262 @@
+//! Examples, properties of generated files, and the corpus of the fuzz target. `MARLINE_SEED` sets the seed.
+
+use std::io;
+use std::sync::Arc;
+
+use fastrand::Rng;
+
+use crate::chooser::{Chooser, Circumstances, Detected};
+use crate::file::File;
+use crate::kind::Kind;
+use crate::options::{Format, Options};
+use crate::reading::Rank;
+use crate::records::{Record, Records};
+use crate::survey::survey;
+use crate::values::{self, Notation, Order, Precision, Width};
+
+/// Replaces libFuzzer's macro.
+macro_rules! fuzz_target {
+    (|$data:ident: &[u8]| $body:block) => {
+        pub fn run($data: &[u8]) $body
+    };
+}
+
+#[path = "../../../tests/fuzz/src/text.rs"]
+mod target;
+
+fn random() -> Rng {
+    Rng::with_seed(std::env::var("MARLINE_SEED").map_or(1, |it| it.parse().unwrap()))
+}
+
+/// The rows of CSV that is read in two parts. Totals are an error.
+fn rows_around(text: &str, middle: usize) -> io::Result<Vec<Vec<String>>> {
+    let (file, options): (File, _) = (Arc::new(text.as_bytes().to_vec()), Options::default());
+    let (layout, mut rows) = (
+        survey(&file, Format::Csv, &options, u64::MAX, &|| false)?.layout,
+        Vec::new(),
+    );
+    for part in [0..middle as u64, middle as u64..file.bytes()] {
+        let mut records = Records::open(&file, &layout, part)?;
+        while records.advance(&options)?.is_some() {
+            match records.current(&options).unwrap() {
+                Record::Cells(text, cells) if records.totals().is_none() => {
+                    rows.push(cells.iter().map(|it| text[it.clone()].to_owned()).collect())
+                }
+                _ => return Err(io::Error::other("totals")),
+            }
+        }
+    }
+    Ok(rows)
+}
+
+fn rows(text: &str) -> io::Result<Vec<Vec<String>>> {
+    rows_around(text, text.len())
+}
+
+fn first_column(text: &str) -> Detected {
+    let (file, options): (File, _) = (Arc::new(text.as_bytes().to_vec()), Options::default());
+    let columns = survey(&file, Format::Csv, &options, u64::MAX, &|| false)
+        .unwrap()
+        .profile
+        .fields
+        .unwrap()
+        .all;
+    let delimiters = vec![if text.contains(';') { b';' } else { b',' }];
+    let files = Circumstances {
+        name: String::new(),
+        format: Format::Csv,
+        delimiters,
+        sampled: 0,
+    };
+    Chooser::new(&options, files, &columns).detect(&columns[0].0, &columns[0].1)
+}
+
+#[test]
+fn only_blank_rows_headers_and_units_are_skipped() {
+    for text in [
+        "a:,b:\nc,d\ne,f\n",
+        "# title\n# a,b\nc,d\ne,f\n",
+        "a,b\n,L\nc,1\n",
+        "a,b\n\"\",\nc,1\n",
+        "a,b\nc,1\nPossum,1\n",
+        "a,b\nc,1\n,\na,b\nd,2\n",
+        "a,b\n,[kg]\nc,1\nd,2\n",
+        "a,b,c\n,kg,m\nd,1,2\ne,3,4\n",
+        "id,1,2\n7,8,9\n4,5,6\n",
+    ] {
+        assert_eq!(rows(text).unwrap().len(), 2, "{text}");
+    }
+}
+
+#[test]
+fn doubtful_rows_are_refused() {
+    for (text, part) in [
+        ("a,b,c\nd,1,5\ne,2,5\nTotal,3,10\n", "totals"),
+        ("# a\nb,c\nd,1\n# e,2\n", "comment='#'"),
+        ("1,unknown\n2,3\n4,5\n", "header=false"),
+        ("a,b\n1,2\n3,\"4\n", "a quote is not closed"),
+    ] {
+        assert!(rows(text).unwrap_err().to_string().contains(part), "{text}");
+    }
+}
+
+#[test]
+fn kinds_and_orders_follow_from_the_values() {
+    let number = |notation, width| Kind::Number {
+        notation,
+        width,
+        is_loose: false,
+    };
+    for (text, kind, order) in [
+        ("x\n4\nNA\n", number(Notation::Plain, Width::Integer), None),
+        (
+            "x;y\n1.250;1,5\n",
+            number(Notation::Comma, Width::Integer),
+            None,
+        ),
+        (
+            "x,y\n1.250,\"1,5\"\n",
+            number(Notation::Plain, Width::Float),
+            None,
+        ),
+        (
+            "x\n3/25/2026\n",
+            Kind::Moment(Order::MonthFirst, Precision::Day),
+            None,
+        ),
+        ("x\n005\n20\n", Kind::Text, Some("ordered as numbers")),
+        ("x\n9:30\n", Kind::Text, Some("ordered as times")),
+        ("x\n01/02/2026\n", Kind::Text, Some("no order")),
+        ("version\n1.9\n1.10\n", Kind::Text, Some("no order")),
+    ] {
+        let found = first_column(text);
+        assert_eq!(
+            (found.kind, found.meaning.describe_order()),
+            (kind, order),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn generated_tables_are_read_back_wherever_they_are_divided() {
+    let mut random = random();
+    for _ in 0..500 {
+        let (delimiter, end) = (
+            random.choice([",", ";", "\t", "|"]).unwrap(),
+            random.choice(["\n", "\r\n"]).unwrap(),
+        );
+        let mut text = ["id", "note"].join(delimiter) + end;
+        let (head, mut expected) = (text.len(), Vec::new());
+        for id in 0..random.u32(1..12) {
+            let note: String = (0..random.u32(..5))
+                .map(|_| {
+                    random
+                        .choice(['a', 'é', '東', ' ', '"', ',', ';', '#', '\n'])
+                        .unwrap()
+                })
+                .collect();
+            text += &format!("{id}{delimiter}\"{}\"{end}", note.replace('"', "\"\""));
+            expected.push(vec![id.to_string(), note]);
+        }
+        let has_breaks = expected.iter().any(|it| it[1].contains('\n'));
+        let middle = if has_breaks {
+            text.len()
+        } else {
+            random.usize(head..text.len())
+        };
+        assert_eq!(
+            rows_around(&text, middle).unwrap(),
+            expected,
+            "{text:?} at {middle}"
+        );
+    }
+}
+
+#[test]
+fn the_kind_of_a_column_does_not_depend_on_the_order_of_its_rows() {
+    let mut random = random();
+    let mut cells = [
+        "1",
+        "007",
+        "2.5",
+        "1,5",
+        "1.234",
+        "NA",
+        "2026-01-15",
+        "3/25/2026",
+        "01/02/2026",
+        "true",
+    ];
+    for _ in 0..500 {
+        random.shuffle(&mut cells);
+        let kind = |order: [usize; 3]| {
+            first_column(&format!(
+                "x;n\n{};1\n",
+                order.map(|at| cells[at]).join(";1\n")
+            ))
+            .kind
+        };
+        assert_eq!(kind([0, 1, 2]), kind([2, 0, 1]), "{cells:?}");
+    }
+}
+
+#[test]
+fn sort_keys_are_in_the_order_of_values_and_then_of_texts() {
+    let mut random = random();
+    for _ in 0..5000 {
+        let (base, distance) = (
+            random.i128(..) >> random.u32(3..128),
+            1 << random.u32(..100),
+        );
+        let [one, other] = [(); 2].map(|()| {
+            let value = base + random.i128(-distance..distance);
+            (
+                value,
+                format!("{value:0width$}", width = random.usize(..30)),
+            )
+        });
+        let key = |text| Rank::of_number(text, Notation::Plain).unwrap().key(text);
+        assert_eq!(
+            key(&one.1).cmp(&key(&other.1)),
+            one.cmp(&other),
+            "{one:?} {other:?}"
+        );
+    }
+}
+
+#[test]
+fn generated_dates_have_their_values_in_each_form() {
+    let mut random = random();
+    for _ in 0..500 {
+        let day = chrono::NaiveDate::from_epoch_days(random.i32(0..36_000)).unwrap();
+        for (form, order) in [
+            ("%F", Order::Evident),
+            ("%d.%m.%Y", Order::Evident),
+            ("%b %-d, %Y", Order::Evident),
+            ("%d/%m/%y", Order::DayFirst),
+            ("%-m/%-d/%Y", Order::MonthFirst),
+        ] {
+            assert_eq!(
+                values::date(&day.format(form).to_string(), order),
+                Some(day),
+                "{form}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_fuzz_corpus_passes_also_with_changed_bytes() {
+    let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fuzz/corpus/text");
+    for entry in std::fs::read_dir(corpus).unwrap() {
+        let (mut random, original) = (random(), std::fs::read(entry.unwrap().path()).unwrap());
+        for round in 0..400 {
+            let mut bytes = original.clone();
+            for _ in 0..round % 8 {
+                bytes[random.usize(..original.len())] = *random.choice(&original).unwrap();
+            }
+            target::run(&bytes);
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! Rewrites or refuses the plans for which DataFusion 55 returns wrong results. Numbers are those of its issues.
+
+mod correlated;
+mod multisets;
+mod quantified;
+pub mod top_rows;
+
+use datafusion::common::Result;
+use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::logical_expr::LogicalPlan;
+
+/// Corrects a plan before DataFusion analyses it.
+///
+/// # Errors
+/// It has a subquery that DataFusion cannot compute.
+pub fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
+    let correct = |step| correlated::correct(quantified::correct(multisets::correct(step)?)?);
+    plan.transform_up_with_subqueries(|step| correct(step).map(Transformed::yes))
+        .data()
+}

@@ -1,0 +1,173 @@
+//! Converts the operands of one operation, if they do not fit it.
+
+use std::sync::Arc;
+
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::{Result, plan_err};
+use datafusion::logical_expr::expr::InList;
+use datafusion::logical_expr::utils::{conjunction, disjunction};
+use datafusion::logical_expr::{BinaryExpr, Case, Cast, Expr, ExprSchemable, Operator, TryCast};
+use marline_reader::meaning::Sorting;
+
+use super::scope::Scope;
+use super::{calls, comparisons};
+use crate::errors;
+
+/// Rewrites an expression whose operands are rewritten.
+pub fn fit(scope: &mut Scope, mut expr: Expr) -> Result<Expr> {
+    let negate = |it: Expr, is_negated| {
+        if is_negated {
+            Expr::Not(Box::new(it))
+        } else {
+            it
+        }
+    };
+    match &mut expr {
+        Expr::OuterReferenceColumn(field, column) => scope
+            .outer(column)
+            .into_iter()
+            .for_each(|it| *field = Arc::clone(it.0)),
+        Expr::BinaryExpr(operation) => fit_binary(scope, operation)?,
+        Expr::Like(like) | Expr::SimilarTo(like) => {
+            scope.as_written(&mut like.expr);
+            scope.as_written(&mut like.pattern);
+        }
+        Expr::Not(it)
+        | Expr::IsTrue(it)
+        | Expr::IsFalse(it)
+        | Expr::IsNotTrue(it)
+        | Expr::IsNotFalse(it) => scope.as_value(it)?,
+        Expr::Negative(it) => scope.as_number(it)?,
+        Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
+            let needs_reading = scope
+                .texts(expr)
+                .is_some_and(|it| it.is_local || matches!(it.sorting, Sorting::Ambiguous(_)));
+            if needs_reading && !field.data_type().is_string() {
+                scope.as_value(expr)?;
+            }
+        }
+        Expr::Between(it) => {
+            let bounds = [(Operator::GtEq, &*it.low), (Operator::LtEq, &*it.high)];
+            if let Some(both) =
+                comparisons::fit_each(scope, &it.expr, bounds)?.and_then(conjunction)
+            {
+                return Ok(negate(both, it.negated));
+            }
+        }
+        Expr::InList(it) => {
+            if let Some(any) = fit_list(scope, it)? {
+                return Ok(negate(any, it.negated));
+            }
+        }
+        Expr::InSubquery(it) => {
+            comparisons::fit_subquery(scope, &mut it.expr, Operator::Eq, &mut it.subquery)?
+        }
+        Expr::SetComparison(it) => {
+            comparisons::fit_subquery(scope, &mut it.expr, it.op, &mut it.subquery)?
+        }
+        Expr::Case(case) => fit_case(scope, case)?,
+        Expr::ScalarFunction(call) => expr = calls::fit_scalar(scope, call.clone())?,
+        Expr::AggregateFunction(call) => expr = calls::fit_aggregate(scope, call.clone())?,
+        Expr::WindowFunction(call) => expr = calls::fit_window(scope, (**call).clone())?,
+        _ => {}
+    }
+    check(scope, &expr)?;
+    Ok(expr)
+}
+
+/// Reports why an operand is text, if its operation is invalid.
+fn check(scope: &Scope, expr: &Expr) -> Result<()> {
+    let checked = expr.apply_children(|operand| {
+        if let Some(texts) = scope.texts(operand).filter(|it| !it.obstacle.is_empty())
+            && let Err(error) = expr.get_type(scope.schema())
+        {
+            let (message, name) = (errors::message(&error), &texts.reading.column);
+            return plan_err!(
+                "{message}; the column {name} is text: it has {}",
+                texts.obstacle
+            );
+        }
+        Ok(TreeNodeRecursion::Continue)
+    });
+    checked.map(drop)
+}
+
+fn fit_binary(scope: &mut Scope, BinaryExpr { left, op, right }: &mut BinaryExpr) -> Result<()> {
+    use Operator as O;
+    if comparisons::is_range(*op)
+        || matches!(
+            op,
+            O::Eq | O::NotEq | O::IsDistinctFrom | O::IsNotDistinctFrom
+        )
+    {
+        return comparisons::fit(scope, left, *op, right);
+    }
+    for operand in [left, right] {
+        match op {
+            O::And | O::Or => scope.as_value(operand)?,
+            O::StringConcat
+            | O::RegexMatch
+            | O::RegexIMatch
+            | O::RegexNotMatch
+            | O::RegexNotIMatch
+            | O::LikeMatch
+            | O::ILikeMatch
+            | O::NotLikeMatch
+            | O::NotILikeMatch => scope.as_written(operand),
+            _ if op.is_numerical_operators() => scope.as_number(operand)?,
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// A list for each form in which `IN` needs its operand; `None` if nothing has to be converted.
+fn fit_list(scope: &mut Scope, all: &InList) -> Result<Option<Expr>> {
+    let pairs = comparisons::fit_each(
+        scope,
+        &all.expr,
+        all.list.iter().map(|it| (Operator::Eq, it)),
+    )?;
+    let mut lists: Vec<InList> = Vec::new();
+    for pair in pairs.into_iter().flatten() {
+        if let Expr::BinaryExpr(BinaryExpr { left, right, .. }) = pair {
+            match lists.iter_mut().find(|it| it.expr == left) {
+                Some(known) => known.list.push(*right),
+                None => lists.push(InList::new(left, vec![*right], false)),
+            }
+        }
+    }
+    Ok(disjunction(lists.into_iter().map(Expr::InList)))
+}
+
+fn fit_case(scope: &mut Scope, case: &mut Case) -> Result<()> {
+    let branches = &mut case.when_then_expr;
+    match &case.expr {
+        None => branches
+            .iter_mut()
+            .try_for_each(|it| scope.as_value(&mut it.0))?,
+        Some(operand) => {
+            let values = branches.iter().map(|it| (Operator::Eq, &*it.0));
+            if let Some(conditions) = comparisons::fit_each(scope, operand, values)? {
+                branches
+                    .iter_mut()
+                    .zip(conditions)
+                    .for_each(|(it, condition)| *it.0 = condition);
+                case.expr = None;
+            }
+        }
+    }
+    let results: Vec<_> = branches
+        .iter_mut()
+        .map(|it| &mut *it.1)
+        .chain(case.else_expr.as_deref_mut())
+        .collect();
+    // A word among the results makes all of them text.
+    match results
+        .iter()
+        .any(|it| it.as_literal().is_some() && scope.data_type(it).is_string())
+    {
+        true => Ok(()),
+        false => calls::unify(scope, results),
+    }
+}

@@ -1,0 +1,194 @@
+//! Postpones the checks of types until the plan exists.
+//!
+//! DataFusion rejects `sum(zip)` while it resolves the names. Its only hook with types is that for binary operators.
+//! So each operation becomes the operand of such an operator. If the operation is invalid, the hook hides the types of
+//! its operands: they count as NULL, which fits everywhere, until the rules convert them or report the error.
+
+use std::ops::ControlFlow;
+
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::{DFSchema, Result, internal_err};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility,
+};
+use datafusion::sql::parser::Statement;
+use datafusion::sql::sqlparser::ast::{
+    self, BinaryOperator, Select, UnaryOperator, Value, VisitorMut,
+};
+
+use crate::syntax::walk;
+
+/// Follows the name of a cast in a plan, which needs different names for `max(x)` and `max(x::VARCHAR)`.
+pub const CAST_MARK: &str = " (as converted)";
+/// The operators: for an operation, and for operands that must be booleans or numbers.
+const OPERATION: &str = "is an operation";
+const CONDITION: &str = "is a condition";
+const NUMBER: &str = "is a number";
+
+/// Adds the operators to a statement.
+pub fn mark(mut statement: Statement) -> Statement {
+    if let Statement::Statement(tree) = &mut statement {
+        walk::change(tree, &mut Postponer);
+    }
+    statement
+}
+
+/// The operand whose type an expression hides.
+pub fn operand(expr: &Expr) -> Option<&Expr> {
+    match expr {
+        Expr::ScalarFunction(call) if call.func.inner().is::<Hidden>() => call.args.first(),
+        _ => None,
+    }
+}
+
+fn wrap(expr: &mut ast::Expr, operator: &str) {
+    let null = || ast::Expr::value(Value::Null);
+    *expr = ast::Expr::BinaryOp {
+        left: Box::new(std::mem::replace(expr, null())),
+        op: BinaryOperator::Custom(operator.to_owned()),
+        right: Box::new(null()),
+    };
+}
+
+/// Adds the operators, and plans them.
+#[derive(Debug)]
+pub struct Postponer;
+
+impl VisitorMut for Postponer {
+    type Break = ();
+
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        let conditions = [
+            &mut select.selection,
+            &mut select.having,
+            &mut select.qualify,
+        ];
+        conditions
+            .into_iter()
+            .flatten()
+            .for_each(|it| wrap(it, CONDITION));
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
+        use ast::Expr as E;
+        match expr {
+            E::UnaryOp {
+                op: UnaryOperator::Not,
+                expr,
+            } => wrap(expr, CONDITION),
+            E::UnaryOp {
+                op: UnaryOperator::Minus,
+                expr,
+            } if !matches!(**expr, E::Value(_) | E::Interval(_)) => wrap(expr, NUMBER),
+            E::Function(_)
+            | E::BinaryOp { .. }
+            | E::IsDistinctFrom(..)
+            | E::IsNotDistinctFrom(..)
+            | E::Substring { .. }
+            | E::Trim { .. }
+            | E::Position { .. }
+            | E::Overlay { .. }
+            | E::Extract { .. }
+            | E::Ceil { .. }
+            | E::Floor { .. } => wrap(expr, OPERATION),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+impl ExprPlanner for Postponer {
+    fn plan_binary_op(
+        &self,
+        expr: RawBinaryExpr,
+        schema: &DFSchema,
+    ) -> Result<PlannerResult<RawBinaryExpr>> {
+        let BinaryOperator::Custom(operator) = &expr.op else {
+            return Ok(PlannerResult::Original(expr));
+        };
+        let is_text = expr.left.get_type(schema).is_ok_and(|it| it.is_string());
+        Ok(PlannerResult::Planned(match operator.as_str() {
+            OPERATION => postpone(expr.left, schema)?,
+            CONDITION if is_text => hide(expr.left, DataType::Boolean),
+            NUMBER if is_text => hide(expr.left, DataType::Int64),
+            CONDITION | NUMBER => expr.left,
+            _ => return Ok(PlannerResult::Original(expr)),
+        }))
+    }
+}
+
+fn postpone(mut operation: Expr, schema: &DFSchema) -> Result<Expr> {
+    let first = match &mut operation {
+        Expr::Alias(_) => {
+            return operation
+                .map_children(|it| postpone(it, schema).map(Transformed::yes))
+                .data();
+        }
+        Expr::AggregateFunction(call) => call.params.args.first_mut(),
+        Expr::WindowFunction(call) => call.params.args.first_mut(),
+        _ => None,
+    };
+    if let Some(cast @ Expr::Cast(_)) = first {
+        *cast = cast
+            .clone()
+            .alias(format!("{}{CAST_MARK}", cast.schema_name()));
+    }
+    if operation.get_type(schema).is_ok() {
+        return Ok(operation);
+    }
+    // A few functions do not accept NULL.
+    for data_type in [
+        DataType::Null,
+        DataType::Utf8,
+        DataType::Float64,
+        DataType::Date32,
+    ] {
+        let hidden = operation.clone().map_children(|it| {
+            let is_hidden =
+                it.as_literal().is_none() && it.get_type(schema).is_ok_and(|it| !it.is_nested());
+            Ok(Transformed::yes(if is_hidden {
+                hide(it, data_type.clone())
+            } else {
+                it
+            }))
+        })?;
+        if hidden.data.get_type(schema).is_ok() {
+            return Ok(hidden.data);
+        }
+    }
+    Ok(operation)
+}
+
+fn hide(operand: Expr, data_type: DataType) -> Expr {
+    ScalarUDF::from(Hidden(data_type, Signature::any(1, Volatility::Immutable))).call(vec![operand])
+}
+
+/// Has the name of its operand, but another type.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Hidden(DataType, Signature);
+
+impl ScalarUDFImpl for Hidden {
+    fn name(&self) -> &str {
+        ""
+    }
+
+    fn schema_name(&self, args: &[Expr]) -> Result<String> {
+        Ok(args[0].schema_name().to_string())
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.1
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(self.0.clone())
+    }
+
+    fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        internal_err!("an operand was not converted")
+    }
+}

@@ -1,0 +1,224 @@
+//! Converts the conditions and sort keys of a step of a plan, and derives the meanings of its columns.
+
+use std::sync::Arc;
+
+use datafusion::common::{Column, DFSchema, Result, plan_err};
+use datafusion::datasource::source_as_provider;
+use datafusion::logical_expr::utils::grouping_set_to_exprlist;
+use datafusion::logical_expr::{
+    Aggregate, Distinct, DistinctOn, Expr, LogicalPlan, Operator, Projection, Union, Unnest, ident,
+    lit,
+};
+use datafusion::optimizer::analyzer::type_coercion::coerce_union_schema;
+use marline_reader::meaning::Meaning;
+
+use super::scope::Scope;
+use super::{comparisons, written};
+use crate::text::conversion::Conversion;
+use crate::text::scan::TextTable;
+
+/// Rewrites a step whose expressions are rewritten.
+pub fn fit(scope: &mut Scope, mut step: LogicalPlan) -> Result<LogicalPlan> {
+    match &mut step {
+        LogicalPlan::Filter(filter) => scope.as_value(&mut filter.predicate)?,
+        LogicalPlan::Sort(sort) => sort
+            .expr
+            .iter_mut()
+            .try_for_each(|it| scope.as_sorted(&mut it.expr))?,
+        LogicalPlan::Distinct(Distinct::On(distinct)) => fit_distinct(scope, distinct)?,
+        LogicalPlan::Join(join) => {
+            join.filter
+                .iter_mut()
+                .try_for_each(|it| scope.as_value(it))?;
+            for (left, right) in &mut join.on {
+                comparisons::fit(scope, left, Operator::Eq, right)?;
+            }
+        }
+        LogicalPlan::Union(union) => fit_union(scope, union)?,
+        LogicalPlan::RecursiveQuery(query) => {
+            let mut fields = query
+                .schema
+                .fields()
+                .iter()
+                .zip(query.static_term.schema().fields());
+            if let Some((field, _)) = fields.find(|it| it.0.data_type() != it.1.data_type()) {
+                return plan_err!(
+                    "the column {} of the recursive query {} needs a cast to its type",
+                    field.name(),
+                    query.name
+                );
+            }
+        }
+        _ => {}
+    }
+    Ok(step)
+}
+
+/// DataFusion requires that the order begins with the expressions of `DISTINCT ON`, so both get the sort keys.
+fn fit_distinct(scope: &Scope, distinct: &mut DistinctOn) -> Result<()> {
+    let Some(order) = &mut distinct.sort_expr else {
+        return Ok(());
+    };
+    for at in (0..order.len()).rev() {
+        let mut key = order[at].clone();
+        scope.as_sorted(&mut key.expr)?;
+        if key != order[at] {
+            if at < distinct.on_expr.len() {
+                distinct.on_expr.insert(at, key.expr.clone());
+            }
+            order.insert(at, key);
+        }
+    }
+    Ok(())
+}
+
+/// Converts texts such as `1,5` where another part of a union has values, and gives the union its final types.
+fn fit_union(scope: &mut Scope, union: &mut Union) -> Result<()> {
+    let (inputs, relations) = scope.inputs();
+    let has_values = |at: usize| {
+        union
+            .inputs
+            .iter()
+            .any(|it| it.schema().field(at).data_type().is_primitive())
+    };
+    for (input, relation) in inputs.iter_mut().zip(relations) {
+        let mut columns = written::all_columns(input);
+        for (at, (column, meaning)) in columns.iter_mut().zip(&mut relation.meanings).enumerate() {
+            if let Meaning::Text(texts) = meaning
+                && texts.is_local
+                && has_values(at)
+            {
+                let (table, name) = column.qualified_name();
+                *column = Conversion::Value
+                    .call(column.clone(), &texts.reading)
+                    .alias_qualified(table, name);
+                *meaning = Meaning::Typed(Arc::new(texts.reading.clone()));
+            }
+        }
+        *input = project(input.clone(), columns)?;
+    }
+    // Where this fails, DataFusion may still find a type after its own conversions.
+    if let Ok(common) =
+        coerce_union_schema(&inputs.iter().cloned().map(Arc::new).collect::<Vec<_>>())
+    {
+        let fields = union.schema.iter().zip(common.fields());
+        let fields = fields.map(|((table, own), it)| {
+            (
+                table.cloned(),
+                Arc::new(it.as_ref().clone().with_name(own.name())),
+            )
+        });
+        union.schema = Arc::new(DFSchema::new_with_metadata(
+            fields.collect(),
+            union.schema.metadata().clone(),
+        )?);
+    }
+    Ok(())
+}
+
+/// The meanings of the columns of a step.
+pub fn meanings(scope: &mut Scope, step: &LogicalPlan) -> Result<Vec<Meaning>> {
+    let inputs: Vec<_> = scope
+        .inputs()
+        .1
+        .iter()
+        .map(|it| it.meanings.clone())
+        .collect();
+    let of = |all: &[Expr]| all.iter().map(|it| scope.meaning(it)).collect::<Vec<_>>();
+    let width = step.schema().fields().len();
+    let mut meanings = match step {
+        LogicalPlan::TableScan(scan) => {
+            let provider = source_as_provider(&scan.source)?;
+            provider
+                .downcast_ref::<TextTable>()
+                .map(|it| it.meanings.clone())
+                .unwrap_or_default()
+        }
+        LogicalPlan::Projection(it) => of(&it.expr),
+        LogicalPlan::Distinct(Distinct::On(it)) => of(&it.select_expr),
+        LogicalPlan::Window(it) => [inputs.concat(), of(&it.window_expr)].concat(),
+        LogicalPlan::Aggregate(it) => {
+            let mut groups: Vec<_> = grouping_set_to_exprlist(&it.group_expr)?
+                .into_iter()
+                .map(|it| scope.meaning(it))
+                .collect();
+            groups.resize(width - it.aggr_expr.len(), Meaning::Plain);
+            [groups, of(&it.aggr_expr)].concat()
+        }
+        LogicalPlan::Join(_) => of(&written::all_columns(step)),
+        LogicalPlan::Unnest(unnest) => (0..width)
+            .map(|at| unnested(unnest, &inputs[0], at))
+            .collect(),
+        _ => {
+            let merge = |one: Vec<Meaning>, other| {
+                one.into_iter()
+                    .zip(other)
+                    .map(|(a, b)| a.merge(b))
+                    .collect()
+            };
+            inputs.into_iter().reduce(merge).unwrap_or_default()
+        }
+    };
+    meanings.resize(width, Meaning::Plain);
+    Ok(meanings)
+}
+
+fn unnested(unnest: &Unnest, input: &[Meaning], at: usize) -> Meaning {
+    let (source, name) = (
+        unnest.dependency_indices[at],
+        unnest.schema.field(at).name(),
+    );
+    if unnest.struct_type_columns.contains(&source) {
+        let object = format!("{}.", unnest.input.schema().field(source).name());
+        return input[source].field(name.strip_prefix(&object).unwrap_or(name));
+    }
+    let list = unnest
+        .list_type_columns
+        .iter()
+        .find(|it| it.1.output_column.name == *name);
+    (0..list.map_or(0, |it| it.1.depth)).fold(input[source].clone(), |it, _| it.element())
+}
+
+/// Lets a rewritten step return its original `columns`, without added cells. Functions around an aggregate move to a
+/// step after it.
+pub fn finish(mut step: LogicalPlan, columns: Vec<Column>) -> Result<LogicalPlan> {
+    let calls = match &mut step {
+        LogicalPlan::Aggregate(it) => &mut it.aggr_expr[..],
+        LogicalPlan::Window(it) => &mut it.window_expr,
+        _ => &mut [],
+    };
+    let (mut columns, mut is_moved): (Vec<_>, _) =
+        (columns.into_iter().map(Expr::Column).collect(), false);
+    for (column, call) in columns.iter_mut().rev().zip(calls.iter_mut().rev()) {
+        if let Expr::Alias(alias) = call
+            && let Expr::ScalarFunction(_) = *alias.expr
+        {
+            let (mut around, name) = (std::mem::take(&mut *alias.expr), alias.name.clone());
+            let mut inner = &mut around;
+            while let Expr::ScalarFunction(function) = inner {
+                inner = &mut function.args[0];
+            }
+            alias.name.push_str(" as sort key");
+            *alias.expr = std::mem::replace(inner, ident(&alias.name));
+            (*column, is_moved) = (around.alias(name), true);
+        }
+    }
+    let step = step.recompute_schema()?;
+    if !is_moved && step.schema().fields().len() == columns.len() {
+        return Ok(step);
+    }
+    // DataFusion may remove this column, which no later step reads.
+    let internal = Aggregate::INTERNAL_GROUPING_ID;
+    columns
+        .iter_mut()
+        .filter(|it| **it == ident(internal))
+        .for_each(|it| *it = lit(0).alias(internal));
+    project(step, columns)
+}
+
+fn project(step: LogicalPlan, columns: Vec<Expr>) -> Result<LogicalPlan> {
+    match columns == written::all_columns(&step) {
+        true => Ok(step),
+        false => Projection::try_new(columns, Arc::new(step)).map(LogicalPlan::Projection),
+    }
+}
