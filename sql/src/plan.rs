@@ -162,7 +162,7 @@ impl Plan {
         request: &Request,
         sql: &str,
     ) -> Result<(Plan, Vec<Table>)> {
-        let (context, query) = (&session.context, parse::parse(sql)?);
+        let (context, query) = (&session.context, parse::parse(sql, &request.tables)?);
         let tables = tables::find(config, session, request, &query).await?;
         let mut spellings = Spellings::default();
         tables

@@ -26,6 +26,7 @@ use tokio::task::JoinSet;
 use crate::cut;
 use crate::engine::Engine;
 use crate::files::InputFile;
+use crate::keys::TABLES;
 use crate::node::{self, Reply};
 use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
 use crate::plan::Plan;
@@ -165,11 +166,6 @@ async fn define(
     // As names in a query.
     let name = &*name.to_ascii_lowercase();
     let sent = |_| exec_datafusion_err!("the client has left");
-    let command = |words: &[&str]| {
-        Step::Commands(vec![
-            words.iter().map(|word| word.as_bytes().to_vec()).collect(),
-        ])
-    };
     let is_known = request.tables.contains_key(name);
     match action.to_ascii_uppercase().as_str() {
         "LIST" if name.is_empty() => {
@@ -199,47 +195,56 @@ async fn define(
                 .await
                 .map_err(sent)
         }
+        "ADD" if TABLES.contains(&name) || name.starts_with("stream:") => {
+            plan_err!("{name} is the name of a built-in table")
+        }
         "ADD" | "SCHEMA" if !name.is_empty() => {
-            let is_new = action.eq_ignore_ascii_case("ADD");
-            let mut tables = request.tables.clone();
-            if is_new {
-                tables.insert(name.to_owned(), definition.trim().to_owned());
-            }
-            let described = Request {
-                text: String::new(),
-                readers: request.readers.clone(),
-                tables,
-                ..*request
-            };
-            let sql = format!("DESCRIBE {name}");
-            let statement = Statement {
-                rows: None,
-                target: Target::Client,
-                sql,
-            };
-            if is_new {
-                // An invalid definition must not replace a valid one.
-                let session =
-                    Session::new(engine, &Cluster::read(engine).await?, Strategy::default())?;
-                if Plan::new(&engine.config, &session, &described, &statement.sql)
-                    .await?
-                    .files
-                    .is_empty()
-                {
-                    return plan_err!("{name} is the name of a built-in table");
-                }
-                let code = format!("#!sql name={name}\n{}", definition.trim());
-                steps
-                    .send(command(&["FUNCTION", "LOAD", "REPLACE", &code]))
-                    .await
-                    .map_err(sent)?;
-            }
-            attempt_until_done(engine, &described, &statement, steps).await
+            let definition = action
+                .eq_ignore_ascii_case("ADD")
+                .then_some(definition.trim());
+            describe(engine, request, name, definition, steps).await
         }
         _ => plan_err!(
-            "usage: TABLE <ADD name 'files' [(column type, ...)]|LIST|SCHEMA name|DROP name>"
+            "usage: TABLE <ADD name 'files' [(column type, ...)]|ADD name AS query|LIST|SCHEMA name|DROP name>"
         ),
     }
+}
+
+fn command(words: &[&str]) -> Step {
+    Step::Commands(vec![
+        words.iter().map(|word| word.as_bytes().to_vec()).collect(),
+    ])
+}
+
+/// Sends the columns of a table, after storing its `definition` if there is a new one.
+async fn describe(
+    engine: &Arc<Engine>,
+    request: &Request,
+    name: &str,
+    definition: Option<&str>,
+    steps: &Sender<Step>,
+) -> Result<()> {
+    let mut request = request.clone();
+    let statement = Statement {
+        rows: None,
+        target: Target::Client,
+        sql: format!("DESCRIBE {name}"),
+    };
+    if let Some(definition) = definition {
+        request
+            .tables
+            .insert(name.to_owned(), definition.to_owned());
+        // An invalid definition must not replace a valid one.
+        let (trial, mut unused) = channel(STEPS_AHEAD);
+        tokio::spawn(async move { while unused.recv().await.is_some() {} });
+        attempt_until_done(engine, &request, &statement, &trial).await?;
+        let code = format!("#!sql name={name}\n{definition}");
+        let sent = steps
+            .send(command(&["FUNCTION", "LOAD", "REPLACE", &code]))
+            .await;
+        sent.map_err(|_| exec_datafusion_err!("the client has left"))?;
+    }
+    attempt_until_done(engine, &request, &statement, steps).await
 }
 
 /// Runs a query. While the client has received nothing, it is repeated if an engine or a leader is lost, or if

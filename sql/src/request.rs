@@ -7,6 +7,7 @@ use serde_json::Value as Json;
 use crate::output::Connection;
 
 /// A query as the node describes it.
+#[derive(Clone)]
 pub struct Request {
     pub(super) text: String,
     pub(super) connection: Connection,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{DataFusionError, Result, exec_datafusion_err};
+use datafusion::common::{DataFusionError, Result, exec_datafusion_err, exec_err};
 use datafusion::config::ConfigOptions;
 use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::memory_pool::MemoryConsumer;
@@ -27,6 +27,7 @@ use crate::keys::{self, Keys};
 use crate::misfit::{self, Tables};
 use crate::misled::{PushDownSafely, RemoveMisledFilters};
 use crate::node;
+use crate::request::Request;
 use crate::shards::{Local, Scans};
 use crate::shares;
 use crate::text::scan;
@@ -167,11 +168,14 @@ impl Strategy {
 }
 
 /// See the module.
+#[derive(Clone)]
 pub struct Session {
     /// Plans and runs the query.
     pub context: SessionContext,
     /// The engines that read keys, and their shards; empty if no keys can be read. Leaders precede followers.
     pub homes: Vec<(Url, Vec<u64>)>,
+    /// How many of them are beside leaders.
+    leaders: usize,
     /// The tables whose types follow from all rows instead of a sample.
     pub exact: Tables,
     /// Whether the scans of the shards begin in a [cut](crate::cut).
@@ -204,6 +208,7 @@ impl Session {
         Ok(Session {
             context,
             homes,
+            leaders: cluster.homes.len(),
             exact: strategy.exact,
             needs_cut: cluster.needs_cut,
             scans: Scans::new(is_shared || cluster.needs_cut),
@@ -211,15 +216,33 @@ impl Session {
         })
     }
 
-    /// The table through which this session reads keys.
+    /// The same session for a scan that precedes the query. Only the leaders read, each at its own moment.
+    pub fn for_survey(&self) -> Session {
+        Session {
+            homes: self.homes[..self.leaders].to_vec(),
+            scans: Scans::new(false),
+            ..self.clone()
+        }
+    }
+
+    /// The table of keys with this name, if there is one.
     ///
     /// # Errors
-    /// DataFusion cannot plan the scan.
-    pub fn keys(&self, keys: Keys) -> Result<Arc<dyn TableProvider>> {
-        Ok(match &self.gatherer {
+    /// No keys can be read at present.
+    pub fn keys(&self, name: &str, request: &Request) -> Result<Option<Arc<dyn TableProvider>>> {
+        let Some(keys) = Keys::new(name, request.db, &request.readers, &self.homes, &self.scans)
+        else {
+            return Ok(None);
+        };
+        if self.homes.is_empty() {
+            return exec_err!(
+                "TRYAGAIN a shard has no leader, or the SQL engine beside it does not answer"
+            );
+        }
+        Ok(Some(match &self.gatherer {
             Some(gatherer) => Arc::new(Gathered(gatherer.read_table(Arc::new(keys))?)),
             None => Arc::new(keys),
-        })
+        }))
     }
 }
 

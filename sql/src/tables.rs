@@ -1,21 +1,21 @@
 //! What the names in a query stand for: keys, files, and tables that `TABLE ADD` has defined.
 //!
-//! A definition is `'files' [(column type, ...)]`, or a call such as `read_csv(…)`. The node keeps it as a library of
-//! functions with the engine `sql`, so that all nodes and backups have it.
+//! A definition is `'files' [(column type, ...)]`, a call such as `read_csv(…)`, or a view, which the parser has
+//! replaced already. The node keeps definitions in its catalog, so that all nodes and backups have them.
 
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
-use datafusion::common::{Result, TableReference, exec_err, plan_datafusion_err, plan_err};
+use datafusion::common::{Result, TableReference, plan_datafusion_err, plan_err};
 use datafusion::logical_expr::{DdlStatement, LogicalPlan};
 use datafusion::prelude::SessionContext;
 use marline_reader::options::Format;
 use tokio::task::block_in_place;
 
 use crate::config::Config;
+use crate::documents::Documents;
 use crate::files::{self, Found, InputFile};
-use crate::keys::Keys;
 use crate::misfit::{self, Tables};
 use crate::request::Request;
 use crate::session::Session;
@@ -56,45 +56,32 @@ pub async fn find(
         .enumerate()
     {
         let name = reference.table();
-        if state.table_functions().contains_key(name)
+        if all.iter().any(|it: &Table| it.name == name)
+            || state.table_functions().contains_key(name)
             || reference.schema() == Some("information_schema")
         {
             continue;
         }
-        match Keys::new(
-            name,
-            request.db,
-            &request.readers,
-            &session.homes,
-            &session.scans,
-        )
-        .filter(|_| reference.schema().is_none())
+        let of_keys = |(provider, detection)| Table {
+            name: name.to_owned(),
+            provider,
+            files: Vec::new(),
+            implies_filename: false,
+            detection,
+        };
+        if matches!(reference.schema(), None | Some("public"))
+            && let Some(keys) = session.keys(name, request)?
         {
-            Some(_) if session.homes.is_empty() => {
-                return exec_err!(
-                    "TRYAGAIN a shard has no leader, or the SQL engine beside it does not answer"
-                );
-            }
-            Some(keys) => {
-                let (provider, detection) = (session.keys(keys)?, Detection::default());
-                all.insert(
-                    0,
-                    Table {
-                        name: name.to_owned(),
-                        provider,
-                        files: Vec::new(),
-                        implies_filename: false,
-                        detection,
-                    },
-                );
-            }
-            None => {
-                let source = source(request, query, reference)?;
-                all.push(
-                    of_files(config, session, query, name, &source, misfit::table(index)).await?,
-                );
-            }
+            all.insert(0, of_keys((keys, Detection::default())));
+            continue;
         }
+        let (source, id) = (source(request, query, reference)?, misfit::table(index));
+        let is_call = source.is_parquet || source.options.format.is_some();
+        all.push(match Documents::named(&source.patterns[0]).filter(|_| !is_call) {
+Some(_) if source.columns.is_some() => return plan_err!("the columns of keys cannot be declared: cast them in TABLE ADD {name} AS SELECT …"),
+Some(keys) => of_keys(keys.table(session, request, &query.mentions, id).await?),
+None => of_files(config, session, query, name, &source, id).await?,
+});
     }
     Ok(all)
 }
@@ -207,7 +194,7 @@ fn choose_format(source: &Source, files: &mut Vec<Found>) -> Result<Option<Forma
 fn parse_definition(definition: &str) -> Result<Source> {
     let usage = || {
         plan_datafusion_err!(
-            "a table is defined by 'files' [(column type, ...)], or by read_csv(…) or its kin"
+            "a table is defined by 'files' [(column type, ...)], by read_csv(…) or its kin, or by AS query"
         )
     };
     let Some(rest) = definition.trim().strip_prefix('\'') else {
@@ -217,7 +204,7 @@ fn parse_definition(definition: &str) -> Result<Source> {
             .starts_with("read_")
             .then_some(definition)
             .ok_or_else(usage)?;
-        let query = parse::parse(&format!("SELECT * FROM {call}"))?;
+        let query = parse::parse(&format!("SELECT * FROM {call}"), &Default::default())?;
         let is_alone = |(name, _): &(String, Source)| {
             query.statement.to_string() == format!("SELECT * FROM \"{name}\"")
         };

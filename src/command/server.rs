@@ -236,7 +236,7 @@ macro_rules! server_commands {
             "Marline's own: runs a query over files and keys on all nodes.",
         Table "table" -2 [NOSCRIPT NO_MULTI DANGEROUS] NONE Server "7.0.15"
             {AdminUnless(effect::is_plain_statement) OwnNode Movable Base [] []} "O(N) where N is the number of tables and files"
-            "<ADD name 'files' [(column type, ...)]|LIST|SCHEMA name|DROP name>"
+            "<ADD name 'files' [(column type, ...)]|ADD name AS query|LIST|SCHEMA name|DROP name>"
             "Marline's own: names files for SQL, with the types of their columns.",
         Slowlog "slowlog" -2 [] NONE None "2.2.12"
             {Read OwnNode Movable Base [] []} "Depends on subcommand."

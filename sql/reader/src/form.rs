@@ -1,6 +1,6 @@
 //! Whether the values of a column of text resemble numbers or dates, and whether they are in order as text.
 
-use crate::records::excerpt;
+use crate::records;
 use crate::values::{self, Notation, Order};
 
 /// Bytes of the longest number or date.
@@ -177,7 +177,7 @@ impl Tally {
             return;
         }
         let form = Form::of(text);
-        let example = || format!("{} in line {line}", excerpt(text));
+        let example = || records::example(text, line);
         *match form {
             Form::Number(_) => &mut self.numbers,
             Form::Date(_) => &mut self.dates,

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use crate::form::Tally;
 use crate::json::{self, Value};
 use crate::options::Options;
-use crate::records::excerpt;
+use crate::records::{example, excerpt};
 use crate::values::{self, Notation, Order, Precision, Width};
 
 /// Fields of an object. With more, the keys are data, and the object stays JSON.
@@ -255,7 +255,7 @@ impl Profile {
             self.fractions |= 1;
         }
         if self.numbers.iter().all(Option::is_none) {
-            self.obstacle = Some(format!("{} in line {line}", excerpt(text)));
+            self.obstacle = Some(example(text, line));
         }
     }
 

@@ -333,6 +333,14 @@ impl Malformed {
     }
 }
 
+/// An [`excerpt`] with its line. Line 0 stands for a value that is not from a file.
+pub fn example(text: &str, line: u64) -> String {
+    match line {
+        0 => excerpt(text),
+        _ => format!("{} in line {line}", excerpt(text)),
+    }
+}
+
 /// The beginning of a value in quotes, for a message.
 pub fn excerpt(text: &str) -> String {
     const CHARS_MAX: usize = 40;

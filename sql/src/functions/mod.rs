@@ -2,6 +2,7 @@
 
 mod arithmetic;
 pub mod casts;
+mod common;
 mod objects;
 mod sum;
 
@@ -25,5 +26,8 @@ pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
         registry.register_udf(Arc::new(conversion.function()))?;
     }
     registry.register_expr_planner(Arc::new(Postponer))?;
+    for function in common::functions() {
+        registry.register_udf(Arc::new(function))?;
+    }
     arithmetic::register(registry)
 }

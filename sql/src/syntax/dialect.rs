@@ -5,11 +5,28 @@
 
 use std::any::TypeId;
 
+use datafusion::common::{Result, plan_err};
+use datafusion::sql::parser::{DFParserBuilder, Statement};
 use datafusion::sql::sqlparser::ast::Expr;
 use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
+
+/// Parses one statement.
+///
+/// # Errors
+/// Its syntax is invalid, or there are several.
+pub fn parse(sql: &str) -> Result<Statement> {
+    let mut statements = DFParserBuilder::new(sql)
+        .with_dialect(&Marline)
+        .build()?
+        .parse_statements()?;
+    let (Some(statement), true) = (statements.pop_front(), statements.is_empty()) else {
+        return plan_err!("SQL takes exactly one statement");
+    };
+    Ok(statement)
+}
 
 /// See the module.
 #[derive(Debug)]

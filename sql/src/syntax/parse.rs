@@ -4,17 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use datafusion::common::{DataFusionError, Result, plan_err};
-use datafusion::sql::parser::{DFParserBuilder, Statement};
+use datafusion::common::{DataFusionError, Result};
+use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     CastKind, DataType, ExactNumberInfo, Expr, Ident, ObjectName, Select, SelectFlavor, SelectItem,
     TableFactor, Value, VisitorMut, WildcardAdditionalOptions,
 };
 use marline_reader::values::DIGITS_MAX;
 
-use super::dialect::Marline;
 use super::mentions::Mentions;
-use super::{paths, tree, walk};
+use super::{aggregates, dialect, paths, tree, views, walk};
 use crate::source::Source;
 
 /// Parts of dates that DuckDB has as functions.
@@ -32,18 +31,13 @@ pub struct Query {
     pub mentions: Mentions,
 }
 
-/// Parses one statement.
+/// Parses one statement, with the views among the definitions of `tables` that it reads.
 ///
 /// # Errors
 /// Its syntax is invalid, or an argument of a function that reads files.
-pub fn parse(sql: &str) -> Result<Query> {
-    let mut statements = DFParserBuilder::new(sql)
-        .with_dialect(&Marline)
-        .build()?
-        .parse_statements()?;
-    let (Some(mut statement), true) = (statements.pop_front(), statements.is_empty()) else {
-        return plan_err!("SQL takes exactly one statement");
-    };
+pub fn parse(sql: &str, tables: &BTreeMap<String, String>) -> Result<Query> {
+    let mut statement = dialect::parse(sql)?;
+    views::define(&mut statement, tables)?;
     let (mut rewriter, mut mentions) = (Rewriter::default(), Mentions::default());
     if let Statement::Statement(tree) = &mut statement {
         walk::change(tree, &mut rewriter);
@@ -80,6 +74,7 @@ impl VisitorMut for Rewriter {
     type Break = ();
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        select.projection.iter_mut().for_each(aggregates::keep_name);
         // `FROM 'a.csv'` alone returns all columns, as in DuckDB.
         if select.flavor == SelectFlavor::FromFirstNoSelect {
             select.flavor = SelectFlavor::FromFirst;
@@ -157,6 +152,7 @@ impl VisitorMut for Rewriter {
             let part = Expr::value(Value::SingleQuotedString(part));
             *expr = tree::call("date_part", [part, date.clone()]);
         }
+        self.flow(aggregates::rewrite(expr))?;
         self.flow(paths::rewrite(expr))
     }
 }

@@ -11,6 +11,7 @@ from support.sql_generator import COLUMNS, COMPARISONS, Generator
 
 FIELDS = ", ".join(f"(value->>'{name}')::{kind} AS {name}" for name, kind in COLUMNS.items())
 SOURCES = ["'@.csv'", "'@-local.csv'", "'@.json'", "'@.parquet'", f"(SELECT {FIELDS} FROM keys WHERE key LIKE '@:%')"]
+SOURCES += ["'hash:@-hash:*'", "'json:@:*'"]
 # Texts that are ordered by their values, with several spellings of some.
 ORDERED = [
     ["005", "5", "020", "-3", "100", "9007199254740993", "9007199254740992"],
@@ -31,6 +32,9 @@ def store(duck, node, home, name, rows):
     for row in rows:
         fields = dict(zip(COLUMNS, row, strict=True))
         node.call("SET", f"{name}:{row[0]}", json.dumps(fields))
+        node.call(
+            "HSET", f"{name}-hash:{row[0]}", *(it for pair in fields.items() if pair[1] is not None for it in pair)
+        )
 
 
 def unordered(rows):
