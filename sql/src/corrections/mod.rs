@@ -1,6 +1,7 @@
 //! Rewrites or refuses the plans for which DataFusion 55 returns wrong results. Numbers are those of its issues.
 
 mod correlated;
+mod lists;
 mod multisets;
 mod quantified;
 pub mod top_rows;
@@ -14,7 +15,11 @@ use datafusion::logical_expr::LogicalPlan;
 /// # Errors
 /// It has a subquery that DataFusion cannot compute.
 pub fn apply(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let correct = |step| correlated::correct(quantified::correct(multisets::correct(step)?)?);
+    let correct = |step| {
+        correlated::correct(quantified::correct(multisets::correct(lists::correct(
+            step,
+        )?)?)?)
+    };
     plan.transform_up_with_subqueries(|step| correct(step).map(Transformed::yes))
         .data()
 }

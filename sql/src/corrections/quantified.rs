@@ -24,11 +24,12 @@ const VALUE: &str = "compared value";
 /// Corrects the expressions of a step.
 pub fn correct(step: LogicalPlan) -> Result<LogicalPlan> {
     let (schema, names) = (merge_schema(&step.inputs()), NamePreserver::new(&step));
-    let is_condition = matches!(step, LogicalPlan::Filter(_) | LogicalPlan::Join(_));
+    let is_join = matches!(step, LogicalPlan::Join(_));
+    let is_condition = is_join || matches!(step, LogicalPlan::Filter(_));
     let corrected = step.map_expressions(|expr| {
         let name = names.save(&expr);
         let expr = if is_condition {
-            in_condition(expr, &schema)
+            in_condition(expr, &schema, is_join)
         } else {
             anywhere(expr, &schema)
         };
@@ -38,7 +39,7 @@ pub fn correct(step: LogicalPlan) -> Result<LogicalPlan> {
 }
 
 /// For a condition and the operands of its `AND` and `OR`: there NULL is the same as false.
-fn in_condition(condition: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+fn in_condition(condition: Expr, schema: &DFSchema, is_join: bool) -> Result<Transformed<Expr>> {
     condition.transform_down(|expr| {
         let corrected = match &expr {
             Expr::BinaryExpr(it) if it.op.is_logic_operator() => return Ok(Transformed::no(expr)),
@@ -46,19 +47,31 @@ fn in_condition(condition: Expr, schema: &DFSchema) -> Result<Transformed<Expr>>
                 expr: left,
                 subquery,
                 negated,
-            }) => match negated {
-                false if !correlated::is_correlated(&subquery.subquery) => {
-                    Transformed::yes(in_subquery(
+            }) => {
+                let (mut is_found, is_unknown) = tests(left, Operator::Eq, subquery, schema)?;
+                // In `ON`, DataFusion finds the side of the join for `IN`, but not for `EXISTS`.
+                let keeps_in = match correlated::is_correlated(&subquery.subquery) {
+                    true => {
+                        is_join
+                            && !negated
+                            && !subquery
+                                .subquery
+                                .exists(|it| Ok(matches!(it, LogicalPlan::Aggregate(_))))?
+                    }
+                    false => is_join || !negated,
+                };
+                if keeps_in {
+                    is_found = in_subquery(
                         (**left).clone(),
                         Arc::new(values(&subquery.subquery)?.build()?),
-                    ))
+                    );
                 }
-                false => Transformed::yes(tests(left, Operator::Eq, subquery, schema)?.0),
-                true => {
-                    let (is_found, is_unknown) = tests(left, Operator::Eq, subquery, schema)?;
-                    Transformed::yes((!is_found).and(!is_unknown))
-                }
-            },
+                Transformed::yes(if *negated {
+                    (!is_found).and(!is_unknown)
+                } else {
+                    is_found
+                })
+            }
             _ => anywhere(expr, schema)?,
         };
         Ok(Transformed {

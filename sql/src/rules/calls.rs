@@ -39,6 +39,18 @@ pub fn fit_scalar(scope: &mut Scope, mut call: ScalarFunction) -> Result<Expr> {
                 return when(equal.remove(0), lit(ScalarValue::Null)).otherwise(value.clone());
             }
         }
+        ("coalesce" | "nvl", [.., last])
+            if text_literal(last).is_some_and(|it| !it.contains(char::is_numeric)) =>
+        {
+            // A word makes the result text.
+            for value in &mut call.args {
+                let mut cell = value.clone();
+                scope.as_written(&mut cell);
+                if cell != *value {
+                    *value = when(value.clone().is_not_null(), cell).end()?;
+                }
+            }
+        }
         ("coalesce" | "nvl", all) => unify(scope, all.iter_mut().collect())?,
         ("greatest" | "least", all) => {
             unify(scope, all.iter_mut().collect())?;

@@ -58,6 +58,10 @@ fn rewrite_step(scope: &mut Scope, step: LogicalPlan) -> Result<LogicalPlan> {
     scope.enter(&step);
     let step = step.map_expressions(|expr| match expr {
         Expr::GroupingSet(_) => expr.map_children(|it| rewrite_named(scope, it)),
+        // Its arguments must stay equal to the expressions of the groups.
+        Expr::AggregateFunction(ref call) if call.func.name() == "grouping" => {
+            expr.map_children(|it| rewrite_named(scope, it))
+        }
         _ if has_names => rewrite_named(scope, expr),
         _ => rewrite_expr(scope, expr).map(Transformed::yes),
     });

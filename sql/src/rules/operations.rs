@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, plan_err};
 use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::utils::{conjunction, disjunction};
-use datafusion::logical_expr::{BinaryExpr, Case, Cast, Expr, ExprSchemable, Operator, TryCast};
+use datafusion::logical_expr::{
+    BinaryExpr, Case, Cast, Expr, ExprSchemable, Operator, TryCast, cast,
+};
 use marline_reader::meaning::Sorting;
 
-use super::scope::Scope;
+use super::scope::{Scope, text_literal};
 use super::{calls, comparisons};
 use crate::errors;
 
@@ -162,12 +165,17 @@ fn fit_case(scope: &mut Scope, case: &mut Case) -> Result<()> {
         .map(|it| &mut *it.1)
         .chain(case.else_expr.as_deref_mut())
         .collect();
-    // A word among the results makes all of them text.
-    match results
-        .iter()
-        .any(|it| it.as_literal().is_some() && scope.data_type(it).is_string())
-    {
-        true => Ok(()),
-        false => calls::unify(scope, results),
+    let has_literal = results.iter().any(|it| text_literal(it).is_some());
+    let texts: Vec<_> = results.iter().filter_map(|it| scope.texts(it)).collect();
+    if !has_literal && texts.iter().any(|it| it.is_local) {
+        return calls::unify(scope, results);
     }
+    // DataFusion makes numbers beside texts text as well, but only after these rules have needed the type.
+    for number in results
+        .into_iter()
+        .filter(|it| !texts.is_empty() && scope.data_type(it).is_numeric())
+    {
+        *number = cast(std::mem::take(number), DataType::Utf8);
+    }
+    Ok(())
 }

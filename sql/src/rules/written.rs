@@ -9,9 +9,10 @@ use datafusion::common::Column;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::functions_aggregate::expr_fn::min;
+use datafusion::logical_expr::utils::grouping_set_to_exprlist;
 use datafusion::logical_expr::{
     Aggregate, Distinct, Expr, LogicalPlan, LogicalPlanBuilder, Projection, TableScan, Union, cast,
-    when,
+    ident, when,
 };
 use marline_reader::reading::Reading;
 
@@ -111,6 +112,22 @@ impl Cells {
                 self.of_input(&mut it.input, &it.select_expr[at])?
                     .alias(name),
             ),
+            LogicalPlan::Aggregate(it) if matches!(it.group_expr[..], [Expr::GroupingSet(_)]) => {
+                let (group, least) = (
+                    *grouping_set_to_exprlist(&it.group_expr).ok()?.get(at)?,
+                    format!("least {name}"),
+                );
+                it.aggr_expr
+                    .push(min(self.of_input(&mut it.input, group)?).alias(&least));
+                // A row of totals has no cell.
+                let cell = when(Expr::Column(column).is_not_null(), ident(least))
+                    .end()
+                    .ok()?;
+                let columns = [all_columns(&step), vec![cell.alias(name)]].concat();
+                return Projection::try_new(columns, Arc::new(step.recompute_schema().ok()?))
+                    .ok()
+                    .map(LogicalPlan::Projection);
+            }
             LogicalPlan::Aggregate(it) => it
                 .aggr_expr
                 .push(min(self.of_input(&mut it.input, it.group_expr.get(at)?)?).alias(name)),

@@ -12,6 +12,7 @@ TYPES = [
             "SELECT count(t), max(t::VARCHAR), max(t) FROM F": [[2, "4", 20]],
             "SELECT sum(100 / nullif(t, 0)), sum(nullif(t, 'NA')) FROM F": [[30, 24]],
             "SELECT t FROM F WHERE t = 'NA' OR t LIKE '2%' ORDER BY t": [[20], [None]],
+            "SELECT coalesce(nullif(t, 'NA'), 'none') FROM F ORDER BY t": [["4"], ["20"], ["none"]],
             "SELECT count(*) FROM F WHERE t IN (4, 'NA')": [[2]],
             "SELECT count(*) FROM F a WHERE EXISTS (SELECT 1 FROM F b WHERE a.t = 'NA' OR b.t < a.t)": [[2]],
         },
@@ -27,6 +28,8 @@ TYPES = [
             "SELECT median(zip), max(round(zip)), max(floor(zip)), min(abs(zip)) FROM F": [
                 [50817.5, 99501, 99501, 2134]
             ],
+            "SELECT CASE WHEN paid THEN zip ELSE 0 END FROM F ORDER BY zip": [["02134"], ["0"]],
+            "SELECT sum(CASE WHEN paid THEN 0 ELSE zip END) FROM F": [[99501]],
             "SELECT zip, paid FROM F WHERE NOT paid": [["99501", "no"]],
             "SELECT count(*) FILTER (WHERE paid), bool_and(paid), max(paid) FROM F": [[1, False, "yes"]],
             "SELECT zip % 2, sum(zip) FROM F GROUP BY ROLLUP (zip % 2) ORDER BY 2": [
@@ -47,6 +50,8 @@ TYPES = [
         {
             "SELECT day FROM F WHERE day::VARCHAR LIKE '2026-%' AND day LIKE '3/%'": [["2026-03-25"]],
             "SELECT coalesce(day, '2025-01-01') FROM F ORDER BY n": [["2026-03-25"], ["2025-01-01"]],
+            "SELECT left(day, 1) AS m FROM F WHERE n = 1 GROUP BY ROLLUP (day) ORDER BY m": [["3"], [None]],
+            "SELECT grouping(left(day, 1)) FROM F GROUP BY ROLLUP (left(day, 1)) ORDER BY 1": [[0], [0], [1]],
             "SELECT substr(day, n, 4), length(day), day || '!' FROM F WHERE n = 1": [["3/25", 9, "3/25/2026!"]],
         },
     ),
@@ -142,7 +147,18 @@ NOT_COMPUTED = Error("a subquery that refers to its outer query cannot have")
 SORTED = "SELECT * FROM (VALUES (0), (1), (2) ORDER BY 1 LIMIT 3) s(x)"
 INNER = "FROM 'inner.csv' i WHERE i.g = o.g"
 CORRECTIONS = [
-    ("inner.csv", "v,g\n1,1\n,1\n3,2\n", {}),
+    (
+        "inner.csv",
+        "v,g\n1,1\n,1\n3,2\n",
+        {
+            "SELECT count(*) FROM F WHERE v NOT IN (1, 2) OR v NOT IN (3, 4)": [[2]],
+            "SELECT count(*) FROM F WHERE v IN (1, 2) AND v NOT IN (3, NULL)": [[0]],
+            "SELECT count(*) FROM F WHERE v IN (1, 2) AND v IN (g, 4)": [[1]],
+            "SELECT count(v IN (1, 2) AND v IN (3, 4)) FROM F": [[2]],
+            "SELECT count(b.v) FROM F a LEFT JOIN F b ON a.v = b.v AND b.v NOT IN (SELECT g FROM F)": [[1]],
+            "SELECT count(b.g) FROM F a LEFT JOIN F b ON a.g = b.g AND b.g NOT IN (SELECT v FROM F)": [[0]],
+        },
+    ),
     (
         "outer.csv",
         "id,g\n1,1\n2,1\n4,2\n5,1\n6,3\n",
