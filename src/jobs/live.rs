@@ -2,9 +2,9 @@
 //!
 //! The workers of a name are consumers of one group, so each entry goes to one of them. A program that reads lines
 //! gives no receipt. But it usually reads on when it has processed what it has read: an entry is acknowledged when the
-//! program has read its line and, later, more input, or when it has ended successfully after it. All other entries are
-//! pending and are repeated: at once if the program is started again, after [`SILENCE_MS`] by another worker if this
-//! one has died.
+//! program has read its line and, later, more input, and its output until then is stored; or when it has ended
+//! successfully. All other entries are pending and are repeated: at once if the program is started again, after
+//! [`SILENCE_MS`] by another worker if this one has died.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
@@ -17,9 +17,10 @@ use super::Failure;
 use super::appender::{Appender, Target};
 use super::entries::{Entry, delivered, entries};
 use super::lines::{Splitter, print_lines};
-use super::program::{Input, Outcome};
+use super::program::{Input, Outcome, OutputMark};
 use super::retry::RetryingClient;
 use super::stream_worker::{Pause, StreamWorker};
+use super::terminal;
 use crate::client::error::Error;
 use crate::wire::decode::Value;
 
@@ -47,9 +48,9 @@ pub(super) fn run(worker: &StreamWorker, consumer: &str) -> Result<(), Failure> 
             Err(Error::Rejected { text, .. }) if text.starts_with(b"BUSYGROUP") => {}
             result => drop(result?),
         }
-        let (progress, outcome) = run_program(worker, consumer)?;
+        let (mut progress, outcome) = run_program(worker, consumer)?;
         let has_read = !progress.processed.is_empty() || !progress.read.is_empty();
-        let mut processed = progress.processed;
+        let mut processed = take_stored(&mut progress.processed);
         let problem = match outcome {
             Outcome::Success => {
                 processed.extend(progress.read);
@@ -118,11 +119,23 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Entries that a program has processed, each with the end of its output by then.
+type Processed = VecDeque<(OutputMark, String)>;
+
+/// Removes the entries whose output is stored, and returns their ids.
+fn take_stored(processed: &mut Processed) -> Vec<String> {
+    let count = processed
+        .iter()
+        .take_while(|it| it.0.is_delivered())
+        .count();
+    processed.drain(..count).map(|it| it.1).collect()
+}
+
 /// The entries of a program that has ended, unless they are acknowledged already.
 #[derive(Default)]
 struct Progress {
     /// The program has read on after them.
-    processed: Vec<String>,
+    processed: Processed,
     /// The program has read them last.
     read: Vec<String>,
 }
@@ -135,8 +148,7 @@ struct Feeder {
     stop: Arc<AtomicBool>,
     /// The entries that the program may not have processed, each with the number of bytes up to its end.
     pending: VecDeque<(u64, String)>,
-    /// Entries to acknowledge.
-    processed: Vec<String>,
+    processed: Processed,
     /// Bytes that were written, and those that the program has read.
     written: u64,
     read: u64,
@@ -155,7 +167,7 @@ impl Feeder {
             names: [worker.stream.as_str(), &worker.name, consumer].map(str::to_owned),
             stop: Arc::clone(&worker.stop),
             pending: VecDeque::new(),
-            processed: Vec::new(),
+            processed: Processed::new(),
             written: 0,
             read: 0,
             repeated: Some("0".to_owned()),
@@ -212,22 +224,23 @@ impl Feeder {
             return Ok(Vec::new());
         }
         let [key, group, consumer] = &self.names;
-        if !self.processed.is_empty() {
-            let ids = self.processed.iter().map(String::as_str);
+        let stored = take_stored(&mut self.processed);
+        if !stored.is_empty() {
+            let ids = stored.iter().map(String::as_str);
             self.client.call(
                 &["XACK", key, group]
                     .into_iter()
                     .chain(ids)
                     .collect::<Vec<_>>(),
             )?;
-            self.processed.clear();
         }
         if self.renewed.elapsed() < RENEW_INTERVAL {
             return Ok(Vec::new());
         }
         self.renewed = Instant::now();
-        if !self.pending.is_empty() {
+        if !self.pending.is_empty() || !self.processed.is_empty() {
             let ids = self.pending.iter().map(|(_, id)| id.as_str());
+            let ids = ids.chain(self.processed.iter().map(|(_, id)| id.as_str()));
             let words = ["XCLAIM", key, group, consumer, "0"].into_iter().chain(ids);
             self.client
                 .call(&words.chain(["JUSTID"]).collect::<Vec<_>>())?;
@@ -290,8 +303,11 @@ impl Feeder {
         let read = self.written - stdin.unread()?;
         if read > self.read {
             let count = self.pending.partition_point(|(end, _)| *end <= self.read);
-            self.processed
-                .extend(self.pending.drain(..count).map(|(_, id)| id));
+            self.processed.extend(
+                self.pending
+                    .drain(..count)
+                    .map(|(_, id)| (stdin.mark_output(), id)),
+            );
             self.read = read;
         }
         Ok(())
@@ -356,7 +372,7 @@ impl Output {
     fn write(&mut self, lines: &[u8]) -> Result<(), Failure> {
         let failed = |error| Failure::error(format!("cannot write to stdout: {error}"));
         match &mut self.appender {
-            Some(appender) => appender.append_next(lines),
+            Some(appender) => appender.append_next(&terminal::without_jq_colours(lines)),
             None => print_lines(lines).map_err(failed),
         }
     }

@@ -8,7 +8,9 @@
 //! A program runs in a process group of its own. The group is ended after the program, when it is stopped, when it
 //! makes no progress, and, by a small shell process, when this process dies: SIGTERM first, SIGKILL 5 s later.
 
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
@@ -21,7 +23,10 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
+
+use super::terminal;
 
 /// Length of the end of stderr that is kept.
 pub const STDERR_BYTES_MAX: usize = 64 << 10;
@@ -29,7 +34,7 @@ pub const STDERR_BYTES_MAX: usize = 64 << 10;
 const TERMINATION_TIME: Duration = Duration::from_secs(5);
 /// Interval at which limits and the request to stop are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Output that is read at once.
+/// Output that is read at once: more than a pipe or a terminal holds.
 const READ_BYTES: usize = 128 << 10;
 /// Number of events, each with up to [`READ_BYTES`] of output, that may wait for the caller.
 const EVENTS_MAX: usize = 8;
@@ -59,6 +64,8 @@ pub struct Program {
     pub ok_exits: Vec<i32>,
     /// Whether its messages are also written to stderr of this process, as soon as they arrive.
     pub shows_messages: bool,
+    /// Whether its stdout is a terminal instead of a pipe.
+    pub has_terminal: bool,
 }
 
 /// How a program ended.
@@ -95,12 +102,31 @@ impl Input {
         self.state.has_ended.load(Ordering::Relaxed)
     }
 
+    /// A mark for all that the program has printed so far.
+    pub fn mark_output(&self) -> OutputMark {
+        OutputMark(
+            Arc::clone(&self.state),
+            self.state.reads_begun.load(Ordering::SeqCst),
+        )
+    }
+
     /// Number of bytes that were written and that the program has not read yet.
     ///
     /// # Errors
     /// The system does not report it.
     pub fn unread(&self) -> io::Result<u64> {
         Ok(rustix::io::ioctl_fionread(&self.pipe)?)
+    }
+}
+
+/// A position in the output of a program.
+#[derive(Debug)]
+pub struct OutputMark(Arc<State>, u64);
+
+impl OutputMark {
+    /// Whether the function that receives the output has accepted all of it up to here.
+    pub fn is_delivered(&self) -> bool {
+        self.0.reads_delivered.load(Ordering::SeqCst) > self.1
     }
 }
 
@@ -122,11 +148,15 @@ struct State {
     /// Changes with each successful read and write.
     progress: AtomicU64,
     has_ended: AtomicBool,
+    /// The calls of [`read_waiting`] that have begun, and those whose output is delivered.
+    reads_begun: AtomicU64,
+    reads_delivered: AtomicU64,
     stderr: Mutex<Vec<u8>>,
 }
 
 /// What the threads of a run report.
 enum Event {
+    /// The result of [`read_waiting`].
     Output(Vec<u8>),
     /// stdout is closed.
     OutputEnd,
@@ -170,8 +200,8 @@ impl Program {
         mut output: impl FnMut(&[u8]) -> Result<(), String>,
         stop: &AtomicBool,
     ) -> Finished {
-        let mut child = match self.start(environment) {
-            Ok(child) => child,
+        let (mut child, stdout) = match self.start(environment) {
+            Ok(started) => started,
             Err(error) => {
                 let reason = format!("cannot start '{}': {error}", self.args[0]);
                 return Finished {
@@ -183,7 +213,7 @@ impl Program {
         let group = Pid::from_raw(child.id().cast_signed());
         lock(&GUARD).add(group);
         let state = Arc::new(State::default());
-        let events = serve(&mut child, &state, self.shows_messages, input);
+        let events = serve(&mut child, stdout, &state, self.shows_messages, input);
         let mut run = Run {
             limit: self.stall_limit,
             group,
@@ -206,7 +236,8 @@ impl Program {
         Finished { outcome, stderr }
     }
 
-    fn start(&self, environment: &[(&str, String)]) -> io::Result<Child> {
+    /// Returns the process and its stdout.
+    fn start(&self, environment: &[(&str, String)]) -> io::Result<(Child, File)> {
         let mut command = match self.memory_bytes_max {
             None => Command::new(&self.args[0]),
             Some(bytes) => {
@@ -216,14 +247,29 @@ impl Program {
                 command
             }
         };
+        let terminal = self
+            .has_terminal
+            .then(|| terminal::attach(&mut command))
+            .transpose();
+        let terminal = terminal.inspect_err(|error| {
+            log::warn!("the program may buffer its output: cannot open a terminal: {error}");
+        });
+        let stdout = match terminal {
+            Ok(Some(terminal)) => terminal,
+            _ => {
+                let (reader, writer) = io::pipe()?;
+                command.stdout(writer);
+                OwnedFd::from(reader).into()
+            }
+        };
         command
             .args(&self.args[1..])
             .envs(environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .process_group(0)
             .spawn()
+            .map(|child| (child, stdout))
     }
 
     fn outcome(&self, status: ExitStatus) -> Outcome {
@@ -267,12 +313,22 @@ impl Run {
         while !has_exited || !is_complete {
             match events.recv_timeout(CHECK_INTERVAL) {
                 Ok(Event::Output(bytes)) if self.failure.is_none() => {
-                    if let Err(reason) = output(&bytes) {
-                        self.end(Outcome::Failed(reason));
+                    if !bytes.is_empty() {
+                        if let Err(reason) = output(&bytes) {
+                            self.end(Outcome::Failed(reason));
+                        }
+                        moved_at = Instant::now();
                     }
-                    moved_at = Instant::now();
+                    self.state
+                        .reads_delivered
+                        .fetch_add(self.failure.is_none().into(), Ordering::SeqCst);
                 }
-                Ok(Event::OutputEnd) => is_complete = true,
+                Ok(Event::OutputEnd) => {
+                    is_complete = true;
+                    if self.failure.is_none() {
+                        self.state.reads_delivered.store(u64::MAX, Ordering::SeqCst);
+                    }
+                }
                 Ok(Event::Exit) => has_exited = true,
                 Ok(Event::InputEnd(result)) => self.on_input_end(result),
                 Ok(Event::Output(_) | Event::MessagesEnd) | Err(RecvTimeoutError::Timeout) => {}
@@ -334,6 +390,7 @@ impl Run {
 /// Starts the threads that serve the pipes of a program and wait for its end.
 fn serve(
     child: &mut Child,
+    mut stdout: File,
     state: &Arc<State>,
     shows_messages: bool,
     input: impl FnOnce(&mut Input) -> io::Result<()> + Send + 'static,
@@ -350,16 +407,16 @@ fn serve(
             let _ = events.send(Event::InputEnd(result));
         });
     }
-    if let Some(mut pipe) = child.stdout.take() {
-        report(&sender, move |events| {
-            while let Some(bytes) = read_some(&mut pipe) {
-                if events.send(Event::Output(bytes)).is_err() {
-                    return;
-                }
+    let shared = Arc::clone(state);
+    report(&sender, move |events| {
+        let mut buffer = vec![0; READ_BYTES];
+        while let Some(bytes) = read_waiting(&mut stdout, &shared, &mut buffer) {
+            if events.send(Event::Output(bytes.to_vec())).is_err() {
+                return;
             }
-            let _ = events.send(Event::OutputEnd);
-        });
-    }
+        }
+        let _ = events.send(Event::OutputEnd);
+    });
     if let Some(mut pipe) = child.stderr.take() {
         let state = Arc::clone(state);
         report(&sender, move |events| {
@@ -389,6 +446,26 @@ fn serve(
 fn report(events: &SyncSender<Event>, task: impl FnOnce(&SyncSender<Event>) + Send + 'static) {
     let events = events.clone();
     thread::spawn(move || task(&events));
+}
+
+/// Reads at least all output that was printed before the call; none if there is none within [`CHECK_INTERVAL`].
+/// `None` at its end.
+fn read_waiting<'a>(stdout: &mut File, state: &State, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+    state.reads_begun.fetch_add(1, Ordering::SeqCst);
+    let (mut len, mut patience) = (0, Timespec::try_from(CHECK_INTERVAL).unwrap_or_default());
+    while len < buffer.len() {
+        let wait = || poll(&mut [PollFd::new(&*stdout, PollFlags::IN)], Some(&patience));
+        if rustix::io::retry_on_intr(wait) == Ok(0) {
+            break;
+        }
+        match stdout.read(&mut buffer[len..]) {
+            Ok(count @ 1..) => (len, patience) = (len + count, Timespec::default()),
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            // A terminal ends with an error.
+            _ => return (len > 0).then_some(&buffer[..len]),
+        }
+    }
+    Some(&buffer[..len])
 }
 
 /// The next bytes of a pipe; `None` at its end.
@@ -459,6 +536,7 @@ mod tests {
             memory_bytes_max: None,
             ok_exits: vec![0],
             shows_messages: false,
+            has_terminal: false,
         }
     }
 

@@ -81,6 +81,8 @@ pub(super) fn run(
     if source.window.is_none() {
         // There may be no entries for any time.
         program.stall_limit = None;
+        // Output for stdout may be binary, which programs such as gzip do not write to a terminal.
+        program.has_terminal = source.into.is_some();
     }
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
