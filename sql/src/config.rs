@@ -19,6 +19,10 @@ pub struct Config {
     pub directory: PathBuf,
     /// The address for the engines of other nodes.
     pub listen: SocketAddr,
+    /// The address for clients of PostgreSQL's protocol, and the node's socket for their sessions.
+    pub postgres: Option<(SocketAddr, PathBuf)>,
+    /// Their silence before TCP keepalive probes.
+    pub keepalive: Option<Duration>,
     /// The secret that all engines of the cluster know.
     pub token: String,
     /// Files for encrypted connections.
@@ -35,7 +39,7 @@ pub struct Config {
     pub output: Option<PathBuf>,
 }
 
-/// Paths of PEM files.
+/// Paths of PEM files, and what the node demands of clients.
 pub struct TlsFiles {
     /// The certificate of the node.
     pub certificate: PathBuf,
@@ -43,6 +47,11 @@ pub struct TlsFiles {
     pub key: PathBuf,
     /// The authorities of all nodes.
     pub authorities: Option<PathBuf>,
+    /// Whether clients are asked for a certificate, and whether they need one.
+    pub verifies_clients: bool,
+    pub requires_clients: bool,
+    /// Whether clients with TLS 1.2 are rejected.
+    pub requires_tls13: bool,
 }
 
 impl Config {
@@ -79,11 +88,20 @@ impl Config {
             socket: required("socket")?,
             directory: required("directory")?,
             listen: json["listen"].as_str().unwrap_or_default().parse()?,
+            postgres: json["postgres"]
+                .as_str()
+                .map(str::parse)
+                .transpose()?
+                .zip(path(&json["relay"])),
+            keepalive: json["keepalive"].as_u64().map(Duration::from_secs),
             token: json["token"].as_str().unwrap_or_default().to_owned(),
             tls: json["tls"].as_object().map(|tls| TlsFiles {
                 certificate: path(&tls["certificate"]).unwrap_or_default(),
                 key: path(&tls["key"]).unwrap_or_default(),
                 authorities: path(&tls["authorities"]),
+                verifies_clients: json["tls"]["verifies_clients"] == true,
+                requires_clients: json["tls"]["requires_clients"] == true,
+                requires_tls13: json["tls"]["requires_tls13"] == true,
             }),
             memory: json["memory"].as_u64().unwrap_or(1 << 30) as usize,
             memory_with_node: json["memory_with_node"].as_u64().unwrap_or(u64::MAX) as usize,

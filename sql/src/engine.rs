@@ -10,6 +10,7 @@ use datafusion_distributed::Worker;
 
 use crate::channels::Channels;
 use crate::config::Config;
+use crate::postgres::tls::Certificates;
 
 /// What all queries share.
 pub struct Engine {
@@ -19,6 +20,8 @@ pub struct Engine {
     pub runtime: Arc<RuntimeEnv>,
     /// Connections to the other engines.
     pub channels: Channels,
+    /// TLS for clients of PostgreSQL's protocol.
+    pub certificates: Certificates,
     /// What runs the tasks of this engine, for queries from anywhere.
     pub worker: OnceLock<Worker>,
 }
@@ -37,6 +40,7 @@ impl Engine {
         Ok(Engine {
             runtime: runtime.build_arc()?,
             channels: Channels::new(&config)?,
+            certificates: Certificates::new(&config)?,
             worker: OnceLock::new(),
             config,
         })

@@ -13,6 +13,7 @@
 //! - [`syntax`], [`plan`], [`misled`], [`sift`]: what happens to a query before and after DataFusion plans it.
 //!   [`rules`]: orders and conversions of columns. [`corrections`]: of wrong plans. [`errors`]: its messages.
 //! - [`session`]: how DataFusion is set up for an attempt. [`functions`]: where the engine computes differently.
+//! - [`postgres`]: PostgreSQL's protocol.
 //! - [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`limits`]: of this process.
 
 mod channels;
@@ -34,6 +35,7 @@ mod output;
 mod parquet;
 mod partitions;
 mod plan;
+mod postgres;
 mod query;
 mod request;
 mod rules;
@@ -80,6 +82,7 @@ fn run() -> Result<(), Box<dyn Error>> {
     watchdog.send(runtime.handle().clone())?;
     runtime.block_on(async {
         let engine = Arc::new(Engine::new(config)?);
+        postgres::listener::start(&engine).await?;
         for _ in 0..QUERIES_MAX {
             tokio::spawn(query::serve(Arc::clone(&engine)));
         }

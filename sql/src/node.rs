@@ -1,9 +1,9 @@
 //! A connection to the node, with as much of Redis's protocol as is necessary.
 
-use std::io;
+use std::io::{self, Write};
 use std::path::Path;
 
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
 /// Capacity of the input buffer in bytes.
@@ -14,6 +14,16 @@ pub struct Connection(BufReader<UnixStream>);
 
 /// The text of a reply, or the error of the command.
 pub type Reply = Result<Vec<u8>, String>;
+
+/// Appends a command.
+pub fn encode(words: &[impl AsRef<[u8]>], bytes: &mut Vec<u8>) {
+    bytes.extend(format!("*{}\r\n", words.len()).into_bytes());
+    for word in words {
+        bytes.extend(format!("${}\r\n", word.as_ref().len()).into_bytes());
+        bytes.extend_from_slice(word.as_ref());
+        bytes.extend_from_slice(b"\r\n");
+    }
+}
 
 impl Connection {
     /// Connects to the node.
@@ -46,39 +56,57 @@ impl Connection {
     ) -> io::Result<Vec<Reply>> {
         let mut bytes = Vec::new();
         for words in commands {
-            let words = words.as_ref();
-            bytes.extend(format!("*{}\r\n", words.len()).into_bytes());
-            for word in words {
-                bytes.extend(format!("${}\r\n", word.as_ref().len()).into_bytes());
-                bytes.extend_from_slice(word.as_ref());
-                bytes.extend_from_slice(b"\r\n");
-            }
+            encode(words.as_ref(), &mut bytes);
         }
         self.0.get_mut().write_all(&bytes).await?;
         let mut replies = Vec::with_capacity(commands.len());
         for _ in commands {
-            replies.push(self.receive().await?);
+            let mut value = Vec::new();
+            replies.push(self.receive(&mut value).await?.map(|()| value));
         }
         Ok(replies)
     }
 
-    async fn receive(&mut self) -> io::Result<Reply> {
+    /// Sends bytes. If the node has closed the connection, [`receive`](Self::receive) returns the reason.
+    pub async fn send(&mut self, bytes: &[u8]) {
+        let _ = self.0.get_mut().write_all(bytes).await;
+    }
+
+    /// Writes the text of the next reply to `out`, or returns the error of its command.
+    ///
+    /// # Errors
+    /// The connection is lost, or `out` fails.
+    pub async fn receive(&mut self, out: &mut impl Write) -> io::Result<Result<(), String>> {
         let mut line = Vec::new();
         self.0.read_until(b'\n', &mut line).await?;
         let text = String::from_utf8_lossy(line.trim_ascii_end()).into_owned();
         let rest = || text.get(1..).unwrap_or_default().to_owned();
         match text.as_bytes().first() {
-            Some(b'+' | b':') => Ok(Ok(rest().into_bytes())),
+            Some(b'+' | b':') => out.write_all(rest().as_bytes()).map(Ok),
             Some(b'-') => Ok(Err(rest())),
             Some(b'$') => {
-                let mut value = vec![0; rest().parse::<usize>().unwrap_or(0) + 2];
-                self.0.read_exact(&mut value).await?;
-                value.truncate(value.len() - 2);
-                Ok(Ok(value))
+                let mut left = rest().parse::<usize>().unwrap_or(0);
+                while left > 0 {
+                    let part = self.0.fill_buf().await?;
+                    let len = left.min(part.len());
+                    if len == 0 {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                    out.write_all(&part[..len])?;
+                    self.0.consume(len);
+                    left -= len;
+                }
+                self.0.read_until(b'\n', &mut line).await.map(|_| Ok(()))
             }
             Some(_) => Err(io::ErrorKind::InvalidData.into()),
             None => Err(io::ErrorKind::UnexpectedEof.into()),
         }
+    }
+
+    /// Ends the input, and waits until the node has closed the connection.
+    pub async fn leave(&mut self) {
+        let _ = self.0.get_mut().shutdown().await;
+        let _ = tokio::io::copy_buf(&mut self.0, &mut tokio::io::sink()).await;
     }
 
     /// Waits until the node closes the connection. No command may be running.

@@ -28,6 +28,7 @@ use tokio::sync::mpsc::Sender;
 use unicode_width::UnicodeWidthStr;
 
 use crate::config::Config;
+use crate::postgres::rows::Encoder;
 use crate::spreadsheet::{self, Workbook};
 
 /// Results up to this size are kept in memory, in bytes.
@@ -82,6 +83,8 @@ pub struct Writer {
     schema: SchemaRef,
     widths: Vec<usize>,
     count: usize,
+    /// Replaces `rows` by the messages of PostgreSQL's protocol, in one string.
+    pub postgres: Option<Encoder>,
     /// What is kept until the result is complete.
     kept: Option<SpooledTempFile>,
     kept_bytes_max: u64,
@@ -108,6 +111,7 @@ impl Writer {
             rows: rows.unwrap_or(usual),
             schema,
             widths: Vec::new(),
+            postgres: None,
             count: 0,
             kept: (!is_text)
                 .then(|| tempfile::spooled_tempfile_in(MEMORY_BYTES, &config.directory)),
@@ -134,12 +138,18 @@ impl Writer {
             self.begin(Some(batch), &mut bytes)?;
         }
         self.count += batch.num_rows();
-        write_rows(self.rows, self.connection, batch, &self.widths, &mut bytes)?;
+        match &self.postgres {
+            Some(encoder) => encoder.write_rows(batch, &mut bytes)?,
+            None => write_rows(self.rows, self.connection, batch, &self.widths, &mut bytes)?,
+        }
         self.pass(bytes).await
     }
 
     /// Writes the names of the columns.
     fn begin(&mut self, first: Option<&RecordBatch>, out: &mut Vec<u8>) -> Result<()> {
+        if let Some(encoder) = &self.postgres {
+            return encoder.write_columns(out);
+        }
         if self.connection == Connection::Line {
             out.push(b'\n');
         }
@@ -214,7 +224,7 @@ impl Writer {
     async fn send_kept(&self, mut kept: SpooledTempFile) -> Result<()> {
         let len = kept.stream_position()?;
         let (head, tail) = match (self.connection, self.rows) {
-            (_, Rows::Resp) => (format!("*{}\r\n", self.count + 1), ""),
+            (_, Rows::Resp) if self.postgres.is_none() => (format!("*{}\r\n", self.count + 1), ""),
             (Connection::Resp2, _) => (format!("${len}\r\n"), "\r\n"),
             (Connection::Resp3, _) => (format!("={}\r\ntxt:", len + 4), "\r\n"),
             (_, Rows::Json) => ("[".to_owned(), "]\n"),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray};
-use datafusion::arrow::datatypes::{Field, Schema, SchemaRef};
+use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::common::{Column, DataFusionError, Result, TableReference, plan_datafusion_err};
 use datafusion::execution::context::SQLOptions;
 use datafusion::physical_plan::ExecutionPlan;
@@ -32,7 +32,7 @@ use crate::tables::{self, Table};
 pub struct Plan {
     pub rows: DataFrame,
     /// The names of its columns.
-    names: Vec<String>,
+    pub names: Vec<String>,
     meanings: Vec<Meaning>,
     /// The files that it reads.
     pub files: Vec<InputFile>,
@@ -134,7 +134,8 @@ impl Plan {
         )
     }
 
-    fn of_texts<const N: usize>(
+    /// A result with these columns and rows of text.
+    pub fn of_texts<const N: usize>(
         context: &SessionContext,
         names: [&str; N],
         rows: &[[String; N]],
@@ -154,6 +155,50 @@ impl Plan {
             sampled: 0,
             reads_keys: false,
         })
+    }
+
+    /// Plans a statement that reads no table.
+    ///
+    /// # Errors
+    /// It is invalid.
+    pub async fn of_statement(context: &SessionContext, statement: Statement) -> Result<Plan> {
+        let (rows, meanings) = to_rows(context, statement).await?;
+        let names = rows
+            .schema()
+            .fields()
+            .iter()
+            .map(|it| it.name().clone())
+            .collect();
+        Ok(Plan {
+            rows,
+            names,
+            meanings,
+            files: Vec::new(),
+            sampled: 0,
+            reads_keys: false,
+        })
+    }
+
+    /// The names and types of the result, after DataFusion's own conversions.
+    ///
+    /// # Errors
+    /// An operation does not accept its types.
+    pub fn columns(&self) -> Result<Vec<(String, DataType)>> {
+        let (state, plan) = self.rows.clone().into_parts();
+        let plan = state
+            .analyzer()
+            .execute_and_check(plan, state.config_options(), |_, _| {})?;
+        Ok(self
+            .names
+            .iter()
+            .cloned()
+            .zip(
+                plan.schema()
+                    .fields()
+                    .iter()
+                    .map(|it| it.data_type().clone()),
+            )
+            .collect())
     }
 
     async fn of_query(
@@ -236,6 +281,7 @@ fn register(context: &SessionContext, table: &Table, spellings: &Spellings) -> R
             .collect();
         provider = context.read_table(provider)?.select(columns)?.into_view();
     }
+    context.deregister_table(TableReference::bare(&*table.name))?;
     context
         .register_table(TableReference::bare(&*table.name), provider)
         .map(drop)

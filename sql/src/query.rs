@@ -30,6 +30,8 @@ use crate::keys::TABLES;
 use crate::node::{self, Reply};
 use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
 use crate::plan::Plan;
+use crate::postgres::catalog;
+use crate::postgres::rows::Encoder;
 use crate::request::Request;
 use crate::session::{Cluster, Session, Strategy};
 use crate::statement::{Statement, Target, split_word};
@@ -313,42 +315,31 @@ async fn execute(
     if matches!(statement.target, Target::File(_)) && !request.may_write {
         return plan_err!("{NO_FILES}");
     }
-    let plan = Plan::new(&engine.config, session, request, sql).await?;
-    let check_files = || plan.files.iter().try_for_each(InputFile::check);
+    let mut plan = match catalog::plan(&engine.config, session, request, sql).await? {
+        Some(plan) => plan,
+        None => Plan::new(&engine.config, session, request, sql).await?,
+    };
     let sent = |_| exec_datafusion_err!("the client has left");
     if is_explained {
-        let plan = plan.steps().await?;
-        let text = display_plan_ascii(plan.as_ref(), false);
-        return steps
-            .send(Step::Rows(output::text_reply(request.connection, &text)))
-            .await
-            .map_err(sent);
+        let text = display_plan_ascii(plan.steps().await?.as_ref(), false);
+        if request.postgres.is_none() {
+            return steps
+                .send(Step::Rows(output::text_reply(request.connection, &text)))
+                .await
+                .map_err(sent);
+        }
+        let lines: Vec<_> = text.lines().map(|it| [it.to_owned()]).collect();
+        plan = Plan::of_texts(&session.context, ["QUERY PLAN"], &lines, Vec::new())?;
+        return send_rows(engine, request, statement, steps, &plan, has_sent).await;
     }
+    if request.postgres.as_ref().is_some_and(|it| !it.needs_rows) {
+        return send_rows(engine, request, statement, steps, &plan, has_sent).await;
+    }
+    let check_files = || plan.files.iter().try_for_each(InputFile::check);
     let _shares = begin_shares(engine, request, session, &plan).await?;
     let count = match &statement.target {
         Target::Client => {
-            let has_objects = statement
-                .rows
-                .map_or(request.connection == Connection::Json, |it| {
-                    it == Rows::Json
-                });
-            let schema = plan.schema(has_objects);
-            let mut batches = start(&plan, &schema, request.connection == Connection::Line).await?;
-            let mut writer = Writer::new(
-                &engine.config,
-                request.connection,
-                statement.rows,
-                schema,
-                steps.clone(),
-            );
-            while let Some(batch) = batches.next().await {
-                writer.add(&batch?).await?;
-                *has_sent = writer.has_sent();
-            }
-            check_files()?;
-            *has_sent = true;
-            writer.finish().await?;
-            return Ok(());
+            return send_rows(engine, request, statement, steps, &plan, has_sent).await;
         }
         Target::File(name) => {
             let Some(directory) = &engine.config.output else {
@@ -375,6 +366,46 @@ async fn execute(
         .send(Step::Rows(output::count_reply(request.connection, count)))
         .await
         .map_err(sent)
+}
+
+/// Sends the result of a plan to the client.
+async fn send_rows(
+    engine: &Engine,
+    request: &Request,
+    statement: &Statement,
+    steps: &Sender<Step>,
+    plan: &Plan,
+    has_sent: &mut bool,
+) -> Result<()> {
+    let has_objects = statement
+        .rows
+        .map_or(request.connection == Connection::Json, |it| {
+            it == Rows::Json
+        });
+    let schema = plan.schema(has_objects);
+    let mut writer = Writer::new(
+        &engine.config,
+        request.connection,
+        statement.rows,
+        Arc::clone(&schema),
+        steps.clone(),
+    );
+    if let Some(wanted) = &request.postgres {
+        if statement.rows.is_some() {
+            return plan_err!("AS cannot change the format of PostgreSQL's protocol");
+        }
+        writer.postgres = Some(Encoder::new(plan.columns()?, &wanted.formats)?);
+    }
+    if request.postgres.as_ref().is_none_or(|it| it.needs_rows) {
+        let mut batches = start(plan, &schema, request.connection == Connection::Line).await?;
+        while let Some(batch) = batches.next().await {
+            writer.add(&batch?).await?;
+            *has_sent = writer.has_sent();
+        }
+    }
+    plan.files.iter().try_for_each(InputFile::check)?;
+    *has_sent = true;
+    writer.finish().await.map(drop)
 }
 
 /// Begins the scans of keys that replicas share, or those of a cut. They are available until the result is dropped.

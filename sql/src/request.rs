@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use serde_json::Value as Json;
 
 use crate::output::Connection;
+use crate::postgres::rows::Wanted;
 
 /// A query as the node describes it.
 #[derive(Clone)]
 pub struct Request {
     pub(super) text: String,
     pub(super) connection: Connection,
+    /// What a client of PostgreSQL's protocol needs.
+    pub postgres: Option<Wanted>,
     /// The database of the client.
     pub db: u64,
     /// Rules of the users who must be allowed to read a key.
@@ -25,8 +28,12 @@ impl Request {
     pub(super) fn parse(json: &Json) -> Request {
         let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
         let tables = json["tables"].as_object().into_iter().flatten();
+        let mut query = text(&json["text"]);
         Request {
-            text: text(&json["text"]),
+            postgres: (json["format"] == "resp2")
+                .then(|| Wanted::take(&mut query))
+                .flatten(),
+            text: query,
             connection: match json["format"].as_str() {
                 Some("line") => Connection::Line,
                 Some("json") => Connection::Json,

@@ -1,8 +1,11 @@
 //! What Marline adds to the text of a query: `AS format` before it, and `INTO target`.
 
 use datafusion::common::{Result, plan_err};
+use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::tokenizer::Token;
 
 use crate::output::Rows;
+use crate::syntax::dialect;
 
 /// Where a result goes.
 pub enum Target {
@@ -67,7 +70,7 @@ impl Statement {
 /// The target of a query, and the text without its clause.
 fn take_target(text: &str) -> Result<(Target, String)> {
     let is_insert = split_word(text).0.eq_ignore_ascii_case("INSERT");
-    let Some(at) = find_keyword(text, "INTO").filter(|_| !is_insert) else {
+    let Some(at) = find_into(text).filter(|_| !is_insert) else {
         return Ok((Target::Client, text.to_owned()));
     };
     let value = text[at + "INTO".len()..].trim_start();
@@ -83,27 +86,13 @@ fn take_target(text: &str) -> Result<(Target, String)> {
     Ok((target, format!("{} {after}", &text[..at])))
 }
 
-/// The offset of a keyword outside of quotes and comments.
-fn find_keyword(text: &str, keyword: &str) -> Option<usize> {
-    const ENCLOSURES: [(&str, &str); 6] = [
-        ("'", "'"),
-        ("\"", "\""),
-        ("`", "`"),
-        ("$$", "$$"),
-        ("--", "\n"),
-        ("/*", "*/"),
-    ];
-    let mut rest = text;
-    loop {
-        let first = rest.chars().next()?;
-        let after = rest.trim_start_matches(|c: char| c.is_alphanumeric() || "_.".contains(c));
-        let word = &rest[..rest.len() - after.len()];
-        if word.eq_ignore_ascii_case(keyword) {
-            return Some(text.len() - rest.len());
-        }
-        rest = match ENCLOSURES.iter().find(|(start, _)| rest.starts_with(start)) {
-            Some((start, end)) => rest[start.len()..].split_once(end)?.1,
-            None => &rest[word.len().max(first.len_utf8())..],
-        };
-    }
+/// The offset of the keyword `INTO`, unless it is a part of a name such as `a.into`.
+pub fn find_into(text: &str) -> Option<usize> {
+    dialect::tokens(text)
+        .into_iter()
+        .find_map(|(token, bytes)| {
+            let is_name = text[..bytes.start].ends_with('.') || text[bytes.end..].starts_with('.');
+            (matches!(token, Token::Word(it) if it.keyword == Keyword::INTO) && !is_name)
+                .then_some(bytes.start)
+        })
 }

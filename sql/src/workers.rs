@@ -226,6 +226,7 @@ fn renewed_server(engine: &Engine, configuration: &str) -> Result<Server, Box<dy
     let config = Config::parse(configuration)?;
     let server = server_for(&config)?;
     engine.channels.trust(&config)?;
+    engine.certificates.load(&config)?;
     Ok(server)
 }
 

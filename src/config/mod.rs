@@ -232,6 +232,8 @@ pub struct SqlOptions {
     pub engine: String,
     /// Its port on all nodes; `None`: it depends on the port of each node.
     port: Option<u16>,
+    /// Its port for PostgreSQL's protocol; 0: none.
+    pub postgres_port: u16,
     /// Directories that it may read.
     pub directories: Vec<String>,
     /// The directory in which it may create files; empty: none.
@@ -255,6 +257,7 @@ impl SqlOptions {
         SqlOptions {
             engine: values.get("sql-engine").to_owned(),
             port: values.get("sql-port").parse().ok(),
+            postgres_port: values.get("postgres-port").parse().unwrap_or_default(),
             directories: parse_list(values.get("sql-directories")),
             output: values.get("sql-output").to_owned(),
             memory: parse_bytes(values.get("sql-memory")).unwrap_or_default(),

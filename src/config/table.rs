@@ -103,7 +103,7 @@ pub const EVICTION_POLICIES: [&str; 10] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 118] = [
+pub static SETTINGS: [Setting; 119] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -194,6 +194,7 @@ pub static SETTINGS: [Setting; 118] = [
     row("latency-monitor-threshold", "0", Integer(0, i64::MAX), Runtime, "milliseconds from which a latency spike is recorded; 0 disables it"),
     row("sql-engine", "", Text, Startup, "path of marline-sql, the program that runs SQL; empty: the one beside the marline binary, if there is one; none: no SQL"),
     row("sql-port", "", OptionalInteger(1, 65_535), Startup, "port on which the SQL engines of the nodes reach each other, the same on all nodes; empty: port + 200"),
+    row("postgres-port", "0", Integer(0, 65_535), Startup, "port for clients of PostgreSQL, such as psql, which run SQL; 0 disables it"),
     row("sql-directories", "", Text, Startup, "directories with files that SQL may read, separated by commas; the same on all nodes"),
     row("sql-output", "", Text, Startup, "directory in which SQL may create files; empty: none"),
     row("sql-memory", "1gb", Bytes(SQL_BYTES_MIN, 1 << 50), Startup, "memory of the SQL engine of this node; what exceeds it is kept on disk, or ends the query; by default at most 1/4 of the available memory"),

@@ -8,7 +8,7 @@
 
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::net::UnixStream;
@@ -21,6 +21,7 @@ use ring::hmac::{self, HMAC_SHA256, Key};
 use serde_json::json;
 
 use crate::config::Options;
+use crate::config::tls::ClientAuth;
 use crate::config::unix_socket::UnixSocket;
 use crate::machine::account;
 use crate::machine::usage::Memory;
@@ -33,10 +34,13 @@ use crate::reactor::remote::Remote;
 use crate::store::HashSeed;
 
 use super::unix_socket;
+use crate::server::entrance::Port;
 use crate::server::session::SessionFactory;
 
 /// The name of the program.
 const PROGRAM: &str = "marline-sql";
+/// The socket on which the engine opens an ordinary session for each client of PostgreSQL's protocol.
+const RELAY_SOCKET: &str = "relay";
 /// The variable with the configuration of the engine.
 const CONFIGURATION: &str = "MARLINE_SQL";
 /// Time between two checks whether the node is ready.
@@ -57,7 +61,12 @@ const SOCKET_PATH_MAX: usize = 100;
 pub fn start(reactor: &mut Reactor<MioBackend, Node>) -> io::Result<()> {
     let options = reactor.app().config.options.clone();
     let Some(program) = find(&options) else {
-        return Ok(());
+        return match options.sql.postgres_port {
+            0 => Ok(()),
+            _ => Err(io::Error::other(
+                "postgres-port needs the program marline-sql: see --sql-engine",
+            )),
+        };
     };
     if !program.exists() {
         let reason = format!("sql-engine: there is no file {}", program.display());
@@ -78,6 +87,17 @@ pub fn start(reactor: &mut Reactor<MioBackend, Node>) -> io::Result<()> {
     };
     let listener = unix_socket::listen(&unix, options.backlog)?;
     reactor.listen_unix(listener, Box::new(factory))?;
+    if let Some(address) = postgres_address(reactor.app()) {
+        // The engine listens later, and could only report this in the log.
+        TcpListener::bind(address).map_err(|error| {
+            io::Error::other(format!(
+                "cannot listen on {address}: {error}; see --postgres-port"
+            ))
+        })?;
+        let path = directory.join(RELAY_SOCKET).display().to_string();
+        let listener = unix_socket::listen(&UnixSocket { path, ..unix }, options.backlog)?;
+        reactor.listen_unix(listener, Box::new(Port::Relayed))?;
+    }
     let remote = reactor.remote();
     reactor.with(|cx| {
         cx.app.waiting.queries.is_installed = true;
@@ -91,6 +111,12 @@ pub fn start(reactor: &mut Reactor<MioBackend, Node>) -> io::Result<()> {
         );
     });
     Ok(())
+}
+
+/// Where the engine accepts clients of PostgreSQL's protocol, if it does.
+fn postgres_address(node: &Node) -> Option<SocketAddr> {
+    let port = node.config.options.sql.postgres_port;
+    (port != 0).then(|| SocketAddr::new(node.lifecycle.listening.ip(), port))
 }
 
 /// The program, or where it should be: the configured one, or the one beside this binary if it exists.
@@ -185,7 +211,12 @@ fn configuration(node: &Node, directory: &Path) -> String {
     let hex = token.as_ref().iter().map(|byte| format!("{byte:02x}"));
     let port = options.sql.port_of(node.lifecycle.listening.port());
     let tls = options.tls.as_ref().map(|files| {
-        json!({"certificate": files.certificate, "key": files.key, "authorities": files.authorities})
+        json!({
+            "certificate": files.certificate, "key": files.key, "authorities": files.authorities,
+            "verifies_clients": options.tls_policy.client_auth != ClientAuth::No,
+            "requires_clients": options.tls_policy.client_auth == ClientAuth::Required,
+            "requires_tls13": options.tls_policy.requires_tls13,
+        })
     });
     let resident = Memory::limits().resident;
     let configuration = json!({
@@ -194,6 +225,9 @@ fn configuration(node: &Node, directory: &Path) -> String {
         "listen": SocketAddr::new(node.lifecycle.listening.ip(), port).to_string(),
         "token": hex.collect::<String>(),
         "tls": tls,
+        "postgres": postgres_address(node).map(|it| it.to_string()),
+        "keepalive": options.keepalive.map(|it| it.as_secs()),
+        "relay": directory.join(RELAY_SOCKET),
         "memory": options.sql.memory,
         "memory_with_node": resident - account::reserve_of(resident),
         "timeout": options.sql.timeout.as_secs(),

@@ -30,6 +30,8 @@ pub enum Port {
     Both,
     /// HTTP.
     Http,
+    /// Commands from the SQL engine for a client of PostgreSQL's protocol, after a header with its address.
+    Relayed,
 }
 
 /// The protocol that gets the input.
@@ -60,7 +62,7 @@ impl Port {
         let session = SessionFactory::default().accept(cx, peer)?;
         Some(match self {
             Port::Http => Front::Http(HttpSession::new(cx, session, false)),
-            Port::Commands | Port::Both => Front::Commands(session),
+            Port::Commands | Port::Both | Port::Relayed => Front::Commands(session),
         })
     }
 }
@@ -83,7 +85,7 @@ impl Entrance {
                         .into_iter()
                         .for_each(|client| self.set_address(cx, client));
                     if let Some(client) = cx.app.clients.get_mut(cx.net.id()) {
-                        client.connection.is_proxied = true;
+                        client.connection.is_proxied = self.port != Port::Relayed;
                     }
                 }
                 Found::Other => break,
@@ -110,7 +112,7 @@ impl Entrance {
     /// A proxy has named its client.
     fn set_address(&mut self, cx: &mut Cx<'_, Node>, client: SocketAddr) {
         let trusted = &cx.app.config.options.trusted_proxies;
-        if !trusted.accepts(cx.net.peer().ip(), client) {
+        if self.port != Port::Relayed && !trusted.accepts(cx.net.peer().ip(), client) {
             return;
         }
         self.front().connection_lost(cx, &Reason::Done);
@@ -119,7 +121,7 @@ impl Entrance {
         self.front = self.port.accept(cx, client).unwrap_or_else(|| {
             cx.net.write(match self.port {
                 Port::Http => http::UNAVAILABLE,
-                Port::Commands | Port::Both => TOO_MANY_OF_ADDRESS,
+                Port::Commands | Port::Both | Port::Relayed => TOO_MANY_OF_ADDRESS,
             });
             cx.net.lose_connection();
             Front::Refused(Refused)
@@ -191,7 +193,7 @@ impl Factory<Node> for Port {
     fn refusal_message(&mut self, _peer: SocketAddr) -> Option<&[u8]> {
         Some(match self {
             Port::Http => http::UNAVAILABLE,
-            Port::Commands | Port::Both => TOO_MANY_CLIENTS,
+            Port::Commands | Port::Both | Port::Relayed => TOO_MANY_CLIENTS,
         })
     }
 }

@@ -7,7 +7,7 @@ import pathlib
 from support.cluster import Cluster, encrypt
 from support.harness import Skip, check, contains, run
 from support.resp import ErrorReply
-from support.server import eventually, is_timed, marline_binary
+from support.server import eventually, free_port, is_timed, marline_binary
 
 
 def engine():
@@ -19,7 +19,7 @@ def engine():
 
 
 @contextlib.contextmanager
-def sql_cluster(home, nodes=3, shards=3, options=(), prefix=None, places=None, is_encrypted=False):
+def sql_cluster(home, nodes=3, shards=3, options=(), prefix=None, places=None, is_encrypted=False, has_postgres=False):
     """A cluster whose nodes have an engine, which may read `home`."""
     options = ["--sql-engine", engine(), "--sql-directories", home, "--sql-output", home, *options]
     # An engine has a low priority. In a session of its own it gets a full share of a busy machine
@@ -27,6 +27,9 @@ def sql_cluster(home, nodes=3, shards=3, options=(), prefix=None, places=None, i
     prefix = prefix or (() if is_timed() else ("setsid",))
     places = [(host, (*own, *prefix)) for host, own in places or [("127.0.0.1", ())] * nodes]
     cluster = Cluster(options, places=places, shards=shards)
+    for node in cluster.nodes if has_postgres else ():
+        node.postgres_port = free_port()
+        node.options += ["--postgres-port", str(node.postgres_port)]
     if is_encrypted:
         encrypt(*cluster.nodes)
     with cluster:

@@ -107,7 +107,16 @@ fn with_literal(
     literal: &mut Expr,
     is_range: bool,
 ) -> Result<()> {
-    let text = text_literal(literal).unwrap_or_default().to_owned();
+    let mut text = text_literal(literal).unwrap_or_default().to_owned();
+    // JDBC sends a date with an offset, as in `2026-03-25 +01`, which PostgreSQL ignores.
+    let has_dates = scope.data_type(column).is_temporal()
+        || scope
+            .texts(column)
+            .is_some_and(|it| matches!(it.reading.kind, Kind::Moment(..)));
+    if has_dates && values::is_iso(&text) && matches!(text.get(10..12), Some(" +" | " -")) {
+        text.truncate(10);
+        *literal = lit(&text);
+    }
     let is_bound = is_range && text.contains(|it: char| it.is_ascii_digit());
     let plain = Rank::of_number(text.trim(), Notation::Plain);
     if let Meaning::Typed(reading) = scope.meaning(column) {

@@ -4,6 +4,7 @@
 //! for a function.
 
 use std::any::TypeId;
+use std::ops::Range;
 
 use datafusion::common::{Result, plan_err};
 use datafusion::sql::parser::{DFParserBuilder, Statement};
@@ -11,7 +12,7 @@ use datafusion::sql::sqlparser::ast::Expr;
 use datafusion::sql::sqlparser::dialect::{Dialect, GenericDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
-use datafusion::sql::sqlparser::tokenizer::Token;
+use datafusion::sql::sqlparser::tokenizer::{Location, Token, Tokenizer};
 
 /// Parses one statement.
 ///
@@ -26,6 +27,29 @@ pub fn parse(sql: &str) -> Result<Statement> {
         return plan_err!("SQL takes exactly one statement");
     };
     Ok(statement)
+}
+
+/// The tokens of a text before the first invalid one, without blanks and comments, each with its bytes.
+pub fn tokens(sql: &str) -> Vec<(Token, Range<usize>)> {
+    let mut all = Vec::new();
+    // The parser reports an error.
+    let _ = Tokenizer::new(&Marline, sql).tokenize_with_location_into_buf(&mut all);
+    let (mut letters, mut place) = (sql.char_indices(), Location::new(1, 1));
+    let mut offset = |target: Location| {
+        while place < target
+            && let Some((_, letter)) = letters.next()
+        {
+            place = match letter {
+                '\n' => Location::new(place.line + 1, 1),
+                _ => Location::new(place.line, place.column + 1),
+            };
+        }
+        letters.offset()
+    };
+    all.retain(|it| !matches!(it.token, Token::Whitespace(_)));
+    all.into_iter()
+        .map(|it| (it.token, offset(it.span.start)..offset(it.span.end)))
+        .collect()
 }
 
 /// See the module.

@@ -14,8 +14,11 @@ from support.balancer import Balancer
 from support.cluster import Cluster
 from support.harness import check, equal, scenario
 from support.http import Client, basic
+from support.postgres import connect as connect_postgres
+from support.postgres import is_refused, outcome
 from support.resp import ErrorReply
 from support.server import Connection, eventually
+from support.sql import sql_cluster
 
 # In the names and values of all forbidden keys.
 CANARY = "canary"
@@ -264,6 +267,48 @@ def nothing_forbidden_is_seen_or_changed_on_any_path():
         for node in cluster.nodes:
             node.check_not_exited()
         return f"{len(table) * 3 * len(paths) * len(CONTEXTS)} cases"
+
+
+@scenario(only_marline=True, seconds=240)
+def nothing_forbidden_is_seen_or_changed_through_the_protocol_of_postgresql(tmp_path):
+    """This path has only SQL: each table and each kind of write, in simple and in prepared statements."""
+    with sql_cluster(tmp_path, has_postgres=True) as cluster:
+        node, admins = cluster.nodes[1], [node.connect() for node in cluster.nodes]
+        for group, (name, *values) in FILL.items():
+            admins[0].call(name, f"{CANARY}:{group}", *values)
+        admins[0].call("HSET", f"{CANARY}:hash", CANARY, 1)
+        admins[0].call("HSET", "own", "a", 1)
+        admins[0].call("TABLE", "ADD everything AS FROM 'hash:*'")
+        for user in ("restricted", "revoked"):
+            set_user(admins, user, "on", ">password", "~own", "+sql")
+        set_user(admins, "default", "off")
+        before = protected_state(admins[0])
+        is_refused("no password supplied", connect_postgres, node)
+        for user in ("default", "restricted", "unknown"):
+            is_refused("WRONGPASS", connect_postgres, node, user=user, password="wrong")
+        is_refused("NOPERM", connect_postgres, node, user="restricted", password="password", dbname="1")
+        restricted, revoked = (connect_postgres(node, user=it, password="password") for it in ("restricted", "revoked"))
+        equal(revoked.execute("FROM everything").fetchall(), [("own", 1)])
+        set_user(admins, "revoked", "-sql")
+        tables = ["keys", "hashes", "lists", "sets", "sorted_sets", "streams", f"'stream:{CANARY}:stream'"]
+        tables += ["'hash:*'", "'json:*'", "everything", "pg_attribute", "information_schema.columns"]
+        writes = [
+            f"SELECT 1, 2 INTO key:{CANARY}",
+            "SELECT 1 INTO 'a.csv'",
+            "TABLE ADD a AS SELECT 1",
+            "TABLE DROP everything",
+        ]
+        for is_prepared in (False, True):
+            for query in (f"SELECT * FROM {it}" for it in tables):
+                found = restricted.execute(query, prepare=is_prepared)
+                check(CANARY not in repr((found.description, found.fetchall())), f"{query} reveals a key")
+                is_refused("42501", revoked.execute, query, prepare=is_prepared)
+            for client, write in itertools.product((restricted, revoked), writes):
+                is_refused("42501", client.execute, write, prepare=is_prepared)
+        equal(protected_state(admins[0]), before, "forbidden keys and settings")
+        equal(admins[1].call("CLIENT", "KILL", "USER", "restricted") > 0, True)
+        check(outcome(restricted.execute, "SELECT 1") and restricted.closed, "a killed client is still connected")
+        revoked.close()
 
 
 @scenario(only_marline=True)
