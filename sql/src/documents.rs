@@ -9,7 +9,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::AsArray;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::catalog::TableProvider;
-use datafusion::common::{Result, plan_datafusion_err, plan_err};
+use datafusion::common::{Result, plan_err};
 use datafusion::functions::expr_fn::{nullif, regexp_like, starts_with};
 use datafusion::functions_aggregate::expr_fn::max;
 use datafusion::logical_expr::{Expr, ExprFunctionExt, cast, ident, lit};
@@ -151,7 +151,12 @@ impl<'a> Documents<'a> {
                         }
                         _ => Err("no object of JSON".to_owned()),
                     };
-                    added.map_err(|reason| plan_datafusion_err!("{}: the key {} has {reason}; use a narrower pattern, or the table keys", self.name, excerpt(columns[0].value(row))))?;
+                    if let Err(reason) = added {
+                        let (name, key) = (self.name, excerpt(columns[0].value(row)));
+                        return plan_err!(
+                            "{name}: the key {key} has {reason}; use a narrower pattern, or the table keys"
+                        );
+                    }
                 } else {
                     let fields = profile.fields.get_or_insert_default();
                     let at = fields.position(columns[2].value(row));

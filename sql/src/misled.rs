@@ -1,7 +1,7 @@
 //! Keeps DataFusion from applying a filter to the wrong column.
 //!
-//! It takes the filter of `WHERE`, a join or `ORDER BY … LIMIT` down to the scans, and at each step finds the columns by
-//! their names. Where a name has another meaning below, the result would have other rows.
+//! It takes the filter of `WHERE`, a join or `ORDER BY … LIMIT` down to the scans, and at each step finds the columns
+//! by their names. Where a name has another meaning below, the result would have other rows.
 
 use std::collections::HashSet;
 use std::sync::Arc;

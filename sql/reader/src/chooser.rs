@@ -206,6 +206,7 @@ impl<'a> Chooser<'a> {
         };
         let (kind, meaning) = match (&profile.elements, &profile.fields) {
             _ if profile.is_irregular => (Kind::Mixed, Meaning::Plain),
+            (None, None) if !profile.has_scalars() => (Kind::Unknown, Meaning::Empty),
             (None, None) => return self.detect_scalar(name, profile),
             (Some(elements), None) if !has_texts => {
                 let (kind, meaning) = part(name, elements);
@@ -221,10 +222,10 @@ impl<'a> Chooser<'a> {
             }
             _ => (Kind::Mixed, Meaning::Plain),
         };
-        let note = if kind == Kind::Mixed {
-            "values of several types, as JSON"
-        } else {
-            ""
+        let note = match kind {
+            Kind::Mixed => "values of several types, as JSON",
+            Kind::Unknown => "no values",
+            _ => "",
         };
         Detected {
             kind,
@@ -235,14 +236,6 @@ impl<'a> Chooser<'a> {
     }
 
     fn detect_scalar(&self, name: &str, profile: &Profile) -> Detected {
-        if !profile.has_scalars() {
-            return Detected {
-                kind: Kind::Unknown,
-                meaning: Meaning::Empty,
-                note: "no values".to_owned(),
-                is_tentative: false,
-            };
-        }
         let mut texts = Texts::new(Reading {
             column: name.to_owned(),
             kind: Kind::Text,

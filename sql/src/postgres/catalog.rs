@@ -74,6 +74,16 @@ pub async fn plan(
             );
         }
     }
+    views::define(&mut statement, &definitions(request.db, tables, columns))?;
+    let mut plan = Plan::of_statement(&session.context, statement).await?;
+    plan.names
+        .iter_mut()
+        .for_each(|it| it.truncate(it.find(NAME_END).unwrap_or(it.len())));
+    Ok(Some(plan))
+}
+
+/// The catalogs as views. `tables`, `columns`: the values in each of their rows.
+fn definitions(db: u64, tables: Vec<String>, columns: Vec<String>) -> BTreeMap<String, String> {
     let types =
         types::ALL.map(|(id, name, title, bytes)| format!("{id}, '{name}', '{title}', {bytes}"));
     let definitions = include_str!("catalog.sql")
@@ -84,7 +94,7 @@ pub async fn plan(
         .map(|it| (it.0.to_owned(), it.1.to_owned()))
         .collect();
     for (name, header, rows) in [
-        ("database", "name", vec![format!("'{}'", request.db)]),
+        ("database", "name", vec![format!("'{db}'")]),
         ("tables", "oid, name, kind", tables),
         ("columns", "oid, number, name, type", columns),
         ("types", "oid, name, title, bytes", types.into()),
@@ -97,10 +107,5 @@ pub async fn plan(
             ),
         );
     }
-    views::define(&mut statement, &definitions)?;
-    let mut plan = Plan::of_statement(&session.context, statement).await?;
-    plan.names
-        .iter_mut()
-        .for_each(|it| it.truncate(it.find(NAME_END).unwrap_or(it.len())));
-    Ok(Some(plan))
+    definitions
 }

@@ -100,6 +100,18 @@ impl Cells {
         })
     }
 
+    fn extend_union(&mut self, union: &Union, at: usize, name: &str) -> Option<LogicalPlan> {
+        let part = |input: &Arc<LogicalPlan>| {
+            let all = Projection::try_new(all_columns(input), Arc::clone(input)).ok()?;
+            self.extend(LogicalPlan::Projection(all), at, name)
+                .map(Arc::new)
+        };
+        let parts = union.inputs.iter().map(part).collect::<Option<_>>()?;
+        Union::try_new_with_loose_types(parts)
+            .ok()
+            .map(LogicalPlan::Union)
+    }
+
     /// The step with the cells of its column `at` as a further column `name`.
     fn extend(&mut self, mut step: LogicalPlan, at: usize, name: &str) -> Option<LogicalPlan> {
         let column = Column::from(step.schema().qualified_field(at));
@@ -136,17 +148,7 @@ impl Cells {
                     Aggregate::try_new(Arc::clone(input), all_columns(input), Vec::new()).ok()?;
                 return self.extend(LogicalPlan::Aggregate(groups), at, name);
             }
-            LogicalPlan::Union(union) => {
-                let part = |input: &Arc<LogicalPlan>| {
-                    let all = Projection::try_new(all_columns(input), Arc::clone(input)).ok()?;
-                    self.extend(LogicalPlan::Projection(all), at, name)
-                        .map(Arc::new)
-                };
-                let parts = union.inputs.iter().map(part).collect::<Option<_>>()?;
-                return Union::try_new_with_loose_types(parts)
-                    .ok()
-                    .map(LogicalPlan::Union);
-            }
+            LogicalPlan::Union(union) => return self.extend_union(union, at, name),
             LogicalPlan::SubqueryAlias(it) => {
                 it.input = Arc::new(self.extend(LogicalPlan::clone(&it.input), at, name)?)
             }
