@@ -1,6 +1,7 @@
 """Filters that buffer their output lose no result when their stream worker is killed."""
 
 import os
+import re
 import subprocess
 import sys
 
@@ -49,7 +50,7 @@ def lines_are_not_acknowledged_while_their_output_waits(server):
     reader, writer = os.pipe()
     server.call("XADD", "in", "*", "line", "x" * 200_000)
     with Tool(server, "work", "copy", "--stream", "in", "--", "cat", stdout=writer):
-        while server.call("INFO", "commandstats").count(b"cmdstat_xautoclaim:calls=2,") == 0:
+        while not re.search(rb"cmdstat_xautoclaim:calls=(?![01],)", server.call("INFO", "commandstats")):
             server.call("XADD", "in", "*", "line", "later")
             server.call("BLPOP", "nothing", "0.2")
         equal(server.call("XPENDING", "in", "copy")[1], server.call("XRANGE", "in", "-", "+")[0][0])
