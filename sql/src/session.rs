@@ -132,6 +132,8 @@ pub struct Strategy {
     saves_memory: bool,
     /// Whether joins sort and merge their inputs, which can use the disk. Hash tables cannot.
     sorts_joins: bool,
+    /// Whether the plan is made without the statistics of Parquet files.
+    ignores_statistics: bool,
     /// The tables whose types follow from all rows instead of a sample.
     exact: Tables,
 }
@@ -152,6 +154,13 @@ impl Strategy {
                 is_local: self.is_local || self.sorts_joins,
                 ..self
             },
+            // DataFusion casts the least and the greatest number to text, in which their order may differ.
+            DataFusionError::Internal(text) if text.contains("Interval's lower bound") => {
+                Strategy {
+                    ignores_statistics: true,
+                    ..self
+                }
+            }
             DataFusionError::Internal(_) | DataFusionError::NotImplemented(_) => Strategy {
                 is_local: true,
                 ..self
@@ -256,6 +265,7 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
     let mut config = SessionConfig::new()
         .with_target_partitions(processors.max(2))
         .with_information_schema(true)
+        .with_collect_statistics(!strategy.ignores_statistics)
         .with_extension(Arc::new(local));
     if !strategy.saves_memory {
         let shared_bytes = engine.config.memory / SHARED_TABLE_DIVISOR / config.target_partitions();

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use datafusion::common::{JoinType, NullEquality, Result};
+use datafusion::functions::core::expr_fn::r#struct;
 use datafusion::functions_window::expr_fn::row_number;
 use datafusion::logical_expr::{
     Distinct, Expr, ExprFunctionExt, LogicalPlan, LogicalPlanBuilder, ident,
@@ -35,9 +36,21 @@ pub fn correct(step: LogicalPlan) -> Result<LogicalPlan> {
 
 /// Adds a column that numbers the rows with equal keys, and returns it.
 fn number(side: &mut Arc<LogicalPlan>, keys: Vec<Expr>, name: &str) -> Result<Expr> {
-    let number = row_number().partition_by(keys).build()?.alias(name);
+    // One column has all keys: DataFusion fails to sort by several that it has found to be equal.
+    let row = format!("row of {name}");
+    let columns = side
+        .schema()
+        .columns()
+        .into_iter()
+        .map(Expr::Column)
+        .chain([r#struct(keys).alias(&row)]);
+    let number = row_number()
+        .partition_by(vec![ident(row)])
+        .build()?
+        .alias(name);
     *side = Arc::new(
         LogicalPlanBuilder::from(Arc::clone(side))
+            .project(columns)?
             .window([number])?
             .build()?,
     );

@@ -185,6 +185,8 @@ CORRECTIONS = [
             },
             "SELECT o.id FROM F o LEFT JOIN 'inner.csv' i ON i.v = o.id WHERE nullif(i.g, 0) = o.g": [[1]],
             "SELECT o.id FROM 'inner.csv' i RIGHT JOIN F o ON i.v = o.id WHERE nullif(i.g, 0) = o.g": [[1]],
+            "SELECT id, g FROM F INTERSECT ALL SELECT * FROM (SELECT coalesce(g, 0) AS x, id AS y FROM F o "
+            f"WHERE id NOT IN (SELECT v + 1 {INNER} AND v > 0)) WHERE x = y": [[1, 1]],
             "SELECT g FROM F EXCEPT ALL SELECT g FROM 'inner.csv' ORDER BY 1": [[1], [3]],
             "SELECT g FROM F INTERSECT ALL SELECT g FROM 'inner.csv' ORDER BY 1": [[1], [1], [2]],
             f"SELECT DISTINCT x FROM ({SORTED} UNION ALL {SORTED} UNION ALL {SORTED}) ORDER BY x LIMIT 3": [
@@ -220,6 +222,10 @@ def the_rules_hold_for_rows_after_the_sample(tmp_path):
 def subqueries_and_set_operations_are_right_or_refused(tmp_path):
     with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
         check_cases(cluster.nodes[0], tmp_path, CORRECTIONS)
+        ask(cluster.nodes[0], "FROM (VALUES (2, 3), (11, 3)) v(a, b) INTO 'bounds.parquet'")
+        casts = "l.a::VARCHAR::BIGINT <= l.b::VARCHAR::BIGINT"
+        query = f"SELECT r.a FROM 'bounds.parquet' l LEFT JOIN 'bounds.parquet' r ON l.a < r.a WHERE {casts}"
+        equal(result(cluster.nodes[0], query), [[11]])
 
 
 @scenario(only_marline=True, seconds=240)
@@ -229,3 +235,4 @@ def rows_with_equal_columns_are_numbered_on_three_nodes(tmp_path):
             cluster.nodes[0].call("SET", key, "1")
         twice = "SELECT n AS x, n AS y FROM (SELECT value::INT AS n FROM keys)"
         equal(result(cluster.nodes[0], f"{twice} EXCEPT ALL SELECT 1::INT AS x, 1::INT AS y"), [[1, 1], [1, 1]])
+        equal(result(cluster.nodes[0], f"SELECT count(*) OVER (PARTITION BY x, y) FROM ({twice})"), [[3]] * 3)
