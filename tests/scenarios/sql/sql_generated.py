@@ -99,7 +99,7 @@ def equivalent_queries(draw, texts):
     ]
 
 
-@scenario(only_marline=True, seconds=120, quick=True)
+@scenario(only_marline=True, seconds=120)
 def generated_pairs_of_equivalent_queries_agree(tmp_path, seed):
     draw = random.Random(seed)
     with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
