@@ -9,15 +9,18 @@
 //!
 //! - [`node`]: the connection to the node. [`query`]: from the text of a query to its result.
 //! - [`tables`]: what the names in a query stand for. [`files`], [`text`], [`parquet`], [`keys`], [`shards`]: reading
-//!   them. [`shares`]: the replicas of a shard divide its keys.
+//!   them. [`shares`]: the replicas of a shard divide its keys. [`documents`]: fields as columns.
 //! - [`syntax`], [`plan`], [`misled`], [`sift`]: what happens to a query before and after DataFusion plans it.
-//!   [`errors`]: its messages.
+//!   [`rules`]: orders and conversions of columns. [`corrections`]: of wrong plans. [`errors`]: its messages.
 //! - [`session`]: how DataFusion is set up for an attempt. [`functions`]: where the engine computes differently.
+//! - [`postgres`]: PostgreSQL's protocol.
 //! - [`workers`]: the engines of the other nodes. [`output`]: formats of results. [`limits`]: of this process.
 
 mod channels;
 mod config;
+mod corrections;
 mod cut;
+mod documents;
 mod engine;
 mod errors;
 mod files;
@@ -32,8 +35,10 @@ mod output;
 mod parquet;
 mod partitions;
 mod plan;
+mod postgres;
 mod query;
 mod request;
+mod rules;
 mod schema;
 mod session;
 mod shards;
@@ -77,6 +82,7 @@ fn run() -> Result<(), Box<dyn Error>> {
     watchdog.send(runtime.handle().clone())?;
     runtime.block_on(async {
         let engine = Arc::new(Engine::new(config)?);
+        postgres::listener::start(&engine).await?;
         for _ in 0..QUERIES_MAX {
             tokio::spawn(query::serve(Arc::clone(&engine)));
         }

@@ -28,6 +28,7 @@ use tokio::sync::mpsc::Sender;
 use unicode_width::UnicodeWidthStr;
 
 use crate::config::Config;
+use crate::postgres::rows::Encoder;
 use crate::spreadsheet::{self, Workbook};
 
 /// Results up to this size are kept in memory, in bytes.
@@ -82,6 +83,8 @@ pub struct Writer {
     schema: SchemaRef,
     widths: Vec<usize>,
     count: usize,
+    /// Replaces `rows` by the messages of PostgreSQL's protocol, in one string.
+    pub postgres: Option<Encoder>,
     /// What is kept until the result is complete.
     kept: Option<SpooledTempFile>,
     kept_bytes_max: u64,
@@ -108,6 +111,7 @@ impl Writer {
             rows: rows.unwrap_or(usual),
             schema,
             widths: Vec::new(),
+            postgres: None,
             count: 0,
             kept: (!is_text)
                 .then(|| tempfile::spooled_tempfile_in(MEMORY_BYTES, &config.directory)),
@@ -134,12 +138,18 @@ impl Writer {
             self.begin(Some(batch), &mut bytes)?;
         }
         self.count += batch.num_rows();
-        write_rows(self.rows, self.connection, batch, &self.widths, &mut bytes)?;
+        match &self.postgres {
+            Some(encoder) => encoder.write_rows(batch, &mut bytes)?,
+            None => write_rows(self.rows, self.connection, batch, &self.widths, &mut bytes)?,
+        }
         self.pass(bytes).await
     }
 
     /// Writes the names of the columns.
     fn begin(&mut self, first: Option<&RecordBatch>, out: &mut Vec<u8>) -> Result<()> {
+        if let Some(encoder) = &self.postgres {
+            return encoder.write_columns(out);
+        }
         if self.connection == Connection::Line {
             out.push(b'\n');
         }
@@ -214,7 +224,7 @@ impl Writer {
     async fn send_kept(&self, mut kept: SpooledTempFile) -> Result<()> {
         let len = kept.stream_position()?;
         let (head, tail) = match (self.connection, self.rows) {
-            (_, Rows::Resp) => (format!("*{}\r\n", self.count + 1), ""),
+            (_, Rows::Resp) if self.postgres.is_none() => (format!("*{}\r\n", self.count + 1), ""),
             (Connection::Resp2, _) => (format!("${len}\r\n"), "\r\n"),
             (Connection::Resp3, _) => (format!("={}\r\ntxt:", len + 4), "\r\n"),
             (_, Rows::Json) => ("[".to_owned(), "]\n"),
@@ -427,6 +437,19 @@ fn write_line(cells: impl Iterator<Item = (String, bool)>, widths: &[usize], out
     out.push(b'\n');
 }
 
+/// Begins each row of CSV that has only commas with `""`. Otherwise it would be read as a blank row, and skipped.
+fn mark_empty_rows(csv: &[u8]) -> Vec<u8> {
+    let (mut marked, mut is_in_quotes) = (Vec::with_capacity(csv.len()), false);
+    for line in csv.split_inclusive(|it| *it == b'\n') {
+        if !is_in_quotes && line.iter().all(|it| b",\r\n".contains(it)) {
+            marked.extend_from_slice(b"\"\"");
+        }
+        is_in_quotes ^= memchr::memchr_iter(b'"', line).count() % 2 == 1;
+        marked.extend_from_slice(line);
+    }
+    marked
+}
+
 /// Writes a result to a new file, which appears when it is complete. Its name decides the format.
 pub struct FileWriter {
     file: tempfile::NamedTempFile,
@@ -515,6 +538,9 @@ impl FileWriter {
             FileFormat::Text(rows) => {
                 let mut bytes = Vec::new();
                 write_rows(*rows, Connection::Line, batch, &[], &mut bytes)?;
+                if *rows != Rows::Json {
+                    bytes = mark_empty_rows(&bytes);
+                }
                 Ok(self.file.write_all(&bytes)?)
             }
         }

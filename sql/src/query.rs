@@ -26,9 +26,12 @@ use tokio::task::JoinSet;
 use crate::cut;
 use crate::engine::Engine;
 use crate::files::InputFile;
+use crate::keys::TABLES;
 use crate::node::{self, Reply};
 use crate::output::{self, Connection, FileWriter, Rows, Step, Writer};
 use crate::plan::Plan;
+use crate::postgres::catalog;
+use crate::postgres::rows::Encoder;
 use crate::request::Request;
 use crate::session::{Cluster, Session, Strategy};
 use crate::statement::{Statement, Target, split_word};
@@ -165,11 +168,6 @@ async fn define(
     // As names in a query.
     let name = &*name.to_ascii_lowercase();
     let sent = |_| exec_datafusion_err!("the client has left");
-    let command = |words: &[&str]| {
-        Step::Commands(vec![
-            words.iter().map(|word| word.as_bytes().to_vec()).collect(),
-        ])
-    };
     let is_known = request.tables.contains_key(name);
     match action.to_ascii_uppercase().as_str() {
         "LIST" if name.is_empty() => {
@@ -199,47 +197,56 @@ async fn define(
                 .await
                 .map_err(sent)
         }
+        "ADD" if TABLES.contains(&name) || name.starts_with("stream:") => {
+            plan_err!("{name} is the name of a built-in table")
+        }
         "ADD" | "SCHEMA" if !name.is_empty() => {
-            let is_new = action.eq_ignore_ascii_case("ADD");
-            let mut tables = request.tables.clone();
-            if is_new {
-                tables.insert(name.to_owned(), definition.trim().to_owned());
-            }
-            let described = Request {
-                text: String::new(),
-                readers: request.readers.clone(),
-                tables,
-                ..*request
-            };
-            let sql = format!("DESCRIBE {name}");
-            let statement = Statement {
-                rows: None,
-                target: Target::Client,
-                sql,
-            };
-            if is_new {
-                // An invalid definition must not replace a valid one.
-                let session =
-                    Session::new(engine, &Cluster::read(engine).await?, Strategy::default())?;
-                if Plan::new(&engine.config, &session, &described, &statement.sql)
-                    .await?
-                    .files
-                    .is_empty()
-                {
-                    return plan_err!("{name} is the name of a built-in table");
-                }
-                let code = format!("#!sql name={name}\n{}", definition.trim());
-                steps
-                    .send(command(&["FUNCTION", "LOAD", "REPLACE", &code]))
-                    .await
-                    .map_err(sent)?;
-            }
-            attempt_until_done(engine, &described, &statement, steps).await
+            let definition = action
+                .eq_ignore_ascii_case("ADD")
+                .then_some(definition.trim());
+            describe(engine, request, name, definition, steps).await
         }
         _ => plan_err!(
-            "usage: TABLE <ADD name 'files' [(column type, ...)]|LIST|SCHEMA name|DROP name>"
+            "usage: TABLE <ADD name 'files' [(column type, ...)]|ADD name AS query|LIST|SCHEMA name|DROP name>"
         ),
     }
+}
+
+fn command(words: &[&str]) -> Step {
+    Step::Commands(vec![
+        words.iter().map(|word| word.as_bytes().to_vec()).collect(),
+    ])
+}
+
+/// Sends the columns of a table, after storing its `definition` if there is a new one.
+async fn describe(
+    engine: &Arc<Engine>,
+    request: &Request,
+    name: &str,
+    definition: Option<&str>,
+    steps: &Sender<Step>,
+) -> Result<()> {
+    let mut request = request.clone();
+    let statement = Statement {
+        rows: None,
+        target: Target::Client,
+        sql: format!("DESCRIBE {name}"),
+    };
+    if let Some(definition) = definition {
+        request
+            .tables
+            .insert(name.to_owned(), definition.to_owned());
+        // An invalid definition must not replace a valid one.
+        let (trial, mut unused) = channel(STEPS_AHEAD);
+        tokio::spawn(async move { while unused.recv().await.is_some() {} });
+        attempt_until_done(engine, &request, &statement, &trial).await?;
+        let code = format!("#!sql name={name}\n{definition}");
+        let sent = steps
+            .send(command(&["FUNCTION", "LOAD", "REPLACE", &code]))
+            .await;
+        sent.map_err(|_| exec_datafusion_err!("the client has left"))?;
+    }
+    attempt_until_done(engine, &request, &statement, steps).await
 }
 
 /// Runs a query. While the client has received nothing, it is repeated if an engine or a leader is lost, or if
@@ -308,42 +315,31 @@ async fn execute(
     if matches!(statement.target, Target::File(_)) && !request.may_write {
         return plan_err!("{NO_FILES}");
     }
-    let plan = Plan::new(&engine.config, session, request, sql).await?;
-    let check_files = || plan.files.iter().try_for_each(InputFile::check);
+    let mut plan = match catalog::plan(&engine.config, session, request, sql).await? {
+        Some(plan) => plan,
+        None => Plan::new(&engine.config, session, request, sql).await?,
+    };
     let sent = |_| exec_datafusion_err!("the client has left");
     if is_explained {
-        let plan = plan.steps().await?;
-        let text = display_plan_ascii(plan.as_ref(), false);
-        return steps
-            .send(Step::Rows(output::text_reply(request.connection, &text)))
-            .await
-            .map_err(sent);
+        let text = display_plan_ascii(plan.steps().await?.as_ref(), false);
+        if request.postgres.is_none() {
+            return steps
+                .send(Step::Rows(output::text_reply(request.connection, &text)))
+                .await
+                .map_err(sent);
+        }
+        let lines: Vec<_> = text.lines().map(|it| [it.to_owned()]).collect();
+        plan = Plan::of_texts(&session.context, ["QUERY PLAN"], &lines, Vec::new())?;
+        return send_rows(engine, request, statement, steps, &plan, has_sent).await;
     }
+    if request.postgres.as_ref().is_some_and(|it| !it.needs_rows) {
+        return send_rows(engine, request, statement, steps, &plan, has_sent).await;
+    }
+    let check_files = || plan.files.iter().try_for_each(InputFile::check);
     let _shares = begin_shares(engine, request, session, &plan).await?;
     let count = match &statement.target {
         Target::Client => {
-            let has_objects = statement
-                .rows
-                .map_or(request.connection == Connection::Json, |it| {
-                    it == Rows::Json
-                });
-            let schema = plan.schema(has_objects);
-            let mut batches = start(&plan, &schema, request.connection == Connection::Line).await?;
-            let mut writer = Writer::new(
-                &engine.config,
-                request.connection,
-                statement.rows,
-                schema,
-                steps.clone(),
-            );
-            while let Some(batch) = batches.next().await {
-                writer.add(&batch?).await?;
-                *has_sent = writer.has_sent();
-            }
-            check_files()?;
-            *has_sent = true;
-            writer.finish().await?;
-            return Ok(());
+            return send_rows(engine, request, statement, steps, &plan, has_sent).await;
         }
         Target::File(name) => {
             let Some(directory) = &engine.config.output else {
@@ -370,6 +366,46 @@ async fn execute(
         .send(Step::Rows(output::count_reply(request.connection, count)))
         .await
         .map_err(sent)
+}
+
+/// Sends the result of a plan to the client.
+async fn send_rows(
+    engine: &Engine,
+    request: &Request,
+    statement: &Statement,
+    steps: &Sender<Step>,
+    plan: &Plan,
+    has_sent: &mut bool,
+) -> Result<()> {
+    let has_objects = statement
+        .rows
+        .map_or(request.connection == Connection::Json, |it| {
+            it == Rows::Json
+        });
+    let schema = plan.schema(has_objects);
+    let mut writer = Writer::new(
+        &engine.config,
+        request.connection,
+        statement.rows,
+        Arc::clone(&schema),
+        steps.clone(),
+    );
+    if let Some(wanted) = &request.postgres {
+        if statement.rows.is_some() {
+            return plan_err!("AS cannot change the format of PostgreSQL's protocol");
+        }
+        writer.postgres = Some(Encoder::new(plan.columns()?, &wanted.formats)?);
+    }
+    if request.postgres.as_ref().is_none_or(|it| it.needs_rows) {
+        let mut batches = start(plan, &schema, request.connection == Connection::Line).await?;
+        while let Some(batch) = batches.next().await {
+            writer.add(&batch?).await?;
+            *has_sent = writer.has_sent();
+        }
+    }
+    plan.files.iter().try_for_each(InputFile::check)?;
+    *has_sent = true;
+    writer.finish().await.map(drop)
 }
 
 /// Begins the scans of keys that replicas share, or those of a cut. They are available until the result is dropped.

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{DataFusionError, Result, exec_datafusion_err};
+use datafusion::common::{DataFusionError, Result, exec_datafusion_err, exec_err};
 use datafusion::config::ConfigOptions;
 use datafusion::execution::SessionStateBuilder;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
@@ -18,13 +19,15 @@ use datafusion_distributed::{DistributedExt, SessionStateBuilderExt};
 use serde_json::Value as Json;
 use url::Url;
 
+use crate::corrections::top_rows::SeparateLimits;
 use crate::engine::Engine;
 use crate::functions::{self, casts};
 use crate::gathered::Gathered;
 use crate::keys::{self, Keys};
 use crate::misfit::{self, Tables};
-use crate::misled::RemoveMisledFilters;
+use crate::misled::{PushDownSafely, RemoveMisledFilters};
 use crate::node;
+use crate::request::Request;
 use crate::shards::{Local, Scans};
 use crate::shares;
 use crate::text::scan;
@@ -129,6 +132,8 @@ pub struct Strategy {
     saves_memory: bool,
     /// Whether joins sort and merge their inputs, which can use the disk. Hash tables cannot.
     sorts_joins: bool,
+    /// Whether the plan is made without the statistics of Parquet files.
+    ignores_statistics: bool,
     /// The tables whose types follow from all rows instead of a sample.
     exact: Tables,
 }
@@ -149,7 +154,19 @@ impl Strategy {
                 is_local: self.is_local || self.sorts_joins,
                 ..self
             },
+            // DataFusion casts the least and the greatest number to text, in which their order may differ.
+            DataFusionError::Internal(text) if text.contains("Interval's lower bound") => {
+                Strategy {
+                    ignores_statistics: true,
+                    ..self
+                }
+            }
             DataFusionError::Internal(_) | DataFusionError::NotImplemented(_) => Strategy {
+                is_local: true,
+                ..self
+            },
+            // A task does not know which columns of its input are equal, and so in order.
+            cause if cause.to_string().contains("Expects PARTITION BY") => Strategy {
                 is_local: true,
                 ..self
             },
@@ -160,11 +177,14 @@ impl Strategy {
 }
 
 /// See the module.
+#[derive(Clone)]
 pub struct Session {
     /// Plans and runs the query.
     pub context: SessionContext,
     /// The engines that read keys, and their shards; empty if no keys can be read. Leaders precede followers.
     pub homes: Vec<(Url, Vec<u64>)>,
+    /// How many of them are beside leaders.
+    leaders: usize,
     /// The tables whose types follow from all rows instead of a sample.
     pub exact: Tables,
     /// Whether the scans of the shards begin in a [cut](crate::cut).
@@ -197,6 +217,7 @@ impl Session {
         Ok(Session {
             context,
             homes,
+            leaders: cluster.homes.len(),
             exact: strategy.exact,
             needs_cut: cluster.needs_cut,
             scans: Scans::new(is_shared || cluster.needs_cut),
@@ -204,15 +225,33 @@ impl Session {
         })
     }
 
-    /// The table through which this session reads keys.
+    /// The same session for a scan that precedes the query. Only the leaders read, each at its own moment.
+    pub fn for_survey(&self) -> Session {
+        Session {
+            homes: self.homes[..self.leaders].to_vec(),
+            scans: Scans::new(false),
+            ..self.clone()
+        }
+    }
+
+    /// The table of keys with this name, if there is one.
     ///
     /// # Errors
-    /// DataFusion cannot plan the scan.
-    pub fn keys(&self, keys: Keys) -> Result<Arc<dyn TableProvider>> {
-        Ok(match &self.gatherer {
+    /// No keys can be read at present.
+    pub fn keys(&self, name: &str, request: &Request) -> Result<Option<Arc<dyn TableProvider>>> {
+        let Some(keys) = Keys::new(name, request.db, &request.readers, &self.homes, &self.scans)
+        else {
+            return Ok(None);
+        };
+        if self.homes.is_empty() {
+            return exec_err!(
+                "TRYAGAIN a shard has no leader, or the SQL engine beside it does not answer"
+            );
+        }
+        Ok(Some(match &self.gatherer {
             Some(gatherer) => Arc::new(Gathered(gatherer.read_table(Arc::new(keys))?)),
             None => Arc::new(keys),
-        })
+        }))
     }
 }
 
@@ -226,6 +265,7 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
     let mut config = SessionConfig::new()
         .with_target_partitions(processors.max(2))
         .with_information_schema(true)
+        .with_collect_statistics(!strategy.ignores_statistics)
         .with_extension(Arc::new(local));
     if !strategy.saves_memory {
         let shared_bytes = engine.config.memory / SHARED_TABLE_DIVISOR / config.target_partitions();
@@ -253,9 +293,23 @@ fn configure(engine: &Engine, strategy: Strategy) -> SessionStateBuilder {
         .with_default_features()
         .with_config(config)
         .with_optimizer_rules(casts::optimizer_rules())
+        .with_physical_optimizer_rules(physical_rules())
         .with_runtime_env(Arc::clone(&engine.runtime))
-        .with_physical_optimizer_rule(Arc::new(RemoveMisledFilters))
-        .with_physical_optimizer_rule(Arc::new(CancellableJoins))
+}
+
+/// DataFusion's rules for the steps of a plan, with Marline's corrections.
+fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
+    let mut rules = PhysicalOptimizer::new().rules;
+    for rule in rules
+        .iter_mut()
+        .filter(|it| it.name() == PushDownSafely.name())
+    {
+        *rule = Arc::new(PushDownSafely);
+    }
+    rules.insert(0, Arc::new(SeparateLimits));
+    rules.push(Arc::new(RemoveMisledFilters));
+    rules.push(Arc::new(CancellableJoins));
+    rules
 }
 
 fn distribute(

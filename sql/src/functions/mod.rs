@@ -2,6 +2,7 @@
 
 mod arithmetic;
 pub mod casts;
+mod common;
 mod objects;
 mod sum;
 
@@ -9,6 +10,9 @@ use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::execution::FunctionRegistry;
+
+use crate::rules::postponed::Postponer;
+use crate::text::conversion::Conversion;
 
 /// Adds the functions of JSON and Marline's own ones. Engines need the same ones to plan and to run a task.
 ///
@@ -18,6 +22,12 @@ pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
     registry.register_expr_planner(Arc::new(objects::Arrows))?;
     datafusion_functions_json::register_all(registry)?;
     registry.register_udaf(Arc::new(sum::CheckedSum::default().into()))?;
-    registry.register_udf(Arc::new(crate::text::conversion::function()))?;
+    for conversion in [Conversion::Value, Conversion::SortKey, Conversion::KeyText] {
+        registry.register_udf(Arc::new(conversion.function()))?;
+    }
+    registry.register_expr_planner(Arc::new(Postponer))?;
+    for function in common::functions() {
+        registry.register_udf(Arc::new(function))?;
+    }
     arithmetic::register(registry)
 }

@@ -1,13 +1,11 @@
 //! The syntax tree of a query, before DataFusion plans it.
 
-mod collector;
-mod dialect;
+mod aggregates;
+pub mod dialect;
+pub mod mentions;
 pub mod names;
 pub mod parse;
 mod paths;
-mod positions;
-mod results;
-mod rewritten;
 pub mod tree;
-pub mod uses;
+pub mod views;
 pub mod walk;
