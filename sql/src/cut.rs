@@ -83,8 +83,19 @@ async fn attempt(
         call(&channels, url, request)
     }));
     let scans = scans.await;
+    let cluster = node.call(&[b"REPL", b"SQL", b"CLUSTER"]).await?;
     let (ended, scans) = (node.call(&[b"REPL", b"SQL", b"CUT", &token]).await?, scans?);
     ended.map_err(again)?;
+    let cluster: Json = serde_json::from_slice(&cluster.map_err(again)?).unwrap_or_default();
+    let planned: usize = homes.iter().map(|(_, shards)| shards.len()).sum();
+    if cluster["leaders"]
+        .as_array()
+        .is_some_and(|all| all.len() > planned)
+    {
+        return Err(exec_datafusion_err!(
+            "TRYAGAIN the cluster has got further shards"
+        ));
+    }
     Ok(scans.into_iter().map(|(_, response)| response).collect())
 }
 
