@@ -1,7 +1,7 @@
 //! Units across shards on the node of their client.
 
 use super::outbound;
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::exec::unit::Unit;
 use crate::loan::message::Crossing;
 use crate::node::context::{Context, Flow};

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::loan::borrower::Status;
 use crate::node::Node;
 use crate::node::loans::{Aside, Awaited, Progress};

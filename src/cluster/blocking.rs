@@ -2,7 +2,7 @@
 //! See [`exec::blocking`](crate::exec::blocking).
 
 use crate::command::id::CommandId;
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::command::session::RequestId;
 use crate::command::{resolve, table};
 use crate::exec::admit::Needs;

@@ -8,7 +8,8 @@
 //! cut also ends by itself.
 
 use crate::command::id::CommandId;
-use crate::command::loan::{Claim, Extent, MAIN};
+use crate::command::loan::{Claim, Extent};
+use crate::command::ranges::MAIN;
 use crate::exec::admit::{self, Needs};
 use crate::exec::blocking::can_write;
 use crate::exec::loans::{borrow, replica};

@@ -9,7 +9,8 @@
 
 use super::cut;
 use super::{forward, inbound};
-use crate::command::loan::{Encoded, MAIN};
+use crate::command::codec::Encoded;
+use crate::command::ranges::MAIN;
 use crate::exec::blocking::can_write;
 use crate::exec::command::Handle;
 use crate::exec::loans::replica::{self, with_borrower, with_lender};

@@ -5,7 +5,7 @@ use super::moves;
 use super::validation::OF_READ;
 use crate::cluster::membership::MembershipRequest;
 use crate::command::id::CommandId;
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::command::resolve;
 use crate::command::session::RequestId;
 use crate::command::spec::CommandSpec;

@@ -88,7 +88,7 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
                         && cx.app.owners().layout().is_some()
                         && reply[1..].trim_ascii_end() == FENCED.as_bytes() =>
                 {
-                    fail(cx, vec![it], FENCED)
+                    fail(cx, vec![it], FENCED);
                 }
                 Some(it) => finish(cx, &it, reply),
                 None => {}
@@ -173,7 +173,7 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
             match pending.command {
                 CommandId::Wait | CommandId::Waitaof => wait::deliver(cx, &pending, reply),
                 CommandId::ClusterSpread | CommandId::ClusterGather | CommandId::ClusterReshard => {
-                    moves::announce::on_accepted(cx, &pending, reply)
+                    moves::announce::on_accepted(cx, &pending, reply);
                 }
                 command if is_change(command) => {
                     catalog::on_response(cx, pending, &request.args, reply);

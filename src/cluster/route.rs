@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::command::data::{Command, Many};
 use crate::command::id::CommandId;
 use crate::command::layout::MOVES_VERSION;
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::command::ranges::SHARDS_MAX;
 use crate::command::route::Owners;
 use crate::command::route::Reach;

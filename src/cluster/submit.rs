@@ -6,7 +6,7 @@
 //!   retry  ─┘                      └─ elsewhere ─▶ message ─▶ submit there
 //! ```
 
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::{self, Handle, Step};
 use crate::exec::loans::gate;

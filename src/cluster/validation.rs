@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use crate::command::layout::MOVES_VERSION;
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::loan::message::Crossing;
 use crate::node::peers::frames;
 use crate::node::peers::gathering::{Combined, Gathering, Validation};

@@ -321,7 +321,7 @@ fn decode_op<'a>(db: u8, tag: u8, reader: &mut Reader<'a>) -> Result<Change<'a>,
 
 #[cold]
 fn checked_loan(record: &[u8]) -> Result<&[u8], Malformed> {
-    if let Record::Outbox(returned) = loan::Encoded::decode(record)? {
+    if let Record::Outbox(returned) = super::codec::Encoded::decode(record)? {
         check_images(&returned.changes)?;
     }
     Ok(record)

@@ -18,10 +18,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::binary::{Malformed, Reader};
-pub use super::codec::{Encoded, Key};
-use super::codec::{encoded, unknown};
+use super::codec::{Encoded, Key, encoded, unknown};
 use super::layout::{Boundary, Layout};
-pub use super::ranges::MAIN;
 use super::session::RequestId;
 
 /// How much of a shard a unit needs besides the keys that it names, in ascending order.

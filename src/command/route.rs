@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::codec::Key;
 use super::id::CommandId::{
     Del, Exists, Mset, Msetex, Msetnx, Psetex, Set, Setex, Setnx, Type, Unlink,
 };
 use super::layout::Layout;
-use super::loan::{Claim, Extent, Key, MAIN};
+use super::loan::{Claim, Extent};
+use super::ranges::MAIN;
 use super::ranges::Slots;
 use crate::slot;
 use crate::wire::request::Args;

@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
 use crate::command::layout::Layout;
-use crate::command::loan::{Encoded, MAIN, Record};
+use crate::command::loan::Record;
+use crate::command::ranges::MAIN;
 use crate::shard::recovery::Recovery;
 use crate::store::images;
 use crate::store::ledger::State;

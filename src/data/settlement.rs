@@ -8,8 +8,10 @@
 use std::collections::BTreeMap;
 
 use super::relocation::Relocation;
+use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
-use crate::command::loan::{Encoded, LockName, MAIN, Record, Return};
+use crate::command::loan::{LockName, Record, Return};
+use crate::command::ranges::MAIN;
 use crate::shard::recovery::Recovery;
 use crate::store::Stamp;
 use crate::store::ledger::State;

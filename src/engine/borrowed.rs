@@ -2,7 +2,8 @@
 
 use std::cell::RefCell;
 
-use crate::command::loan::{Claim, Extent, Key};
+use crate::command::codec::Key;
+use crate::command::loan::{Claim, Extent};
 use crate::shard::Shard;
 
 /// The index in the keyspace of the shard that holds all images. It follows that of `main`.

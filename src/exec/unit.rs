@@ -188,7 +188,7 @@ impl<'a> Unit<'a> {
             _ => self.spec.name.into(),
         });
         let add = |written: &mut Written, spec: &CommandSpec, args: Args<'_>| {
-            written.add(spec.keys.positions(args).map(|at| args.at(at)))
+            written.add(spec.keys.positions(args).map(|at| args.at(at)));
         };
         match self.work {
             Work::Command(_, Step::Script(Ok(call))) => written.add(call.keys.iter()),

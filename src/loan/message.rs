@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::command::binary::{Malformed, Reader};
+use crate::command::codec::{Encoded, Key};
 use crate::command::codec::{Trailing, encoded, unknown};
 use crate::command::encode;
-use crate::command::loan::{Claim, Encoded, Key, LockName, Return};
+use crate::command::loan::{Claim, LockName, Return};
 use crate::command::session::RequestId;
 use crate::store::departure::Departure;
 

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::peers::forwarded::{Lane, ParkedCommand};
-use crate::command::loan::{Claim, Key};
+use crate::command::codec::Key;
+use crate::command::loan::Claim;
 use crate::command::session::RequestId;
 use crate::loan::borrower::Borrower;
 use crate::loan::lender::Lender;

@@ -70,7 +70,7 @@ impl Databases {
                 ((most * store.len()).div_ceil(self.len()), Vec::new(), 0);
             while samples.len() < wanted {
                 cursor = store.scan(cursor, wanted - samples.len(), 0, &mut |key| {
-                    samples.extend(store.sample_of(key, at_ms))
+                    samples.extend(store.sample_of(key, at_ms));
                 });
                 if cursor == 0 {
                     break;

@@ -15,8 +15,9 @@
 use std::collections::VecDeque;
 
 use super::ledger::{self, Ledger};
+use crate::command::codec::Encoded;
 use crate::command::encode::{Change, Transfer};
-use crate::command::loan::{Encoded, Record};
+use crate::command::loan::Record;
 use crate::command::notification::ChangedFields;
 use crate::command::op::{Action, Effect, Op};
 use crate::config::DATABASES;

@@ -9,7 +9,7 @@ use super::images;
 use crate::command::binary::{Malformed, Reader};
 use crate::command::codec::{Encoded, Key, encoded};
 use crate::command::layout::{Layout, POSITIONS};
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::command::session::RequestId;
 use crate::command::session::{decode_numbers, encode_numbers};
 use crate::testing::buggify::{self, Size};

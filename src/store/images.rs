@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use super::Entry;
 use super::databases::Databases;
+use crate::command::codec::Key;
 use crate::command::encode;
-use crate::command::loan::{Claim, Extent, Key};
+use crate::command::loan::{Claim, Extent};
 use crate::command::op::{Action, Encoding, Event, Op, ValueType};
 
 /// What each key of a listing counts for in the size of a loan, in bytes.

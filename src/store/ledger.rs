@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use super::undo::undo_log::{COMMITTED, Mark};
 use crate::command::binary::Malformed;
+use crate::command::codec::{Encoded, Key};
 use crate::command::encode::{self, Change};
 use crate::command::layout::Layout;
 use crate::command::loan::Extent;
-use crate::command::loan::{Claim, Encoded, Key, Lock, LockName, Record, Return};
+use crate::command::loan::{Claim, Lock, LockName, Record, Return};
 use crate::command::session::RequestId;
 
 /// First byte of a block of a snapshot that holds a record of the ledger. No entry begins with it.
@@ -129,7 +130,7 @@ impl State {
             }
             Record::Layout(layout) => self.layout = Some(Arc::clone(layout)),
             Record::Step(boundary) => {
-                self.layout = self.layout().map(|it| Arc::new(it.at(*boundary)))
+                self.layout = self.layout().map(|it| Arc::new(it.at(*boundary)));
             }
             Record::Outbox(it) => drop(self.outbox.insert((it.lender, it.lock), it.clone())),
             Record::Forget(lender, name) => {

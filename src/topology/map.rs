@@ -476,7 +476,7 @@ impl<'t> Reader<'t> {
             match line.and_then(|line| line.split_once(' ')) {
                 Some(("version", text)) if nodes.is_empty() => version = number(text)?,
                 Some(("growth", text)) => {
-                    growth = Some(Growth::parse(text, shards).ok_or("invalid numbers of shards")?)
+                    growth = Some(Growth::parse(text, shards).ok_or("invalid numbers of shards")?);
                 }
                 Some(("leaders", "chosen")) => has_chosen_leaders = true,
                 Some(("node", _)) if nodes.len() == NODES_MAX => {

@@ -30,7 +30,7 @@ impl Operator {
         }
         let mut rng = Rng::with_seed(world.net.random());
         self.due_at = world.net.now() + rng.u64(200..3_000) * 1_000_000;
-        let goal = world.layout().map(|it| it.goal());
+        let goal = world.layout().map(marline::command::layout::Layout::goal);
         let is_spread = goal
             .as_ref()
             .map_or(world.plan().shards > 1, |it| it.range_of(b"").1);

@@ -6,9 +6,10 @@
 use std::sync::Arc;
 
 use crate::cluster::forward;
+use crate::command::codec::Encoded;
 use crate::command::layout::Layout;
 use crate::command::layout::MOVES_VERSION;
-use crate::command::loan::{Encoded, MAIN};
+use crate::command::ranges::MAIN;
 use crate::node::Node;
 use crate::node::clients::ticket::Ticket;
 use crate::node::peers::frames::{self, Head};
@@ -54,7 +55,7 @@ pub fn receive(node: &mut Node, bytes: &[u8]) {
                 .take()
                 .into_iter()
                 .chain([layout])
-                .max_by_key(|it| it.boundary.version)
+                .max_by_key(|it| it.boundary.version);
         }
         Err(error) => log::warn!("dropping a malformed layout of another node: {error}"),
     }

@@ -6,14 +6,16 @@ use super::announce::ACCEPTED;
 use super::forecast::Forecast;
 use super::{reports, room, sizes};
 use crate::cluster::{bootstrap, forward, route};
+use crate::command::codec::Encoded;
 use crate::command::encode::Change;
 use crate::command::id::CommandId::{
     self, ClusterCrossings, ClusterGather, ClusterPrefixes, ClusterRanges, ClusterReshard,
     ClusterSpread,
 };
 use crate::command::layout::{Layout, MOVES_VERSION};
-use crate::command::loan::{Encoded, MAIN, Record};
+use crate::command::loan::Record;
 use crate::command::parse;
+use crate::command::ranges::MAIN;
 use crate::command::ranges::{Move, PREFIX_BYTES_MAX, RANGES_MAX, SHARDS_MAX};
 use crate::disk::header::MOVES_FORMAT;
 use crate::exec::blocking::can_write;
@@ -136,7 +138,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) 
     match shards {
         Err(text) => ctx.reply.error(&text),
         Ok(shards) if command == ClusterRanges => {
-            reports::ranges(ctx.node, &layout, &shards, &mut ctx.reply)
+            reports::ranges(ctx.node, &layout, &shards, &mut ctx.reply);
         }
         Ok(shards) => reports::prefixes(
             ctx.node,

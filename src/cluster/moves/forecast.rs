@@ -37,7 +37,7 @@ impl Forecast {
         {
             all += written.count;
             let add = |[count, samples]: &mut [u64; 2]| {
-                (*count, *samples) = (*count + written.count, *samples + 1)
+                (*count, *samples) = (*count + written.count, *samples + 1);
             };
             if written.crosses(ranges) {
                 add(&mut crossing);

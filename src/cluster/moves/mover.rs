@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use super::room;
 use crate::command::layout::{Layout, POSITIONS, PREPARING_STEPS};
-use crate::command::loan::{Claim, Extent, MAIN};
+use crate::command::loan::{Claim, Extent};
+use crate::command::ranges::MAIN;
 use crate::exec::blocking::can_write;
 use crate::exec::loans::replica::with_borrower;
 use crate::exec::loans::step::{self, Handover};

@@ -4,9 +4,10 @@
 //! units of another shard, so that the nodes with `main` get fewer others.
 
 use crate::cluster::forward;
+use crate::command::codec::Encoded;
 use crate::command::layout::Layout;
 use crate::command::layout::MOVES_VERSION;
-use crate::command::loan::{Encoded, MAIN};
+use crate::command::ranges::MAIN;
 use crate::command::ranges::Ranges;
 use crate::exec::loans::poll::{self, Question};
 use crate::node::Node;

@@ -5,8 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Keyspace;
+use crate::command::codec::Key;
 use crate::command::encode::{self, Change, TransferKind};
-use crate::command::loan::{Claim, Key, MAIN};
+use crate::command::loan::Claim;
+use crate::command::ranges::MAIN;
 use crate::engine::borrowed::{Borrowed, IMAGES, Missed};
 use crate::shard::Shard;
 use crate::store::ledger::Ledger;

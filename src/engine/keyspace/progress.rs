@@ -1,6 +1,6 @@
 //! Progress of the shards: from proposed changes over the log record that all shards share to committed entries.
 
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::shard::section::{self, HardState, RecordBuffer};
 use crate::shard::state::Ready;
 use crate::shard::{ProposedEntries, Shard};

@@ -6,7 +6,7 @@
 use super::poll::{self, Question};
 use crate::command::data::{Command, Many};
 use crate::command::layout::MOVES_VERSION;
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::engine::cursor::Cursor;
 use crate::engine::keyspace::put_keys;
 use crate::node::Node;
@@ -149,10 +149,10 @@ fn combine(node: &Node, command: &Command<'_>, parts: &[Value], reply: &mut Repl
             reply.bulk_or_nil(chosen.map(|it| it.1));
         }
         Command::Many(Many::DbSize | Many::CountKeysInSlot { .. }) => {
-            reply.int(parts.iter().map(count).sum::<u64>().cast_signed())
+            reply.int(parts.iter().map(count).sum::<u64>().cast_signed());
         }
         Command::Many(Many::GetKeysInSlot { count, .. }) => {
-            put_keys(&texts().take(count).collect::<Vec<_>>(), reply)
+            put_keys(&texts().take(count).collect::<Vec<_>>(), reply);
         }
         _ => put_keys(&texts().collect::<Vec<_>>(), reply),
     }

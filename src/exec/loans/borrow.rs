@@ -6,7 +6,8 @@ use bytes::Bytes;
 
 use super::outbox::TOO_LARGE;
 use super::replica;
-use crate::command::loan::{Claim, MAIN};
+use crate::command::loan::Claim;
+use crate::command::ranges::MAIN;
 use crate::exec::command::Handle;
 use crate::exec::run::Place;
 use crate::exec::unit::Unit;

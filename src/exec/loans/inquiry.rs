@@ -120,7 +120,7 @@ fn keep_answer(
             Work::Command(_, Step::Data(Ok(command)))
                 if blocking::timeout_ms(command).is_some() =>
             {
-                it.nil_array()
+                it.nil_array();
             }
             _ => it.error(once::OVERTAKEN),
         }),

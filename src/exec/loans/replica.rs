@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::step;
+use crate::command::codec::Encoded;
 use crate::command::codec::Trailing;
 use crate::command::encode::{self, Change};
 use crate::command::loan::Extent;
-use crate::command::loan::{Claim, Encoded, MAIN, Record, Return};
+use crate::command::loan::{Claim, Record, Return};
 use crate::command::op::{Action, Op};
+use crate::command::ranges::MAIN;
 use crate::command::session::{RequestId, decode_numbers};
 use crate::disk::header::LOANS_FORMAT;
 use crate::engine::keyspace::replicas::Keeping;

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::command::codec::{Encoded, Key};
 use crate::command::encode::{self, Change};
 use crate::command::layout::Layout;
-use crate::command::loan::{Encoded, Key, Record};
+use crate::command::loan::Record;
 use crate::command::op::Op;
 use crate::command::session::united_numbers;
 use crate::disk::header::MOVES_FORMAT;
@@ -156,7 +157,7 @@ fn common_changes(layout: &Layout, next: &Arc<Layout>, found: &[(&Departure, &[u
         *known = united_numbers(known, numbers);
     }
     finished.iter().for_each(|(&session, numbers)| {
-        encode::encode(&Change::Finished(session, numbers), &mut out)
+        encode::encode(&Change::Finished(session, numbers), &mut out);
     });
     out
 }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::exec::wake;
 use crate::loan::message::{Message, RemoteWaiter};
 use crate::node::Node;

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::command::route::Owners;
 use crate::command::session::RequestId;
 use crate::engine::keyspace::DbKey;

@@ -1,6 +1,6 @@
 //! The shards of a client's pending units, by which later ones are deferred.
 
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::command::route::Owners;
 use crate::command::route::Reach;
 

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-use crate::command::loan::MAIN;
+use crate::command::ranges::MAIN;
 use crate::command::ranges::Ranges;
 use crate::store::census::Name;
 

@@ -28,8 +28,8 @@
 
 use std::borrow::Cow;
 
+use crate::command::codec::Encoded;
 use crate::command::id::CommandId;
-use crate::command::loan::Encoded;
 use crate::command::session::RequestId;
 use crate::command::spec::CommandSpec;
 use crate::command::{resolve, table};

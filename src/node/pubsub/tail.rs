@@ -9,10 +9,11 @@
 //! memory; on a standalone node none is. Changes of members, time stamps and kept replies have no line. `moved=1`
 //! marks the changes by which a key only leaves its shard or arrives in another one.
 
+use crate::command::codec::Encoded;
 use crate::command::encode;
 use crate::command::encode::Change;
 use crate::command::encode::describe;
-use crate::command::loan::{self, Encoded, Record};
+use crate::command::loan::{self, Record};
 use crate::engine::AppliedEntry;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;

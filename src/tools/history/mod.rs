@@ -5,9 +5,10 @@ pub(super) mod time;
 
 use std::collections::BTreeMap;
 
+use crate::command::codec::Encoded;
 use crate::command::encode::Change;
 use crate::command::glob::Glob;
-use crate::command::loan::{self, Encoded, Record};
+use crate::command::loan::{self, Record};
 use crate::command::op::Action;
 use crate::data::past;
 use crate::shard::committed::Step;

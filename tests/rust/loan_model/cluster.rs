@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use marline::command::loan::MAIN;
+use marline::command::ranges::MAIN;
 use marline::loan::message::Message;
 use marline::store::ledger::Ledger;
 

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use marline::command::loan::{Claim, Extent, MAIN};
+use marline::command::loan::{Claim, Extent};
+use marline::command::ranges::MAIN;
 use marline::loan::OVERDUE_TICKS;
 use marline::loan::borrower::{Borrower, Status};
 use marline::loan::lender::Lender;

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use marline::command::loan::{Claim, LockName, MAIN, Record, Return};
+use marline::command::loan::{Claim, LockName, Record, Return};
+use marline::command::ranges::MAIN;
 use marline::command::session::RequestId;
 use marline::loan::Replica;
 use marline::loan::lender::{Admission, Keys};

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
+use marline::command::codec::{Encoded, Key};
 use marline::command::layout::{Layout, POSITIONS};
-use marline::command::loan::{Encoded, Key};
 use marline::command::ranges::{Move, Ranges};
 use marline::slot::SLOTS;
 
 fn draw_move(rng: &mut Rng) -> Move {
-    let prefix = Key::from(rng.choice(["", "a", "ab", "b"]).unwrap().as_bytes());
+    let prefix = Key::from(["", "a", "ab", "b"][rng.usize(..4)].as_bytes());
     match rng.u8(..5) {
         0 => Move::Reshard(rng.u16(1..5)),
         1 | 2 => Move::Gather(prefix),
