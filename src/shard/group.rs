@@ -15,6 +15,7 @@
 mod busy;
 mod election;
 mod loss;
+mod outbox;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -537,11 +538,6 @@ impl Group {
         }
     }
 
-    /// Followers serve reads too, so they are sent each new commit index at once, unless the next entries carry it.
-    pub(super) fn expect_entries(&mut self, will_follow: bool) {
-        self.raft.skip_bcast_commit(will_follow);
-    }
-
     /// Reports that all records up to this one are persisted.
     pub(super) fn on_persisted(&mut self, record: u64) {
         while let Some(ready) = self
@@ -565,25 +561,6 @@ impl Group {
     /// Whether a part of the log is being written.
     fn is_writing(&self) -> bool {
         self.unpersisted.iter().any(|ready| ready.changes_log)
-    }
-
-    /// Whether there are messages to send.
-    pub(super) fn has_messages(&self) -> bool {
-        !self.outbox.is_empty()
-    }
-
-    /// Takes the messages to send, in order.
-    pub(super) fn take_outbox(&mut self) -> Vec<Message> {
-        let mut messages = std::mem::take(&mut self.outbox);
-        let is_heartbeat = |it: &&mut Message| it.get_msg_type() == MessageType::MsgHeartbeat;
-        for heartbeat in messages.iter_mut().filter(is_heartbeat) {
-            // An entry that has left the log was committed long ago: the receiver does not need that commit index.
-            match term_of(&self.raft.raft, heartbeat.commit) {
-                Some(term) => heartbeat.commit_term = term,
-                None => heartbeat.commit = 0,
-            }
-        }
-        messages
     }
 
     pub(super) fn committed(&self) -> Option<&Committed> {

@@ -274,6 +274,11 @@ impl Shard {
         self.group.has_messages()
     }
 
+    /// Whether these messages only announce the commit index.
+    pub fn has_only_notices(&self) -> bool {
+        self.group.has_only_notices()
+    }
+
     /// Takes the messages for other replicas, in order.
     pub fn take_outbox(&mut self) -> Vec<Message> {
         self.group.take_outbox()

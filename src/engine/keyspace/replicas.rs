@@ -2,6 +2,7 @@
 
 use raft::eraftpb::Message;
 
+use crate::command::ranges::MAIN;
 use crate::command::session::RequestId;
 use crate::shard::Shard;
 use crate::shard::members::Change;
@@ -168,11 +169,18 @@ impl Keyspace {
         false
     }
 
-    /// Messages to other replicas since the last call, by shard.
+    /// Messages to other replicas since the last call, by shard. While a record is being written, the new commit
+    /// indices of spread shards wait for its end: the entries that are proposed then carry most of them.
     pub fn take_outboxes(&mut self) -> Vec<(u16, Vec<Message>)> {
+        let is_writing =
+            std::mem::replace(&mut self.record.has_sent, true) && !self.record.writing.is_empty();
         let mut all = Vec::new();
         for index in std::mem::take(&mut self.outboxes) {
             let shard = &mut self.shards[index];
+            if is_writing && ![MAIN, META].contains(&shard.number()) && shard.has_only_notices() {
+                self.outboxes.push(index);
+                continue;
+            }
             let messages = shard.take_outbox();
             if !messages.is_empty() {
                 all.push((shard.number(), messages));
