@@ -74,7 +74,11 @@ pub fn waiting_text(node: &Node) -> String {
 pub fn on_link_ready(cx: &mut Cx<'_, Node>, id: LinkId) {
     let Some(peers) = &cx.app.peers else { return };
     if peers.map.is_none() {
-        return send_plan(cx);
+        // A plan after each link would make the messages of a bootstrap cubic in the number of nodes.
+        if listed_nodes(cx.app).len() == cx.app.config.options.cluster.len() {
+            send_plan(cx);
+        }
+        return;
     }
     let bootstrap = peers.membership.bootstrap.as_ref();
     if bootstrap.is_none_or(|bootstrap| bootstrap.is_announced) {

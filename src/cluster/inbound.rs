@@ -135,8 +135,16 @@ pub fn plan(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     if let Some(peer) = &mut ctx.client().peer {
         peer.plan = plan;
     }
-    ctx.net
-        .call_later(Duration::ZERO, bootstrap::begin_if_first);
+    let names = args.iter().last().unwrap_or_default();
+    if ctx
+        .node
+        .peers
+        .as_ref()
+        .is_some_and(|it| names.starts_with(it.own.name.as_bytes()))
+    {
+        ctx.net
+            .call_later(Duration::ZERO, bootstrap::begin_if_first);
+    }
     Flow::Continue
 }
 

@@ -34,6 +34,7 @@ mod power;
 mod races;
 mod recover;
 mod repair;
+mod scale;
 mod scans;
 mod script;
 mod secrets;
