@@ -59,6 +59,9 @@ def test_upgrade(commit, shards, order, is_killed):
                 eventually(lambda node=node: node.call("MSET", "a", 1, "b", 2) == "OK", "no units across shards")
                 assert node.call("EVAL", "return redis.call('INCRBY', KEYS[1], redis.call('GET', 'b'))", 1, "a") == 3
             restart(cluster, load, nodes[0], marline_binary(), is_killed=True)
+            assert nodes[1].call("CLUSTER", *(["SPREAD", "", "FORCE"] if shards == 1 else ["GATHER", ""])) == "OK"
+            eventually(lambda: b"moves_pending:0" in nodes[1].call("CLUSTER", "INFO"), "the move does not end", 60)
+            load.advance(WRITES)
         cluster.wait_until_equal()
         for node in nodes:
             load.verify(node)

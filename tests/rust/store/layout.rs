@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 use marline::command::codec::{Encoded, Key};
 use marline::command::layout::{Layout, POSITIONS};
+use marline::command::loan::{Claim, Extent, Record};
 use marline::command::ranges::{Move, Ranges};
 use marline::slot::SLOTS;
 
@@ -85,5 +86,42 @@ fn further_shards_take_their_share_and_no_other_slot_moves() {
     assert!(
         counts.iter().all(|it| (819..=820).contains(it)),
         "{counts:?}"
+    );
+}
+
+/// Stored layouts must keep their meaning: the keys in a directory are where they say.
+#[test]
+fn the_records_of_a_move_and_the_owners_that_they_give_never_change() {
+    let mut layout = Layout::first(1)
+        .accept(&Move::Spread(Key::from(&b"c:"[..]), 4), 5)
+        .unwrap();
+    for request in [Move::Reshard(6), Move::Gather(Key::from(&b"c:1"[..]))] {
+        layout = layout.accept(&request, 6).unwrap();
+    }
+    let (mut lines, large) = (String::new(), Key::from(&b"c:large"[..]));
+    while !layout.moves.is_empty() {
+        let positions = layout.next_positions(POSITIONS / 2);
+        let pinned = layout
+            .moves_in(&positions, &large)
+            .then(|| (large.clone(), layout.owner(&large)));
+        layout = layout.after_step(positions.end, pinned.into_iter().collect(), ((1, 2), 7));
+        lines.extend((0..20).map(|it| layout.owner(format!("c:{it}").as_bytes()).to_string()));
+        let claim = Claim {
+            extent: Extent::Step(positions.start, positions.end),
+            ..Claim::default()
+        };
+        for bytes in [
+            claim.encode(),
+            Record::Step(layout.boundary).encode(),
+            Record::Layout(layout.clone().into()).encode(),
+        ] {
+            lines.push(' ');
+            lines.extend(bytes.iter().map(|it| format!("{it:02x}")));
+        }
+        lines.push('\n');
+    }
+    assert!(
+        lines == include_str!("../../golden/layouts.txt"),
+        "now:\n{lines}"
     );
 }
