@@ -385,6 +385,13 @@ impl World {
         self.machines[node - 1].process.as_ref().map(Reactor::app)
     }
 
+    pub fn node_mut(&mut self, node: usize) -> Option<&mut Node> {
+        self.machines[node - 1]
+            .process
+            .as_mut()
+            .map(Reactor::app_mut)
+    }
+
     pub fn is_up(&self, node: usize) -> bool {
         self.node(node).is_some()
     }

@@ -8,6 +8,7 @@ use marline::data::recover::Survivor;
 use marline::disk::header::LOANS_FORMAT;
 use marline::loan::LOANS_VERSION;
 use marline::store::ledger::Ledger;
+use marline::testing::buggify::{self, Size};
 
 use super::script::play_in;
 use super::seed;
@@ -491,4 +492,18 @@ fn units_across_shards_are_rejected_until_the_last_member_is_upgraded() {
             .all(|it| world.node(it).unwrap().engine.log.version() >= LOANS_FORMAT)
     );
     finish(world, "MSET a 1 b 2 -> OK");
+}
+
+#[test]
+fn a_unit_with_locks_does_not_starve_on_an_overloaded_node() {
+    buggify::set(Size::Uncommitted, Some(1));
+    let (mut world, [main, x, y]) = cluster("always");
+    for node in [main, x, y] {
+        send(&mut world, node, &"INCR f\n".repeat(500));
+    }
+    let client = send(&mut world, main, &increment("2 b c"));
+    assert_eq!(
+        world.wait_for_line(client, 3 * SECOND).as_deref(),
+        Some("1")
+    );
 }

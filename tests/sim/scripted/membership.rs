@@ -627,3 +627,16 @@ fn a_node_whose_copy_was_given_up_finds_the_next_leader() {
     );
     play_in(world, &steps);
 }
+
+#[test]
+fn the_late_join_of_an_earlier_process_does_not_displace_the_next_one() {
+    let mut world = play_in(cluster(seed()), "join 4");
+    world.run_until("it is admitted", |it| it.map().unwrap().nodes.len() == 4);
+    let admitted = world.map().unwrap().nodes.clone();
+    let mut world = play_in(world, "pause 4\nsleep 4 s");
+    let (now, address) = (world.net.now(), world.address(4).to_string());
+    let request: [&[u8]; 4] = [b"REPL", b"JOIN", &[b'7'; 40], address.as_bytes()];
+    marline::cluster::membership::request(world.node_mut(1).unwrap(), now, &request);
+    let world = play_in(world, "sleep 1 s\nresume 4\nrebalanced within 60 s");
+    assert!(world.map().unwrap().nodes.keys().eq(admitted.keys()));
+}

@@ -6,7 +6,7 @@
 //! | anything | its node or balancer has died |
 //! | `LOADING` | its node was loading |
 //! | `OOM`, `NOSPACE` | a node lacked memory or space |
-//! | `TRYAGAIN` | its node was deposed, or the balancer has lost an error that no leader keeps, or a node during moves |
+//! | `TRYAGAIN` | its node was deposed, or the balancer lost an error that no leader keeps, or a node during moves |
 //! | `CLUSTERDOWN` | the command has waited for ten seconds, two nodes were lost, or its node is no member |
 //! | the same, for a locked key | the cluster has had trouble just before |
 //! | `UNKNOWN`, a disconnect | the same; its node was deposed; a write was repeated while a disk was full |
