@@ -19,6 +19,7 @@
 //! [`snapshot-interval`]: crate::config::Options::snapshot_interval
 
 mod take;
+mod tombstone;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;

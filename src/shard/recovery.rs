@@ -182,11 +182,12 @@ impl Recovery {
             return Err(self.error("the term decreased"));
         }
         self.log_term = section.state.term;
-        // A removed replica has no entries here, so none are committed.
-        let commit = if is_tombstone {
-            0
-        } else {
-            section.state.commit
+        let commit = match &section.base {
+            // A removed replica has no entries here, so none are committed.
+            _ if is_tombstone => 0,
+            // Entries that arrived together with a snapshot are in the next section.
+            Some(base) => section.state.commit.min(base.index),
+            None => section.state.commit,
         };
         // The state in the snapshot may be newer than that of the section.
         if section.state.term >= self.state.term {
@@ -212,7 +213,9 @@ impl Recovery {
     pub fn apply_base(&mut self, base: &Base) -> Result<(), String> {
         self.apply_up_to(base.index)?;
         self.log.truncate_after(self.applied.index);
-        if base.index < self.applied.index {
+        // A tombstone has replaced the snapshot with its index.
+        let is_removed = self.replica == NO_REPLICA && base.index == self.applied.index;
+        if base.index < self.applied.index || is_removed {
             return Ok(());
         }
         if self.applied.index < base.index {
@@ -592,6 +595,20 @@ mod tests {
         assert_eq!(recovery.replay(&before), Ok(()));
         let shard = recovery.finish();
         assert_eq!((shard.last_index(), shard.hard_state().commit), (84, 84));
+    }
+
+    #[test]
+    fn a_base_may_have_the_commit_index_of_the_entries_after_it() {
+        let mut sections = [section(2, &[]), section(2, &[(2, 2, b""), (3, 2, b"")])];
+        sections[0].base = Some(Recovery::bootstrap(
+            7,
+            &Members::from_voters(&[7, 8]),
+            Vec::new(),
+        ));
+        sections.iter_mut().for_each(|it| it.state.commit = 3);
+        assert_eq!(restore(&sections), Ok(()));
+        sections[1].entries.pop();
+        assert!(restore(&sections).is_err_and(|it| it.contains("entry 3 is missing")));
     }
 
     #[test]

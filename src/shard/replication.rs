@@ -425,6 +425,11 @@ impl Shard {
         self.unused_snapshot.take_if(|it| *it <= applied).is_some() || is_passed
     }
 
+    /// Whether this node has no data of the shard, and no snapshot that Raft may install.
+    pub fn needs_no_file(&self) -> bool {
+        self.is_absent() && self.staged.is_none()
+    }
+
     /// Whether the snapshot that a message refers to is staged.
     fn is_staged(&self, message: &Message) -> bool {
         let metadata = message.get_snapshot().get_metadata();

@@ -20,7 +20,7 @@ use crate::testing::failpoint::{self, Point};
 
 use super::{
     AHEAD_BYTES_MAX, Active, BackupError, LastSnapshot, Policy, QueuedBackup, RETRY_PAUSE, Saved,
-    Target,
+    Target, tombstone,
 };
 
 /// For so long after the preparation of a cut, no queued snapshot begins.
@@ -29,26 +29,26 @@ const HELD_NANOS: Nanos = 2_000_000_000;
 const HELD_NANOS_MAX: Nanos = 10_000_000_000;
 const RESERVED_NANOS_MAX: Nanos = 600_000_000_000;
 
-/// The job that begins a file of the format `version`.
+/// Begins a file of the format `version`.
 fn create_file(
     files: Files,
-    target: Target,
-    meta: Meta,
+    target: &Target,
+    meta: &Meta,
     version: u16,
-) -> impl FnOnce() -> io::Result<SnapshotWriter> {
-    move || match target {
+) -> io::Result<SnapshotWriter> {
+    match target {
         Target::Backup(it) => {
             let keyring = it.keyring.as_deref();
             backup::create(
                 &files,
                 &it.name,
-                &meta,
+                meta,
                 it.catalog.as_ref(),
                 version,
                 keyring,
             )
         }
-        Target::Snapshot(shard, index) => {
+        &Target::Snapshot(shard, index) => {
             let name = files::snapshot_name(shard, index);
             let (key, mut entropy) = (files.active_key(), (files.entropy)());
             SnapshotWriter::create_with(
@@ -227,7 +227,7 @@ impl<T: Default + 'static> Engine<T> {
     }
 
     /// Starts the snapshots of these shards, and their file.
-    fn begin_file(&mut self, files: Files, target: Target, shards: VecDeque<u16>) {
+    fn begin_file(&mut self, files: Files, mut target: Target, shards: VecDeque<u16>) {
         failpoint::reach(Point::SnapshotBegun);
         if let Target::Backup(backup) = &target {
             self.snapshots.last_begun.clone_from(&backup.name);
@@ -245,13 +245,15 @@ impl<T: Default + 'static> Engine<T> {
         };
         let keys = parts.iter().map(|part| part.keys).sum();
         let shard_count = self.keyspace.count();
-        let meta = Meta {
+        let mut meta = Meta {
             shards: shard_count,
             parts,
         };
-        let create = create_file(files, target.clone(), meta, version);
+        let is_tombstone = shards
+            .iter()
+            .all(|&it| self.keyspace.shard(it).needs_no_file());
         self.snapshots.active = Some(Active {
-            target,
+            target: target.clone(),
             shards,
             blocks: VecDeque::new(),
             bytes: 0,
@@ -261,8 +263,24 @@ impl<T: Default + 'static> Engine<T> {
             is_invalid: false,
             lacks_memory: false,
         });
-        self.defer(Thread::Pool, create, Engine::on_blocks_written);
+        let create = move || {
+            if let Target::Snapshot(_, index) = &mut target
+                && is_tombstone
+            {
+                tombstone::supersede_files(&files, &mut meta.parts[0])?;
+                *index = meta.parts[0].applied.index;
+            }
+            Ok((create_file(files, &target, &meta, version)?, target))
+        };
+        self.defer(Thread::Pool, create, Engine::on_file_created);
         self.events.push_back(Event::ContinueSnapshot);
+    }
+
+    fn on_file_created(&mut self, outcome: io::Result<(SnapshotWriter, Target)>) {
+        if let (Some(active), Ok((_, target))) = (&mut self.snapshots.active, &outcome) {
+            active.target = target.clone();
+        }
+        self.on_blocks_written(outcome.map(|(writer, _)| writer));
     }
 
     /// Adds the client sessions to the snapshot of a shard that has just begun, if all members can read them. Returns
@@ -459,7 +477,8 @@ impl<T: Default + 'static> Engine<T> {
                     "shard {shard}: snapshot up to index {index}: {keys} keys, {bytes} bytes, {took_ms} ms"
                 );
                 self.snapshots.has_finished = true;
-                if self.keyspace.is_absent(shard) {
+                // If the replica was removed while this file was synced, its tombstone follows.
+                if self.keyspace.is_absent(shard) && !active.is_invalid {
                     self.log.segments.forget(shard);
                 }
                 self.on_shard_saved(shard, index);

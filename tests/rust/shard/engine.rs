@@ -4,13 +4,19 @@
 
 use std::sync::Arc;
 
+use marline::command::encode::Change;
 use marline::config::Sync;
-use marline::data::files::Files;
+use marline::data::files::{Files, parse_snapshot_name};
 use marline::data::identity::Identity;
+use marline::data::{loading, map_file};
 use marline::engine::keyspace::Keyspace;
 use marline::engine::snapshots::{Policy, QueuedBackup};
 use marline::engine::startup::LoadOptions;
 use marline::engine::{Engine, Event};
+use marline::shard::members::Members;
+use marline::shard::recovery::Recovery;
+use marline::shard::section::HardState;
+use marline::shard::state::NO_REPLICA;
 use marline::store::HashSeed;
 use simulation::disk::SimDisk;
 
@@ -87,4 +93,78 @@ fn a_backup_that_loses_a_shard_releases_the_others() {
             "shard {shard} cannot be saved any more"
         );
     }
+}
+
+/// Fills several segments of the log with entries of the first shard.
+fn write_segments(engine: &mut Engine<()>) {
+    for _ in 0..9 {
+        let change = Change::One(map_file::put_text(b"key", &[b'v'; 16_000]));
+        engine.keyspace.change(0, &change, 1, &mut engine.changes);
+        run(engine, 1);
+    }
+}
+
+/// The first shard, as the next start would load it.
+fn stored(engine: &Engine<()>) -> Recovery {
+    let disk = &engine.snapshots.files().unwrap().disk;
+    loading::load_shards(disk, &|_| None, &mut |_, _| {})
+        .unwrap()
+        .shards
+        .remove(0)
+}
+
+fn begin_snapshot(engine: &mut Engine<()>) {
+    write_segments(engine);
+    engine.snapshots.queue_all(false);
+    engine.tick(1, &POLICY, false);
+}
+
+#[test]
+fn the_files_load_while_a_replaced_replica_waits_for_its_snapshot() {
+    let mut engine = loaded();
+    begin_snapshot(&mut engine);
+    run(&mut engine, 1);
+    write_segments(&mut engine);
+    engine.remove_replica(0);
+    engine.keyspace.create_replica(0, 7 << 32 | 1, SEED);
+    engine.tick(2, &POLICY, false);
+    run(&mut engine, 2);
+    assert_eq!(stored(&engine).replica(), NO_REPLICA);
+}
+
+#[test]
+fn the_files_load_if_a_replica_is_removed_while_its_snapshot_is_synced() {
+    let mut engine = loaded();
+    begin_snapshot(&mut engine);
+    let (disk, mut is_removed) = (Arc::clone(&engine.snapshots.files().unwrap().disk), false);
+    while let Some(event) = engine.poll(1) {
+        match event {
+            Event::Run(job) => {
+                let completion = (job.run)();
+                let mut names = disk.list().unwrap().into_iter().map(|it| it.name);
+                if !is_removed && names.any(|it| parse_snapshot_name(&it).is_some()) {
+                    write_segments(&mut engine);
+                    engine.remove_replica(0);
+                    is_removed = true;
+                }
+                engine.complete(completion, 1);
+                stored(&engine);
+            }
+            Event::ContinueSnapshot => engine.continue_snapshot(1),
+            _ => {}
+        }
+    }
+    assert_eq!(stored(&engine).replica(), NO_REPLICA);
+}
+
+#[test]
+fn a_base_in_the_log_does_not_revive_a_removed_replica() {
+    let (base, mut replica) = (
+        Recovery::bootstrap(7, &Members::from_voters(&[7]), Vec::new()),
+        Recovery::new(0, SEED),
+    );
+    replica.apply_base(&base).unwrap();
+    let mut tombstone = Recovery::tombstone(0, replica.applied(), HardState::default(), SEED);
+    tombstone.apply_base(&base).unwrap();
+    assert_eq!(tombstone.replica(), NO_REPLICA);
 }
