@@ -47,7 +47,7 @@ use crate::reactor::timer::Nanos;
 use crate::shard::Shard;
 use crate::testing::failpoint::{self, Point};
 use crate::topology::map::{MAP_KEY, META, Map, Member, NodeId, Placement, ReplicaId, shard_name};
-use crate::topology::plan;
+use crate::topology::plan::{self, MembershipError};
 use crate::wire::request::Args;
 
 use super::{absences, forward, leader_transfer, links, reconfiguration};
@@ -300,10 +300,7 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
                 None => Ok(map.clone()),
             }
         }
-        MembershipRequest::Leave(node) => {
-            plan::check_leave(&map, *node, &absences::of(ctx.node, ctx.net.now(), &map))
-                .and_then(|()| plan::leave(&map, *node))
-        }
+        MembershipRequest::Leave(node) => plan_leave(ctx.node, ctx.net.now(), &map, *node),
         MembershipRequest::Complete(shard, epoch) if *epoch == map.epoch => {
             Ok(plan::complete(&map, *shard).unwrap_or_else(|| map.clone()))
         }
@@ -333,6 +330,23 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
         }),
         Err(reason) => ctx.error(&format!("ERR {reason}")),
     }
+}
+
+/// The map in which a member leaves. The spread keys of a running one must fit the others.
+fn plan_leave(node: &Node, now: Nanos, map: &Map, member: NodeId) -> Result<Map, MembershipError> {
+    let absences = absences::of(node, now, map);
+    plan::check_leave(map, member, &absences)?;
+    let next = plan::leave(map, member)?;
+    let has_keys = map.replicas_on(member).iter().any(|it| it.0 != META);
+    if map.growth.is_some()
+        && next != *map
+        && has_keys
+        && !absences.unreachable.contains(&member)
+        && let Some(&other) = absences::too_small(node, &next, &absences).first()
+    {
+        return Err(MembershipError::TooSmall(member, other));
+    }
+    Ok(next)
 }
 
 /// Whether a request may be that of an earlier process. It would displace the newest member, which has its address and

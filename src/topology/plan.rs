@@ -51,6 +51,8 @@ pub enum MembershipError {
     Last(NodeId),
     /// The first node is needed for a majority while the second one is unreachable.
     Needed(NodeId, NodeId),
+    /// The second node lacks the memory for its share of the first one's keys.
+    TooSmall(NodeId, NodeId),
     /// The node holds a replica of this shard, or is about to.
     Holds(NodeId, u16),
     /// Epochs or node numbers are used up.
@@ -75,6 +77,10 @@ impl fmt::Display for MembershipError {
                 write!(f, "node {node} is not a member of the cluster")
             }
             MembershipError::Last(node) => write!(f, "node {node} is the only active node"),
+            MembershipError::TooSmall(node, other) => write!(
+                f,
+                "the keys of node {node} would not fit node {other}: raise its maxmemory, delete keys, or add a node"
+            ),
             MembershipError::Needed(node, down) => write!(
                 f,
                 "node {node} is needed for a majority: first start node {down}, remove it with CLUSTER FORGET {down}, or add a node"

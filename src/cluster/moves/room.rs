@@ -14,13 +14,20 @@ use crate::topology::map::NodeId;
 use crate::topology::plan;
 use crate::topology::target::Target;
 
-/// The bytes by which a node with this state would exceed its limit if it gained so many. One that evicts has none.
+/// A cache is always full. A move is accepted if it evicts at most this part of a node's memory.
+const EVICTED_DIVISOR: u64 = 10;
+
+fn evicts(state: &str) -> bool {
+    number_in(state, "evicts").is_some()
+}
+
+/// The bytes by which a node with this state would exceed its limit if it gained so many.
 fn excess(state: &str, gain: i64) -> Option<u64> {
-    let limit =
-        number_in(state, "memory_limit").filter(|_| number_in(state, "evicts").is_none())?;
-    number_in(state, "used_memory")?
+    let limit = number_in(state, "memory_limit")?;
+    let excess = number_in(state, "used_memory")?
         .saturating_add_signed(gain)
-        .checked_sub(limit)
+        .checked_sub(limit)?;
+    (!evicts(state) || excess.min(gain.unsigned_abs()) > limit / EVICTED_DIVISOR).then_some(excess)
 }
 
 /// Counts what the shards gain by a step for their nodes, which report their memory only once a second.
@@ -52,7 +59,9 @@ pub(super) fn take(node: &mut Node, gains: &[i64]) -> Result<(), String> {
             .map_or(0, |it| it.1);
         if condition.log_bytes < PLENTY {
             return Err(format!("the disk of node {id} is full"));
-        } else if condition.lacks_memory || excess(&state, earlier + gain).is_some() {
+        } else if condition.lacks_memory
+            || !evicts(&state) && excess(&state, earlier + gain).is_some()
+        {
             // The next report has all earlier steps.
             node.moves.mover.gained.clear();
             return Err(format!(

@@ -79,6 +79,38 @@ def a_prefix_whose_writes_would_cross_needs_force(server):
             eventually(lambda: [it["prefix"] for it in moves.report(node, "CROSSINGS")] == ["job:"], "nothing crosses")
 
 
+def limit_memory(cluster, mib):
+    """Sets `maxmemory`, and waits until all nodes have reported it to each other."""
+    equal(cluster.nodes[0].call("CONFIG", "SET", "maxmemory", mib << 20), "OK")
+    field, count = b"memory_limit=%d" % (mib << 20), len(cluster.nodes)
+    eventually(lambda: all(it.call("INFO", "NODES").count(field) == count for it in cluster.nodes), "no report")
+
+
+@scenario(only_marline=True)
+def a_node_does_not_leave_if_its_keys_would_not_fit():
+    with Cluster(["--replicas", 1]) as cluster:
+        first, _, third = cluster.nodes
+        fill(first, 30_000)
+        moves.move(first, "SPREAD", PREFIX)
+        limit_memory(cluster, 28)
+        contains(third.call("CLUSTER", "LEAVE"), "would not fit node")
+        limit_memory(cluster, 200)
+        contains(tool("leave", third.address), "has left")
+        check_keys(first, 30_000)
+
+
+@scenario(only_marline=True)
+def a_move_that_would_evict_many_keys_is_refused():
+    with Cluster(["--replicas", 1, "--maxmemory-policy", "allkeys-lru"], shards=3) as cluster:
+        node = cluster.nodes[0]
+        fill(node, 30_000)
+        limit_memory(cluster, 45)
+        moves.move(node, "GATHER", "cache:19")
+        for words in (("GATHER", PREFIX), ("RESHARD", 1)):
+            contains(node.call("CLUSTER", *words), "OOM the move would not fit")
+        check_keys(node, 30_000)
+
+
 @scenario(only_marline=True, counts_writes=True, seconds=240)
 def demo_grow_spreads_the_memory_and_leaves_nothing(tmp_path):
     with Tool("demo", "grow", prefix=("env", f"TMPDIR={tmp_path}")) as demo:
