@@ -37,6 +37,8 @@ SIMILAR = {
     **dict.fromkeys(("commandlog|help", "hotkeys|help"), ["MEMORY", "HELP"]),
     **dict.fromkeys(("client|capa", "client|import-source"), ["CLIENT", "ID"]),
     "clusterscan": ["SCAN", "0"], "cluster|slot-stats": ["CLUSTER", "SLOTS"],
+    **{f"cluster|{name}": ["CLUSTER", "FORGET", "1"] for name in (
+        "crossings", "gather", "prefixes", "ranges", "reshard", "spread")},
     "sql": ["INFO"], "table": ["INFO"],
     **dict.fromkeys(("hexpire", "hpexpire", "hexpireat", "hpexpireat", "hpersist", "hsetex"), ["HDEL", "KEY", "f"]),
     **dict.fromkeys(("httl", "hpttl", "hexpiretime", "hpexpiretime"), ["HGET", "KEY", "f"]),
