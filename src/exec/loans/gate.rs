@@ -72,8 +72,9 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: H
     unit.needs.is_admitted = true;
     ctx.node.loans.monitored = Some(Vec::new());
     let mut verdict = decide(ctx, &unit, shard, handle);
-    // An element that is put back has no client that could try again.
-    if unit.needs.is_due && matches!(verdict, Verdict::Fails(_)) {
+    // An element that is put back has no client that could try again. A shard that has referred it does so itself.
+    let referral = || ctx.progress.as_ref()?.crossing.as_ref()?.referral;
+    if unit.needs.is_due && matches!(verdict, Verdict::Fails(_)) && referral().is_none() {
         if let Some(progress) = &mut ctx.progress {
             ctx.node.loans.end(progress);
         }

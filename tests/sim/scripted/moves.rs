@@ -250,6 +250,46 @@ fn blocked_clients_follow_their_keys_and_watches_end() {
 }
 
 #[test]
+fn an_element_returns_once_to_a_moved_list_if_its_referral_is_repeated() {
+    let mut world = cluster("always");
+    run_move(&mut world, 1, "SPREAD c:");
+    let main = world.leader(0).unwrap();
+    let leader_of = |key: &str| world.leader(world.shard_of(key)).unwrap();
+    let list = keys()
+        .map(|it| it + ":list")
+        .find(|it| leader_of(it) != main)
+        .unwrap();
+    let former = leader_of(&list);
+    let node = world
+        .nodes()
+        .find(|it| ![main, former].contains(it))
+        .unwrap();
+    let waiting = send(&mut world, node, &format!("BLPOP {list} 0"));
+    world.run_for(SECOND);
+    world.set_round_trips(Duration::from_millis(40));
+    send(&mut world, former, &format!("RPUSH {list} job"));
+    world.close(waiting);
+    // The withdrawal arrives after the push, and the element's way back is delayed until the list has moved.
+    world.run_for(Duration::from_millis(30));
+    world.clog(node, former, SECOND * 9 / 10);
+    world.run_for(SECOND / 10);
+    world.set_round_trips(Duration::from_millis(1));
+    assert_eq!(world.request(former, &format!("LLEN {list}")), "0");
+    run_move(&mut world, main, "GATHER c:");
+    world.set_round_trips(Duration::from_millis(40));
+    world.run_until("the element is referred", |it| {
+        !it.node(former).unwrap().loans.referrals.is_empty()
+    });
+    world.reset_connections(node, former);
+    world.run_for(3 * SECOND);
+    assert_eq!(
+        world.request(main, &format!("LRANGE {list} 0 -1")),
+        "*1 job"
+    );
+    assert_eq!(world.node(main).unwrap().loans.aside.len(), 0);
+}
+
+#[test]
 fn mget_of_spread_keys_is_atomic_and_takes_no_lock_unless_they_change() {
     let mut world = cluster("always");
     run_move(&mut world, 1, "SPREAD c:");
