@@ -4,6 +4,7 @@
 //! `keys`. If a value is changed between the two scans and does not fit, the query is [repeated](crate::misfit).
 
 use std::collections::HashMap;
+use std::str::Chars;
 use std::sync::Arc;
 
 use datafusion::arrow::array::AsArray;
@@ -12,7 +13,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::common::{Result, plan_err};
 use datafusion::functions::expr_fn::{nullif, regexp_like, starts_with};
 use datafusion::functions_aggregate::expr_fn::max;
-use datafusion::logical_expr::{Expr, ExprFunctionExt, cast, ident, lit};
+use datafusion::logical_expr::{Expr, ExprFunctionExt, cast, ident, lit, when};
 use datafusion::prelude::DataFrame;
 use datafusion_functions_json::udfs::json_as_text_udf;
 use futures::TryStreamExt;
@@ -65,9 +66,7 @@ impl<'a> Documents<'a> {
         mentions: &Mentions,
         id: Tables,
     ) -> Result<(Arc<dyn TableProvider>, Detection)> {
-        let profile = self
-            .survey(self.rows(&session.for_survey(), request)?)
-            .await?;
+        let profile = self.survey(&session.for_survey(), request).await?;
         let mut fields = profile.fields.unwrap_or_default().all;
         fields.sort_by(|one, other| one.0.cmp(&other.0));
         if let Some(reason) = mentions.find_twins(&fields, profile.count) {
@@ -130,7 +129,9 @@ impl<'a> Documents<'a> {
         }
     }
 
-    async fn survey(&self, rows: DataFrame) -> Result<Profile> {
+    async fn survey(&self, session: &Session, request: &Request) -> Result<Profile> {
+        let rows = self.rows(session, request)?;
+        let _scans = session.begin_scans(request, &rows).await?;
         let (mut batches, mut profile, options) = (
             rows.execute_stream().await?,
             Profile::default(),
@@ -186,9 +187,11 @@ impl<'a> Documents<'a> {
     ) -> Result<(DataFrame, Vec<Expr>)> {
         let names = fields.iter().map(|it| lit(&it.0));
         if self.is_json {
+            // A condition of the query may be evaluated before the pattern, and must not convert other values.
+            let value = when(matches(self.pattern), ident("value")).end()?;
             let text = |name| {
                 cast(
-                    json_as_text_udf().call(vec![ident("value"), name]),
+                    json_as_text_udf().call(vec![value.clone(), name]),
                     DataType::Utf8,
                 )
             };
@@ -226,18 +229,38 @@ fn matches(pattern: &str) -> Expr {
     if rest == "*" {
         return has_prefix;
     }
-    let (mut regex, mut letters, mut is_in_class) = ("(?s)^".to_owned(), pattern.chars(), false);
+    let (mut regex, mut letters) = ("(?s)^".to_owned(), pattern.chars());
     while let Some(letter) = letters.next() {
-        match (letter, is_in_class) {
-            ('*', false) => regex.push_str(".*"),
-            ('?', false) => regex.push('.'),
-            ('[', false) | (']' | '^' | '-', true) => {
-                is_in_class = letter != ']';
-                regex.push(letter);
-            }
-            ('\\', _) => regex += &regex::escape(&letters.next().unwrap_or(letter).to_string()),
-            _ => regex += &regex::escape(&letter.to_string()),
+        match letter {
+            '*' => regex.push_str(".*"),
+            '?' => regex.push('.'),
+            '[' => regex += &class(&mut letters),
+            '\\' => regex += &escape(letters.next().unwrap_or(letter)),
+            _ => regex += &escape(letter),
         }
     }
     has_prefix.and(regexp_like(ident("key"), lit(regex + "$"), None))
+}
+
+fn escape(letter: char) -> String {
+    regex::escape(&letter.to_string())
+}
+
+/// The regular expression for the letters after `[`. As in Redis, a class may be empty, lack its `]`, or have `z-a`.
+fn class(letters: &mut Chars) -> String {
+    let negation = letters.as_str().starts_with('^').then(|| letters.next());
+    // The inner class has no letters.
+    let mut regex = format!(r"[{}[^\s\S]", negation.map_or("", |_| "^"));
+    while let Some(first) = letters.next().filter(|it| *it != ']') {
+        let mut ahead = letters.clone();
+        regex += &match (first, ahead.next(), ahead.next()) {
+            ('\\', ..) => escape(letters.next().unwrap_or(first)),
+            (_, Some('-'), Some(last)) => {
+                *letters = ahead;
+                format!("{}-{}", escape(first.min(last)), escape(first.max(last)))
+            }
+            _ => escape(first),
+        };
+    }
+    regex + "]"
 }

@@ -117,8 +117,13 @@ fn prefix_of(filter: &Expr) -> Option<String> {
         }) if is_key(left) => text(right),
         Expr::Like(like) if !like.negated && !like.case_insensitive && is_key(&like.expr) => {
             let pattern = text(&like.pattern)?;
-            let end = pattern.find(['%', '_', '\\']).unwrap_or(pattern.len());
-            Some(pattern[..end].to_owned())
+            let mut letters = pattern.chars();
+            let literal = std::iter::from_fn(|| match letters.next()? {
+                '%' | '_' => None,
+                '\\' => letters.next().filter(|it| matches!(it, '%' | '_')),
+                letter => Some(letter),
+            });
+            Some(literal.collect())
         }
         Expr::ScalarFunction(call)
             if call.name() == "starts_with" && is_key(call.args.first()?) =>

@@ -19,11 +19,9 @@ use datafusion::physical_plan::execute_stream;
 use datafusion_distributed::display_plan_ascii;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
-use serde_json::json;
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::task::JoinSet;
 
-use crate::cut;
 use crate::engine::Engine;
 use crate::files::InputFile;
 use crate::keys::TABLES;
@@ -336,7 +334,10 @@ async fn execute(
         return send_rows(engine, request, statement, steps, &plan, has_sent).await;
     }
     let check_files = || plan.files.iter().try_for_each(InputFile::check);
-    let _shares = begin_shares(engine, request, session, &plan).await?;
+    let _scans = match plan.reads_keys {
+        true => Some(session.begin_scans(request, &plan.rows).await?),
+        false => None,
+    };
     let count = match &statement.target {
         Target::Client => {
             return send_rows(engine, request, statement, steps, &plan, has_sent).await;
@@ -406,30 +407,6 @@ async fn send_rows(
     plan.files.iter().try_for_each(InputFile::check)?;
     *has_sent = true;
     writer.finish().await.map(drop)
-}
-
-/// Begins the scans of keys that replicas share, or those of a cut. They are available until the result is dropped.
-async fn begin_shares(
-    engine: &Engine,
-    request: &Request,
-    session: &Session,
-    plan: &Plan,
-) -> Result<impl Send + use<>> {
-    if !plan.reads_keys || !session.scans.is_shared {
-        return Ok(Vec::new());
-    }
-    // Planning adds the scans.
-    plan.rows.clone().create_physical_plan().await?;
-    let (parts, query) = (session.scans.parts(), session.scans.id);
-    if parts.is_empty() {
-        return Ok(Vec::new());
-    }
-    let scans = json!({"shard": 0, "db": request.db, "readers": request.readers, "parts": parts, "query": query});
-    if session.needs_cut {
-        return cut::begin(engine, &session.homes, &scans).await;
-    }
-    let replicas: Vec<_> = session.homes.iter().map(|(url, _)| url).collect();
-    shares::begin(&engine.channels, &replicas, &scans).await
 }
 
 /// Starts a query. Its batches have the names of `schema`.

@@ -14,12 +14,13 @@ use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
-use datafusion::prelude::{SessionConfig, SessionContext};
+use datafusion::prelude::{DataFrame, SessionConfig, SessionContext};
 use datafusion_distributed::{DistributedExt, SessionStateBuilderExt};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use url::Url;
 
 use crate::corrections::top_rows::SeparateLimits;
+use crate::cut;
 use crate::engine::Engine;
 use crate::functions::{self, casts};
 use crate::gathered::Gathered;
@@ -179,18 +180,19 @@ impl Strategy {
 /// See the module.
 #[derive(Clone)]
 pub struct Session {
+    engine: Arc<Engine>,
     /// Plans and runs the query.
     pub context: SessionContext,
     /// The engines that read keys, and their shards; empty if no keys can be read. Leaders precede followers.
-    pub homes: Vec<(Url, Vec<u64>)>,
+    homes: Vec<(Url, Vec<u64>)>,
     /// How many of them are beside leaders.
     leaders: usize,
     /// The tables whose types follow from all rows instead of a sample.
     pub exact: Tables,
     /// Whether the scans of the shards begin in a [cut](crate::cut).
-    pub needs_cut: bool,
+    needs_cut: bool,
     /// The scans of keys.
-    pub scans: Arc<Scans>,
+    scans: Arc<Scans>,
     /// Reads keys on all engines, if `context` runs on this one alone.
     gatherer: Option<SessionContext>,
 }
@@ -215,6 +217,7 @@ impl Session {
             homes.extend(cluster.followers.iter().map(|url| (url.clone(), vec![0])));
         }
         Ok(Session {
+            engine: Arc::clone(engine),
             context,
             homes,
             leaders: cluster.homes.len(),
@@ -225,13 +228,40 @@ impl Session {
         })
     }
 
-    /// The same session for a scan that precedes the query. Only the leaders read, each at its own moment.
+    /// The same session for a scan that precedes the query. Only the leaders read. Without a cut of its own, it
+    /// could miss the keys that move between shards.
     pub fn for_survey(&self) -> Session {
         Session {
             homes: self.homes[..self.leaders].to_vec(),
-            scans: Scans::new(false),
+            scans: Scans::new(self.needs_cut),
             ..self.clone()
         }
+    }
+
+    /// Begins the scans of `rows` that replicas share, or those of a cut. They exist until the result is dropped.
+    ///
+    /// # Errors
+    /// A replica or its engine cannot begin: the query has to be planned again.
+    pub async fn begin_scans(
+        &self,
+        request: &Request,
+        rows: &DataFrame,
+    ) -> Result<impl Send + use<>> {
+        if !self.scans.is_shared {
+            return Ok(Vec::new());
+        }
+        // Planning adds the scans.
+        rows.clone().create_physical_plan().await?;
+        let (parts, query) = (self.scans.parts(), self.scans.id);
+        if parts.is_empty() {
+            return Ok(Vec::new());
+        }
+        let scans = json!({"shard": 0, "db": request.db, "readers": request.readers, "parts": parts, "query": query});
+        if self.needs_cut {
+            return cut::begin(&self.engine, &self.homes, &scans).await;
+        }
+        let replicas: Vec<_> = self.homes.iter().map(|(url, _)| url).collect();
+        shares::begin(&self.engine.channels, &replicas, &scans).await
     }
 
     /// The table of keys with this name, if there is one.

@@ -77,11 +77,16 @@ pub async fn find(
         }
         let (source, id) = (source(request, query, reference)?, misfit::table(index));
         let is_call = source.is_parquet || source.options.format.is_some();
-        all.push(match Documents::named(&source.patterns[0]).filter(|_| !is_call) {
-Some(_) if source.columns.is_some() => return plan_err!("the columns of keys cannot be declared: cast them in TABLE ADD {name} AS SELECT …"),
-Some(keys) => of_keys(keys.table(session, request, &query.mentions, id).await?),
-None => of_files(config, session, query, name, &source, id).await?,
-});
+        let documents = Documents::named(&source.patterns[0]).filter(|_| !is_call);
+        if documents.is_some() && source.columns.is_some() {
+            return plan_err!(
+                "the columns of keys cannot be declared: cast them in TABLE ADD {name} AS SELECT …"
+            );
+        }
+        all.push(match documents {
+            Some(keys) => of_keys(keys.table(session, request, &query.mentions, id).await?),
+            None => of_files(config, session, query, name, &source, id).await?,
+        });
     }
     Ok(all)
 }

@@ -2,6 +2,7 @@
 
 import json
 
+from support import moves
 from support.harness import contains, equal, scenario
 from support.server import eventually
 from support.sql import ask, fails, rows, sql_cluster
@@ -72,6 +73,45 @@ def replicas_share_the_scan_of_many_hashes(tmp_path):
         contains(ask(node, f"EXPLAIN {query}").decode(), "prefix 'n:', a share of")
 
 
+@scenario(only_marline=True, seconds=400)
+def tables_of_keys_are_complete_on_every_node_while_keys_move(tmp_path):
+    with sql_cluster(tmp_path, shards=1) as cluster:
+        first, count = cluster.nodes[0], 200
+        moves.fill(first)
+        documents = [("HSET", f"cache:hash:{it}", "n", it) for it in range(count)]
+        documents += [("SET", f"cache:json:{it}", json.dumps({"n": it})) for it in range(count)]
+        with first.connect() as client:
+            client.pipeline([*documents, ("HSET", "cache:hash:7", "rare", "1.5")])
+        query = "SELECT count(*), sum(n), sum(rare) FROM 'hash:cache:*' JOIN 'json:cache:json:*' USING (n)"
+
+        def check_nodes():
+            for node in cluster.nodes:
+                equal(result(node, query), [[count, sum(range(count)), 1.5]])
+
+        check_nodes()
+        for words in (("SPREAD", moves.PREFIX, "FORCE"), ("RESHARD", 20), ("GATHER", moves.PREFIX)):
+            moves.set_rate(first, 1)
+            moves.request(first, *words)
+            check_nodes()
+            moves.set_rate(first, "100kb")
+            eventually(lambda: check_nodes() or not moves.pending(first), "the move does not end", 100)
+            check_nodes()
+
+
+@scenario(only_marline=True, seconds=120)
+def a_pattern_selects_the_same_keys_as_the_command_keys(tmp_path):
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        node = cluster.nodes[0]
+        for key in ("a_b:1", "a_b:2", "a_b:-", "a_b:]", "a%b:1", "a\\b:1"):
+            node.call("SET", key, '{"age":9}')
+        node.call("MSET", "a_b:1:note", '{"age":"old"}', "axb:1", '{"age":"old"}')
+        for pattern in ("a_b:?", "a%*", "a_b:[2-1]", "a_b:[1", "a_b:[^]", "a_b:[--1]", r"a_b:[\]]", r"a\\b*"):
+            expected = [[it.decode()] for it in sorted(node.call("KEYS", pattern))]
+            equal(result(node, f"SELECT key FROM 'json:{pattern}' WHERE age > 5 ORDER BY 1"), expected, pattern)
+        equal(result(node, "FROM 'json:a_b:[]'"), [])
+        contains(ask(node, "EXPLAIN FROM 'json:a_b:*'").decode(), "prefix 'a_b:'")
+
+
 @scenario(only_marline=True, seconds=240)
 def views_are_stored_like_tables(tmp_path):
     (tmp_path / "towns.txt").write_text("city;land\nOslo;NO\n")
@@ -84,6 +124,13 @@ def views_are_stored_like_tables(tmp_path):
         eventually(lambda: result(other, "FROM public.adults") == [["950", 18]], "another node lacks the view")
         equal(result(node, "WITH users AS (SELECT 1) SELECT max(n.zip) FROM north n, adults, users"), [["02134"]])
         equal(result(node, "WITH north AS (SELECT 1) FROM north"), [[1]])
+        equal(result(node, "WITH north AS (SELECT max(age) FROM north) FROM north, adults"), [[18, "950", 18]])
+        equal(result(node, "SELECT age FROM north WHERE age IN (WITH north AS (SELECT 9) FROM north)"), [[9]])
+        ask(node, "TABLE ADD oldest AS FROM users ORDER BY age DESC")
+        equal(result(node, "SELECT age FROM oldest"), [[None], [27], [18], [9]])
+        equal(result(node, "SELECT key FROM oldest WHERE age > 0 LIMIT 2"), [["hash:2"], ["hash:1"]])
+        ask(node, "TABLE ADD one AS SELECT 1 AS n UNION SELECT 2 ORDER BY n LIMIT 1")
+        equal(result(node, "WITH RECURSIVE r AS (SELECT n FROM one) FROM r"), [[1]])
         fails(node, "TABLE ADD north AS FROM adults", "reads itself")
         fails(node, "TABLE ADD north AS SELECT nothing FROM users", "there is no column nothing")
         fails(node, "TABLE ADD north AS DROP TABLE users", "must be a query")
