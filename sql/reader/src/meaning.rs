@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::form::Pattern;
 use crate::kind::Kind;
 use crate::reading::Reading;
+use crate::values;
 
 /// What is known about the values of a column or an expression.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -14,6 +15,8 @@ pub enum Meaning {
     Plain,
     /// A constant, which takes the meaning of the values that it is combined with.
     Constant,
+    /// A constant such as `'Total'`, which is no number, time or boolean.
+    Word,
     /// Text without values.
     Empty,
     /// Numbers, dates or booleans that were converted from text.
@@ -91,11 +94,48 @@ impl Texts {
 }
 
 impl Meaning {
+    /// The meaning of a text in a query.
+    pub fn of_literal(text: &str) -> Meaning {
+        match text.contains(char::is_numeric) || values::boolean(text).is_some() {
+            true => Meaning::Constant,
+            false => Meaning::Word,
+        }
+    }
+
+    /// Whether some of the values are known to be no numbers, times or booleans.
+    pub fn has_words(&self) -> bool {
+        match self {
+            Meaning::Text(texts) => {
+                texts.reading.kind.is_text() && !matches!(texts.sorting, Sorting::Ambiguous(_))
+            }
+            _ => *self == Meaning::Word,
+        }
+    }
+
+    /// The meaning of dates or booleans as they are written. Dates keep their order.
+    pub fn as_written(&self) -> Meaning {
+        match self {
+            Meaning::Typed(reading) if reading.kind != Kind::Boolean => {
+                Meaning::Text(Arc::new(Texts {
+                    sorting: Sorting::Values { prefix_len: 0 },
+                    is_local: true,
+                    ..Texts::new(Reading::clone(reading))
+                }))
+            }
+            _ => Meaning::Plain,
+        }
+    }
+
     /// The meaning of the values of two columns together, as in a union.
     pub fn merge(self, other: Meaning) -> Meaning {
-        use Meaning::{Constant, Empty, List, Plain, Struct, Text, Typed};
+        use Meaning::{Constant, Empty, List, Plain, Struct, Text, Typed, Word};
         match (self, other) {
-            (Constant, it) | (it, Constant) | (Empty, it) | (it, Empty) => it,
+            (Constant, it)
+            | (it, Constant)
+            | (Word, it)
+            | (it, Word)
+            | (Empty, it)
+            | (it, Empty) => it,
             (Typed(one), Typed(other)) => one.merge(&other).map_or(Plain, |it| Typed(Arc::new(it))),
             (Text(one), Text(other)) => Text(Arc::new(one.merge(&other))),
             (Text(texts), Typed(typed)) | (Typed(typed), Text(texts)) => {

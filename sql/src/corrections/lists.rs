@@ -8,6 +8,20 @@ use datafusion::functions::core::expr_fn::nullif;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan, lit};
 
+/// Whether an element of a list may be NULL, or is no constant.
+fn is_odd(element: &Expr) -> bool {
+    let found = element.exists(|it| {
+        Ok(match it {
+            Expr::Literal(value, _) => value.is_null(),
+            _ => matches!(
+                it,
+                Expr::Column(_) | Expr::OuterReferenceColumn(..) | Expr::ScalarSubquery(_)
+            ),
+        })
+    });
+    found.unwrap_or(true)
+}
+
 /// Corrects the expressions of a step.
 pub fn correct(step: LogicalPlan) -> Result<LogicalPlan> {
     let (names, is_condition) = (
@@ -39,14 +53,11 @@ pub fn correct(step: LogicalPlan) -> Result<LogicalPlan> {
             let Expr::InList(list) = &part else {
                 return Ok(Transformed::no(part));
             };
-            let is_odd = |it: &Expr| {
-                it.any_column_refs() || it.as_literal().is_some_and(ScalarValue::is_null)
-            };
             let is_repeated = operands.iter().filter(|it| **it == list.expr).count() > 1;
+            // The other list may be in another step, as in a view.
+            let may_be_merged = is_repeated || list.negated || list.list.len() > 1;
             Ok(
-                match is_repeated && !is_positive
-                    || (is_repeated || list.negated) && list.list.iter().any(is_odd)
-                {
+                match is_repeated && !is_positive || may_be_merged && list.list.iter().any(is_odd) {
                     true => Transformed::yes(nullif(part, lit(ScalarValue::Boolean(None)))),
                     false => Transformed::no(part),
                 },

@@ -17,7 +17,7 @@ use marline_reader::meaning::{Meaning, Sorting};
 use marline_reader::reading::{Rank, Reading};
 
 use super::scope::{Scope, text_literal};
-use super::{comparisons, meant};
+use super::{comparisons, meant, written};
 use crate::text::conversion::Conversion;
 
 /// Arguments of a call whose conversions are tried in all combinations.
@@ -39,19 +39,21 @@ pub fn fit_scalar(scope: &mut Scope, mut call: ScalarFunction) -> Result<Expr> {
                 return when(equal.remove(0), lit(ScalarValue::Null)).otherwise(value.clone());
             }
         }
-        ("coalesce" | "nvl", [.., last])
-            if text_literal(last).is_some_and(|it| !it.contains(char::is_numeric)) =>
-        {
+        ("coalesce" | "nvl", [.., last]) if scope.meaning(last) == Meaning::Word => {
             // A word makes the result text.
             for value in &mut call.args {
                 let mut cell = value.clone();
                 scope.as_written(&mut cell);
-                if cell != *value {
-                    *value = when(value.clone().is_not_null(), cell).end()?;
+                if cell != *value || written::excludes_words(&scope.data_type(value)) {
+                    *value = written::unless_null(value, cell)?;
                 }
             }
         }
-        ("coalesce" | "nvl", all) => unify(scope, all.iter_mut().collect())?,
+        ("coalesce" | "nvl", all) => {
+            let mut results: Vec<_> = all.iter_mut().collect();
+            admit_words(scope, &mut results)?;
+            unify(scope, results)?;
+        }
         ("greatest" | "least", all) => {
             unify(scope, all.iter_mut().collect())?;
             let meaning = scope.merged(&*all);
@@ -70,6 +72,19 @@ pub fn fit_scalar(scope: &mut Scope, mut call: ScalarFunction) -> Result<Expr> {
     Ok(Expr::ScalarFunction(call))
 }
 
+/// Replaces the dates and booleans among the results of an expression by their cells, if another one has words.
+pub fn admit_words(scope: &mut Scope, results: &mut [&mut Expr]) -> Result<()> {
+    let has_words = results.iter().any(|it| scope.meaning(it).has_words());
+    for result in results {
+        if has_words && written::excludes_words(&scope.data_type(result)) {
+            let (mut cells, meaning) = (Expr::clone(result), scope.meaning(result).as_written());
+            scope.as_written(&mut cells);
+            **result = meant::attach(written::unless_null(result, cells)?, &meaning);
+        }
+    }
+    Ok(())
+}
+
 /// Converts the texts among the possible results of an expression, if another one is no text.
 pub fn unify(scope: &Scope, results: Vec<&mut Expr>) -> Result<()> {
     let Some(value) = results.iter().find(|it| scope.is_value(it)) else {
@@ -78,7 +93,7 @@ pub fn unify(scope: &Scope, results: Vec<&mut Expr>) -> Result<()> {
     let (data_type, meaning) = (scope.data_type(value), scope.meaning(value));
     for result in results {
         scope.as_value(result)?;
-        if let Some(text) = text_literal(result).filter(|_| data_type.is_temporal()) {
+        if let Some(text) = text_literal(result).filter(|_| written::excludes_words(&data_type)) {
             let local = match &meaning {
                 Meaning::Typed(reading) => comparisons::time_literal(reading, text),
                 _ => None,

@@ -3,9 +3,13 @@
 use std::mem::discriminant;
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, Result, ScalarValue};
-use datafusion::logical_expr::{Expr, LogicalPlanBuilder, Operator, Subquery, binary_expr, lit};
+use datafusion::functions::core::expr_fn::nullif;
+use datafusion::logical_expr::{
+    Expr, LogicalPlanBuilder, Operator, Subquery, binary_expr, cast, lit,
+};
 use marline_reader::kind::Kind;
 use marline_reader::meaning::{Meaning, Sorting, Texts};
 use marline_reader::reading::{Rank, Reading};
@@ -37,6 +41,32 @@ pub fn fit(scope: &mut Scope, left: &mut Expr, operator: Operator, right: &mut E
         of_texts(scope, left, right)
     } else {
         Ok(())
+    }?;
+    keep_fraction(scope, left, right);
+    keep_fraction(scope, right, left);
+    Ok(())
+}
+
+/// Gives a detected time microseconds if the other side may have them. DataFusion compares in the coarser unit.
+fn keep_fraction(scope: &Scope, time: &mut Expr, other: &Expr) {
+    let DataType::Timestamp(unit @ (TimeUnit::Second | TimeUnit::Millisecond), None) =
+        scope.data_type(time)
+    else {
+        return;
+    };
+    let is_finer = match scope.data_type(other) {
+        DataType::Timestamp(finer, _) => finer > unit,
+        _ => text_literal(other).is_some_and(|it| it.contains('.')),
+    };
+    let is_detected = matches!(scope.meaning(time), Meaning::Typed(_))
+        || Conversion::Value.arguments(time).is_some();
+    if is_finer && is_detected {
+        let fine = cast(
+            std::mem::take(time),
+            DataType::Timestamp(TimeUnit::Microsecond, None),
+        );
+        // The optimizer would move a bare cast to the other side.
+        *time = nullif(fine, lit(ScalarValue::TimestampMicrosecond(None, None)));
     }
 }
 
@@ -120,8 +150,9 @@ fn with_literal(
     let is_bound = is_range && text.contains(|it: char| it.is_ascii_digit());
     let plain = Rank::of_number(text.trim(), Notation::Plain);
     if let Meaning::Typed(reading) = scope.meaning(column) {
-        match time_literal(&reading, &text) {
-            Some(time) => *literal = time,
+        let answer = values::answer(&text).filter(|_| reading.kind == Kind::Boolean);
+        match time_literal(&reading, &text).or(answer.map(lit)) {
+            Some(value) => *literal = value,
             None if is_bound || plain.is_some() || values::is_iso(&text) => {}
             None => scope.as_written(column),
         }

@@ -160,11 +160,12 @@ fn fit_case(scope: &mut Scope, case: &mut Case) -> Result<()> {
             }
         }
     }
-    let results: Vec<_> = branches
+    let mut results: Vec<_> = branches
         .iter_mut()
         .map(|it| &mut *it.1)
         .chain(case.else_expr.as_deref_mut())
         .collect();
+    calls::admit_words(scope, &mut results)?;
     let has_literal = results.iter().any(|it| text_literal(it).is_some());
     let texts: Vec<_> = results.iter().filter_map(|it| scope.texts(it)).collect();
     if !has_literal && texts.iter().any(|it| it.is_local) {

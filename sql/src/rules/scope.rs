@@ -113,6 +113,14 @@ impl Scope {
         (&mut level.inputs, &mut level.relations)
     }
 
+    /// Adds the cells of a column to the input `at` of the current step, and returns them. `None`: it is computed.
+    pub fn cells_of_input(&mut self, at: usize, column: &Expr) -> Option<Expr> {
+        let input = &mut self.levels.last_mut()?.inputs[at];
+        self.cells
+            .add(input, column.try_as_col()?)
+            .map(Expr::Column)
+    }
+
     fn level(&self) -> &Level {
         self.levels.last().expect("a step has begun")
     }
@@ -160,7 +168,9 @@ impl Scope {
                 .iter()
                 .find(|it| Arc::ptr_eq(&it.0, &query.subquery))
                 .map(|it| &it.1),
-            Expr::Literal(..) => return Meaning::Constant,
+            Expr::Literal(..) => {
+                return text_literal(expr).map_or(Meaning::Constant, Meaning::of_literal);
+            }
             Expr::Alias(alias) => return self.meaning(&alias.expr),
             Expr::Case(case) => {
                 return self.merged(

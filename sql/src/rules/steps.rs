@@ -72,14 +72,38 @@ fn fit_distinct(scope: &Scope, distinct: &mut DistinctOn) -> Result<()> {
     Ok(())
 }
 
+/// Replaces dates and booleans by their cells where another part of a union has words.
+fn admit_words(scope: &mut Scope, union: &Union) -> Result<()> {
+    for (part, input) in union.inputs.iter().enumerate() {
+        let mut columns = written::all_columns(input);
+        for (at, column) in columns.iter_mut().enumerate() {
+            let ((table, field), relations) =
+                (input.schema().qualified_field(at), scope.inputs().1);
+            if written::excludes_words(field.data_type())
+                && relations.iter().any(|it| it.meanings[at].has_words())
+            {
+                let meaning = &mut relations[part].meanings[at];
+                *meaning = meaning.as_written();
+                let cells = scope.cells_of_input(part, column).unwrap_or(column.clone());
+                *column = written::unless_null(column, cells)?
+                    .alias_qualified(table.cloned(), field.name());
+            }
+        }
+        let input = &mut scope.inputs().0[part];
+        *input = project(input.clone(), columns)?;
+    }
+    Ok(())
+}
+
 /// Converts texts such as `1,5` where another part of a union has values, and gives the union its final types.
 fn fit_union(scope: &mut Scope, union: &mut Union) -> Result<()> {
+    admit_words(scope, union)?;
     let (inputs, relations) = scope.inputs();
+    let schemas: Vec<_> = inputs.iter().map(|it| Arc::clone(it.schema())).collect();
     let has_values = |at: usize| {
-        union
-            .inputs
+        schemas
             .iter()
-            .any(|it| it.schema().field(at).data_type().is_primitive())
+            .any(|it| it.field(at).data_type().is_primitive())
     };
     for (input, relation) in inputs.iter_mut().zip(relations) {
         let mut columns = written::all_columns(input);

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::Column;
 use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{Column, Result};
 use datafusion::datasource::{provider_as_source, source_as_provider};
 use datafusion::functions_aggregate::expr_fn::min;
 use datafusion::logical_expr::utils::grouping_set_to_exprlist;
@@ -69,6 +69,16 @@ pub fn of_expr(expr: &Expr, of_column: &mut dyn FnMut(&Expr) -> Option<Expr>) ->
         _ => return None,
     }
     Some(cells)
+}
+
+/// Whether DataFusion fails if one result has words and values of this type.
+pub fn excludes_words(data_type: &DataType) -> bool {
+    data_type.is_temporal() || *data_type == DataType::Boolean
+}
+
+/// The `cells` of a value as text, or NULL where the value is NULL.
+pub fn unless_null(value: &Expr, cells: Expr) -> Result<Expr> {
+    when(value.clone().is_not_null(), cast(cells, DataType::Utf8)).end()
 }
 
 /// Adds columns of cells to plans, each with a name of its own.

@@ -81,6 +81,32 @@ TYPES = [
             "SELECT max(r.n), sum(r.n), max(left(r.d, 2)) FROM (SELECT unnest(l) AS r FROM F)": [["10", 19, "12"]],
         },
     ),
+    (
+        "words.csv",
+        "n,day,note,ok\n1,3/25/2026,late,TRUE\n2,12/31/2026,,FALSE\n3,NA,open,\n",
+        {
+            "SELECT day FROM F UNION SELECT note FROM F ORDER BY 1": [
+                [it] for it in ("12/31/2026", "3/25/2026", "late", "open", None)
+            ],
+            "SELECT count(note) FROM (SELECT note FROM F UNION ALL SELECT day FROM F UNION ALL SELECT ok FROM F)": [
+                [6]
+            ],
+            "SELECT day FROM F UNION ALL SELECT 'Total' ORDER BY 1": [["3/25/2026"], ["12/31/2026"], ["Total"], [None]],
+            "SELECT coalesce(day, note) FROM F ORDER BY n": [["3/25/2026"], ["12/31/2026"], ["open"]],
+            "SELECT CASE WHEN ok THEN day ELSE 'never' END FROM F ORDER BY 1": [["3/25/2026"], ["never"], ["never"]],
+            "SELECT coalesce(max(day), 'never') FROM F WHERE n = 3": [["never"]],
+            "SELECT n FROM F WHERE ok = 'true' AND ok = 't'": [[1]],
+            "SELECT n FROM F WHERE ok <> 'true' AND NOT coalesce(ok, 'false')": [[2]],
+        },
+    ),
+    (
+        "seconds.csv",
+        "t\n2026-03-25 10:00:00\n",
+        {
+            f"SELECT t < {it} AS earlier, t = {it} AS same FROM F": [[True, False]]
+            for it in ("'2026-03-25 10:00:00.5'", "TIMESTAMP '2026-03-25 10:00:00.5'")
+        },
+    ),
     ("points.csv", "x\n2.25\n", {}),
     (
         "lists.csv",
@@ -119,7 +145,7 @@ ORDERS = [
             "SELECT count(*) FROM F WHERE c = 5": [[2]],
             "SELECT max(c), grouping(c) FROM F GROUP BY ROLLUP (c) ORDER BY 2 DESC LIMIT 1": [["020", 1]],
         },
-    ),
+    )
 ]
 LATE = [
     late("late-day.csv", "d,p\n", "01/02/2026,P\n", "13/01/2026,\n", {"SELECT d FROM F LIMIT 1": [["2026-02-01"]]}),
@@ -154,6 +180,9 @@ CORRECTIONS = [
             "SELECT count(*) FROM F WHERE v NOT IN (1, 2) OR v NOT IN (3, 4)": [[2]],
             "SELECT count(*) FROM F WHERE v IN (1, 2) AND v NOT IN (3, NULL)": [[0]],
             "SELECT count(*) FROM F WHERE v IN (1, 2) AND v IN (g, 4)": [[1]],
+            "SELECT count(*) FROM (SELECT * FROM F WHERE v IN (1, 2, 5, 6)) WHERE v IN (g, 4, 7, 8)": [[1]],
+            "SELECT count(*) FROM (SELECT * FROM F WHERE v IN (1, 2, 5, 6)) WHERE v NOT IN (NULL::INT, 4, 7, 8)": [[0]],
+            "SELECT count(*) FROM F WHERE v IN (1, 2) AND v IN (4, (SELECT min(g) FROM F))": [[1]],
             "SELECT count(v IN (1, 2) AND v IN (3, 4)) FROM F": [[2]],
             "SELECT count(b.v) FROM F a LEFT JOIN F b ON a.v = b.v AND b.v NOT IN (SELECT g FROM F)": [[1]],
             "SELECT count(b.g) FROM F a LEFT JOIN F b ON a.g = b.g AND b.g NOT IN (SELECT v FROM F)": [[0]],
