@@ -10,6 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
 
+use super::parameters::quote;
 use super::settings::VERSION;
 use super::types;
 use crate::request::Request;
@@ -41,6 +42,7 @@ pub fn translate(sql: &str, request: &Request) -> Option<(Statement, Vec<String>
     let mut translator = Translator {
         request,
         catalogs: Vec::new(),
+        own_tables: Vec::new(),
         is_needed: false,
         reads_data: false,
     };
@@ -56,6 +58,8 @@ pub fn translate(sql: &str, request: &Request) -> Option<(Statement, Vec<String>
 struct Translator<'a> {
     request: &'a Request,
     catalogs: Vec<String>,
+    /// The names that `WITH` defines.
+    own_tables: Vec<String>,
     /// Whether the query has a catalog or a function of PostgreSQL.
     is_needed: bool,
     reads_data: bool,
@@ -117,6 +121,7 @@ impl Translator<'_> {
         let sql = match name {
             "version" => format!("'PostgreSQL {VERSION} (Marline)'"),
             "current_database" | "current_catalog" => format!("'{}'", self.request.db),
+            "current_user" | "session_user" => quote(&self.request.postgres.as_ref()?.user),
             "current_schema" => "'public'".to_owned(),
             "current_schemas" => "ARRAY['pg_catalog', 'public']".to_owned(),
             "pg_table_is_visible" | "pg_type_is_visible" => "true".to_owned(),
@@ -149,6 +154,9 @@ impl VisitorMut for Translator<'_> {
     type Break = ();
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        let own = query.with.iter().flat_map(|it| &it.cte_tables);
+        self.own_tables
+            .extend(own.map(|it| tree::normalized(&it.alias.name)));
         if let Some(empty) = without_rows(query) {
             (*query, self.is_needed) = (*empty, true);
         }
@@ -184,6 +192,9 @@ impl VisitorMut for Translator<'_> {
 
     fn pre_visit_relation(&mut self, relation: &mut ObjectName) -> ControlFlow<()> {
         let name = last_part(relation);
+        if relation.0.len() == 1 && self.own_tables.contains(&name) {
+            return ControlFlow::Continue(());
+        }
         let is_catalog = match relation.0[0].as_ident() {
             Some(schema) if relation.0.len() > 1 => SCHEMAS.contains(&&*tree::normalized(schema)),
             only => {

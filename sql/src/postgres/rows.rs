@@ -6,8 +6,9 @@ use bytes::{BufMut, BytesMut};
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
 use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{
-    DataType, Date32Type, Field, Float32Type, Float64Type, Int64Type, IntervalMonthDayNanoType,
-    IntervalUnit, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType,
+    DataType, Date32Type, Field, Float32Type, Float64Type, Int64Type, IntervalMonthDayNano,
+    IntervalMonthDayNanoType, IntervalUnit, Time64MicrosecondType, TimeUnit,
+    TimestampMicrosecondType,
 };
 use datafusion::arrow::json::writer::{EncoderOptions, make_encoder};
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
@@ -28,6 +29,8 @@ pub struct Wanted {
     pub needs_rows: bool,
     /// The format codes of the columns.
     pub formats: Vec<i16>,
+    /// The result of `current_user`. It grants no permissions.
+    pub user: String,
 }
 
 impl Wanted {
@@ -171,23 +174,37 @@ fn text(array: &ArrayRef, at: usize, kind: u32, formatted: String) -> String {
         }
         types::TIMESTAMP => formatted.replace('T', " "),
         types::TIMESTAMPTZ => formatted.replace('T', " ") + "+00",
-        types::INTERVAL => {
-            let value = array.as_primitive::<IntervalMonthDayNanoType>().value(at);
-            let (sign, micros) = (
-                if value.nanoseconds < 0 { '-' } else { '+' },
-                value.nanoseconds.unsigned_abs() / 1000,
-            );
-            let (minutes, seconds) = (micros / 60_000_000, (micros % 60_000_000) as f64 / 1e6);
-            format!(
-                "{} mons {} days {sign}{:02}:{:02}:{seconds:09.6}",
-                value.months,
-                value.days,
-                minutes / 60,
-                minutes % 60
-            )
-        }
+        types::INTERVAL => interval(array.as_primitive::<IntervalMonthDayNanoType>().value(at)),
         _ => formatted,
     }
+}
+
+/// An interval in the style `postgres`, such as `1 year 2 days 03:00:00`.
+fn interval(value: IntervalMonthDayNano) -> String {
+    let (mut parts, mut plus) = (Vec::new(), "");
+    let amounts = [
+        (value.months / 12, "year"),
+        (value.months % 12, "mon"),
+        (value.days, "day"),
+    ];
+    for (amount, unit) in amounts.into_iter().filter(|it| it.0 != 0) {
+        let sign = if amount > 0 { plus } else { "" };
+        let plural = if amount == 1 { "" } else { "s" };
+        parts.push(format!("{sign}{amount} {unit}{plural}"));
+        plus = if amount < 0 { "+" } else { "" };
+    }
+    let micros = value.nanoseconds.unsigned_abs() / 1000;
+    if micros > 0 || parts.is_empty() {
+        let sign = if value.nanoseconds < 0 { "-" } else { plus };
+        let (minutes, seconds) = (micros / 60_000_000, (micros % 60_000_000) as f64 / 1e6);
+        let time = format!(
+            "{sign}{:02}:{:02}:{seconds:09.6}",
+            minutes / 60,
+            minutes % 60
+        );
+        parts.push(time.trim_end_matches('0').trim_end_matches('.').to_owned());
+    }
+    parts.join(" ")
 }
 
 fn binary(array: &ArrayRef, at: usize, kind: u32) -> Vec<u8> {

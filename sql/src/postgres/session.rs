@@ -237,7 +237,7 @@ impl<'a> Session<'a> {
             _ if sql.is_empty() => Action::Nothing,
             [
                 "set" | "begin" | "start" | "commit" | "end" | "rollback" | "abort" | "savepoint"
-                | "release" | "deallocate",
+                | "release" | "deallocate" | "reset" | "discard",
                 ..,
             ] => Action::Control(words),
             ["show", rest @ ..] => Action::Query(match self.settings.show(rest) {
@@ -363,6 +363,7 @@ impl<'a> Session<'a> {
         let wanted = Wanted {
             needs_rows,
             formats: portal.formats.clone(),
+            user: self.settings.user.clone(),
         };
         self.ask(&wanted.append_to(sql), &mut file).await?;
         file.rewind()?;
@@ -383,13 +384,14 @@ impl<'a> Session<'a> {
 
     async fn ask(&mut self, sql: &str, out: &mut impl Write) -> Result<()> {
         let command = ["SQL", sql];
-        tokio::select! {
+        let reason = tokio::select! {
             reply = self.relay.call(&command, out) => return reply?.map_err(Failure::of_node),
             failure = self.link.closed() => return Err(failure),
-            () = self.canceller.notified() => {}
-        }
+            () = self.canceller.notified() => "the client has cancelled the query",
+            () = tokio::time::sleep(self.settings.timeout()) => "the query took longer than statement_timeout",
+        };
         self.relay.cancel().await?;
-        Err(Failure::new("57014", "the client has cancelled the query"))
+        Err(Failure::new("57014", reason))
     }
 
     /// `rows_max`: 0 for all.
@@ -442,6 +444,11 @@ impl<'a> Session<'a> {
                         }
                         .to_owned()
                     }
+                    ["discard", "all"] => {
+                        self.statements.clear();
+                        self.settings.run(&["reset", "all"])?;
+                        "DISCARD ALL".to_owned()
+                    }
                     words => self.settings.run(words)?.to_owned(),
                 }
             }
@@ -457,6 +464,7 @@ impl<'a> Session<'a> {
                     &Wanted {
                         needs_rows: true,
                         formats: Vec::new(),
+                        user: self.settings.user.clone(),
                     }
                     .append_to(&sql),
                     &mut reply,

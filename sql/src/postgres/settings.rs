@@ -4,6 +4,7 @@
 //! to commit or to roll back.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use pgwire::messages::startup::ParameterStatus;
 
@@ -11,8 +12,9 @@ use super::link::{Failure, Link, Result, UNSUPPORTED};
 
 /// The version of PostgreSQL whose catalog clients may expect.
 pub const VERSION: &str = "15.0";
-/// Name, value, and other values with the same effect; `*`: any, because no result depends on it.
-const ALL: [(&str, &str, &[&str]); 12] = [
+const TIMEOUT: &str = "statement_timeout";
+/// Name, value, and other values with the same effect; `*`: any value is kept.
+const ALL: [(&str, &str, &[&str]); 16] = [
     ("application_name", "", &["*"]),
     (
         "client_encoding",
@@ -24,9 +26,13 @@ const ALL: [(&str, &str, &[&str]); 12] = [
     ("extra_float_digits", "1", &["2", "3"]),
     ("integer_datetimes", "on", &[]),
     ("IntervalStyle", "postgres", &[]),
-    ("search_path", "public", &[]),
+    ("max_identifier_length", "63", &[]),
+    ("search_path", "public", &["$user, public"]),
+    ("server_encoding", "UTF8", &[]),
     ("server_version", VERSION, &[]),
+    ("server_version_num", "150000", &[]),
     ("standard_conforming_strings", "on", &[]),
+    (TIMEOUT, "0", &["*"]),
     ("TimeZone", "UTC", &["etc/utc", "gmt"]),
     ("transaction_isolation", "read committed", &[]),
 ];
@@ -34,6 +40,12 @@ const ALL: [(&str, &str, &[&str]); 12] = [
 /// The state of a session.
 pub struct Settings {
     values: [String; ALL.len()],
+    /// The values after the login, which `RESET` restores.
+    defaults: [String; ALL.len()],
+    /// The values that the end of the transaction restores: without `SET LOCAL` for a commit, and for a rollback.
+    committed: [String; ALL.len()],
+    begun: [String; ALL.len()],
+    pub user: String,
     pub is_in_transaction: bool,
 }
 
@@ -42,34 +54,83 @@ fn position(name: &str) -> Result<usize> {
     found.ok_or_else(|| Failure::new("42704", format!("Marline has no setting {name}")))
 }
 
+/// Parses a time such as `1500`, in milliseconds, or `2min`.
+fn duration(text: &str) -> Option<Duration> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let seconds = match unit {
+        "" | "ms" => 0.001,
+        "s" => 1.0,
+        "min" => 60.0,
+        "h" => 3600.0,
+        _ => return None,
+    };
+    Duration::try_from_secs_f64(number.trim().parse::<f64>().ok()? * seconds).ok()
+}
+
 impl Settings {
     /// Applies the parameters of a new connection, and reports the settings to it.
     pub fn new(parameters: &BTreeMap<String, String>, link: &mut Link) -> Result<Settings> {
+        let values = ALL.map(|it| it.1.to_owned());
         let mut settings = Settings {
-            values: ALL.map(|it| it.1.to_owned()),
+            defaults: values.clone(),
+            committed: values.clone(),
+            begun: values.clone(),
+            values,
+            user: parameters
+                .get("user")
+                .map_or("default", String::as_str)
+                .to_owned(),
             is_in_transaction: false,
         };
         for (name, value) in parameters {
-            // JDBC always sends the zone of its machine, and uses the one that is reported.
-            if !matches!(&**name, "user" | "database" | "TimeZone")
-                && !name.starts_with("_pq_.")
-                && !value.is_empty()
-            {
-                settings.set(name, value)?;
+            match &**name {
+                // JDBC always sends the zone of its machine, and uses the one that is reported.
+                "user" | "database" | "TimeZone" => {}
+                _ if name.starts_with("_pq_.") || value.is_empty() => {}
+                "options" => {
+                    for option in value.split_whitespace().filter(|it| *it != "-c") {
+                        let (name, value) = option.split_once('=').unwrap_or((option, ""));
+                        settings.set(
+                            name.trim_start_matches("-c").trim_start_matches("--"),
+                            value,
+                        )?;
+                    }
+                }
+                // asyncpg puts its encoding in quotes.
+                _ => settings.set(name, value.trim_matches('\''))?,
             }
         }
+        settings.defaults = settings.values.clone();
         for ((name, ..), value) in ALL.iter().zip(&settings.values) {
             link.put(ParameterStatus::new((*name).to_owned(), value.clone()))?;
         }
         Ok(settings)
     }
 
+    /// The time after which a query is cancelled.
+    pub fn timeout(&self) -> Duration {
+        let time = self.show(&[TIMEOUT]).and_then(|it| duration(it.1));
+        time.filter(|it| !it.is_zero()).unwrap_or(Duration::MAX)
+    }
+
     fn set(&mut self, name: &str, value: &str) -> Result<()> {
         let at = position(name)?;
         let (name, own, others) = ALL[at];
+        let value = if value == "default" {
+            self.defaults[at].as_str()
+        } else {
+            value
+        };
+        if name == TIMEOUT && duration(value).is_none() {
+            return Err(Failure::new(
+                "22023",
+                format!("{name} must be milliseconds, or a time such as '30s'"),
+            ));
+        }
         if others == ["*"] {
             value.clone_into(&mut self.values[at]);
-        } else if ![own, "default"]
+            value.clone_into(&mut self.committed[at]);
+        } else if ![own]
             .iter()
             .chain(others)
             .any(|it| it.eq_ignore_ascii_case(value))
@@ -91,7 +152,7 @@ impl Settings {
         at.ok().map(|at| (ALL[at].0, &*self.values[at]))
     }
 
-    /// Runs `SET` or a statement for transactions, and returns its tag.
+    /// Runs `SET`, `RESET` or a statement for transactions, and returns its tag.
     pub fn run(&mut self, words: &[&str]) -> Result<&'static str> {
         let check = |modes: &[&str]| match modes.iter().find(|it| {
             !"transaction work isolation level read committed uncommitted only write , as"
@@ -105,9 +166,20 @@ impl Settings {
             None => Ok(()),
         };
         let tag = match words {
-            ["set", "session" | "local", rest @ ..] if rest.len() < 16 => {
-                return self.run(&[&["set"], rest].concat());
+            ["set", extent @ ("session" | "local"), rest @ ..] if rest.len() < 16 => {
+                let committed = self.committed.clone();
+                self.run(&[&["set"], rest].concat())?;
+                if *extent == "local" {
+                    self.committed = committed;
+                }
+                "SET"
             }
+            ["reset", "all"] => {
+                self.values = self.defaults.clone();
+                self.committed = self.defaults.clone();
+                "RESET"
+            }
+            ["reset", name] => self.set(name, "default").map(|()| "RESET")?,
             ["set", "transaction" | "characteristics", modes @ ..] => {
                 return check(modes).map(|()| "SET");
             }
@@ -130,7 +202,16 @@ impl Settings {
                 ));
             }
         };
-        self.is_in_transaction = tag == "BEGIN";
+        match (tag, self.is_in_transaction) {
+            ("BEGIN", false) => self.begun = self.values.clone(),
+            ("ROLLBACK", true) => self.committed = self.begun.clone(),
+            _ => {}
+        }
+        self.is_in_transaction =
+            tag == "BEGIN" || self.is_in_transaction && matches!(tag, "SET" | "RESET");
+        if !self.is_in_transaction {
+            self.values = self.committed.clone();
+        }
         Ok(tag)
     }
 }

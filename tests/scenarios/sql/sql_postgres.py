@@ -116,12 +116,35 @@ def a_session_continues_after_errors_and_writes_only_outside_of_transactions(tmp
 
 
 @scenario(only_marline=True, seconds=120)
+def statement_timeout_cancels_queries_until_it_is_reset(tmp_path):
+    with (
+        sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster,
+        connect(cluster.nodes[0], options="-c statement_timeout=1h") as client,
+    ):
+        client.execute("SET statement_timeout = 200")
+        is_refused("57014 the query took longer than statement_timeout", client.execute, ENDLESS)
+        is_refused("22023", client.execute, "SET statement_timeout = 'soon'")
+        for commands, expected in {
+            "RESET @": "1h",
+            "BEGIN; SET @ = '2h'; SET LOCAL @ = '3h'": "3h",
+            "COMMIT": "2h",
+            "BEGIN; SET @ = 0; ROLLBACK": "2h",
+            "DISCARD ALL": "1h",
+        }.items():
+            client.execute(commands.replace("@", "statement_timeout"))
+            equal(client.execute("SHOW statement_timeout").fetchall(), [(expected,)], commands)
+
+
+@scenario(only_marline=True, seconds=120)
 def psql_lists_tables_and_columns_and_cancels_a_query(tmp_path):
     with sql_cluster(tmp_path, nodes=1, shards=1, has_postgres=True) as cluster:
         node = cluster.nodes[0]
         add_users(node)
         for command, expected in {
             "SELECT 1; SELECT max(born), true FROM public.users;": "1\n2017-03-25|t",
+            "SELECT current_user": "default",
+            "SELECT INTERVAL '14 months -2 days 90 minutes', INTERVAL '0'": "1 year 2 mons -2 days +01:30:00|00:00:00",
+            "WITH t AS (SELECT * FROM information_schema.tables) SELECT max(table_name) FROM t": "users",
             r"\dt u*": "public|users|table|",
             r"\dv": "public|adults|view|",
             r"\dn": "public|",
