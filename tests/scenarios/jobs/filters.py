@@ -12,6 +12,7 @@ from support.server import eventually
 FILTERS = {
     "grep": ["grep", "line"],
     "sed": ["sed", "-n", "/line/p"],
+    "mawk": ["mawk", "-W", "interactive", "/line/"],
     "python": [sys.executable, "-I", "-c", "import sys\nfor it in sys.stdin: print(it, end='')"],
 }
 
