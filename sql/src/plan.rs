@@ -14,7 +14,7 @@ use datafusion_functions_json::functions::json_union_to_text;
 use marline_reader::meaning::Meaning;
 
 use crate::config::Config;
-use crate::corrections;
+use crate::corrections::{self, using::References};
 use crate::errors;
 use crate::files::InputFile;
 use crate::keys::TABLES;
@@ -290,9 +290,9 @@ fn register(context: &SessionContext, table: &Table, spellings: &Spellings) -> R
 /// The rows of a statement, and the meanings of their columns.
 async fn to_rows(
     context: &SessionContext,
-    statement: Statement,
+    mut statement: Statement,
 ) -> Result<(DataFrame, Vec<Meaning>)> {
-    let state = context.state();
+    let (state, references) = (context.state(), References::of(&mut statement));
     let plan = match state.statement_to_plan(statement.clone()).await {
         Ok(plan) => plan,
         Err(_) => state.statement_to_plan(postponed::mark(statement)).await?,
@@ -303,7 +303,7 @@ async fn to_rows(
         .with_allow_dml(false)
         .with_allow_statements(false);
     allowed.verify_plan(&plan)?;
-    let (plan, meanings) = rules::apply(plan)?;
+    let (plan, meanings) = rules::apply(references.correct(plan)?)?;
     Ok((DataFrame::new(state, corrections::apply(plan)?), meanings))
 }
 

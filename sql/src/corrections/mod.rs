@@ -5,6 +5,7 @@ mod lists;
 mod multisets;
 mod quantified;
 pub mod top_rows;
+pub mod using;
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TransformedResult};

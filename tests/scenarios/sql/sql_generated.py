@@ -1,5 +1,6 @@
 """Generated queries beside DuckDB, over the same rows in each format; and pairs of queries that must agree."""
 
+import itertools
 import json
 import random
 import re
@@ -72,6 +73,42 @@ def many_generated_queries_agree_with_duckdb(tmp_path, seed):
 @scenario(only_marline=True, seconds=400)
 def generated_queries_on_three_nodes_agree_with_duckdb(tmp_path, seed):
     compare_with_duckdb(tmp_path, seed + 2, 100, nodes=3)
+
+
+JOINED = [
+    "SELECT id, x, y FROM {}",
+    "SELECT id, x, y FROM (SELECT * FROM {})",
+    "SELECT id, x, y FROM (SELECT * FROM {} WHERE l.id IS NULL OR r.id IS NULL)",
+    "SELECT l.id, r.id FROM {}",
+    "SELECT id, r.id AS other FROM {}",
+    "SELECT r.* FROM {}",
+    "SELECT id, count(*) FROM {} GROUP BY id HAVING id > 1",
+    "SELECT x, y FROM (SELECT * FROM {}) WHERE id > 2",
+    "SELECT DISTINCT id FROM {} ORDER BY id DESC NULLS LAST LIMIT 1",
+    "SELECT coalesce(l.id, r.id) AS id FROM {} ORDER BY id LIMIT 3",
+    "SELECT x, y, z FROM {} FULL JOIN (SELECT 3 AS id, 'z' AS z) third USING (id)",
+]
+
+
+@scenario(only_marline=True, seconds=240)
+def the_common_column_of_an_outer_join_has_the_value_of_either_side(tmp_path):
+    import duckdb
+
+    (tmp_path / "x.csv").write_text("id,x\n1,a\n2,b\n,c\n")
+    (tmp_path / "y.csv").write_text("id,y\n2,d\n3,e\n3,g\n")
+    left, right, wrong = f"'{tmp_path}/x.csv' l", f"'{tmp_path}/y.csv' r", []
+    joins = [f"{left} {it} JOIN {right} USING (id)" for it in ("LEFT", "RIGHT", "FULL")]
+    joins.append(f"{left} NATURAL FULL JOIN {right}")
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster, duckdb.connect() as duck:
+        for text, join, alias in itertools.product(JOINED, joins, ("a", "s")):
+            query = re.sub(r"\bl\b", alias, text.format(join))
+            found, expected = unordered(result(cluster.nodes[0], query)), unordered(duck.execute(query).fetchall())
+            wrong += [f"{query}: {found}, expected {expected}"] * (found != expected)
+        check(not wrong, "\n".join(wrong))
+        refused = result(cluster.nodes[0], f"SELECT id FROM {joins[2]} WHERE l.id IS NULL")
+        check("write coalesce(l.id, r.id)" in str(refused), refused)
+        refused = result(cluster.nodes[0], f"SELECT x FROM {joins[2]} WHERE id > 2")
+        check("Ambiguous reference" in str(refused), refused)
 
 
 def equivalent_queries(draw, texts):
