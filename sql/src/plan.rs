@@ -292,6 +292,7 @@ async fn to_rows(
     context: &SessionContext,
     mut statement: Statement,
 ) -> Result<(DataFrame, Vec<Meaning>)> {
+    corrections::clauses::correct(&mut statement)?;
     let (state, references) = (context.state(), References::of(&mut statement));
     let plan = match state.statement_to_plan(statement.clone()).await {
         Ok(plan) => plan,

@@ -1,5 +1,6 @@
 //! Rewrites or refuses the plans for which DataFusion 55 returns wrong results. Numbers are those of its issues.
 
+pub mod clauses;
 mod correlated;
 mod lists;
 mod multisets;

@@ -1,7 +1,7 @@
 //! The generic dialect of `sqlparser`, except that the operators of JSON bind more tightly than all binary others.
 //!
 //! The generic dialect reads `value->>'city' = 'Oslo'` as `value->>('city' = 'Oslo')`. It also takes the name `user`
-//! for a function.
+//! for a function, and `b AND c` for the operand in `a IS DISTINCT FROM b AND c`.
 
 use std::any::TypeId;
 use std::ops::Range;
@@ -73,6 +73,27 @@ impl Dialect for Marline {
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         let is_user = matches!(&parser.peek_token_ref().token, Token::Word(it) if it.keyword == Keyword::USER);
         is_user.then(|| parser.parse_identifier().map(Expr::Identifier))
+    }
+
+    fn parse_infix(
+        &self,
+        parser: &mut Parser,
+        left: &Expr,
+        precedence: u8,
+    ) -> Option<Result<Expr, ParserError>> {
+        use Keyword::{DISTINCT, FROM, IS, NOT};
+        let compare = if parser.parse_keywords(&[IS, DISTINCT, FROM]) {
+            Expr::IsDistinctFrom
+        } else if parser.parse_keywords(&[IS, NOT, DISTINCT, FROM]) {
+            Expr::IsNotDistinctFrom
+        } else {
+            return None;
+        };
+        Some(
+            parser
+                .parse_subexpr(precedence)
+                .map(|right| compare(left.clone().into(), right.into())),
+        )
     }
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {

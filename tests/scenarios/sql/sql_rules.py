@@ -265,3 +265,27 @@ def rows_with_equal_columns_are_numbered_on_three_nodes(tmp_path):
         twice = "SELECT n AS x, n AS y FROM (SELECT value::INT AS n FROM keys)"
         equal(result(cluster.nodes[0], f"{twice} EXCEPT ALL SELECT 1::INT AS x, 1::INT AS y"), [[1, 1], [1, 1]])
         equal(result(cluster.nodes[0], f"SELECT count(*) OVER (PARTITION BY x, y) FROM ({twice})"), [[3]] * 3)
+
+
+@scenario(only_marline=True, seconds=120)
+def no_clause_is_ignored_or_misread(tmp_path):
+    conditions = {
+        "x SIMILAR TO 'a'": [1],
+        "x SIMILAR TO 'a%'": [1, 2, 4],
+        "x SIMILAR TO 'c|a_'": [2, 3, 4],
+        "x SIMILAR TO 'a.'": [4],
+        "x NOT SIMILAR TO '[[:alpha:]%]+'": [4],
+        "(g, id) < (2, 5)": [1, 3, 4],
+        "(g, id) >= (1, 3)": [3, 4],
+        "NOT ((g, id) > (1, 1))": [1],
+        "g IS DISTINCT FROM 0 + 1 AND id > 2": [4],
+        "(g = 1) IS NOT DISTINCT FROM false OR id = 2": [2, 4],
+    }
+    refused = ["* FROM F TABLESAMPLE (1 ROWS)", "* FROM F PREWHERE id = 1", "* ILIKE 'i%' FROM F"]
+    refused += ["g FROM F GROUP BY g WITH ROLLUP", "x SIMILAR TO x FROM F", "id FROM F CONNECT BY g = id"]
+    refused += ["sum(id) OVER (w ORDER BY id) FROM F WINDOW w AS (PARTITION BY g)"]
+    refused += ["sum(id) OVER v FROM F WINDOW w AS (PARTITION BY g), v AS (w ORDER BY id)"]
+    cases = {f"SELECT id FROM F WHERE {text} ORDER BY 1": [[it] for it in ids] for text, ids in conditions.items()}
+    cases |= {f"SELECT {text}": Error("is not supported: use") for text in refused}
+    with sql_cluster(tmp_path, nodes=1, shards=1) as cluster:
+        check_cases(cluster.nodes[0], tmp_path, [("clauses.csv", "id,g,x\n1,1,a\n2,,ab\n3,1,c\n4,2,a.\n", cases)])
