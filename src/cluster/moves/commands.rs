@@ -19,10 +19,12 @@ use crate::command::ranges::MAIN;
 use crate::command::ranges::{Move, PREFIX_BYTES_MAX, RANGES_MAX, SHARDS_MAX};
 use crate::disk::header::MOVES_FORMAT;
 use crate::exec::blocking::can_write;
+use crate::exec::loans::step;
 use crate::exec::run;
 use crate::node::Node;
 use crate::node::context::Context;
 use crate::node::context::Flow;
+use crate::node::loans::Awaited;
 use crate::node::peers::frames;
 use crate::store::census::Census;
 use crate::wire::number;
@@ -119,6 +121,24 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) 
     if command == ClusterCrossings {
         reports::crossings(ctx.node, &layout, &mut ctx.reply);
         return Some(Flow::Continue);
+    }
+    // The keys of the last step are in no shard until they have returned.
+    let mut outbox = ctx
+        .node
+        .engine
+        .keyspace
+        .ledger(MAIN)
+        .latest()
+        .outbox()
+        .values();
+    if command == ClusterRanges
+        && layout.moves.is_empty()
+        && outbox.any(|it| step::is_step(&it.changes))
+        && let Some(progress) = &mut ctx.progress
+    {
+        ctx.node.loans.end(progress);
+        progress.awaited = Some(Awaited::Tick);
+        return Some(Flow::Locked);
     }
     let Some(shards) = sizes::of_all(ctx) else {
         return Some(Flow::Locked);

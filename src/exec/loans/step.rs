@@ -163,7 +163,7 @@ fn common_changes(layout: &Layout, next: &Arc<Layout>, found: &[(&Departure, &[u
 }
 
 /// Whether the changes of a return are those of a step.
-pub(super) fn is_step(changes: &[u8]) -> bool {
+pub fn is_step(changes: &[u8]) -> bool {
     matches!(encode::changes(changes).next(), Some(Change::Loan(_)))
 }
 

@@ -114,6 +114,17 @@ fn a_power_failure_without_syncs_loses_no_moved_key() {
 }
 
 #[test]
+fn the_ranges_count_all_keys_as_soon_as_a_move_has_ended() {
+    let mut world = cluster("always");
+    buggify::set(Size::StepKeys, None);
+    world.set_round_trips(Duration::from_millis(40));
+    let main = world.leader(0).unwrap();
+    run_move(&mut world, main, "SPREAD c:");
+    let ranges = world.request(main, "CLUSTER RANGES");
+    assert!(ranges.contains(&format!("spread keys {KEYS} ")), "{ranges}");
+}
+
+#[test]
 fn the_reverse_command_cancels_a_move() {
     let mut world = cluster("always");
     world.set_round_trips(Duration::from_millis(40));
