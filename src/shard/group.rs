@@ -69,6 +69,8 @@ pub(super) struct Group {
     unpersisted: VecDeque<PendingReady>,
     /// The term of the hard state that is persisted.
     persisted_term: u64,
+    /// The term in which it has elected itself at its start, as the only member.
+    sole_term: Option<u64>,
     /// Index of the latest change of the members, until a synced record has its commit.
     unsynced_change: Option<u64>,
     outbox: Vec<Message>,
@@ -123,6 +125,7 @@ impl Group {
         Group {
             number,
             replica,
+            sole_term: is_alone.then_some(raft.raft.term),
             raft,
             unpersisted: VecDeque::new(),
             persisted_term,
@@ -157,6 +160,16 @@ impl Group {
 
     pub(super) fn is_alone(&self) -> bool {
         self.members().is_alone(self.replica)
+    }
+
+    /// A follower may also become the only member, by a change that was pending at its restart.
+    pub(super) fn leads_alone(&self) -> bool {
+        self.is_alone() && self.is_leader()
+    }
+
+    /// Whether it is the only member and has led since its start, which has applied its whole log.
+    pub(super) fn has_started_alone(&self) -> bool {
+        self.is_alone() && self.sole_term == Some(self.raft.raft.term)
     }
 
     pub(super) fn is_leader(&self) -> bool {
@@ -344,7 +357,8 @@ impl Group {
     /// Whether a store whose last applied entry has this term may answer linearizable reads. It has all entries of
     /// earlier terms then, and every entry of this term that was acknowledged.
     pub(super) fn can_read(&self, applied_term: u64, clocks: Clocks) -> bool {
-        self.is_alone() || self.raft.raft.term == applied_term && self.has_lease(clocks)
+        self.has_started_alone()
+            || self.raft.raft.term == applied_term && (self.leads_alone() || self.has_lease(clocks))
     }
 
     /// Whether this replica leads and no other one could be leader when the clocks were read.

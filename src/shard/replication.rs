@@ -78,7 +78,7 @@ impl Shard {
     /// Whether this replica has applied all entries of earlier terms. Before that, a new leader does not know what the
     /// former one has acknowledged.
     pub fn has_earlier_terms(&self) -> bool {
-        self.group.is_alone() || self.applied.term == self.hard_state().term
+        self.group.has_started_alone() || self.applied.term == self.hard_state().term
     }
 
     /// The leader of the current term, if there is one and it has sent a message.
@@ -151,7 +151,7 @@ impl Shard {
 
     /// Advances raft's clock by one tick.
     pub fn tick(&mut self, tick: Tick) {
-        if !self.is_alone() {
+        if !self.group.leads_alone() {
             self.group.tick(tick);
             if self.is_leader() && self.has_earlier_terms() {
                 self.catch_up.on_leading();

@@ -1,6 +1,7 @@
 //! Nodes that join and leave while clients keep working.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use marline::node::peers::VERSION;
 
@@ -221,6 +222,31 @@ fn shards_with_one_replica_move_without_data_loss() {
              rebalanced within 90 s
              load ends
              node 3: GET a -> 1",
+        );
+    }
+}
+
+#[test]
+fn a_restarted_replica_leads_after_it_learns_that_it_is_the_only_member() {
+    for ms in (0..300).step_by(25) {
+        let mut world = World::bootstrapped(Plan {
+            replicas: 1,
+            resolution_ns: 5_000_000,
+            ..plan(seed())
+        });
+        world.set_round_trips(Duration::from_millis(50));
+        let mut world = play_in(world, "node 1: SET a 1 -> OK\njoin 4");
+        world.run_until("the new replica leads the joint group", |world| {
+            world
+                .node(4)
+                .unwrap()
+                .replica_statuses()
+                .any(|it| it.is_leader && it.members.is_joint())
+        });
+        world.run_for(Duration::from_millis(ms));
+        play_in(
+            world,
+            "kill 4\nstart 4\nrebalanced within 90 s\nnode 4: GET a -> 1",
         );
     }
 }
