@@ -59,9 +59,10 @@ pub(super) fn attempt(
 
 /// The client whose earlier units a request has to follow.
 fn client_of(request: &Request<'_>) -> Option<u64> {
-    use Message::{Acknowledge, Fence, Unblock, Unwatch};
+    use Message::{Acknowledge, Ask, Census, Fence, Part, Unblock, Unwatch};
     match Message::decode(request.args, request.head.flags) {
-        Ok((_, Fence(..) | Acknowledge(..) | Unblock(_))) => None,
+        // A unit without a client may wait for the questions of its own poll.
+        Ok((_, Fence(..) | Acknowledge(..) | Unblock(_) | Part(_) | Ask(..) | Census(_))) => None,
         Ok((_, Unwatch(client))) => Some(client),
         _ => Some(request.head.client),
     }
