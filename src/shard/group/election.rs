@@ -23,7 +23,18 @@ impl Group {
     pub(super) fn tick_election(&mut self) {
         let (own, leader) = (self.replica, self.leader());
         let is_before = |&&other: &&u64| other < own && Some(other) != leader;
-        let rank = self.members().voters.iter().filter(is_before).count();
+        // Two replicas with one rank could split their votes for ever, so those that are leaving count too.
+        let members = self.members();
+        let leaving = members
+            .outgoing
+            .iter()
+            .filter(|it| !members.voters.contains(it));
+        let rank = members
+            .voters
+            .iter()
+            .chain(leaving)
+            .filter(is_before)
+            .count();
         let abstains = self.lacks_entry() || self.is_loading;
         let raft = &mut self.raft.raft;
         raft.set_randomized_election_timeout(
