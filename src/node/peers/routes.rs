@@ -92,8 +92,8 @@ struct Route {
     waiting: VecDeque<(u64, usize)>,
     /// The leader according to the last node that rejected a request.
     hint: Option<NodeId>,
-    /// The latest position that was answered: now, and at the last check of the timeouts.
-    answered: [u64; 2],
+    /// The earliest position that was answered since the last check of the timeouts.
+    answered: Option<u64>,
 }
 
 impl Route {
@@ -317,7 +317,7 @@ impl<T> Routes<T> {
         route.rejections = 0;
         let entry = self.all.remove(key);
         if let Some(route) = self.routes.get_mut(&entry.shard) {
-            route.answered[0] = route.answered[0].max(entry.position);
+            route.answered = Some(route.answered.unwrap_or(u64::MAX).min(entry.position));
         }
         Some((entry.shard, entry.request))
     }
@@ -453,8 +453,8 @@ impl<T> Routes<T> {
             });
         }
         for (_, entry) in self.all.iter_mut().filter(|(_, entry)| entry.node != 0) {
-            let [answered, before] = self.routes[&entry.shard].answered;
-            if before < answered && answered < entry.position {
+            let answered = self.routes[&entry.shard].answered;
+            if answered.is_some_and(|it| it < entry.position) {
                 // Its node is working through the requests before it.
                 entry.added = now;
             } else if is_older(entry.added, ANSWER_MAX) {
@@ -467,7 +467,7 @@ impl<T> Routes<T> {
             }
         }
         for route in self.routes.values_mut() {
-            route.answered[1] = route.answered[0];
+            route.answered = None;
         }
         Expired { unknown, undone }
     }

@@ -322,6 +322,20 @@ fn a_request_does_not_time_out_while_those_before_it_are_answered() {
 }
 
 #[test]
+fn a_queue_for_a_lock_does_not_time_out_because_a_request_has_passed_it() {
+    let (mut routes, mut ids) = (Routes::default(), Vec::new());
+    for request in ["first", "second", "third", "of another key"] {
+        routes.add(0, Kind::Write, 0, request);
+    }
+    routes.send(0, 1, false, |id, _, _| ids.push(id));
+    for (periods, at) in (1..).zip([3, 0, 1, 2]) {
+        assert!(matches!(routes.on_reply(ids[at]), Some((0, Some(_)))));
+        let now = periods * ANSWER_MAX.as_nanos() as Nanos;
+        assert!(routes.expire(now).unknown.is_empty());
+    }
+}
+
+#[test]
 fn a_fence_outlasts_links_and_timeouts_and_nothing_passes_it() {
     let mut routes = Routes::default();
     routes.add(0, Kind::Fence, 0, "fence");
