@@ -17,6 +17,7 @@ use crate::command::id::CommandId;
 use crate::command::session::RequestId;
 use crate::command::spec::flag;
 use crate::command::table;
+use crate::loan::LOANS_VERSION;
 use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::Ticket;
@@ -151,7 +152,8 @@ pub fn send(
     {
         request.id = sessions::next_id(node, shard);
     }
-    if let Some(peers) = node.peers.as_ref().filter(|_| node.has_loans()) {
+    // Also with one shard: there may be several when the request arrives.
+    if let Some(peers) = &node.peers {
         let conn = request.reply_to.client(&peers.gatherings);
         request.client = conn
             .and_then(|conn| node.clients.get(conn))
@@ -235,6 +237,7 @@ pub fn pump_all(node: &mut Node, is_tick: bool) {
 /// last attempt.
 pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
     let leader = leader_of(node, shard);
+    let names_clients = node.common_version().min(node.lifecycle.peer_version) >= LOANS_VERSION;
     let (Some(peers), Some(leader)) = (&mut node.peers, leader) else {
         return;
     };
@@ -270,7 +273,7 @@ pub fn pump(node: &mut Node, shard: u16, is_tick: bool) {
                 | flag_if(REPEATED, is_repeated),
             request: request.id,
             guard: request.guard,
-            client: request.client,
+            client: if names_clients { request.client } else { 0 },
         };
         frames::put_head(out, head, request.pipeline.as_deref().unwrap_or_default());
         out.extend_from_slice(&request.args);

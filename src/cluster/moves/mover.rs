@@ -31,6 +31,11 @@ use crate::reactor::timer::Nanos;
 const PAUSE_NANOS: Nanos = 1_000_000_000;
 /// The time in which all nodes learn of the first move, before a key moves.
 const NOTICE_NANOS: Nanos = 300_000_000;
+/// Without `move-rate`, a move gives way to so many writes a second in `main`, which wait behind its steps.
+const BUSY_WRITES: u64 = 100;
+/// It then rests this many times as long as a step has taken, unless the step was below these bytes.
+const REST_FACTOR: Nanos = 3;
+const LIGHT_BYTES: u64 = 64 << 10;
 /// The positions of the first step, before the sizes of keys are known, and by what factor the next one may have more.
 const FIRST_WIDTH: u64 = POSITIONS >> 12;
 const GROWTH_MAX: u64 = 16;
@@ -64,6 +69,7 @@ pub fn advance(node: &mut Node, net: &mut Net<'_, Node>) {
     let Some(layout) = led_layout(node) else {
         return;
     };
+    give_way(node, net);
     let (version, is_due) = (layout.boundary.version, is_due(node, &layout, net.now()));
     let (mover, loans) = (&mut node.moves.mover, &mut node.loans);
     if let Some(NextStep {
@@ -145,6 +151,20 @@ fn end_step(
         }
     }
     (mover.step, mover.pause) = (None, result.err());
+}
+
+/// Once after each committed step: rests if clients write.
+fn give_way(node: &mut Node, net: &mut Net<'_, Node>) {
+    let mover = &mut node.moves.mover;
+    if mover.last.1 < LIGHT_BYTES || node.config.values.number("move-rate") > 0 {
+        return;
+    }
+    mover.last.1 = 0;
+    if node.moves.writes.in_last_second() >= BUSY_WRITES {
+        let rest = (REST_FACTOR * (net.now() - mover.last.0)).min(PAUSE_NANOS);
+        mover.rests_until = mover.rests_until.max(net.now() + rest);
+        net.call_later(Duration::from_nanos(rest), |_| {});
+    }
 }
 
 /// The time that so many bytes take at the rate of the option.

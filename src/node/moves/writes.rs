@@ -118,6 +118,15 @@ impl Writes {
         {}
     }
 
+    /// The units of the last second.
+    pub fn in_last_second(&self) -> u64 {
+        let latest = self.recent.iter().rev();
+        latest
+            .take_while(|it| it.tick + 10 > self.ticks)
+            .map(|it| it.count)
+            .sum()
+    }
+
     /// The rate of so many units among the samples, per second.
     pub fn per_second(&self, count: u64) -> f64 {
         let ticks = self.recent.front().map_or(0, |it| self.ticks - it.tick);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use marline::command::layout::{MOVES_VERSION, POSITIONS};
 use marline::disk::header::MOVES_FORMAT;
 use marline::testing::buggify::{self, Size};
+use marline::topology::map::META;
 
 use super::script::play_in;
 use super::seed;
@@ -122,6 +123,65 @@ fn the_ranges_count_all_keys_as_soon_as_a_move_has_ended() {
     run_move(&mut world, main, "SPREAD c:");
     let ranges = world.request(main, "CLUSTER RANGES");
     assert!(ranges.contains(&format!("spread keys {KEYS} ")), "{ranges}");
+}
+
+#[test]
+fn a_unit_that_was_sent_before_the_first_move_delays_no_other_client() {
+    let mut world = World::bootstrapped(Plan {
+        shards: 1,
+        ..Plan::new(seed())
+    });
+    assert_eq!(world.request(1, "MSET c:0 1 stays 2"), "OK");
+    let (main, meta) = (world.leader(0).unwrap(), world.leader(META).unwrap());
+    let sender = (1..=3).find(|it| ![main, meta].contains(it)).unwrap();
+    world.set_round_trips(Duration::from_millis(10));
+    world.clog(sender, main, 5 * SECOND);
+    let unit = send(
+        &mut world,
+        sender,
+        r#"EVAL "return redis.call('DBSIZE')" 1 stays"#,
+    );
+    world.run_for(Duration::from_millis(20));
+    let later = send(&mut world, sender, "INCR stays");
+    assert_eq!(world.request(main, "CLUSTER SPREAD c:"), "OK");
+    let mut world = play_in(
+        world,
+        &format!("pause {sender}\nsleep 5 s\nresume {sender}"),
+    );
+    assert_eq!(reply(&mut world, later), "3");
+    assert_eq!(world.wait_for_line(unit, Duration::from_millis(1)), None);
+    assert_eq!(reply(&mut world, unit), "2");
+}
+
+#[test]
+fn a_move_rests_while_clients_write_unless_it_has_a_rate() {
+    let [idle, busy, with_rate] = [(0, "0"), (2, "0"), (2, "1gb")].map(|(writes, rate)| {
+        let mut world = cluster("always");
+        for key in keys() {
+            assert_eq!(
+                world.request(1, &format!("SETRANGE {key} 19999 v")),
+                "20000"
+            );
+        }
+        assert_eq!(
+            world.request(1, &format!("CONFIG SET move-rate {rate}")),
+            "OK"
+        );
+        world.run_for(2 * SECOND);
+        world.set_round_trips(Duration::from_millis(20));
+        assert_eq!(world.request(1, "CLUSTER SPREAD c:"), "OK");
+        let (writer, mut rounds) = (world.connect(1), 0);
+        while !world.layout().unwrap().moves.is_empty() {
+            (0..writes).for_each(|_| world.send(writer, "INCR stays"));
+            world.run_for(Duration::from_millis(5));
+            rounds += 1;
+        }
+        rounds
+    });
+    assert!(
+        2 * busy > 3 * idle.max(with_rate),
+        "{idle} {busy} {with_rate}"
+    );
 }
 
 #[test]
