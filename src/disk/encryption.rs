@@ -82,9 +82,16 @@ impl Cipher {
     /// Encrypts `data` in place and appends the tag. `number` must be unique in the file. `context` is authenticated
     /// but not encrypted.
     pub fn encrypt(&self, number: u64, context: &[u8], data: &mut Vec<u8>) {
-        self.key
-            .seal_in_place_append_tag(nonce(number), Aad::from(context), data)
+        self.encrypt_from(0, number, context, data);
+    }
+
+    /// The same for the bytes from `start` on.
+    pub fn encrypt_from(&self, start: usize, number: u64, context: &[u8], data: &mut Vec<u8>) {
+        let tag = self
+            .key
+            .seal_in_place_separate_tag(nonce(number), Aad::from(context), &mut data[start..])
             .expect("records and blocks are far below GCM's limit of 64 GiB");
+        data.extend_from_slice(tag.as_ref());
     }
 
     /// Decrypts `data` in place and returns the plaintext; `None` if `data` was not encrypted with this key, number and

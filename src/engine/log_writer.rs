@@ -161,7 +161,7 @@ struct Log {
     files: Files,
     sync: Sync,
     /// The log, unless a job holds it.
-    wal: Option<Wal>,
+    wal: Option<Box<Wal>>,
     /// Whether a segment was begun since the start: not possible on a full disk.
     is_open: bool,
     queue: Queue,

@@ -157,20 +157,18 @@ impl RecordData {
         self.len() == 0
     }
 
-    /// All of its bytes, after copying the long data. This may take long and belongs on another thread.
-    pub fn join(&mut self) -> &[u8] {
-        if !self.inserted.is_empty() {
-            let mut joined = Vec::with_capacity(self.len());
-            let mut end = 0;
-            for (at, data) in self.inserted.drain(..) {
-                joined.extend_from_slice(&self.bytes[end..at]);
-                joined.extend_from_slice(&data);
-                end = at;
-            }
-            joined.extend_from_slice(&self.bytes[end..]);
-            (self.bytes, self.inserted_bytes) = (joined, 0);
+    /// Calls `call` with its pieces in order.
+    pub fn with_pieces<R>(&self, call: impl FnOnce(&[&[u8]]) -> R) -> R {
+        if self.inserted.is_empty() {
+            return call(&[&self.bytes]);
         }
-        &self.bytes
+        let (mut pieces, mut end) = (Vec::new(), 0);
+        for (at, data) in &self.inserted {
+            pieces.extend([&self.bytes[end..*at], data]);
+            end = *at;
+        }
+        pieces.push(&self.bytes[end..]);
+        call(&pieces)
     }
 }
 
@@ -395,7 +393,7 @@ mod tests {
             assert_eq!(record.len(), copied.len());
         }
         assert!(record.bytes.len() < 100_000);
-        assert!(record.join() == copied && record.join() == copied);
+        assert!(record.with_pieces(|it| it.concat() == copied));
         assert_eq!(record.len(), copied.len());
     }
 }

@@ -1,7 +1,5 @@
 //! Encoding of records in a segment. The format is in the documentation of the parent module.
 
-use std::borrow::Cow;
-
 use super::super::encryption::{Cipher, TAG_BYTES};
 use super::super::header::{HEADER_BYTES, u32_at, u64_at};
 
@@ -93,6 +91,10 @@ fn context(number: u64, head: &[u8; HEAD_BYTES]) -> [u8; HEAD_BYTES] {
     context
 }
 
+pub(super) fn payload_bytes(pieces: &[&[u8]]) -> usize {
+    pieces.iter().map(|it| it.len()).sum()
+}
+
 /// Bytes that a record with this payload takes in a segment.
 pub(super) fn record_bytes(payload_bytes: usize, is_encrypted: bool) -> u64 {
     let tag = if is_encrypted { TAG_BYTES } else { 0 };
@@ -146,23 +148,18 @@ pub(super) struct Codec {
 
 impl Codec {
     /// Appends a record with padding to `into`. Returns the chain value of the next record.
-    pub(super) fn encode(&self, mut head: Head, payload: &[u8], into: &mut Vec<u8>) -> u32 {
+    pub(super) fn encode(&self, mut head: Head, payload: &[&[u8]], into: &mut Vec<u8>) -> u32 {
         let tag = self.cipher.as_ref().map_or(0, |_| TAG_BYTES);
-        head.length = u32::try_from(payload.len() + tag).expect("payloads are limited");
-        let stored = match &self.cipher {
-            None => Cow::Borrowed(payload),
-            Some(cipher) => {
-                let context = context(self.number, &head.encode(self.seed));
-                let mut encrypted = Vec::with_capacity(head.length as usize);
-                encrypted.extend_from_slice(payload);
-                cipher.encrypt(head.sequence - self.first, &context, &mut encrypted);
-                Cow::Owned(encrypted)
-            }
-        };
-        head.payload_checksum = crc32c::crc32c(&stored);
-        let begin = into.len();
-        into.extend_from_slice(&head.encode(self.seed));
-        into.extend_from_slice(&stored);
+        head.length = u32::try_from(payload_bytes(payload) + tag).expect("payloads are limited");
+        let (begin, stored) = (into.len(), into.len() + HEAD_BYTES);
+        into.resize(stored, 0);
+        payload.iter().for_each(|it| into.extend_from_slice(it));
+        if let Some(cipher) = &self.cipher {
+            let context = context(self.number, &head.encode(self.seed));
+            cipher.encrypt_from(stored, head.sequence - self.first, &context, into);
+        }
+        head.payload_checksum = crc32c::crc32c(&into[stored..]);
+        into[begin..stored].copy_from_slice(&head.encode(self.seed));
         let length = (into.len() - begin).next_multiple_of(ALIGN_BYTES);
         into.resize(begin + length, 0);
         u32_at(into, begin)

@@ -157,14 +157,25 @@ impl Wal {
     /// # Errors
     /// See the module. After an error for lack of space the record never appears in the log.
     pub fn append(&mut self, payload: &[u8], sync: bool) -> io::Result<u64> {
+        self.append_pieces(&[payload], sync)
+    }
+
+    /// The same for a payload in pieces.
+    ///
+    /// # Errors
+    /// See [`append`](Self::append).
+    pub fn append_pieces(&mut self, payload: &[&[u8]], sync: bool) -> io::Result<u64> {
         self.check_usable()?;
-        assert!(payload.len() <= PAYLOAD_BYTES_MAX);
+        assert!(record::payload_bytes(payload) <= PAYLOAD_BYTES_MAX);
         let fits = self.current.as_ref().is_some_and(|current| {
-            let bytes = record::record_bytes(payload.len(), current.codec.cipher.is_some());
+            let bytes = record::record_bytes(
+                record::payload_bytes(payload),
+                current.codec.cipher.is_some(),
+            );
             self.end + bytes <= current.bytes
         });
         // Room for the framing too, which would otherwise double a long buffer.
-        let framed = segment_bytes_for(payload.len(), self.key.is_some()) as usize;
+        let framed = segment_bytes_for(record::payload_bytes(payload), self.key.is_some()) as usize;
         self.buffer.reserve_exact(framed + ALIGN_BYTES);
         let appended = match fits {
             true => self.append_to_current(payload, sync),
@@ -372,7 +383,7 @@ impl Wal {
     }
 
     /// Appends to the current segment, which has enough space.
-    fn append_to_current(&mut self, payload: &[u8], sync: bool) -> io::Result<()> {
+    fn append_to_current(&mut self, payload: &[&[u8]], sync: bool) -> io::Result<()> {
         let current = self.current.as_ref().expect("it has enough space");
         let head = Head::new(Kind::Data, self.chain, self.sequence, self.synced);
         self.buffer.clear();
@@ -423,9 +434,9 @@ impl Wal {
     }
 
     /// Starts a segment with this record.
-    fn start_segment(&mut self, payload: &[u8]) -> io::Result<()> {
+    fn start_segment(&mut self, payload: &[&[u8]]) -> io::Result<()> {
         self.sync()?;
-        let needed = segment_bytes_for(payload.len(), self.key.is_some());
+        let needed = segment_bytes_for(record::payload_bytes(payload), self.key.is_some());
         let taken = self.preallocated.take(needed);
         let mut file = taken.map_err(|error| self.fail_unless_full(error))?;
         let (codec, chain) = self.encode_start(&file, payload);
@@ -467,7 +478,7 @@ impl Wal {
 
     /// Fills the buffer with the start of a segment: header, open record and first data record. Returns the chain value
     /// of the next record.
-    fn encode_start(&mut self, file: &Preallocated, payload: &[u8]) -> (Codec, u32) {
+    fn encode_start(&mut self, file: &Preallocated, payload: &[&[u8]]) -> (Codec, u32) {
         let mut salt = [0; SALT_BYTES];
         (self.entropy)(&mut salt);
         let number = self.newest() + 1;
@@ -494,7 +505,7 @@ impl Wal {
         self.buffer.extend_from_slice(&header);
         let (first, synced) = (self.sequence, self.sequence);
         let head = Head::new(Kind::Open, self.chain, first, synced);
-        let chain = codec.encode(head, &open.encode(), &mut self.buffer);
+        let chain = codec.encode(head, &[&open.encode()], &mut self.buffer);
         let head = Head::new(Kind::Data, chain, first + 1, synced);
         let chain = codec.encode(head, payload, &mut self.buffer);
         terminate(&mut self.buffer, file.bytes);

@@ -30,7 +30,7 @@ const RETRY_NANOS: Nanos = 1_000_000_000;
 impl Log {
     /// Whether a record of at most `bytes` bytes can be written without allocating space.
     fn has_room(&self, bytes: usize) -> bool {
-        let room = self.wal.as_ref().map_or(0, Wal::room);
+        let room = self.wal.as_deref().map_or(0, Wal::room);
         bytes as u64 <= room
     }
 }

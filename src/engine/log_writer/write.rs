@@ -30,7 +30,7 @@ struct WriteJob {
 
 /// The result of a [`WriteJob`].
 struct Written {
-    pub(super) wal: Wal,
+    pub(super) wal: Box<Wal>,
     /// Records in the log, with the number of their segment.
     done: Vec<(u64, Record)>,
     /// Records that are not.
@@ -57,7 +57,7 @@ impl WriteJob {
             && bytes as u64 <= wal.room_in_segment()
     }
 
-    fn run(self, mut wal: Wal) -> Written {
+    fn run(self, mut wal: Box<Wal>) -> Written {
         let mut left = self.records;
         let mut done = Vec::with_capacity(left.len());
         failpoint::reach(Point::RecordsTaken);
@@ -69,7 +69,7 @@ impl WriteJob {
         {
             // An awaited record must not wait for the space of the ones after it.
             let with_sync = self.sync && (record.is_awaited || left.is_empty()) || record.must_sync;
-            match wal.append(record.payload.join(), with_sync) {
+            match (record.payload).with_pieces(|it| wal.append_pieces(it, with_sync)) {
                 Ok(segment) => {
                     record.payload = RecordData::default();
                     done.push((segment, record));
@@ -111,7 +111,7 @@ impl<T: Default + 'static> Engine<T> {
     ) {
         self.log.segments.note(segment, last_indices);
         if let Some(log) = &mut self.log.log {
-            log.wal = Some(wal);
+            log.wal = Some(Box::new(wal));
             log.is_open = true;
             log.update_wal();
         }
@@ -127,7 +127,7 @@ impl<T: Default + 'static> Engine<T> {
     ) {
         if let Some(log) = &mut self.log.log {
             let bytes = payload.len();
-            // The payload is joined, and copied once more for its framing.
+            // The payload keeps its long data, and is copied for its framing.
             let memory_bytes = payload.memory_bytes().max(bytes) + bytes;
             log.queue.bytes += bytes;
             log.queue.memory_bytes += memory_bytes;
@@ -375,7 +375,7 @@ impl<T: Default + 'static> Engine<T> {
         self.sync_manifest();
         let now = self.clock.now;
         let Some(log) = &mut self.log.log else { return };
-        let is_synced = log.wal.as_ref().is_some_and(Wal::is_synced);
+        let is_synced = log.wal.as_deref().is_some_and(Wal::is_synced);
         let since_sync = now.saturating_sub(log.background_sync.last_start);
         if log.sync == Sync::EverySecond && !is_synced && since_sync >= SECOND_NANOS {
             log.background_sync.is_due = true;
