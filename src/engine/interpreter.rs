@@ -22,7 +22,7 @@ use crate::command::op::{Action, Effect, Op};
 use crate::command::stream_options::StreamOptions;
 use crate::pulse;
 use crate::store::serialized::value_of;
-use crate::store::{Entry, working};
+use crate::store::{Entry, Source, working};
 use crate::wire::rdb::write::payload;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -130,6 +130,17 @@ impl Interpreter<'_> {
     /// The same, as the operation is.
     #[inline]
     fn apply(&mut self, op: &Op<'_>, reply: &mut Reply<'_>) -> Effect {
+        self.apply_from(op, None, reply)
+    }
+
+    /// The same for a value within `source`, which the store then need not copy.
+    #[inline]
+    fn apply_from(
+        &mut self,
+        op: &Op<'_>,
+        source: Option<Source<'_>>,
+        reply: &mut Reply<'_>,
+    ) -> Effect {
         if self.changes.records_fields {
             return self.operate_with_fields(op, reply);
         }
@@ -141,7 +152,7 @@ impl Interpreter<'_> {
                 .keyspace
                 .write(index, at_ms, |shard, at| match is_single {
                     true => shard.execute_alone(op, at, reply),
-                    false => shard.execute(op, at, reply),
+                    false => shard.execute_from(op, source, at, reply),
                 });
             if self.keyspace.logged() == logged {
                 self.keyspace.see(index, op.db, op.key);

@@ -169,7 +169,21 @@ impl Shard {
     /// Executes an operation that writes, as the leader, and adds it to the open entry if it has changed anything.
     #[inline]
     pub fn execute(&mut self, op: &Op<'_>, at: Stamp, reply: &mut Reply<'_>) -> Effect {
-        let (effect, has_changed) = self.store.run(self.store.hash(op.key), op, None, at, reply);
+        self.execute_from(op, None, at, reply)
+    }
+
+    /// The same for a long value that the store may share with its `source`.
+    #[inline]
+    pub fn execute_from(
+        &mut self,
+        op: &Op<'_>,
+        source: Option<Source<'_>>,
+        at: Stamp,
+        reply: &mut Reply<'_>,
+    ) -> Effect {
+        let (effect, has_changed) = self
+            .store
+            .run(self.store.hash(op.key), op, source, at, reply);
         if has_changed {
             encode::encode_op(op, self.open_entry(at));
         }

@@ -1,8 +1,11 @@
 //! Commands on several strings, or on keys of any type.
 
+use bytes::Bytes;
+
 use crate::command::data::{BitOperator, Counted, LcsAnswer};
 use crate::command::encode::{Change, Transfer, TransferKind};
 use crate::command::op::{Action, Encoding, Event, Op, Set, SetAnswer, SetCondition, SetExpiry};
+use crate::store::Source;
 use crate::store::types::{hyperloglog_ops, lcs};
 use crate::store::{WRONG_TYPE, serialized, working};
 use crate::wire::reply::Reply;
@@ -181,7 +184,8 @@ impl Interpreter<'_> {
         let values = values.collect::<Option<Vec<_>>>().ok_or(WRONG_TYPE)?;
         // The result, the stored value, and its copies for the log.
         working::ask(4 * values.iter().map(|value| value.len()).max().unwrap_or(0))?;
-        let value = &combine(operator, &values);
+        let value = combine(operator, &values);
+        let (allocated, value) = (value.capacity(), &Bytes::from(value));
         let action = match value.is_empty() {
             true => Action::Del,
             false => Action::Put {
@@ -191,7 +195,16 @@ impl Interpreter<'_> {
                 event: Event::Set,
             },
         };
-        self.change(to, action);
+        let op = Op {
+            db: self.db,
+            key: to,
+            action,
+        };
+        let source = Source {
+            buffer: value,
+            allocated,
+        };
+        self.apply_from(&op, Some(source), &mut Reply::discarded(&mut Vec::new()));
         Ok(value.len())
     }
 
@@ -228,15 +241,14 @@ fn combine(operator: BitOperator, values: &[&[u8]]) -> Vec<u8> {
     let len = values.iter().map(|value| value.len()).max().unwrap_or(0);
     let (first, others) = (values[0], &values[1..]);
     let or = |values| fold(values, len, |a, b| a | b);
-    let with_others = |operate: fn(u8, u8) -> u8| fold(&[first, &or(others)], len, operate);
     match operator {
         BitOperator::And => fold(values, len, |a, b| a & b),
         BitOperator::Or => or(values),
         BitOperator::Xor => fold(values, len, |a, b| a ^ b),
         BitOperator::Not => first.iter().map(|byte| !byte).collect(),
-        BitOperator::Diff => with_others(|first, others| first & !others),
-        BitOperator::Diff1 => with_others(|first, others| !first & others),
-        BitOperator::AndOr => with_others(|first, others| first & others),
+        BitOperator::Diff => fold(&[first, &or(others)], len, |first, others| first & !others),
+        BitOperator::Diff1 => fold(&[first, &or(others)], len, |first, others| !first & others),
+        BitOperator::AndOr => fold(&[first, &or(others)], len, |first, others| first & others),
         BitOperator::One => {
             let (mut once, mut twice) = (vec![0; len], vec![0; len]);
             for value in values {
@@ -253,9 +265,16 @@ fn combine(operator: BitOperator, values: &[&[u8]]) -> Vec<u8> {
 /// Combines values byte by byte from the first to the last, each padded to `len` bytes.
 fn fold(values: &[&[u8]], len: usize, operate: impl Fn(u8, u8) -> u8) -> Vec<u8> {
     let mut combined = Vec::with_capacity(len);
-    combined.extend_from_slice(values[0]);
+    if let [one, other, ..] = *values {
+        combined.extend(one.iter().zip(other).map(|(a, b)| operate(*a, *b)));
+        let common = combined.len();
+        combined.extend(one[common..].iter().map(|a| operate(*a, 0)));
+        combined.extend(other[common..].iter().map(|b| operate(0, *b)));
+    } else {
+        combined.extend_from_slice(values[0]);
+    }
     combined.resize(len, 0);
-    for value in &values[1..] {
+    for value in values.iter().skip(2) {
         let (overlap, rest) = combined.split_at_mut(value.len());
         let pairs = overlap.iter_mut().zip(*value);
         pairs.for_each(|(byte, other)| *byte = operate(*byte, *other));

@@ -471,8 +471,42 @@ impl Collection {
         expire_at_ms: Option<u64>,
     ) -> bool {
         let found = self.view().locate(name);
-        let old_ms = found.ok().and_then(|found| found.expire_at_ms);
-        let found = found.map(|found| found.at);
+        self.set_at(
+            found.map(|it| (it.at, it.expire_at_ms)),
+            (name, value),
+            expire_at_ms,
+        )
+    }
+
+    /// Gives a field the value that `change` makes of its present one, with a single search. It keeps its expiry.
+    pub(in crate::store) fn update<V: AsRef<[u8]>, E>(
+        &mut self,
+        name: &[u8],
+        change: impl FnOnce(Option<&[u8]>) -> Result<V, E>,
+    ) -> Result<V, E> {
+        let found = self.view().locate(name);
+        let live = found
+            .ok()
+            .filter(|it| !is_expired(it.expire_at_ms, self.at_ms));
+        let value = change(live.map(|it| it.value))?;
+        let expire_at_ms = live.and_then(|it| it.expire_at_ms);
+        self.set_at(
+            found.map(|it| (it.at, it.expire_at_ms)),
+            (name, value.as_ref()),
+            expire_at_ms,
+        );
+        Ok(value)
+    }
+
+    /// `found`: the position and the expiry of the name, or where it is inserted.
+    fn set_at(
+        &mut self,
+        found: Result<(usize, Option<u64>), usize>,
+        (name, value): Element<'_>,
+        expire_at_ms: Option<u64>,
+    ) -> bool {
+        let old_ms = found.ok().and_then(|(_, old_ms)| old_ms);
+        let found = found.map(|(at, _)| at);
         let is_set = self.encoding.value_type() == ValueType::Set;
         if is_set && found.is_ok() {
             return false;

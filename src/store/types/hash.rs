@@ -96,19 +96,15 @@ pub(in crate::store) fn incr_by(
     reply: &mut Reply<'_>,
 ) {
     let sum = visit.edit_collection(HASH, |hash| {
-        let found = hash.view().get_timed(field);
-        let old = match found {
-            None => 0,
-            Some(found) => {
-                let old = number::parse_i64(found.value);
-                old.ok_or("ERR hash value is not an integer")?
-            }
+        let (mut sum, digits) = (0, &mut itoa::Buffer::new());
+        let add = |old: Option<&[u8]>| {
+            let old = old
+                .map_or(Some(0), number::parse_i64)
+                .ok_or("ERR hash value is not an integer")?;
+            sum = old.checked_add(delta).ok_or(WOULD_OVERFLOW)?;
+            Ok({ digits }.format(sum))
         };
-        let expire_at_ms = found.and_then(|found| found.expire_at_ms);
-        let sum = old.checked_add(delta).ok_or(WOULD_OVERFLOW)?;
-        let mut digits = itoa::Buffer::new();
-        hash.set_until(field, digits.format(sum).as_bytes(), expire_at_ms);
-        Ok(sum)
+        hash.update(field, add).map(|_| sum)
     });
     match sum {
         Err(text) => reply.error(text),
@@ -126,14 +122,11 @@ pub(in crate::store) fn incr_by_float(
     reply: &mut Reply<'_>,
 ) {
     let sum = visit.edit_collection(HASH, |hash| {
-        let found = hash.view().get_timed(field);
-        let expire_at_ms = found.and_then(|found| found.expire_at_ms);
-        let old = found.map_or(&b"0"[..], |found| found.value);
-        let old = float::parse(old).ok_or("ERR hash value is not a float")?;
-        let delta = float::parse(delta).ok_or("ERR value is not a valid float")?;
-        let sum = float::format(float::sum(old, delta).ok_or(NOT_FINITE)?);
-        hash.set_until(field, sum.as_bytes(), expire_at_ms);
-        Ok(sum)
+        hash.update(field, |old| {
+            let old = float::parse(old.unwrap_or(b"0")).ok_or("ERR hash value is not a float")?;
+            let delta = float::parse(delta).ok_or("ERR value is not a valid float")?;
+            Ok(float::format(float::sum(old, delta).ok_or(NOT_FINITE)?))
+        })
     });
     match sum {
         Err(text) => reply.error(text),
