@@ -120,7 +120,12 @@ impl Encoder<'_> {
         self.budget.count(text.len())?;
         let out = &mut self.out;
         out.push(b'"');
-        for &byte in text {
+        let mut rest = text;
+        let is_escaped = |byte: &u8| matches!(byte, 0..b' ' | b'"' | b'\\' | b'/' | 127);
+        while let Some(at) = rest.iter().position(is_escaped) {
+            out.extend_from_slice(&rest[..at]);
+            let byte = rest[at];
+            rest = &rest[at + 1..];
             match byte {
                 b'"' | b'\\' | b'/' => out.extend([b'\\', byte]),
                 b'\x08' => out.extend_from_slice(b"\\b"),
@@ -128,13 +133,13 @@ impl Encoder<'_> {
                 b'\n' => out.extend_from_slice(b"\\n"),
                 b'\x0c' => out.extend_from_slice(b"\\f"),
                 b'\r' => out.extend_from_slice(b"\\r"),
-                0..b' ' | 127 => {
+                _ => {
                     self.budget.count_text(0)?;
                     out.extend_from_slice(format!("\\u{byte:04x}").as_bytes());
                 }
-                _ => out.push(byte),
             }
         }
+        out.extend_from_slice(rest);
         out.push(b'"');
         Ok(())
     }
@@ -145,6 +150,11 @@ impl Encoder<'_> {
             && metatable.raw_get(ARRAY_MARK)?
         {
             return Ok(Some(table.raw_len()));
+        }
+        if table.raw_len() == 0
+            && let Some(Ok((Value::String(_), _))) = table.pairs::<Value, bool>().next()
+        {
+            return Ok(None);
         }
         let mut len = Some(0);
         let count = count_pairs(table, self.budget, |key| match *key {

@@ -9,6 +9,7 @@ use super::budget::Budget;
 use super::error::failed;
 use super::json_settings::{Setting, Settings};
 use super::number::strtod;
+use super::value::text;
 
 /// The field of a metatable that makes its table an array.
 pub(super) const ARRAY_MARK: &str = "__is_cjson_array";
@@ -93,7 +94,6 @@ impl<'t> Decoder<'t> {
 
     /// The value that begins with this token. A table has the level `depth`.
     fn value(&mut self, token: Token<'t>, depth: usize) -> mlua::Result<Value> {
-        self.budget.count(1)?;
         match token {
             Token::Text(text) => self.lua.create_string(text).map(Value::String),
             Token::Number(number) => Ok(Value::Number(number)),
@@ -118,6 +118,7 @@ impl<'t> Decoder<'t> {
 
     /// The same for a later element, which follows a comma.
     fn next_element(&mut self, end: u8, expected: &str) -> mlua::Result<Option<Token<'t>>> {
+        self.budget.count(1)?;
         match self.next() {
             Token::Mark(b',') => Ok(Some(self.next())),
             Token::Mark(mark) if mark == end => Ok(None),
@@ -135,8 +136,10 @@ impl<'t> Decoder<'t> {
             if !matches!(colon, Token::Mark(b':')) {
                 return self.unexpected("colon", &colon);
             }
-            let token = self.next();
-            table.raw_set(super::value::text(&name), self.value(token, depth + 1)?)?;
+            match self.next() {
+                Token::Text(value) => table.raw_set(text(&name), text(&value))?,
+                token => table.raw_set(text(&name), self.value(token, depth + 1)?)?,
+            }
             next = self.next_element(b'}', "comma or object end")?;
         }
         Ok(Value::Table(table))
@@ -150,7 +153,10 @@ impl<'t> Decoder<'t> {
         let mut len = 0;
         while let Some(token) = next {
             len += 1;
-            table.raw_seti(len, self.value(token, depth + 1)?)?;
+            match token {
+                Token::Text(value) => table.raw_seti(len, text(&value))?,
+                token => table.raw_seti(len, self.value(token, depth + 1)?)?,
+            }
             next = self.next_element(b']', "comma or array end")?;
         }
         Ok(Value::Table(table))
@@ -159,7 +165,7 @@ impl<'t> Decoder<'t> {
     fn next(&mut self) -> Token<'t> {
         let blanks = self.text[self.at..]
             .iter()
-            .take_while(|byte| b" \t\r\n".contains(byte));
+            .take_while(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'));
         self.at += blanks.count();
         self.token_at = self.at;
         let rest = &self.text[self.at..];

@@ -3,11 +3,11 @@
 
 use std::rc::Rc;
 
-use mlua::{Lua, LuaString, MultiValue, Table, Value};
+use mlua::{Either, Lua, LuaString, MultiValue, Table, Value};
 
 use super::budget::{Budget, decoding};
 use super::error::failed;
-use super::value::{count_pairs, stable};
+use super::value::{self, Bytes, count_pairs, stable};
 
 /// Depth of tables; deeper ones are written as nil.
 const DEPTH_MAX: usize = 16;
@@ -165,7 +165,7 @@ fn read_all(
     let (mut rest, mut values) = (text, Vec::new());
     while !rest.is_empty() && values.len() < limit {
         match decoding(lua, rest.len(), || read(lua, budget, &mut rest, 0))? {
-            Ok(value) => values.push(value),
+            Ok(value) => values.push(lua.pack(value)?),
             Err(reason) => return failed(lua, reason),
         }
     }
@@ -224,12 +224,15 @@ fn read_head<'t>(text: &mut &'t [u8]) -> Result<Read<'t>, &'static str> {
     })
 }
 
-fn read(
+/// A string, which goes into its table without a reference, or another value.
+type Unpacked<'t> = Either<Either<&'t str, Bytes<'t>>, Value>;
+
+fn read<'t>(
     lua: &Lua,
     budget: &Budget,
-    text: &mut &[u8],
+    text: &mut &'t [u8],
     depth: usize,
-) -> mlua::Result<Result<Value, &'static str>> {
+) -> mlua::Result<Result<Unpacked<'t>, &'static str>> {
     budget.count_text(0)?;
     if depth > 100 {
         return Ok(Err(MALFORMED));
@@ -242,9 +245,9 @@ fn read(
             }
         };
     }
-    Ok(Ok(match valid!(read_head(text)) {
+    Ok(Ok(Either::Right(match valid!(read_head(text)) {
         Read::Value(value) => value,
-        Read::Text(text) => Value::String(lua.create_string(text)?),
+        Read::Text(text) => return Ok(Ok(Either::Left(value::text(text)))),
         Read::Array(len) => {
             let table = lua.create_table()?;
             for at in 1..=len {
@@ -260,5 +263,5 @@ fn read(
             }
             Value::Table(table)
         }
-    }))
+    })))
 }
