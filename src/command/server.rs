@@ -355,9 +355,9 @@ macro_rules! server_commands {
             ""
             "Returns statistics of the allocator.",
         MemoryPurge "memory|purge" 2 [] NONE Server "4.0.0"
-            {Read AnyNode Movable Base [] []} "O(1)"
+            {Read AnyNode Movable Base [] []} "O(N) for N free pages"
             ""
-            "Accepted without effect: the allocator decides when freed memory is returned to the system.",
+            "Returns the free memory of this node to the system now, instead of within seconds.",
         MemoryStats "memory|stats" 2 [] NONE Server "4.0.0"
             {Read AnyNode Movable Base [] [Varying ToNodes Special]} "O(N) where N is the number of shards and connections"
             ""

@@ -172,7 +172,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::DebugSleep => Admin(server::debug_sleep),
         Id::MemoryDoctor => Report(server::memory_doctor),
         Id::MemoryMallocStats => Report(server::memory_malloc_stats),
-        Id::MemoryPurge => Report(|_, _, reply| reply.ok()),
+        Id::MemoryPurge => Admin(server::memory_purge),
         Id::MemoryStats => Report(server::memory_stats),
         Id::ScriptDebug => Report(script::debug),
         Id::ScriptExists => Report(script::exists),

@@ -88,6 +88,11 @@ impl Keyspace {
         (taken, bytes)
     }
 
+    /// Whether another thread is freeing memory.
+    pub fn is_freeing(&self) -> bool {
+        self.removed.freeing > 0
+    }
+
     /// Another thread has freed so many bytes.
     pub fn on_freed(&mut self, bytes: usize) {
         self.removed.freeing -= bytes;

@@ -1,5 +1,7 @@
 //! Commands about the node: TIME, SAVE, SHUTDOWN, WAIT, MEMORY, DEBUG.
 
+use std::time::Duration;
+
 use crate::cluster::wait::{self as cluster_wait, Wanted};
 use crate::cluster::{route, sentinel};
 use crate::command::id::CommandId;
@@ -9,7 +11,10 @@ use crate::config::REDIS_VERSION;
 use crate::machine::{allocator, usage};
 use crate::node::Node;
 use crate::node::clients::client_memory;
+use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, DelayedReply, Flow, Observer, Until, Wait};
+use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
 use crate::server::shutdown;
 use crate::topology::map::{ReplicaId, shard_name};
 use crate::wire::reply::Reply;
@@ -19,6 +24,8 @@ use crate::wire::request::Args;
 pub const MEMORY_ONLY: &str = "ERR this node keeps everything in memory (--data none)";
 /// The reply if a snapshot or backup fails.
 pub const SAVING_FAILED: &str = "ERR saving failed, see the log; acknowledged writes are not lost";
+/// How often MEMORY PURGE looks whether removed values are freed, and the time in between.
+const PURGE_CHECKS: (u32, Duration) = (500, Duration::from_millis(2));
 /// Longest DEBUG SLEEP in seconds.
 const SLEEP_SECONDS_MAX: f64 = 86_400.0;
 
@@ -54,6 +61,30 @@ pub fn memory_doctor(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) 
 /// MEMORY MALLOC-STATS.
 pub fn memory_malloc_stats(_: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     reply.verbatim("The allocator keeps no statistics of its own; see MEMORY STATS.\n");
+}
+
+/// MEMORY PURGE. A transaction or script cannot wait for other threads: it returns what is free already.
+pub fn memory_purge(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
+    if ctx.in_transaction {
+        allocator::return_free_pages();
+        ctx.reply.ok();
+        return Flow::Continue;
+    }
+    ctx.node.engine.free_removed();
+    purge_when_freed(ctx.node, ctx.net, ctx.conn, PURGE_CHECKS.0);
+    Flow::Wait(Wait::FOR_TASK)
+}
+
+fn purge_when_freed(node: &Node, net: &mut Net<'_, Node>, conn: ConnId, checks: u32) {
+    if checks > 0 && node.engine.keyspace.is_freeing() {
+        net.call_later(PURGE_CHECKS.1, move |cx| {
+            purge_when_freed(cx.app, &mut cx.net, conn, checks - 1);
+        });
+    } else {
+        net.defer_computation(allocator::return_free_pages, move |cx, ()| {
+            cx.net.post(conn, Message::Done(TaskResult::Ok));
+        });
+    }
 }
 
 /// MEMORY STATS, with Redis's fields. Those about memory that Marline does not have are 0.

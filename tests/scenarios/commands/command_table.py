@@ -7,7 +7,6 @@ from support.server import REDIS, REDIS_8, Server
 # The commands that take constant time in Marline only, and why.
 CONSTANT_HERE = {
     "acl|save": "it has no effect",
-    "memory|purge": "it has no effect",
     "memory|malloc-stats": "it does not walk the heap",
     "module|list": "there are no modules",
 }

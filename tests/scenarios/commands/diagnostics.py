@@ -128,3 +128,18 @@ def shutdown_safe_stops_a_node_only_if_a_majority_remains(_server):
         with other.connect() as client:
             client.send(b"SHUTDOWN SAFE FORCE\r\n")
             eventually(lambda: other.process.poll() is not None, "FORCE does not stop the node")
+
+
+@scenario(only_marline=True, quick=True)
+def memory_purge_returns_flushed_memory_before_its_reply(server):
+    fill = "for at = 1, 100000 do redis.call('RPUSH', 'list' .. at % 10, ARGV[1]) end"
+    with server.connect() as client:
+        before = server.memory("RssAnon")
+        client.call("EVAL", fill, 0, "v" * 1000)
+        grown = server.memory("RssAnon") - before
+        check(grown > 90_000_000, f"the lists take {grown} bytes")
+        client.send(b"FLUSHALL\r\nMEMORY PURGE\r\n")
+        equal([client.read_reply(), client.read_reply()], ["OK", "OK"])
+        kept = server.memory("RssAnon") - before
+        check(kept < 15_000_000, f"{kept} of {grown} bytes are still resident")
+        equal(client.call("EVAL", "return redis.call('MEMORY', 'PURGE')", 0), "OK")
