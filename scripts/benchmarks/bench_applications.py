@@ -3,10 +3,11 @@
     commands   INCR, a script and pops, all on one key; 50 connections, P=1
     queues     jobs that BullMQ, Sidekiq and Celery add, and then run
     latency    GET of another key and of the written key, while 50 connections write one key on the same node
+    pauses     latency of SET from 50 connections that pause between their requests: 2,000 a second in all
     cpu        CPU time of LMOVE, and of scripts with one write to a collection of 200,000; in memory, P=16
     waiters    time from a write until it has served one of 1,000 or 3,000 blocked clients; without syncs
 
-In the first three cases, every write is synced before its reply (--sync always, appendfsync always). A preloaded
+In the first four cases, every write is synced before its reply (--sync always, appendfsync always). A preloaded
 library replaces each sync of every server by a sleep of --sync-ms, so that the disk of the machine has no influence.
 Clients of three nodes connect to the leader, or in marked columns to a follower. The servers share all cores with
 the load, except in the case cpu. Each ratio compares Marline with the better peer: above 1, Marline is better.
@@ -294,6 +295,19 @@ def latency(benchmark: Benchmark) -> None:
                     add_row(benchmark, title, f"{read} during hot {name}", times, "{:.2f} / {:.2f}".format, True)
 
 
+def pauses(benchmark: Benchmark) -> None:
+    def median(server: Server) -> list[float]:
+        seconds = benchmark.options.seconds
+        return [run_load(load_command([server.port], 50, 1, 0, 100_000, 32, seconds, 2_000), seconds)["p50_us"] / 1000]
+
+    for sync_ms in benchmark.options.sync_ms:
+        with all_servers(benchmark, sync_ms) as servers:
+            times = benchmark.alternate({name: functools.partial(median, it) for name, it in servers.items()})
+            add_row(
+                benchmark, "Median latency of `SET` in ms", f"syncs of {sync_ms:g} ms", times, "{:.2f}".format, True
+            )
+
+
 def cpu(benchmark: Benchmark) -> None:
     prefix, loads = ["taskset", "-c", SERVER_CORE], {"`LMOVE`": LMOVE}
     with running({**peers(benchmark, prefix=prefix), ONE_NODE: Server(prefix=prefix)}) as servers:
@@ -363,5 +377,5 @@ def waiters(benchmark: Benchmark) -> None:
 
 
 if __name__ == "__main__":
-    parts = {"commands": commands, "queues": queues, "latency": latency, "cpu": cpu, "waiters": waiters}
+    parts = {part.__name__: part for part in (commands, queues, latency, pauses, cpu, waiters)}
     main("scripts/bench applications", __doc__, parts, add_options=add_options)

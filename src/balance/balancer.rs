@@ -193,6 +193,8 @@ pub struct Balancer {
     pub login: Vec<u8>,
     /// Host names under which it answers `/`, besides addresses and `localhost`; empty: all, as for `/health`.
     pub http_hosts: Vec<String>,
+    /// I/O threads besides the reactor's own.
+    pub io_threads: usize,
     /// The proxies that may name the address of a client.
     pub trusted_proxies: TrustedProxies,
     /// When the first of the certificates in use expires, in Unix milliseconds.
@@ -239,6 +241,7 @@ impl Balancer {
             metrics: Metrics::default(),
             login: Vec::new(),
             http_hosts: Vec::new(),
+            io_threads: 0,
             trusted_proxies: TrustedProxies::default(),
             certificate_expires_ms: None,
             is_draining: false,

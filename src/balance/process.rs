@@ -63,6 +63,7 @@ struct Config {
     http: Option<SocketAddr>,
     has_http_on_main_port: bool,
     http_hosts: Vec<String>,
+    io_threads: usize,
     trusted_proxies: TrustedProxies,
     files: Files,
     watch: Watch,
@@ -118,6 +119,7 @@ pub fn grammar() -> Options {
             "addresses and networks of proxies that may name their clients (PROXY protocol)",
             "LIST",
         )
+        .optopt("", "io-threads", "threads: one relays, and the others read, write and encrypt (1)", "NUMBER")
         .optopt("", "user", "user that asks the nodes who leads", "NAME")
         .optopt("", "password-file", "file with its password", "FILE");
     add_tls(&mut grammar).optflag("", "help", "print this help");
@@ -192,12 +194,16 @@ fn configuration(matches: &Matches) -> Result<Config, String> {
         "no" => false,
         _ => return Err("--http-on-main-port needs auto, yes or no".to_owned()),
     };
+    let Ok(threads @ 1..=256) = option("io-threads", "1").parse::<usize>() else {
+        return Err("--io-threads needs a number from 1 to 256".to_owned());
+    };
     let files = Files::new(matches)?;
     Ok(Config {
         nodes,
         clients: SocketAddr::new(ip, port("port", "9000")?),
         http: (http > 0).then_some(SocketAddr::new(ip, http)),
         has_http_on_main_port,
+        io_threads: threads - 1,
         http_hosts: parse_list(&option("http-hosts", "")),
         trusted_proxies: TrustedProxies::parse(&parse_list(&option("trusted-proxies", "")))
             .map_err(|reason| format!("--trusted-proxies: {reason}"))?,
@@ -233,6 +239,7 @@ fn serve(config: Config) -> i32 {
         upstream::factory,
     );
     balancer.limits.memory_bytes = Memory::limits().least();
+    balancer.io_threads = config.io_threads;
     balancer.http_hosts = config.http_hosts;
     balancer.trusted_proxies = config.trusted_proxies;
     let mut reactor = Reactor::new(backend, balancer, limits);

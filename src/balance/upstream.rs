@@ -18,6 +18,8 @@ use super::watch;
 
 /// Unused connections for HTTP are closed after this time. Nodes close theirs after 60 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// As long as a node waits for the end of a TLS handshake.
+const HANDSHAKE_GRACE: Duration = Duration::from_secs(10);
 /// The first bytes of the errors with which a node refuses a client or its address, or the header that names it.
 const REFUSALS: [&[u8]; 3] = [
     b"-DENIED ",
@@ -221,6 +223,7 @@ fn take_replies(
 
 impl Protocol<Balancer> for UpstreamProtocol {
     fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
+        cx.net.use_io_thread(cx.app.io_threads);
         let app = &mut *cx.app;
         let upstream = app.upstreams.get_mut(self.key);
         let used = upstream.and_then(|it| Some((app.clients.get(&it.owner?)?, it)));
@@ -321,6 +324,12 @@ impl Factory<Balancer> for UpstreamFactory {
 }
 
 impl ClientFactory<Balancer> for UpstreamFactory {
+    /// After a failover all clients connect at once. If their handshakes were given up and repeated, none would finish.
+    /// A node that has failed is noticed by its [watch].
+    fn handshake_grace(&self) -> Duration {
+        HANDSHAKE_GRACE
+    }
+
     fn connection_failed(&mut self, app: &mut Balancer, reason: &Reason, _: u32) -> Retry {
         let upstream = app.upstreams.get(self.key);
         if let (Some(upstream), Reason::Tls(error)) = (upstream, reason) {

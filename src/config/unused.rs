@@ -51,7 +51,7 @@ const WITHOUT_EFFECT: [(&str, Level, &str); 23] = [
       active-defrag-cycle-max=25, active-defrag-cycle-us=500, active-defrag-ignore-bytes=104857600, \
       active-defrag-max-scan-fields=1000, active-defrag-threshold-lower=10, active-defrag-threshold-upper=100, \
       active-expire-effort=1, maxmemory-eviction-tenacity=10, jemalloc-bg-thread=yes, disable-thp=yes, hz=10, \
-      dynamic-hz=yes, io-threads=1, io-threads-do-reads=no, server-cpulist=, bio-cpulist=, bgsave-cpulist=, \
+      dynamic-hz=yes, io-threads-do-reads=no, server-cpulist=, bio-cpulist=, bgsave-cpulist=, \
       aof-rewrite-cpulist=, lookahead=16, prefetch-batch-max-size=16, max-new-connections-per-cycle=10, \
       max-new-tls-connections-per-cycle=1, vset-force-single-threaded-execution=no"),
     ("INFO has no histograms of the memory of keys", Warn,

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use super::limits::ListenOptions;
 use super::timer::Nanos;
+use super::transport::Transport;
 
 /// Returned in place of an address that does not exist: of a closed connection, or of one through a Unix socket.
 pub const NO_ADDRESS: SocketAddr =
@@ -67,6 +68,21 @@ pub enum AcceptError {
     Exhausted,
     /// The listening socket failed.
     Broken(io::Error),
+}
+
+/// The streams that I/O threads serve. What is written to one reaches its socket later.
+pub trait Offloaded {
+    /// Ends the output. Returns whether the socket has taken all of it; if not, a writable edge follows.
+    fn end_output(&mut self, raw: Raw) -> io::Result<bool>;
+
+    /// Why output that was accepted could not be sent.
+    fn output_error(&self, raw: Raw) -> Option<io::ErrorKind>;
+
+    /// Gives the output of a stream to its socket now.
+    fn send_now(&mut self, raw: Raw);
+
+    /// Hands the output of a turn to the threads.
+    fn submit(&mut self);
 }
 
 /// A non-blocking TCP stack, a clock, a source of randomness, and threads.
@@ -120,6 +136,28 @@ pub trait Backend: 'static {
 
     /// A second handle of a stream, through which another thread can write. It is dropped before the stream is closed.
     fn duplicate(&mut self, _stream: Raw) -> Option<Box<dyn io::Write + Send>> {
+        None
+    }
+
+    /// Gives a registered stream to one of `threads` I/O threads, and takes its `transport`: from then on, `read` and
+    /// `write` have plaintext. Returns false if the stream stays as it is.
+    fn offload(
+        &mut self,
+        _stream: Raw,
+        _token: u64,
+        _transport: &mut Option<Box<Transport>>,
+        _threads: usize,
+    ) -> bool {
+        false
+    }
+
+    /// The I/O threads, from the first [`offload`](Self::offload) on.
+    fn io_threads(&mut self) -> Option<&mut dyn Offloaded> {
+        None
+    }
+
+    /// The [channel binding](Transport::channel_binding) of a stream that has an I/O thread.
+    fn channel_binding(&self, _stream: Raw) -> Option<[u8; 32]> {
         None
     }
 

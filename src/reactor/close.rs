@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Turn;
 use super::app::App;
-use super::conn::{Origin, Phase};
+use super::conn::{Origin, Phase, Served};
 use super::id::ConnId;
 use super::protocol::Reason;
 use super::timer::NEVER;
@@ -52,7 +52,7 @@ impl<A: App> Turn<'_, A> {
         if conn.alarm_at != NEVER {
             self.core.timers.add_stale();
         }
-        if conn.refused {
+        if conn.served == Served::Refused {
             self.core.refusals -= 1;
         }
         self.core.stats.closed += 1;

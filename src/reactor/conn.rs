@@ -74,6 +74,17 @@ pub(super) enum Congestion {
     Paused,
 }
 
+/// Who serves a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Served {
+    Reactor,
+    /// It has a keep-alive, or the backend has no thread for it.
+    ReactorOnly,
+    IoThread,
+    /// Nobody: it has no protocol and receives only the refusal message.
+    Refused,
+}
+
 pub(super) struct Conn<A: App> {
     /// Taken out while one of its callbacks runs, so that callbacks cannot nest.
     pub(super) protocol: Option<Box<dyn Protocol<A>>>,
@@ -82,7 +93,7 @@ pub(super) struct Conn<A: App> {
     pub(super) origin: Origin,
     pub(super) phase: Phase,
     pub(super) output: Output,
-    /// Encrypts the connection; `None`: it is not encrypted.
+    /// Encrypts the connection; `None`: it is not encrypted, or by an I/O thread.
     pub(super) transport: Option<Box<Transport>>,
     pub(super) output_limits: OutputLimits,
     /// Start of the phase, or of the last progress in it: input if open, output if closing.
@@ -112,8 +123,7 @@ pub(super) struct Conn<A: App> {
     /// In the list of connections to flush.
     pub(super) dirty: bool,
     pub(super) congestion: Congestion,
-    /// Refused: it has no protocol and receives only the refusal message.
-    pub(super) refused: bool,
+    pub(super) served: Served,
 }
 
 impl<A: App> Conn<A> {
@@ -149,7 +159,7 @@ impl<A: App> Conn<A> {
             queued: false,
             dirty: false,
             congestion: Congestion::None,
-            refused: false,
+            served: Served::Reactor,
         }
     }
 
@@ -172,16 +182,26 @@ impl<A: App> Conn<A> {
         is_reading && self.readable && !self.eof_received
     }
 
+    /// Returns true during a TLS handshake that may wait behind others: an accepted one, or one within its grace.
+    pub(super) fn is_patient_handshake(&self, now: Nanos) -> bool {
+        self.phase == Phase::Handshaking
+            && (matches!(self.origin, Origin::Port(_)) || self.since > now)
+    }
+
     /// Returns true if output waits for the socket.
     pub(super) fn has_unsent(&self) -> bool {
         let transport = self.transport.as_ref();
         !self.output.is_empty() || transport.is_some_and(|transport| transport.has_unsent())
     }
 
+    /// Returns true if our stream ends after the present output.
+    pub(super) fn is_ending(&self) -> bool {
+        self.phase == Phase::Closing || self.phase == Phase::Open && self.end != End::Open
+    }
+
     /// Ends the encrypted stream if it is to end and all output is sent. Returns true if this must be flushed, too.
     pub(super) fn end_transport(&mut self) -> bool {
-        let is_ending =
-            self.phase == Phase::Closing || self.phase == Phase::Open && self.end != End::Open;
+        let is_ending = self.is_ending();
         match &mut self.transport {
             Some(transport) if is_ending && self.output.is_empty() => transport.end(),
             _ => false,

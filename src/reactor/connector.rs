@@ -233,8 +233,10 @@ impl<A: App> Turn<'_, A> {
                     return;
                 };
                 let connector = self.core.connectors.get_mut(id);
+                let factory = connector.as_ref().and_then(|it| it.factory.as_ref());
+                let grace = factory.map(|it| it.handshake_grace()).unwrap_or_default();
                 let host = connector.map_or(Some(String::new()), |it| it.host.clone());
-                if !host.is_some_and(|host| self.connect_encrypted(conn_id, &host)) {
+                if !host.is_some_and(|host| self.connect_encrypted(conn_id, &host, grace)) {
                     let now = self.core.now;
                     if let Some(conn) = self.core.conns.get_mut(conn_id) {
                         (conn.phase, conn.since, conn.writable) = (Phase::Open, now, true);

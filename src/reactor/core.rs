@@ -101,6 +101,8 @@ pub(super) struct Core<A: App> {
     pub(super) outgoing_tls: Option<Arc<ClientConfig>>,
     /// When the next failed handshake of a client may be logged.
     pub(super) tls_log_at: Nanos,
+    /// TLS handshakes whose input the last turn has left unread.
+    pub(super) queued_handshakes: usize,
     /// Connections to read, round-robin.
     pub(super) ready: VecDeque<ConnId>,
     /// Connections to flush.
@@ -169,6 +171,7 @@ impl<A: App> Core<A> {
             tls: None,
             outgoing_tls: None,
             tls_log_at: 0,
+            queued_handshakes: 0,
             ready: VecDeque::new(),
             dirty: Vec::new(),
             terminated: Vec::new(),

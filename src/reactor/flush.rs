@@ -38,6 +38,7 @@ impl<A: App> Turn<'_, A> {
         if conn.is_terminated() || conn.phase == Phase::Connecting {
             return;
         }
+        let may_have_failed = conn.peer_closed;
         if conn.congestion == Congestion::New {
             conn.congestion = Congestion::Paused;
             self.call_open(id, |protocol, cx| protocol.pause_producing(cx));
@@ -45,6 +46,9 @@ impl<A: App> Turn<'_, A> {
         self.net().write_to_socket(id);
         if self.core.conns.get_mut(id).is_some_and(Conn::end_transport) {
             self.net().write_to_socket(id);
+        }
+        if may_have_failed {
+            self.net().check_offloaded(id);
         }
         self.after_write(id);
     }
@@ -60,8 +64,8 @@ impl<A: App> Turn<'_, A> {
         let left = conn.output.len();
         match conn.has_unsent() {
             true if conn.writable => self.core.mark_dirty(id),
-            true => {}
-            false => self.after_flush(id),
+            false if conn.is_ending() => self.after_flush(id),
+            _ => {}
         }
         let Some(conn) = self.core.conns.get_mut(id) else {
             return;
@@ -74,13 +78,13 @@ impl<A: App> Turn<'_, A> {
 
     /// Continues a close or half-close once all output is sent.
     fn after_flush(&mut self, id: ConnId) {
+        if !self.net().end_offloaded(id) {
+            return;
+        }
         let Some(conn) = self.core.conns.get_mut(id) else {
             return;
         };
         let closing = conn.phase == Phase::Closing;
-        if !closing && conn.end == End::Open {
-            return;
-        }
         if conn.eof_received {
             self.core.terminate(id, self.core.clean_end());
             return;
@@ -105,6 +109,7 @@ impl<A: App> Net<'_, A> {
         if conn.is_some_and(|conn| conn.dirty && conn.phase != Phase::Connecting) {
             self.write_to_socket(id);
         }
+        self.send_offloaded(id);
     }
 
     /// Writes until the socket is full, the limit per turn is reached or all output is sent.

@@ -4,16 +4,20 @@
 //! reaches the port can take. Therefore the unfinished handshakes of a port are limited: if there are too many, the
 //! oldest is aborted, because an honest client finishes in a few milliseconds.
 
+use std::io::{self, Write};
+use std::time::Duration;
+
 use log::{debug, info};
 
 use super::Turn;
 use super::app::App;
+use super::backend::{Backend, Raw};
 use super::conn::{Origin, Phase};
 use super::id::{ConnId, PortId};
 use super::net::Net;
 use super::protocol::Reason;
-use super::timer::after_ms;
-use super::transport::{Socket, TlsError, Transport};
+use super::timer::{after_ms, nanos};
+use super::transport::{TlsError, Transport};
 
 /// Failed handshakes of clients are logged at most once in this time, so that they cannot fill the log.
 const LOG_INTERVAL_MS: u64 = 1_000;
@@ -27,7 +31,7 @@ impl<A: App> Turn<'_, A> {
         match Transport::accept(&config.server) {
             Ok(mut transport) => {
                 transport.accept_preamble(self.core.preamble);
-                self.begin_handshake(id, transport);
+                self.begin_handshake(id, transport, Duration::ZERO);
             }
             Err(error) => self.core.terminate(id, Reason::Tls(error)),
         }
@@ -45,22 +49,22 @@ impl<A: App> Turn<'_, A> {
     }
 
     /// Begins the handshake of a connection to `host`. Returns false if connections are not encrypted.
-    pub(super) fn connect_encrypted(&mut self, id: ConnId, host: &str) -> bool {
+    pub(super) fn connect_encrypted(&mut self, id: ConnId, host: &str, grace: Duration) -> bool {
         let Some(config) = &self.core.outgoing_tls else {
             return false;
         };
         match Transport::connect(config, host) {
-            Ok(transport) => self.begin_handshake(id, transport),
+            Ok(transport) => self.begin_handshake(id, transport, grace),
             Err(error) => self.core.terminate(id, Reason::Tls(error)),
         }
         true
     }
 
-    fn begin_handshake(&mut self, id: ConnId, transport: Box<Transport>) {
-        let now = self.core.now;
+    fn begin_handshake(&mut self, id: ConnId, transport: Box<Transport>, grace: Duration) {
+        let since = self.core.now.saturating_add(nanos(grace));
         if let Some(conn) = self.core.conns.get_mut(id) {
             conn.transport = Some(transport);
-            (conn.phase, conn.since, conn.writable) = (Phase::Handshaking, now, true);
+            (conn.phase, conn.since, conn.writable) = (Phase::Handshaking, since, true);
         }
         self.core.arm(id);
         self.core.mark_dirty(id);
@@ -203,5 +207,41 @@ impl<A: App> Net<'_, A> {
                 Err(error) => self.on_write_error(id, error.kind()),
             }
         }
+    }
+}
+
+/// A socket to write ciphertext to.
+struct Socket<'s> {
+    backend: &'s mut dyn Backend,
+    raw: Raw,
+    /// Several records become one system call here. Kept for its capacity.
+    gathered: &'s mut Vec<u8>,
+    /// A write was short.
+    is_full: bool,
+}
+
+impl Write for Socket<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.backend.write(self.raw, bytes)?;
+        self.is_full |= written < bytes.len();
+        Ok(written)
+    }
+
+    fn write_vectored(&mut self, records: &[io::IoSlice<'_>]) -> io::Result<usize> {
+        if let [record] = records {
+            return self.write(record);
+        }
+        let mut gathered = std::mem::take(self.gathered);
+        gathered.clear();
+        records
+            .iter()
+            .for_each(|record| gathered.extend_from_slice(record));
+        let written = self.write(&gathered);
+        *self.gathered = gathered;
+        written
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

@@ -23,6 +23,10 @@ use super::timer::Nanos;
 /// A process that is late by this time stood still.
 const STANDSTILL_NS: Nanos = 1_000_000_000;
 
+/// Connections whose TLS handshake continues in one turn. Each step costs as much as hundreds of requests, and a crowd
+/// of new clients must not make the process look dead to its open connections.
+const HANDSHAKES_PER_TURN: usize = 4;
+
 /// Result of a read.
 enum Outcome {
     /// Number of bytes in the buffer.
@@ -51,6 +55,7 @@ impl<A: App> Turn<'_, A> {
         is_selected: impl Fn(&Self, ConnId) -> bool,
     ) {
         let mut left = self.core.limits.read_bytes_per_turn;
+        let mut handshakes = 0;
         for _ in 0..self.core.ready.len() {
             if left == 0 {
                 break;
@@ -58,7 +63,10 @@ impl<A: App> Turn<'_, A> {
             let Some(id) = self.core.ready.pop_front() else {
                 break;
             };
-            if !is_selected(self, id) {
+            let conn = self.core.conns.get(id);
+            let is_handshake = conn.is_some_and(|it| it.is_patient_handshake(self.core.now));
+            handshakes += usize::from(is_handshake);
+            if !is_selected(self, id) || is_handshake && handshakes > HANDSHAKES_PER_TURN {
                 self.core.ready.push_back(id);
             } else if let Some(conn) = self.core.conns.get_mut(id) {
                 conn.queued = false;
@@ -67,6 +75,7 @@ impl<A: App> Turn<'_, A> {
                 self.core.enqueue(id);
             }
         }
+        self.core.queued_handshakes = handshakes.saturating_sub(HANDSHAKES_PER_TURN);
     }
 
     /// Reads at most `share` bytes from one connection. Returns the number of bytes read.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::app::App;
+use super::conn::Served;
 use super::core::Keepalives;
 use super::id::ConnId;
 use super::net::Net;
@@ -22,10 +23,16 @@ impl<A: App> Net<'_, A> {
     /// Sends `message` on a connection about every 100 ms while a turn lasts longer than that. The connection's earlier
     /// output is sent with it, although [`App::commit`] has not run.
     pub fn set_keepalive(&mut self, id: ConnId, message: &'static [u8]) {
-        let (conns, messages) = (&self.core.conns, &mut self.core.keepalives.messages);
+        let (conns, messages) = (&mut self.core.conns, &mut self.core.keepalives.messages);
         messages.retain(|&(other, _)| other != id && conns.get(other).is_some());
         messages.push((id, message));
-        let Some(conn) = conns.get(id) else { return };
+        let Some(conn) = conns
+            .get_mut(id)
+            .filter(|it| matches!(it.served, Served::Reactor | Served::ReactorOnly))
+        else {
+            return;
+        };
+        conn.served = Served::ReactorOnly;
         let Some(socket) = self.backend.duplicate(conn.raw) else {
             return;
         };
@@ -131,6 +138,7 @@ impl<A: App> Net<'_, A> {
             conn.writable = true;
             self.core.write(id, message);
             self.write_to_socket(id);
+            self.send_offloaded(id);
         }
         true
     }

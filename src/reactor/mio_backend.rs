@@ -25,10 +25,14 @@ use nix::time::ClockId;
 use slab::Slab;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 
-use super::backend::{AcceptError, Backend, Job, Lane, Lookup, NO_ADDRESS, Raw, Ready, Wake};
+use super::backend::{
+    AcceptError, Backend, Job, Lane, Lookup, NO_ADDRESS, Offloaded, Raw, Ready, Wake,
+};
+use super::io_threads::IoThreads;
 use super::limits::ListenOptions;
 use super::pool::Pool;
 use super::timer::Nanos;
+use super::transport::Transport;
 
 /// The waker's token, which no port or connection uses.
 const WAKER: Token = Token(usize::MAX);
@@ -55,6 +59,8 @@ const _: () = assert!(
 
 enum Sock {
     Stream(TcpStream),
+    /// A stream that the [`IoThreads`] have.
+    Offloaded,
     Listener(TcpListener),
     UnixListener(UnixListener),
 }
@@ -65,6 +71,7 @@ pub struct MioBackend {
     events: Events,
     waker: Arc<Waker>,
     sockets: Slab<Sock>,
+    io_threads: Option<IoThreads>,
     reserved: Option<File>,
     pool: Pool,
     disk: Pool,
@@ -89,6 +96,7 @@ impl MioBackend {
             events: Events::with_capacity(EVENTS_MAX),
             waker,
             sockets: Slab::new(),
+            io_threads: None,
             reserved: open_reserved(),
             pool: Pool::new("pool", threads),
             disk: Pool::new("disk", 1),
@@ -103,6 +111,39 @@ impl MioBackend {
             Some(Sock::Stream(stream)) => Ok(stream),
             _ => Err(ErrorKind::NotConnected.into()),
         }
+    }
+
+    /// Calls an operation of a stream, whichever thread serves it.
+    fn with_stream<T>(
+        &self,
+        raw: Raw,
+        call: impl FnOnce(&TcpStream) -> io::Result<T>,
+    ) -> io::Result<T> {
+        match self.io_threads.as_ref().and_then(|it| it.stream(raw)) {
+            Some(stream) => stream.with_socket(call),
+            None => call(self.stream(raw)?),
+        }
+    }
+
+    fn poll_once(&mut self, wait: Option<Duration>, ready: &mut Vec<Ready>) -> io::Result<()> {
+        match self.poll.poll(&mut self.events, wait) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(()),
+            polled => polled?,
+        }
+        for event in &self.events {
+            let threads = self.io_threads.as_mut();
+            if event.token() == WAKER || threads.is_some_and(|it| it.on_event(event.token())) {
+                continue;
+            }
+            let failed = event.is_error();
+            ready.push(Ready {
+                token: event.token().0 as u64,
+                readable: event.is_readable() || failed,
+                writable: event.is_writable() || failed,
+                closed: event.is_read_closed() || failed,
+            });
+        }
+        Ok(())
     }
 
     fn accept_stream(&self, listener: Raw) -> Result<(TcpStream, SocketAddr), AcceptError> {
@@ -134,23 +175,21 @@ fn wait_briefly(poll: &Poll, wait: Duration) -> Duration {
 
 impl Backend for MioBackend {
     fn poll(&mut self, wait: Option<Duration>, ready: &mut Vec<Ready>) -> io::Result<()> {
+        let may_sleep = wait != Some(Duration::ZERO)
+            && self.io_threads.as_mut().is_none_or(IoThreads::may_sleep);
+        let wait = if may_sleep {
+            wait
+        } else {
+            Some(Duration::ZERO)
+        };
         #[cfg(target_os = "linux")]
         let wait = wait.map(|it| wait_briefly(&self.poll, it));
-        match self.poll.poll(&mut self.events, wait) {
-            Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(()),
-            polled => polled?,
+        self.poll_once(wait, ready)?;
+        if (self.io_threads.as_mut()).is_some_and(|it| it.take_edges(ready)) {
+            self.poll_once(Some(Duration::ZERO), ready)?;
         }
-        for event in &self.events {
-            if event.token() == WAKER {
-                continue;
-            }
-            let failed = event.is_error();
-            ready.push(Ready {
-                token: event.token().0 as u64,
-                readable: event.is_readable() || failed,
-                writable: event.is_writable() || failed,
-                closed: event.is_read_closed() || failed,
-            });
+        if let Some(threads) = &mut self.io_threads {
+            threads.prepend_hang_ups(ready);
         }
         Ok(())
     }
@@ -223,17 +262,18 @@ impl Backend for MioBackend {
     }
 
     fn connect_result(&mut self, stream: Raw) -> io::Result<()> {
-        let stream = self.stream(stream)?;
-        if let Some(error) = stream.take_error()? {
-            return Err(error);
-        }
-        match stream.peer_addr() {
-            Ok(_) => Ok(()),
-            Err(error) if error.kind() == ErrorKind::NotConnected => {
-                Err(ErrorKind::WouldBlock.into())
+        self.with_stream(stream, |stream| {
+            if let Some(error) = stream.take_error()? {
+                return Err(error);
             }
-            Err(error) => Err(error),
-        }
+            match stream.peer_addr() {
+                Ok(_) => Ok(()),
+                Err(error) if error.kind() == ErrorKind::NotConnected => {
+                    Err(ErrorKind::WouldBlock.into())
+                }
+                Err(error) => Err(error),
+            }
+        })
     }
 
     fn register(&mut self, stream: Raw, token: u64) -> io::Result<()> {
@@ -248,17 +288,21 @@ impl Backend for MioBackend {
     }
 
     fn host(&self, stream: Raw) -> io::Result<SocketAddr> {
-        self.stream(stream)?.local_addr()
+        self.with_stream(stream, TcpStream::local_addr)
     }
 
     fn read(&mut self, stream: Raw, into: &mut [u8]) -> io::Result<usize> {
-        let mut stream = self.stream(stream)?;
-        stream.read(into)
+        match (self.sockets.get(stream), &mut self.io_threads) {
+            (Some(Sock::Offloaded), Some(threads)) => threads.read(stream, into),
+            _ => self.stream(stream)?.read(into),
+        }
     }
 
     fn write(&mut self, stream: Raw, from: &[u8]) -> io::Result<usize> {
-        let mut stream = self.stream(stream)?;
-        stream.write(from)
+        match (self.sockets.get(stream), &mut self.io_threads) {
+            (Some(Sock::Offloaded), Some(threads)) => threads.write(stream, from),
+            _ => self.stream(stream)?.write(from),
+        }
     }
 
     fn duplicate(&mut self, stream: Raw) -> Option<Box<dyn Write + Send>> {
@@ -269,18 +313,50 @@ impl Backend for MioBackend {
         Some(Box::new(std::net::TcpStream::from(socket.ok()?)))
     }
 
-    fn shutdown_write(&mut self, stream: Raw) {
-        if let Err(error) = self
-            .stream(stream)
-            .and_then(|stream| stream.shutdown(Shutdown::Write))
+    fn offload(
+        &mut self,
+        stream: Raw,
+        token: u64,
+        transport: &mut Option<Box<Transport>>,
+        threads: usize,
+    ) -> bool {
+        let Some(slot @ Sock::Stream(_)) = self.sockets.get_mut(stream) else {
+            return false;
+        };
+        let all = (self.io_threads).get_or_insert_with(|| IoThreads::new(Arc::clone(&self.waker)));
+        let thread = all.choose(threads);
+        let thread = thread.inspect_err(|error| warn!("cannot start an I/O thread: {error}"));
+        if let Ok(thread) = thread
+            && let Sock::Stream(socket) = std::mem::replace(slot, Sock::Offloaded)
         {
+            let registry = self.poll.registry();
+            all.adopt(thread, (stream, token), socket, transport.take(), registry);
+        }
+        thread.is_ok()
+    }
+
+    fn io_threads(&mut self) -> Option<&mut dyn Offloaded> {
+        Some(self.io_threads.as_mut()?)
+    }
+
+    fn channel_binding(&self, stream: Raw) -> Option<[u8; 32]> {
+        self.io_threads.as_ref()?.stream(stream)?.channel_binding()
+    }
+
+    fn shutdown_write(&mut self, stream: Raw) {
+        if let Err(error) = self.with_stream(stream, |stream| stream.shutdown(Shutdown::Write)) {
             debug!("cannot shut down the sending direction of a socket: {error}");
         }
     }
 
     fn close(&mut self, socket: Raw, reset: bool) {
+        let stream = match (self.sockets.try_remove(socket), &mut self.io_threads) {
+            (Some(Sock::Stream(stream)), _) => Some(stream),
+            (Some(Sock::Offloaded), Some(threads)) => threads.remove(socket),
+            _ => None,
+        };
         // Closing the descriptor removes it from epoll, because no duplicate is left.
-        if let Some(Sock::Stream(stream)) = self.sockets.try_remove(socket)
+        if let Some(stream) = stream
             && reset
             && let Err(error) = SockRef::from(&stream).set_linger(Some(Duration::ZERO))
         {

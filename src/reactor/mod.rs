@@ -83,6 +83,7 @@
 //! - [`line`](mod@line), [`reconnect`]: reusable protocols and factories.
 //! - [`backend`]: the interface to the operating system, implemented by [`mio_backend`] with [`pool`], and by the
 //!   simulated network of [`sim`].
+//! - `io_threads` and `offload`: sockets that further threads serve, after [`Net::use_io_thread`].
 //! - [`policy`]: limits, timeouts and throttling for the connections of any factory.
 //! - [`transport`] and `handshake`: encrypted connections.
 //! - `core`, `conn`, `output`: the state. `port`, `connector`, `input`, `flush`, `close`: the phases of a turn.
@@ -118,6 +119,7 @@ mod flush;
 mod handshake;
 pub mod id;
 mod input;
+mod io_threads;
 mod keepalive;
 pub mod limits;
 pub mod line;
@@ -125,6 +127,7 @@ pub mod mio_backend;
 mod names;
 mod nested;
 pub mod net;
+mod offload;
 mod output;
 mod pacemaker;
 pub mod policy;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::Turn;
 use super::app::App;
-use super::conn::Phase;
+use super::conn::{Phase, Served};
 use super::core::READ_BUFFER_BYTES;
 use super::id::ConnId;
 use super::net::Net;
@@ -40,7 +40,7 @@ impl<A: App> Net<'_, A> {
                 .get(id)
                 .is_none_or(|conn| match conn.protocol {
                     Some(_) => is_served(turn.app, id),
-                    None => conn.refused || conn.phase == Phase::Handshaking,
+                    None => conn.served == Served::Refused || conn.phase == Phase::Handshaking,
                 })
         };
         turn.poll(Some(Duration::ZERO))?;
@@ -56,6 +56,7 @@ impl<A: App> Net<'_, A> {
                 false => turn.core.dirty.push(id),
             }
         }
+        turn.net().submit_to_threads();
         Ok(())
     }
 }

@@ -381,7 +381,10 @@ impl<'a, A: App> Net<'a, A> {
     /// connection is not encrypted. A proof that includes it cannot be relayed to another connection.
     pub fn channel_binding(&self) -> Option<[u8; 32]> {
         let conn = self.core.conns.get(self.me)?;
-        conn.transport.as_ref()?.channel_binding()
+        match &conn.transport {
+            Some(transport) => transport.channel_binding(),
+            None => self.backend.channel_binding(conn.raw),
+        }
     }
 
     /// Closes a port at the end of this turn. Its connections stay open.

@@ -18,7 +18,7 @@ use slab::Slab;
 use super::Turn;
 use super::app::{App, Cx};
 use super::backend::{AcceptError, NO_ADDRESS, Raw};
-use super::conn::{Conn, Origin, Phase};
+use super::conn::{Conn, Origin, Phase, Served};
 use super::id::{ConnId, PollToken, PortId};
 use super::protocol::{Factory, Reason};
 use super::timer::{Due, after_ms};
@@ -129,7 +129,9 @@ impl<A: App> Turn<'_, A> {
 
     /// The accepting phase.
     pub(super) fn accept_waiting(&mut self) {
-        let mut budget = self.core.limits.accepts_per_turn;
+        // Clients wait in the backlog for their handshakes: there they have no deadline, and displace nobody.
+        let mut budget =
+            (self.core.limits.accepts_per_turn).saturating_sub(self.core.queued_handshakes);
         for _ in 0..self.core.accepting.len() {
             let Some(id) = self.core.accepting.pop_front() else {
                 break;
@@ -253,7 +255,7 @@ impl<A: App> Turn<'_, A> {
     pub(super) fn refuse_with(&mut self, id: ConnId, message: &[u8]) {
         self.core.refusals += 1;
         if let Some(conn) = self.core.conns.get_mut(id) {
-            conn.refused = true;
+            conn.served = Served::Refused;
         }
         if message.is_empty() {
             self.core.terminate(id, Reason::Done);

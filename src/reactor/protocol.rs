@@ -92,6 +92,11 @@ pub trait Factory<A: App> {
 
 /// A factory of outgoing connections, which also decides about further attempts.
 pub trait ClientFactory<A: App>: Factory<A> {
+    /// How much longer than [`Limits::connect_ms`](super::limits::Limits) a TLS handshake may take.
+    fn handshake_grace(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Attempt `tries` (from 1) failed: refused, unreachable, unresolvable or timed out.
     fn connection_failed(&mut self, _app: &mut A, _reason: &Reason, _tries: u32) -> Retry {
         Retry::Stop

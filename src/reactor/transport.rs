@@ -23,8 +23,6 @@ use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection, Connection};
 use rustls::{Error, InvalidMessage, ServerConfig, ServerConnection};
 
-use super::backend::{Backend, Raw};
-
 /// The types of records: the first byte of everything that is TLS, and of no text.
 const RECORD_TYPES: RangeInclusive<u8> = 0x14..=0x17;
 /// Label of the value that identifies a connection (RFC 9266).
@@ -278,41 +276,5 @@ impl Transport {
             .lock()
             .export_keying_material([0; 32], BINDING_LABEL, Some(b""));
         exported.ok()
-    }
-}
-
-/// A socket to write ciphertext to.
-pub(super) struct Socket<'s> {
-    pub(super) backend: &'s mut dyn Backend,
-    pub(super) raw: Raw,
-    /// Several records become one system call here. Kept for its capacity.
-    pub(super) gathered: &'s mut Vec<u8>,
-    /// A write was short.
-    pub(super) is_full: bool,
-}
-
-impl Write for Socket<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.backend.write(self.raw, bytes)?;
-        self.is_full |= written < bytes.len();
-        Ok(written)
-    }
-
-    fn write_vectored(&mut self, records: &[io::IoSlice<'_>]) -> io::Result<usize> {
-        if let [record] = records {
-            return self.write(record);
-        }
-        let mut gathered = std::mem::take(self.gathered);
-        gathered.clear();
-        records
-            .iter()
-            .for_each(|record| gathered.extend_from_slice(record));
-        let written = self.write(&gathered);
-        *self.gathered = gathered;
-        written
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Turn;
 use super::app::{App, Cx};
 use super::backend::Ready;
-use super::conn::Phase;
+use super::conn::{Phase, Served};
 use super::core::Stopping;
 use super::id::{ConnId, PollToken};
 use super::protocol::{Protocol, Reason};
@@ -35,6 +35,7 @@ impl<A: App> Turn<'_, A> {
         self.fire_timers(timers_end);
         A::commit(&mut self.cx(ConnId::NONE));
         self.flush_dirty();
+        self.net().submit_to_threads();
         self.close_terminated();
         let running = self.advance_stop();
         self.net().set_busy(false);
@@ -80,8 +81,12 @@ impl<A: App> Turn<'_, A> {
             return;
         }
         conn.writable |= ready.writable;
+        let is_offloaded = conn.served == Served::IoThread;
         if ready.writable && conn.has_unsent() {
             self.core.mark_dirty(id);
+        }
+        if ready.writable && is_offloaded {
+            self.net().on_offloaded_output(id, ready);
         }
         self.core.enqueue(id);
     }

@@ -129,6 +129,13 @@ impl Entrance {
     }
 }
 
+/// Whether another node has opened this connection. Its frames are batches, which an I/O thread would only delay.
+fn is_of_node(cx: &Cx<'_, Node>) -> bool {
+    let conn = cx.net.id();
+    cx.app.clients.get(conn).is_some_and(|it| it.peer.is_some())
+        || cx.app.access.admission.candidates.contains_key(&conn)
+}
+
 impl Protocol<Node> for Entrance {
     fn data_received(&mut self, cx: &mut Cx<'_, Node>, data: &[u8]) {
         match (self.opening.take(), &mut self.front) {
@@ -138,6 +145,10 @@ impl Protocol<Node> for Entrance {
             }
             (None, Front::Commands(session)) => session.data_received(cx, data),
             (None, _) => self.front().data_received(cx, data),
+        }
+        let threads = cx.app.config.options.io_threads;
+        if threads > 0 && self.opening.is_none() && !is_of_node(cx) {
+            cx.net.use_io_thread(threads);
         }
     }
 

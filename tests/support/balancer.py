@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import subprocess
 import urllib.error
 import urllib.request
@@ -14,7 +15,8 @@ from support.server import Connection, eventually, free_port, marline_binary
 class Balancer:
     """A process that is ended with `with`."""
 
-    def __init__(self, nodes, options=(), tls=None, host="127.0.0.1"):
+    def __init__(self, nodes, options=(), tls=None, host="127.0.0.1", threads=None):
+        threads = threads or os.environ.get("MARLINE_IO_THREADS")
         self.port, self.tls, self.host = free_port(), tls, host
         self.command = [
             marline_binary(),
@@ -26,6 +28,7 @@ class Balancer:
             "--http-port",
             str(self.port + 100),
             *(["--tls-ca", nodes[0].authority] if getattr(nodes[0], "host_options", None) else []),
+            *(["--io-threads", str(threads)] if threads else []),
             *map(str, options),
         ]
 

@@ -155,6 +155,10 @@ fn server(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("configured_hz", 10);
     out.add("executable", node.lifecycle.executable.display());
     out.add("config_file", "");
+    out.add(
+        "io_threads_active",
+        u8::from(node.config.options.io_threads > 0),
+    );
     out.add("marline_seed", node.config.seed);
     out.add("marline_shards", options.shards);
 }

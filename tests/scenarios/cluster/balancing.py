@@ -85,6 +85,20 @@ def each_client_has_a_connection_of_its_own(_server):
 
 
 @scenario(only_marline=True)
+def a_thousand_clients_get_their_encrypted_connections_at_once(_server):
+    """Their handshakes with the nodes take longer than a connection attempt may."""
+    with Cluster() as cluster, Balancer(cluster.nodes) as balancer, contextlib.ExitStack() as stack:
+        eventually(balancer.knows_leaders, "the balancer does not know the leaders")
+        clients = [stack.enter_context(balancer.connect(60)) for _ in range(1000)]
+        for first in (1, 1001):
+            if first > 1:
+                cluster.busiest_leader().kill()
+            for client in clients:
+                client.send(b"INCR n\r\n")
+            equal({client.read_reply() for client in clients} ^ set(range(first, first + 1000)), set())
+
+
+@scenario(only_marline=True)
 def commands_go_to_their_leaders_and_reads_to_replicas(_server):
     """No node forwards an HTTP request, nor with one shard a command. After READONLY, other replicas answer reads."""
     for shards in (1, 6):

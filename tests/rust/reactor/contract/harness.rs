@@ -164,6 +164,7 @@ impl Protocol<Log> for Probe {
         self.state = State::Open;
         self.me = cx.net.id();
         cx.app.conns.push(self.me);
+        cx.net.use_io_thread(2);
         Self::act(cx, self.acts.made.as_ref());
     }
     fn data_received(&mut self, cx: &mut Cx<'_, Log>, data: &[u8]) {
@@ -300,15 +301,15 @@ pub trait Env: Sized {
 }
 
 /// The kernel's network, with a clock that leaves out the pauses of a busy machine.
-pub struct Kernel(Rc<Clock>);
+pub struct Kernel<const HAS_IO_THREADS: bool = false>(Rc<Clock>);
 
-impl Env for Kernel {
+impl<const HAS_IO_THREADS: bool> Env for Kernel<HAS_IO_THREADS> {
     type B = SteppedBackend;
     fn new() -> Self {
         Kernel(Rc::new(Clock::new()))
     }
     fn backend(&self) -> SteppedBackend {
-        SteppedBackend::new(Rc::clone(&self.0))
+        SteppedBackend::new(Rc::clone(&self.0), HAS_IO_THREADS)
     }
     fn round(&self, _: Option<Nanos>) -> bool {
         self.0.step(Duration::from_millis(1));
@@ -389,6 +390,8 @@ impl<E: Env> Env for Encrypted<E> {
 
 pub type Calm = Sim<false>;
 pub type Rough = Sim<true>;
+pub type Threaded = Kernel<true>;
+pub type EncryptedThreaded = Encrypted<Threaded>;
 pub type EncryptedKernel = Encrypted<Kernel>;
 pub type EncryptedRough = Encrypted<Rough>;
 

@@ -1,5 +1,5 @@
-//! The reactor's contract: every scenario runs on the kernel, in a simulation without faults and in one with random
-//! faults.
+//! The reactor's contract: every scenario runs on the kernel, with and without I/O threads, in a simulation without
+//! faults and in one with random faults.
 #![allow(unreachable_pub, clippy::unwrap_used, reason = "a test")]
 
 mod clients;
@@ -22,6 +22,8 @@ macro_rules! tests {
 macro_rules! in_every_environment {
     ($($scenarios:tt)*) => {
         mod kernel { tests! { Kernel: $($scenarios)* } }
+        mod threaded { tests! { Threaded: $($scenarios)* } }
+        mod encrypted_threaded { tests! { EncryptedThreaded: $($scenarios)* } }
         mod sim { tests! { Calm: $($scenarios)* } }
         mod rough { tests! { Rough: $($scenarios)* } }
         mod encrypted { tests! { EncryptedKernel: $($scenarios)* } }
@@ -33,6 +35,7 @@ macro_rules! in_every_environment {
 macro_rules! without_encryption {
     ($($scenarios:tt)*) => {
         mod plain_kernel { tests! { Kernel: $($scenarios)* } }
+        mod plain_threaded { tests! { Threaded: $($scenarios)* } }
         mod plain_sim { tests! { Calm: $($scenarios)* } }
         mod plain_rough { tests! { Rough: $($scenarios)* } }
     };

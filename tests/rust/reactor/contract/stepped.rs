@@ -9,10 +9,13 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use marline::reactor::backend::{AcceptError, Backend, Job, Lane, Lookup, Raw, Ready, Wake};
+use marline::reactor::backend::{
+    AcceptError, Backend, Job, Lane, Lookup, Offloaded, Raw, Ready, Wake,
+};
 use marline::reactor::limits::ListenOptions;
 use marline::reactor::mio_backend::MioBackend;
 use marline::reactor::timer::Nanos;
+use marline::reactor::transport::Transport;
 
 /// The clock of both reactors of a scenario. It never runs faster than the kernel's.
 pub struct Clock {
@@ -46,12 +49,17 @@ impl Clock {
 pub struct SteppedBackend {
     kernel: MioBackend,
     clock: Rc<Clock>,
+    has_io_threads: bool,
 }
 
 impl SteppedBackend {
-    pub fn new(clock: Rc<Clock>) -> SteppedBackend {
+    pub fn new(clock: Rc<Clock>, has_io_threads: bool) -> SteppedBackend {
         let kernel = MioBackend::with_threads(2, 1).expect("a poll");
-        SteppedBackend { kernel, clock }
+        SteppedBackend {
+            kernel,
+            clock,
+            has_io_threads,
+        }
     }
 }
 
@@ -77,7 +85,22 @@ impl Backend for SteppedBackend {
         self.kernel.waker()
     }
 
+    fn offload(
+        &mut self,
+        stream: Raw,
+        token: u64,
+        tls: &mut Option<Box<Transport>>,
+        threads: usize,
+    ) -> bool {
+        self.has_io_threads && self.kernel.offload(stream, token, tls, threads)
+    }
+
+    fn channel_binding(&self, stream: Raw) -> Option<[u8; 32]> {
+        self.kernel.channel_binding(stream)
+    }
+
     delegate! {
+        fn io_threads() -> Option<&mut dyn Offloaded>;
         fn poll(wait: Option<Duration>, ready: &mut Vec<Ready>) -> io::Result<()>;
         fn wall_ms() -> u64;
         fn random() -> u64;

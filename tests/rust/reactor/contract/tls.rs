@@ -12,7 +12,9 @@ use marline::reactor::transport::{TlsConfig, TlsError};
 use marline::tls::{self, create};
 use rustls::{ClientConnection, StreamOwned};
 
-use super::harness::{Acts, Calm, EncryptedKernel, EncryptedRough, Env, Pair, Probes, echo};
+use super::harness::{
+    Acts, Calm, EncryptedKernel, EncryptedRough, EncryptedThreaded, Env, Pair, Probes, echo,
+};
 
 type EncryptedCalm = super::harness::Encrypted<Calm>;
 
@@ -81,11 +83,41 @@ fn silent_connections_do_not_keep_clients_from_connecting() {
     pair.run_until_empty();
 }
 
-/// Connects with rustls alone, sends `hello`, reads the echo, and returns how the server saw the end.
-fn end_of(end: fn(&mut StreamOwned<ClientConnection, TcpStream>)) -> Reason {
-    let mut pair = Pair::<EncryptedKernel>::new();
+#[test]
+fn a_crowd_of_handshakes_does_not_delay_an_open_connection() {
+    let mut pair = Pair::<EncryptedCalm>::with_limits(Limits {
+        accepts_per_turn: 8,
+        ..Limits::default()
+    });
     let addr = pair.listen(echo());
-    let config = EncryptedKernel::tls().unwrap().client;
+    pair.connect(addr, Acts::default());
+    pair.run_until("one is open", |pair| pair.server.app().conns.len() == 1);
+    (0..60).for_each(|_| pair.connect(addr, Acts::default()));
+    pair.run_client_only();
+    let mut writes = pair.server.with(|cx| cx.net.stats().writes);
+    pair.run_until("all are open", |pair| {
+        let before = std::mem::replace(&mut writes, pair.server.with(|cx| cx.net.stats().writes));
+        assert!(
+            writes - before <= 4,
+            "{} handshakes in a turn",
+            writes - before
+        );
+        let accepted = pair.server.with(|cx| cx.net.connections()) as u64;
+        assert!(
+            accepted <= writes + 16,
+            "{accepted} were accepted, {writes} answered"
+        );
+        pair.server.app().conns.len() == 61
+    });
+    pair.abort_clients();
+    pair.run_until_empty();
+}
+
+/// Connects with rustls alone, sends `hello`, reads the echo, and returns how the server saw the end.
+fn end_of<E: Env>(end: fn(&mut StreamOwned<ClientConnection, TcpStream>)) -> Reason {
+    let mut pair = Pair::<E>::new();
+    let addr = pair.listen(echo());
+    let config = E::tls().unwrap().client;
     #[expect(clippy::disallowed_methods, reason = "a client outside the reactor")]
     let client = std::thread::spawn(move || {
         let tls = ClientConnection::new(config, "localhost".try_into().unwrap()).unwrap();
@@ -104,7 +136,26 @@ fn end_of(end: fn(&mut StreamOwned<ClientConnection, TcpStream>)) -> Reason {
 
 #[test]
 fn a_stream_that_was_cut_is_an_error() {
-    let ended = end_of(|stream| {
+    check_ends::<EncryptedKernel>();
+    check_ends::<EncryptedThreaded>();
+}
+
+#[test]
+fn a_connection_keeps_its_channel_binding_with_an_io_thread() {
+    let mut pair = Pair::<EncryptedThreaded>::new();
+    let acts = Acts::default().made(|cx| cx.net.write(&cx.net.channel_binding().unwrap()));
+    let addr = pair.listen(acts.clone());
+    pair.connect(addr, acts);
+    pair.run_until("both have arrived", |pair| {
+        pair.server.app().data.len() + pair.client.app().data.len() == 64
+    });
+    assert_eq!(pair.server.app().data, pair.client.app().data);
+    pair.close_clients();
+    pair.run_until_empty();
+}
+
+fn check_ends<E: Env>() {
+    let ended = end_of::<E>(|stream| {
         stream.conn.send_close_notify();
         stream.flush().unwrap();
         assert_eq!(
@@ -114,7 +165,7 @@ fn a_stream_that_was_cut_is_an_error() {
         );
     });
     assert_eq!(ended, Reason::Done);
-    let cut = end_of(|stream| stream.sock.shutdown(std::net::Shutdown::Write).unwrap());
+    let cut = end_of::<E>(|stream| stream.sock.shutdown(std::net::Shutdown::Write).unwrap());
     assert_eq!(cut, Reason::Lost(ErrorKind::UnexpectedEof));
 }
 
