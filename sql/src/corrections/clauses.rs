@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use crate::syntax::walk;
 
-/// Rewrites `SIMILAR TO` and the order of rows.
+/// Rewrites `SIMILAR TO` and comparisons of rows.
 ///
 /// # Errors
 /// The statement has a clause that would be ignored.
@@ -69,13 +69,23 @@ fn regular_expression(pattern: &str) -> String {
     format!("(?s)^(?:{text})$")
 }
 
+fn row(expr: &Expr) -> Option<&[Expr]> {
+    match expr {
+        Expr::Tuple(values) => Some(values),
+        Expr::Nested(inner) => row(inner),
+        _ => None,
+    }
+}
+
 /// `(a, b) < (c, d)` as `a < c OR a = c AND b < d`. DataFusion would take NULL for the lowest value.
-fn compare_rows(left: &[Expr], operator: &BinaryOperator, right: &[Expr]) -> Option<Expr> {
-    use BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, Or};
+fn compare_rows(left: &Expr, operator: &BinaryOperator, right: &Expr) -> Option<Expr> {
+    use BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
+    let (left, right) = (row(left)?, row(right)?);
     let strict = match operator {
         _ if left.len() != right.len() => return None,
         Lt | LtEq => Lt,
         Gt | GtEq => Gt,
+        Eq | NotEq => operator.clone(),
         _ => return None,
     };
     let join = |left: Expr, op: BinaryOperator, right: Expr| Expr::BinaryOp {
@@ -88,8 +98,10 @@ fn compare_rows(left: &[Expr], operator: &BinaryOperator, right: &[Expr]) -> Opt
     };
     let mut pairs = left.iter().zip(right).rev();
     let last = compare(pairs.next()?, operator);
-    Some(pairs.fold(last, |rest, it| {
-        join(compare(it, &strict), Or, join(compare(it, &Eq), And, rest))
+    Some(pairs.fold(last, |rest, it| match strict {
+        Eq => join(compare(it, &Eq), And, rest),
+        NotEq => join(compare(it, &NotEq), Or, rest),
+        _ => join(compare(it, &strict), Or, join(compare(it, &Eq), And, rest)),
     }))
 }
 
@@ -154,10 +166,11 @@ impl VisitorMut for Clauses {
                 &text.unwrap_or_default(),
             )));
         } else if let Expr::BinaryOp { left, op, right } = expr
-            && let (Expr::Tuple(left), Expr::Tuple(right)) = (&**left, &**right)
             && let Some(compared) = compare_rows(left, op, right)
         {
             *expr = compared;
+        } else if let Expr::Between { expr, .. } = expr {
+            self.refuse_if(row(expr).is_some(), "BETWEEN of rows", ">= and <=")?;
         }
         ControlFlow::Continue(())
     }

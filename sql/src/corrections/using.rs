@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, JoinConstraint, JoinType, Result, plan_err};
 use datafusion::functions::core::expr_fn::coalesce;
-use datafusion::logical_expr::{Expr, Join, LogicalPlan, Projection};
+use datafusion::logical_expr::{Distinct, Expr, Join, LogicalPlan, Projection};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     self, JoinOperator, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, TableFactor,
@@ -26,7 +26,7 @@ const ALL: &str = "*";
 pub struct References {
     /// By table and name.
     qualified: HashSet<[String; 2]>,
-    /// Those of them that are columns of a result.
+    /// Those of them that are columns of a result, or order it.
     listed: HashSet<[String; 2]>,
     /// By name alone.
     bare: HashSet<String>,
@@ -66,6 +66,22 @@ fn replace(columns: &mut [Expr], (column, value): &Merged) {
             .clone()
             .alias_qualified(column.relation.clone(), &column.name);
     }
+}
+
+fn refuse<T>(column: &Column, value: &Expr) -> Result<T> {
+    plan_err!(
+        "an outer join with USING or NATURAL cannot provide both {} and {column}: join with ON, and write {value}",
+        column.name
+    )
+}
+
+/// The columns that earlier joins have made equal to this one, and that `*` prefers to it.
+fn equal_columns(join: &Join, column: &Column) -> Result<Vec<Column>> {
+    let sets = [join.left.using_columns()?, join.right.using_columns()?].concat();
+    let equal = sets.into_iter().filter(|it| it.contains(column)).flatten();
+    Ok(equal
+        .filter(|it| it.name == column.name && it < column)
+        .collect())
 }
 
 impl References {
@@ -108,6 +124,9 @@ impl References {
                         in_stars.extract_if(.., is_here).collect(),
                     )
                 }
+                LogicalPlan::Distinct(Distinct::On(_)) if !in_stars.is_empty() => {
+                    return refuse(&in_stars[0].0, &in_stars[0].1);
+                }
                 _ => return Ok(Transformed::no(step)),
             };
             if merged.is_empty() {
@@ -137,6 +156,15 @@ impl References {
                 _ => break,
             };
             for column in optional {
+                for earlier in equal_columns(join, column)?
+                    .into_iter()
+                    .filter(|_| self.has_star)
+                {
+                    if contains(&self.qualified, &earlier) {
+                        return refuse(&earlier, &value);
+                    }
+                    merged.push((earlier, value.clone()));
+                }
                 let (name, is_in_star) = (&column.name, self.has_star && column == left.min(right));
                 let is_bare = column == left
                     && (self.bare.contains(&name.to_lowercase()) || self.bare.contains(ALL));
@@ -145,9 +173,7 @@ impl References {
                         (column == left || is_in_star).then(|| (column.clone(), value.clone())),
                     );
                 } else if is_bare || is_in_star && contains(&self.listed, column) {
-                    return plan_err!(
-                        "an outer join with USING or NATURAL cannot provide both {name} and {column}: join with ON, and write coalesce({left}, {right})"
-                    );
+                    return refuse(column, &value);
                 } else if is_in_star {
                     in_stars.push((column.clone(), value.clone()));
                 }
@@ -226,6 +252,14 @@ impl VisitorMut for References {
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
         let aliases = query.body.as_select().and_then(|it| self.enter(it));
+        if aliases.is_some() {
+            let _ = ast::visit_expressions(&query.order_by, |expr| {
+                if let ast::Expr::CompoundIdentifier(parts) = expr {
+                    self.listed.extend(pairs(parts));
+                }
+                ControlFlow::<()>::Continue(())
+            });
+        }
         self.scopes.push(aliases);
         ControlFlow::Continue(())
     }

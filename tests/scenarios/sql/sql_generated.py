@@ -87,6 +87,7 @@ JOINED = [
     "SELECT DISTINCT id FROM {} ORDER BY id DESC NULLS LAST LIMIT 1",
     "SELECT coalesce(l.id, r.id) AS id FROM {} ORDER BY id LIMIT 3",
     "SELECT x, y, z FROM {} FULL JOIN (SELECT 3 AS id, 'z' AS z) third USING (id)",
+    "SELECT id, x, y, z FROM (SELECT * FROM {} FULL JOIN (SELECT 4 AS id, 'z' AS z) third USING (id))",
 ]
 
 
@@ -105,8 +106,9 @@ def the_common_column_of_an_outer_join_has_the_value_of_either_side(tmp_path):
             found, expected = unordered(result(cluster.nodes[0], query)), unordered(duck.execute(query).fetchall())
             wrong += [f"{query}: {found}, expected {expected}"] * (found != expected)
         check(not wrong, "\n".join(wrong))
-        refused = result(cluster.nodes[0], f"SELECT id FROM {joins[2]} WHERE l.id IS NULL")
-        check("write coalesce(l.id, r.id)" in str(refused), refused)
+        for text in ("id FROM {} WHERE", "* FROM {} ORDER BY", "DISTINCT ON (y) * FROM {} WHERE"):
+            refused = result(cluster.nodes[0], f"SELECT {text.format(joins[2])} l.id IS NULL")
+            check("write coalesce(l.id, r.id)" in str(refused), refused)
         refused = result(cluster.nodes[0], f"SELECT x FROM {joins[2]} WHERE id > 2")
         check("Ambiguous reference" in str(refused), refused)
 

@@ -276,6 +276,9 @@ def no_clause_is_ignored_or_misread(tmp_path):
         "x SIMILAR TO 'a.'": [4],
         "x NOT SIMILAR TO '[[:alpha:]%]+'": [4],
         "(g, id) < (2, 5)": [1, 3, 4],
+        "((g, id)) < (2, 5)": [1, 3, 4],
+        "(g, id) <> (1, 2)": [1, 3, 4],
+        "(g, id) = (g, id)": [1, 3, 4],
         "(g, id) >= (1, 3)": [3, 4],
         "NOT ((g, id) > (1, 1))": [1],
         "g IS DISTINCT FROM 0 + 1 AND id > 2": [4],
@@ -283,6 +286,7 @@ def no_clause_is_ignored_or_misread(tmp_path):
     }
     refused = ["* FROM F TABLESAMPLE (1 ROWS)", "* FROM F PREWHERE id = 1", "* ILIKE 'i%' FROM F"]
     refused += ["g FROM F GROUP BY g WITH ROLLUP", "x SIMILAR TO x FROM F", "id FROM F CONNECT BY g = id"]
+    refused += ["id FROM F WHERE (g, id) NOT BETWEEN (1, 1) AND (2, 5)"]
     refused += ["sum(id) OVER (w ORDER BY id) FROM F WINDOW w AS (PARTITION BY g)"]
     refused += ["sum(id) OVER v FROM F WINDOW w AS (PARTITION BY g), v AS (w ORDER BY id)"]
     cases = {f"SELECT id FROM F WHERE {text} ORDER BY 1": [[it] for it in ids] for text, ids in conditions.items()}
