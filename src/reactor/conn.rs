@@ -74,14 +74,14 @@ pub(super) enum Congestion {
     Paused,
 }
 
-/// Who serves a connection.
+/// How a connection is served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Served {
     Reactor,
     /// It has a keep-alive, or the backend has no thread for it.
     ReactorOnly,
     IoThread,
-    /// Nobody: it has no protocol and receives only the refusal message.
+    /// It has no protocol and receives only the refusal message.
     Refused,
 }
 

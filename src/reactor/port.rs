@@ -129,7 +129,7 @@ impl<A: App> Turn<'_, A> {
 
     /// The accepting phase.
     pub(super) fn accept_waiting(&mut self) {
-        // Clients wait in the backlog for their handshakes: there they have no deadline, and displace nobody.
+        // Clients wait in the backlog for their handshakes: there they have no deadline, and abort no other one.
         let mut budget =
             (self.core.limits.accepts_per_turn).saturating_sub(self.core.queued_handshakes);
         for _ in 0..self.core.accepting.len() {

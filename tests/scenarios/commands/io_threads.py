@@ -68,7 +68,7 @@ def leave_and_push(server):
         for number in range(300):
             with threaded(server.connect()) as worker:
                 worker.send(encode(("BLPOP", "jobs", 0)))
-                eventually(lambda: b"blocked_clients:1" in producer.call("INFO", "clients"), "nobody waits", interval=0)
+                eventually(lambda: b"blocked_clients:1" in producer.call("INFO", "clients"), "not blocked", interval=0)
             equal(producer.call("RPUSH", "jobs", number), 1)
             equal(producer.call("LPOP", "jobs"), b"%d" % number)
 
