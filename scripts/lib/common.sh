@@ -9,8 +9,20 @@ TARGET="${CARGO_TARGET_DIR:-$ROOT/target}"
 SQL_TARGET="${XDG_CACHE_HOME:-$HOME/.cache}/marline/sql"
 # Recent versions of Redis and Valkey for benchmarks, each in a directory of its own.
 export MARLINE_PEERS="${MARLINE_PEERS:-${XDG_CACHE_HOME:-$HOME/.cache}/marline/peers}"
-# The Rust tests that start real clusters. They belong to scripts/verify.
-RUST_CLUSTER_TESTS=node::cluster::
+# The Rust tests that start real clusters, and the longest simulations. They belong to scripts/verify.
+SLOW_RUST_TESTS=(
+    node::cluster::
+    scripted::clocks::a_cluster_works_while_monotonic_clocks_drift
+    scripted::disks::another_node_leads_within_5_s_if_the_disk_of_the_leader_is_full
+    scripted::failover::chosen_leader_stays_over_restarts_and_clients_notice_nothing
+    scripted::machines::a_node_takes_part_3_s_after_its_network_is_back
+    scripted::membership::a_machine_leaves_and_rejoins_with_an_empty_directory
+    scripted::membership::a_node_joins_under_load_without_client_errors
+    scripted::membership::a_running_node_is_removed_under_load
+    scripted::membership::shards_with_one_replica_move_without_data_loss
+    scripted::secrets::a_node_with_a_wrong_secret_stays_out_and_disturbs_nothing
+    scripted::secrets::a_secret_is_replaced_under_load_without_closing_a_link
+)
 
 # Exports MARLINE_BIN. Unless it names a binary already, the release build is made.
 release_binary() {
