@@ -88,6 +88,7 @@ impl ClientProtocol {
 
 impl Protocol<Balancer> for ClientProtocol {
     fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
+        cx.net.waive_close_notify();
         cx.net.use_io_thread(cx.app.io_threads);
         cx.app.add_client(cx.net.id(), cx.net.peer());
         relay::connect_idle(cx, cx.net.id());

@@ -154,6 +154,7 @@ fn respond(cx: &mut Cx<'_, Balancer>, response: &Response, has_body: bool, is_la
 
 impl Protocol<Balancer> for HttpProtocol {
     fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
+        cx.net.waive_close_notify();
         cx.net.use_io_thread(cx.app.io_threads);
         cx.app.add_client(cx.net.id(), cx.net.peer());
         relay::become_http(cx);

@@ -117,6 +117,8 @@ pub(super) struct Conn<A: App> {
     pub(super) peer_closed: bool,
     /// The peer's end of stream was read.
     pub(super) eof_received: bool,
+    /// With TLS, the end of the TCP stream is an error.
+    pub(super) needs_close_notify: bool,
     pub(super) end: End,
     /// In the queue of connections to read.
     pub(super) queued: bool,
@@ -155,6 +157,7 @@ impl<A: App> Conn<A> {
             writable: phase != Phase::Connecting,
             peer_closed: false,
             eof_received: false,
+            needs_close_notify: true,
             end: End::Open,
             queued: false,
             dirty: false,

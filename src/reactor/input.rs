@@ -138,6 +138,8 @@ impl<A: App> Turn<'_, A> {
             Err(error) => match error.kind() {
                 ErrorKind::WouldBlock => Outcome::Nothing,
                 ErrorKind::Interrupted => Outcome::Again,
+                // From an I/O thread.
+                ErrorKind::UnexpectedEof if !conn.needs_close_notify => Outcome::End,
                 kind => Outcome::Failed(kind),
             },
         };
@@ -175,7 +177,7 @@ impl<A: App> Turn<'_, A> {
 
     /// Handles the end of the TCP stream. An encrypted stream should have ended before.
     fn handle_fin(&mut self, id: ConnId) {
-        let conn = self.core.conns.get(id);
+        let conn = self.core.conns.get(id).filter(|it| it.needs_close_notify);
         match conn.is_some_and(|conn| conn.transport.is_some() && conn.phase != Phase::Lingering) {
             true => self
                 .core

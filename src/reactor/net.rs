@@ -167,6 +167,14 @@ impl<'a, A: App> Net<'a, A> {
         self.core.lose(id);
     }
 
+    /// Lets the peer end its TLS stream without a `close_notify`, as many clients do. Only for protocols that notice
+    /// an incomplete message.
+    pub fn waive_close_notify(&mut self) {
+        if let Some(conn) = self.core.conns.get_mut(self.me) {
+            conn.needs_close_notify = false;
+        }
+    }
+
     /// Drops unsent output and resets the connection.
     pub fn abort_connection(&mut self) {
         self.core.terminate(self.me, Reason::Aborted);

@@ -9,7 +9,7 @@
 //! at most 64 KiB of ciphertext wait. Input is decrypted as it arrives and never kept, except for an incomplete record.
 //!
 //! The end of a stream is a `close_notify`. A connection that ends without one was cut, possibly by an attacker: that
-//! is an error, not the end of the input.
+//! is an error, not the end of the input, unless the protocol [waives it](super::net::Net::waive_close_notify).
 //!
 //! Deliberately absent: session tickets. They save a signature for each new connection, but a client that writes and
 //! closes without reading would receive a reset for the unread ticket.

@@ -137,6 +137,10 @@ fn is_of_node(cx: &Cx<'_, Node>) -> bool {
 }
 
 impl Protocol<Node> for Entrance {
+    fn connection_made(&mut self, cx: &mut Cx<'_, Node>) {
+        cx.net.waive_close_notify();
+    }
+
     fn data_received(&mut self, cx: &mut Cx<'_, Node>, data: &[u8]) {
         match (self.opening.take(), &mut self.front) {
             (Some(mut opening), _) => {

@@ -54,6 +54,26 @@ def encrypted_clients(server):
     equal(run(*cli, "get", "a").strip(), "2")
 
 
+@scenario(only_marline=True)
+def complete_requests_run_if_the_client_ends_without_close_notify(server):
+    """Python's sockets end that way."""
+    server.data = server.home / "data"
+    authority = pathlib.Path(restart_encrypted(server))
+    options = ["--tls-ca", authority, "--tls-cert", authority.with_name("127.0.0.1.pem")]
+    options += ["--tls-key", authority.with_name("127.0.0.1-key.pem")]
+    for threads in (1, 3):
+        equal(server.call("CONFIG", "SET", "io-threads", threads), "OK")
+        with Balancer([server], options, tls=server.tls, threads=threads) as balancer:
+            for entrance in (server, balancer):
+                with entrance.connect() as client:
+                    equal(client.call("SET", "n", 0), "OK")
+                    client.send(b"INCR n\r\n" * 10_000 + b"DEL n")
+                    socket.socket.shutdown(client.socket, socket.SHUT_WR)
+                    equal([client.read_reply() for _ in range(10_000)][-1], 10_000)
+                    contains(client.read_to_end(), b"-ERR")
+                equal(server.call("GET", "n"), b"10000")
+
+
 @scenario(only_marline=True, quick=True)
 def connections_that_do_not_fit_get_a_reason(server):
     """Plain text on the encrypted port, TLS on the other one, another authority, an expired certificate."""
