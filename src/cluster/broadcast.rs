@@ -52,6 +52,7 @@ use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::{Map, NodeId};
 use crate::wire::number;
+use crate::wire::opening::KILLED;
 use crate::wire::reply::{self, Reply};
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -133,6 +134,9 @@ pub fn survey(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>)
     if nodes_left == 0 {
         survey.write(&mut ctx.reply);
         return if survey.closes {
+            if !ctx.in_transaction && ctx.client().is_guarded() {
+                ctx.reply.raw(KILLED);
+            }
             Flow::Close
         } else {
             Flow::Continue
@@ -259,7 +263,7 @@ fn add_answer(cx: &mut Cx<'_, Node>, key: usize, reply: &[u8]) {
     out.extend(publish.own_messages);
     forward::deliver(cx, &publish.reply, &out);
     if publish.survey.is_some_and(|survey| survey.closes) {
-        answer::disconnect(cx.app, &mut cx.net, publish.reply.conn);
+        answer::dismiss(cx.app, &mut cx.net, publish.reply.conn);
     }
 }
 

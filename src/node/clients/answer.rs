@@ -314,8 +314,8 @@ pub fn disconnect_at(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket) 
     disconnect(node, net, ticket.conn);
 }
 
-/// Closes the connection of a client that has exceeded a limit. A balancer is notified, so that it does not continue
-/// on another one.
+/// Closes the connection of a client that has exceeded a limit or killed itself. A balancer is notified, so that it
+/// does not continue on another one.
 pub fn dismiss(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     let is_told = |it: &Client| it.is_guarded() && it.pending.count == 0;
     if node.clients.get(conn).is_some_and(is_told) {
@@ -324,14 +324,14 @@ pub fn dismiss(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     disconnect(node, net, conn);
 }
 
-/// Closes the connection of a client at once. A proxy gets an error first, so that it does not take this for a failure
-/// and continue on another connection.
+/// Closes the connection of a client at once. A proxy first gets the unsent replies and an error, so that it does not
+/// take this for a failure and continue on another connection.
 pub fn kill(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     note_doubt(node, conn);
     let client = node.clients.get(conn);
     let is_told =
         client.is_some_and(|it| it.connection.is_proxied && it.pending.unconverted.is_none());
-    if is_told && net.out_len_of(conn) == 0 {
+    if is_told {
         net.write_to(conn, KILLED);
         net.lose(conn);
     } else {

@@ -73,7 +73,8 @@ pub fn evict(node: &mut Node, net: &mut Net<'_, Node>) {
         );
         (total, lacking) = (total - bytes, lacking.saturating_sub(bytes));
         node.metrics.stats.evicted_clients += 1;
-        match node.clients.get(conn).is_some_and(Client::is_guarded) {
+        // Unsent replies must free their memory at once.
+        match node.clients.get(conn).is_some_and(Client::is_guarded) && net.out_len_of(conn) == 0 {
             true => answer::kill(node, net, conn),
             false => net.abort(conn),
         }

@@ -1,6 +1,7 @@
 """What a node would do for a client's own connection, it does through the balancer."""
 
 import contextlib
+import time
 
 from support.balancer import Balancer, balanced_cluster, has_sessions
 from support.cluster import Cluster
@@ -58,6 +59,23 @@ def client_kill_disconnects_a_client_of_the_balancer(_server):
         expect(node.connect(), ("CLIENT KILL TYPE pubsub", 1), ("CLIENT KILL NAME worker FLAGS b", 1), ("RPUSH q x", 1))
         equal([subscriber.read_to_end(), worker.read_to_end()], [b"", b""])
         equal(node.call("LLEN", "q"), 1)
+
+
+@scenario(only_marline=True)
+def client_kill_disconnects_a_slow_reader_and_its_own_sender(_server):
+    with Server() as node, Balancer([node]) as single, balanced_cluster() as (_, clustered):
+        for balancer in (single, clustered):
+            reader, admin = balancer.connect(), balancer.connect()
+            admin.call("SET", "v", "x" * 2**20)
+            reader.call("CLIENT", "SETNAME", "reader")
+            reader.send(b"GET v\r\nINCR n\r\n" * 200)
+            eventually(lambda admin=admin: admin.call("GET", "n"), "the pipeline does not run")
+            time.sleep(1)
+            equal(admin.call("CLIENT", "KILL", "NAME", "reader"), 1)
+            reader.read_to_end()
+            check(int(admin.call("GET", "n")) < 200, "the pipeline has continued")
+            equal(admin.call("CLIENT", "KILL", "ID", admin.call("CLIENT", "ID"), "SKIPME", "no"), 1)
+            equal(admin.read_to_end(), b"")
 
 
 @scenario(only_marline=True)
