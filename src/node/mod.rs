@@ -456,7 +456,9 @@ impl Node {
             // Always valid: the map has the same bounds.
             let _ = values.set("replicas", &map.replicas.to_string(), Origin::Command);
         }
-        let clients_max = self.config.clients_max;
+        // An I/O thread has a descriptor to wait on, and one that wakes it.
+        let of_threads = 2 * options.io_threads;
+        let clients_max = self.config.clients_max.saturating_sub(of_threads).max(1);
         if options.clients_max > clients_max {
             if self.config.options.clients_max != clients_max {
                 log::warn!(

@@ -100,3 +100,14 @@ def a_cluster_with_threads_serves_clients_of_every_node():
     with Cluster(THREADS) as cluster, contextlib.ExitStack() as stack:
         clients = [threaded(stack.enter_context(node.connect())) for node in cluster.nodes]
         equal([client.call("INCR", "n") for client in clients * 50], list(range(1, 151)))
+
+
+@scenario(only_marline=True)
+def threads_and_clients_leave_descriptors_for_files():
+    server = Server(options=["--io-threads", 200], data="data")
+    server.prefix = ["prlimit", "--nofile=1024:1024"]
+    with server, server.connect() as admin, contextlib.ExitStack() as stack:
+        while (reply := stack.enter_context(server.connect()).call("PING")) == "PONG":
+            pass
+        contains(str(reply), "max number of clients")
+        equal([admin.call("SET", "k", "v"), admin.call("SAVE"), admin.call("SET", "k", "w")], ["OK"] * 3)
