@@ -142,7 +142,8 @@ pub fn slot_stats(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let slots = keyspace.owners().shown_slots();
     let named: BTreeSet<u16> = query.slots.clone().map(|it| slots.of(it)).collect();
     let mut shards = own_shards(ctx.node);
-    shards.retain(|shard| named.contains(shard));
+    // After a move, any shard may have keys of a slot.
+    shards.retain(|shard| named.contains(shard) || keyspace.owners().layout().is_some());
     let scan = keyspace.begin_slots(&shards, stats.has_memory);
     let mut counting = Counting {
         query,
@@ -186,19 +187,18 @@ impl Counting {
     fn reply(&self, node: &Node, reply: &mut Reply<'_>) {
         let (keyspace, query) = (&node.engine.keyspace, &self.query);
         let shown = keyspace.owners().shown_slots();
-        let runs = shown
-            .runs()
-            .filter(|(_, it)| self.shards.binary_search(it).is_ok() && !keyspace.is_absent(*it));
-        let slots = runs.flat_map(|it| it.0);
+        let has_moved = keyspace.owners().layout().is_some();
+        let is_own = |&slot: &u16| {
+            let (shard, [keys, _]) = (shown.of(slot), self.scan.totals[usize::from(slot)]);
+            self.shards.binary_search(&shard).is_ok() && !keyspace.is_absent(shard)
+                || has_moved && keys > 0
+        };
         let row = |slot: u16| {
             let [keys, bytes] = self.scan.totals[usize::from(slot)];
             let [nanos, received, sent] = node.metrics.slots.of(slot);
             (slot, [keys, bytes, nanos / 1_000, received, sent])
         };
-        let mut rows: Vec<_> = slots
-            .filter(|slot| query.slots.contains(slot))
-            .map(row)
-            .collect();
+        let mut rows: Vec<_> = query.slots.clone().filter(is_own).map(row).collect();
         match query.order {
             Some((metric, true)) => rows.sort_by_key(|(_, values)| Reverse(values[metric])),
             Some((metric, false)) => rows.sort_by_key(|(_, values)| values[metric]),

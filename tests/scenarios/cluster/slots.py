@@ -7,6 +7,7 @@ import contextlib
 from support.cluster import Cluster
 from support.deployment import Deployment, Error, expect, pipeline, script, transaction, words
 from support.harness import check, equal, scenario
+from support.moves import KEYS, PREFIX, fill, move
 from support.server import REDIS, REDIS_8, Server, eventually, free_port
 
 STATS = "CLUSTER SLOT-STATS "
@@ -53,6 +54,23 @@ def slot_statistics_equal_those_of_redis(server):
         nodes.cluster.wait_until_equal()
         equal(nodes.front.call(*words(STATS + "ORDERBY key-count LIMIT 1"))[0][1][:2], [b"key-count", 2])
         equal(nodes.front.call(*NO_CLUSTER), 1)
+
+
+@scenario(only_marline=True)
+def slot_statistics_count_spread_keys():
+    with Cluster() as cluster:
+        fill(cluster.nodes[0])
+        move(cluster.nodes[0], "SPREAD", PREFIX)
+        expected = collections.Counter(slot_of(key.decode()) for key in KEYS)
+
+        def counts():
+            total = collections.Counter()
+            for node in {node for shard, node in cluster.leaders().items() if shard != "meta"}:
+                for slot, [_, keys] in node.call(*words(STATS + "SLOTSRANGE 0 16383")):
+                    total[slot] += keys
+            return total
+
+        eventually(lambda: counts() == expected, "the counts are wrong")
 
 
 def cluster_scan(client, *options):
