@@ -84,7 +84,7 @@ def each_client_has_a_connection_of_its_own(_server):
             client.close()
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, alone=True)
 def a_thousand_clients_get_their_encrypted_connections_at_once(_server):
     """Their handshakes with the nodes take longer than a connection attempt may."""
     with Cluster() as cluster, Balancer(cluster.nodes) as balancer, contextlib.ExitStack() as stack:
