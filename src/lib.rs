@@ -22,6 +22,7 @@
 //!       catalog/                     their permissions; users, functions, tables and settings as stored text
 //!  L2   command/  script/  tls/      the command table; arguments <-> commands <-> log records; Lua; certificates
 //!  L1   reactor/  wire/  disk/  slot the event loop; the text protocol; files; key -> slot -> shard
+//!       order/                       the order of one connection's units
 //!  L0   named  shared  config       enums with names; long values without copies; options, defaults and limits;
 //!       pulse  testing/  text        a callback from within long computations; failpoints for tests; users' text files
 //!       machine/  release            the memory, CPU time and disk space of this process; its version and commit

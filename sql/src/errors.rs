@@ -34,6 +34,9 @@ pub fn message(error: &DataFusionError) -> String {
             format!("the query needs more than sql-memory: {cause}")
         }
         DataFusionError::SchemaError(cause, _) if lacks_column(error) => no_column(cause),
+        DataFusionError::NotImplemented(text) if text.contains("<subquery>") => {
+            "this subquery is not supported in this place: write it as a join".to_owned()
+        }
         cause => cause.to_string(),
     };
     for appendix in APPENDICES {

@@ -34,13 +34,13 @@ macro_rules! geo_commands {
             "key [FROMMEMBER member|FROMLONLAT longitude latitude] \
              <BYRADIUS radius unit|BYBOX width height unit|BYPOLYGON count longitude latitude ...> \
              [ASC|DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]"
-            "Returns the members within a circle or a box.",
+            "Returns the members within a circle, a box or a polygon.",
         Geosearchstore(geo::search_store) "geosearchstore" -8 [WRITE DENYOOM] TWO Geo "6.2.0"
             {Write Leader Movable Types [OW UPDATE, RO ACCESS] []}
             "O(log(N)+M*log(M)) for N members, M of them in the cells around the area"
             "destination source [FROMMEMBER member|FROMLONLAT longitude latitude] \
              <BYRADIUS radius unit|BYBOX width height unit|BYPOLYGON count longitude latitude ...> [ASC|DESC] [COUNT count [ANY]] [STOREDIST]"
-            "Stores the members within a circle or a box, STOREDIST with their distances; returns their number.",
+            "Stores the members within a circle, a box or a polygon, STOREDIST with their distances; returns their number.",
         Georadius(geo::radius) "georadius" -6 [WRITE DENYOOM] STORED Geo "3.2.0"
             {Write Leader Movable Types [RO ACCESS, OW UPDATE] []}
             "O(log(N)+M*log(M)) for N members, M of them in the cells around the area"

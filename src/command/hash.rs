@@ -1,10 +1,14 @@
 //! Hashes: commands, operations and parsers.
 
+use rustc_apfloat::Float;
+
 use super::collection;
-use super::data::{Call, Parsed};
+use super::data::{ArgumentError, Call, Parsed};
 use super::op::{Action, ValueType};
 use super::operands::HashPart;
-use super::parse::{integer, wrong_arity};
+use super::parse::{NOT_A_FLOAT, integer, wrong_arity};
+
+const NOT_FINITE: ArgumentError = ArgumentError::new("ERR value is NaN or Infinity");
 
 macro_rules! hash_commands {
     ([$($rows:tt)*] $next:ident $($rest:ident)*) => { $next! { [$($rows)*
@@ -242,9 +246,9 @@ pub(super) fn incr_by(call: Call<'_>) -> Parsed<'_> {
 
 pub(super) fn incr_by_float(call: Call<'_>) -> Parsed<'_> {
     let (field, delta) = (call.args.at(2), call.args.at(3));
-    match super::float::is_float(delta) {
+    match super::float::parse(delta).ok_or(NOT_A_FLOAT)?.is_finite() {
         true => call.one(Action::HIncrByFloat { field, delta }),
-        false => Err(super::parse::NOT_A_FLOAT),
+        false => Err(NOT_FINITE),
     }
 }
 

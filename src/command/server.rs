@@ -37,7 +37,7 @@ macro_rules! server_commands {
         Role "role" 1 [NOSCRIPT LOADING FAST ADMIN_ONLY_IN_ACL] NONE Server "2.8.12"
             {Read AnyNode Movable Base [] []} "O(1)"
             ""
-            "Returns master on every node, because each accepts all commands.",
+            "Returns master, because each node accepts all commands; sentinel-roles changes that.",
         Module "module" -2 [] NONE None "4.0.0"
             {Read OwnNode Movable Base [] []} "Depends on subcommand."
             ""
@@ -237,7 +237,7 @@ macro_rules! server_commands {
         Table "table" -2 [NOSCRIPT NO_MULTI DANGEROUS] NONE Server "7.0.15"
             {AdminUnless(effect::is_plain_statement) OwnNode Movable Base [] []} "O(N) where N is the number of tables and files"
             "<ADD name 'files' [(column type, ...)]|ADD name AS query|LIST|SCHEMA name|DROP name>"
-            "Marline's own: names files for SQL, with the types of their columns.",
+            "Marline's own: names files, keys or a query for SQL.",
         Slowlog "slowlog" -2 [] NONE None "2.2.12"
             {Read OwnNode Movable Base [] []} "Depends on subcommand."
             ""

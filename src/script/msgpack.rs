@@ -259,7 +259,14 @@ fn read<'t>(
             let table = lua.create_table()?;
             for _ in 0..len {
                 let key = valid!(read(lua, budget, text, depth + 1)?);
-                table.raw_set(key, valid!(read(lua, budget, text, depth + 1)?))?;
+                let value = valid!(read(lua, budget, text, depth + 1)?);
+                match key {
+                    Either::Right(Value::Nil) => return Ok(Err("table index is nil")),
+                    Either::Right(Value::Number(it)) if it.is_nan() => {
+                        return Ok(Err("table index is NaN"));
+                    }
+                    key => table.raw_set(key, value)?,
+                }
             }
             Value::Table(table)
         }

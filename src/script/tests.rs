@@ -265,6 +265,10 @@ fn arguments_that_would_crash_lua_are_errors() {
             "string.gsub('a', '[a', '')",
             "user_script:1: malformed pattern",
         ),
+        (
+            "return select(2, pcall(cmsgpack.unpack, '\\129\\192\\1')) .. '.'",
+            "table index is nil.",
+        ),
         ("table.insert({}, -2147483647, 1)", "out of bounds"),
         ("cmsgpack.unpack(('\\161a'):rep(20000))", "stack"),
         (

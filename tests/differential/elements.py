@@ -40,7 +40,7 @@ class CollectionCommands:
             [b"HMGET", key, *self.fields()], [b"HGETALL", key], [b"HKEYS", key], [b"HVALS", key], [b"HLEN", key],
             [b"HEXISTS", key, field], [b"HSTRLEN", key, field], [b"HDEL", key, *self.fields()],
             [b"HINCRBY", key, field, self.integer()], [b"HINCRBY", key, b"n", self.r.randrange(-5, 50)],
-            [b"HINCRBYFLOAT", key, r.choice((b"n", field)), r.choice((b"1.5", b"-0.1", b"3", b"x", b"1e3"))],
+            [b"HINCRBYFLOAT", key, r.choice((b"n", field)), r.choice((b"1.5", b"-0.1", b"3", b"x", b"1e3", b"inf"))],
             [b"HRANDFIELD", key], [b"HRANDFIELD", key, r.choice((0, 1, -3, 100, b"x"))],
             [b"HRANDFIELD", key, 2, r.choice((b"WITHVALUES", b"WITHSCORES"))],
             [b"HSCAN", key, 0, b"COUNT", 10_000], [b"HSCAN", key, 0, b"MATCH", b"f?", b"COUNT", 10_000]))
