@@ -64,6 +64,17 @@ pub(super) enum End {
     Sent,
 }
 
+/// The end of the peer's stream.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Eof {
+    /// With TLS, it must be a `close_notify`.
+    Strict,
+    /// The end of the TCP stream suffices.
+    Lenient,
+    /// It was read.
+    Received,
+}
+
 /// Whether output exceeded the high-water mark and has not drained to the low one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Congestion {
@@ -115,10 +126,7 @@ pub(super) struct Conn<A: App> {
     pub(super) writable: bool,
     /// The peer has closed: read until the end of the stream, even after a short read.
     pub(super) peer_closed: bool,
-    /// The peer's end of stream was read.
-    pub(super) eof_received: bool,
-    /// With TLS, the end of the TCP stream is an error.
-    pub(super) needs_close_notify: bool,
+    pub(super) eof: Eof,
     pub(super) end: End,
     /// In the queue of connections to read.
     pub(super) queued: bool,
@@ -156,8 +164,7 @@ impl<A: App> Conn<A> {
             readable: false,
             writable: phase != Phase::Connecting,
             peer_closed: false,
-            eof_received: false,
-            needs_close_notify: true,
+            eof: Eof::Strict,
             end: End::Open,
             queued: false,
             dirty: false,
@@ -182,7 +189,7 @@ impl<A: App> Conn<A> {
             Phase::Handshaking | Phase::Lingering => true,
             _ => false,
         };
-        is_reading && self.readable && !self.eof_received
+        is_reading && self.readable && self.eof != Eof::Received
     }
 
     /// Returns true during a TLS handshake that may wait behind others: an accepted one, or one within its grace.

@@ -10,7 +10,7 @@ use std::io::ErrorKind;
 use super::Turn;
 use super::app::App;
 use super::backend::Lane;
-use super::conn::{Congestion, Conn, End, Phase};
+use super::conn::{Congestion, Conn, End, Eof, Phase};
 use super::id::ConnId;
 use super::net::Net;
 use super::protocol::Reason;
@@ -85,7 +85,7 @@ impl<A: App> Turn<'_, A> {
             return;
         };
         let closing = conn.phase == Phase::Closing;
-        if conn.eof_received {
+        if conn.eof == Eof::Received {
             self.core.terminate(id, self.core.clean_end());
             return;
         }

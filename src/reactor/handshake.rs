@@ -12,7 +12,7 @@ use log::{debug, info};
 use super::Turn;
 use super::app::App;
 use super::backend::{Backend, Raw};
-use super::conn::{Origin, Phase};
+use super::conn::{Eof, Origin, Phase};
 use super::id::{ConnId, PortId};
 use super::net::Net;
 use super::protocol::Reason;
@@ -101,7 +101,7 @@ impl<A: App> Turn<'_, A> {
             Ok(false) => {}
             Ok(true) => {
                 if let Some(conn) = self.core.conns.get_mut(id) {
-                    conn.eof_received = true;
+                    conn.eof = Eof::Received;
                 }
                 self.handle_eof(id);
             }

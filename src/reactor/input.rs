@@ -15,7 +15,7 @@ use std::io::ErrorKind;
 
 use super::Turn;
 use super::app::App;
-use super::conn::{End, Phase};
+use super::conn::{End, Eof, Phase};
 use super::id::ConnId;
 use super::protocol::Reason;
 use super::timer::Nanos;
@@ -93,7 +93,7 @@ impl<A: App> Turn<'_, A> {
                     left -= n;
                     self.deliver_input(id, &buffer[..n]);
                 }
-                Some(Outcome::End) => self.handle_fin(id),
+                Some(Outcome::End) => self.handle_eof(id),
                 Some(Outcome::Failed(kind)) => self.handle_read_error(id, kind),
                 Some(Outcome::Nothing | Outcome::Again) => {}
             }
@@ -133,13 +133,16 @@ impl<A: App> Turn<'_, A> {
             .filter(|conn| conn.should_read())?;
         self.core.stats.reads += 1;
         let outcome = match self.backend.read(conn.raw, into) {
+            Ok(0) if conn.transport.is_some() && conn.eof == Eof::Strict => {
+                Outcome::Failed(ErrorKind::UnexpectedEof)
+            }
             Ok(0) => Outcome::End,
             Ok(n) => Outcome::Data(n),
             Err(error) => match error.kind() {
                 ErrorKind::WouldBlock => Outcome::Nothing,
                 ErrorKind::Interrupted => Outcome::Again,
                 // From an I/O thread.
-                ErrorKind::UnexpectedEof if !conn.needs_close_notify => Outcome::End,
+                ErrorKind::UnexpectedEof if conn.eof == Eof::Lenient => Outcome::End,
                 kind => Outcome::Failed(kind),
             },
         };
@@ -148,7 +151,7 @@ impl<A: App> Turn<'_, A> {
                 conn.readable = n == into.len() || conn.peer_closed;
                 self.core.stats.bytes_read += n as u64;
             }
-            Outcome::End => conn.eof_received = true,
+            Outcome::End => conn.eof = Eof::Received,
             Outcome::Nothing => conn.readable = false,
             Outcome::Again | Outcome::Failed(_) => {}
         }
@@ -173,17 +176,6 @@ impl<A: App> Turn<'_, A> {
         }
         conn.since = now;
         self.call(id, |protocol, cx| protocol.data_received(cx, data));
-    }
-
-    /// Handles the end of the TCP stream. An encrypted stream should have ended before.
-    fn handle_fin(&mut self, id: ConnId) {
-        let conn = self.core.conns.get(id).filter(|it| it.needs_close_notify);
-        match conn.is_some_and(|conn| conn.transport.is_some() && conn.phase != Phase::Lingering) {
-            true => self
-                .core
-                .terminate(id, Reason::Lost(ErrorKind::UnexpectedEof)),
-            false => self.handle_eof(id),
-        }
     }
 
     /// Handles the end of the peer's stream.

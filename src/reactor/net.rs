@@ -19,7 +19,7 @@ use rustls::ClientConfig;
 
 use super::app::{App, Cx};
 use super::backend::{Backend, Job, Lane, NO_ADDRESS, Raw};
-use super::conn::{Congestion, End, PAUSED_BY_PROTOCOL, Phase};
+use super::conn::{Congestion, End, Eof, PAUSED_BY_PROTOCOL, Phase};
 use super::connector::{Connector, Target};
 use super::core::{Core, Stopping};
 use super::id::{ConnId, ConnectorId, PortId};
@@ -170,8 +170,10 @@ impl<'a, A: App> Net<'a, A> {
     /// Lets the peer end its TLS stream without a `close_notify`, as many clients do. Only for protocols that notice
     /// an incomplete message.
     pub fn waive_close_notify(&mut self) {
-        if let Some(conn) = self.core.conns.get_mut(self.me) {
-            conn.needs_close_notify = false;
+        if let Some(conn) = self.core.conns.get_mut(self.me)
+            && conn.eof == Eof::Strict
+        {
+            conn.eof = Eof::Lenient;
         }
     }
 
