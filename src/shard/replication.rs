@@ -284,14 +284,14 @@ impl Shard {
         self.group.take_outbox()
     }
 
-    /// Starts an election at once. Only for a group that was bootstrapped just now: its replicas have made no promise
-    /// to a leader yet.
+    /// Starts the first election of a group at once. Has no effect if the group has meanwhile found a leader, or has
+    /// replaced this replica.
     pub fn campaign(&mut self) {
         self.group.campaign();
     }
 
-    /// Grants votes at once instead of after an election timeout; under the same condition as
-    /// [`campaign`](Self::campaign).
+    /// Grants votes at once instead of after an election timeout. Only for a replica that was bootstrapped just now: it
+    /// has made no promise to a leader yet.
     pub fn end_vote_delay(&mut self) {
         self.group.end_vote_delay();
     }

@@ -89,10 +89,12 @@ impl Group {
         true
     }
 
-    /// Starts an election now. Only a replica that has never promised anything to a leader may do so.
+    /// Starts an election now, if this replica is a voter that knows no leader and is bound by no promise.
     pub(in crate::shard) fn campaign(&mut self) {
-        self.end_vote_delay();
-        let _ = self.raft.campaign();
+        let is_free = self.leader().is_none() && !self.promise.is_binding() && !self.lacks_entry();
+        if is_free && self.raft.raft.promotable() && !self.is_loading {
+            let _ = self.raft.campaign();
+        }
     }
 
     /// Stops leading.
