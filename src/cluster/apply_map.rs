@@ -27,8 +27,8 @@ use super::{handshake, links, log_format, snapshot_send, time};
 
 /// Time between two attempts to write the identity or the map.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Time between two checks whether the log of a former standalone node has its replicas.
-const FOUNDING_INTERVAL: Duration = Duration::from_millis(10);
+/// Time between two checks whether a write that a map waits for has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Key of the first cluster map in the meta shard.
 pub const FIRST_MAP_KEY: &[u8] = b"first-map";
 /// The same key in a cluster that release 4606e55 has created.
@@ -83,28 +83,49 @@ pub fn on_map(ctx: &mut Context<'_, '_, '_>, map: Map, seed: HashSeed) {
 /// Takes the number of shards and the hash seed of the cluster that this node becomes a member of, and then calls
 /// `then`, which applies the first map. They are on disk before: a replica that was loaded with others after a restart
 /// would return its keys in another order than the other replicas do.
+///
+/// Maps that arrive meanwhile wait: those of a cluster that has grown differ in the number of shards.
 pub fn enter_cluster(
-    node: &Node,
+    node: &mut Node,
     net: &mut Net<'_, Node>,
     (shards, seed): (u16, HashSeed),
     then: impl FnOnce(&mut Cx<'_, Node>) + 'static,
 ) {
+    let Some(peers) = &mut node.peers else { return };
+    if std::mem::replace(&mut peers.membership.is_entering, true) {
+        return enter_later(net, POLL_INTERVAL, (shards, seed), then);
+    }
     let files = node.engine.snapshots.files().cloned();
     let write = move || files.map_or(Ok(()), |files| persist_identity(&files, shards, seed));
-    net.defer_to_disk(write, move |cx, written| match written {
-        Ok(()) => {
-            if cx.app.engine.reshape(shards, seed) {
-                cx.app.set_shard_count(shards);
+    net.defer_to_disk(write, move |cx, written| {
+        if let Some(peers) = &mut cx.app.peers {
+            peers.membership.is_entering = false;
+        }
+        match written {
+            Ok(()) => {
+                cx.app.engine.reshape(shards, seed);
+                cx.app.set_shard_count(cx.app.engine.keyspace.count());
+                then(cx);
             }
-            then(cx);
+            Err(error) if !is_full(&error) => cx.app.engine.fail_disk(&error),
+            Err(error) => {
+                log::error!("cannot enter the cluster, trying again: identity: {error}");
+                enter_later(&mut cx.net, RETRY_INTERVAL, (shards, seed), then);
+            }
         }
-        Err(error) if !is_full(&error) => cx.app.engine.fail_disk(&error),
-        Err(error) => {
-            log::error!("cannot enter the cluster, trying again: identity: {error}");
-            cx.net.call_later(RETRY_INTERVAL, move |cx| {
-                enter_cluster(cx.app, &mut cx.net, (shards, seed), then);
-            });
-        }
+    });
+}
+
+/// Repeats [`enter_cluster`] after a pause. If another map has been applied by then, it only calls `then`.
+fn enter_later(
+    net: &mut Net<'_, Node>,
+    pause: Duration,
+    cluster: (u16, HashSeed),
+    then: impl FnOnce(&mut Cx<'_, Node>) + 'static,
+) {
+    net.call_later(pause, move |cx| match cx.app.place() {
+        Some(_) => then(cx),
+        None => enter_cluster(cx.app, &mut cx.net, cluster, then),
     });
 }
 
@@ -191,7 +212,7 @@ fn persist(cx: &mut Cx<'_, Node>, map: Map, is_retry: bool) {
         return renewal::on_persisted(cx.app, epoch);
     };
     if cx.app.engine.is_founding() {
-        return persist_later(cx, epoch, FOUNDING_INTERVAL, is_retry);
+        return persist_later(cx, epoch, POLL_INTERVAL, is_retry);
     }
     // The disk thread runs its jobs in order: an older map never replaces a newer one.
     let (shards, seed) = (map.shards, cx.app.engine.hash_seed());

@@ -124,7 +124,8 @@ fn send_plan(cx: &mut Cx<'_, Node>) {
 /// the same plan.
 pub fn begin_if_first(cx: &mut Cx<'_, Node>) {
     let node = &*cx.app;
-    let Some(peers) = node.peers.as_ref().filter(|peers| peers.map.is_none()) else {
+    let peers = node.peers.as_ref();
+    let Some(peers) = peers.filter(|it| it.map.is_none() && !it.membership.is_entering) else {
         return;
     };
     let (options, plan) = (&node.config.options, own_plan(node));
@@ -153,7 +154,12 @@ pub fn begin_if_first(cx: &mut Cx<'_, Node>) {
             plan::place_first(&mut map);
             log::info!("bootstrapped the cluster {id:016x}");
             failpoint::reach(Point::ClusterBootstrapped);
-            create_replicas(cx, map);
+            if cx.app.engine.keyspace.count() == map.shards {
+                return create_replicas(cx, map);
+            }
+            // The directory was created with another `--shards`.
+            let cluster = (map.shards, cx.app.engine.hash_seed());
+            apply_map::enter_cluster(cx.app, &mut cx.net, cluster, |cx| create_replicas(cx, map));
         }
         Err(reason) => log::error!("cannot bootstrap a cluster: {reason}"),
     }

@@ -66,11 +66,7 @@ struct Replayed {
 }
 
 /// Reads the contents of the directory, which gets `options.identity` if it is new.
-fn read_directory(
-    files: &Files,
-    own: &Identity,
-    is_shard_count_given: bool,
-) -> Result<Directory, Damage> {
+fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
     let disk = &*files.disk;
     let unreadable =
         |error: io::Error| Damage::new("the directory", 0, error.to_string()).of_intact_file();
@@ -97,7 +93,7 @@ fn read_directory(
             )
     };
     let identity = match listed.iter().any(|file| file.name == IDENTITY) {
-        true => stored_identity(files, is_shard_count_given.then_some(own.shards))?,
+        true => identity::read(Arc::clone(&files.disk))?,
         false if listed.iter().any(is_data) => {
             let reason = "missing, although the directory holds data";
             return Err(Damage::new(IDENTITY, 0, reason));
@@ -139,24 +135,21 @@ fn read_directory(
     })
 }
 
-/// The identity of an existing directory, which must have `shards` shards if that is given.
-fn stored_identity(files: &Files, shards: Option<u16>) -> Result<Identity, Damage> {
-    let stored = identity::read(Arc::clone(&files.disk))?;
-    // The command lines of the members stay the same when a cluster gets other shards.
-    let has_grown = || match map_file::read(Arc::clone(&files.disk)) {
-        Ok(map) => map.growth.is_some(),
-        // A damaged map is reported next.
-        Err(_) => files
-            .disk
-            .list()
-            .is_ok_and(|all| all.iter().any(|it| it.name == MAP)),
+/// Checks that `--shards` does not contradict the directory.
+fn check_shard_count(directory: &Directory, options: &LoadOptions) -> Result<(), Damage> {
+    let fixed = match &directory.map {
+        // The command lines of the members stay the same when a cluster gets other shards.
+        Some(map) => map.growth.is_none().then_some(map.shards),
+        // The number in the identity of a future member is replaced by that of its cluster.
+        None => options.is_standalone.then_some(directory.identity.shards),
     };
-    if shards.is_some_and(|shards| stored.shards != shards) && !has_grown() {
-        let stored = stored.shards;
-        let reason = format!("the directory has {stored} shards: start with --shards {stored}");
-        return Err(Damage::new(IDENTITY, 0, reason).of_intact_file());
+    match fixed.filter(|&it| options.is_shard_count_given && it != options.identity.shards) {
+        Some(shards) => {
+            let reason = format!("the directory has {shards} shards: start with --shards {shards}");
+            Err(Damage::new(IDENTITY, 0, reason).of_intact_file())
+        }
+        None => Ok(()),
     }
-    Ok(stored)
 }
 
 /// Loads the snapshot of a shard.
@@ -272,7 +265,6 @@ impl<T: Default + 'static> Engine<T> {
     pub fn load(&mut self, files: Files, options: LoadOptions, now: Nanos) {
         self.clock.now = now;
         let (disk, own) = (files.clone(), options.identity.clone());
-        let is_shard_count_given = options.is_shard_count_given;
         self.startup.loading = Some(Loading {
             options,
             files,
@@ -285,7 +277,7 @@ impl<T: Default + 'static> Engine<T> {
         });
         self.defer(
             Thread::Pool,
-            move || read_directory(&disk, &own, is_shard_count_given),
+            move || read_directory(&disk, &own),
             Engine::on_directory,
         );
     }
@@ -294,13 +286,14 @@ impl<T: Default + 'static> Engine<T> {
         let Some(loading) = &mut self.startup.loading else {
             return;
         };
+        let check = |it| check_shard_count(&it, &loading.options).map(|()| it);
         let Directory {
             identity,
             snapshots,
             map,
             bytes,
             has_history,
-        } = match directory {
+        } = match directory.and_then(check) {
             Ok(directory) => directory,
             Err(damage) => return self.fail_loading(damage),
         };

@@ -147,7 +147,7 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
         }
         Event::Loaded(loaded) => {
             let Loaded { identity, map } = *loaded;
-            cx.app.set_shard_count(identity.shards);
+            take_shard_count(cx.app, identity.shards, map.is_some());
             cx.app.lifecycle.name = identity.node;
             cluster::start(cx, map);
             // A member needs neither --cluster nor --join, so its options have not shown this. Its command line must
@@ -164,6 +164,20 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
         Event::DiskLatency(nanos) => cx.app.record_latency("disk", nanos / 1_000_000),
         Event::Fatal(reason) => fail(cx, reason),
     }
+}
+
+/// Takes the number of shards that the directory has, unless it is empty and `--shards` names another one.
+fn take_shard_count(node: &mut Node, stored: u16, has_map: bool) {
+    let wanted = node.config.options.shards;
+    if !has_map && wanted != stored && node.config.values.is_given("shards") {
+        if node.engine.keyspace.replicas().next().is_none() {
+            return;
+        }
+        log::warn!(
+            "shards is {stored} instead of {wanted}: the directory has replicas of a cluster"
+        );
+    }
+    node.set_shard_count(stored);
 }
 
 fn saving_result(is_done: bool) -> TaskResult {

@@ -376,6 +376,11 @@ impl World {
         self.plan
     }
 
+    /// Changes `--shards` for the nodes that start from now on.
+    pub fn set_shards(&mut self, shards: u16) {
+        self.plan.shards = shards;
+    }
+
     fn machine(&mut self, node: usize) -> &mut Machine {
         &mut self.machines[node - 1]
     }

@@ -234,6 +234,8 @@ pub struct Membership {
     pub health: Health,
     /// What remains to be done of the bootstrap.
     pub bootstrap: Option<Bootstrap>,
+    /// Whether this node is writing the identity with which it enters a cluster.
+    pub is_entering: bool,
     /// The repair of this node.
     pub repair: Option<Repair>,
     /// Addresses of nodes that shall become members: CLUSTER MEET.

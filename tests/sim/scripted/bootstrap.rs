@@ -248,3 +248,49 @@ fn nodes_of_two_versions_form_one_cluster() {
         world.wait_until_replicas_are_equal();
     }
 }
+
+#[test]
+fn the_number_of_shards_can_be_corrected_before_the_bootstrap() {
+    for wrong in [1, 5] {
+        let mut world = World::new(Plan::new(seed()));
+        world.set_shards(wrong);
+        let alone = (1..=3).map(|node| format!("start {node}\nsleep 1 s\nkill {node}\n"));
+        let mut world = play_in(world, &alone.collect::<String>());
+        world.set_shards(2);
+        let text = "start all
+             all have leaders within 3 s
+             node 1: MSET a 1 b 2 -> OK
+             restart all
+             all have leaders within 10 s
+             node 2: MGET a b -> *2 1 2
+             node 3: CONFIG GET shards -> *2 shards 2
+             replicas are equal";
+        play_in(world, text);
+    }
+}
+
+/// The node gets the first map, creates the replicas that it names, and then learns that others have replaced them.
+#[test]
+fn a_founder_may_return_after_its_replicas_were_replaced() {
+    for late in 1..=5 {
+        let mut world = World::new(Plan {
+            nodes: 5,
+            shards: 3,
+            replace_after: "1s",
+            ..Plan::new(seed())
+        });
+        world.nodes().for_each(|node| world.start(node));
+        world.arm_failpoint(late, Some(Point::ClusterEntered), 0);
+        world.run_for(Duration::from_secs(8));
+        world.disarm_failpoint(late);
+        if !world.is_up(late) {
+            world.start(late);
+        }
+        play_in(
+            world,
+            &format!(
+                "sleep 3 s\nnode {late}: SET a 1 -> OK\nrebalanced within 60 s\nreplicas are equal"
+            ),
+        );
+    }
+}
