@@ -211,6 +211,7 @@ pub fn process_link_events(cx: &mut Cx<'_, Node>) {
                 }
                 LinkEvent::Ready => {
                     links::reconcile(cx);
+                    responses::on_link_ready(cx.app, id);
                     links::exchange_addresses(cx, id);
                     bootstrap::on_link_ready(cx, id);
                 }

@@ -268,6 +268,19 @@ fn give_up_writes(cx: &mut Cx<'_, Node>, clients: &BTreeSet<ConnId>) {
     answer_with(cx, ended.undone, NO_LEADER);
 }
 
+/// After a handshake: notes whether the node has crashed with the requests that were lost on its former connection.
+pub fn on_link_ready(node: &mut Node, id: LinkId) {
+    if let Some(peers) = &mut node.peers
+        && let Some(link) = peers.links.get_mut(id)
+        && let Some(run) = link.identity().map(|it| it.run.clone())
+    {
+        let has_survived = std::mem::replace(&mut link.last_run, run) == link.last_run;
+        if let Some(member) = link.member {
+            peers.requests.on_link_ready(member, has_survived);
+        }
+    }
+}
+
 /// The link to a node is closed: the outcome of the requests that cannot be sent again is unknown.
 pub fn on_link_lost(cx: &mut Cx<'_, Node>, node: NodeId, may_have_crashed: bool) {
     let Some(peers) = &mut cx.app.peers else {

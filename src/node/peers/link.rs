@@ -164,6 +164,8 @@ pub struct Link {
     pub announced: Announced,
     /// The run of the other node that has been sent the loaded scripts.
     pub supplied_run: String,
+    /// The run of the other node at the last handshake.
+    pub last_run: String,
     /// Requests to send at the end of the turn.
     pub requests: Vec<u8>,
     /// What else is to be sent.
@@ -186,6 +188,7 @@ impl Link {
             handshake: None,
             announced: Announced::default(),
             supplied_run: String::new(),
+            last_run: String::new(),
             requests: Vec::new(),
             outbox: Outbox::default(),
             events: VecDeque::new(),

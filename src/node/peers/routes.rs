@@ -15,12 +15,13 @@
 //! - A rejected request is sent to another leader at once, but only once; then at the next tick. Two nodes that take
 //!   each other for the leader are therefore not kept busy.
 //! - A request that is not answered for a long time is given up, but still counts as sent: it may still be executed.
-//! - A request whose link is lost may have crashed that node: it is sent to one more node only.
+//! - A request whose link is lost may have crashed that node: it is sent to one more node only. A loss does not count
+//!   if the same process reconnects. After a second loss, the shard's requests wait up to 0.6 s for either node.
 //! - A fence is never given up, and nothing is sent after it until it is answered. If its leader has no space to store
 //!   it, later requests may go to that leader only: it has the fence in memory, and logs it with its next entry.
 //! - Every added request is removed exactly once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use slab::Slab;
@@ -34,6 +35,10 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// For how many ticks a former leader may leave requests unanswered.
 const SILENT_TICKS_MAX: u32 = 5;
+/// For how many ticks a request that was lost twice waits until one of those nodes answers again.
+const SUSPENDED_TICKS_MAX: u32 = 5;
+/// Stands for a node that has crashed, or was busy until it was given up.
+const STOPPED: NodeId = NodeId::MAX;
 /// Serials are counted up to this number and then from 1 again: the highest bit of an id has another use.
 const SERIAL_MAX: u32 = u32::MAX >> 1;
 
@@ -60,8 +65,8 @@ struct Entry<T> {
     kind: Kind,
     /// Whether a lost node may have executed it.
     is_repeated: bool,
-    /// Whether it may have stopped a node before.
-    was_lost: bool,
+    /// The nodes that it may have stopped; 0: none.
+    suspects: [NodeId; 2],
     /// Whether the node that has it was busy meanwhile.
     was_busy: bool,
     added: Nanos,
@@ -69,6 +74,12 @@ struct Entry<T> {
     node: NodeId,
     /// `None`: it was given up.
     request: Option<T>,
+}
+
+impl<T> Entry<T> {
+    fn is_lost_twice(&self) -> bool {
+        !self.suspects.contains(&0)
+    }
 }
 
 /// The requests for one shard.
@@ -80,6 +91,9 @@ struct Route {
     sent: usize,
     /// For how many ticks another node has led the shard.
     stale_ticks: u32,
+    /// Ticks since a request was lost for the second time. Nothing is sent until one of its nodes has survived, or
+    /// [`SUSPENDED_TICKS_MAX`] have passed.
+    suspended_ticks: Option<u32>,
     /// Whether that node has rejected one.
     is_rejecting: bool,
     /// The key of the fence that was sent last, until it is answered or waits again.
@@ -192,7 +206,7 @@ impl<T> Routes<T> {
             shard,
             kind,
             is_repeated: false,
-            was_lost: false,
+            suspects: [0; 2],
             was_busy: false,
             added: now,
             node: 0,
@@ -277,7 +291,7 @@ impl<T> Routes<T> {
         };
         let must_wait = route.sent > 0 && (route.node != leader || route.is_rejecting);
         let is_too_soon = route.rejections > 1 && !is_tick;
-        if must_wait || is_too_soon {
+        if must_wait || is_too_soon || route.suspended_ticks.is_some() {
             return;
         }
         if route.node != leader {
@@ -371,6 +385,22 @@ impl<T> Routes<T> {
         self.give_up(may_have_crashed, |entry| entry.node == node)
     }
 
+    /// A link to a node is ready. `has_survived`: its process is the same as on the former link.
+    pub fn on_link_ready(&mut self, node: NodeId, has_survived: bool) {
+        let mut suspended = BTreeSet::new();
+        for (_, entry) in &mut self.all {
+            for suspect in entry.suspects.iter_mut().filter(|it| **it == node) {
+                *suspect = if has_survived { 0 } else { STOPPED };
+            }
+            suspended.extend(entry.is_lost_twice().then_some(entry.shard));
+        }
+        for (shard, route) in &mut self.routes {
+            route
+                .suspended_ticks
+                .take_if(|_| !suspended.contains(shard));
+        }
+    }
+
     /// Shards with sent requests, and the node that has them.
     pub fn busy(&self) -> Vec<(u16, NodeId)> {
         let routes = self.routes.iter().filter(|(_, route)| route.sent > 0);
@@ -378,15 +408,27 @@ impl<T> Routes<T> {
     }
 
     /// At every tick, for each [busy](Self::busy) shard: whether another node leads it now. Returns the writes that a
-    /// silent former leader has not answered: its machine may be gone without closing the connection.
+    /// silent former leader has not answered: its machine may be gone without closing the connection. Also returns the
+    /// requests that were lost twice, after their wait.
     pub fn on_tick(&mut self, has_new_leader: &[(u16, bool)]) -> Vec<T> {
-        // Requests that still wait go first: otherwise two fences could take turns for ever.
+        let mut given_up = Vec::new();
         for route in self.routes.values_mut() {
+            // Requests that still wait go first: otherwise two fences could take turns for ever.
             if route.waiting.is_empty() {
                 route.repeat_unstored();
             }
+            route.suspended_ticks.iter_mut().for_each(|it| *it += 1);
+            if route.suspended_ticks > Some(SUSPENDED_TICKS_MAX) {
+                route.suspended_ticks = None;
+                route.waiting.retain(|&(_, key)| {
+                    let is_lost = self.all[key].is_lost_twice();
+                    if is_lost {
+                        given_up.extend(self.all.remove(key).request);
+                    }
+                    !is_lost
+                });
+            }
         }
-        let mut given_up = Vec::new();
         for &(shard, is_stale) in has_new_leader {
             let Some(route) = self.routes.get_mut(&shard) else {
                 continue;
@@ -412,13 +454,20 @@ impl<T> Routes<T> {
             let entry = &mut self.all[key];
             let route = self.routes.entry(entry.shard).or_default();
             route.on_returned(key);
-            entry.node = 0;
-            let is_second = (std::mem::take(&mut entry.was_busy) || may_have_crashed)
-                && entry.kind != Kind::Fence
-                && std::mem::replace(&mut entry.was_lost, true);
-            if entry.kind == Kind::Write || entry.request.is_none() || is_second {
+            let node = std::mem::take(&mut entry.node);
+            let was_busy = std::mem::take(&mut entry.was_busy);
+            if entry.kind != Kind::Fence && (was_busy || may_have_crashed) {
+                let free = entry.suspects.iter_mut().find(|it| **it == 0);
+                *free.expect("it is not sent after two losses") =
+                    if was_busy { STOPPED } else { node };
+            }
+            let is_certain = entry.suspects == [STOPPED; 2];
+            if entry.kind == Kind::Write || entry.request.is_none() || is_certain {
                 unknown.extend(self.all.remove(key).request);
             } else {
+                if entry.is_lost_twice() {
+                    route.suspended_ticks.get_or_insert(0);
+                }
                 entry.is_repeated = entry.kind == Kind::Repeatable;
                 route.wait(position, key);
             }

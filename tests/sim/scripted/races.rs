@@ -386,3 +386,20 @@ fn damaged_record_before_later_ones_is_not_the_end_of_the_log() {
         "writes are lost without an error"
     );
 }
+
+#[test]
+fn a_request_survives_any_number_of_reset_connections() {
+    let (mut world, [leader, _, follower]) = cluster();
+    let client = connect(&mut world, follower);
+    world.set_round_trips(Duration::from_millis(20));
+    world.send(client, "INCR n");
+    for _ in 0..3 {
+        world.run_until("the request is sent", |world| {
+            let peers = world.node(follower).unwrap().peers.as_ref().unwrap();
+            !peers.requests.busy().is_empty()
+        });
+        world.reset_connections(follower, leader);
+        world.run_for(Duration::from_millis(25));
+    }
+    assert_eq!(replies(&mut world, client, 1), "1");
+}

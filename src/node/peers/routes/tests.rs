@@ -144,13 +144,20 @@ impl World {
         (0..arriving).for_each(|_| self.execute_next(node));
         *self.peer(node) = Peer::default();
         for request in self.routes.on_link_lost(node, true) {
-            // A read is given up at the second loss.
             self.unknown.insert(request);
             self.remove(request);
+        }
+        if self.random.bool() {
+            self.routes.on_link_ready(node, self.random.bool());
         }
     }
 
     fn tick(&mut self) {
+        // A read is given up after the second loss.
+        for request in self.routes.on_tick(&[]) {
+            self.unknown.insert(request);
+            self.remove(request);
+        }
         for shard in self.routes.waiting() {
             self.send(shard, true);
         }
@@ -258,6 +265,23 @@ fn a_request_is_sent_again_after_any_number_of_silent_links() {
 }
 
 #[test]
+fn a_request_is_sent_again_in_its_order_if_one_of_two_lost_nodes_has_survived() {
+    let mut routes = Routes::default();
+    routes.add(0, Kind::Read, 0, "first");
+    for node in 1..=2 {
+        routes.send(0, node, false, |_, _, _| {});
+        assert!(routes.on_link_lost(node, true).is_empty());
+    }
+    routes.add(0, Kind::Read, 0, "second");
+    let mut sent = Vec::new();
+    routes.send(0, 3, true, |_, _, request| sent.push(*request));
+    assert!(sent.is_empty());
+    routes.on_link_ready(2, true);
+    routes.send(0, 3, false, |_, _, request| sent.push(*request));
+    assert_eq!(sent, ["first", "second"]);
+}
+
+#[test]
 fn a_request_that_has_kept_two_nodes_busy_until_they_fell_silent_is_given_up() {
     let mut routes = Routes::default();
     routes.add(0, Kind::Read, 0, "read");
@@ -280,11 +304,11 @@ fn a_write_with_an_id_is_sent_to_one_more_leader() {
         sent += 1;
     });
     assert_eq!(sent, 1);
-    assert_eq!(
-        routes.on_link_lost(2, true),
-        ["write"],
-        "it may crash its nodes"
-    );
+    assert!(routes.on_link_lost(2, true).is_empty());
+    routes.on_link_ready(1, false);
+    routes.send(0, 1, true, |_, _, _| panic!("it may crash its nodes"));
+    let given_up = (0..=SUSPENDED_TICKS_MAX).flat_map(|_| routes.on_tick(&[]));
+    assert_eq!(given_up.collect::<Vec<_>>(), ["write"]);
     routes.add(0, Kind::Repeatable, 0, "write");
     routes.send(0, 1, false, |_, _, _| {});
     assert!(routes.on_link_lost(1, true).is_empty());
