@@ -419,6 +419,8 @@ impl Workload {
                 Some(response) => self.record(client, *key, *call, sent.at, response, now),
                 None => assert!(is_rejected, "{fault}"),
             },
+            // The contract has checked the cause, as for GET.
+            Request::Many(_) if is_unknown => {}
             Request::Many(keys) if !is_rejected => {
                 let values = array(reply);
                 assert_eq!(values.len(), keys.len(), "{fault}");

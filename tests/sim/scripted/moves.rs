@@ -422,3 +422,33 @@ fn keys_move_and_the_format_rises_only_after_all_members_are_upgraded() {
     run_move(&mut world, 1, "RESHARD 3");
     assert_eq!(formats(&world), [MOVES_FORMAT; 3]);
 }
+
+/// The node's command line has `--shards 1`, and its identity gets the three shards of the cluster before its map.
+#[test]
+fn a_replaced_machine_of_a_grown_cluster_may_stop_before_it_has_written_the_map() {
+    let mut world = cluster("always");
+    run_move(&mut world, 1, "SPREAD c:");
+    let text = "wipe 2
+         halt 2 at map-applied
+         start 2
+         2 halts within 20 s
+         start 2
+         sleep 5 s
+         rebalanced within 60 s";
+    check_keys(&mut play_in(world, text));
+}
+
+#[test]
+fn a_command_that_has_run_in_parts_does_not_run_again_after_the_first_move() {
+    let mut world = World::bootstrapped(Plan {
+        shards: 3,
+        ..Plan::new(seed())
+    });
+    assert_eq!(world.request(1, "MSET a 1 c 1"), "OK");
+    assert_eq!(once(&mut world, "8:1", "1 9:1 DEL a c"), "2");
+    run_move(&mut world, 1, "GATHER c");
+    assert_eq!(world.request(1, "MSET a 2 c 2"), "OK");
+    let repeated = once(&mut world, "8:2", "2 9:1 DEL a c");
+    assert!(repeated.starts_with("-UNKNOWN"), "{repeated}");
+    assert_eq!(world.request(1, "MGET a c"), "*2 2 2");
+}
