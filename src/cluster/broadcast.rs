@@ -56,7 +56,7 @@ use crate::wire::opening::KILLED;
 use crate::wire::reply::{self, Reply};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::{condition, leader_transfer};
+use super::{barrier, condition, leader_transfer};
 use super::{forward, inbound, subscriptions, survey};
 
 /// How long the answers of other nodes are waited for.
@@ -226,6 +226,9 @@ pub fn send_map(cx: &mut Cx<'_, Node>, reply: Ticket, answer: Vec<u8>) {
 
 /// Processes the answer of another node.
 pub fn on_response(cx: &mut Cx<'_, Node>, id: u64, response: Response<'_>) {
+    if cx.app.listeners.barrier.on_answer(id) {
+        return;
+    }
     let peers = cx.app.peers.as_mut();
     if let Some((_, key)) = peers.and_then(|peers| peers.broadcast.requests.remove(&id)) {
         let reply = if let Response::Reply(reply) = response {
@@ -270,6 +273,7 @@ fn add_answer(cx: &mut Cx<'_, Node>, key: usize, reply: &[u8]) {
 /// The link to a node is closed: it will not answer, and its invalidations may be lost.
 pub fn on_link_lost(cx: &mut Cx<'_, Node>, lost: NodeId) {
     give_up(cx, |node, _| node == lost);
+    cx.app.listeners.barrier.on_link_lost(lost);
     if cx
         .app
         .peers
@@ -337,6 +341,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
             }
             return;
         }
+        barrier::REQUEST => reply.int(1),
         b"REPL" if args.len() == 3 && args.at(1) == b"MAP" => {
             inbound::map(ctx, args);
             reply.int(1);

@@ -42,6 +42,7 @@ mod absences;
 mod across;
 pub mod apply_map;
 mod aside;
+pub mod barrier;
 pub mod blocking;
 pub mod bootstrap;
 pub mod broadcast;

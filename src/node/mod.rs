@@ -76,6 +76,7 @@ use clients::transaction::Watches;
 use long_script::state::LongScript;
 use peers::Peers;
 use peers::secrets::ClusterSecrets;
+use pubsub::barrier::Barrier;
 use pubsub::event_classes::EventClasses;
 use pubsub::subscribers::PubSub;
 use pubsub::tails::Tails;
@@ -235,6 +236,8 @@ pub struct Listeners {
     pub watches: Watches,
     /// Keys in the caches of clients.
     pub tracking: Tracking,
+    /// Replies to those clients that wait for the invalidations of other nodes.
+    pub barrier: Barrier,
     /// Classes of keyspace notifications.
     pub key_events: EventClasses,
     /// Clients that see all commands: MONITOR.

@@ -3,6 +3,7 @@
 //! A message is encoded once for each reply format among its receivers and written to their output buffers; it is not
 //! stored. A receiver that does not read is closed when its buffer exceeds the limit.
 
+pub mod barrier;
 pub mod event_classes;
 pub mod invalidation;
 pub mod monitor;

@@ -98,6 +98,7 @@ fn run(cx: &mut Cx<'_, Node>) {
         cluster::broadcast::invalidate_after_elections(cx.app);
     }
     invalidation::send(cx.app, &mut cx.net);
+    cluster::barrier::advance(cx);
     cluster::flush(cx);
 }
 

@@ -248,6 +248,10 @@ impl Session {
                 if ctx.reply.errors() != errors {
                     dispatch::on_error(ctx, before);
                 }
+                if !ctx.node.listeners.tracking.is_empty() {
+                    let is_final = flow == Flow::Continue;
+                    answer::delay(ctx.node, ctx.conn, &mut ctx.reply, before, is_final);
+                }
                 if let Some(client) = ctx
                     .node
                     .clients

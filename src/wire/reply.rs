@@ -142,6 +142,15 @@ impl<'o> Reply<'o> {
         std::mem::take(&mut self.shared)
     }
 
+    /// Removes and returns the bytes after the first `from`, and the shared values among them.
+    pub fn split_off(&mut self, from: usize) -> (Vec<u8>, Vec<Insertion>) {
+        let shared = self.shared.iter().filter(|(at, _)| *at > from);
+        let shared = shared.map(|(at, value)| (at - from, value.clone()));
+        let rest = (self.out[from..].to_vec(), shared.collect());
+        self.truncate(from);
+        rest
+    }
+
     /// Copies the shared values after the first `from` bytes into the buffer.
     pub fn copy_shared(&mut self, from: usize) {
         let first = self.shared.partition_point(|&(at, _)| at <= from);

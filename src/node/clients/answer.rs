@@ -19,6 +19,9 @@ use super::reply_queue::CORK;
 use super::ticket::{ANSWERED, BLOCKING, Origin, SILENT, Ticket};
 use super::{output, popped};
 use crate::node::peers::frames::Response;
+use crate::node::pubsub::barrier::Delayed;
+use crate::node::pubsub::invalidation;
+use crate::node::pubsub::tracking::Invalidation;
 use crate::node::{Node, Scratch};
 
 /// The reply if the outcome is unknown.
@@ -104,7 +107,10 @@ pub fn answer(
             } else if !ticket.has(ANSWERED) {
                 answer_with_care(node, net, ticket, reply, shared);
             }
-            on_answered(node, net, conn, count);
+            match is_delayed(node, conn) {
+                true => node.listeners.barrier.add(conn, Delayed::Answered(count)),
+                false => on_answered(node, net, conn, count),
+            }
         }
         _ if ticket.has(ANSWERED) => {}
         Origin::Peer => respond(node, conn, number, Response::Reply(reply)),
@@ -188,7 +194,8 @@ fn end_blocked(
 
 /// Sends a long reply that another thread has computed, without a copy if it is the next one of a client.
 pub fn deliver_long(cx: &mut Cx<'_, Node>, ticket: &Ticket, mut reply: Vec<u8>) {
-    let client = cx.app.clients.get_mut(ticket.conn);
+    let is_prompt = !is_delayed(cx.app, ticket.conn);
+    let client = cx.app.clients.get_mut(ticket.conn).filter(|_| is_prompt);
     let queue = client.map(|client| &mut client.pending.queue);
     match queue.filter(|queue| queue.pending().next() == Some(ticket.number) && !ticket.has(SILENT))
     {
@@ -212,6 +219,73 @@ pub fn keep_in_order(client: &mut Client, reply: &mut Reply<'_>, before: usize) 
     }
 }
 
+/// Whether a client's replies wait for the [barrier](crate::node::pubsub::barrier), if they follow later or depend on
+/// keys.
+#[inline]
+fn is_delayed(node: &Node, conn: ConnId) -> bool {
+    let has_cache = |client: &Client| client.tracking.is_some();
+    !node.listeners.tracking.is_empty()
+        && node.has_loans()
+        && node.clients.get(conn).is_some_and(has_cache)
+}
+
+/// After each request while clients have caches: moves its reply, which follows the first `before` bytes, to the
+/// barrier if it has to wait there. `is_final`: the request has ended with that reply.
+#[cold]
+pub fn delay(node: &mut Node, conn: ConnId, reply: &mut Reply<'_>, before: usize, is_final: bool) {
+    let client = node.clients.get_mut(conn);
+    let tracking = client.and_then(|client| client.tracking.as_mut());
+    let uses_data = tracking.is_some_and(|it| std::mem::take(&mut it.uses_data));
+    let has_reply = is_final && reply.len() > before && !reply.is_over_limit();
+    if uses_data
+        && has_reply
+        && is_delayed(node, conn)
+        && let Some(client) = node.clients.get_mut(conn)
+    {
+        client.pending.count += 1;
+        let number = client.pending.queue.assign();
+        let (bytes, shared) = reply.split_off(before);
+        add_to_barrier(node, (conn, number), bytes, shared);
+        node.listeners.barrier.add(conn, Delayed::Answered(1));
+    }
+}
+
+fn add_to_barrier(
+    node: &mut Node,
+    (conn, number): (ConnId, u64),
+    reply: Vec<u8>,
+    shared: Vec<Insertion>,
+) {
+    if let Some(client) = node.clients.get_mut(conn) {
+        client.pending.bytes += reply.len() + shared.iter().map(|it| it.1.len()).sum::<usize>();
+    }
+    let step = Delayed::Reply(number, reply, shared);
+    node.listeners.barrier.add(conn, step);
+}
+
+/// Takes a step that has waited for the barrier.
+pub fn continue_delayed(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, step: Delayed) {
+    match step {
+        Delayed::Reply(number, reply, shared) => {
+            send_now(node, net, (conn, number), &reply, shared);
+            // Messages about a client's own writes follow their replies.
+            invalidation::send_to(node, net, conn);
+        }
+        Delayed::Answered(count) => on_answered(node, net, conn, count),
+    }
+}
+
+/// Before a connection is closed: lets its client empty its cache, and sends the replies that wait for the barrier.
+fn end_delay(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    let steps = node.listeners.barrier.take(conn);
+    if !steps.is_empty() {
+        invalidation::send_due(node, net, conn, &[Invalidation::All]);
+    }
+    for step in steps {
+        continue_delayed(node, net, conn, step);
+    }
+}
+
 /// Commands of a client have been answered.
 fn on_answered(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, count: u32) {
     let Some(client) = node.clients.get_mut(conn).filter(|_| count > 0) else {
@@ -232,6 +306,19 @@ fn on_answered(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, count: u3
 }
 
 fn send(
+    node: &mut Node,
+    net: &mut Net<'_, Node>,
+    (conn, number): (ConnId, u64),
+    reply: &[u8],
+    shared: Vec<Insertion>,
+) {
+    if is_delayed(node, conn) {
+        return add_to_barrier(node, (conn, number), reply.to_vec(), shared);
+    }
+    send_now(node, net, (conn, number), reply, shared);
+}
+
+fn send_now(
     node: &mut Node,
     net: &mut Net<'_, Node>,
     (conn, number): (ConnId, u64),
@@ -300,6 +387,7 @@ fn start_cork(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
 
 /// Closes the connection of a client after the replies that are complete.
 pub fn disconnect(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    end_delay(node, net, conn);
     note_doubt(node, conn);
     if let Some(client) = node.clients.get_mut(conn) {
         let mut corked = client.pending.queue.uncork();
@@ -317,6 +405,7 @@ pub fn disconnect_at(node: &mut Node, net: &mut Net<'_, Node>, ticket: &Ticket) 
 /// Closes the connection of a client that has exceeded a limit or killed itself. A balancer is notified, so that it
 /// does not continue on another one.
 pub fn dismiss(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    end_delay(node, net, conn);
     let is_told = |it: &Client| it.is_guarded() && it.pending.count == 0;
     if node.clients.get(conn).is_some_and(is_told) {
         net.write_to(conn, KILLED);

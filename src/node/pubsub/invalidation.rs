@@ -105,6 +105,10 @@ pub fn on_request(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<
         return;
     };
     tracking.keep_requested(&client.pending.queue.pending());
+    tracking.uses_data = spec.is(flag::READONLY)
+        || spec.is(flag::WRITE)
+        || spec.is_script()
+        || spec.id == CommandId::Exec;
     if client.pending.count == 0 {
         tracking.changes_before = node.listeners.tracking.changes;
     }
@@ -220,26 +224,31 @@ pub fn send(node: &mut Node, net: &mut Net<'_, Node>) {
     limit_keys(node);
     add_broadcasts(node);
     for conn in std::mem::take(&mut node.listeners.tracking.with_messages) {
-        place_new(node, conn);
-        let Some(client) = node.clients.get_mut(conn) else {
-            continue;
-        };
-        let next = client.pending.queue.next_number();
-        let Some(tracking) = &mut client.tracking else {
-            continue;
-        };
-        let due = tracking.take_before(next);
-        if tracking.is_waiting() {
-            node.listeners.tracking.with_messages.insert(conn);
-        }
-        if !due.is_empty() {
-            send_due(node, net, conn, &due);
-        }
+        send_to(node, net, conn);
+    }
+}
+
+/// Sends the messages to one client whose time has come.
+pub fn send_to(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
+    place_new(node, conn);
+    let Some(client) = node.clients.get_mut(conn) else {
+        return;
+    };
+    let next = client.pending.queue.next_number();
+    let Some(tracking) = &mut client.tracking else {
+        return;
+    };
+    let due = tracking.take_before(next);
+    if tracking.is_waiting() {
+        node.listeners.tracking.with_messages.insert(conn);
+    }
+    if !due.is_empty() {
+        send_due(node, net, conn, &due);
     }
 }
 
 /// Sends messages after the finished replies of their client and before its next ones, also on another connection.
-fn send_due(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, due: &[Invalidation]) {
+pub fn send_due(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, due: &[Invalidation]) {
     let Some(client) = node.clients.get_mut(conn) else {
         return;
     };

@@ -74,6 +74,8 @@ pub struct ClientTracking {
     pub skips_own: bool,
     /// Whether CLIENT CACHING makes an exception of the next command.
     pub is_exception: bool,
+    /// Whether the reply to its current command may depend on keys.
+    pub uses_data: bool,
     /// Id of the client that gets its messages; 0: itself.
     pub redirect: u64,
     /// Whether that client was gone when a message was due.

@@ -507,3 +507,57 @@ fn a_unit_with_locks_does_not_starve_on_an_overloaded_node() {
         Some("1")
     );
 }
+
+/// Connects a client that has cached `c`.
+fn caching_client(world: &mut World, node: usize) -> Client {
+    assert_eq!(world.request(node, "SET c 1"), "OK");
+    let client = send(world, node, "CLIENT TRACKING ON");
+    // The other nodes empty the cache when they learn of it.
+    world.run_for(SECOND);
+    while world.line(client).is_some() {}
+    world.send(client, "GET c");
+    assert_eq!(reply(world, client), "1");
+    client
+}
+
+#[test]
+fn an_invalidation_of_a_lender_precedes_the_element_that_main_has_borrowed() {
+    let (mut world, [_, lender, own]) = cluster("always");
+    let client = caching_client(&mut world, own);
+    world.send(client, "BLPOP g b 0");
+    world.run_for(SECOND);
+    world.clog(lender, own, Duration::from_millis(450));
+    send(&mut world, lender, "MULTI\nSET c 2\nRPUSH g job\nEXEC");
+    assert_eq!(reply(&mut world, client), ">2 invalidate *1 c");
+    assert_eq!(reply(&mut world, client), "*2 g job");
+}
+
+#[test]
+fn a_local_reply_follows_the_invalidation_of_an_earlier_write_in_another_shard() {
+    for (delay_ms, message) in [(300, "*1 c"), (1_200, "(nil)")] {
+        let (mut world, [_, other, own]) = cluster("always");
+        let client = caching_client(&mut world, own);
+        world.clog(other, own, Duration::from_millis(delay_ms));
+        assert_eq!(world.request(other, "SET c 2"), "OK");
+        assert_eq!(world.request(own, "SET a 7"), "OK");
+        world.send(client, "GET a\nPING\nGET d");
+        let first = world.wait_for_line(client, Duration::from_millis(700));
+        assert_eq!(first, Some(format!(">2 invalidate {message}")));
+        world.run_for(SECOND);
+        let lines = std::iter::from_fn(|| world.line(client));
+        let replies: Vec<String> = lines.filter(|it| !it.starts_with('>')).collect();
+        assert_eq!(replies, ["7", "PONG", "(nil)"]);
+    }
+}
+
+#[test]
+fn a_client_with_a_cache_gets_its_last_reply_before_its_connection_is_closed() {
+    let (mut world, [.., own]) = cluster("always");
+    let client = caching_client(&mut world, own);
+    world.send(client, "CLIENT ID");
+    let id = reply(&mut world, client);
+    world.send(client, &format!("CLIENT KILL ID {id} SKIPME no"));
+    assert_eq!(reply(&mut world, client), ">2 invalidate (nil)");
+    assert_eq!(reply(&mut world, client), "1");
+    world.run_until("it is closed", |it| it.is_closed(client));
+}
