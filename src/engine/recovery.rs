@@ -136,7 +136,7 @@ fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
 }
 
 /// Checks that `--shards` does not contradict the directory.
-fn check_shard_count(directory: &Directory, options: &LoadOptions) -> Result<(), Damage> {
+fn check_shard_count(directory: &Directory, options: &LoadOptions) -> Result<(), String> {
     let fixed = match &directory.map {
         // The command lines of the members stay the same when a cluster gets other shards.
         Some(map) => map.growth.is_none().then_some(map.shards),
@@ -144,10 +144,10 @@ fn check_shard_count(directory: &Directory, options: &LoadOptions) -> Result<(),
         None => options.is_standalone.then_some(directory.identity.shards),
     };
     match fixed.filter(|&it| options.is_shard_count_given && it != options.identity.shards) {
-        Some(shards) => {
-            let reason = format!("the directory has {shards} shards: start with --shards {shards}");
-            Err(Damage::new(IDENTITY, 0, reason).of_intact_file())
-        }
+        Some(shards) => Err(format!(
+            "cannot load the data: {} has another number of shards: start with --shards {shards}. Nothing was changed",
+            options.directory
+        )),
         None => Ok(()),
     }
 }
@@ -286,14 +286,18 @@ impl<T: Default + 'static> Engine<T> {
         let Some(loading) = &mut self.startup.loading else {
             return;
         };
-        let check = |it| check_shard_count(&it, &loading.options).map(|()| it);
+        if let Ok(directory) = &directory
+            && let Err(reason) = check_shard_count(directory, &loading.options)
+        {
+            return self.fail(reason);
+        }
         let Directory {
             identity,
             snapshots,
             map,
             bytes,
             has_history,
-        } = match directory.and_then(check) {
+        } = match directory {
             Ok(directory) => directory,
             Err(damage) => return self.fail_loading(damage),
         };
