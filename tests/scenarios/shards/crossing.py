@@ -128,7 +128,7 @@ def a_worker_pops_no_job_before_its_data_exist(_server):
         equal(sorted(done), list(jobs))
 
 
-@scenario(only_marline=True, counts_writes=True)
+@scenario(only_marline=True, counts_writes=True, alone=True)
 def a_thousand_clients_take_turns_on_two_keys(_server):
     script = "return redis.call('INCR', KEYS[1]) + redis.call('INCR', 'b')"
     with sharded() as cluster:
