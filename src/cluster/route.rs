@@ -17,8 +17,9 @@ use crate::command::spec::{CommandSpec, flag};
 use crate::engine::cursor::ALL_SLOTS;
 use crate::engine::keyspace::cursor_shard;
 use crate::exec::account;
+use crate::exec::admit::STOPPING;
 use crate::exec::command::Step;
-use crate::exec::run::Place;
+use crate::exec::run::{self, Place};
 use crate::exec::unit::{Unit, Work};
 use crate::node::clients::message::Message;
 use crate::node::context::{Context, Flow};
@@ -95,6 +96,15 @@ fn rejected(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: &str) -> Ro
 
 /// Decides where a unit runs, and forwards it if that is another node.
 pub fn route(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) -> Route {
+    // A node that stops would not wait for the reply of the leader.
+    if !ctx.node.lifecycle.stopping.accepts_writes()
+        && unit.needs.may_write
+        && ctx.request.ticket.is_none()
+        && !matches!(to, Destination::Here(_) | Destination::Node)
+    {
+        run::refuse(ctx, unit.spec, STOPPING);
+        return Route::Done(Flow::Continue);
+    }
     let shard = match (to, unit.work) {
         (Destination::Open, Work::Command(args, step)) => match shard_of(ctx, unit, args, step) {
             Ok(shard) if let Some(text) = redirect::moved(ctx, unit.spec, args, shard) => {

@@ -71,7 +71,7 @@ const REPLICAS_LACK_SPACE: &str =
 /// The error of a unit whose changes are too long.
 const TOO_LONG: &str = "ERR the changes of one command or transaction take more than 640 MiB";
 /// The error of writes while the node stops.
-const STOPPING: &str = "ERR the node is stopping";
+pub const STOPPING: &str = "ERR the node is stopping";
 
 /// What a write takes, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -284,8 +284,9 @@ fn refusal(ctx: &Context<'_, '_, '_>, plan: &Plan<'_>, shard: Option<u16>) -> Op
         .or_else(|| once::overtaken_error(ctx, plan.spec.id, shard?))
 }
 
+/// Rejects a unit that has done nothing.
 #[cold]
-fn refuse(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: &str) {
+pub fn refuse(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: &str) {
     match spec.id == CommandId::Exec {
         true if text == OUT_OF_MEMORY => ctx.reply.error(&format!(
             "EXECABORT Transaction discarded because of: {text}"

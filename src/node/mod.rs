@@ -105,8 +105,8 @@ pub enum Stopping {
     No,
     /// Since then, other nodes take over its leaderships and clients. It still executes commands.
     HandingOver(Nanos),
-    /// Writes are rejected; pending commands finish.
-    Draining,
+    /// Since then, writes are rejected; pending commands finish.
+    Draining(Nanos),
     /// The log is being closed.
     Closing,
 }

@@ -12,6 +12,7 @@ use crate::engine::{Event, Job, Thread};
 use crate::exec::{admit, release};
 use crate::node::catalog::renewal;
 use crate::node::clients::answer;
+use crate::node::clients::client::Client;
 use crate::node::clients::held::Held;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::dump;
@@ -31,6 +32,8 @@ const HANDOVER_MAX: Nanos = 3_000_000_000;
 const FAREWELL: Nanos = 1_500_000_000;
 /// How long it stays after the handover and after the last `MOVED`, so that clients get one and can ask for the slots.
 const REDIRECTED: Nanos = 1_000_000_000;
+/// How long a member that stops waits for the replies to the writes that it has forwarded.
+const FORWARDED_MAX: Nanos = 2_000_000_000;
 
 impl App for Node {
     type Message = Message;
@@ -232,12 +235,18 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
         if is_leaving {
             return;
         }
-        cx.app.lifecycle.stopping = Stopping::Draining;
+        cx.app.lifecycle.stopping = Stopping::Draining(cx.net.now());
         while answer::uncork(cx.app, &mut cx.net) {}
+    }
+    if let Stopping::Draining(since) = cx.app.lifecycle.stopping
+        && cx.net.now() - since < FORWARDED_MAX
+        && has_pending_writes(cx.app)
+    {
+        return;
     }
     let (engine, stopping) = (&mut cx.app.engine, &mut cx.app.lifecycle.stopping);
     if engine.is_at_rest() {
-        let is_closing = *stopping == Stopping::Draining && engine.close_log();
+        let is_closing = matches!(stopping, Stopping::Draining(_)) && engine.close_log();
         *stopping = Stopping::Closing;
         if !is_closing {
             cx.net.stop();
@@ -248,4 +257,11 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
         );
         cx.net.stop();
     }
+}
+
+/// Whether a client of a member waits for the reply to a write, other than a blocking command.
+fn has_pending_writes(node: &Node) -> bool {
+    let blocked = |client: &Client| node.waiting.blocked.commands.contains_key(&client.conn);
+    let waits = |it: &Client| it.pending.has_writes && it.pending.count > blocked(it).into();
+    node.is_clustered() && node.clients.iter().any(waits)
 }

@@ -381,3 +381,19 @@ fn no_leadership_returns_to_a_node_that_is_slow_to_stop() {
     world.run_for(Duration::from_secs(8));
     assert_eq!(term(&world), Some(before + 1));
 }
+
+#[test]
+fn a_node_that_stops_answers_every_write_that_it_has_forwarded() {
+    let mut world = World::bootstrapped(Plan::new(seed()));
+    world.set_round_trips(Duration::from_millis(40));
+    let (client, mut acknowledged) = (world.connect(1), 0);
+    world.stop(1);
+    while world.is_up(1) || !world.is_closed(client) {
+        world.send(client, "INCR n");
+        world.run_for(Duration::from_millis(10));
+        let replies = std::iter::from_fn(|| world.line(client));
+        acknowledged += replies.filter(|it| !it.starts_with('-')).count();
+    }
+    assert!(acknowledged > 100, "{acknowledged}");
+    assert_eq!(world.request(2, "GET n"), acknowledged.to_string());
+}
