@@ -16,6 +16,8 @@ use super::world::{Client, Entrance, World};
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that is allowed in addition for each snapshot that a replica needs: a node sends one after the other.
 const SNAPSHOT_NS: u64 = 300_000_000;
+/// Time that is allowed in addition if a backup was given up: its cut locks the shards until it ends by itself.
+const CUT_NS: u64 = 3_100_000_000;
 /// Round trips that are allowed in addition: to connect, to elect a leader, to forward and to commit.
 const ROUND_TRIPS: u32 = 20;
 /// Longest round trip at the finest resolution: with a sync, it stays below half of the election timeout.
@@ -101,6 +103,14 @@ fn sent_snapshots(world: &World) -> u64 {
     peers.map(|peers| peers.snapshots.sent).sum()
 }
 
+/// Whether a node that is not paused has a cut.
+fn has_cut(world: &World) -> bool {
+    let running = world.nodes().filter(|&node| !world.is_paused(node));
+    running
+        .filter_map(|node| world.node(node))
+        .any(|node| node.loans.cut.is_some())
+}
+
 /// Checks that these nodes and the balancer serve every shard in time.
 fn check_served(world: &mut World, nodes: &[usize], round_trip: Duration, impairment: Impairment) {
     let nodes = nodes.iter().map(|&node| Entrance::Node(node));
@@ -117,7 +127,7 @@ fn check_served(world: &mut World, nodes: &[usize], round_trip: Duration, impair
     let all = entrances.flat_map(|entrance| keys.iter().map(move |key| probe(entrance, key)));
     let mut probes: Vec<Probe> = all.collect();
     let end = world.net.now() + (TIMEOUT + ROUND_TRIPS * round_trip).as_nanos() as u64;
-    let before = sent_snapshots(world);
+    let (before, mut had_cut) = (sent_snapshots(world), false);
     while let Some(Probe {
         entrance,
         key,
@@ -125,8 +135,10 @@ fn check_served(world: &mut World, nodes: &[usize], round_trip: Duration, impair
         ..
     }) = probes.first()
     {
+        had_cut |= has_cut(world);
+        let snapshots_ns = sent_snapshots(world).saturating_sub(before) * SNAPSHOT_NS;
         assert!(
-            world.net.now() < end + sent_snapshots(world).saturating_sub(before) * SNAPSHOT_NS,
+            world.net.now() < end + snapshots_ns + u64::from(had_cut) * CUT_NS,
             "no progress ({impairment:?}): {entrance:?} does not serve shard {}: {error}",
             world.shard_of(key)
         );

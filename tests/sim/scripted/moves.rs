@@ -428,11 +428,13 @@ fn keys_move_and_the_format_rises_only_after_all_members_are_upgraded() {
 fn a_replaced_machine_of_a_grown_cluster_may_stop_before_it_has_written_the_map() {
     let mut world = cluster("always");
     run_move(&mut world, 1, "SPREAD c:");
-    let text = "wipe 2
-         halt 2 at map-applied
-         start 2
-         2 halts within 20 s
-         start 2
+    world.wipe(2);
+    world.steady_disk(2, Duration::from_millis(20));
+    world.start(2);
+    world.run_until("the node has a map", |it| {
+        it.node(2).unwrap().place().is_some()
+    });
+    let text = "restart 2
          sleep 5 s
          rebalanced within 60 s";
     check_keys(&mut play_in(world, text));
@@ -451,4 +453,23 @@ fn a_command_that_has_run_in_parts_does_not_run_again_after_the_first_move() {
     let repeated = once(&mut world, "8:2", "2 9:1 DEL a c");
     assert!(repeated.starts_with("-UNKNOWN"), "{repeated}");
     assert_eq!(world.request(1, "MGET a c"), "*2 2 2");
+}
+
+#[test]
+fn a_write_does_not_overtake_one_that_is_on_its_way_to_the_former_owner() {
+    let mut world = cluster("always");
+    buggify::set(Size::StepKeys, None);
+    let leaders = [0, 1, 2].map(|shard| world.leader(shard).unwrap());
+    let sender = world.nodes().find(|it| !leaders.contains(it)).unwrap();
+    let client = send(&mut world, sender, "PING");
+    assert_eq!(reply(&mut world, client), "PONG");
+    world.clog(sender, leaders[0], SECOND);
+    keys().for_each(|key| world.send(client, &format!("INCR {key}")));
+    assert_eq!(world.request(leaders[0], "CLUSTER SPREAD c: FORCE"), "OK");
+    world.run_for(SECOND * 7 / 10);
+    assert!(world.layout().unwrap().moves.is_empty());
+    keys().for_each(|key| world.send(client, &format!("INCR {key}")));
+    for value in ["2", "3"] {
+        keys().for_each(|_| assert_eq!(reply(&mut world, client), value));
+    }
 }
