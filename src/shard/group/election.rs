@@ -6,6 +6,9 @@
 //!
 //! - The ticks of the other replica end later, so it still ignores requests. The candidate repeats its pre-vote.
 //! - The other replica has a longer log. In a group of three it campaigns at once.
+//!
+//! After an election without a winner, the ranks rotate with the term. A candidate that a majority rejects restarts its
+//! timer one round trip late, and with fixed ranks it could then collide with the same replica in every term.
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, StateRole};
@@ -21,20 +24,7 @@ const REPEAT_TICKS: usize = 2;
 impl Group {
     /// A tick of a replica that does not lead.
     pub(super) fn tick_election(&mut self) {
-        let (own, leader) = (self.replica, self.leader());
-        let is_before = |&&other: &&u64| other < own && Some(other) != leader;
-        // Two replicas with one rank could split their votes for ever, so those that are leaving count too.
-        let members = self.members();
-        let leaving = members
-            .outgoing
-            .iter()
-            .filter(|it| !members.voters.contains(it));
-        let rank = members
-            .voters
-            .iter()
-            .chain(leaving)
-            .filter(is_before)
-            .count();
+        let rank = self.rank();
         let abstains = self.lacks_entry() || self.is_loading;
         let raft = &mut self.raft.raft;
         raft.set_randomized_election_timeout(
@@ -52,6 +42,21 @@ impl Group {
         let is_repeated = (1..=REPEAT_TICKS).contains(&raft.election_elapsed);
         if raft.state == StateRole::PreCandidate && is_repeated {
             let _ = self.raft.campaign();
+        }
+    }
+
+    /// The place of this replica in the order of timeouts.
+    fn rank(&self) -> usize {
+        let (own, leader, raft) = (self.replica, self.leader(), &self.raft.raft);
+        // Two replicas with one rank could split their votes for ever, so those that are leaving count too.
+        let members = self.members();
+        let leaving = (members.outgoing.iter()).filter(|it| !members.voters.contains(it));
+        let all = members.voters.iter().chain(leaving);
+        let is_before = |&&other: &&u64| other < own && Some(other) != leader;
+        let rank = all.clone().filter(is_before).count();
+        match leader.is_none() && raft.term > raft.raft_log.last_term() {
+            true => (rank + raft.term as usize) % all.count().max(1),
+            false => rank,
         }
     }
 

@@ -86,3 +86,38 @@ fn no_leader_is_elected_during_a_lease_while_the_timeout_gets_shorter() {
         assert!(!world.readers().any(|reader| reader == (old, 0)));
     }
 }
+
+/// Member 2 of five dies as the leader. Member 4 has a longer log and votes for no other. Members 1 and 3 campaign
+/// together, and a round trip is about the difference of their timeouts.
+#[test]
+fn split_votes_end_whatever_the_round_trip_is() {
+    let cases = (340..=420).step_by(20);
+    for (round_trip_ms, gap_ms) in cases.flat_map(|it| [(it, 200), (it, 300), (it, 400)]) {
+        let mut world = World::bootstrapped(Plan {
+            nodes: 5,
+            replicas: 5,
+            shards: 1,
+            resolution_ns: 10_000_000,
+            ..Plan::new(seed())
+        });
+        world.run_for(Duration::from_secs(3));
+        let mut nodes = [1, 2, 3, 4, 5];
+        nodes.sort_by_key(|&it| world.node(it).unwrap().place().unwrap().1);
+        let [first, leader, third, _, fifth] = nodes;
+        let address = world.address(leader);
+        let failover = format!("FAILOVER TO {} {}", address.ip(), address.port());
+        assert_eq!(world.request(leader, &failover), "OK");
+        world.run_for(Duration::from_secs(1));
+        world.cut(leader, third);
+        world.run_for(Duration::from_millis(gap_ms));
+        world.cut(leader, first);
+        world.cut(leader, fifth);
+        let client = world.connect(leader);
+        world.send(client, "SET a 1");
+        world.run_for(Duration::from_millis(50));
+        world.crash(leader);
+        world.set_round_trips(Duration::from_millis(round_trip_ms));
+        let has_leader = world.run_within(Duration::from_secs(8), |it| it.leader(0).is_some());
+        assert!(has_leader, "round trips of {round_trip_ms} ms");
+    }
+}
