@@ -17,6 +17,7 @@ use crate::command::id::CommandId;
 use crate::command::session::RequestId;
 use crate::command::spec::flag;
 use crate::command::table;
+use crate::exec::admit::STOPPING;
 use crate::loan::LOANS_VERSION;
 use crate::node::Node;
 use crate::node::clients::answer;
@@ -62,6 +63,13 @@ pub fn deliver(cx: &mut Cx<'_, Node>, pending: &Ticket, reply: &[u8]) {
         let stats = &mut cx.app.metrics.stats;
         stats.of(pending.command).failed += 1;
         stats.count_error(line.unwrap_or_default());
+        // A balancer repeats it, so the deferred units of its connection must not run first.
+        let client = cx.app.clients.get_mut(pending.conn);
+        if let Some(client) =
+            client.filter(|it| it.is_guarded() && line == Some(STOPPING.as_bytes()))
+        {
+            client.pending.order.on_refused();
+        }
     }
     let client = cx.app.clients.get_mut(pending.conn);
     if let Some(client) = client.filter(|_| table::spec(pending.command).is(flag::READONLY)) {

@@ -21,6 +21,7 @@ use crate::exec::admit::STOPPING;
 use crate::exec::command::Step;
 use crate::exec::run::{self, Place};
 use crate::exec::unit::{Unit, Work};
+use crate::node::clients::answer;
 use crate::node::clients::message::Message;
 use crate::node::context::{Context, Flow};
 use crate::node::pubsub::monitor;
@@ -102,8 +103,7 @@ pub fn route(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) ->
         && ctx.request.ticket.is_none()
         && !matches!(to, Destination::Here(_) | Destination::Node)
     {
-        run::refuse(ctx, unit.spec, STOPPING);
-        return Route::Done(Flow::Continue);
+        return Route::Done(refuse_while_stopping(ctx, unit.spec));
     }
     let shard = match (to, unit.work) {
         (Destination::Open, Work::Command(args, step)) => match shard_of(ctx, unit, args, step) {
@@ -130,6 +130,17 @@ pub fn route(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, to: Destination) ->
         return Route::Here(Place::Leader(shard));
     }
     Route::Done(forward(ctx, unit, shard))
+}
+
+/// Keeps a write from running. A program gets no reply before its connection is closed: unlike after an error, it then
+/// sends the write to another node.
+#[cold]
+fn refuse_while_stopping(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Flow {
+    if answer::disconnects_if_unknown(ctx.node, ctx.conn) && !ctx.client().is_guarded() {
+        return Flow::Locked;
+    }
+    run::refuse(ctx, spec, STOPPING);
+    Flow::Continue
 }
 
 /// Forwards a unit to the leader of a shard, when the order of its connection allows that.

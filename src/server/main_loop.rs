@@ -259,9 +259,25 @@ fn advance_stop(cx: &mut Cx<'_, Node>) {
     }
 }
 
-/// Whether a client of a member waits for the reply to a write, other than a blocking command.
+/// Whether a member waits for the reply to a write. A blocking command counts only while an attempt of it is running.
 fn has_pending_writes(node: &Node) -> bool {
-    let blocked = |client: &Client| node.waiting.blocked.commands.contains_key(&client.conn);
-    let waits = |it: &Client| it.pending.has_writes && it.pending.count > blocked(it).into();
-    node.is_clustered() && node.clients.iter().any(waits)
+    let Some(peers) = &node.peers else {
+        return false;
+    };
+    let blocked = &node.waiting.blocked;
+    let is_parked = |conn| {
+        blocked
+            .commands
+            .get(conn)
+            .is_some_and(|it| !it.state.is_running())
+    };
+    let waits =
+        |it: &Client, is_parked: bool| it.pending.has_writes && it.pending.count > is_parked.into();
+    // Elements that are put back have no client.
+    let mut requests = peers
+        .requests
+        .busy()
+        .into_iter()
+        .flat_map(|(shard, _)| peers.requests.of_shard(shard));
+    requests.any(|it| it.is_write) || node.clients.iter().any(|it| waits(it, is_parked(&it.conn)))
 }

@@ -384,16 +384,28 @@ fn no_leadership_returns_to_a_node_that_is_slow_to_stop() {
 
 #[test]
 fn a_node_that_stops_answers_every_write_that_it_has_forwarded() {
-    let mut world = World::bootstrapped(Plan::new(seed()));
-    world.set_round_trips(Duration::from_millis(40));
-    let (client, mut acknowledged) = (world.connect(1), 0);
-    world.stop(1);
-    while world.is_up(1) || !world.is_closed(client) {
-        world.send(client, "INCR n");
-        world.run_for(Duration::from_millis(10));
-        let replies = std::iter::from_fn(|| world.line(client));
-        acknowledged += replies.filter(|it| !it.starts_with('-')).count();
+    let cases = ["error", "disconnect"].map(|it| [(it, "LPOP q"), (it, "BLPOP q 0")]);
+    for (unknown_outcome, command) in cases.into_iter().flatten() {
+        let mut world = World::bootstrapped(Plan {
+            unknown_outcome,
+            ..Plan::new(seed())
+        });
+        assert_eq!(
+            world.request(2, &format!("RPUSH q{}", " x".repeat(1_000))),
+            "1000"
+        );
+        world.set_round_trips(Duration::from_millis(40));
+        let (client, mut lines) = (world.connect_silently(1), Vec::new());
+        world.stop(1);
+        while world.is_up(1) || !world.is_closed(client) {
+            world.send(client, command);
+            world.run_for(Duration::from_millis(10));
+            lines.extend(std::iter::from_fn(|| world.line(client)));
+        }
+        let popped = lines.iter().filter(|it| it.trim_end() == "x").count();
+        assert!(popped > 10, "{lines:?}");
+        assert_eq!(world.request(2, "LLEN q"), (1_000 - popped).to_string());
+        let has_error = lines.iter().any(|it| it.starts_with('-'));
+        assert!(!has_error || unknown_outcome == "error", "{lines:?}");
     }
-    assert!(acknowledged > 100, "{acknowledged}");
-    assert_eq!(world.request(2, "GET n"), acknowledged.to_string());
 }
