@@ -297,8 +297,7 @@ impl Group {
         self.give_promise(&message);
         self.reset_match_index(&message);
         let vote = self.raft.raft.vote;
-        // An error is a message that raft drops, for example a response of a removed replica.
-        let _ = self.raft.step(message);
+        self.step_raft(message);
         if is_vote_request && self.raft.raft.vote != vote {
             failpoint::reach(Point::VoteGranted);
         }

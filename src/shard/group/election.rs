@@ -6,9 +6,6 @@
 //!
 //! - The ticks of the other replica end later, so it still ignores requests. The candidate repeats its pre-vote.
 //! - The other replica has a longer log. In a group of three it campaigns at once.
-//!
-//! After an election without a winner, the ranks rotate with the term. A candidate that a majority rejects restarts its
-//! timer one round trip late, and with fixed ranks it could then collide with the same replica in every term.
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, StateRole};
@@ -24,7 +21,20 @@ const REPEAT_TICKS: usize = 2;
 impl Group {
     /// A tick of a replica that does not lead.
     pub(super) fn tick_election(&mut self) {
-        let rank = self.rank();
+        let (own, leader) = (self.replica, self.leader());
+        let is_before = |&&other: &&u64| other < own && Some(other) != leader;
+        // Two replicas with one rank could split their votes for ever, so those that are leaving count too.
+        let members = self.members();
+        let leaving = members
+            .outgoing
+            .iter()
+            .filter(|it| !members.voters.contains(it));
+        let rank = members
+            .voters
+            .iter()
+            .chain(leaving)
+            .filter(is_before)
+            .count();
         let abstains = self.lacks_entry() || self.is_loading;
         let raft = &mut self.raft.raft;
         raft.set_randomized_election_timeout(
@@ -45,18 +55,18 @@ impl Group {
         }
     }
 
-    /// The place of this replica in the order of timeouts.
-    fn rank(&self) -> usize {
-        let (own, leader, raft) = (self.replica, self.leader(), &self.raft.raft);
-        // Two replicas with one rank could split their votes for ever, so those that are leaving count too.
-        let members = self.members();
-        let leaving = (members.outgoing.iter()).filter(|it| !members.voters.contains(it));
-        let all = members.voters.iter().chain(leaving);
-        let is_before = |&&other: &&u64| other < own && Some(other) != leader;
-        let rank = all.clone().filter(is_before).count();
-        match leader.is_none() && raft.term > raft.raft_log.last_term() {
-            true => (rank + raft.term as usize) % all.count().max(1),
-            false => rank,
+    /// Passes a message to raft. A candidate that a majority rejects keeps its timer: restarted one round trip late, it
+    /// could cancel the difference of two ranks, and the same replicas would split their votes in every term.
+    pub(super) fn step_raft(&mut self, message: Message) {
+        let raft = &self.raft.raft;
+        let (term, elapsed) = (raft.term, raft.election_elapsed);
+        let is_response = message.get_msg_type() == MessageType::MsgRequestVoteResponse;
+        let was_candidate = raft.state == StateRole::Candidate;
+        // An error is a message that raft drops, for example a response of a removed replica.
+        let _ = self.raft.step(message);
+        let raft = &mut self.raft.raft;
+        if is_response && was_candidate && (raft.state, raft.term) == (StateRole::Follower, term) {
+            raft.election_elapsed = elapsed;
         }
     }
 
