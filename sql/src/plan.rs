@@ -14,7 +14,7 @@ use datafusion_functions_json::functions::json_union_to_text;
 use marline_reader::meaning::Meaning;
 
 use crate::config::Config;
-use crate::corrections::{self, using::References};
+use crate::corrections::{self, common_columns, using::References};
 use crate::errors;
 use crate::files::InputFile;
 use crate::keys::TABLES;
@@ -294,9 +294,10 @@ async fn to_rows(
 ) -> Result<(DataFrame, Vec<Meaning>)> {
     corrections::clauses::correct(&mut statement)?;
     let (state, references) = (context.state(), References::of(&mut statement));
-    let plan = match state.statement_to_plan(statement.clone()).await {
+    let to_plan = |statement| state.statement_to_plan(common_columns::mark(statement));
+    let plan = match to_plan(statement.clone()).await {
         Ok(plan) => plan,
-        Err(_) => state.statement_to_plan(postponed::mark(statement)).await?,
+        Err(_) => to_plan(postponed::mark(statement)).await?,
     };
     // Only queries: no statement may read, write or configure anything else.
     let allowed = SQLOptions::new()

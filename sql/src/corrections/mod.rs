@@ -1,6 +1,7 @@
 //! Rewrites or refuses the plans for which DataFusion 55 returns wrong results. Numbers are those of its issues.
 
 pub mod clauses;
+pub mod common_columns;
 mod correlated;
 mod lists;
 mod multisets;

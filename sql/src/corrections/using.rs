@@ -42,7 +42,8 @@ fn lower(name: &ast::Ident) -> String {
     name.value.to_lowercase()
 }
 
-fn last_part(name: &ast::ObjectName) -> Option<String> {
+/// The name without its qualifiers, in lower case.
+pub(super) fn last_part(name: &ast::ObjectName) -> Option<String> {
     name.0.last()?.as_ident().map(lower)
 }
 

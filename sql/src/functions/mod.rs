@@ -11,6 +11,7 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::execution::FunctionRegistry;
 
+use crate::corrections::common_columns::CommonColumns;
 use crate::rules::postponed::Postponer;
 use crate::text::conversion::Conversion;
 
@@ -26,6 +27,7 @@ pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
         registry.register_udf(Arc::new(conversion.function()))?;
     }
     registry.register_expr_planner(Arc::new(Postponer))?;
+    registry.register_expr_planner(Arc::new(CommonColumns))?;
     for function in common::functions() {
         registry.register_udf(Arc::new(function))?;
     }

@@ -86,31 +86,44 @@ JOINED = [
     "SELECT x, y FROM (SELECT * FROM {}) WHERE id > 2",
     "SELECT DISTINCT id FROM {} ORDER BY id DESC NULLS LAST LIMIT 1",
     "SELECT coalesce(l.id, r.id) AS id FROM {} ORDER BY id LIMIT 3",
+    "SELECT x, y FROM {} WHERE id > 2",
+    "SELECT id, x FROM {} WHERE id IS NULL OR id < 3",
+    "SELECT k FROM (VALUES (7, 1), (8, 2), (9, 3)) o(id, k) WHERE k IN (SELECT id FROM {})",
+    "SELECT k FROM (VALUES (1, 1), (8, 2), (9, 3)) o(id, k) WHERE EXISTS (SELECT 1 FROM {} WHERE id = k)",
+    "SELECT k, (SELECT max(id) FROM {}) FROM (VALUES (7, 1)) o(id, k)",
+    "SELECT k, (SELECT x FROM {} ORDER BY id NULLS LAST LIMIT 1) FROM (VALUES (7, 1)) o(id, k)",
+    "SELECT x AS id FROM {} ORDER BY id NULLS LAST LIMIT 1",
     "SELECT x, y, z FROM {} FULL JOIN (SELECT 3 AS id, 'z' AS z) third USING (id)",
     "SELECT id, x, y, z FROM (SELECT * FROM {} FULL JOIN (SELECT 4 AS id, 'z' AS z) third USING (id))",
 ]
 
 
-@scenario(only_marline=True, seconds=240)
-def the_common_column_of_an_outer_join_has_the_value_of_either_side(tmp_path):
+@scenario(only_marline=True, seconds=400)
+def the_common_column_of_a_join_has_the_value_of_either_side(tmp_path):
     import duckdb
 
     (tmp_path / "x.csv").write_text("id,x\n1,a\n2,b\n,c\n")
     (tmp_path / "y.csv").write_text("id,y\n2,d\n3,e\n3,g\n")
     left, right, wrong = f"'{tmp_path}/x.csv' l", f"'{tmp_path}/y.csv' r", []
-    joins = [f"{left} {it} JOIN {right} USING (id)" for it in ("LEFT", "RIGHT", "FULL")]
+    joins = [f"{left} {it} JOIN {right} USING (id)" for it in ("LEFT", "RIGHT", "FULL", "INNER")]
     joins.append(f"{left} NATURAL FULL JOIN {right}")
     with sql_cluster(tmp_path, nodes=1, shards=1) as cluster, duckdb.connect() as duck:
-        for text, join, alias in itertools.product(JOINED, joins, ("a", "s")):
-            query = re.sub(r"\bl\b", alias, text.format(join))
+        texts = [text.format(join) for text in JOINED for join in joins]
+        texts += [f"SELECT x, y, z FROM {it} JOIN (SELECT 3 AS k, 'z' AS z) third ON k = id" for it in joins[:-1]]
+        for text, alias in itertools.product(texts, ("a", "s")):
+            query = re.sub(r"\bl\b", alias, text)
             found, expected = unordered(result(cluster.nodes[0], query)), unordered(duck.execute(query).fetchall())
             wrong += [f"{query}: {found}, expected {expected}"] * (found != expected)
         check(not wrong, "\n".join(wrong))
         for text in ("id FROM {} WHERE", "* FROM {} ORDER BY", "DISTINCT ON (y) * FROM {} WHERE"):
             refused = result(cluster.nodes[0], f"SELECT {text.format(joins[2])} l.id IS NULL")
             check("write coalesce(l.id, r.id)" in str(refused), refused)
-        refused = result(cluster.nodes[0], f"SELECT x FROM {joins[2]} WHERE id > 2")
-        check("Ambiguous reference" in str(refused), refused)
+        for text in (
+            f"SELECT x FROM {joins[2]} JOIN (SELECT 2 AS id) third ON true WHERE id > 1",
+            f"SELECT * FROM (SELECT 7 AS id) o WHERE EXISTS (SELECT 1 FROM {left}, {right} WHERE id = 7)",
+        ):
+            refused = result(cluster.nodes[0], text)
+            check("Ambiguous reference" in str(refused), refused)
 
 
 def equivalent_queries(draw, texts):
