@@ -14,9 +14,8 @@ use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::Response;
-use crate::node::peers::snapshot_transfer::{Incoming, Worker};
+use crate::node::peers::snapshot_transfer::{Frame, Incoming, Source, Worker};
 use crate::reactor::app::Cx;
-use crate::reactor::id::ConnId;
 use crate::shard::meta::Meta;
 use crate::shard::recovery::Received;
 use crate::testing::buggify::{self, Size};
@@ -36,16 +35,6 @@ const DOUBLED_BYTES_MAX: usize = 16 << 20;
 /// Bytes by which a key takes more in memory than in a snapshot, at least. Earlier versions do not send the size.
 const KEY_BYTES: usize = 20;
 
-type Call = Box<dyn FnOnce(&mut Cx<'_, Node>)>;
-
-/// The sender, its link, and the id of the snapshot there.
-#[derive(Clone, Copy)]
-struct Source {
-    node: NodeId,
-    conn: ConnId,
-    id: u64,
-}
-
 /// REPL SNAPSHOT: a frame of a snapshot.
 pub fn frame(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let Some(node) = inbound::sender(ctx) else {
@@ -58,26 +47,43 @@ pub fn frame(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let id = u64::from_le_bytes(std::array::from_fn(|at| head[at + 1]));
     let conn = ctx.conn;
     let source = Source { node, conn, id };
-    let process: Call = match head[0] {
+    let frame = match head[0] {
         0 => match Meta::decode(rest) {
-            Ok(meta) if meta.parts.len() == 1 => Box::new(move |cx| begin(cx, source, meta)),
+            Ok(meta) if meta.parts.len() == 1 => Frame::Begin(meta),
             _ => return Flow::Close,
         },
         1 => {
             let mut block = frame.into_owned();
             block.drain(..9);
-            Box::new(move |cx| on_block(cx, source, Some(block)))
+            Frame::Block(block)
         }
-        2 => Box::new(move |cx| on_block(cx, source, None)),
+        2 => Frame::End,
         3 => match rest.try_into().map(u64::from_le_bytes) {
-            Ok(bytes) => Box::new(move |cx| on_size(cx, source, bytes as usize)),
+            Ok(bytes) => Frame::Size(bytes as usize),
             Err(_) => return Flow::Close,
         },
         _ => return Flow::Close,
     };
-    // Not within a session: jobs are started, in the order in which the frames arrived.
-    ctx.net.call_later(Duration::ZERO, process);
+    let peers = ctx.node.peers.as_mut().expect("the sender is a member");
+    // Not within a session: jobs are started.
+    if peers.snapshots.arrived.is_empty() {
+        ctx.net.call_later(Duration::ZERO, process_arrived);
+    }
+    peers.snapshots.arrived.push((source, frame));
     Flow::Continue
+}
+
+fn process_arrived(cx: &mut Cx<'_, Node>) {
+    let peers = cx.app.peers.as_mut();
+    let arrived = peers.map(|peers| std::mem::take(&mut peers.snapshots.arrived));
+    for (source, frame) in arrived.into_iter().flatten() {
+        match frame {
+            Frame::Begin(meta) => begin(cx, source, meta),
+            Frame::Size(bytes) => on_size(cx, source, bytes),
+            Frame::Block(block) => on_block(cx, source, Some(block)),
+            Frame::End => on_block(cx, source, None),
+        }
+    }
 }
 
 /// Drops the unfinished snapshot of a shard, unless a job has its file: no frame ends an abandoned transfer.

@@ -75,6 +75,29 @@ pub struct Incoming {
     pub worker: Option<Worker>,
 }
 
+/// The sender of a snapshot, its link, and the id of the snapshot there.
+#[derive(Clone, Copy)]
+pub struct Source {
+    /// The sender.
+    pub node: NodeId,
+    /// Its link.
+    pub conn: ConnId,
+    /// The id of the snapshot.
+    pub id: u64,
+}
+
+/// A part of a snapshot on a link.
+pub enum Frame {
+    /// Its description, which comes first.
+    Begin(Meta),
+    /// The bytes of memory that it takes on its sender.
+    Size(usize),
+    /// A block of keys.
+    Block(Vec<u8>),
+    /// No block follows.
+    End,
+}
+
 /// Snapshots on their way: one is sent at a time, and one is received from each node.
 #[derive(Default)]
 pub struct SnapshotTransfers {
@@ -82,7 +105,9 @@ pub struct SnapshotTransfers {
     pub outgoing: Option<Outgoing>,
     /// Number of snapshots sent so far.
     pub sent: u64,
-    /// Those that are being received, by sender.
+    /// The frames that have arrived in this turn, in their order.
+    pub arrived: Vec<(Source, Frame)>,
+    /// The snapshots that are being received, by sender.
     pub incoming: BTreeMap<NodeId, Incoming>,
     /// Number of snapshots received so far.
     pub received: u64,

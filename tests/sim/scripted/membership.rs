@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use marline::node::peers::VERSION;
+use marline::testing::buggify::{self, Size};
 
 use super::script::{play, play_in};
 use super::seed;
@@ -432,6 +433,26 @@ fn a_snapshot_is_sent_again_after_its_receiver_restarts() {
             );
         }
     }
+}
+
+#[test]
+fn the_frames_of_a_snapshot_that_arrive_together_share_one_timer() {
+    buggify::set(Size::SnapshotBlock, Some(1));
+    let steps = format!("write 200 values of 1 KiB\n{BEHIND}\nstart other");
+    let mut world = play_in(cluster_with_one_shard(seed()), &steps);
+    let mut timers_max = 0;
+    world.run_within(Duration::from_secs(3), |world| {
+        let usage = world.nodes().filter_map(|node| world.resource_usage(node));
+        timers_max = usage.map(|usage| usage.timers).fold(timers_max, usize::max);
+        false
+    });
+    buggify::set(Size::SnapshotBlock, None);
+    let peers = world
+        .nodes()
+        .filter_map(|it| world.node(it)?.peers.as_ref());
+    assert_eq!(peers.map(|it| it.snapshots.received).sum::<u64>(), 1);
+    assert!(timers_max < 10, "a node had {timers_max} timers");
+    play_in(world, "replicas are equal");
 }
 
 /// The log must be kept until the follower has caught up, and not only until it has the snapshot.
