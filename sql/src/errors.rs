@@ -27,16 +27,26 @@ const APPENDICES: [&str; 5] = [
     " You might need to add explicit type casts",
 ];
 
+/// Texts that show that DataFusion has failed to turn a subquery into a join.
+const SUBQUERIES: [&str; 4] = [
+    "<subquery>",
+    "OuterReferenceColumn",
+    "__correlated_sq_",
+    "__scalar_sq_",
+];
+
 /// The message for an error.
 pub fn message(error: &DataFusionError) -> String {
     let mut text = match error.find_root() {
         DataFusionError::ResourcesExhausted(cause) => {
             format!("the query needs more than sql-memory: {cause}")
         }
-        DataFusionError::SchemaError(cause, _) if lacks_column(error) => no_column(cause),
-        DataFusionError::NotImplemented(text) if text.contains("<subquery>") => {
+        cause @ (DataFusionError::NotImplemented(_) | DataFusionError::SchemaError(..))
+            if SUBQUERIES.iter().any(|it| cause.to_string().contains(it)) =>
+        {
             "this subquery is not supported in this place: write it as a join".to_owned()
         }
+        DataFusionError::SchemaError(cause, _) if lacks_column(error) => no_column(cause),
         cause => cause.to_string(),
     };
     for appendix in APPENDICES {

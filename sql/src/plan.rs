@@ -14,7 +14,7 @@ use datafusion_functions_json::functions::json_union_to_text;
 use marline_reader::meaning::Meaning;
 
 use crate::config::Config;
-use crate::corrections::{self, common_columns, using::References};
+use crate::corrections::{self, aliases, common_columns, using::References};
 use crate::errors;
 use crate::files::InputFile;
 use crate::keys::TABLES;
@@ -294,7 +294,8 @@ async fn to_rows(
 ) -> Result<(DataFrame, Vec<Meaning>)> {
     corrections::clauses::correct(&mut statement)?;
     let (state, references) = (context.state(), References::of(&mut statement));
-    let to_plan = |statement| state.statement_to_plan(common_columns::mark(statement));
+    let to_plan =
+        |statement| state.statement_to_plan(aliases::mark(common_columns::mark(statement)));
     let plan = match to_plan(statement.clone()).await {
         Ok(plan) => plan,
         Err(_) => to_plan(postponed::mark(statement)).await?,
@@ -333,7 +334,7 @@ fn without_paths(text: &str, tables: &[Table]) -> String {
     paths.sort_by_key(|it| std::cmp::Reverse(it.len()));
     paths
         .iter()
-        .fold(text.replace(postponed::CAST_MARK, ""), |text, path| {
+        .fold(postponed::without_marks(text), |text, path| {
             text.replace(&format!("\"{path}\"."), "")
                 .replace(&format!("{path}."), "")
         })

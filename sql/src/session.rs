@@ -19,6 +19,7 @@ use datafusion_distributed::{DistributedExt, SessionStateBuilderExt};
 use serde_json::{Value as Json, json};
 use url::Url;
 
+use crate::corrections::padded::HidePadded;
 use crate::corrections::top_rows::SeparateLimits;
 use crate::cut;
 use crate::engine::Engine;
@@ -156,7 +157,11 @@ impl Strategy {
                 ..self
             },
             // DataFusion casts the least and the greatest number to text, in which their order may differ.
-            DataFusionError::Internal(text) if text.contains("Interval's lower bound") => {
+            // It also fails to estimate the difference of two dates.
+            DataFusionError::Internal(text)
+                if text.contains("Interval's lower bound")
+                    || text.contains("lhs_type == rhs_type") =>
+            {
                 Strategy {
                     ignores_statistics: true,
                     ..self
@@ -337,6 +342,11 @@ fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
         *rule = Arc::new(PushDownSafely);
     }
     rules.insert(0, Arc::new(SeparateLimits));
+    let at = rules.iter().position(|it| it.name() == "join_selection");
+    rules.insert(
+        at.expect("DataFusion has this rule") + 1,
+        Arc::new(HidePadded),
+    );
     rules.push(Arc::new(RemoveMisledFilters));
     rules.push(Arc::new(CancellableJoins));
     rules

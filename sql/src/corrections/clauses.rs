@@ -5,13 +5,30 @@ use std::ops::ControlFlow;
 use datafusion::common::{Result, plan_err};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, GroupByExpr, NamedWindowExpr, Select, SelectItem, TableFactor, Value,
-    VisitorMut, WindowSpec, WindowType,
+    BinaryOperator, CastKind, DataType, Expr, GroupByExpr, NamedWindowExpr, Select, SelectItem,
+    TableFactor, Value, VisitorMut, WindowSpec, WindowType,
 };
 
-use crate::syntax::walk;
+use crate::syntax::{tree, walk};
 
-/// Rewrites `SIMILAR TO` and comparisons of rows.
+/// Their results are unsigned, and DataFusion computes with decimals if such a number meets a signed one.
+const COUNTING: [&str; 13] = [
+    "approx_distinct",
+    "array_length",
+    "array_ndims",
+    "array_position",
+    "cardinality",
+    "dense_rank",
+    "list_length",
+    "list_ndims",
+    "list_position",
+    "ntile",
+    "rank",
+    "regr_count",
+    "row_number",
+];
+
+/// Rewrites `SIMILAR TO`, comparisons of rows, functions that count, and intervals without quotes.
 ///
 /// # Errors
 /// The statement has a clause that would be ignored.
@@ -148,10 +165,25 @@ impl VisitorMut for Clauses {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        if let Expr::Function(call) = expr
-            && let Some(WindowType::WindowSpec(window)) = &call.over
+        if let Expr::Function(call) = expr {
+            if let Some(WindowType::WindowSpec(window)) = &call.over {
+                self.check_window(window)?;
+            }
+            if COUNTING.contains(&&*tree::function_name(call)) {
+                *expr = Expr::Cast {
+                    kind: CastKind::Cast,
+                    expr: Box::new(expr.clone()),
+                    data_type: DataType::BigInt(None),
+                    array: false,
+                    format: None,
+                };
+            }
+        } else if let Expr::Interval(interval) = expr
+            && let Expr::Value(it) = &mut *interval.value
+            && let Value::Number(number, _) = &it.value
         {
-            self.check_window(window)?;
+            // The frame of a window accepts only text.
+            it.value = Value::SingleQuotedString(number.clone());
         } else if let Expr::SimilarTo { pattern, .. } = expr {
             let text = match &**pattern {
                 Expr::Value(it) => it.clone().into_string(),

@@ -17,7 +17,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::using::last_part;
-use crate::syntax::walk;
+use crate::syntax::{tree, walk};
 
 const OPERATOR: &str = "is merged by joins";
 
@@ -139,11 +139,7 @@ impl VisitorMut for Marker {
             (ast::Expr::Identifier(name), Some(joins)) => {
                 let merges = joins.merges(&name.value.to_lowercase());
                 if merges > 0 || self.queries > 1 {
-                    *expr = ast::Expr::BinaryOp {
-                        left: Box::new(expr.clone()),
-                        op: BinaryOperator::Custom(OPERATOR.to_owned()),
-                        right: Box::new(ast::Expr::value(Value::Number(merges.to_string(), false))),
-                    };
+                    tree::wrap(expr, OPERATOR, Value::Number(merges.to_string(), false));
                 }
             }
             // In these places DataFusion needs the name itself.

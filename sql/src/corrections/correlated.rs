@@ -9,10 +9,13 @@ use std::sync::Arc;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, JoinType, Result, plan_err};
 use datafusion::logical_expr::expr_rewriter::{NamePreserver, strip_outer_reference};
+use datafusion::logical_expr::utils::split_conjunction_owned;
 use datafusion::logical_expr::{
     Distinct, Expr, FetchType, LogicalPlan, LogicalPlanBuilder, SkipType, lit, scalar_subquery,
     when,
 };
+
+use super::join_keys::inner_side;
 
 /// Whether a plan refers to an outer query.
 pub fn is_correlated(plan: &LogicalPlan) -> bool {
@@ -33,6 +36,9 @@ pub fn is_correlated(plan: &LogicalPlan) -> bool {
 pub fn correct(step: LogicalPlan) -> Result<LogicalPlan> {
     if let LogicalPlan::Subquery(query) = &step {
         check(&query.subquery, false)?;
+    }
+    if let LogicalPlan::Join(join) = &step {
+        check_lateral(&join.right)?;
     }
     let names = NamePreserver::new(&step);
     let corrected = step.map_expressions(|expr| {
@@ -124,6 +130,34 @@ fn check(query: &LogicalPlan, is_exists: bool) -> Result<()> {
         }
     });
     checked.map(drop)
+}
+
+/// Refuses `DISTINCT` in a lateral join above other conditions than equations: DataFusion would return duplicates.
+fn check_lateral(side: &LogicalPlan) -> Result<()> {
+    let query = match side {
+        LogicalPlan::SubqueryAlias(it) => return check_lateral(&it.input),
+        LogicalPlan::Subquery(it) => &it.subquery,
+        _ => return Ok(()),
+    };
+    let is_unequal = |step: &LogicalPlan| {
+        let LogicalPlan::Filter(filter) = step else {
+            return Ok(false);
+        };
+        let mut all = split_conjunction_owned(filter.predicate.clone()).into_iter();
+        Ok(all.any(|mut it| it.contains_outer() && inner_side(&mut it).is_none()))
+    };
+    let has_groups = |it: &LogicalPlan| {
+        Ok(
+            matches!(it, LogicalPlan::Distinct(_) | LogicalPlan::Aggregate(_))
+                && it.exists(is_unequal)?,
+        )
+    };
+    match query.exists(has_groups)? {
+        true => plan_err!(
+            "LATERAL with DISTINCT or aggregates can refer to the outer query only with =: use a join instead"
+        ),
+        false => Ok(()),
+    }
 }
 
 fn obstacle(step: &LogicalPlan, is_exists: bool) -> Result<Option<&'static str>> {

@@ -1,23 +1,30 @@
-//! Casts of texts that apply only to the rows which the other conditions select.
+//! Casts of texts, and divisions, that apply only to the rows which the other conditions select.
 //!
 //! DataFusion evaluates each condition for all rows of a batch. `field = 'total' AND value::double > 100` would fail
 //! for the values of other fields. So the cast gets NULL for those:
-//! `(CASE WHEN field = 'total' THEN value END)::double`.
+//! `(CASE WHEN field = 'total' THEN value END)::double`. So does the divisor in `x <> 0 AND 10 / x > 1`.
 
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::utils::{conjunction, split_conjunction};
-use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, when};
+use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
+use datafusion::logical_expr::{
+    BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, Operator, when,
+};
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 use std::sync::Arc;
 
-/// DataFusion's rules and this one: after conditions have met, and before their common parts are extracted.
+use crate::corrections::join_keys::ComputeJoinKeys;
+
+/// DataFusion's rules and Marline's. This one runs after conditions have met, and before their common parts are extracted.
 pub fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     let mut rules = Optimizer::new().rules;
     let at = rules.iter().position(|it| it.name() == "push_down_filter");
     rules.insert(at.map_or(rules.len(), |it| it + 1), Arc::new(GuardCasts));
+    rules.insert(0, Arc::new(ComputeJoinKeys));
+    // It fails for `GROUP BY x, x::DATE`, whose groups have one name.
+    rules.retain(|it| it.name() != "eliminate_group_by_constant");
     rules
 }
 
@@ -61,7 +68,7 @@ impl OptimizerRule for GuardCasts {
     }
 }
 
-/// Whether an expression casts a text to another type, and is not guarded.
+/// Whether an expression casts a text to another type or may fail for a divisor of 0, and is not guarded.
 fn is_risky(expr: &Expr, schema: &DFSchema) -> bool {
     let is_text = |it: &DataType| {
         matches!(
@@ -69,9 +76,17 @@ fn is_risky(expr: &Expr, schema: &DFSchema) -> bool {
             DataType::Utf8 | DataType::Utf8View | DataType::LargeUtf8
         )
     };
-    matches!(expr, Expr::Cast(cast) if !is_text(cast.field.data_type())
-        && !matches!(*cast.expr, Expr::Case(_) | Expr::Literal(..))
-        && cast.expr.get_type(schema).is_ok_and(|it| is_text(&it)))
+    let (operand, may_fail): (_, fn(&DataType) -> bool) = match expr {
+        Expr::Cast(cast) if !is_text(cast.field.data_type()) => (&cast.expr, is_text),
+        Expr::BinaryExpr(BinaryExpr {
+            op: Operator::Divide | Operator::Modulo,
+            right,
+            ..
+        }) => (right, |it| !it.is_floating()),
+        _ => return false,
+    };
+    !matches!(**operand, Expr::Case(_) | Expr::Literal(..))
+        && operand.get_type(schema).is_ok_and(|it| may_fail(&it))
 }
 
 /// Whether a condition may be evaluated once more, and before the others.
@@ -92,16 +107,15 @@ fn is_safe(condition: &Expr, schema: &DFSchema) -> bool {
 }
 
 fn guard(expr: Expr, condition: &Expr, schema: &DFSchema) -> Result<Expr> {
-    let guarded = expr.transform_down(|expr| match expr {
-        Expr::Cast(mut cast) if is_risky(&Expr::Cast(cast.clone()), schema) => {
-            *cast.expr = when(condition.clone(), (*cast.expr).clone()).end()?;
-            Ok(Transformed::new(
-                Expr::Cast(cast),
-                true,
-                TreeNodeRecursion::Jump,
-            ))
+    let guarded = expr.transform_up(|mut expr| {
+        let is_risky = is_risky(&expr, schema);
+        if let Expr::Cast(Cast { expr: operand, .. })
+        | Expr::BinaryExpr(BinaryExpr { right: operand, .. }) = &mut expr
+            && is_risky
+        {
+            **operand = when(condition.clone(), (**operand).clone()).end()?;
         }
-        other => Ok(Transformed::no(other)),
+        Ok(Transformed::new_transformed(expr, is_risky))
     });
     Ok(guarded?.data)
 }
@@ -128,10 +142,12 @@ fn guard_within(condition: &Expr, outer: &[Expr], schema: &DFSchema) -> Result<E
         };
     };
     let side = |own: &Expr, other: &Expr| {
-        let safe = split_conjunction(other)
-            .into_iter()
-            .filter(|it| *op == Operator::And && is_safe(it, schema));
-        let outer: Vec<Expr> = outer.iter().chain(safe).cloned().collect();
+        let needed = match op {
+            Operator::And => split_conjunction_owned(other.clone()),
+            _ => vec![other.clone().is_not_true()],
+        };
+        let safe = needed.into_iter().filter(|it| is_safe(it, schema));
+        let outer: Vec<Expr> = outer.iter().cloned().chain(safe).collect();
         guard_within(own, &outer, schema).map(Box::new)
     };
     Ok(Expr::BinaryExpr(BinaryExpr::new(

@@ -3,7 +3,9 @@
 mod arithmetic;
 pub mod casts;
 mod common;
+pub mod intervals;
 mod objects;
+pub mod sliding;
 mod sum;
 
 use std::sync::Arc;
@@ -11,7 +13,9 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::execution::FunctionRegistry;
 
+use crate::corrections::aliases::Aliases;
 use crate::corrections::common_columns::CommonColumns;
+use crate::corrections::scalars;
 use crate::rules::postponed::Postponer;
 use crate::text::conversion::Conversion;
 
@@ -28,8 +32,17 @@ pub fn register(registry: &mut dyn FunctionRegistry) -> Result<()> {
     }
     registry.register_expr_planner(Arc::new(Postponer))?;
     registry.register_expr_planner(Arc::new(CommonColumns))?;
-    for function in common::functions() {
+    registry.register_expr_planner(Arc::new(Aliases))?;
+    let intervals = intervals::Function::ALL.map(intervals::Function::function);
+    for function in common::functions()
+        .into_iter()
+        .chain(intervals)
+        .chain([scalars::function()])
+    {
         registry.register_udf(Arc::new(function))?;
+    }
+    for function in sliding::functions() {
+        registry.register_udaf(Arc::new(function))?;
     }
     arithmetic::register(registry)
 }

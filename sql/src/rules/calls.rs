@@ -17,7 +17,8 @@ use marline_reader::meaning::{Meaning, Sorting};
 use marline_reader::reading::{Rank, Reading};
 
 use super::scope::{Scope, text_literal};
-use super::{comparisons, meant, written};
+use super::{comparisons, meant, times, written};
+use crate::functions::sliding;
 use crate::text::conversion::Conversion;
 
 /// Arguments of a call whose conversions are tried in all combinations.
@@ -55,6 +56,7 @@ pub fn fit_scalar(scope: &mut Scope, mut call: ScalarFunction) -> Result<Expr> {
             unify(scope, results)?;
         }
         ("greatest" | "least", all) => {
+            times::as_lengths(scope, &mut *all);
             unify(scope, all.iter_mut().collect())?;
             let meaning = scope.merged(&*all);
             let mut keys: Vec<_> = all
@@ -68,6 +70,11 @@ pub fn fit_scalar(scope: &mut Scope, mut call: ScalarFunction) -> Result<Expr> {
             }
         }
         (_, all) => fit_arguments(scope, &*call.func, all)?,
+    }
+    match (name, &mut call.args[..]) {
+        ("date_part", [unit, value]) => times::fit_part(scope, unit, value),
+        ("to_char", [value, format]) => times::check_format(scope, value, format)?,
+        _ => {}
     }
     Ok(Expr::ScalarFunction(call))
 }
@@ -178,8 +185,28 @@ pub fn fit_window(scope: &mut Scope, mut call: WindowFunction) -> Result<Expr> {
         (WindowFunctionDefinition::AggregateUDF(function), all) => {
             keys = fit_aggregated(scope, function, all)?
         }
-        (_, [value, _, default]) if scope.is_value(default) => scope.as_value(value)?,
+        (_, [value, _, default]) if scope.is_value(default) => {
+            scope.as_value(value)?;
+            // DataFusion gives the default the type of the value.
+            let has_fraction = matches!(default.as_literal(), Some(ScalarValue::Float64(Some(it))) if it.fract() != 0.0);
+            if has_fraction && scope.data_type(value).is_integer() {
+                *value = cast(std::mem::take(value), DataType::Float64);
+            }
+        }
         _ => {}
+    }
+    if let [value] = &mut params.args[..]
+        && !params.distinct
+        && !params.window_frame.is_ever_expanding()
+        && let Some(function) = sliding::replacement(call.fun.name())
+        && let (data_type, is_exact) = (
+            scope.data_type(value),
+            matches!(call.fun.name(), "sum" | "avg"),
+        )
+        && (data_type.is_floating() || data_type.is_numeric() && !is_exact)
+    {
+        *value = cast(std::mem::take(value), DataType::Float64);
+        call.fun = WindowFunctionDefinition::AggregateUDF(Arc::new(function));
     }
     let frame = &params.window_frame;
     let is_distance =
@@ -188,7 +215,10 @@ pub fn fit_window(scope: &mut Scope, mut call: WindowFunction) -> Result<Expr> {
         && (is_distance(&frame.start_bound) || is_distance(&frame.end_bound));
     for order in &mut params.order_by {
         match has_distances {
-            true => scope.as_value(&mut order.expr)?,
+            true => {
+                scope.as_value(&mut order.expr)?;
+                times::fit_range(scope, &order.expr, &mut params.window_frame)?;
+            }
             false => scope.as_sorted(&mut order.expr)?,
         }
     }

@@ -13,9 +13,10 @@ use datafusion::logical_expr::{
 use marline_reader::kind::Kind;
 use marline_reader::meaning::{Meaning, Sorting, Texts};
 use marline_reader::reading::{Rank, Reading};
-use marline_reader::values::{self, Notation, Precision, Width};
+use marline_reader::values::{self, Notation, Precision};
 
 use super::scope::{self, Scope, text_literal};
+use super::times;
 use crate::text::conversion::Conversion;
 
 /// Whether an operator is `<`, `<=`, `>` or `>=`.
@@ -29,6 +30,7 @@ pub fn is_range(operator: Operator) -> bool {
 /// Converts the sides of a comparison.
 pub fn fit(scope: &mut Scope, left: &mut Expr, operator: Operator, right: &mut Expr) -> Result<()> {
     let is_range = is_range(operator);
+    times::as_lengths(scope, [&mut *left, right]);
     if text_literal(right).is_some() {
         with_literal(scope, left, right, is_range)
     } else if text_literal(left).is_some() {
@@ -137,6 +139,9 @@ fn with_literal(
     literal: &mut Expr,
     is_range: bool,
 ) -> Result<()> {
+    if matches!(scope.data_type(column), DataType::Timestamp(..)) {
+        times::add_seconds(literal);
+    }
     let mut text = text_literal(literal).unwrap_or_default().to_owned();
     // JDBC sends a date with an offset, as in `2026-03-25 +01`, which PostgreSQL ignores.
     let has_dates = scope.data_type(column).is_temporal()
@@ -199,14 +204,6 @@ fn with_value(scope: &Scope, column: &mut Expr, value: &Expr, is_range: bool) ->
             scope::refuse(&texts, message)
         }
         (_, Kind::Number { .. }) if !data_type.is_numeric() => Ok(()),
-        // DataFusion's cast has the same result, and may be in the condition of a correlated aggregate.
-        (
-            _,
-            Kind::Number {
-                width: Width::Integer,
-                ..
-            },
-        ) if !texts.is_local && !is_range && value.contains_outer() => Ok(()),
         _ => scope.as_value(column),
     }
 }

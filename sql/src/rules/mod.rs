@@ -5,6 +5,7 @@
 //! - [`postponed`]: lets DataFusion plan operands of the wrong type at all.
 //! - [`scope`]: types, meanings and conversions of expressions. [`meant`]: meanings in views. [`written`]: cells.
 //! - [`operations`], [`comparisons`], [`calls`]: which operand is converted. [`steps`]: the same for steps of a plan.
+//! - [`times`]: dates and intervals.
 
 mod calls;
 mod comparisons;
@@ -13,6 +14,7 @@ mod operations;
 pub mod postponed;
 mod scope;
 mod steps;
+mod times;
 mod written;
 
 use std::sync::Arc;

@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
 use marline_reader::meaning::Sorting;
 
 use super::scope::{Scope, text_literal};
-use super::{calls, comparisons};
+use super::{calls, comparisons, times};
 use crate::errors;
 
 /// Rewrites an expression whose operands are rewritten.
@@ -42,6 +42,9 @@ pub fn fit(scope: &mut Scope, mut expr: Expr) -> Result<Expr> {
         | Expr::IsNotFalse(it) => scope.as_value(it)?,
         Expr::Negative(it) => scope.as_number(it)?,
         Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
+            if matches!(field.data_type(), DataType::Timestamp(..)) {
+                times::add_seconds(expr);
+            }
             let needs_reading = scope
                 .texts(expr)
                 .is_some_and(|it| it.is_local || matches!(it.sorting, Sorting::Ambiguous(_)));
@@ -105,7 +108,7 @@ fn fit_binary(scope: &mut Scope, BinaryExpr { left, op, right }: &mut BinaryExpr
     {
         return comparisons::fit(scope, left, *op, right);
     }
-    for operand in [left, right] {
+    for operand in [&mut *left, right] {
         match op {
             O::And | O::Or => scope.as_value(operand)?,
             O::StringConcat
@@ -120,6 +123,10 @@ fn fit_binary(scope: &mut Scope, BinaryExpr { left, op, right }: &mut BinaryExpr
             _ if op.is_numerical_operators() => scope.as_number(operand)?,
             _ => {}
         }
+    }
+    if matches!(op, O::Plus | O::Minus) {
+        times::fit_sum(scope, left, right);
+        times::fit_sum(scope, right, left);
     }
     Ok(())
 }

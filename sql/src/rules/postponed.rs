@@ -11,18 +11,18 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{DFSchema, Result, internal_err};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility,
+    Cast, ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
+    Signature, TryCast, Volatility,
 };
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, Select, UnaryOperator, Value, VisitorMut,
 };
 
-use crate::syntax::walk;
+use crate::syntax::{tree, walk};
 
-/// Follows the name of a cast in a plan, which needs different names for `max(x)` and `max(x::VARCHAR)`.
-pub const CAST_MARK: &str = " (as converted)";
+/// Enclose the type after the name of a cast. A plan needs different names for `x` and `x::VARCHAR`.
+const CAST_MARKS: [char; 2] = ['\u{E000}', '\u{E001}'];
 /// The operators: for an operation, and for operands that must be booleans or numbers.
 const OPERATION: &str = "is an operation";
 const CONDITION: &str = "is a condition";
@@ -45,12 +45,15 @@ pub fn operand(expr: &Expr) -> Option<&Expr> {
 }
 
 fn wrap(expr: &mut ast::Expr, operator: &str) {
-    let null = || ast::Expr::value(Value::Null);
-    *expr = ast::Expr::BinaryOp {
-        left: Box::new(std::mem::replace(expr, null())),
-        op: BinaryOperator::Custom(operator.to_owned()),
-        right: Box::new(null()),
-    };
+    tree::wrap(expr, operator, Value::Null);
+}
+
+/// A text of DataFusion without the marks of casts.
+pub fn without_marks(text: &str) -> String {
+    let mut parts = text.split(CAST_MARKS[0]);
+    let first = parts.next().unwrap_or_default();
+    let rest = parts.map(|it| it.split_once(CAST_MARKS[1]).map_or(it, |it| it.1));
+    [first].into_iter().chain(rest).collect()
 }
 
 /// Adds the operators, and plans them.
@@ -84,6 +87,9 @@ impl VisitorMut for Postponer {
                 op: UnaryOperator::Minus,
                 expr,
             } if !matches!(**expr, E::Value(_) | E::Interval(_)) => wrap(expr, NUMBER),
+            E::Cast { expr: operand, .. } if !matches!(**operand, E::Value(_)) => {
+                wrap(expr, OPERATION);
+            }
             E::Function(_)
             | E::BinaryOp { .. }
             | E::IsDistinctFrom(..)
@@ -121,21 +127,19 @@ impl ExprPlanner for Postponer {
     }
 }
 
-fn postpone(mut operation: Expr, schema: &DFSchema) -> Result<Expr> {
-    let first = match &mut operation {
+fn postpone(operation: Expr, schema: &DFSchema) -> Result<Expr> {
+    match &operation {
         Expr::Alias(_) => {
             return operation
                 .map_children(|it| postpone(it, schema).map(Transformed::yes))
                 .data();
         }
-        Expr::AggregateFunction(call) => call.params.args.first_mut(),
-        Expr::WindowFunction(call) => call.params.args.first_mut(),
-        _ => None,
-    };
-    if let Some(cast @ Expr::Cast(_)) = first {
-        *cast = cast
-            .clone()
-            .alias(format!("{}{CAST_MARK}", cast.schema_name()));
+        Expr::Cast(Cast { field, .. }) | Expr::TryCast(TryCast { field, .. }) => {
+            let data_type = field.data_type().clone();
+            let mark = format!("{}{data_type}{}", CAST_MARKS[0], CAST_MARKS[1]);
+            return Ok(disguise(operation, data_type, mark));
+        }
+        _ => {}
     }
     if operation.get_type(schema).is_ok() {
         return Ok(operation);
@@ -164,12 +168,17 @@ fn postpone(mut operation: Expr, schema: &DFSchema) -> Result<Expr> {
 }
 
 fn hide(operand: Expr, data_type: DataType) -> Expr {
-    ScalarUDF::from(Hidden(data_type, Signature::any(1, Volatility::Immutable))).call(vec![operand])
+    disguise(operand, data_type, String::new())
 }
 
-/// Has the name of its operand, but another type.
+fn disguise(operand: Expr, data_type: DataType, mark: String) -> Expr {
+    let signature = Signature::any(1, Volatility::Immutable);
+    ScalarUDF::from(Hidden(data_type, signature, mark)).call(vec![operand])
+}
+
+/// Has another type than its operand, or a mark after its name.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Hidden(DataType, Signature);
+struct Hidden(DataType, Signature, String);
 
 impl ScalarUDFImpl for Hidden {
     fn name(&self) -> &str {
@@ -177,7 +186,7 @@ impl ScalarUDFImpl for Hidden {
     }
 
     fn schema_name(&self, args: &[Expr]) -> Result<String> {
-        Ok(args[0].schema_name().to_string())
+        Ok(format!("{}{}", args[0].schema_name(), self.2))
     }
 
     fn signature(&self) -> &Signature {

@@ -9,8 +9,8 @@ use datafusion::common::{Column, DFSchema, DFSchemaRef, Result, plan_err};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, try_cast};
 use marline_reader::meaning::{Meaning, Sorting, Texts};
 
-use super::meant;
 use super::written::{self, Cells};
+use super::{meant, times};
 use crate::misfit;
 use crate::text::conversion::Conversion;
 
@@ -247,12 +247,13 @@ impl Scope {
         self.as_value(expr)
     }
 
-    /// Converts a text to a key in the order of its column.
+    /// Converts a text to a key in the order of its column, and an interval to its length.
     ///
     /// # Errors
     /// The column has no order.
     pub fn as_sorted(&self, expr: &mut Expr) -> Result<()> {
         let Some(texts) = self.texts(expr) else {
+            times::as_lengths(self, [expr]);
             return Ok(());
         };
         match &texts.sorting {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::{Column, DFSchema, Result, plan_err};
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::utils::grouping_set_to_exprlist;
@@ -36,12 +37,12 @@ pub fn fit(scope: &mut Scope, mut step: LogicalPlan) -> Result<LogicalPlan> {
         }
         LogicalPlan::Union(union) => fit_union(scope, union)?,
         LogicalPlan::RecursiveQuery(query) => {
-            let mut fields = query
-                .schema
-                .fields()
-                .iter()
-                .zip(query.static_term.schema().fields());
-            if let Some((field, _)) = fields.find(|it| it.0.data_type() != it.1.data_type()) {
+            let [first, later] = [&query.static_term, &query.recursive_term].map(|it| it.schema());
+            let differs = |&(at, field): &(usize, &FieldRef)| {
+                let (own, next) = (field.data_type(), later.field(at).data_type());
+                own != first.field(at).data_type() || *own == DataType::Date32 && next != own
+            };
+            if let Some((_, field)) = query.schema.fields().iter().enumerate().find(differs) {
                 return plan_err!(
                     "the column {} of the recursive query {} needs a cast to its type",
                     field.name(),

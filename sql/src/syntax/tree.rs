@@ -1,8 +1,8 @@
 //! Examines and builds expressions of the syntax tree.
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident,
-    ObjectName, Select, SetExpr,
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList,
+    FunctionArguments, Ident, ObjectName, Select, SetExpr, Value,
 };
 
 /// The name of the column or field that an expression denotes.
@@ -70,4 +70,13 @@ pub fn call(name: &str, arguments: [Expr; 2]) -> Expr {
         over: None,
         within_group: Vec::new(),
     })
+}
+
+/// Makes an expression the left operand of an operator that only one of Marline's planners knows.
+pub fn wrap(expr: &mut Expr, operator: &str, right: Value) {
+    *expr = Expr::BinaryOp {
+        left: Box::new(std::mem::replace(expr, Expr::value(Value::Null))),
+        op: BinaryOperator::Custom(operator.to_owned()),
+        right: Box::new(Expr::value(right)),
+    };
 }

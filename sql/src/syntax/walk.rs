@@ -36,3 +36,8 @@ impl VisitorMut for Any<'_> {
 pub fn change(statement: &mut Statement, visitor: &mut dyn VisitorMut<Break = ()>) {
     let _ = VisitMut::visit(statement, &mut Any(visitor));
 }
+
+/// As [`change`], for an expression.
+pub fn change_expr(expr: &mut Expr, visitor: &mut dyn VisitorMut<Break = ()>) {
+    let _ = VisitMut::visit(expr, &mut Any(visitor));
+}

@@ -1,0 +1,170 @@
+//! Sums, means and variances of floating-point numbers in a window whose start moves.
+//!
+//! DataFusion subtracts the rows that leave the window. Their rounding errors stay, and so does an infinity. Here a
+//! result is computed from the rows of its window alone, in constant time on average: they are kept in two stacks.
+
+use datafusion::arrow::array::{Array, ArrayRef, AsArray};
+use datafusion::arrow::datatypes::{DataType, Float64Type};
+use datafusion::common::{Result, ScalarValue, plan_err};
+use datafusion::logical_expr::function::AccumulatorArgs;
+use datafusion::logical_expr::{
+    Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility,
+};
+
+/// Computes a result from at least one number.
+type Formula = fn(Moments) -> Option<f64>;
+
+/// The names are those of DataFusion's functions after [`PREFIX`].
+const FUNCTIONS: [(&str, Formula); 6] = [
+    ("sliding sum", |it| Some(it.sum)),
+    ("sliding avg", |it| Some(it.sum / it.count)),
+    ("sliding var", |it| it.variance(1.0)),
+    ("sliding var_pop", |it| it.variance(0.0)),
+    ("sliding stddev", |it| it.variance(1.0).map(f64::sqrt)),
+    ("sliding stddev_pop", |it| it.variance(0.0).map(f64::sqrt)),
+];
+const PREFIX: &str = "sliding ";
+
+/// All of these functions.
+pub fn functions() -> impl Iterator<Item = AggregateUDF> {
+    let signature = || Signature::exact(vec![DataType::Float64], Volatility::Immutable);
+    (0..FUNCTIONS.len()).map(move |at| Sliding(at, signature()).into())
+}
+
+/// The function that replaces one of DataFusion.
+pub fn replacement(name: &str) -> Option<AggregateUDF> {
+    functions().find(|it| it.name().strip_prefix(PREFIX) == Some(name))
+}
+
+/// What the functions need of some numbers.
+#[derive(Debug, Clone, Copy, Default)]
+struct Moments {
+    count: f64,
+    sum: f64,
+    mean: f64,
+    /// The sum of the squared distances from the mean.
+    squares: f64,
+}
+
+impl Moments {
+    fn of(number: f64) -> Moments {
+        Moments {
+            count: 1.0,
+            sum: number,
+            mean: number,
+            squares: 0.0,
+        }
+    }
+
+    /// The formula of Chan, Golub and LeVeque.
+    fn merge(self, other: Moments) -> Moments {
+        if self.count == 0.0 || other.count == 0.0 {
+            return if self.count == 0.0 { other } else { self };
+        }
+        let (count, distance) = (self.count + other.count, other.mean - self.mean);
+        let shift = distance * other.count / count;
+        Moments {
+            count,
+            sum: self.sum + other.sum,
+            mean: self.mean + shift,
+            squares: self.squares + other.squares + distance * shift * self.count,
+        }
+    }
+
+    fn variance(self, lost_degrees: f64) -> Option<f64> {
+        (self.count > lost_degrees).then(|| self.squares / (self.count - lost_degrees))
+    }
+}
+
+/// Has a position in [`FUNCTIONS`].
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Sliding(usize, Signature);
+
+impl AggregateUDFImpl for Sliding {
+    fn name(&self) -> &str {
+        FUNCTIONS[self.0].0
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.1
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Float64)
+    }
+
+    fn accumulator(&self, _: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+        Ok(Box::new(Window {
+            formula: FUNCTIONS[self.0].1,
+            older: Vec::new(),
+            newer: Vec::new(),
+            of_newer: Moments::default(),
+        }))
+    }
+}
+
+/// The numbers of a window.
+#[derive(Debug)]
+struct Window {
+    formula: Formula,
+    /// The oldest is last. Each element covers its own number and those before it in this list.
+    older: Vec<Moments>,
+    /// The newest is last.
+    newer: Vec<f64>,
+    of_newer: Moments,
+}
+
+impl Window {
+    fn of_older(&self) -> Moments {
+        self.older.last().copied().unwrap_or_default()
+    }
+}
+
+impl Accumulator for Window {
+    fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        for number in values[0].as_primitive::<Float64Type>().iter().flatten() {
+            self.newer.push(number);
+            self.of_newer = self.of_newer.merge(Moments::of(number));
+        }
+        Ok(())
+    }
+
+    fn supports_retract_batch(&self) -> bool {
+        true
+    }
+
+    fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
+        for _ in values[0].null_count()..values[0].len() {
+            if self.older.is_empty() {
+                while let Some(number) = self.newer.pop() {
+                    self.older.push(Moments::of(number).merge(self.of_older()));
+                }
+                self.of_newer = Moments::default();
+            }
+            self.older.pop();
+        }
+        Ok(())
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        let all = Some(self.of_older().merge(self.of_newer));
+        Ok(all
+            .filter(|it| it.count > 0.0)
+            .and_then(self.formula)
+            .into())
+    }
+
+    fn size(&self) -> usize {
+        size_of::<Window>()
+            + self.older.capacity() * size_of::<Moments>()
+            + self.newer.capacity() * size_of::<f64>()
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        plan_err!("this function needs OVER")
+    }
+
+    fn merge_batch(&mut self, _: &[ArrayRef]) -> Result<()> {
+        self.state().map(drop)
+    }
+}
