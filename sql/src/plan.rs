@@ -298,7 +298,10 @@ async fn to_rows(
         |statement| state.statement_to_plan(aliases::mark(common_columns::mark(statement)));
     let plan = match to_plan(statement.clone()).await {
         Ok(plan) => plan,
-        Err(_) => to_plan(postponed::mark(statement)).await?,
+        Err(_) => match to_plan(postponed::mark(statement.clone(), false)).await {
+            Ok(plan) => plan,
+            Err(error) => (to_plan(postponed::mark(statement, true)).await).map_err(|_| error)?,
+        },
     };
     // Only queries: no statement may read, write or configure anything else.
     let allowed = SQLOptions::new()

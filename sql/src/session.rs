@@ -342,11 +342,7 @@ fn physical_rules() -> Vec<Arc<dyn PhysicalOptimizerRule + Send + Sync>> {
         *rule = Arc::new(PushDownSafely);
     }
     rules.insert(0, Arc::new(SeparateLimits));
-    let at = rules.iter().position(|it| it.name() == "join_selection");
-    rules.insert(
-        at.expect("DataFusion has this rule") + 1,
-        Arc::new(HidePadded),
-    );
+    rules.insert(0, Arc::new(HidePadded));
     rules.push(Arc::new(RemoveMisledFilters));
     rules.push(Arc::new(CancellableJoins));
     rules

@@ -5,30 +5,13 @@ use std::ops::ControlFlow;
 use datafusion::common::{Result, plan_err};
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, CastKind, DataType, Expr, GroupByExpr, NamedWindowExpr, Select, SelectItem,
-    TableFactor, Value, VisitorMut, WindowSpec, WindowType,
+    BinaryOperator, Expr, GroupByExpr, NamedWindowExpr, Select, SelectItem, TableFactor, Value,
+    VisitorMut, WindowSpec, WindowType,
 };
 
-use crate::syntax::{tree, walk};
+use crate::syntax::walk;
 
-/// Their results are unsigned, and DataFusion computes with decimals if such a number meets a signed one.
-const COUNTING: [&str; 13] = [
-    "approx_distinct",
-    "array_length",
-    "array_ndims",
-    "array_position",
-    "cardinality",
-    "dense_rank",
-    "list_length",
-    "list_ndims",
-    "list_position",
-    "ntile",
-    "rank",
-    "regr_count",
-    "row_number",
-];
-
-/// Rewrites `SIMILAR TO`, comparisons of rows, functions that count, and intervals without quotes.
+/// Rewrites `SIMILAR TO`, comparisons of rows, and intervals without quotes.
 ///
 /// # Errors
 /// The statement has a clause that would be ignored.
@@ -165,19 +148,10 @@ impl VisitorMut for Clauses {
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        if let Expr::Function(call) = expr {
-            if let Some(WindowType::WindowSpec(window)) = &call.over {
-                self.check_window(window)?;
-            }
-            if COUNTING.contains(&&*tree::function_name(call)) {
-                *expr = Expr::Cast {
-                    kind: CastKind::Cast,
-                    expr: Box::new(expr.clone()),
-                    data_type: DataType::BigInt(None),
-                    array: false,
-                    format: None,
-                };
-            }
+        if let Expr::Function(call) = expr
+            && let Some(WindowType::WindowSpec(window)) = &call.over
+        {
+            self.check_window(window)?;
         } else if let Expr::Interval(interval) = expr
             && let Expr::Value(it) = &mut *interval.value
             && let Value::Number(number, _) = &it.value

@@ -1,8 +1,8 @@
 //! Names that several tables of a join have. DataFusion takes such a name for a column of an outer query, if that has
 //! one. In `WHERE` and `ON` it also calls the common column of `USING` or `NATURAL` ambiguous.
 //!
-//! So the name becomes the operand of an operator, whose hook sees the columns. The other operand is the number of joins
-//! that merge two columns of this name. If one column remains, the hook returns the leftmost, and
+//! So the name becomes the operand of an operator, whose hook sees the columns. In conditions, the other operand is the
+//! number of joins that merge two columns of this name. If one column remains, the hook returns the leftmost, and
 //! [`using`](super::using) gives that its value.
 
 use std::ops::ControlFlow;
@@ -87,13 +87,44 @@ impl Joins {
     }
 }
 
-/// Adds the operators.
-#[derive(Default)]
-struct Marker {
-    /// For each query and `SELECT` that is being visited. `ORDER BY` belongs to the query.
-    scopes: Vec<Joins>,
-    /// How many of them are queries.
-    queries: usize,
+/// Adds the conditions of `ON` to `all`.
+fn add_conditions<'a>(tables: &'a mut TableWithJoins, all: &mut Vec<&'a mut ast::Expr>) {
+    use JoinOperator as J;
+    for join in &mut tables.joins {
+        if let J::Join(on)
+        | J::Inner(on)
+        | J::Left(on)
+        | J::LeftOuter(on)
+        | J::Right(on)
+        | J::RightOuter(on)
+        | J::FullOuter(on) = &mut join.join_operator
+            && let JoinConstraint::On(condition) = on
+        {
+            all.push(condition);
+        }
+    }
+}
+
+/// Marks an expression whose operands are marked, if it is a name for which `merges` has a number.
+fn mark_name(expr: &mut ast::Expr, merges: impl Fn(&str) -> Option<usize>) {
+    match expr {
+        ast::Expr::Identifier(name) => {
+            if let Some(merges) = merges(&name.value.to_lowercase()) {
+                tree::wrap(expr, OPERATOR, Value::Number(merges.to_string(), false));
+            }
+        }
+        // In these places DataFusion needs the name itself.
+        ast::Expr::Tuple(values) => values.iter_mut().take(1).for_each(unmark),
+        ast::Expr::CompoundFieldAccess { root, access_chain } => {
+            unmark(root);
+            for access in access_chain {
+                if let AccessExpr::Dot(field) = access {
+                    unmark(field);
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 fn unmark(expr: &mut ast::Expr) {
@@ -108,12 +139,52 @@ fn is_operator(operator: &BinaryOperator) -> bool {
     matches!(operator, BinaryOperator::Custom(it) if it == OPERATOR)
 }
 
+/// Marks the common columns in a condition.
+struct Condition<'a> {
+    joins: &'a Joins,
+    /// The depth of subqueries, which have joins of their own.
+    depth: usize,
+}
+
+impl VisitorMut for Condition<'_> {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<()> {
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<()> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
+        if self.depth == 0 {
+            mark_name(expr, |name| {
+                Some(self.joins.merges(name)).filter(|it| *it > 0)
+            });
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Marks the conditions, and all names in subqueries with joins.
+#[derive(Default)]
+struct Marker {
+    /// Whether each query and `SELECT` that is being visited has joins. `ORDER BY` belongs to the query.
+    scopes: Vec<bool>,
+    /// How many of them are queries.
+    queries: usize,
+}
+
 impl VisitorMut for Marker {
     type Break = ();
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
-        let joins = query.body.as_select().map(Joins::of);
-        self.scopes.push(joins.unwrap_or_default());
+        let select = query.body.as_select();
+        self.scopes
+            .push(select.is_some_and(|it| Joins::of(it).all > 0));
         self.queries += 1;
         ControlFlow::Continue(())
     }
@@ -125,7 +196,15 @@ impl VisitorMut for Marker {
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
-        self.scopes.push(Joins::of(select));
+        let joins = &Joins::of(select);
+        self.scopes.push(joins.all > 0);
+        let mut conditions = Vec::from_iter(&mut select.selection);
+        for tables in &mut select.from {
+            add_conditions(tables, &mut conditions);
+        }
+        for condition in conditions.into_iter().filter(|_| joins.all > 0) {
+            walk::change_expr(condition, &mut Condition { joins, depth: 0 });
+        }
         ControlFlow::Continue(())
     }
 
@@ -135,24 +214,8 @@ impl VisitorMut for Marker {
     }
 
     fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
-        match (&mut *expr, self.scopes.last().filter(|it| it.all > 0)) {
-            (ast::Expr::Identifier(name), Some(joins)) => {
-                let merges = joins.merges(&name.value.to_lowercase());
-                if merges > 0 || self.queries > 1 {
-                    tree::wrap(expr, OPERATOR, Value::Number(merges.to_string(), false));
-                }
-            }
-            // In these places DataFusion needs the name itself.
-            (ast::Expr::Tuple(values), _) => values.iter_mut().take(1).for_each(unmark),
-            (ast::Expr::CompoundFieldAccess { root, access_chain }, _) => {
-                unmark(root);
-                for access in access_chain {
-                    if let AccessExpr::Dot(field) = access {
-                        unmark(field);
-                    }
-                }
-            }
-            _ => {}
+        if self.queries > 1 && self.scopes.last() == Some(&true) {
+            mark_name(expr, |_| Some(0));
         }
         ControlFlow::Continue(())
     }

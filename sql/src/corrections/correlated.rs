@@ -139,17 +139,24 @@ fn check_lateral(side: &LogicalPlan) -> Result<()> {
         LogicalPlan::Subquery(it) => &it.subquery,
         _ => return Ok(()),
     };
-    let is_unequal = |step: &LogicalPlan| {
-        let LogicalPlan::Filter(filter) = step else {
-            return Ok(false);
+    let has_groups = |groups: &LogicalPlan| {
+        // DataFusion adds the other columns of a condition to the groups.
+        let splits = |mut condition: Expr| {
+            condition.contains_outer()
+                && !condition
+                    .column_refs()
+                    .iter()
+                    .all(|it| groups.schema().has_column(it))
+                && inner_side(&mut condition).is_none()
         };
-        let mut all = split_conjunction_owned(filter.predicate.clone()).into_iter();
-        Ok(all.any(|mut it| it.contains_outer() && inner_side(&mut it).is_none()))
-    };
-    let has_groups = |it: &LogicalPlan| {
+        let is_split = |step: &LogicalPlan| {
+            Ok(
+                matches!(step, LogicalPlan::Filter(it) if split_conjunction_owned(it.predicate.clone()).into_iter().any(splits)),
+            )
+        };
         Ok(
-            matches!(it, LogicalPlan::Distinct(_) | LogicalPlan::Aggregate(_))
-                && it.exists(is_unequal)?,
+            matches!(groups, LogicalPlan::Distinct(_) | LogicalPlan::Aggregate(_))
+                && groups.exists(is_split)?,
         )
     };
     match query.exists(has_groups)? {

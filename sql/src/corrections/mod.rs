@@ -44,6 +44,7 @@ fn correct_operations(step: LogicalPlan) -> Result<LogicalPlan> {
         let name = names.save(&expr);
         let corrected = expr.transform_up(|mut operation| {
             patterns::correct(&mut operation);
+            extremes::hide_cast(&mut operation)?;
             scalars::correct(&mut operation)?;
             Ok(Transformed::yes(operation))
         });

@@ -13,49 +13,41 @@ use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::expressions::{BinaryExpr, Column, case, lit};
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, SortMergeJoinExec};
 use datafusion::physical_plan::projection::ProjectionExec;
-use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Value = Arc<dyn PhysicalExpr>;
 
-/// Hides those columns. It follows the choice of the sides of joins, on which their constants depend.
+/// Hides those columns. It precedes the rules of DataFusion, which may find further constants.
 #[derive(Debug)]
 pub struct HidePadded;
 
-fn is_outer_join(plan: &Plan) -> bool {
-    let join_type = (plan
-        .downcast_ref::<HashJoinExec>()
-        .map(|it| *it.join_type()))
-    .or(plan
-        .downcast_ref::<NestedLoopJoinExec>()
-        .map(|it| *it.join_type()))
-    .or(plan.downcast_ref().map(SortMergeJoinExec::join_type));
-    matches!(
-        join_type,
-        Some(JoinType::Left | JoinType::Right | JoinType::Full)
-    )
+/// The type of a join, and the columns that it returns, if it selects some.
+fn as_join(plan: &Plan) -> Option<(JoinType, Option<&[usize]>)> {
+    if let Some(it) = plan.downcast_ref::<HashJoinExec>() {
+        return Some((*it.join_type(), it.projection.as_deref()));
+    }
+    if let Some(it) = plan.downcast_ref::<NestedLoopJoinExec>() {
+        return Some((*it.join_type(), it.projection().as_deref()));
+    }
+    Some((plan.downcast_ref::<SortMergeJoinExec>()?.join_type(), None))
 }
 
-/// The columns of a step's result that have to be hidden.
-fn padded(plan: &Plan, columns: &[Value]) -> Vec<usize> {
-    let mut all = match plan
-        .downcast_ref::<AggregateExec>()
-        .map(AggregateExec::group_expr)
-    {
-        // They are also no longer sorted, or equal to each other.
-        Some(groups) if !groups.is_single() => (0..groups.expr().len()).collect(),
-        _ if is_outer_join(plan) => {
-            let known = plan.equivalence_properties();
-            let is_constant = |at: &usize| known.is_expr_constant(&columns[*at]).is_some();
-            (0..columns.len()).filter(is_constant).collect()
-        }
-        _ => Vec::new(),
-    };
-    all.retain(|at| plan.schema().field(*at).is_nullable());
-    all
+/// Whether a step pads a column of its result.
+fn is_padded(plan: &Plan, at: usize) -> bool {
+    if let Some(groups) = plan.downcast_ref().map(AggregateExec::group_expr) {
+        return !groups.is_single() && at < groups.expr().len();
+    }
+    as_join(plan).is_some_and(|(join_type, selected)| {
+        let is_left = selected.map_or(at, |it| it[at]) < plan.children()[0].schema().fields().len();
+        matches!(
+            (join_type, is_left),
+            (JoinType::Full, _) | (JoinType::Left, false) | (JoinType::Right, true)
+        )
+    })
 }
 
 fn hide(plan: Plan, config: &ConfigOptions) -> Result<Transformed<Plan>> {
@@ -63,7 +55,8 @@ fn hide(plan: Plan, config: &ConfigOptions) -> Result<Transformed<Plan>> {
     let names = || schema.fields().iter().map(|it| it.name().clone());
     let column = |(at, name): (usize, String)| Arc::new(Column::new(&name, at)) as Value;
     let mut columns: Vec<_> = names().enumerate().map(column).collect();
-    let hidden = padded(&plan, &columns);
+    let is_hidden = |at: &usize| schema.field(*at).is_nullable() && is_padded(&plan, *at);
+    let hidden: Vec<_> = (0..columns.len()).filter(is_hidden).collect();
     if hidden.is_empty() {
         return Ok(Transformed::no(plan));
     }

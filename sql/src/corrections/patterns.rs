@@ -1,9 +1,12 @@
 //! Literals beside regular expressions that DataFusion misreads.
 
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator, lit};
+use regex::Regex;
 
-fn text(expr: &Expr) -> Option<&str> {
-    expr.as_literal()?.try_as_str()?
+use crate::rules::constant;
+
+fn text(expr: &Expr) -> Option<String> {
+    constant(expr)?.try_as_str()?.map(str::to_owned)
 }
 
 /// Corrects one operation.
@@ -17,10 +20,10 @@ pub fn correct(expr: &mut Expr) {
         Expr::ScalarFunction(call) => match (call.func.name(), &mut call.args[..]) {
             ("regexp_like", [_, pattern, ..]) => keep_null(pattern),
             ("regexp_replace", [_, pattern, replacement, ..]) => {
-                let may_name =
-                    text(pattern).is_none_or(|it| it.contains("?P<") || it.contains("?<"));
-                if let Some(text) = text(replacement) {
-                    *replacement = lit(with_dollars(text, may_name));
+                if let Some(written) = text(replacement).filter(|it| it.contains('$'))
+                    && let Some(Ok(pattern)) = text(pattern).map(|it| Regex::new(&it))
+                {
+                    *replacement = lit(with_dollars(&written, &pattern));
                 }
             }
             _ => {}
@@ -31,24 +34,27 @@ pub fn correct(expr: &mut Expr) {
 
 /// `x ~ '.*'` would become `x IS NOT NULL`.
 fn keep_null(pattern: &mut Expr) {
-    if text(pattern) == Some(".*") {
+    if text(pattern).is_some_and(|it| it == ".*") {
         *pattern = lit(".*?");
     }
 }
 
 /// Doubles each `$` that names no group. It would remove the word after it, or spoil the `\1` after it.
-fn with_dollars(replacement: &str, may_name: bool) -> String {
-    let (mut text, mut letters) = (String::new(), replacement.chars().peekable());
-    while let Some(letter) = letters.next() {
-        text.push(letter);
-        let is_group = |it: &char| {
-            it.is_ascii_digit() || *it == '{' || may_name && (it.is_alphabetic() || *it == '_')
-        };
-        if letter == '$'
-            && (letters.next_if_eq(&'$').is_some() || !letters.peek().is_some_and(is_group))
-        {
-            text.push('$');
-        }
+fn with_dollars(replacement: &str, pattern: &Regex) -> String {
+    let is_group = |rest: &str| {
+        let name = rest
+            .split(|it: char| !it.is_ascii_alphanumeric() && it != '_')
+            .next();
+        rest.starts_with('{')
+            || name
+                .and_then(|it| it.parse().ok())
+                .is_some_and(|it: usize| it < pattern.captures_len())
+            || pattern.capture_names().any(|it| it == name)
+    };
+    let (mut text, mut rest) = (String::new(), replacement);
+    while let Some((before, after)) = rest.split_once('$') {
+        text.extend([before, if is_group(after) { "$" } else { "$$" }]);
+        rest = after.strip_prefix('$').unwrap_or(after);
     }
-    text
+    text + rest
 }

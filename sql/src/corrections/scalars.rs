@@ -9,7 +9,7 @@ use datafusion::arrow::array::{AsArray, Int32Array};
 use datafusion::arrow::compute::take;
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::TreeNode;
-use datafusion::common::{Result, exec_err, plan_err};
+use datafusion::common::{JoinType, Result, exec_err, plan_err};
 use datafusion::functions_aggregate::expr_fn::array_agg;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, LogicalPlan, LogicalPlanBuilder, ScalarFunctionArgs, ScalarUDF,
@@ -49,12 +49,16 @@ pub fn correct(expr: &mut Expr) -> Result<()> {
 fn has_one_row(step: &LogicalPlan) -> bool {
     match step {
         LogicalPlan::Aggregate(it) if it.group_expr.is_empty() => true,
-        LogicalPlan::Limit(_) => step.max_rows().is_some_and(|it| it <= 1),
+        LogicalPlan::Limit(_) | LogicalPlan::Values(_) => step.max_rows().is_some_and(|it| it <= 1),
+        LogicalPlan::Join(it) if it.join_type == JoinType::Full => false,
         LogicalPlan::EmptyRelation(_) => true,
         LogicalPlan::Projection(_)
         | LogicalPlan::Filter(_)
         | LogicalPlan::Sort(_)
-        | LogicalPlan::SubqueryAlias(_) => has_one_row(step.inputs()[0]),
+        | LogicalPlan::Distinct(_)
+        | LogicalPlan::Window(_)
+        | LogicalPlan::Join(_)
+        | LogicalPlan::SubqueryAlias(_) => step.inputs().into_iter().all(has_one_row),
         _ => false,
     }
 }

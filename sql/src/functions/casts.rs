@@ -8,7 +8,7 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
-use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
+use datafusion::logical_expr::utils::{conjunction, split_binary, split_conjunction_owned};
 use datafusion::logical_expr::{
     BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, Operator, when,
 };
@@ -16,6 +16,9 @@ use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRul
 use std::sync::Arc;
 
 use crate::corrections::join_keys::ComputeJoinKeys;
+
+/// Conditions in a guard from which on those of `OR` are left out: a long chain would exhaust the stack.
+const GUARDS_MAX: usize = 4;
 
 /// DataFusion's rules and Marline's. This one runs after conditions have met, and before their common parts are extracted.
 pub fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
@@ -144,7 +147,10 @@ fn guard_within(condition: &Expr, outer: &[Expr], schema: &DFSchema) -> Result<E
     let side = |own: &Expr, other: &Expr| {
         let needed = match op {
             Operator::And => split_conjunction_owned(other.clone()),
-            _ => vec![other.clone().is_not_true()],
+            _ if outer.len() < GUARDS_MAX && split_binary(other, Operator::Or).len() == 1 => {
+                vec![other.clone().is_not_true()]
+            }
+            _ => Vec::new(),
         };
         let safe = needed.into_iter().filter(|it| is_safe(it, schema));
         let outer: Vec<Expr> = outer.iter().cloned().chain(safe).collect();

@@ -2,27 +2,27 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::AsArray;
+use datafusion::arrow::array::{ArrayRef, AsArray, Decimal128Array, IntervalMonthDayNanoArray};
+use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{
-    DataType, DurationMicrosecondType, IntervalMonthDayNano, IntervalMonthDayNanoType,
-    IntervalUnit, TimeUnit,
+    DataType, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit, TimeUnit,
 };
-use datafusion::common::{Result, exec_datafusion_err, exec_err};
+use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, cast,
+    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 
-/// The type of durations in these functions.
-pub const DURATION: DataType = DataType::Duration(TimeUnit::Microsecond);
-const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
-const DAY_MICROS: i64 = 86_400_000_000;
+/// The type of intervals in these functions.
+pub const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
+const LENGTH: DataType = DataType::Decimal128(38, 0);
+const DAY_NANOS: i64 = 86_400_000_000_000;
 
-/// A function with one argument.
+/// A function of an interval, a duration, or the text of an interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Function {
-    /// The duration of an interval. As in PostgreSQL, a month has 30 days.
+    /// Its nanoseconds. As in PostgreSQL, a month has 30 days.
     Length,
-    /// A duration as days and a time.
+    /// The same interval with a time below 24 hours.
     Fields,
     /// The interval itself; an error unless it has whole days.
     WholeDays,
@@ -39,29 +39,47 @@ impl Function {
 
     /// A call of it.
     pub fn call(self, argument: Expr) -> Expr {
-        let data_type = match self {
-            Function::Fields => DURATION,
-            _ => INTERVAL,
-        };
-        self.function().call(vec![cast(argument, data_type)])
+        self.function().call(vec![argument])
     }
 }
 
 /// Whether the time of an interval is a multiple of 24 hours.
 pub fn has_whole_days(interval: IntervalMonthDayNano) -> bool {
-    interval.nanoseconds % (DAY_MICROS * 1000) == 0
+    interval.nanoseconds % DAY_NANOS == 0
 }
 
-fn length(interval: IntervalMonthDayNano) -> Result<i64> {
-    let days = i64::from(interval.months) * 30 + i64::from(interval.days);
-    days.checked_mul(DAY_MICROS)
-        .and_then(|it| it.checked_add(interval.nanoseconds / 1000))
-        .ok_or_else(|| exec_datafusion_err!("an interval of {days} days is too long to compare"))
+fn length(interval: IntervalMonthDayNano) -> i128 {
+    let days = i128::from(interval.months) * 30 + i128::from(interval.days);
+    days * i128::from(DAY_NANOS) + i128::from(interval.nanoseconds)
 }
 
-fn fields(micros: i64) -> IntervalMonthDayNano {
-    let days = i32::try_from(micros / DAY_MICROS).expect("2^63 microseconds are 107 million days");
-    IntervalMonthDayNano::new(0, days, micros % DAY_MICROS * 1000)
+/// Adds the days in `nanos` to those of an interval, and gives it the rest as its time.
+fn with_time(interval: IntervalMonthDayNano, nanos: i128) -> Result<IntervalMonthDayNano> {
+    let day = i128::from(DAY_NANOS);
+    match i32::try_from(i128::from(interval.days) + nanos / day) {
+        Ok(days) => Ok(IntervalMonthDayNano::new(
+            interval.months,
+            days,
+            (nanos % day) as i64,
+        )),
+        Err(_) => exec_err!("an interval has too many days"),
+    }
+}
+
+/// DataFusion's own cast fails for durations above 292 years.
+fn to_intervals(values: &ArrayRef) -> Result<IntervalMonthDayNanoArray> {
+    let unit_nanos = match values.data_type() {
+        DataType::Duration(TimeUnit::Second) => 1_000_000_000,
+        DataType::Duration(TimeUnit::Millisecond) => 1_000_000,
+        DataType::Duration(TimeUnit::Microsecond) => 1_000,
+        _ => {
+            let values = ColumnarValue::Array(Arc::clone(values)).cast_to(&INTERVAL, None)?;
+            return Ok(values.into_array(1)?.as_primitive().clone());
+        }
+    };
+    let units = cast(values, &DataType::Int64)?;
+    let convert = |it: i64| with_time(IntervalMonthDayNano::ZERO, i128::from(it) * unit_nanos);
+    units.as_primitive::<Int64Type>().try_unary(convert)
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -71,7 +89,7 @@ impl ScalarUDFImpl for Intervals {
     fn name(&self) -> &str {
         match self.0 {
             Function::Length => "length of interval",
-            Function::Fields => "fields of duration",
+            Function::Fields => "fields of interval",
             Function::WholeDays => "whole days",
         }
     }
@@ -82,31 +100,29 @@ impl ScalarUDFImpl for Intervals {
 
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {
         Ok(match self.0 {
-            Function::Length => DURATION,
+            Function::Length => LENGTH,
             _ => INTERVAL,
         })
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let values = call.args[0].to_array(call.number_rows)?;
-        let durations = values.as_primitive_opt::<DurationMicrosecondType>();
-        let intervals = values.as_primitive_opt::<IntervalMonthDayNanoType>();
-        Ok(ColumnarValue::Array(match (self.0, durations, intervals) {
-            (Function::Fields, Some(all), _) => {
-                Arc::new(all.unary::<_, IntervalMonthDayNanoType>(fields))
+        let all = to_intervals(&call.args[0].to_array(call.number_rows)?)?;
+        Ok(ColumnarValue::Array(match self.0 {
+            Function::Length => {
+                let lengths: Decimal128Array = all.unary(length);
+                Arc::new(lengths.with_data_type(LENGTH))
             }
-            (Function::Length, _, Some(all)) => {
-                Arc::new(all.try_unary::<_, DurationMicrosecondType, _>(length)?)
+            Function::Fields => {
+                Arc::new(all.try_unary::<_, IntervalMonthDayNanoType, _>(|it| {
+                    with_time(it, it.nanoseconds.into())
+                })?)
             }
-            (Function::WholeDays, _, Some(all)) => match all.iter().flatten().all(has_whole_days) {
-                true => Arc::clone(&values),
-                false => {
-                    return exec_err!(
-                        "a date cannot take the hours of a computed interval: cast it to TIMESTAMP"
-                    );
-                }
-            },
-            _ => return exec_err!("the function {} cannot take this argument", self.name()),
+            Function::WholeDays if all.iter().flatten().all(has_whole_days) => Arc::new(all),
+            Function::WholeDays => {
+                return exec_err!(
+                    "a date cannot take the hours of a computed interval: cast it to TIMESTAMP"
+                );
+            }
         }))
     }
 }

@@ -1,4 +1,4 @@
-//! Sums, means and variances of floating-point numbers in a window whose start moves.
+//! Sums, means and variances of floating-point numbers in a window that moves or grows.
 //!
 //! DataFusion subtracts the rows that leave the window. Their rounding errors stay, and so does an infinity. Here a
 //! result is computed from the rows of its window alone, in constant time on average: they are kept in two stacks.
@@ -31,9 +31,16 @@ pub fn functions() -> impl Iterator<Item = AggregateUDF> {
     (0..FUNCTIONS.len()).map(move |at| Sliding(at, signature()).into())
 }
 
-/// The function that replaces one of DataFusion.
-pub fn replacement(name: &str) -> Option<AggregateUDF> {
-    functions().find(|it| it.name().strip_prefix(PREFIX) == Some(name))
+/// The function that replaces one of DataFusion, unless that computes exactly with this type.
+pub fn replacement(name: &str, argument: &DataType) -> Option<AggregateUDF> {
+    let is_exact = match name {
+        "sum" => !argument.is_floating(),
+        "avg" => argument.is_decimal(),
+        _ => false,
+    };
+    functions()
+        .find(|it| it.name().strip_prefix(PREFIX) == Some(name))
+        .filter(|_| argument.is_numeric() && !is_exact)
 }
 
 /// What the functions need of some numbers.
@@ -94,12 +101,11 @@ impl AggregateUDFImpl for Sliding {
     }
 
     fn accumulator(&self, _: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::new(Window {
-            formula: FUNCTIONS[self.0].1,
-            older: Vec::new(),
-            newer: Vec::new(),
-            of_newer: Moments::default(),
-        }))
+        Ok(Window::boxed(FUNCTIONS[self.0].1, false))
+    }
+
+    fn create_sliding_accumulator(&self, _: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+        Ok(Window::boxed(FUNCTIONS[self.0].1, true))
     }
 }
 
@@ -107,6 +113,8 @@ impl AggregateUDFImpl for Sliding {
 #[derive(Debug)]
 struct Window {
     formula: Formula,
+    /// Whether rows leave it. Otherwise the stacks stay empty.
+    is_sliding: bool,
     /// The oldest is last. Each element covers its own number and those before it in this list.
     older: Vec<Moments>,
     /// The newest is last.
@@ -115,6 +123,16 @@ struct Window {
 }
 
 impl Window {
+    fn boxed(formula: Formula, is_sliding: bool) -> Box<dyn Accumulator> {
+        Box::new(Window {
+            formula,
+            is_sliding,
+            older: Vec::new(),
+            newer: Vec::new(),
+            of_newer: Moments::default(),
+        })
+    }
+
     fn of_older(&self) -> Moments {
         self.older.last().copied().unwrap_or_default()
     }
@@ -123,14 +141,14 @@ impl Window {
 impl Accumulator for Window {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         for number in values[0].as_primitive::<Float64Type>().iter().flatten() {
-            self.newer.push(number);
+            self.newer.extend(self.is_sliding.then_some(number));
             self.of_newer = self.of_newer.merge(Moments::of(number));
         }
         Ok(())
     }
 
     fn supports_retract_batch(&self) -> bool {
-        true
+        self.is_sliding
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {

@@ -16,7 +16,7 @@ use datafusion::logical_expr::{
 use marline_reader::meaning::{Meaning, Sorting};
 use marline_reader::reading::{Rank, Reading};
 
-use super::scope::{Scope, text_literal};
+use super::scope::{Scope, constant, text_literal};
 use super::{comparisons, meant, times, written};
 use crate::functions::sliding;
 use crate::text::conversion::Conversion;
@@ -27,6 +27,11 @@ const TRIED_MAX: usize = 6;
 /// Converts the arguments of a scalar function.
 pub fn fit_scalar(scope: &mut Scope, mut call: ScalarFunction) -> Result<Expr> {
     let name = call.func.name();
+    if let "greatest" | "least" = name
+        && let Some(choice) = times::select_by_length(scope, &call)
+    {
+        return Ok(choice);
+    }
     let parses_time = name.starts_with("to_time") || matches!(name, "to_date" | "to_unixtime");
     match (name, &mut call.args[..]) {
         ("concat" | "concat_ws", all) => all.iter_mut().for_each(|it| scope.as_written(it)),
@@ -56,7 +61,6 @@ pub fn fit_scalar(scope: &mut Scope, mut call: ScalarFunction) -> Result<Expr> {
             unify(scope, results)?;
         }
         ("greatest" | "least", all) => {
-            times::as_lengths(scope, &mut *all);
             unify(scope, all.iter_mut().collect())?;
             let meaning = scope.merged(&*all);
             let mut keys: Vec<_> = all
@@ -72,7 +76,7 @@ pub fn fit_scalar(scope: &mut Scope, mut call: ScalarFunction) -> Result<Expr> {
         (_, all) => fit_arguments(scope, &*call.func, all)?,
     }
     match (name, &mut call.args[..]) {
-        ("date_part", [unit, value]) => times::fit_part(scope, unit, value),
+        ("date_part", [unit, value]) => times::fit_part(scope, unit, value)?,
         ("to_char", [value, format]) => times::check_format(scope, value, format)?,
         _ => {}
     }
@@ -138,7 +142,7 @@ pub fn fit_aggregate(scope: &mut Scope, mut call: AggregateFunction) -> Result<E
         {
             sort_distinct(scope, call, value)
         }
-        _ => Ok(with_texts(Expr::AggregateFunction(call), keys)),
+        _ => Ok(restore(Expr::AggregateFunction(call), keys)),
     }
 }
 
@@ -166,14 +170,26 @@ fn sort_distinct(scope: &Scope, mut call: AggregateFunction, value: &Expr) -> Re
         let conditions = call.params.filter.take().into_iter().map(|it| *it);
         call.params.filter = Some(Box::new(conditions.fold(text.is_not_null(), Expr::and)));
     }
-    let texts = with_texts(Expr::AggregateFunction(call), Some(reading));
+    let texts = restore(
+        Expr::AggregateFunction(call),
+        Some(Keys::Texts(reading.into())),
+    );
     Ok(separator.into_iter().fold(texts, array_to_string))
 }
 
-/// The texts of a call that returns the sort keys of a reading.
-fn with_texts(call: Expr, keys: Option<Reading>) -> Expr {
+/// What a call selects among, in place of its values.
+enum Keys {
+    /// The sort keys of a reading.
+    Texts(Box<Reading>),
+    /// Intervals with their lengths.
+    Intervals,
+}
+
+/// The values of a call that returns keys.
+fn restore(call: Expr, keys: Option<Keys>) -> Expr {
     match keys {
-        Some(reading) => Conversion::KeyText.call(call, &reading),
+        Some(Keys::Texts(reading)) => Conversion::KeyText.call(call, &reading),
+        Some(Keys::Intervals) => times::unpack(call),
         None => call,
     }
 }
@@ -188,7 +204,9 @@ pub fn fit_window(scope: &mut Scope, mut call: WindowFunction) -> Result<Expr> {
         (_, [value, _, default]) if scope.is_value(default) => {
             scope.as_value(value)?;
             // DataFusion gives the default the type of the value.
-            let has_fraction = matches!(default.as_literal(), Some(ScalarValue::Float64(Some(it))) if it.fract() != 0.0);
+            let number = constant(default).and_then(|it| it.cast_to(&DataType::Float64).ok());
+            let has_fraction =
+                matches!(number, Some(ScalarValue::Float64(Some(it))) if it.fract() != 0.0);
             if has_fraction && scope.data_type(value).is_integer() {
                 *value = cast(std::mem::take(value), DataType::Float64);
             }
@@ -197,13 +215,9 @@ pub fn fit_window(scope: &mut Scope, mut call: WindowFunction) -> Result<Expr> {
     }
     if let [value] = &mut params.args[..]
         && !params.distinct
-        && !params.window_frame.is_ever_expanding()
-        && let Some(function) = sliding::replacement(call.fun.name())
-        && let (data_type, is_exact) = (
-            scope.data_type(value),
-            matches!(call.fun.name(), "sum" | "avg"),
-        )
-        && (data_type.is_floating() || data_type.is_numeric() && !is_exact)
+        // DataFusion may reverse a growing frame.
+        && !(params.window_frame.is_ever_expanding() && params.window_frame.end_bound.is_unbounded())
+        && let Some(function) = sliding::replacement(call.fun.name(), &scope.data_type(value))
     {
         *value = cast(std::mem::take(value), DataType::Float64);
         call.fun = WindowFunctionDefinition::AggregateUDF(Arc::new(function));
@@ -217,7 +231,7 @@ pub fn fit_window(scope: &mut Scope, mut call: WindowFunction) -> Result<Expr> {
         match has_distances {
             true => {
                 scope.as_value(&mut order.expr)?;
-                times::fit_range(scope, &order.expr, &mut params.window_frame)?;
+                times::fit_range(scope, &mut order.expr, &mut params.window_frame)?;
             }
             false => scope.as_sorted(&mut order.expr)?,
         }
@@ -226,20 +240,25 @@ pub fn fit_window(scope: &mut Scope, mut call: WindowFunction) -> Result<Expr> {
         .filter
         .iter_mut()
         .try_for_each(|it| scope.as_value(it))?;
-    Ok(with_texts(call.into(), keys))
+    Ok(restore(call.into(), keys))
 }
 
-/// Returns the reading of the sort keys, if the function selects among such.
+/// Returns the kind of keys, if the function selects among such.
 fn fit_aggregated(
     scope: &mut Scope,
     function: &AggregateUDF,
     arguments: &mut [Expr],
-) -> Result<Option<Reading>> {
+) -> Result<Option<Keys>> {
     let ("min" | "max", [value]) = (function.name(), &mut *arguments) else {
         return fit_arguments(scope, function, arguments).map(|()| None);
     };
+    if times::pack(scope, value)? {
+        return Ok(Some(Keys::Intervals));
+    }
     scope.as_sorted(value)?;
-    Ok(Conversion::SortKey.arguments(value).map(|it| it.1))
+    Ok(Conversion::SortKey
+        .arguments(value)
+        .map(|it| Keys::Texts(it.1.into())))
 }
 
 /// Converts the fewest arguments with which a call is valid, and those that DataFusion would cast from or to text.

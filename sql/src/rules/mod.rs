@@ -26,6 +26,7 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use marline_reader::meaning::Meaning;
 
+pub use scope::constant;
 use scope::{Relation, Scope};
 
 /// Returns the rewritten plan, and the meanings of its columns.

@@ -40,6 +40,9 @@ pub fn fit(scope: &mut Scope, mut expr: Expr) -> Result<Expr> {
         | Expr::IsFalse(it)
         | Expr::IsNotTrue(it)
         | Expr::IsNotFalse(it) => scope.as_value(it)?,
+        Expr::Negative(it) if scope.data_type(it).is_unsigned_integer() => {
+            **it = cast(std::mem::take(it), DataType::Int64);
+        }
         Expr::Negative(it) => scope.as_number(it)?,
         Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) => {
             if matches!(field.data_type(), DataType::Timestamp(..)) {

@@ -11,8 +11,8 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{DFSchema, Result, internal_err};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{
-    Cast, ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
-    Signature, TryCast, Volatility,
+    ColumnarValue, Expr, ExprSchemable, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility,
 };
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{
@@ -21,17 +21,19 @@ use datafusion::sql::sqlparser::ast::{
 
 use crate::syntax::{tree, walk};
 
-/// Enclose the type after the name of a cast. A plan needs different names for `x` and `x::VARCHAR`.
+/// Enclose the type after the name of a cast. A plan needs different names for `max(x)` and `max(x::VARCHAR)`.
 const CAST_MARKS: [char; 2] = ['\u{E000}', '\u{E001}'];
-/// The operators: for an operation, and for operands that must be booleans or numbers.
+/// The operators: for a cast, for another operation, and for operands that must be booleans or numbers.
+const CAST: &str = "is a cast";
 const OPERATION: &str = "is an operation";
 const CONDITION: &str = "is a condition";
 const NUMBER: &str = "is a number";
 
-/// Adds the operators to a statement.
-pub fn mark(mut statement: Statement) -> Statement {
+/// Adds the operators to a statement. `renames_casts`: also outside aggregates, as `SELECT x, x::DATE` needs it. The
+/// result of a cast is then no longer found under the name of its operand.
+pub fn mark(mut statement: Statement, renames_casts: bool) -> Statement {
     if let Statement::Statement(tree) = &mut statement {
-        walk::change(tree, &mut Postponer);
+        walk::change(tree, &mut Marker { renames_casts });
     }
     statement
 }
@@ -56,11 +58,20 @@ pub fn without_marks(text: &str) -> String {
     [first].into_iter().chain(rest).collect()
 }
 
-/// Adds the operators, and plans them.
+fn cast_mark(data_type: &DataType) -> String {
+    format!("{}{data_type}{}", CAST_MARKS[0], CAST_MARKS[1])
+}
+
+/// Adds the operators.
+struct Marker {
+    renames_casts: bool,
+}
+
+/// Plans the operators.
 #[derive(Debug)]
 pub struct Postponer;
 
-impl VisitorMut for Postponer {
+impl VisitorMut for Marker {
     type Break = ();
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
@@ -87,8 +98,10 @@ impl VisitorMut for Postponer {
                 op: UnaryOperator::Minus,
                 expr,
             } if !matches!(**expr, E::Value(_) | E::Interval(_)) => wrap(expr, NUMBER),
-            E::Cast { expr: operand, .. } if !matches!(**operand, E::Value(_)) => {
-                wrap(expr, OPERATION);
+            E::Cast { expr: operand, .. }
+                if self.renames_casts && !matches!(**operand, E::Value(_)) =>
+            {
+                wrap(expr, CAST);
             }
             E::Function(_)
             | E::BinaryOp { .. }
@@ -116,30 +129,42 @@ impl ExprPlanner for Postponer {
         let BinaryOperator::Custom(operator) = &expr.op else {
             return Ok(PlannerResult::Original(expr));
         };
-        let is_text = expr.left.get_type(schema).is_ok_and(|it| it.is_string());
+        let data_type = expr.left.get_type(schema).unwrap_or(DataType::Null);
+        let is_text = data_type.is_string();
         Ok(PlannerResult::Planned(match operator.as_str() {
+            CAST => {
+                let mark = cast_mark(&data_type);
+                disguise(expr.left, data_type, mark)
+            }
             OPERATION => postpone(expr.left, schema)?,
             CONDITION if is_text => hide(expr.left, DataType::Boolean),
-            NUMBER if is_text => hide(expr.left, DataType::Int64),
+            NUMBER if is_text || data_type.is_unsigned_integer() => {
+                hide(expr.left, DataType::Int64)
+            }
             CONDITION | NUMBER => expr.left,
             _ => return Ok(PlannerResult::Original(expr)),
         }))
     }
 }
 
-fn postpone(operation: Expr, schema: &DFSchema) -> Result<Expr> {
-    match &operation {
+fn postpone(mut operation: Expr, schema: &DFSchema) -> Result<Expr> {
+    let first = match &mut operation {
         Expr::Alias(_) => {
             return operation
                 .map_children(|it| postpone(it, schema).map(Transformed::yes))
                 .data();
         }
-        Expr::Cast(Cast { field, .. }) | Expr::TryCast(TryCast { field, .. }) => {
-            let data_type = field.data_type().clone();
-            let mark = format!("{}{data_type}{}", CAST_MARKS[0], CAST_MARKS[1]);
-            return Ok(disguise(operation, data_type, mark));
-        }
-        _ => {}
+        Expr::AggregateFunction(call) => call.params.args.first_mut(),
+        Expr::WindowFunction(call) => call.params.args.first_mut(),
+        _ => None,
+    };
+    if let Some(cast @ Expr::Cast(_)) = first {
+        let name = format!(
+            "{}{}",
+            cast.schema_name(),
+            cast_mark(&cast.get_type(schema)?)
+        );
+        *cast = cast.clone().alias(name);
     }
     if operation.get_type(schema).is_ok() {
         return Ok(operation);

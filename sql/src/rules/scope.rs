@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{Column, DFSchema, DFSchemaRef, Result, plan_err};
+use datafusion::common::{Column, DFSchema, DFSchemaRef, Result, ScalarValue, plan_err};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, try_cast};
 use marline_reader::meaning::{Meaning, Sorting, Texts};
 
@@ -70,6 +70,14 @@ fn find<'a>(
 /// The value of a string literal.
 pub fn text_literal(expr: &Expr) -> Option<&str> {
     expr.as_literal()?.try_as_str()?
+}
+
+/// The value of a literal, also behind casts.
+pub fn constant(expr: &Expr) -> Option<ScalarValue> {
+    match expr {
+        Expr::Cast(cast) => constant(&cast.expr)?.cast_to(cast.field.data_type()).ok(),
+        _ => expr.as_literal().cloned(),
+    }
 }
 
 /// Fails with a message. If that rests on a sample, the query is planned again from all rows.

@@ -1,11 +1,16 @@
 //! Operations on dates and intervals, for which DataFusion loses a part of a value or misreads its unit.
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{Result, ScalarValue, plan_err};
-use datafusion::logical_expr::{Expr, WindowFrame, WindowFrameBound, cast, lit};
+use datafusion::functions::core::expr_fn::{get_field, named_struct};
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::{Case, Expr, WindowFrame, WindowFrameBound, cast, lit, when};
 
-use super::scope::{Scope, text_literal};
-use crate::functions::intervals::{self, DURATION, Function};
+use super::scope::{Scope, constant, text_literal};
+use crate::functions::intervals::{self, Function, INTERVAL};
+
+const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
 fn is_interval(scope: &Scope, expr: &Expr) -> bool {
     matches!(scope.data_type(expr), DataType::Interval(_))
@@ -15,52 +20,94 @@ fn is_duration(scope: &Scope, expr: &Expr) -> bool {
     matches!(scope.data_type(expr), DataType::Duration(_))
 }
 
-/// Converts values that are ordered together to durations, if some would be intervals. DataFusion compares their
-/// months first and then their days, so that 25 hours are less than a day.
-pub fn as_lengths<'a>(scope: &Scope, values: impl IntoIterator<Item = &'a mut Expr>) {
+/// Converts values that are ordered together to their lengths, if some would be intervals. DataFusion compares their
+/// months first and then their days, so that 25 hours are less than a day. Returns whether they were converted.
+pub fn as_lengths<'a>(scope: &Scope, values: impl IntoIterator<Item = &'a mut Expr>) -> bool {
     let values: Vec<_> = values.into_iter().collect();
     let is_span = |it: &&mut Expr| is_interval(scope, it) || is_duration(scope, it);
-    let is_fit = |it: &&mut Expr| is_span(it) || text_literal(it).is_some();
-    if !values.iter().any(is_span)
-        || !values.iter().all(is_fit)
-        || values.iter().all(|it| is_duration(scope, it))
-    {
-        return;
+    let is_text = |it: &&mut Expr| text_literal(it).is_some();
+    let is_null = |it: &&mut Expr| it.as_literal().is_some_and(ScalarValue::is_null);
+    let is_converted = values.iter().any(is_span)
+        && values
+            .iter()
+            .all(|it| is_span(it) || is_text(it) || is_null(it))
+        && values
+            .iter()
+            .any(|it| is_interval(scope, it) || is_text(it));
+    for value in values.into_iter().filter(|_| is_converted) {
+        *value = Function::Length.call(std::mem::take(value));
     }
-    for value in values {
-        *value = match is_duration(scope, value) {
-            true => cast(std::mem::take(value), DURATION),
-            false => Function::Length.call(std::mem::take(value)),
-        };
+    is_converted
+}
+
+/// `greatest` or `least` as a choice by length, if it has intervals.
+pub fn select_by_length(scope: &Scope, call: &ScalarFunction) -> Option<Expr> {
+    let mut lengths = call.args.clone();
+    as_lengths(scope, &mut lengths).then(|| {
+        let chosen = Box::new(call.func.call(lengths.clone()));
+        let values = call
+            .args
+            .iter()
+            .map(|it| Box::new(cast(it.clone(), INTERVAL)));
+        let branches = lengths.into_iter().map(Box::new).zip(values);
+        Expr::Case(Case::new(Some(chosen), branches.collect(), None))
+    })
+}
+
+/// Lets `min` or `max` of intervals choose among pairs of a length and a value. Returns whether it does.
+pub fn pack(scope: &Scope, value: &mut Expr) -> Result<bool> {
+    let is_packed = is_interval(scope, value);
+    if is_packed {
+        let length = Function::Length.call(value.clone());
+        let pair = named_struct(vec![lit("length"), length, lit("value"), value.clone()]);
+        *value = when(value.clone().is_not_null(), pair).end()?;
     }
+    Ok(is_packed)
+}
+
+/// The value of a call for which [`pack`] has returned true.
+pub fn unpack(call: Expr) -> Expr {
+    get_field(call, "value")
 }
 
 /// Fits the operands of `+` or `-`. A date stays one only beside whole days.
-pub fn fit_sum(scope: &Scope, date: &mut Expr, interval: &mut Expr) {
-    if scope.data_type(date) != DataType::Date32 || !is_interval(scope, interval) {
+pub fn fit_sum(scope: &Scope, date: &mut Expr, other: &mut Expr) {
+    if scope.data_type(date) != DataType::Date32 {
         return;
     }
-    match interval.as_literal() {
-        Some(ScalarValue::IntervalMonthDayNano(Some(it))) if !intervals::has_whole_days(*it) => {
-            let time = DataType::Timestamp(TimeUnit::Microsecond, None);
-            *date = cast(std::mem::take(date), time);
+    match (scope.data_type(other), constant(other)) {
+        // As in `day - (row_number() OVER w - 1)`.
+        (DataType::Decimal128(_, 0), _) => *other = cast(std::mem::take(other), DataType::Int64),
+        (_, Some(ScalarValue::IntervalMonthDayNano(Some(it))))
+            if !intervals::has_whole_days(it) =>
+        {
+            *date = cast(std::mem::take(date), TIMESTAMP);
         }
-        Some(_) => {}
-        None => *interval = Function::WholeDays.call(std::mem::take(interval)),
+        (DataType::Interval(_), None) => *other = Function::WholeDays.call(std::mem::take(other)),
+        _ => {}
     }
 }
 
 /// Lets `date_part` return a field of a duration, instead of its whole length in that unit.
-pub fn fit_part(scope: &Scope, unit: &Expr, value: &mut Expr) {
-    let is_field = text_literal(unit).is_some_and(|it| !it.eq_ignore_ascii_case("epoch"));
-    if is_field && is_duration(scope, value) {
-        *value = Function::Fields.call(std::mem::take(value));
+pub fn fit_part(scope: &Scope, unit: &Expr, value: &mut Expr) -> Result<()> {
+    let unit = text_literal(unit).unwrap_or_default().to_ascii_lowercase();
+    let has_duration = is_duration(scope, value)
+        || is_interval(scope, value) && value.exists(|it| Ok(is_duration(scope, it)))?;
+    match unit.trim_end_matches('s') {
+        "day" | "hour" | "minute" | "second" if has_duration => {
+            *value = Function::Fields.call(std::mem::take(value));
+        }
+        "millisecond" | "microsecond" if has_duration => {
+            return plan_err!("the difference of two times has no field {unit}: use epoch");
+        }
+        _ => {}
     }
+    Ok(())
 }
 
 /// Refuses a format of PostgreSQL in `to_char`, which DataFusion would return as it is.
 pub fn check_format(scope: &Scope, value: &Expr, format: &Expr) -> Result<()> {
-    match text_literal(format) {
+    match constant(format).as_ref().and_then(|it| it.try_as_str()?) {
         Some(text) if !text.contains('%') && !is_duration(scope, value) => {
             plan_err!("to_char needs a format of strftime, such as '%Y-%m-%d'")
         }
@@ -68,22 +115,24 @@ pub fn check_format(scope: &Scope, value: &Expr, format: &Expr) -> Result<()> {
     }
 }
 
-/// Gives the numbers in `RANGE` their unit, if the rows are ordered by a date. DataFusion would take months.
-pub fn fit_range(scope: &Scope, order: &Expr, frame: &mut WindowFrame) -> Result<()> {
+/// Fits `RANGE` to rows that are ordered by a date. DataFusion would take a number for months, and ignore hours.
+pub fn fit_range(scope: &Scope, order: &mut Expr, frame: &mut WindowFrame) -> Result<()> {
     use WindowFrameBound::{Following, Preceding};
+    let data_type = scope.data_type(order);
     for bound in [&mut frame.start_bound, &mut frame.end_bound] {
         if let Preceding(ScalarValue::Utf8(Some(text))) | Following(ScalarValue::Utf8(Some(text))) =
             bound
-            && text.parse::<f64>().is_ok()
+            && data_type.is_temporal()
+            && text.parse::<f64>().is_ok_and(|it| it != 0.0)
         {
-            match scope.data_type(order) {
-                DataType::Date32 if text.parse::<u32>().is_ok() => text.push_str(" days"),
-                other if other.is_temporal() => {
-                    return plan_err!("RANGE over times needs a unit, as in INTERVAL '7 days'");
-                }
-                _ => {}
+            if data_type != DataType::Date32 || text.parse::<u32>().is_err() {
+                return plan_err!("RANGE over times needs a unit, as in INTERVAL '7 days'");
             }
+            text.push_str(" days");
         }
+    }
+    if data_type == DataType::Date32 {
+        *order = cast(std::mem::take(order), TIMESTAMP);
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 import re
 
-from support.harness import check, scenario
+from support.harness import check, equal, scenario
 from support.sql import sql_cluster
 from support.sql_cases import Error, result
 
@@ -28,7 +28,26 @@ TIMES = [
     "SELECT strftime(d + (x || ' days')::INTERVAL, '%Y-%m-%d') FROM T ORDER BY id",
     "SELECT count(*) OVER (ORDER BY d RANGE BETWEEN 7 PRECEDING AND CURRENT ROW) FROM T ORDER BY id",
     "SELECT count(*) OVER (ORDER BY d RANGE BETWEEN interval 30 day PRECEDING AND CURRENT ROW) FROM T ORDER BY id",
-    "SELECT id FROM T WHERE ts > timestamp '2025-01-01 10:30' AND ts + interval '1 hour' < '2025-01-20 11:00' ORDER BY 1",
+    "SELECT id FROM T WHERE ts > timestamp '2025-01-01 10:30' AND ts + interval '1 hour' < '2025-01-20 11:00' "
+    "ORDER BY 1",
+    "SELECT strftime(ts + least(interval '1 month', interval '40 days', NULL), '%m-%d') FROM T ORDER BY id"
+    " ### SELECT strftime(ts + interval '1 month', '%m-%d') FROM T ORDER BY id",
+    *(
+        f"SELECT strftime({START} + {call}, '%m-%d %H') v FROM (SELECT id, CASE id WHEN 1 THEN interval '1 month' "
+        f"WHEN 2 THEN interval '25 hours' WHEN 3 THEN interval '1 day' END i FROM T) {rest}"
+        for call, rest in [
+            ("max(i)", ""),
+            ("min(i)", ""),
+            ("min(i)", "GROUP BY id > 1 ORDER BY 1"),
+            (f"max(i) {SLIDING}", "ORDER BY id"),
+        ]
+    ),
+    f"SELECT extract(day FROM ts - {START} + interval '1 minute') FROM T ORDER BY id",
+    "SELECT strftime(d + '36 hours'::INTERVAL, '%m-%d %H') FROM T ORDER BY id",
+    "SELECT count(*) OVER (ORDER BY ts RANGE 0 PRECEDING) FROM T ### SELECT 1 FROM T",
+    "SELECT count(*) OVER (ORDER BY d RANGE BETWEEN interval '2 days' PRECEDING AND interval '12 hours' PRECEDING) "
+    "FROM T ORDER BY id",
+    "SELECT id FROM T WHERE ts::TIME < '09:45:00'",
     "SELECT id FROM T WHERE d - date '2025-01-01' > 30 ORDER BY id",
 ]
 SUBQUERIES = [
@@ -42,6 +61,12 @@ SUBQUERIES = [
     "SELECT (SELECT max(b.id) FROM T b WHERE lower(b.name) = lower(a.name) AND b.x > 0) FROM T a ORDER BY id",
     "SELECT a.id, s.n FROM T a, LATERAL (SELECT count(*) n FROM T b WHERE b.ts::DATE = a.d) s ORDER BY 1",
     "SELECT a.id, s.g FROM T a, LATERAL (SELECT DISTINCT g FROM T b WHERE b.ts::DATE = a.d) s ORDER BY 1, 2",
+    "SELECT a.id, s.i FROM T a, LATERAL (SELECT DISTINCT id i FROM T b WHERE b.id = a.x AND a.g > 1) s ORDER BY 1",
+    "SELECT a.id, s.id i FROM T a, LATERAL (SELECT DISTINCT id FROM T b WHERE b.id < a.id) s ORDER BY 1, 2",
+    "SELECT id FROM T a WHERE EXISTS (SELECT 1 FROM (SELECT * FROM T b WHERE b.id + 1 = a.id) q) ORDER BY 1",
+    "SELECT (SELECT max(g) FROM (SELECT id::INT k, g FROM T) p WHERE p.k = a.x GROUP BY p.k) FROM T a ORDER BY id",
+    "WITH p(lo, hi, label) AS (VALUES (1, 3, 'a')) SELECT (SELECT label FROM p WHERE a.id BETWEEN lo AND hi) "
+    "FROM T a ORDER BY id",
 ]
 GROUPS = [
     "SELECT g, id, sum(x) FROM T WHERE g = 10 GROUP BY ROLLUP (g, id) ORDER BY g, id",
@@ -51,6 +76,9 @@ GROUPS = [
     "SELECT g, sum(x) x FROM T GROUP BY g ORDER BY sum(x)",
     "SELECT g, max(id) id FROM T GROUP BY g HAVING min(id) < 9 ORDER BY -min(id)",
     "SELECT min(x::VARCHAR) a, max(x::VARCHAR) b FROM T",
+    "SELECT min(x::BOOLEAN) FROM T WHERE id > 0",
+    "SELECT b.g, count(*) FROM T a JOIN T b USING (g) GROUP BY g ORDER BY 1"
+    " ### SELECT g, count(*) FROM T a JOIN T b USING (g) GROUP BY g ORDER BY 1",
     "SELECT max(t) FROM (SELECT x::VARCHAR t FROM T)",
 ]
 OUTER_JOINS = [
@@ -68,8 +96,12 @@ OUTER_JOINS = [
     )
 ]
 NUMBERS = [
-    "SELECT (row_number() OVER (ORDER BY id) - 1) / 2 a, -rank() OVER (ORDER BY g) b FROM T ORDER BY id",
-    "SELECT (cardinality(m) + 1) / 2 FROM (SELECT [1, 2] m) ### SELECT 1",
+    "SELECT -rank() OVER (ORDER BY g) FROM T ORDER BY id",
+    "SELECT strftime(d - (row_number() OVER (ORDER BY id) - 1), '%m-%d') FROM T ORDER BY id"
+    " ### SELECT strftime(d - (id - 1)::INT, '%m-%d') FROM T ORDER BY id",
+    "SELECT sum(v) OVER (ORDER BY id DESC) > 0 a, sum(v) OVER (ORDER BY id) < 2.5 b "
+    "FROM (SELECT id, CASE WHEN id = 5 THEN 1e20 ELSE 1.0 END v FROM T) ORDER BY id",
+    "SELECT count(*) FROM T WHERE g / (x + 1) = 7" + "".join(f" OR id = {it}" for it in range(3, 300)),
     "WITH RECURSIVE n AS (SELECT row_number() OVER (ORDER BY id) i, x FROM T), r AS (SELECT i, x FROM n WHERE i = 1 "
     "UNION ALL SELECT n.i, n.x + r.x FROM r JOIN n ON n.i = r.i + 1) SELECT * FROM r ORDER BY i",
     f"SELECT id FROM (SELECT id, sum(f) {SLIDING} s FROM T) WHERE s = 0",
@@ -78,7 +110,8 @@ NUMBERS = [
     f"SELECT round(sum(7.0 / x) {SLIDING}, 6) FROM T ORDER BY id DESC LIMIT 1",
     "SELECT round(sum(f) FILTER (WHERE g = 10) OVER (ORDER BY id ROWS BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWING), 6) "
     "FROM T ORDER BY id",
-    "SELECT lag(x, 1, 0.5) OVER (ORDER BY id) FROM T ORDER BY id ### SELECT lag(x::DOUBLE, 1, 0.5) OVER (ORDER BY id) FROM T",
+    "SELECT lag(x, 1, 0.5) OVER (ORDER BY id) FROM T ORDER BY id"
+    " ### SELECT lag(x::DOUBLE, 1, 0.5) OVER (ORDER BY id) FROM T",
     "SELECT id FROM T WHERE x <> 0 AND 10 / x > 1 AND id % x < 9 ORDER BY id",
     "SELECT id FROM T WHERE x = 0 OR 10 / x > 1 ORDER BY id",
     "SELECT id FROM (SELECT id, 10 / x q FROM T WHERE x > 0) WHERE q > 1 ORDER BY id",
@@ -88,6 +121,7 @@ TEXTS = [
     r"SELECT regexp_replace('a 5', '(\d)', '$\1') a, regexp_replace('5 USD', 'USD', '$US') b",
     "SELECT regexp_replace('ab', '(a)(?P<n>b)', '$2$1$$$n') ### SELECT 'ba$b'",
     "SELECT id a, id::VARCHAR, id::DOUBLE b FROM T ORDER BY 1",
+    "SELECT regexp_replace('cost', 'cost', '$5.00')",
     "SELECT x::VARCHAR FROM T ORDER BY id, x",
     "SELECT id::VARCHAR a, id b, count(*) FROM T GROUP BY 1, 2 ORDER BY 2",
     "SELECT 'all' k, count(*) FROM T WHERE x > 99 GROUP BY 1",
@@ -104,6 +138,8 @@ REFUSED = {
     "SELECT count(*) OVER (ORDER BY ts RANGE 7 PRECEDING) FROM T": "needs a unit",
     "WITH RECURSIVE r(d) AS (SELECT date '2025-01-01' UNION ALL SELECT d + interval '36 hours' FROM r "
     "WHERE d < '2025-01-04') SELECT * FROM r": "needs a cast",
+    "SELECT (SELECT count(*) FROM (SELECT * FROM T b WHERE b.ts::DATE = a.d) q) FROM T a": "write it as a join",
+    "SELECT extract(millisecond FROM ts - d) FROM T": "use epoch",
     "SELECT to_char(d, 'YYYY-MM') FROM T": "'%Y-%m-%d'",
 }
 
@@ -113,7 +149,10 @@ def compare(home, nodes):
 
     (home / "t.csv").write_text(ROWS)
     wrong = []
-    with sql_cluster(home, nodes=nodes, shards=nodes) as cluster, duckdb.connect() as duck:
+    with (
+        sql_cluster(home, nodes=nodes, shards=nodes) as cluster,
+        duckdb.connect() as duck,
+    ):
         duck.execute("SET integer_division = true; SET default_null_order = 'nulls_last_on_asc_first_on_desc'")
         duck.execute(f"CREATE TABLE T AS FROM '{home}/t.csv'; COPY T TO '{home}/t.parquet'")
         header, *lines = (it.split(",") for it in ROWS.splitlines())
@@ -121,7 +160,15 @@ def compare(home, nodes):
             pairs = (it for pair in zip(header, cells, strict=True) for it in pair)
             cluster.nodes[0].call("HSET", f"t:{cells[0]}", *pairs)
         for source in ("'t.csv'", "'t.parquet'", "'hash:t:*'"):
-            for text in [*TIMES, *SUBQUERIES, *GROUPS, *OUTER_JOINS, *NUMBERS, *TEXTS, *REFUSED]:
+            for text in [
+                *TIMES,
+                *SUBQUERIES,
+                *GROUPS,
+                *OUTER_JOINS,
+                *NUMBERS,
+                *TEXTS,
+                *REFUSED,
+            ]:
                 # A query for DuckDB may follow.
                 query, _, other = text.partition(" ### ")
                 found = result(cluster.nodes[0], re.sub(r"\bT\b", source, query))
@@ -132,6 +179,9 @@ def compare(home, nodes):
                     expected = list(map(list, duck.execute(other or query).fetchall()))
                     is_right = found == expected
                 wrong += [f"{query} on {source}: {found}, expected {expected}"] * (not is_right)
+        # The cast keeps the name of its operand, also where another operand has to be converted.
+        query = "SELECT k::VARCHAR, abs(zip) FROM (SELECT x k, zip FROM 't.csv' WHERE id IN (1, 4)) ORDER BY k"
+        equal(result(cluster.nodes[0], query), [["10", 20], ["5", 5]])
     check(not wrong, "\n".join(wrong))
 
 
