@@ -1,7 +1,7 @@
 //! Operations on dates and intervals, for which DataFusion loses a part of a value or misreads its unit.
 
 use datafusion::arrow::datatypes::{DataType, TimeUnit};
-use datafusion::common::tree_node::TreeNode;
+use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Result, ScalarValue, plan_err};
 use datafusion::functions::core::expr_fn::{get_field, named_struct};
 use datafusion::logical_expr::expr::ScalarFunction;
@@ -95,7 +95,15 @@ pub fn fit_part(scope: &Scope, unit: &Expr, value: &mut Expr) -> Result<()> {
         || is_interval(scope, value) && value.exists(|it| Ok(is_duration(scope, it)))?;
     match unit.trim_end_matches('s') {
         "day" | "hour" | "minute" | "second" if has_duration => {
-            *value = Function::Fields.call(std::mem::take(value));
+            let split = |it: Expr| {
+                Ok(match is_duration(scope, &it) {
+                    true => {
+                        Transformed::new(Function::Fields.call(it), true, TreeNodeRecursion::Jump)
+                    }
+                    false => Transformed::no(it),
+                })
+            };
+            *value = std::mem::take(value).transform_down(split)?.data;
         }
         "millisecond" | "microsecond" if has_duration => {
             return plan_err!("the difference of two times has no field {unit}: use epoch");

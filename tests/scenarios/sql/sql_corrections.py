@@ -42,7 +42,7 @@ TIMES = [
             (f"max(i) {SLIDING}", "ORDER BY id"),
         ]
     ),
-    f"SELECT extract(day FROM ts - {START} + interval '1 minute') FROM T ORDER BY id",
+    f"SELECT extract(day FROM ts - {START} + interval '20 hours') FROM T ORDER BY id",
     "SELECT strftime(d + '36 hours'::INTERVAL, '%m-%d %H') FROM T ORDER BY id",
     "SELECT count(*) OVER (ORDER BY ts RANGE 0 PRECEDING) FROM T ### SELECT 1 FROM T",
     "SELECT count(*) OVER (ORDER BY d RANGE BETWEEN interval '2 days' PRECEDING AND interval '12 hours' PRECEDING) "
