@@ -1,4 +1,5 @@
-//! Aggregates in `ORDER BY` and `HAVING`, whose arguments DataFusion takes for aliases: `sum(x) AS x … ORDER BY sum(x)`.
+//! Aggregates in `ORDER BY` and `HAVING`, whose arguments DataFusion takes for aliases, as in
+//! `sum(x) AS x … ORDER BY sum(x)`.
 //!
 //! Each call there becomes the operand of an operator, whose hook sees both the aliases and the columns of the tables.
 

@@ -150,14 +150,14 @@ fn check_lateral(side: &LogicalPlan) -> Result<()> {
                 && inner_side(&mut condition).is_none()
         };
         let is_split = |step: &LogicalPlan| {
-            Ok(
-                matches!(step, LogicalPlan::Filter(it) if split_conjunction_owned(it.predicate.clone()).into_iter().any(splits)),
-            )
+            let LogicalPlan::Filter(filter) = step else {
+                return Ok(false);
+            };
+            let all = split_conjunction_owned(filter.predicate.clone());
+            Ok(all.into_iter().any(splits))
         };
-        Ok(
-            matches!(groups, LogicalPlan::Distinct(_) | LogicalPlan::Aggregate(_))
-                && groups.exists(is_split)?,
-        )
+        let is_grouping = matches!(groups, LogicalPlan::Distinct(_) | LogicalPlan::Aggregate(_));
+        Ok(is_grouping && groups.exists(is_split)?)
     };
     match query.exists(has_groups)? {
         true => plan_err!(

@@ -16,7 +16,8 @@ fn has_cast(step: &LogicalPlan) -> Result<bool> {
     Ok(all.iter().any(|it| it.exists(is_cast).unwrap_or(true)))
 }
 
-/// Hides an operation if it is a cast to a time of day or a boolean. In conditions, DataFusion distrusts those of texts.
+/// Hides an operation if it is a cast to a time of day or a boolean. In conditions, DataFusion distrusts casts of
+/// texts by itself.
 pub fn hide_cast(expr: &mut Expr) -> Result<()> {
     if let Expr::Cast(Cast {
         expr: operand,

@@ -1,7 +1,7 @@
 //! Equations between a subquery and its outer query whose inner side is computed, as in `b.time::DATE = a.day`.
 //!
-//! DataFusion groups an aggregate of the subquery by the columns in such a cast, instead of by its value, and so returns
-//! an outer row once for each time. It refuses other expressions. Here the value becomes a column.
+//! DataFusion groups an aggregate of the subquery by the columns in such a cast, instead of by its value, and so
+//! returns an outer row once for each time. It refuses other expressions. Here the value becomes a column.
 
 use std::sync::Arc;
 

@@ -20,7 +20,8 @@ use crate::corrections::join_keys::ComputeJoinKeys;
 /// Conditions in a guard from which on those of `OR` are left out: a long chain would exhaust the stack.
 const GUARDS_MAX: usize = 4;
 
-/// DataFusion's rules and Marline's. This one runs after conditions have met, and before their common parts are extracted.
+/// DataFusion's rules and Marline's. The guards come after conditions have met, and before their common parts are
+/// extracted.
 pub fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     let mut rules = Optimizer::new().rules;
     let at = rules.iter().position(|it| it.name() == "push_down_filter");
