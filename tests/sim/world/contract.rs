@@ -285,8 +285,8 @@ impl Contract {
             let lost = match period.trouble {
                 Trouble::Flaky(_) | Trouble::SlowLinks => return 2,
                 Trouble::Paused(machine) if machine == self.machine => return 2,
-                // The connections that an earlier trouble has closed cannot be opened again.
-                Trouble::Names if !is_calm_before(troubles, period.from) => return 2,
+                // The connections that another trouble has closed cannot be opened again.
+                Trouble::Names if !is_calm_around(troubles, period) => return 2,
                 Trouble::Down(BALANCER) | Trouble::Paused(BALANCER) => continue,
                 Trouble::Down(node) | Trouble::Paused(node) => node,
                 Trouble::Link(BALANCER, _) if self.machine != BALANCER => continue,
@@ -391,10 +391,11 @@ fn is_healthy(troubles: &Troubles, machine: usize, survives_loss: bool, since: N
     failed.len() <= usize::from(survives_loss) && !failed.contains(&machine)
 }
 
-/// Whether no trouble that closes connections still had effects just before this time.
-fn is_calm_before(troubles: &Troubles, time: Nanos) -> bool {
-    let recent = troubles.since(time.saturating_sub(AFTERMATH_NS));
-    !recent.filter(|it| it.from < time).any(|it| {
+/// Whether no trouble has closed connections just before a period or during it, other than one that began with it.
+fn is_calm_around(troubles: &Troubles, period: &Period) -> bool {
+    let recent = troubles.since(period.from.saturating_sub(AFTERMATH_NS));
+    let is_other = |it: &&Period| it.from != period.from && it.from < period.until;
+    !recent.filter(is_other).any(|it| {
         matches!(
             it.trouble,
             Trouble::Down(_)
