@@ -182,9 +182,10 @@ def main():
     lost = {library: missing for library, jobs in all_jobs.items() if (missing := jobs.missing())}
     for library, numbers in lost.items():
         print(f"lost jobs of {library}: {numbers}")
-    if lost:
+    has_failed = lost or options.shards > 1 and any(row[4] for row in rows)
+    if has_failed:
         print(f"the files with the numbers of all jobs, and the output of the programs, are in {home}")
-    return 1 if lost or options.shards > 1 and any(row[4] for row in rows) else 0
+    return 1 if has_failed else 0
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ const connection = nodes.length > 1 ? new Cluster(nodes, { redisOptions: options
 const prefix = nodes.length > 1 ? "{bull}" : "bull";
 const report = (error) => console.log(`${new Date().toISOString()} ${error}`);
 connection.on("error", report);
+connection.on("reconnecting", () => report("reconnecting"));
 
 if (enqueued) {
   const queue = new Queue("appends", { connection, prefix });
@@ -23,7 +24,13 @@ if (enqueued) {
     await sleep(20);
   }
 } else {
-  const run = async (job) => appendFileSync(executed, `${job.data} ${Date.now() / 1000}\n`);
+  const ids = new Map();
+  const run = async (job) => {
+    // Another id shows that the job was enqueued twice.
+    if (ids.has(job.data)) report(`job ${job.data} is repeated, with the ids ${ids.get(job.data)} and ${job.id}`);
+    ids.set(job.data, job.id);
+    appendFileSync(executed, `${job.data} ${Date.now() / 1000}\n`);
+  };
   // A client of the nodes may lose a reply with its node. Its job runs again when the lock has expired.
   const recovery = nodes.length > 1 ? { lockDuration: 5000, stalledInterval: 5000, maxStalledCount: 10 } : {};
   new Worker("appends", run, { connection, prefix, concurrency: 5, ...recovery }).on("error", report);
