@@ -9,8 +9,9 @@ use datafusion::common::{Column, DFSchema, DFSchemaRef, Result, ScalarValue, pla
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, try_cast};
 use marline_reader::meaning::{Meaning, Sorting, Texts};
 
+use super::meant;
 use super::written::{self, Cells};
-use super::{meant, times};
+use crate::functions::intervals::Function;
 use crate::misfit;
 use crate::text::conversion::Conversion;
 
@@ -261,7 +262,9 @@ impl Scope {
     /// The column has no order.
     pub fn as_sorted(&self, expr: &mut Expr) -> Result<()> {
         let Some(texts) = self.texts(expr) else {
-            times::as_lengths(self, [expr]);
+            if matches!(self.data_type(expr), DataType::Interval(_)) {
+                *expr = Function::Length.call(std::mem::take(expr));
+            }
             return Ok(());
         };
         match &texts.sorting {
