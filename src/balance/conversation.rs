@@ -9,8 +9,8 @@
 //!   that a write follows. The rules of [`order`] decide when a request may be sent.
 //! - The next connection first gets the [state](super::state) of the client. The replies to that are hidden.
 //! - Watches end with their node: the next EXEC returns nil, unless it was executed already. A cache is invalidated.
-//! - If a request cannot be repeated, or has been on two nodes that were lost, the client is disconnected, as if it had
-//!   been connected to the lost node.
+//! - If a request cannot be repeated, or [may have crashed](Progress) two nodes, the client is disconnected, as if it
+//!   had been connected to the lost node.
 //! - If a client leaves while it waits for an element, its command is revoked: a node puts back what it has removed.
 
 mod loss;
@@ -21,6 +21,7 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::command::id::CommandId;
 use crate::command::{parse, resolve};
 use crate::order::Order;
+use crate::order::progress::Progress;
 use crate::order::refusal::{Refusal, refusal};
 use crate::reactor::timer::Nanos;
 use crate::wire::http::Method;
@@ -85,6 +86,7 @@ struct Sent {
     count: usize,
     bytes: usize,
     order: Order,
+    progress: Progress,
     /// The last number, and how many of the requests begin a range of numbers.
     last_number: u64,
     ranges: usize,
@@ -455,6 +457,7 @@ impl Conversation {
     /// The node has sent a reply, of which `reply` is at least the beginning.
     pub fn on_reply(
         &mut self,
+        now: Nanos,
         reply: &[u8],
         numbering: &mut Numbering,
         scripts: &mut Scripts,
@@ -511,6 +514,9 @@ impl Conversation {
         }
         if let Some(script) = request.script {
             self.update_scripts(script, reply, scripts);
+        }
+        if request.order_kind(request.number > 0).is_some() {
+            self.sent.progress.on_reply(now);
         }
         self.finish_first(reply);
         verdict

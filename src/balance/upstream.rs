@@ -7,6 +7,7 @@ use crate::order::refusal::{Refusal, refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
+use crate::reactor::timer::Nanos;
 use crate::wire::opening::{KILLED, proxy_header};
 
 use super::balancer::{Balancer, Scanner};
@@ -127,7 +128,7 @@ impl UpstreamProtocol {
             client.conversation.on_gone();
         }
         let mut out = std::mem::take(&mut cx.app.buffer);
-        let result = take_replies(cx.app, self.key, id, data, &mut out);
+        let result = take_replies(cx.net.now(), cx.app, self.key, id, data, &mut out);
         cx.net.write_buf_to(id, &mut out);
         cx.app.buffer = out;
         match result {
@@ -155,6 +156,7 @@ impl UpstreamProtocol {
 
 /// Moves the replies for the client of a connection from `data` to `out`.
 fn take_replies(
+    now: Nanos,
     app: &mut Balancer,
     key: usize,
     id: ConnId,
@@ -204,7 +206,7 @@ fn take_replies(
             conversation.finish_first(&[]);
             Verdict::Pass
         } else {
-            conversation.on_reply(reply, &mut app.numbering, &mut app.scripts)
+            conversation.on_reply(now, reply, &mut app.numbering, &mut app.scripts)
         };
         match verdict {
             Verdict::Pass => out.extend_from_slice(rest),

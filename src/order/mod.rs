@@ -18,6 +18,7 @@
 //! the reply to a unit that follows a held one, so that both run again or neither does. And a repeated unit without a
 //! kept reply fails if a later one of its connection has one.
 
+pub mod progress;
 pub mod refusal;
 
 /// What is sent.

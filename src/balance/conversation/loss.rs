@@ -18,6 +18,9 @@ impl Conversation {
         let has_waited =
             now.saturating_sub(self.sent.blocked_at) > WAITED && self.sent.order.is_blocked();
         let is_suspect = loss == Loss::Closed && !has_waited;
+        if self.sent.progress.is_backlog() {
+            self.requests.iter_mut().for_each(|it| it.was_lost = false);
+        }
         let mut sent = self.requests.range(..self.sent.count);
         let is_second = is_suspect && sent.any(|it| it.was_lost);
         if !self.can_continue() || is_second || self.has(Kind::Watch) && !can_number {

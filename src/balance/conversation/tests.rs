@@ -37,7 +37,8 @@ impl Talk {
     }
 
     fn reply(&mut self, reply: &str) -> Verdict {
-        self.0.on_reply(reply.as_bytes(), &mut self.1, &mut self.2)
+        self.0
+            .on_reply(0, reply.as_bytes(), &mut self.1, &mut self.2)
     }
 
     fn answer(&mut self, lines: &[&str]) {
@@ -84,6 +85,26 @@ fn a_request_is_not_sent_to_a_third_node_after_two_have_crashed() {
     }
     it.send(&[]);
     assert!(!it.lose(Loss::Closed));
+}
+
+#[test]
+fn a_crash_does_not_count_for_a_request_that_has_waited_in_a_backlog() {
+    for (first, gap_ms, continues) in [
+        ("INCR a", 300, true),
+        ("INCR a", 20, false),
+        ("PING", 300, false),
+    ] {
+        let mut it = Talk::new();
+        it.send(&[first, "INCR b", "INCR c"]);
+        assert!(it.lose(Loss::Closed));
+        it.send(&[]);
+        for ms in [1_000, 1_000 + gap_ms] {
+            it.0.on_reply(ms * 1_000_000, OK.as_bytes(), &mut it.1, &mut it.2);
+        }
+        assert_eq!(it.lose(Loss::Closed), continues, "{first}, {gap_ms} ms");
+        it.send(&[]);
+        assert!(!it.lose(Loss::Closed), "INCR c has crashed two nodes");
+    }
 }
 
 #[test]

@@ -16,7 +16,8 @@
 //!   each other for the leader are therefore not kept busy.
 //! - A request that is not answered for a long time is given up, but still counts as sent: it may still be executed.
 //! - A request whose link is lost may have crashed that node: it is sent to one more node only. A loss does not count
-//!   if the same process reconnects. After a second loss, the shard's requests wait up to 0.6 s for either node.
+//!   if the same process reconnects, or if the request has [only waited](Progress) there. After a second loss, the
+//!   shard's requests wait up to 0.6 s for either node.
 //! - A fence is never given up, and nothing is sent after it until it is answered. If its leader has no space to store
 //!   it, later requests may go to that leader only: it has the fence in memory, and logs it with its next entry.
 //! - Every added request is removed exactly once.
@@ -26,6 +27,7 @@ use std::time::Duration;
 
 use slab::Slab;
 
+use crate::order::progress::Progress;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::NodeId;
 
@@ -69,6 +71,7 @@ struct Entry<T> {
     suspects: [NodeId; 2],
     /// Whether the node that has it was busy meanwhile.
     was_busy: bool,
+    progress: Progress,
     added: Nanos,
     /// The node that it was sent to; 0: it waits.
     node: NodeId,
@@ -208,6 +211,7 @@ impl<T> Routes<T> {
             is_repeated: false,
             suspects: [0; 2],
             was_busy: false,
+            progress: Progress::None,
             added: now,
             node: 0,
             request: Some(request),
@@ -303,7 +307,7 @@ impl<T> Routes<T> {
             route.fence = (entry.kind == Kind::Fence).then_some(key);
             // 0 is not a valid serial.
             self.serial = self.serial % SERIAL_MAX + 1;
-            (entry.serial, entry.node) = (self.serial, leader);
+            (entry.serial, entry.node, entry.progress) = (self.serial, leader, Progress::None);
             let is_fresh = route.sent == 0;
             route.sent += 1;
             let id = u64::from(entry.serial) << 32 | key as u64;
@@ -506,6 +510,10 @@ impl<T> Routes<T> {
             if answered.is_some_and(|it| it < entry.position) {
                 // Its node is working through the requests before it.
                 entry.added = now;
+                entry.progress.on_reply(now);
+                if entry.progress.is_backlog() {
+                    entry.suspects = [0; 2];
+                }
             } else if is_older(entry.added, ANSWER_MAX) {
                 let expired = match entry.kind {
                     Kind::Write | Kind::Repeatable => &mut unknown,

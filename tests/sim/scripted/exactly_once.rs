@@ -109,3 +109,38 @@ fn a_read_after_watch_is_not_older_than_the_watch_at_the_next_leader() {
     let lines = [(); 2].map(|()| world.wait_for_line(watcher, time).unwrap_or_default());
     assert_eq!(lines, ["OK", "3"]);
 }
+
+#[test]
+fn a_pipeline_that_outlasts_several_leaders_runs_once() {
+    const UNITS: usize = 400;
+    for is_balanced in [true, false] {
+        let mut world = World::bootstrapped(Plan {
+            shards: 3,
+            db: 0,
+            ..Plan::new(seed())
+        });
+        world.start_balancer();
+        world.run_for(Duration::from_secs(3));
+        world.set_round_trips(Duration::from_millis(40));
+        let entrance = world.leader(2).unwrap();
+        let client = match is_balanced {
+            true => world.connect_to_balancer(),
+            false => world.connect(entrance),
+        };
+        // Each unit borrows a key, which takes several round trips.
+        let unit = "EVAL \"redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])\" 2 b c";
+        world.send(client, &[unit; UNITS].join("\n"));
+        let victims = (1..=3).filter(|&node| is_balanced || node != entrance);
+        for node in victims.cycle().take(8) {
+            world.run_for(Duration::from_secs(3));
+            world.kill(node);
+            world.run_for(Duration::from_secs(1));
+            world.start(node);
+        }
+        for count in 1..=UNITS {
+            let line = world.wait_for_line(client, Duration::from_secs(9));
+            let number = line.and_then(|it| it.trim_matches([':', '\r']).parse().ok());
+            assert_eq!(number, Some(count), "through the balancer: {is_balanced}");
+        }
+    }
+}

@@ -317,6 +317,26 @@ fn a_write_with_an_id_is_sent_to_one_more_leader() {
 }
 
 #[test]
+fn a_crash_does_not_count_for_a_request_that_has_waited_in_a_backlog() {
+    for (gap_ms, given_up) in [(300, &[][..]), (100, &[3])] {
+        let (mut routes, mut ids) = (Routes::default(), Vec::new());
+        for request in 1..=3 {
+            routes.add(0, Kind::Repeatable, 0, request);
+        }
+        routes.send(0, 1, false, |_, _, _| {});
+        assert!(routes.on_link_lost(1, true).is_empty());
+        routes.send(0, 2, false, |id, _, _| ids.push(id));
+        for (id, ms) in ids.into_iter().zip([1_000, 1_000 + gap_ms]) {
+            routes.on_reply(id);
+            routes.expire(ms * 1_000_000);
+        }
+        assert!(routes.on_link_lost(2, true).is_empty());
+        let lost = (0..=SUSPENDED_TICKS_MAX).flat_map(|_| routes.on_tick(&[]));
+        assert_eq!(lost.collect::<Vec<_>>(), given_up);
+    }
+}
+
+#[test]
 fn requests_to_a_busy_node_do_not_time_out() {
     let mut routes = Routes::default();
     for (shard, node) in [(0, 1), (1, 2)] {
