@@ -315,6 +315,9 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
+    peers
+        .requests
+        .note_progress(now, |it| it.reply_to.client(&peers.gatherings));
     let silent = peers.requests.on_tick(&has_new_leader);
     let expired = peers.requests.expire(now);
     fail_lost(cx, silent);

@@ -7,7 +7,7 @@
 /// For how long a node must have answered earlier requests, in nanoseconds.
 const BACKLOG_NANOS: u64 = 200_000_000;
 
-/// The replies of one node to the units before a request.
+/// The replies of one node to the units that a client has sent before a request.
 #[derive(Debug, Clone, Copy, Default)]
 pub enum Progress {
     /// None has arrived.

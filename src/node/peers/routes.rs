@@ -71,7 +71,8 @@ struct Entry<T> {
     suspects: [NodeId; 2],
     /// Whether the node that has it was busy meanwhile.
     was_busy: bool,
-    progress: Progress,
+    /// After a loss: the position of its client's first unanswered request at the last tick, and how that has advanced.
+    progress: Option<(u64, Progress)>,
     added: Nanos,
     /// The node that it was sent to; 0: it waits.
     node: NodeId,
@@ -211,7 +212,7 @@ impl<T> Routes<T> {
             is_repeated: false,
             suspects: [0; 2],
             was_busy: false,
-            progress: Progress::None,
+            progress: None,
             added: now,
             node: 0,
             request: Some(request),
@@ -307,7 +308,7 @@ impl<T> Routes<T> {
             route.fence = (entry.kind == Kind::Fence).then_some(key);
             // 0 is not a valid serial.
             self.serial = self.serial % SERIAL_MAX + 1;
-            (entry.serial, entry.node, entry.progress) = (self.serial, leader, Progress::None);
+            (entry.serial, entry.node, entry.progress) = (self.serial, leader, None);
             let is_fresh = route.sent == 0;
             route.sent += 1;
             let id = u64::from(entry.serial) << 32 | key as u64;
@@ -479,6 +480,32 @@ impl<T> Routes<T> {
         unknown
     }
 
+    /// At every tick: forgets the loss of each repeated request that is in a backlog of its own client. Those of other
+    /// clients prove nothing, because a request may overtake them.
+    pub fn note_progress<C: Ord>(&mut self, now: Nanos, client_of: impl Fn(&T) -> C) {
+        let mut queues = BTreeMap::<_, Vec<&mut Entry<T>>>::new();
+        let repeated = self
+            .all
+            .iter_mut()
+            .filter(|(_, it)| it.node != 0 && it.suspects != [0; 2]);
+        for (_, entry) in repeated {
+            let client = entry.request.as_ref().map(&client_of);
+            queues.entry((entry.shard, client)).or_default().push(entry);
+        }
+        for queue in queues.into_values() {
+            let first = queue.iter().map(|it| it.position).min().unwrap_or(0);
+            for entry in queue {
+                let (known, progress) = entry.progress.get_or_insert((first, Progress::None));
+                if std::mem::replace(known, first) < first {
+                    progress.on_reply(now);
+                }
+                if progress.is_backlog() {
+                    entry.suspects = [0; 2];
+                }
+            }
+        }
+    }
+
     /// Restarts the timeouts of the requests that were sent to a node, because it is busy.
     pub fn restart_timeouts(&mut self, node: NodeId, now: Nanos) {
         for (_, entry) in self.all.iter_mut().filter(|(_, entry)| entry.node == node) {
@@ -510,10 +537,6 @@ impl<T> Routes<T> {
             if answered.is_some_and(|it| it < entry.position) {
                 // Its node is working through the requests before it.
                 entry.added = now;
-                entry.progress.on_reply(now);
-                if entry.progress.is_backlog() {
-                    entry.suspects = [0; 2];
-                }
             } else if is_older(entry.added, ANSWER_MAX) {
                 let expired = match entry.kind {
                     Kind::Write | Kind::Repeatable => &mut unknown,

@@ -318,7 +318,10 @@ fn a_write_with_an_id_is_sent_to_one_more_leader() {
 
 #[test]
 fn a_crash_does_not_count_for_a_request_that_has_waited_in_a_backlog() {
-    for (gap_ms, given_up) in [(300, &[][..]), (100, &[3])] {
+    for (gap_ms, has_two_clients, given_up) in
+        [(300, false, &[][..]), (100, false, &[3]), (300, true, &[3])]
+    {
+        let client_of = |request: &i32| has_two_clients && *request == 3;
         let (mut routes, mut ids) = (Routes::default(), Vec::new());
         for request in 1..=3 {
             routes.add(0, Kind::Repeatable, 0, request);
@@ -326,9 +329,10 @@ fn a_crash_does_not_count_for_a_request_that_has_waited_in_a_backlog() {
         routes.send(0, 1, false, |_, _, _| {});
         assert!(routes.on_link_lost(1, true).is_empty());
         routes.send(0, 2, false, |id, _, _| ids.push(id));
+        routes.note_progress(0, client_of);
         for (id, ms) in ids.into_iter().zip([1_000, 1_000 + gap_ms]) {
             routes.on_reply(id);
-            routes.expire(ms * 1_000_000);
+            routes.note_progress(ms * 1_000_000, client_of);
         }
         assert!(routes.on_link_lost(2, true).is_empty());
         let lost = (0..=SUSPENDED_TICKS_MAX).flat_map(|_| routes.on_tick(&[]));
