@@ -39,6 +39,7 @@ use crate::shared::Shared;
 use crate::slot;
 use crate::store::database::DeferredFree;
 use crate::store::memory::prefetch::Step;
+use crate::store::types::stream_nodes::Walks;
 use crate::store::undo::undo_log::{COMMITTED, Mark};
 use crate::store::{Entry, HashSeed, KeyHash, Stamp};
 use crate::topology::map::META;
@@ -185,6 +186,7 @@ struct Sweep {
 pub struct Keyspace {
     /// The options for streams.
     pub streams: StreamSettings,
+    pub(super) stream_walks: Box<Walks>,
     /// Data shards by number, then the meta shard if the node belongs to a cluster.
     shards: Vec<Shard>,
     /// Number of data shards.
@@ -228,6 +230,7 @@ impl Keyspace {
         let has_meta = shards.last().is_some_and(|shard| shard.number() == META);
         Keyspace {
             streams: StreamSettings::default(),
+            stream_walks: Box::default(),
             data_shards: shards.len() - usize::from(has_meta),
             owners: Owners::new(shards.len() as u16 - u16::from(has_meta)),
             touching: true,

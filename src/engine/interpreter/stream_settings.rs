@@ -74,10 +74,10 @@ impl Interpreter<'_> {
         trim: (Trim, Option<u64>),
         reply: &mut Reply<'_>,
     ) -> Effect {
-        let settings = self.keyspace.streams;
+        let (settings, walks) = (self.keyspace.streams, &self.keyspace.stream_walks);
         let counts = self
             .lookup(key)
-            .and_then(|it| stream_nodes::trimmed(it, trim, settings));
+            .and_then(|it| stream_nodes::trimmed(walks, (key, it), trim, settings));
         let trim = counts.map_or(Trim::None, |(len, count)| Trim::MaxLen {
             len: (len - count) as u64,
             is_approximate: false,

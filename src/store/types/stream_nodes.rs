@@ -4,18 +4,43 @@
 //! listpack to `stream-node-max-bytes`. Trimming leaves the first entry at the beginning of a node, so counting from
 //! there finds the same nodes, unless single entries were deleted.
 
+use std::cell::Cell;
+use std::ops::Range;
+
 use crate::command::stream_id::{StreamId, Trim};
 use crate::config::streams::StreamSettings;
 use crate::store::Entry;
 use crate::store::structures::records::Records;
 use crate::wire::number::parse_i64;
 
-use super::stream::Stream;
+use super::stream::{Stream, id_at};
 
 /// The head and the end of a listpack, and the four numbers around the fields of its first entry.
 const NODE_BYTES: usize = 15;
 /// The flags of an entry, and its number of words.
 const ENTRY_BYTES: usize = 4;
+/// Entries that a walk examines beyond the excess. So many further XADD commands then need none.
+const AHEAD_ENTRIES: usize = 32;
+/// A walk over fewer entries is not remembered.
+const REMEMBERED_ENTRIES_MIN: usize = 8;
+/// Streams whose last walks are remembered.
+const REMEMBERED_STREAMS: usize = 32;
+
+/// The first entries of a stream, all of which are in one node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Walk {
+    key_hash: u64,
+    node_limits: [usize; 2],
+    entries: usize,
+    /// The ids and sizes of the first and the last one. Trimming and deleting change them.
+    ends: [Option<(StreamId, usize)>; 2],
+}
+
+/// The last walks through first nodes. Without them, each XADD to a capped stream would examine half of a node.
+///
+/// A walk that fits another stream with the same key and ends can only delay its trimming, as `~` allows.
+#[derive(Default)]
+pub struct Walks([Cell<Option<Walk>>; REMEMBERED_STREAMS]);
 
 fn integer_bytes(number: i64) -> usize {
     match number {
@@ -84,7 +109,8 @@ impl<'a> Node<'a> {
 
 /// The length of a stream, and how many entries trimming removes. `limit`: that of the command. `None`: no stream.
 pub fn trimmed(
-    entry: Entry<'_>,
+    walks: &Walks,
+    (key, entry): (&[u8], Entry<'_>),
     (trim, limit): (Trim, Option<u64>),
     settings: StreamSettings,
 ) -> Option<(usize, usize)> {
@@ -104,13 +130,53 @@ pub fn trimmed(
     if most == 0 || most == len {
         return Some((len, most));
     }
-    let (mut count, mut node) = (0, None::<Node<'_>>);
-    for (at, (id, words)) in stream.entries_at(0..most + 1).enumerate() {
+    if most < REMEMBERED_ENTRIES_MIN {
+        return Some((len, last_node(stream, most, most + 1, settings).start));
+    }
+    let key_hash = twox_hash::XxHash3_64::oneshot(key);
+    let walk_of = |entries: usize| Walk {
+        key_hash,
+        node_limits: [settings.node_entries, settings.node_bytes],
+        entries,
+        ends: [0, entries - 1].map(|at| {
+            stream
+                .entries
+                .get(at)
+                .map(|record| (id_at(record, 0), record.len()))
+        }),
+    };
+    let last = &walks.0[key_hash as usize % REMEMBERED_STREAMS];
+    if last
+        .get()
+        .is_some_and(|it| most < it.entries && it == walk_of(it.entries))
+    {
+        return Some((len, 0));
+    }
+    // The walks of streams that take turns in one place are never used.
+    let is_alone = last.get().is_none_or(|it| it.key_hash == key_hash);
+    let end = most + 1 + AHEAD_ENTRIES * usize::from(is_alone);
+    let node = last_node(stream, most, len.min(end), settings);
+    last.set((node.start == 0).then(|| walk_of(node.end)));
+    Some((len, node.start))
+}
+
+/// The positions below `end` of the last node that begins at `position` or before it.
+fn last_node(
+    stream: Stream<'_>,
+    position: usize,
+    end: usize,
+    settings: StreamSettings,
+) -> Range<usize> {
+    let (mut start, mut node) = (0, None::<Node<'_>>);
+    for (at, (id, words)) in stream.entries_at(0..end).enumerate() {
         if node.take_if(|it| !it.has_room(words, settings)).is_some() {
-            count = at;
+            if at > position {
+                return start..at;
+            }
+            start = at;
         }
         node.get_or_insert_with(|| Node::new(id, words))
             .add(id, words);
     }
-    Some((len, count))
+    start..end
 }

@@ -49,6 +49,15 @@ def approximate_trimming_keeps_as_many_entries_as_redis(server, seed):
 
 
 @scenario(only_marline=True, quick=True)
+def approximate_trimming_follows_a_stream_that_was_replaced(server):
+    with peer(REDIS_8) as redis, server.connect() as ours, redis.connect() as theirs:
+        for width, entries in ((5, 100), (5000, 100), (5, 100), (5, 9)):
+            same(ours, theirs, "DEL s", f"CONFIG SET stream-node-max-entries {entries}")
+            same(ours, theirs, *(["XADD", "s", number, "a", "x" * width] for number in range(1, 51)))
+            same(ours, theirs, "XTRIM s MAXLEN ~ 40", "XLEN s")
+
+
+@scenario(only_marline=True, quick=True)
 def config_get_returns_what_config_set_accepts(server):
     with peer(REDIS_8) as redis, server.connect() as ours, redis.connect() as theirs:
         for name, value in (
