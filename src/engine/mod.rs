@@ -511,7 +511,7 @@ impl<T: Default + 'static> Engine<T> {
 
     /// Moves the batches on. Returns true if there was anything to do.
     fn advance(&mut self) -> bool {
-        for shard in self.keyspace.take_undone() {
+        while let Some(shard) = self.keyspace.take_undone() {
             if self.batches.is_split() {
                 self.discard_open(shard, Outcome::NotLeader);
             }

@@ -44,16 +44,13 @@ impl ShardSet {
         insert(&mut self.is_member, added);
     }
 
-    /// Removes and returns the shards for which `is_taken` returns true.
-    pub(super) fn take_if(&mut self, is_taken: impl Fn(usize) -> bool) -> Vec<usize> {
-        let taken: Vec<usize> = self
-            .shards
-            .extract_if(.., |index| is_taken(*index))
-            .collect();
-        taken
-            .iter()
-            .for_each(|&index| self.is_member[index] = false);
-        taken
+    /// The shards for which `is_taken` returns true. Each is removed when the iterator returns it.
+    pub(super) fn take_if(
+        &mut self,
+        is_taken: impl Fn(usize) -> bool,
+    ) -> impl Iterator<Item = usize> {
+        let taken = self.shards.extract_if(.., move |index| is_taken(*index));
+        taken.inspect(|&index| self.is_member[index] = false)
     }
 }
 

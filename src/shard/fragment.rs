@@ -74,15 +74,15 @@ pub fn extra_bytes(proposed: usize) -> usize {
     proposed / bytes_max() * HEAD_BYTES
 }
 
-/// The entries to propose for this data.
-pub(super) fn split(mut data: Bytes) -> Vec<RaftEntry> {
-    let (bytes_max, mut entries) = (bytes_max(), Vec::new());
+/// Appends the entries to propose for this data.
+pub(super) fn split(mut data: Bytes, entries: &mut Vec<RaftEntry>) {
+    let (bytes_max, first) = (bytes_max(), entries.len());
     while data.len() > bytes_max {
         let mut entry = RaftEntry {
             data: data.split_to(bytes_max),
             ..RaftEntry::default()
         };
-        let is_first = entries.is_empty();
+        let is_first = entries.len() == first;
         let kind = if is_first {
             Fragment::First
         } else {
@@ -95,11 +95,10 @@ pub(super) fn split(mut data: Bytes) -> Vec<RaftEntry> {
         data,
         ..RaftEntry::default()
     };
-    if !entries.is_empty() {
+    if entries.len() > first {
         Fragment::Last.mark(&mut last);
     }
     entries.push(last);
-    entries
 }
 
 /// Joins the fragments among successive entries of a log.
@@ -121,9 +120,7 @@ struct Proposed {
 impl Joiner {
     /// Keeps the data of an entry that was proposed here as these fragments, so that they need not be joined.
     pub(super) fn keep(&mut self, fragments: RangeInclusive<(u64, u64)>, data: Bytes) {
-        if fragments.start() < fragments.end() {
-            self.proposed.push_back(Proposed { fragments, data });
-        }
+        self.proposed.push_back(Proposed { fragments, data });
     }
 
     /// Adds the next entry of the log. Returns the proposed entry that it completes, with its index.
@@ -166,6 +163,12 @@ impl Joiner {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn split(data: Bytes) -> Vec<RaftEntry> {
+        let mut entries = Vec::new();
+        super::split(data, &mut entries);
+        entries
+    }
 
     #[test]
     fn a_long_entry_is_split_and_joined_and_an_incomplete_one_has_no_effect() {

@@ -228,18 +228,21 @@ impl Group {
             return None;
         }
         let (before, term) = (self.last_index(), self.raft.raft.term);
-        let (mut fragments, mut split) = (Vec::new(), Vec::new());
+        let (mut fragments, mut split) = (Vec::with_capacity(entries.len()), Vec::new());
         for data in entries {
             let first = before + fragments.len() as u64 + 1;
-            fragments.append(&mut fragment::split(data.clone()));
-            split.push((term, first)..=(term, before + fragments.len() as u64));
+            fragment::split(data.clone(), &mut fragments);
+            let last = before + fragments.len() as u64;
+            if first < last {
+                split.push(((term, first)..=(term, last), data));
+            }
         }
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.replica;
         message.set_entries(fragments.into());
         self.raft.step(message).ok()?;
-        for (range, data) in split.into_iter().zip(entries) {
+        for (range, data) in split {
             self.joiner.keep(range, data.clone());
         }
         Some((before + 1, self.last_index()))

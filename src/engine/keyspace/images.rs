@@ -122,7 +122,8 @@ impl Keyspace {
         self.spare = Some(Box::new(shard));
         self.writes
             .open
-            .take_if(|index| index == IMAGES && !is_open);
+            .take_if(|index| index == IMAGES && !is_open)
+            .for_each(drop);
         self.count_uncommitted();
         borrowed.missed.into_inner()
     }

@@ -16,18 +16,19 @@ impl Keyspace {
             .sum()
     }
 
-    /// Shards whose writes since the last batch were all undone, each once.
-    pub fn take_undone(&mut self) -> Vec<usize> {
+    /// The next shard whose writes since the last batch were all undone, each once.
+    pub fn take_undone(&mut self) -> Option<usize> {
         self.writes
             .open
             .take_if(|index| !self.shards[index].has_open_entry())
+            .next()
     }
 
     /// Shards with writes since the last batch. The caller [proposes](Self::propose) or [undoes](Self::undo_open) those
     /// of each.
     pub fn close_batch(&mut self) -> Vec<usize> {
         self.begin_unit();
-        self.writes.open.take_if(|_| true)
+        self.writes.open.take_if(|_| true).collect()
     }
 
     /// See [`Shard::propose`](crate::shard::Shard::propose).

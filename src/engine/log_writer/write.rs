@@ -323,10 +323,8 @@ impl<T: Default + 'static> Engine<T> {
             is_persisted |= record.is_awaited;
             writer.segments.note(segment, &record.last_indices);
         }
-        if !written.left.is_empty() {
-            let later = std::mem::replace(&mut log.queue.records, written.left);
-            log.queue.records.extend(later);
-        }
+        let mut later = std::mem::replace(&mut log.queue.records, written.left);
+        log.queue.records.append(&mut later);
         if let Some(error) = &written.error
             && !is_full(error)
         {
