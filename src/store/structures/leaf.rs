@@ -148,7 +148,7 @@ impl Leaf {
     pub(super) fn remove(&mut self, range: Range<usize>, bytes: Range<usize>) {
         self.bytes.drain(bytes.clone());
         self.shift(range.start, &bytes, 0, (range.len() as u16).wrapping_neg());
-        if self.bytes.capacity() / 2 > self.bytes.len() {
+        if self.bytes.capacity() / 2 > self.bytes.len().max(LEAF_BYTES_MAX / 8) {
             self.bytes.shrink_to_fit();
         }
     }

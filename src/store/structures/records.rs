@@ -118,14 +118,14 @@ pub(in crate::store) fn replace(
     new
 }
 
-/// Gives the `old` bytes at `at` the length `new`. The capacity grows by an eighth. At the end, where more records
-/// will follow, it grows by half, but not beyond a full leaf: that would keep the unused memory.
+/// Gives the `old` bytes at `at` the length `new`. The capacity grows by an eighth. At either end, where more
+/// records will follow, it grows by half, but not beyond a full leaf: that would keep the unused memory.
 fn resize(bytes: &mut Vec<u8>, at: usize, old: usize, new: usize) {
     let end = bytes.len();
     if new > old {
         let more = new - old;
         if bytes.capacity() - end < more {
-            let growth = match at == end && end < LEAF_BYTES_MAX {
+            let growth = match (at == 0 || at == end) && end < LEAF_BYTES_MAX {
                 true => (end / 2).min(LEAF_BYTES_MAX - end),
                 false => end / 8,
             };

@@ -27,6 +27,8 @@ use crate::pulse;
 
 /// The work of reading a leaf, for [`pulse`].
 const LEAF_UNITS: usize = 4;
+/// Capacity of a new leaf at an end of the tree, where more records will follow.
+const END_LEAF_BYTES: usize = LEAF_BYTES_MAX / 8;
 const CHILDREN_MAX: usize = 64;
 /// Bytes that each record takes besides its own, estimated: free capacity, and its share of the nodes.
 const OVERHEAD_DIVISOR: usize = 6;
@@ -426,7 +428,7 @@ impl Child {
             && len > 0
             && leaf.bytes().len() + records::len(record) > LEAF_BYTES_MAX
         {
-            let mut bytes = Vec::new();
+            let mut bytes = Vec::with_capacity(END_LEAF_BYTES.max(records::len(record)));
             records::push(&mut bytes, record);
             let mut right = Child::new(Node::Leaf(Leaf::new(bytes)));
             if is_first {
@@ -451,12 +453,12 @@ impl Child {
                 if let Some(right) = right {
                     children.insert(at + 1, right);
                 }
-                let half = children.len() / 2;
-                let is_full = children.len() > CHILDREN_MAX;
-                (
-                    is_full.then(|| Node::Inner(children.split_off(half))),
-                    removed,
-                )
+                let right = (children.len() > CHILDREN_MAX).then(|| {
+                    let right = children.split_off(children.len() / 2);
+                    children.shrink_to_fit();
+                    Node::Inner(right)
+                });
+                (right, removed)
             }
         };
         if is_first {
