@@ -23,6 +23,8 @@ const RESERVE_BYTES_MIN: usize = 64 << 20;
 /// A step is this part of the limit or of the target.
 const STEP_DIVISOR: usize = 64;
 const STEP_BYTES_MIN: usize = 1 << 20;
+/// The step for reports.
+const REPORTED_STEP_BYTES: usize = STEP_BYTES_MIN / 4;
 /// Steps are so many times shorter while the reserve is in use.
 const RESERVE_STEPS: usize = 4;
 /// Stands for no limit. It is small enough that sums do not overflow.
@@ -194,6 +196,15 @@ impl Account {
     /// Whether the process was so near its limit or its target that it should be measured often.
     pub fn is_short(&self) -> bool {
         self.measured.get().is_short
+    }
+
+    /// Measures for a report, unless the requested bytes have hardly changed since the last measurement.
+    pub fn refresh(&self) {
+        if allocator::requested_bytes().abs_diff(self.measured.get().requested)
+            > REPORTED_STEP_BYTES
+        {
+            self.measure();
+        }
     }
 
     /// Asks the allocator and the kernel.

@@ -193,7 +193,7 @@ fn clients(it: &Observer<'_, '_>, out: &mut InfoWriter) {
 fn memory(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     let keyspace = &it.node.engine.keyspace;
     let account = &it.node.memory.account;
-    account.measure();
+    account.refresh();
     let (used, reserved) = (it.node.used_bytes(), keyspace.reserved());
     let [resident, resident_peak] = usage::resident_bytes();
     let ratio = resident as f64 / used.max(1) as f64;

@@ -67,6 +67,7 @@ pub fn memory_malloc_stats(_: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<
 pub fn memory_purge(ctx: &mut Context<'_, '_, '_>, _: Args<'_>) -> Flow {
     if ctx.in_transaction {
         allocator::return_free_pages();
+        ctx.node.memory.account.measure();
         ctx.reply.ok();
         return Flow::Continue;
     }
@@ -82,6 +83,7 @@ fn purge_when_freed(node: &Node, net: &mut Net<'_, Node>, conn: ConnId, checks: 
         });
     } else {
         net.defer_computation(allocator::return_free_pages, move |cx, ()| {
+            cx.app.memory.account.measure();
             cx.net.post(conn, Message::Done(TaskResult::Ok));
         });
     }
