@@ -87,7 +87,7 @@ end
 
 function globals.unpack(t, first, last)
   if first then check_index(first, "too many results to unpack") end
-  check_index(last or type(t) == "table" and #t, "too many results to unpack")
+  if last or type(t) == "table" and #t >= INDEX_MAX then check_index(last or #t, "too many results to unpack") end
   return unpack(t, first, last)
 end
 

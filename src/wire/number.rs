@@ -63,6 +63,13 @@ pub fn format_f64(value: f64) -> String {
     if magnitude == 0.0 || (1e-3..1e4).contains(&magnitude) || !value.is_finite() {
         return value.to_string();
     }
+    // Mostly a Unix time with a fraction.
+    if (1e4..1e15).contains(&magnitude) {
+        let text = value.to_string();
+        if text.bytes().rev().take(7).any(|byte| byte == b'.') {
+            return text;
+        }
+    }
     let text = format!("{value:e}");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((&text, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
@@ -102,6 +109,12 @@ mod tests {
         ] {
             assert_eq!(parse_i64(text.as_bytes()), want, "{text:?}");
         }
+    }
+
+    #[test]
+    fn a_large_number_has_an_exponent_from_seven_decimals_on() {
+        assert_eq!(format_f64(1_798_690_632.123_456), "1798690632.123456");
+        assert_eq!(format_f64(-10_000.123_456_7), "-1.00001234567e+4");
     }
 
     #[test]
