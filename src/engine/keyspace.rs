@@ -512,6 +512,12 @@ impl Keyspace {
         shard.store().get(db)?.lookup_hashed(hash, key, at_ms)
     }
 
+    /// Records a read of `key`, for eviction. Not logged.
+    pub(super) fn touch(&mut self, db: u8, key: &[u8], at_ms: u64) {
+        let Location { shard, hash, .. } = self.locate(db, key);
+        self.shards[shard].store_mut().touch(db, hash, key, at_ms);
+    }
+
     /// Sets the seconds since the last use of a key, or its counter of uses: the one that is recorded. Not logged.
     pub fn set_usage(&mut self, db: u8, key: &[u8], usage: (Option<u64>, Option<u8>), at_ms: u64) {
         let index = self.index_of_key(key);

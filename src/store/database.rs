@@ -164,7 +164,8 @@ impl Store {
     ) -> (Effect, bool) {
         debug_assert_eq!(hash, self.hash(op.key));
         let touching = self.touching || matches!(op.action, Action::Touch);
-        let settled_ms = match (op.action.is_write(), at.mark) {
+        let is_write = op.action.is_write();
+        let settled_ms = match (is_write, at.mark) {
             (true, _) => at.at_ms,
             (false, COMMITTED) => self.settled_ms,
             (false, _) => 0,
@@ -175,6 +176,9 @@ impl Store {
         visit.fields = self.fields.as_mut();
         visit.expire(settled_ms);
         apply::apply(&mut visit, &op.action, reply);
+        if is_write && !visit.has_changed && at.mark != COMMITTED {
+            visit.touch();
+        }
         (visit.effect, visit.has_changed)
     }
 
@@ -212,6 +216,12 @@ impl Store {
         let place = self.dict.place_of_hash(hash.0);
         let entry = self.dict.entry(self.dict.find(place, key)?);
         (!entry.has_expired(at_ms)).then_some(entry)
+    }
+
+    /// Records a read of a key that has no operation of its own.
+    pub fn touch(&mut self, hash: KeyHash, key: &[u8], at_ms: u64) {
+        let usage = self.usage(self.touching);
+        Visit::new(&mut self.dict, key, hash.0, at_ms, usage).touch();
     }
 
     /// Sets the seconds since the last use of a key, or its counter of uses: the one that is recorded.

@@ -169,6 +169,13 @@ impl Databases {
         (0..).zip(&self.stores)
     }
 
+    /// See [`Store::touch`].
+    pub fn touch(&mut self, db: u8, hash: KeyHash, key: &[u8], at_ms: u64) {
+        if let Some(store) = self.stores.get_mut(usize::from(db)) {
+            store.touch(hash, key, at_ms);
+        }
+    }
+
     /// See [`Store::set_touching`].
     pub fn set_touching(&mut self, touching: bool) {
         self.touching = touching;

@@ -223,10 +223,11 @@ impl<'d, 'k> Visit<'d, 'k> {
         self.inspect().map(|entry| entry.value)
     }
 
-    /// Records an access, unless reads are not recorded.
+    /// Records an access, once, unless reads are not recorded.
     #[inline]
     pub(super) fn touch(&mut self) {
-        self.record_use(self.usage.touching);
+        let is_recorded = std::mem::take(&mut self.usage.touching);
+        self.record_use(is_recorded);
     }
 
     /// Records a use of the key, if it `is_recorded`.

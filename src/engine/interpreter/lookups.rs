@@ -43,7 +43,7 @@ impl Interpreter<'_> {
         self.changes.misses += u64::from(self.lookup(key).is_none());
     }
 
-    /// Counts the lookups of the keys that a command reads without an operation.
+    /// Counts the lookups of the keys that a command reads without an operation, and records their use.
     pub(super) fn count_sources(&mut self, many: &Many<'_>) {
         match *many {
             Many::Copy { from, .. }
@@ -52,6 +52,7 @@ impl Interpreter<'_> {
             Many::BitOp { sources: keys, .. }
             | Many::CountElements { keys }
             | Many::MergeElements { keys } => self.count_lookups(keys.iter()),
+            Many::Sort(ref sort) => self.keyspace.touch(self.db, sort.key, self.time.at_ms),
             Many::Lcs { keys, .. } => self.count_lookups(keys),
             Many::Combine(ref combine) => self.count_lookups(combine.sources.iter()),
             // Once for the ids, and once for the entries.
@@ -75,7 +76,6 @@ impl Interpreter<'_> {
             | Many::Move { .. }
             | Many::Restore { .. }
             | Many::Migrate(_)
-            | Many::Sort(_)
             | Many::MoveMember { .. }
             | Many::MoveElement { .. }
             | Many::PopFirst { .. }
@@ -101,7 +101,10 @@ impl Interpreter<'_> {
         for key in keys {
             self.prepare([key]);
             match self.lookup(key) {
-                Some(_) => self.changes.reads += 1,
+                Some(_) => {
+                    self.changes.reads += 1;
+                    self.keyspace.touch(self.db, key, self.time.at_ms);
+                }
                 None => self.count_miss(key),
             }
         }

@@ -198,3 +198,25 @@ def an_import_keeps_both_times_of_consumers_and_names_what_it_leaves(_server):
         first.terminate()
         tool("import", first.data, "-p", second.port)
         eventually(lambda: consumers(second) == consumers(redis), "the times differ")
+
+
+@scenario(only_marline=True, quick=True)
+def a_command_uses_a_key_that_it_does_not_change(server):
+    cases = {
+        "SET k v": ("BITOP NOT to k", "COPY k to", "SET k w NX", "SET k w IFEQ x", "LCS k k", "PERSIST k", "EXISTS k"),
+        "SADD k 1": ("SADD k 1", "SREM k 2", "SINTER k", "SUNIONSTORE to k", "SORT k STORE to", "TYPE k"),
+        "ZADD k 1 a": ("ZADD k NX 2 a", "ZUNIONSTORE to 1 k", "ZRANGESTORE to k 0 1"),
+        "PFADD k a": ("PFADD k a", "PFMERGE to k", "PFCOUNT k k"),
+        "XADD k 1 a b": ("XREAD STREAMS k 1",),
+    }
+
+    def is_used(client, create, command):
+        *_, payload = pipeline(client, "FLUSHALL", create, "DUMP k")
+        restore = ("RESTORE", "k", 0, payload, "REPLACE", "IDLETIME", 5000)
+        return [client.call(*words(it)) for it in (restore, command, "OBJECT IDLETIME k")][-1] < 4000
+
+    with peer(REDIS_8) as redis, server.connect() as ours, redis.connect() as theirs:
+        for mode in ("OFF", "ON"):
+            same(ours, theirs, f"CLIENT NO-TOUCH {mode}")
+            for create, commands in cases.items():
+                equal(*([it for it in commands if is_used(client, create, it)] for client in (ours, theirs)), mode)
