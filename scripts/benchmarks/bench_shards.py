@@ -1,6 +1,7 @@
 """Three nodes with 16 shards: commands across shards, beside the same work within one shard.
 
     across   MSET of 8 keys beside SET, one client; transfers among 100,000 accounts or two, 50 clients; a queue
+    caching  latency of GET on its leader with CLIENT TRACKING, beside that without; one client
     within   CPU time of commands that borrow nothing, beside the binary of --earlier; 50 clients, P=16
 
 Every sync is replaced by a sleep of 2 ms. All nodes and redis-benchmark share all cores; clients use the first node.
@@ -9,11 +10,14 @@ Every sync is replaced by a sleep of 2 ms. All nodes and redis-benchmark share a
 import argparse
 import csv
 import functools
+import statistics
+import time
 
 from bench_applications import sleeping_sync
 from benchmark import Benchmark, main
 from support.cluster import Cluster
-from support.harness import run
+from support.harness import equal, run
+from support.resp import Push
 from support.server import marline_binary
 
 KEY = "key:__rand_int__"
@@ -68,6 +72,26 @@ def across(benchmark: Benchmark) -> None:
             benchmark.row(name, texts[0], texts[1], f"{several[0] / one[0]:.2f}x, latency {several[1] / one[1]:.2f}x")
 
 
+def caching(benchmark: Benchmark) -> None:
+    def latency(cluster: Cluster, tracking: str) -> list[float]:
+        with cluster.leader_of(str(cluster.shard_of("k"))).connect() as client:
+            client.call("HELLO", 3)
+            equal(client.call("CLIENT", "TRACKING", tracking), "OK")
+            times = []
+            for _ in range(2000):
+                start = time.perf_counter()
+                reply = client.call("GET", "k")
+                while isinstance(reply, Push):
+                    reply = client.read_reply()
+                times.append(time.perf_counter() - start)
+        return [1e6 * statistics.median(times)]
+
+    with new_cluster(marline_binary()) as cluster:
+        functions = {it: functools.partial(latency, cluster, it) for it in ("OFF", "ON")}
+        (plain,), (tracked,) = benchmark.alternate(functions).values()
+        benchmark.row("GET with a cache", f"{plain:.0f} µs", f"{tracked:.0f} µs", f"latency {tracked / plain:.2f}x")
+
+
 def within(benchmark: Benchmark) -> None:
     if not benchmark.options.earlier:
         print("  skipped: --earlier names no binary")
@@ -86,4 +110,4 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    main("scripts/bench shards", __doc__, {"across": across, "within": within}, peer="beside", add_options=add_options)
+    main("scripts/bench shards", __doc__, {"across": across, "caching": caching, "within": within}, peer="beside", add_options=add_options)
