@@ -15,6 +15,7 @@ use crate::command::{parse, resolve, table};
 use crate::exec::account;
 use crate::exec::admit::{self, OUT_OF_MEMORY};
 use crate::exec::command::Step;
+use crate::node::catalog::admission;
 use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
 use crate::node::context::{Context, DelayedReply, Flow, Request, Wait};
 use crate::node::peers::messages::Attempt;
@@ -65,9 +66,8 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
         Err(_) if is_http(args) => return reject_http(ctx),
         Err((spec, text)) => return reject_with_syntax(ctx, spec, args, &text),
     };
-    if !ctx.node.has_current_catalog()
-        && let Some(flow) = catalog::without_lease(ctx, spec, args, reject)
-    {
+    let has_lease = ctx.node.has_current_catalog();
+    if !has_lease && let Some(flow) = catalog::without_lease(ctx, spec, args, reject) {
         return flow;
     }
     if !is_unlimited && let Some(text) = access::denial(ctx, spec, args) {
@@ -103,13 +103,29 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
         true => run(ctx, spec, args),
         false => run_with_modes(ctx, spec, args),
     };
-    if audit::is_audited(spec) && !flow.is_retried() {
-        audit::command(ctx, spec, args);
+    if !flow.is_retried() {
+        on_finished(ctx, spec, args, has_lease);
     }
     if ctx.reply.errors() != errors {
         add_syntax(ctx, args, before);
     }
     flow
+}
+
+/// Notes a request that does not run again. `had_lease`: whether the catalog was current when it began.
+#[inline]
+fn on_finished(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    had_lease: bool,
+) {
+    if audit::is_audited(spec) {
+        audit::command(ctx, spec, args);
+    }
+    if !had_lease {
+        admission::on_finished(ctx);
+    }
 }
 
 /// Rejects an unknown command, or one with a wrong number of arguments.

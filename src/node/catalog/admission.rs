@@ -120,6 +120,15 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>) -> Refusal {
     }
 }
 
+/// A command has run without a lease. Unless it has timed out, its wait does not shorten that of the next one.
+#[cold]
+pub fn on_finished(ctx: &mut Context<'_, '_, '_>) {
+    let waiting = &mut ctx.node.catalog.validity.waiting;
+    if waiting.get(&ctx.conn).is_some_and(|&ticks| ticks > 0) {
+        waiting.remove(&ctx.conn);
+    }
+}
+
 /// At every tick: retries the commands that wait. They do not time out while a member is busy.
 pub fn tick(node: &mut Node, net: &mut Net<'_, Node>) {
     let (validity, clients) = (&mut node.catalog.validity, &node.clients);

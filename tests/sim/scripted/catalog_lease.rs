@@ -470,3 +470,33 @@ fn a_mixed_cluster_waits_for_no_lease_until_its_last_node_is_upgraded() {
     world.resume(still);
     probes.check(&mut world, leader);
 }
+
+#[test]
+fn a_command_waits_ten_seconds_for_a_lease_after_another_one_has_waited() {
+    for command in ["GET k", "ACL SETUSER u on"] {
+        let mut world = World::bootstrapped(Plan {
+            db: 0,
+            ..Plan::new(seed())
+        });
+        (1..=3).for_each(|node| world.kill(node));
+        world.start(1);
+        world.run_for(Duration::from_millis(500));
+        let client = world.connect(1);
+        world.send(client, "PING");
+        assert_eq!(
+            world.wait_for_line(client, Duration::from_millis(500)),
+            None
+        );
+        assert_eq!(
+            world.wait_for_line(client, Duration::from_secs(3)).unwrap(),
+            "PONG"
+        );
+        world.send(client, command);
+        assert_eq!(
+            world.wait_for_line(client, Duration::from_millis(9_700)),
+            None
+        );
+        let error = world.wait_for_line(client, Duration::from_secs(1)).unwrap();
+        assert!(error.contains("CLUSTERDOWN"), "{error}");
+    }
+}
