@@ -189,11 +189,15 @@ def measure_gaps(benchmark, name, inject):
     gaps, errors = [], collections.Counter()
     with MarlineCluster("always") as cluster:
         set_election_timeout(benchmark, cluster)
-        for number in range(benchmark.options.faults):
-            leader = cluster.leaders()["0"]
+        while (number := len(gaps)) < benchmark.options.faults:
+            # A node that has returned takes its leadership back.
+            time.sleep(2)
+            leader = cluster.leader_of("0")
             other = cluster.nodes[(leader.number + number % 2) % 3]
             with Writer(other, key(number)) as writer:
                 time.sleep(0.5)
+                if cluster.leader_of("0") is not leader:
+                    continue
                 start = time.monotonic()
                 repair = inject(leader)
                 gaps.append(writer.longest_gap(start))

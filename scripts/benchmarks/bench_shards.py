@@ -110,4 +110,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    main("scripts/bench shards", __doc__, {"across": across, "caching": caching, "within": within}, peer="beside", add_options=add_options)
+    main(
+        "scripts/bench shards",
+        __doc__,
+        {"across": across, "caching": caching, "within": within},
+        peer="beside",
+        add_options=add_options,
+    )
