@@ -36,6 +36,8 @@ pub(super) struct Clock {
     pub(super) at_ms: u64,
     /// The earliest value that `at_ms` may have, and the monotonic clock when it had it.
     floor: (u64, Nanos),
+    /// The latest time that was kept. `floor` alone does not ensure it: within a turn, `now` may be an older reading.
+    kept_ms: u64,
     /// Number of expired keys when a standalone node last wrote the time into its log.
     pub(super) expired_before: u64,
     /// Whether it is reported to be ahead of the clocks.
@@ -50,7 +52,7 @@ impl Clock {
     /// Sets the present time. `wall_ms` is this node's own clock, `unix_ms` what is taken for the time.
     pub(super) fn set(&mut self, now: Nanos, wall_ms: u64, unix_ms: u64) {
         (self.now, self.wall_ms, self.unix_ms) = (now, wall_ms, unix_ms);
-        self.at_ms = unix_ms.max(self.earliest());
+        self.at_ms = unix_ms.max(self.earliest()).max(self.kept_ms);
     }
 
     /// Corrects the microseconds if they contradict `unix_ms`, a reading of the clocks. They go back only after a large
@@ -113,6 +115,7 @@ impl Clock {
         if at_ms > self.earliest() {
             self.floor = (at_ms, self.now);
         }
+        self.kept_ms = self.kept_ms.max(at_ms);
         self.at_ms = self.at_ms.max(at_ms);
     }
 
@@ -147,6 +150,16 @@ impl Clock {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_kept_time_holds_after_an_older_reading_of_the_monotonic_clock() {
+        let mut clock = Clock::default();
+        clock.keep(5_000);
+        clock.set(1_100_000, 0, 0);
+        clock.keep(5_001);
+        clock.set(1_000_000, 0, 0);
+        assert_eq!(clock.at_ms, 5_001);
+    }
 
     const SECOND: Nanos = 1_000_000_000;
 
