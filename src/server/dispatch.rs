@@ -41,6 +41,22 @@ const NO_SESSIONS: &str =
 
 /// Runs one request of `request_bytes` bytes.
 pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usize) -> Flow {
+    let has_lease = ctx.node.has_current_catalog();
+    let flow = check_and_run(ctx, args, request_bytes, has_lease);
+    if !has_lease && !flow.is_retried() {
+        admission::on_finished(ctx);
+    }
+    flow
+}
+
+/// `has_lease`: whether the node's catalog is current.
+#[inline]
+fn check_and_run(
+    ctx: &mut Context<'_, '_, '_>,
+    args: Args<'_>,
+    request_bytes: usize,
+    has_lease: bool,
+) -> Flow {
     let found = find(ctx, args);
     let (maxmemory, client) = (ctx.node.config.options.memory.bytes_max, ctx.client());
     let is_unlimited = client.connection.login.is_unlimited;
@@ -66,7 +82,6 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
         Err(_) if is_http(args) => return reject_http(ctx),
         Err((spec, text)) => return reject_with_syntax(ctx, spec, args, &text),
     };
-    let has_lease = ctx.node.has_current_catalog();
     if !has_lease && let Some(flow) = catalog::without_lease(ctx, spec, args, reject) {
         return flow;
     }
@@ -103,29 +118,13 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usi
         true => run(ctx, spec, args),
         false => run_with_modes(ctx, spec, args),
     };
-    if !flow.is_retried() {
-        on_finished(ctx, spec, args, has_lease);
+    if audit::is_audited(spec) && !flow.is_retried() {
+        audit::command(ctx, spec, args);
     }
     if ctx.reply.errors() != errors {
         add_syntax(ctx, args, before);
     }
     flow
-}
-
-/// Notes a request that does not run again. `had_lease`: whether the catalog was current when it began.
-#[inline]
-fn on_finished(
-    ctx: &mut Context<'_, '_, '_>,
-    spec: &'static CommandSpec,
-    args: Args<'_>,
-    had_lease: bool,
-) {
-    if audit::is_audited(spec) {
-        audit::command(ctx, spec, args);
-    }
-    if !had_lease {
-        admission::on_finished(ctx);
-    }
 }
 
 /// Rejects an unknown command, or one with a wrong number of arguments.

@@ -120,7 +120,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>) -> Refusal {
     }
 }
 
-/// A command has run without a lease. Unless it has timed out, its wait does not shorten that of the next one.
+/// A command has ended without a lease. Unless it has timed out, its wait does not shorten that of the next one.
 #[cold]
 pub fn on_finished(ctx: &mut Context<'_, '_, '_>) {
     let waiting = &mut ctx.node.catalog.validity.waiting;

@@ -473,24 +473,34 @@ fn a_mixed_cluster_waits_for_no_lease_until_its_last_node_is_upgraded() {
 
 #[test]
 fn a_command_waits_ten_seconds_for_a_lease_after_another_one_has_waited() {
-    for command in ["GET k", "ACL SETUSER u on"] {
+    for (first, reply, command) in [
+        ("PING", "PONG", "GET k"),
+        ("PING", "PONG", "ACL SETUSER u on"),
+        ("ECHO x", "NOPERM", "GET k"),
+    ] {
         let mut world = World::bootstrapped(Plan {
             db: 0,
             ..Plan::new(seed())
         });
+        let admin = world.connect(1);
+        world.send(admin, "ACL SETUSER default -echo");
+        assert_eq!(
+            world.wait_for_line(admin, Duration::from_secs(10)).unwrap(),
+            "OK"
+        );
+        world.send(admin, "SAVE");
+        world.run_for(Duration::from_secs(3));
         (1..=3).for_each(|node| world.kill(node));
         world.start(1);
         world.run_for(Duration::from_millis(500));
         let client = world.connect(1);
-        world.send(client, "PING");
+        world.send(client, first);
         assert_eq!(
             world.wait_for_line(client, Duration::from_millis(500)),
             None
         );
-        assert_eq!(
-            world.wait_for_line(client, Duration::from_secs(3)).unwrap(),
-            "PONG"
-        );
+        let line = world.wait_for_line(client, Duration::from_secs(3)).unwrap();
+        assert!(line.contains(reply), "{line}");
         world.send(client, command);
         assert_eq!(
             world.wait_for_line(client, Duration::from_millis(9_700)),
