@@ -27,6 +27,8 @@ pub(super) struct Replica {
     /// Its shard, or [`META`].
     pub(super) shard: u16,
     pub(super) is_leader: bool,
+    /// Whether it leads, or has contact with a leader.
+    pub(super) has_leader: bool,
     pub(super) term: u64,
     /// Indices of its last entry, and of the last applied one.
     pub(super) index: u64,
@@ -43,7 +45,7 @@ impl Replica {
     /// Parses a line of `REPL STATUS`.
     pub(super) fn parse(line: &str) -> Option<Replica> {
         let (mut shard, mut keys, mut last_term) = (None, None, None);
-        let (mut is_leader, mut lags) = (false, Vec::new());
+        let (mut is_leader, mut has_leader, mut lags) = (false, false, Vec::new());
         let (mut term, mut index, mut applied) = (0, 0, 0);
         for word in line.split(' ') {
             let (name, value) = word.split_once('=')?;
@@ -51,6 +53,7 @@ impl Replica {
                 "shard" if value == "meta" => shard = Some(META),
                 "shard" => shard = Some(value.parse().ok()?),
                 "role" => is_leader = value == "leader",
+                "leader" => has_leader = value != "-",
                 "term" => term = value.parse().ok()?,
                 "index" => index = value.parse().ok()?,
                 "applied" => applied = value.parse().ok()?,
@@ -67,6 +70,7 @@ impl Replica {
         Some(Replica {
             shard: shard?,
             is_leader,
+            has_leader,
             term,
             index,
             applied,
@@ -90,7 +94,12 @@ pub(super) fn name_and_map(
     result.map_err(|error| match error {
         ConnectionError::Rejected(_, text) => {
             let text = String::from_utf8_lossy(&text);
-            Failure::error(format!("{target} is not in a cluster: {text}"))
+            Failure::error(
+                match text.starts_with("NOPERM") || text.starts_with("NOAUTH") {
+                    true => format!("{target}: {text}"),
+                    false => format!("{target} is not in a cluster: {text}"),
+                },
+            )
         }
         error => error.into(),
     })
@@ -208,6 +217,7 @@ mod tests {
         let leader = Replica {
             shard: 3,
             is_leader: true,
+            has_leader: true,
             term: 2,
             index: 90,
             applied: 90,
@@ -219,6 +229,7 @@ mod tests {
         let meta = Replica {
             shard: META,
             is_leader: false,
+            has_leader: false,
             term: 0,
             index: 0,
             applied: 0,

@@ -81,7 +81,14 @@ fn wait_until_whole(target: &Target<'_>, wait: Duration, is_colored: bool) -> Re
         let report = collect(target, None);
         let is_whole = report.as_ref().is_ok_and(Report::is_whole);
         if is_whole || begun.elapsed() >= wait {
-            print(report?.table(is_colored).as_bytes())?;
+            let report = report?;
+            print(report.table(is_colored).as_bytes())?;
+            if let Some((node, shard)) = report.cut_off() {
+                let shard = shard_name(shard);
+                return Err(Failure::error(format!(
+                    "node {node} has no contact with the leader of shard {shard}: see its log"
+                )));
+            }
             return Ok(if is_whole { EXIT_OK } else { EXIT_ERROR });
         }
         thread::sleep(WAIT_INTERVAL);
@@ -217,10 +224,24 @@ impl Report {
         let mut nodes = self.map.nodes.keys();
         self.leaderless().is_empty()
             && moves.changes == 0
+            && self.cut_off().is_none()
             && nodes.all(|&node| {
                 let lag = self.lag(node).map_or(0, |(entries, _)| entries);
                 self.state(node, &moves) == State::Up && lag <= LAG_MAX
             })
+    }
+
+    /// A reachable member and a shard whose leader it does not follow. Without writes, its lag would not show that.
+    fn cut_off(&self) -> Option<(NodeId, u16)> {
+        self.leaders().find_map(|leader| {
+            let follows = |it: &Replica| it.shard == leader.shard && it.has_leader;
+            let is_cut_off = |&node: &NodeId| {
+                self.replicas(node)
+                    .is_some_and(|all| !all.iter().any(follows))
+            };
+            let node = leader.lags.iter().map(|&(node, _)| node).find(is_cut_off)?;
+            Some((node, leader.shard))
+        })
     }
 
     fn state(&self, node: NodeId, moves: &Moves) -> State {

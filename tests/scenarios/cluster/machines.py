@@ -7,7 +7,8 @@ import re
 import subprocess
 import threading
 
-from support.cluster import Node, write_secret
+from support.cluster import Cluster, Node, write_secret
+from support.copying import tool
 from support.deployment import info
 from support.harness import check, contains, equal, run, scenario
 from support.hosts import address
@@ -139,6 +140,21 @@ def the_tool_waits_until_each_zone_has_a_replica():
         text = nodes[0].call("CLUSTER", "MAP").decode()
         equal(sorted(re.findall(r'availability-zone@\w+ "(\w)"', text)), list("aabc"))
         check(re.search(r"shard 0 [^>\n]*4\.", text), text)
+
+
+@scenario(only_marline=True)
+def the_tool_waits_for_a_member_that_answers_but_is_cut_off():
+    with Cluster(secret="a" * 40) as cluster:
+        first, _, last = cluster.nodes
+        wait = ("cli", "-h", first.address, "--cluster", "--wait")
+        for secret, seconds, code, text in (("b", 8, 1, "has no contact with the leader"), ("a", 60, 0, "up")):
+            last.terminate()
+            write_secret(last, secret * 40)
+            last.launch()
+            eventually(last.answers, "the node does not start")
+            contains(tool(*wait, seconds, code=code), text)
+        equal(first.call("ACL", "SETUSER", "default", "-cluster|map"), "OK")
+        contains(tool(*wait[:-1], code=1), f"{first.address}: NOPERM")
 
 
 @scenario(only_marline=True)
