@@ -248,11 +248,12 @@ pub fn quoted(value: &str) -> String {
 }
 
 /// Options whose default is determined at the start, from the data directory or the memory.
-pub(super) const DERIVED: [&str; 4] = [
+pub(super) const DERIVED: [&str; 5] = [
     "shards",
     "client-query-buffer-limit",
     "client-output-limit",
     "maxmemory-clients",
+    "sql-memory",
 ];
 
 /// A line that sets an option, with its source as a comment.

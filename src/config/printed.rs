@@ -31,6 +31,24 @@ mod tests {
     use super::super::file::DERIVED;
     use super::super::values::Values;
     use super::*;
+    use crate::config::Options;
+
+    #[test]
+    fn printed_defaults_still_follow_the_memory() {
+        let defaults = Values::default();
+        let printed: Vec<_> = defaults.iter().map(|it| lines(it.0, it.1, it.2)).collect();
+        let mut read = Values::default();
+        read.set_from_file("f", &printed.join("\n")).unwrap();
+        let [read, defaults] = [read, defaults].map(|mut values| {
+            Options::read(&values)
+                .unwrap()
+                .fit_to_memory(&mut values, 800 << 20);
+            values
+        });
+        for (setting, value, _) in defaults.iter() {
+            assert_eq!(read.get(setting.name), value, "{}", setting.name);
+        }
+    }
 
     #[test]
     fn a_placeholder_sets_its_option_only_after_an_edit() {

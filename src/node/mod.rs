@@ -470,6 +470,8 @@ impl Node {
                 );
             }
             options.clients_max = clients_max;
+        }
+        if values.get("maxclients").parse().unwrap_or(0) > clients_max {
             // Always valid: it is lower than the valid value before.
             let _ = values.set("maxclients", &clients_max.to_string(), Origin::Default);
         }

@@ -88,6 +88,9 @@ fn clients_leave_descriptors_for_files() {
     let length = (&clients[160]).read(&mut reply).unwrap();
     assert_eq!(&reply[..length], b"-ERR max number of clients reached\r\n");
     assert_eq!(request(&client, "SET b 1\r\n"), "+OK\r\n");
+    (&client).write_all(b"CONFIG GET maxclients\r\n").unwrap();
+    let reported = BufReader::new(&client).lines().nth(4).unwrap().unwrap();
+    assert_eq!(reported, "150");
 }
 
 #[test]
