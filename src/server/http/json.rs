@@ -60,7 +60,7 @@ pub fn error(text: &[u8]) -> Response {
         "NOPERM" | "DENIED" => 403,
         "WRONGTYPE" => 409,
         "BUSY" | "LOADING" | "CLUSTERDOWN" | "TRYAGAIN" => 503,
-        "NOSPACE" => 507,
+        "NOSPACE" | "OOM" => 507,
         "UNKNOWN" => 500,
         _ if detail.starts_with("too many failed authentications") => 429,
         _ if detail.starts_with("max number of clients") => 503,
@@ -114,6 +114,7 @@ mod tests {
                 "ERR too many failed authentications from this address: try again in 2 seconds",
                 429,
             ),
+            ("OOM command not allowed", 507),
             ("ERR syntax error", 400),
             ("", 400),
         ] {
