@@ -8,11 +8,12 @@
 //!
 //! Of the commands, those of the categories `admin` and `dangerous` are logged.
 //!
-//! A line has the names of keys, users and options, but no values and no passwords. What clients have sent is quoted
-//! and shortened, so that it cannot forge a line.
+//! A line has the names of keys, users and options, but no passwords, and no values except in the text of SQL. What
+//! clients have sent is quoted and shortened, so that it cannot forge a line.
 
 use log::Level;
 
+use crate::command::effect::Effect;
 use crate::command::id::CommandId;
 use crate::command::parse;
 use crate::command::redaction::redact;
@@ -40,7 +41,7 @@ pub fn is_audited(spec: &CommandSpec) -> bool {
 pub fn command(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>) {
     let is_repeated =
         is_frequent(spec, args) && std::mem::replace(&mut ctx.client().modes.is_polling, true);
-    let level = match spec.effect.is_read() || is_repeated {
+    let level = match only_reports(spec, args) || is_repeated {
         true => Level::Debug,
         false => Level::Info,
     };
@@ -53,6 +54,13 @@ pub fn command(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>
     let connection = &ctx.client().connection;
     let (user, address) = (&connection.login.user.name, &connection.peer);
     log::log!(target: TARGET, level, "audit: command user={user} address={address} {}", text(spec, args));
+}
+
+fn only_reports(spec: &CommandSpec, args: Args<'_>) -> bool {
+    match spec.effect {
+        Effect::AdminUnless(only_reads) => only_reads(args),
+        effect => effect.is_read(),
+    }
 }
 
 /// Whether a tool repeats a command many times: a line for the first one of a connection is enough.
@@ -138,6 +146,21 @@ mod tests {
         let spec = resolve::command(args.args()).expect("a known command");
         assert!(is_audited(spec), "{}", spec.name);
         text(spec, args.args())
+    }
+
+    #[test]
+    fn a_query_only_reports_unless_it_stores_something() {
+        for (line, expected) in [
+            ("SQL select 'private'", true),
+            ("TABLE LIST", true),
+            ("SQL INTO key:a select 1", false),
+            ("TABLE DROP t", false),
+        ] {
+            let mut args = OwnedArgs::default();
+            line.split(' ').for_each(|word| args.push(word.as_bytes()));
+            let spec = resolve::command(args.args()).unwrap();
+            assert_eq!(only_reports(spec, args.args()), expected, "{line}");
+        }
     }
 
     #[test]
