@@ -25,7 +25,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::job::{Job, JobId};
-use super::replies::{Entry, contains, entries, entry_of, fields, is_temporary, lossy, number};
+use super::replies::{
+    Entry, contains, entries, entry_of, fields, is_temporary, is_temporary_reply, lossy, number,
+};
 use super::scripts;
 use crate::client::Client;
 use crate::client::builder::Builder;
@@ -175,15 +177,17 @@ impl Queue {
                 pipeline.add(&[b"SET", &pair[0][..], &pair[1]]);
             }
             let error = pipeline.run()?.into_iter().find_map(|reply| match reply {
-                Value::Error(text) => Some(Cause::ErrorReply(text)),
+                Value::Error(text) => Some(text),
                 _ => None,
             });
+            let node = client.node().to_owned();
             match error {
-                Some(cause) => Err(Error::UnknownOutcome {
-                    node: client.node().to_owned(),
-                    cause,
+                Some(text) if is_temporary_reply(&text) => Err(Error::UnknownOutcome {
+                    node,
+                    cause: Cause::ErrorReply(text),
                     replies: Vec::new(),
                 }),
+                Some(text) => Err(Error::Rejected { node, text }),
                 None => Ok(()),
             }
         })

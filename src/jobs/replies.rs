@@ -11,13 +11,15 @@ pub(super) fn is_temporary(error: &Error) -> bool {
         Error::Rejected { .. } => false,
         Error::NotApplied { cause, .. } | Error::UnknownOutcome { cause, .. } => match cause {
             Cause::Connect(_) | Cause::Lost(_) | Cause::Timeout(_) | Cause::Protocol(_) => true,
-            Cause::ErrorReply(text) => {
-                let is_denied = text.starts_with(b"NOAUTH") || text.starts_with(b"NOPERM");
-                classify(text) != ErrorClass::Rejected && !is_denied
-            }
+            Cause::ErrorReply(text) => is_temporary_reply(text),
             _ => false,
         },
     }
+}
+
+pub(super) fn is_temporary_reply(text: &[u8]) -> bool {
+    let is_denied = text.starts_with(b"NOAUTH") || text.starts_with(b"NOPERM");
+    classify(text) != ErrorClass::Rejected && !is_denied
 }
 
 pub(super) fn contains(text: &[u8], word: &[u8]) -> bool {

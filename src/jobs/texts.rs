@@ -29,7 +29,7 @@ input, output and messages for --stall-limit, a program is ended.
 
 --stream KEY: the program gets the entries of a stream instead, as they arrive; several workers share them.
 With --window, it is started for each period of time, and its output is stored in --into exactly once.
-See docs/processing.md.
+See docs/live-data.md.
 
 Ctrl-C or SIGTERM: running programs finish, then the worker ends. The second signal ends the programs,
 and other workers repeat their tasks.

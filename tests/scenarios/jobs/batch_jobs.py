@@ -279,6 +279,8 @@ def workers_and_jobs_authenticate(server):
         options = ["--user", "analyst", "--password-file", path / "password"]
         with Worker([server], "cat", "cat", options=options):
             equal(finish(start([server], "cat", "--input", path / "a", *options))[0], "a\n")
+            _, messages = finish(start([server], "cat", "--input", path / "a", "--into", "words:", *options), code=1)
+            equal(("NOPERM" in messages, "may or may not" in messages), (True, False), messages)
         (path / "password").write_text("other\n")
         _, messages = finish(start([server], "cat", "--input", path / "a", *options), code=4)
         contains(messages, "WRONGPASS")
