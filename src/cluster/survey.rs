@@ -84,7 +84,7 @@ fn list(ctx: &Context<'_, '_, '_>, options: Args<'_>) -> Result<Value, Vec<u8>> 
     let (filter, now) = (Filter::of_list(ctx.node, options)?, ctx.net.now());
     let line = |client: &Client| {
         let awaits_elements = ctx.node.waiting.blocked.commands.contains_key(&client.conn);
-        client.describe(now, ctx.net.out_memory_of(client.conn), awaits_elements) + "\n"
+        client.describe(ctx.net, awaits_elements) + "\n"
     };
     let lines: String = filter.select(ctx.node, now, ctx.conn).map(line).collect();
     Ok(Value::Bulk(lines.into_bytes()))

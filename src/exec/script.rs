@@ -225,9 +225,8 @@ impl Running<'_, '_> {
     /// Adds a denial to `ACL LOG`, and returns its error.
     fn deny(&mut self, denial: Denial, spec: &CommandSpec, args: Args<'_>) -> String {
         let client = self.node.clients.get(self.conn);
-        let description = client.map_or_else(String::new, |client| {
-            client.describe(self.net.now(), 0, false)
-        });
+        let description =
+            client.map_or_else(String::new, |client| client.describe(self.net, false));
         let denied = Denied::of(denial, spec, args, "lua", self.call.users[0].name.clone());
         if !access::is_trial(self.node) {
             self.node

@@ -156,6 +156,11 @@ pub trait Backend: 'static {
         None
     }
 
+    /// The number of a stream's I/O thread, from 1.
+    fn io_thread_of(&self, _stream: Raw) -> Option<usize> {
+        None
+    }
+
     /// The [channel binding](Transport::channel_binding) of a stream that has an I/O thread.
     fn channel_binding(&self, _stream: Raw) -> Option<[u8; 32]> {
         None

@@ -339,6 +339,10 @@ impl Backend for MioBackend {
         Some(self.io_threads.as_mut()?)
     }
 
+    fn io_thread_of(&self, stream: Raw) -> Option<usize> {
+        self.io_threads.as_ref()?.number_of(stream)
+    }
+
     fn channel_binding(&self, stream: Raw) -> Option<[u8; 32]> {
         self.io_threads.as_ref()?.stream(stream)?.channel_binding()
     }

@@ -30,6 +30,11 @@ impl<A: App> Net<'_, A> {
         }
     }
 
+    /// The number of a connection's I/O thread, from 1.
+    pub fn io_thread_of(&self, id: ConnId) -> Option<usize> {
+        self.backend.io_thread_of(self.core.conns.get(id)?.raw)
+    }
+
     /// The threads and the stream of a connection, if one of them serves it.
     fn offloaded(&mut self, id: ConnId) -> Option<(&mut dyn Offloaded, Raw)> {
         let conn = self.core.conns.get(id);

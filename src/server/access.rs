@@ -103,8 +103,8 @@ fn note(
 
 /// Adds a denial to `ACL LOG`. Returns how often it has occurred.
 fn add_to_log(ctx: &mut Context<'_, '_, '_>, denied: Denied) -> u64 {
-    let (now, out_bytes) = (ctx.net.now(), ctx.net.out_len_of(ctx.conn));
-    let description = ctx.client().describe(now, out_bytes, false);
+    let client = ctx.node.clients.get(ctx.conn);
+    let description = client.map_or_else(String::new, |it| it.describe(ctx.net, false));
     let at_ms = ctx.node.engine.unix_ms();
     ctx.node.access.note(denied, at_ms, description)
 }

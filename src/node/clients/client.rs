@@ -18,7 +18,9 @@ use crate::command::spec::flag;
 use crate::command::table;
 use crate::engine::keyspace::DbKey;
 use crate::order::Order;
+use crate::reactor::app::App;
 use crate::reactor::id::ConnId;
+use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::testing::buggify::{self, Size};
 use crate::wire::reply::ReplyFormat;
@@ -477,8 +479,9 @@ impl Client {
         flags
     }
 
-    /// Its line in CLIENT LIST. `out_bytes`: replies that it has not read.
-    pub fn describe(&self, now: Nanos, out_bytes: usize, awaits_elements: bool) -> String {
+    /// Its line in CLIENT LIST.
+    pub fn describe(&self, net: &Net<'_, impl App>, awaits_elements: bool) -> String {
+        let (now, out_bytes) = (net.now(), net.out_memory_of(self.conn));
         let seconds = |from: Nanos| now.saturating_sub(from) / 1_000_000_000;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let [channels, patterns, shard_channels] = self.subscription_counts();
@@ -490,7 +493,7 @@ impl Client {
             "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={flags} db={} sub={channels} \
              psub={patterns} ssub={shard_channels} multi={} watch={} qbuf={} qbuf-free=0 argv-mem=0 multi-mem={} \
              rbs=0 rbp=0 obl=0 oll={} omem={out_bytes} omem-shared=0 omem-unshared={out_bytes} tot-mem={} events=r \
-             cmd={} user={} redir={} resp={} lib-name={} lib-ver={} io-thread=0",
+             cmd={} user={} redir={} resp={} lib-name={} lib-ver={} io-thread={}",
             self.id,
             self.connection.peer,
             self.connection.local,
@@ -517,6 +520,7 @@ impl Client {
             },
             text(labels.map_or(&[], |labels| &labels.library)),
             text(labels.map_or(&[], |labels| &labels.version)),
+            net.io_thread_of(self.conn).unwrap_or(0),
         )
     }
 }

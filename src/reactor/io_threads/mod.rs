@@ -94,6 +94,11 @@ impl IoThreads {
         Some(&self.streams.get(raw)?.as_ref()?.0)
     }
 
+    /// The number of the thread that serves a stream, as in its name.
+    pub(super) fn number_of(&self, raw: Raw) -> Option<usize> {
+        Some(self.streams.get(raw)?.as_ref()?.1 + 1)
+    }
+
     /// Calls an operation on the pipes of a stream, which also returns whether they need the thread.
     fn with_pipes<T>(
         &mut self,

@@ -33,8 +33,7 @@ pub fn id(client: &mut Client, _: Args<'_>, reply: &mut Reply<'_>) -> Flow {
 /// CLIENT INFO.
 pub fn info(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
     let client = it.node.clients.get(it.conn);
-    let line = client
-        .map(|client| client.describe(it.net.now(), it.net.out_memory_of(it.conn), false) + "\n");
+    let line = client.map(|client| client.describe(it.net, false) + "\n");
     reply.verbatim(&line.unwrap_or_default());
 }
 

@@ -35,6 +35,7 @@ def threads_take_over_open_connections_and_sleep_while_idle(server):
         equal([threaded(client).call("INCR", "n") for client in clients], [1, 2, 3, 4, 5, 6])
         equal(sorted(io_threads(server.process)), ["io-1", "io-2"])
         contains(server.call("INFO", "server"), b"io_threads_active:1")
+        equal({client.call("CLIENT", "INFO").split()[-1] for client in clients}, {b"io-thread=1", b"io-thread=2"})
 
         def is_idle():
             before = io_threads(server.process)
