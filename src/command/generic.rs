@@ -171,7 +171,7 @@ macro_rules! generic_commands {
         DebugObject(generic::debug_object) "debug|object" 3 [ADMIN NOSCRIPT LOADING] NONE Server "1.0.0"
             {Read OwnNode Movable Base [] [Varying]} "O(1)"
             "key"
-            "Shows the internals of a key.",
+            "Shows the internals of a key in this node's replica.",
         ClusterCountkeysinslot(generic::count_keys_in_slot) "cluster|countkeysinslot" 3 [] NONE Cluster "3.0.0"
             {Read Leader Movable Base [] []} "O(N) where N is the number of keys in the shard"
             "slot"

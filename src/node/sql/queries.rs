@@ -33,8 +33,7 @@ use crate::node::{Node, Stopping};
 use state::{Query, ReplyTo, Running, Task};
 
 /// Why there is no engine.
-pub const NOT_INSTALLED: &str =
-    "ERR SQL needs the program marline-sql beside marline: scripts/install sql builds it";
+pub const NOT_INSTALLED: &str = "ERR SQL needs the program marline-sql beside marline: scripts/install sql builds it; see also --sql-engine";
 /// The error of a client whose query was running when the engine ended.
 const ENGINE_LOST: &str =
     "ERR the SQL engine has ended while it ran this query: the log of the node has the reason";

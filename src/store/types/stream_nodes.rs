@@ -19,7 +19,7 @@ use super::stream::{Stream, id_at};
 const NODE_BYTES: usize = 15;
 /// The flags of an entry, and its number of words.
 const ENTRY_BYTES: usize = 4;
-/// Entries that a walk examines beyond the excess. So many further XADD commands then need none.
+/// Entries that a walk examines beyond the excess. That many XADD commands then need no walk.
 const AHEAD_ENTRIES: usize = 32;
 /// A walk over fewer entries is not remembered.
 const REMEMBERED_ENTRIES_MIN: usize = 8;
@@ -152,7 +152,7 @@ pub fn trimmed(
     {
         return Some((len, 0));
     }
-    // The walks of streams that take turns in one place are never used.
+    // Streams that share a slot of the cache overwrite each other, so looking ahead would be wasted.
     let is_alone = last.get().is_none_or(|it| it.key_hash == key_hash);
     let end = most + 1 + AHEAD_ENTRIES * usize::from(is_alone);
     let node = last_node(stream, most, len.min(end), settings);
