@@ -55,7 +55,8 @@ pub fn array(replies: &[Value]) -> Response {
 pub fn error(text: &[u8]) -> Response {
     let text = String::from_utf8_lossy(text);
     let (code, detail) = text.split_once(' ').unwrap_or((&text, &text));
-    let status = match code {
+    let cause = text.strip_prefix("EXECABORT Transaction discarded because of: ");
+    let status = match cause.and_then(|it| it.split(' ').next()).unwrap_or(code) {
         "NOAUTH" | "WRONGPASS" => 401,
         "NOPERM" | "DENIED" => 403,
         "WRONGTYPE" => 409,
@@ -115,6 +116,7 @@ mod tests {
                 429,
             ),
             ("OOM command not allowed", 507),
+            ("EXECABORT Transaction discarded because of: OOM no", 507),
             ("ERR syntax error", 400),
             ("", 400),
         ] {
