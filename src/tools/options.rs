@@ -141,6 +141,8 @@ pub(super) struct Cluster {
     pub(super) json: bool,
     /// Time between two reports; `None`: print one.
     pub(super) interval: Option<Duration>,
+    /// How long to wait until one more node may be stopped.
+    pub(super) wait: Option<Duration>,
 }
 
 /// Which keys to list, and how.
@@ -629,10 +631,7 @@ fn output_options(matches: &Matches, options: &mut Options) -> Result<(), String
         }
         Mode::Scan(_) if json => Err("--json cannot be combined with --scan".to_owned()),
         // The tool itself creates the JSON, from replies in RESP.
-        Mode::Cluster(_) => {
-            options.wait = seconds(matches, "wait")?;
-            Ok(())
-        }
+        Mode::Cluster(_) => Ok(()),
         _ => {
             options.json = json;
             options.wait = seconds(matches, "wait")?;
@@ -676,7 +675,12 @@ fn cli_mode(matches: &Matches) -> Result<Mode, String> {
         }
         reject(matches, "n", "has no effect with --cluster")?;
         let (json, interval) = (matches.opt_present("json"), seconds(matches, "i")?);
-        return Ok(Mode::Cluster(Cluster { json, interval }));
+        let wait = seconds(matches, "wait")?;
+        return Ok(Mode::Cluster(Cluster {
+            json,
+            interval,
+            wait,
+        }));
     }
     if args.is_empty() || pipe {
         let mut command_options = ["x", "r", "i"].into_iter();

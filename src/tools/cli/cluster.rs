@@ -14,12 +14,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal};
 use std::thread;
-use std::time::{Duration, Instant};
 
 use serde_json::json;
 
 use crate::tools::connection::{Connection, Target};
-use crate::tools::failure::Failure;
+use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::members::{self, Release, Replica, TIMEOUT};
 use crate::tools::options::{Cluster, Options};
 use crate::tools::output::{counted, print};
@@ -28,6 +27,8 @@ use crate::topology::map::{META, Map, Member, NodeId, shard_name};
 use crate::topology::plan;
 use crate::topology::target::Moves;
 
+mod wait;
+
 /// Moves the cursor to the top left, and clears the terminal.
 const REDRAW: &str = "\x1b[H\x1b[J";
 
@@ -35,10 +36,6 @@ const REDRAW: &str = "\x1b[H\x1b[J";
 const LISTED_MAX: usize = 20;
 
 const NAME_CHARS: usize = 8;
-/// Log entries that a replica may lack while clients write.
-const LAG_MAX: u64 = 1000;
-/// Time between two looks at a cluster that is not whole.
-const WAIT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Prints the state of the cluster once or repeatedly. The exit code is 0 if every shard has a leader.
 pub(in crate::tools) fn run(options: &Options, cluster: &Cluster) -> Result<i32, Failure> {
@@ -46,16 +43,19 @@ pub(in crate::tools) fn run(options: &Options, cluster: &Cluster) -> Result<i32,
     let is_terminal = io::stdout().is_terminal();
     let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let is_colored = is_terminal && options.raw != Some(true) && !no_color;
-    if let Some(wait) = options.wait {
-        return wait_until_whole(&target, wait, is_colored);
+    let text_of = |report: &Report| match cluster.json {
+        true => format!("{}\n", report.json()),
+        false => report.table(is_colored),
+    };
+    if let Some(wait) = cluster.wait {
+        let (report, problem) = wait::until_whole(&target, wait)?;
+        print(text_of(&report).as_bytes())?;
+        return problem.map_or(Ok(EXIT_OK), |text| Err(Failure::error(text)));
     }
     let mut known = None;
     loop {
         let report = collect(&target, known)?;
-        let mut text = match cluster.json {
-            true => format!("{}\n", report.json()),
-            false => report.table(is_colored),
-        };
+        let mut text = text_of(&report);
         let Some(interval) = cluster.interval else {
             print(text.as_bytes())?;
             return Ok(match report.leaderless().is_empty() {
@@ -74,27 +74,6 @@ pub(in crate::tools) fn run(options: &Options, cluster: &Cluster) -> Result<i32,
     }
 }
 
-/// Waits until one more node may fail or be stopped, then prints the state. The exit code is 1 if that takes too long.
-fn wait_until_whole(target: &Target<'_>, wait: Duration, is_colored: bool) -> Result<i32, Failure> {
-    let begun = Instant::now();
-    loop {
-        let report = collect(target, None);
-        let is_whole = report.as_ref().is_ok_and(Report::is_whole);
-        if is_whole || begun.elapsed() >= wait {
-            let report = report?;
-            print(report.table(is_colored).as_bytes())?;
-            if let Some((node, shard)) = report.cut_off() {
-                let shard = shard_name(shard);
-                return Err(Failure::error(format!(
-                    "node {node} has no contact with the leader of shard {shard}: see its log"
-                )));
-            }
-            return Ok(if is_whole { EXIT_OK } else { EXIT_ERROR });
-        }
-        thread::sleep(WAIT_INTERVAL);
-    }
-}
-
 /// Queries the given node, then every member. If a map is `known`, the given node may fail.
 fn collect(target: &Target<'_>, known: Option<Map>) -> Result<Report, Failure> {
     let first = Connection::open(target, None)
@@ -107,11 +86,15 @@ fn collect(target: &Target<'_>, known: Option<Map>) -> Result<Report, Failure> {
         (Err(failure), None) => return Err(failure),
     };
     let (mut replicas, mut releases) = (BTreeMap::new(), BTreeMap::new());
+    let mut denial: Option<ConnectionError> = None;
     loop {
         let new = map.nodes.iter();
         let new = new.filter(|(node, _)| !replicas.contains_key(*node));
         let new: Vec<(NodeId, Member)> = new.map(|(&id, member)| (id, member.clone())).collect();
         if new.is_empty() {
+            if let Some(denial) = denial.filter(|_| releases.is_empty()) {
+                return Err(denial.into());
+            }
             return Ok(Report {
                 map,
                 replicas,
@@ -119,7 +102,13 @@ fn collect(target: &Target<'_>, known: Option<Map>) -> Result<Report, Failure> {
             });
         }
         for (node, state) in members::query_all(target, &new) {
-            let state = state.ok().flatten().map(|(other, replicas, release)| {
+            let state = state.unwrap_or_else(|error| {
+                if matches!(&error, ConnectionError::Rejected(_, text) if text.starts_with(b"NOPERM")) {
+                    denial = Some(error);
+                }
+                None
+            });
+            let state = state.map(|(other, replicas, release)| {
                 releases.insert(node, release);
                 map = latest(map.clone(), other);
                 replicas
@@ -216,32 +205,6 @@ impl Report {
     /// Number of keys in shards that have a leader.
     fn keys(&self) -> u64 {
         keys(self.leaders())
-    }
-
-    /// Whether all members work, and their replicas are complete.
-    fn is_whole(&self) -> bool {
-        let moves = plan::moves(&self.map);
-        let mut nodes = self.map.nodes.keys();
-        self.leaderless().is_empty()
-            && moves.changes == 0
-            && self.cut_off().is_none()
-            && nodes.all(|&node| {
-                let lag = self.lag(node).map_or(0, |(entries, _)| entries);
-                self.state(node, &moves) == State::Up && lag <= LAG_MAX
-            })
-    }
-
-    /// A reachable member and a shard whose leader it does not follow. Without writes, its lag would not show that.
-    fn cut_off(&self) -> Option<(NodeId, u16)> {
-        self.leaders().find_map(|leader| {
-            let follows = |it: &Replica| it.shard == leader.shard && it.has_leader;
-            let is_cut_off = |&node: &NodeId| {
-                self.replicas(node)
-                    .is_some_and(|all| !all.iter().any(follows))
-            };
-            let node = leader.lags.iter().map(|&(node, _)| node).find(is_cut_off)?;
-            Some((node, leader.shard))
-        })
     }
 
     fn state(&self, node: NodeId, moves: &Moves) -> State {

@@ -135,11 +135,15 @@ fn backup_takes_the_address_of_a_node() {
 fn cluster_prints_one_report_unless_there_is_an_interval() {
     let once = options(Tool::Cli, "--cluster -p 7 --json", &[]);
     let (json, interval) = (true, None);
-    assert!(matches!(once.mode, Mode::Cluster(shown) if shown == Cluster { json, interval }));
+    assert!(
+        matches!(once.mode, Mode::Cluster(shown) if shown == Cluster { json, interval, wait: None })
+    );
     assert!(!once.json, "the connections use RESP");
     let repeated = options(Tool::Cli, "--cluster -i 2", &[]);
     let (json, interval) = (false, Some(Duration::from_secs(2)));
-    assert!(matches!(repeated.mode, Mode::Cluster(shown) if shown == Cluster { json, interval }));
+    assert!(
+        matches!(repeated.mode, Mode::Cluster(shown) if shown == Cluster { json, interval, wait: None })
+    );
 }
 
 #[test]

@@ -142,7 +142,7 @@ def the_tool_waits_until_each_zone_has_a_replica():
         check(re.search(r"shard 0 [^>\n]*4\.", text), text)
 
 
-@scenario(only_marline=True)
+@scenario(only_marline=True, loopback="it sets the secret itself")
 def the_tool_waits_for_a_member_that_answers_but_is_cut_off():
     with Cluster(secret="a" * 40) as cluster:
         first, _, last = cluster.nodes
@@ -153,8 +153,9 @@ def the_tool_waits_for_a_member_that_answers_but_is_cut_off():
             last.launch()
             eventually(last.answers, "the node does not start")
             contains(tool(*wait, seconds, code=code), text)
-        equal(first.call("ACL", "SETUSER", "default", "-cluster|map"), "OK")
-        contains(tool(*wait[:-1], code=1), f"{first.address}: NOPERM")
+        for rule, text in (("-repl|status", "REPL STATUS failed"), ("-cluster|map", first.address)):
+            equal(first.call("ACL", "SETUSER", "default", rule), "OK")
+            contains(tool(*wait[:-1], code=1), f"{text}: NOPERM")
 
 
 @scenario(only_marline=True)

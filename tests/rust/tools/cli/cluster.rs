@@ -204,3 +204,57 @@ fn the_cluster_table_contains_unreachable_members() {
         "--cluster cannot be combined with a command",
     );
 }
+
+/// The port of a leader whose follower lags by `lag`, and whose log grows by `growth` with each query.
+fn replicated(lag: usize, growth: usize, leader: &'static str, link: &'static str) -> u16 {
+    let map = Arc::new(OnceLock::<String>::new());
+    let [first, second] = [0, 1].map(|at| {
+        let (map, index) = (Arc::clone(&map), AtomicUsize::new(50));
+        server(move |args| {
+            Some(match args.join(" ").as_str() {
+                "CLUSTER MYID" => bulk(NAMES[at]),
+                "CLUSTER MAP" => bulk(map.wait()),
+                "CLUSTER NODES" => bulk(&format!("{} :0@0 master - 0 0 1 {link}\n", NAMES[1 - at])),
+                "REPL STATUS" => {
+                    let index = index.fetch_add(growth, Ordering::Relaxed);
+                    let state = match at {
+                        0 => format!("role=leader leader=1 index={index} lag-2={lag}"),
+                        _ => format!("role=follower leader={leader}"),
+                    };
+                    let line = |shard| bulk(&format!("shard={shard} keys=0 {state}"));
+                    [b"*2\r\n".to_vec(), line("0"), line("meta")].concat()
+                }
+                _ => b"-NOPERM not for this user\r\n".to_vec(),
+            })
+        })
+    });
+    let [one, two] = NAMES;
+    let text = format!(
+        "cluster 00c0ffee00c0ffee\nepoch 1\nshards 1\nreplicas 3\nnext-node 3\n\
+         node 1 {one} 127.0.0.1:{first}\nnode 2 {two} 127.0.0.1:{second}\nmeta 1.1 2.1\nshard 0 1.1 2.1\n"
+    );
+    map.set(text).expect("once");
+    first
+}
+
+#[test]
+fn wait_ends_when_all_followers_keep_up_and_have_their_links() {
+    for (lag, growth, leader, link, problem) in [
+        (0, 0, "1", "connected", ""),
+        (6, 4, "1", "connected", ""),
+        (6, 0, "1", "connected", "node 2 lacks entries of shard 0"),
+        (0, 0, "-", "connected", "node 2 has no contact"),
+        (0, 0, "1", "disconnected", "node 1 has no link to node 2"),
+    ] {
+        let (seconds, code) = if problem.is_empty() {
+            ("30", 0)
+        } else {
+            ("0.3", 1)
+        };
+        let port = replicated(lag, growth, leader, link);
+        let outcome = tool(port, &["--cluster", "--json", "--wait", seconds], b"");
+        assert_eq!(outcome.code, Some(code), "{}", outcome.stderr);
+        assert!(outcome.stderr.contains(problem), "{}", outcome.stderr);
+        assert!(outcome.stdout.starts_with('{'), "{}", outcome.stdout);
+    }
+}
