@@ -55,13 +55,12 @@ pub fn array(replies: &[Value]) -> Response {
 pub fn error(text: &[u8]) -> Response {
     let text = String::from_utf8_lossy(text);
     let (code, detail) = text.split_once(' ').unwrap_or((&text, &text));
-    let cause = text.strip_prefix("EXECABORT Transaction discarded because of: ");
-    let status = match cause.and_then(|it| it.split(' ').next()).unwrap_or(code) {
+    let status = match code {
         "NOAUTH" | "WRONGPASS" => 401,
         "NOPERM" | "DENIED" => 403,
         "WRONGTYPE" => 409,
         "BUSY" | "LOADING" | "CLUSTERDOWN" | "TRYAGAIN" => 503,
-        "NOSPACE" | "OOM" => 507,
+        "NOSPACE" => 507,
         "UNKNOWN" => 500,
         _ if detail.starts_with("too many failed authentications") => 429,
         _ if detail.starts_with("max number of clients") => 503,
@@ -115,8 +114,6 @@ mod tests {
                 "ERR too many failed authentications from this address: try again in 2 seconds",
                 429,
             ),
-            ("OOM command not allowed", 507),
-            ("EXECABORT Transaction discarded because of: OOM no", 507),
             ("ERR syntax error", 400),
             ("", 400),
         ] {
