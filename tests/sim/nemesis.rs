@@ -227,7 +227,12 @@ impl Nemesis {
         self.schedule_restarts(world);
         world.recovers_failed_nodes = true;
         self.end(world, |_| true);
+    }
+
+    /// Waits for the replies to CLUSTER FORGET, so that no member leaves while the final state is checked.
+    pub fn finish_removals(&mut self, world: &mut World) {
         for (client, _) in std::mem::take(&mut self.forget_requests) {
+            world.wait_for_line(client, Duration::from_nanos(inject::FORGET_NS_MAX));
             world.close(client);
         }
     }

@@ -262,6 +262,7 @@ fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
     check_stalls(&mut world);
     clients.disconnect_all(&mut world);
     invariants.check(&mut world);
+    nemesis.finish_removals(&mut world);
     wait_until_balanced(&mut world);
     world.wait_until_replicas_are_equal();
     invariants.check(&mut world);

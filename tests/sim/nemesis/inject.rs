@@ -13,7 +13,7 @@ use super::kinds::FaultKind;
 use super::{Nemesis, Step, passes};
 
 /// Timeout of CLUSTER FORGET, in nanoseconds.
-const FORGET_NS_MAX: u64 = 10_000_000_000;
+pub(super) const FORGET_NS_MAX: u64 = 10_000_000_000;
 /// How long a node stays armed if it does not reach its failpoint, in milliseconds.
 const ARMED_MS_MAX: u64 = 15_000;
 /// Largest drift of a monotonic clock. Leases allow for 5 % between two clocks.
