@@ -211,6 +211,8 @@ impl Contract {
         let is_blocked = self.pending.iter().any(Pending::is_blocking);
         let is_deposed = self.is_deposed(sent_at, troubles);
         let has_loss = self.losses(troubles, sent_at) > 0;
+        // The node that this fault kills has no links until its end, even if it is started earlier.
+        let lacks_names = troubles.any_since(sent_at, |it| it == Trouble::Names);
         let has_failover =
             has_loss || troubles.any_since(recently, |it| matches!(it, Trouble::Deposed(_)));
         let is_recent = |at: Option<Nanos>| at.is_some_and(|at| now <= at + SECOND / 5);
@@ -218,7 +220,7 @@ impl Contract {
         let is_allowed = first.is_some() && (is_deposed || self.may_fail(sent_at, troubles, now))
             || first.is_some() && self.is_repeated_without_space(sent_at, troubles)
             || troubles.any_since(recently, |it| it == Trouble::Unready(self.machine))
-            || is_blocked && has_loss && !survives_loss
+            || is_blocked && (has_loss || lacks_names) && !survives_loss
             // A blocking command that has to wait closes a half-closed connection.
             || is_blocked && self.has_ended && (has_failover || self.failed_at.is_some())
             || self.is_relayed() && has_failover
