@@ -5,7 +5,8 @@
 //! ```
 //!
 //! That moment is the one of the snapshot of `main`, which goes on meanwhile. Clients of the other shards wait, so a
-//! cut also ends by itself.
+//! cut also ends by itself. The cuts that wait for it then fail: after an outage, their clients may have left too, and
+//! each would lock the shards for the whole time.
 
 use crate::command::id::CommandId;
 use crate::command::loan::{Claim, Extent};
@@ -27,6 +28,7 @@ use super::forward;
 /// Ticks after which a cut ends by itself.
 const TICKS_MAX: u32 = 30;
 const ENDED: &str = "TRYAGAIN the cut has ended early: the snapshots may show different moments";
+const AFTER_EXPIRY: &str = "TRYAGAIN the cut before this one was not ended in time";
 
 /// Begins a cut for the present client, or ends the one with this token.
 pub fn request(ctx: &mut Context<'_, '_, '_>, token: Option<&[u8]>) -> Flow {
@@ -75,6 +77,7 @@ fn begin(ctx: &mut Context<'_, '_, '_>) -> Flow {
         .unit
         .and_then(|it| Some((it, loans.borrower.status(it)?)))
     {
+        Some((unit, _)) if unit <= loans.last_unit_at_expiry => return ctx.error(AFTER_EXPIRY),
         Some((unit, Status::Ready(..))) => {
             loans.borrower.keep(unit);
             (loans.cut, progress.unit) = (Some((unit, TICKS_MAX)), None);
@@ -121,7 +124,10 @@ fn end(ctx: &mut Context<'_, '_, '_>, token: Option<u64>) -> Flow {
 /// Ten times a second.
 pub(super) fn tick(node: &mut Node) {
     match node.loans.cut.take() {
-        Some((unit, 0)) => node.loans.borrower.remove(unit),
+        Some((unit, 0)) => {
+            node.loans.borrower.remove(unit);
+            node.loans.last_unit_at_expiry = node.loans.borrower.last_unit();
+        }
         cut => node.loans.cut = cut.map(|(unit, ticks)| (unit, ticks - 1)),
     }
 }

@@ -219,6 +219,11 @@ impl Borrower {
         self.last
     }
 
+    /// No unit has a higher number than this, and all later ones will.
+    pub fn last_unit(&self) -> u64 {
+        self.last
+    }
+
     /// The progress of a unit; `None` if it has ended, or was added in another term.
     pub fn status(&self, number: u64) -> Option<Status<'_>> {
         let unit = self.units.get(&number)?;

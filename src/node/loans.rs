@@ -168,6 +168,8 @@ pub struct Loans {
     pub polls: BTreeMap<u64, Poll>,
     /// The unit of the present cut, and the ticks that it has left.
     pub cut: Option<(u64, u32)>,
+    /// The last unit when a cut last ended by itself in this term, or 0.
+    pub last_unit_at_expiry: u64,
     /// The deferred writes, by client.
     pub deferred: BTreeMap<ConnId, Deferred>,
     /// While a unit that is deferred becomes a request: its rank.

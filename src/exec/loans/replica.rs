@@ -45,6 +45,7 @@ pub fn update_roles(node: &mut Node, net: &mut Net<'_, Node>) {
         .retain(|&shard, it| term(shard) == Some(it.term));
     if loans.term != term(MAIN) {
         (loans.term, loans.borrower) = (term(MAIN), Borrower::new(net.random() >> 1));
+        loans.last_unit_at_expiry = 0;
     }
 }
 

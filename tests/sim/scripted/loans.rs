@@ -316,6 +316,39 @@ fn a_cut_follows_the_returns_of_earlier_units_and_fails_if_its_locks_were_releas
 }
 
 #[test]
+fn cuts_that_no_client_ends_lock_the_shards_only_once() {
+    let (mut world, [main, x, y]) = cluster("always");
+    let clients = [main, x, y].map(|node| send(&mut world, node, "BACKUP CUT BEGIN"));
+    world.run_for(SECOND);
+    let writer = send(&mut world, x, "MSET a 1 c 1");
+    assert_eq!(
+        world.wait_for_line(writer, 4 * SECOND).as_deref(),
+        Some("OK")
+    );
+    let replies = clients.map(|client| reply(&mut world, client));
+    let failed = replies.iter().filter(|it| it.starts_with("-TRYAGAIN"));
+    assert_eq!(failed.count(), 2, "{replies:?}");
+    let token = world.request(y, "BACKUP CUT BEGIN");
+    assert_eq!(world.request(y, &format!("BACKUP CUT END {token}")), "OK");
+    finish(world, "MGET a c -> *2 1 1");
+}
+
+#[test]
+fn a_cut_that_was_not_ended_fails_none_of_a_later_term() {
+    let (mut world, _) = cluster("always");
+    for _ in 0..12 {
+        let main = world.leader(0).unwrap();
+        let token = world.request(main, "BACKUP CUT BEGIN");
+        assert!(!token.starts_with('-'), "{token}");
+        world.run_for(4 * SECOND);
+        world.pause(main);
+        world.run_for(3 * SECOND);
+        world.resume(main);
+        world.run_for(4 * SECOND);
+    }
+}
+
+#[test]
 fn data_precede_their_signal_and_a_pipeline_shares_its_commits() {
     for write in ["INCR c", "EVAL \"redis.call('INCR', KEYS[1])\" 1 c"] {
         let (mut world, [main, x, _]) = cluster("always");
