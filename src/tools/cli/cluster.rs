@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
@@ -27,8 +28,6 @@ use crate::topology::map::{META, Map, Member, NodeId, shard_name};
 use crate::topology::plan;
 use crate::topology::target::Moves;
 
-mod wait;
-
 /// Moves the cursor to the top left, and clears the terminal.
 const REDRAW: &str = "\x1b[H\x1b[J";
 
@@ -36,6 +35,13 @@ const REDRAW: &str = "\x1b[H\x1b[J";
 const LISTED_MAX: usize = 20;
 
 const NAME_CHARS: usize = 8;
+/// Log entries that a replica may lack while clients write.
+const LAG_MAX: u64 = 1000;
+/// Time between two reports.
+const WAIT_INTERVAL: Duration = Duration::from_millis(200);
+
+/// By shard: the leader's last entry when it was first seen. A follower that has stalled does not reach it.
+type Goals = BTreeMap<u16, u64>;
 
 /// Prints the state of the cluster once or repeatedly. The exit code is 0 if every shard has a leader.
 pub(in crate::tools) fn run(options: &Options, cluster: &Cluster) -> Result<i32, Failure> {
@@ -48,7 +54,7 @@ pub(in crate::tools) fn run(options: &Options, cluster: &Cluster) -> Result<i32,
         false => report.table(is_colored),
     };
     if let Some(wait) = cluster.wait {
-        let (report, problem) = wait::until_whole(&target, wait)?;
+        let (report, problem) = wait_until_whole(&target, wait)?;
         print(text_of(&report).as_bytes())?;
         return problem.map_or(Ok(EXIT_OK), |text| Err(Failure::error(text)));
     }
@@ -72,6 +78,87 @@ pub(in crate::tools) fn run(options: &Options, cluster: &Cluster) -> Result<i32,
         known = Some(report.map);
         thread::sleep(interval);
     }
+}
+
+/// Waits until one more node may be stopped. Returns the last report, and what is still wrong if the time is over.
+fn wait_until_whole(
+    target: &Target<'_>,
+    wait: Duration,
+) -> Result<(Report, Option<String>), Failure> {
+    let (begun, mut goals) = (Instant::now(), Goals::new());
+    loop {
+        let result = collect(target, None).map(|report| {
+            let problem =
+                problem(&report, &mut goals).or_else(|| missing_link(target, &report.map));
+            (report, problem)
+        });
+        if matches!(result, Ok((_, None))) || begun.elapsed() >= wait {
+            return result;
+        }
+        thread::sleep(WAIT_INTERVAL);
+    }
+}
+
+/// Returns `None` if all members work, and their replicas are complete.
+fn problem(report: &Report, goals: &mut Goals) -> Option<String> {
+    let moves = plan::moves(&report.map);
+    let mut states = report
+        .map
+        .nodes
+        .keys()
+        .map(|&node| (node, report.state(node, &moves)));
+    if let Some((node, state)) = states.find(|(_, state)| *state != State::Up) {
+        return Some(format!("node {node} is {}", state.word()));
+    }
+    if let Some(shard) = report.leaderless().first() {
+        return Some(format!("shard {shard} has no leader"));
+    }
+    if moves.changes > 0 {
+        return Some("replicas are moving".to_owned());
+    }
+    for leader in report.leaders() {
+        let goal = goals.entry(leader.shard).or_insert(leader.index);
+        // A new leader may have a shorter log.
+        *goal = leader.index.min(*goal);
+    }
+    report
+        .leaders()
+        .find_map(|leader| follower_problem(report, leader, goals[&leader.shard]))
+}
+
+fn follower_problem(report: &Report, leader: &Replica, goal: u64) -> Option<String> {
+    let shard = shard_name(leader.shard);
+    let follows = |it: &Replica| it.shard == leader.shard && it.has_leader;
+    leader.lags.iter().find_map(|&(node, lag)| {
+        if !report.replicas(node)?.iter().any(follows) {
+            return Some(format!(
+                "node {node} has no contact with the leader of shard {shard}"
+            ));
+        }
+        (lag > LAG_MAX.min(leader.index - goal))
+            .then(|| format!("node {node} lacks entries of shard {shard}"))
+    })
+}
+
+/// Followers that reach only their leader could not elect another one.
+fn missing_link(target: &Target<'_>, map: &Map) -> Option<String> {
+    map.nodes.iter().find_map(|(node, member)| {
+        let Ok(mut connection) =
+            Connection::open(&target.with_address(member.address.clone()), None)
+        else {
+            return Some(format!("node {node} is unreachable"));
+        };
+        // The user may lack the permission.
+        let text = members::text(&mut connection, "CLUSTER NODES").ok()?;
+        let line = text
+            .lines()
+            .find(|line| line.split(' ').nth(7) == Some("disconnected"))?;
+        let (other, _) = map
+            .nodes
+            .iter()
+            .find(|(_, it)| line.starts_with(&it.name))?;
+        Some(format!("node {node} has no link to node {other}"))
+    })
 }
 
 /// Queries the given node, then every member. If a map is `known`, the given node may fail.
