@@ -201,6 +201,15 @@ fn set_sizes(swarm: &Swarm) {
     }
 }
 
+/// Runs the clients without faults until they have enough replies, for at most so many seconds.
+fn run_until_enough(world: &mut World, clients: &mut Clients, seconds: u64) {
+    let end = world.net.now() + seconds * 1_000_000_000;
+    while !clients.have_enough() && world.net.now() < end {
+        clients.run(world);
+        world.run_within(Duration::from_millis(50), World::take_has_received);
+    }
+}
+
 fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
     let swarm = options.swarm();
     set_sizes(&swarm);
@@ -237,10 +246,13 @@ fn simulate(options: &RunOptions, faults: &mut usize) -> Outcome {
     }
     world.log("all faults end");
     nemesis.end_all(&mut world);
-    let end = world.net.now() + options.seconds * 1_000_000_000;
-    while options.seconds >= SECONDS && !clients.have_enough() && world.net.now() < end {
-        clients.run(&mut world);
-        world.run_within(Duration::from_millis(50), World::take_has_received);
+    if options.seconds >= SECONDS {
+        run_until_enough(&mut world, &mut clients, options.seconds);
+        if !clients.have_enough() && swarm.is_throttled() {
+            // A few tiny fragments in each round trip can be less than the clients write.
+            buggify::set(Size::Fragment, None);
+            run_until_enough(&mut world, &mut clients, options.seconds);
+        }
     }
     clients.finish_moves(&mut world);
     if swarm.moves_replicas || swarm.plan.has_moves || !swarm.tolerates_failure() {
