@@ -49,25 +49,23 @@ pub(in crate::tools) fn run(options: &Options, cluster: &Cluster) -> Result<i32,
     let is_terminal = io::stdout().is_terminal();
     let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     let is_colored = is_terminal && options.raw != Some(true) && !no_color;
-    let text_of = |report: &Report| match cluster.json {
-        true => format!("{}\n", report.json()),
+    let text_of = |report: &Report, is_ok: bool| match cluster.json {
+        true => format!("{}\n", report.json(is_ok)),
         false => report.table(is_colored),
     };
     if let Some(wait) = cluster.wait {
         let (report, problem) = wait_until_whole(&target, wait)?;
-        print(text_of(&report).as_bytes())?;
+        print(text_of(&report, problem.is_none()).as_bytes())?;
         return problem.map_or(Ok(EXIT_OK), |text| Err(Failure::error(text)));
     }
     let mut known = None;
     loop {
         let report = collect(&target, known)?;
-        let mut text = text_of(&report);
+        let is_ok = report.leaderless().is_empty();
+        let mut text = text_of(&report, is_ok);
         let Some(interval) = cluster.interval else {
             print(text.as_bytes())?;
-            return Ok(match report.leaderless().is_empty() {
-                true => EXIT_OK,
-                false => EXIT_ERROR,
-            });
+            return Ok(if is_ok { EXIT_OK } else { EXIT_ERROR });
         };
         match (cluster.json, is_terminal) {
             (true, _) => {}
@@ -87,12 +85,15 @@ fn wait_until_whole(
 ) -> Result<(Report, Option<String>), Failure> {
     let (begun, mut goals) = (Instant::now(), Goals::new());
     loop {
+        let had_goals = !goals.is_empty();
         let result = collect(target, None).map(|report| {
             let problem =
                 problem(&report, &mut goals).or_else(|| missing_link(target, &report.map));
             (report, problem)
         });
-        if matches!(result, Ok((_, None))) || begun.elapsed() >= wait {
+        // While clients write, followers reach their goals only in a later report.
+        let has_new_goals = !had_goals && !goals.is_empty();
+        if matches!(result, Ok((_, None))) || (begun.elapsed() >= wait && !has_new_goals) {
             return result;
         }
         thread::sleep(WAIT_INTERVAL);
@@ -143,13 +144,14 @@ fn follower_problem(report: &Report, leader: &Replica, goal: u64) -> Option<Stri
 /// Followers that reach only their leader could not elect another one.
 fn missing_link(target: &Target<'_>, map: &Map) -> Option<String> {
     map.nodes.iter().find_map(|(node, member)| {
-        let Ok(mut connection) =
-            Connection::open(&target.with_address(member.address.clone()), None)
-        else {
-            return Some(format!("node {node} is unreachable"));
+        let reply = Connection::open(&target.with_address(member.address.clone()), None)
+            .and_then(|mut connection| members::text(&mut connection, "CLUSTER NODES"));
+        let text = match reply {
+            Ok(text) => text,
+            // The user lacks the permission, or the command is disabled.
+            Err(error @ ConnectionError::Rejected(..)) if !error.is_temporary() => return None,
+            Err(_) => return Some(format!("node {node} is unreachable")),
         };
-        // The user may lack the permission.
-        let text = members::text(&mut connection, "CLUSTER NODES").ok()?;
         let line = text
             .lines()
             .find(|line| line.split(' ').nth(7) == Some("disconnected"))?;
@@ -417,7 +419,7 @@ impl Report {
         format!("cluster {cluster:016x}, epoch {epoch}, {shards}, {keys}: {leaders}; {moving}")
     }
 
-    fn json(&self) -> serde_json::Value {
+    fn json(&self, is_ok: bool) -> serde_json::Value {
         let (moves, leaderless) = (plan::moves(&self.map), self.leaderless());
         let nodes = self.map.nodes.iter().map(|(&node, member)| {
             let replicas = self.replicas(node);
@@ -438,7 +440,7 @@ impl Report {
             })
         });
         json!({
-            "ok": leaderless.is_empty(),
+            "ok": is_ok,
             "cluster": format!("{:016x}", self.map.cluster),
             "epoch": self.map.epoch,
             "shards": self.map.used_shards(),
@@ -528,7 +530,7 @@ mod tests {
 
     #[test]
     fn json_contains_the_same_values() {
-        let json = degraded().json();
+        let json = degraded().json(false);
         assert_eq!(
             json["nodes"][1].to_string(),
             "{\"address\":\"[fd00::2]:8002\",\"commit\":null,\"keys\":null,\"lag\":9,\"lag_shard\":\"2\",\"leads\":null,\

@@ -214,6 +214,8 @@ fn replicated(lag: usize, growth: usize, leader: &'static str, link: &'static st
             Some(match args.join(" ").as_str() {
                 "CLUSTER MYID" => bulk(NAMES[at]),
                 "CLUSTER MAP" => bulk(map.wait()),
+                "CLUSTER NODES" if link == "closed" => return None,
+                "CLUSTER NODES" if link.starts_with('-') => format!("{link}\r\n").into_bytes(),
                 "CLUSTER NODES" => bulk(&format!("{} :0@0 master - 0 0 1 {link}\n", NAMES[1 - at])),
                 "REPL STATUS" => {
                     let index = index.fetch_add(growth, Ordering::Relaxed);
@@ -245,6 +247,9 @@ fn wait_ends_when_all_followers_keep_up_and_have_their_links() {
         (6, 0, "1", "connected", "node 2 lacks entries of shard 0"),
         (0, 0, "-", "connected", "node 2 has no contact"),
         (0, 0, "1", "disconnected", "node 1 has no link to node 2"),
+        (0, 0, "1", "closed", "node 1 is unreachable"),
+        (0, 0, "1", "-LOADING data", "node 1 is unreachable"),
+        (0, 0, "1", "-NOPERM not for this user", ""),
     ] {
         let (seconds, code) = if problem.is_empty() {
             ("30", 0)
@@ -255,6 +260,14 @@ fn wait_ends_when_all_followers_keep_up_and_have_their_links() {
         let outcome = tool(port, &["--cluster", "--json", "--wait", seconds], b"");
         assert_eq!(outcome.code, Some(code), "{}", outcome.stderr);
         assert!(outcome.stderr.contains(problem), "{}", outcome.stderr);
-        assert!(outcome.stdout.starts_with('{'), "{}", outcome.stdout);
+        let report: serde_json::Value = serde_json::from_str(&outcome.stdout).unwrap();
+        assert_eq!(report["ok"], problem.is_empty(), "{report}");
     }
+}
+
+#[test]
+fn the_shortest_wait_accepts_a_busy_follower() {
+    let port = replicated(3, 4, "1", "connected");
+    let outcome = tool(port, &["--cluster", "--wait", "0.001"], b"");
+    assert_eq!(outcome.code, Some(0), "{}", outcome.stderr);
 }
