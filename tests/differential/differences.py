@@ -46,6 +46,7 @@ INTENDED = [
     (rb"acl cat$", rb"\*22", rb"\*21", "Marline has no arrays"),
     (rb"(?i)object refcount ", rb":(1|2147483647)\r\n", rb":(1|2147483647)\r\n",
      "Marline shares no values; it reports all small integers as shared"),
+    (rb"(?i)object refcount ", rb":2\r\n", rb":(1|2147483647)\r\n", "a transaction of Redis shares its arguments with keys"),
 ]
 
 # Only the types of these replies are compared.

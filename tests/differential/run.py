@@ -191,11 +191,12 @@ class Pair:
         self.hear_from_leaders(self.connect("b")[1])
         # The message for an earlier FLUSHALL may follow its reply, but not that of a later read.
         self.batch(Batch("b", [Command(False, (b"TYPE", b"absent"))]))
-        self.batch(Batch("cache", [Command(False, tuple(line.encode().split())) for line in ("HELLO 3", f"CLIENT TRACKING ON {step.mode}")]))
-        self.batch(Batch("cache", step.reads))
+        # A new connection: the servers remember the keys of earlier steps even after CLIENT TRACKING OFF.
+        self.batch(Batch("tracked", [Command(False, tuple(line.encode().split())) for line in ("HELLO 3", f"CLIENT TRACKING ON {step.mode}")]))
+        self.batch(Batch("tracked", step.reads))
         self.batch(Batch("b", step.writes))
         messages = []
-        for connection in self.connections.pop("cache"):
+        for connection in self.connections.pop("tracked"):
             # The leader answers this after it has reported the writes.
             connection.send(b"DBSIZE\r\n")
             pushed = itertools.takewhile(lambda it: isinstance(it, Push), iter(connection.read_reply, None))
