@@ -119,4 +119,13 @@ mod tests {
         );
         assert!(name("{}logs").is_err() && name("a}logs").is_err());
     }
+
+    /// Positions are stored under such names. With another one, a file would be appended again.
+    #[test]
+    fn a_name_that_is_in_the_slot_by_chance_has_no_braces() {
+        assert_eq!(
+            companion("feed", "logs", "web1:/109904.log").as_deref(),
+            Ok("marline:feed:logs:web1:/109904.log")
+        );
+    }
 }

@@ -33,8 +33,10 @@ def copy_and_truncate(path):
 
 def feed(server, path, expected, key="log"):
     """Runs feed until the stream has as many lines as this text, and compares them. Returns its messages."""
+    # One path in 16,384 is in the slot of its stream without braces.
+    positions = (f"marline:feed:{{{key}}}:*", f"marline:feed:{key}:*")
     with Tool(server, "feed", key, "--file", path) as tool:
-        eventually(lambda: server.call("KEYS", f"marline:feed:{{{key}}}:*"), "no position is stored")
+        eventually(lambda: any(server.call("KEYS", it) for it in positions), "no position is stored")
         eventually(lambda: server.call("XLEN", key) >= expected.count(b"\n"), "lines are missing", 20)
         tool.stop()
     equal(lines(server, key), expected.splitlines())
