@@ -196,7 +196,8 @@ fn open_data(options: &Options, at_ms: u64) -> Option<(Files, Lock)> {
 }
 
 fn serve(values: Values, options: Options, args: Vec<String>) -> ! {
-    let seed = options.seed.or_else(|| getrandom::u64().ok());
+    // The option has 63 bits, and must accept the seed that is logged.
+    let seed = options.seed.or_else(|| Some(getrandom::u64().ok()? >> 1));
     let seed = seed.unwrap_or_else(|| {
         let error = "the kernel provides no random numbers; set a seed with --seed NUMBER";
         fail(EXIT_FAILURE, error)

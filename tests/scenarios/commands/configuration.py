@@ -459,3 +459,12 @@ def config_set_requirepass_is_durable_on_one_node(_server):
         eventually(lambda: STARTED in node.log_text(), "the node does not start")
         with node.connect() as other:
             expect(other, ("PING", NOAUTH), ("AUTH one", Error("WRONGPASS")), ("AUTH two", "OK"))
+
+
+@scenario(only_marline=True, quick=True)
+def the_seed_in_the_log_is_accepted_as_an_option(tmp_path):
+    for _ in range(16):
+        with Server() as node:
+            eventually(lambda: STARTED in node.log_text(), "the seed is not logged")
+            seed = node.log_text().partition(STARTED)[2].partition(")")[0]
+        equal(printed(tmp_path, "", "--seed", seed)[0]["seed"], seed)
