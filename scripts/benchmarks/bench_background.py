@@ -25,7 +25,7 @@ EXPIRE = (
     "return redis.status_reply('OK')"
 )
 # How long a server may take to set the expiry of a key.
-EXPIRE_SECONDS = 4e-6
+EXPIRE_SECONDS = 6e-6
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

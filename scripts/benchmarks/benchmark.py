@@ -173,6 +173,8 @@ def environment(programs):
     file_system = subprocess.check_output(["stat", "-f", "-c", "%T", tempfile.gettempdir()], text=True)
     lines = [f"{os.cpu_count()} cores; {file_system.strip()}, fdatasync {sync_ms():.1f} ms"]
     for program in [marline_binary(), *programs]:
+        if program == "redis-server":
+            program = os.environ.get("REDIS_SERVER") or program
         if shutil.which(program):
             done = subprocess.run([program, "--version"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
             lines.append((done.stdout.splitlines() or [program])[0])
