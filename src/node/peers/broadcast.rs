@@ -19,6 +19,8 @@ use crate::node::clients::ticket::Ticket;
 pub const CACHES: &[u8] = b"CACHES";
 /// Length of the keys that change in one turn beyond which all caches are emptied, in bytes.
 const CHANGED_BYTES_MAX: usize = 4 << 20;
+/// Requests that are reported for one key in one turn. Beyond, the writer counts as unknown.
+const WRITERS_MAX: usize = 16;
 /// Requests for which a node remembers that their client caches keys.
 const OWN_WRITES_MAX: usize = 256;
 
@@ -46,9 +48,9 @@ pub type SubscriberCounts = [BTreeMap<Box<[u8]>, usize>; 3];
 /// Keys that have changed in this turn, for the caches of other nodes' clients.
 #[derive(Default)]
 struct ChangedKeys {
-    /// Each with the last client that has changed it.
-    keys: BTreeMap<Box<[u8]>, Writer>,
-    /// Their length in bytes.
+    /// Each with the requests that have changed it: a client with NOLOOP skips only its own.
+    keys: BTreeMap<Box<[u8]>, Vec<Writer>>,
+    /// Their length in bytes, once for each request.
     bytes: usize,
     /// If all keys may have changed: by which client.
     all: Option<Writer>,
@@ -96,8 +98,17 @@ impl Broadcast {
         if self.changed.all.is_some() || !self.has_caches() {
             return;
         }
-        if self.changed.keys.insert(key.into(), writer).is_none() {
-            self.changed.bytes += key.len();
+        let writers = self.changed.keys.entry(key.into()).or_default();
+        match writers[..] {
+            [Writer::NONE] => {}
+            [.., last] if last == writer => {}
+            [first, ..] if first.conn != writer.conn || writers.len() == WRITERS_MAX => {
+                *writers = vec![Writer::NONE];
+            }
+            _ => {
+                writers.push(writer);
+                self.changed.bytes += key.len();
+            }
         }
         if self.changed.bytes > CHANGED_BYTES_MAX {
             self.add_all_changed(Writer::NONE);

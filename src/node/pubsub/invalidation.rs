@@ -111,6 +111,7 @@ pub fn on_request(node: &mut Node, conn: ConnId, spec: &CommandSpec, args: Args<
         || spec.id == CommandId::Exec;
     if client.pending.count == 0 {
         tracking.changes_before = node.listeners.tracking.changes;
+        tracking.has_recent_read = false;
     }
     let transaction = client
         .transaction
@@ -177,16 +178,14 @@ pub fn invalidate(node: &mut Node, key: &[u8], writer: Writer) {
         return;
     }
     for conn in table.on_change(key, writer.conn) {
-        let Some(client) = node.clients.get_mut(conn) else {
-            continue;
-        };
-        // The client may have requested the key again, before or after the reply to its write.
-        let is_awaited = client.pending.count > 1 || writer.request != 0;
-        let Some(tracking) = &mut client.tracking else {
+        let client = node.clients.get_mut(conn);
+        let Some(tracking) = client.and_then(|client| client.tracking.as_mut()) else {
             continue;
         };
         if tracking.skips_own && conn == writer.conn {
-            if is_awaited {
+            // A read that follows the write, even in the same transaction or script, is noted before this change. The
+            // report of another node may also follow the reply.
+            if tracking.has_recent_read || writer.request != 0 {
                 table.on_read(conn, key);
             }
         } else if tracking.mode != Mode::Broadcast {

@@ -51,7 +51,8 @@ pub fn collect(node: &mut Node, writer: Writer) {
                 .on_change(&key, |watcher| break_watch(clients, watcher));
         }
         if listeners.wants_changes {
-            let has_writer = !effect.has(Event::Expired) && !effect.has(Event::Evicted);
+            let removals = [Event::Expired, Event::HExpired, Event::Evicted];
+            let has_writer = !removals.into_iter().any(|event| effect.has(event));
             let writer = if has_writer { writer } else { Writer::NONE };
             listeners.notices.push(Notice::Changed(key, effect, writer));
             if effect.has_fields() {

@@ -76,6 +76,8 @@ pub struct ClientTracking {
     pub is_exception: bool,
     /// Whether the reply to its current command may depend on keys.
     pub uses_data: bool,
+    /// Whether it has requested a key for its cache since it last had no pending command.
+    pub has_recent_read: bool,
     /// Id of the client that gets its messages; 0: itself.
     pub redirect: u64,
     /// Whether that client was gone when a message was due.
@@ -114,6 +116,7 @@ impl ClientTracking {
 
     /// A request whose reply gets this number reads a key.
     pub fn on_requested(&mut self, number: u64, key: &[u8]) {
+        self.has_recent_read = true;
         let at = self
             .requested
             .partition_point(|(other, _)| *other <= number);
@@ -211,7 +214,7 @@ impl ClientTracking {
 pub struct Prefix {
     /// The clients that get the changes of its keys.
     pub clients: BTreeSet<ConnId>,
-    /// Keys that were changed in this turn, each with the connection that changed it last.
+    /// Keys that were changed in this turn, each with the connection that changed it; [`ConnId::NONE`] if several did.
     pub changed: BTreeMap<Box<[u8]>, ConnId>,
 }
 
@@ -294,7 +297,10 @@ impl Tracking {
         self.changed[usize::from(slot::of_key(key))] = self.changes;
         let prefixes = self.prefixes.iter_mut();
         for (_, prefix) in prefixes.filter(|(prefix, _)| key.starts_with(prefix)) {
-            prefix.changed.insert(key.into(), writer);
+            let known = prefix.changed.entry(key.into()).or_insert(writer);
+            if *known != writer {
+                *known = ConnId::NONE;
+            }
         }
         self.forget(key)
     }

@@ -14,16 +14,20 @@ use crate::wire::request::{Args, OwnedArgs};
 
 use super::CACHES;
 
-/// The message that these keys have changed, or all if there are none. Each key follows the id of the request that has
-/// changed it, if it came on the same link.
-fn invalidation(keys: &BTreeMap<Box<[u8]>, Writer>, link: ConnId) -> OwnedArgs {
+/// The message that these keys have changed, or all if there are none. A key follows the id of each request that has
+/// changed it, if those came on the same link.
+fn invalidation(keys: &BTreeMap<Box<[u8]>, Vec<Writer>>, link: ConnId) -> OwnedArgs {
     let mut command = frames::command(&[b"INVALIDATE"]);
-    for (key, writer) in keys {
-        match writer.conn == link {
-            true => command.push(&writer.request.to_le_bytes()),
-            false => command.push(&[]),
+    for (key, writers) in keys {
+        if writers.iter().all(|writer| writer.conn == link) {
+            for writer in writers {
+                command.push(&writer.request.to_le_bytes());
+                command.push(key);
+            }
+        } else {
+            command.push(&[]);
+            command.push(key);
         }
-        command.push(key);
     }
     command
 }
