@@ -28,13 +28,13 @@ def fill(connection, name, count, *options):
 
 
 def fill_until_evicted(connection, keys):
-    """Sets 2,500 new keys, and more until so many are evicted. How many fit depends on the buffers of the server."""
+    """Sets new keys until so many are evicted, and few more: the rarer the old keys get, the more often a sample of
+    five has none of them. How many keys fit depends on the buffers of the server, which a long pipeline enlarges."""
     goal = int(info(connection, "evicted_keys")) + keys
-    equal(fill(connection, "new", 2500), [])
-    for batch in range(100):
+    for batch in range(250):
         if int(info(connection, "evicted_keys")) >= goal:
             return
-        equal(fill(connection, f"new{batch}:", 100), [])
+        equal(fill(connection, f"new{batch}:", 50), [])
     raise AssertionError(f"fewer than {keys} keys are evicted")
 
 

@@ -223,7 +223,7 @@ def a_failed_window_is_repeated_and_late_entries_are_not_lost(server):
     with Tool(server, "work", "copy", "--stream", "log", "--window", "1s", "--into", "copies", "--",
               "sh", "-c", f"[ $MARLINE_WINDOW != 1 ] || cat {marker} || exit 1; cat") as worker:
         eventually(lambda: server.call("XLEN", "copies") == 1, "the second window has no result")
-        contains(worker.messages, "window 1: exit code 1")
+        eventually(lambda: "window 1: exit code 1" in worker.messages, "the failure is not reported")
         marker.touch()
         eventually(lambda: server.call("XLEN", "copies") == 3, "the first window has no result")
         server.call("XADD", "log", "5000-2", "line", "late")
