@@ -612,7 +612,13 @@ pub fn problem(status: u16, detail: &str) -> Response {
     let body = serde_json::json!({ "title": title(status), "status": status, "detail": detail });
     let response = Response::new(status, "application/problem+json", format!("{body}\n"));
     match status {
-        401 => response.with("WWW-Authenticate", "Basic realm=\"marline\", Bearer"),
+        // Chromium reads only one challenge from a line.
+        401 => response
+            .with(
+                "WWW-Authenticate",
+                "Basic realm=\"marline\", charset=\"UTF-8\"",
+            )
+            .with("WWW-Authenticate", "Bearer realm=\"marline\""),
         429 | 503 => response.with("Retry-After", RETRY_SECONDS),
         _ => response,
     }
