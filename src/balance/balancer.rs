@@ -11,6 +11,7 @@ use crate::reactor::app::App;
 use crate::reactor::id::{ConnId, ConnectorId};
 use crate::reactor::protocol::ClientFactory;
 use crate::reactor::timer::Nanos;
+use crate::tls::expiry::Expiry;
 
 use super::conversation::{Conversation, Loss};
 use super::fence::Fence;
@@ -197,8 +198,8 @@ pub struct Balancer {
     pub io_threads: usize,
     /// The proxies that may name the address of a client.
     pub trusted_proxies: TrustedProxies,
-    /// When the first of the certificates in use expires, in Unix milliseconds.
-    pub certificate_expires_ms: Option<u64>,
+    /// When the certificates in use expire.
+    pub certificates: Expiry,
     /// Whether clients are disconnected as soon as they have their replies.
     pub is_draining: bool,
 }
@@ -243,7 +244,7 @@ impl Balancer {
             http_hosts: Vec::new(),
             io_threads: 0,
             trusted_proxies: TrustedProxies::default(),
-            certificate_expires_ms: None,
+            certificates: Expiry::default(),
             is_draining: false,
         }
     }

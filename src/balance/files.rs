@@ -11,6 +11,7 @@ use crate::config::TlsFiles;
 use crate::config::tls::{ClientAuth, TlsPolicy};
 use crate::reactor::app::Cx;
 use crate::tls;
+use crate::tls::expiry::Expiry;
 use crate::wire::encode::encode_request;
 
 use super::balancer::Balancer;
@@ -33,8 +34,7 @@ pub struct Contents {
     tls: Option<tls::Loaded>,
     node_tls: Option<Arc<ClientConfig>>,
     login: Option<Vec<u8>>,
-    /// When the first of all certificates expires, in Unix milliseconds.
-    expires_ms: Option<u64>,
+    expiry: Expiry,
 }
 
 impl Files {
@@ -136,9 +136,12 @@ impl Files {
             .node_certificate
             .as_ref()
             .map(|(path, _)| path.as_path());
-        let for_nodes = tls::first_end_in(own, self.node_authorities.as_deref());
+        let mut expiry = tls::expiry_in(own, self.node_authorities.as_deref());
+        if let Some(tls) = &tls {
+            expiry.extend(&tls.expiry);
+        }
         Ok(Contents {
-            expires_ms: tls.iter().map(|tls| tls.expires_ms).chain(for_nodes).min(),
+            expiry,
             tls,
             node_tls: node_tls.transpose()?,
             login: login.transpose()?,
@@ -149,7 +152,7 @@ impl Files {
 impl Contents {
     /// Uses them for new connections.
     pub fn apply(self, cx: &mut Cx<'_, Balancer>) {
-        cx.app.certificate_expires_ms = self.expires_ms;
+        cx.app.certificates = self.expiry;
         if let Some(login) = self.login {
             cx.app.login = login;
         }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
 use crate::slot;
-use crate::tls::expiry;
 use crate::wire::http::{
     Method, Parser, Progress, REQUIRES_TLS, Request, Response, date, percent_decoded, problem, site,
 };
@@ -110,10 +109,7 @@ fn begin(cx: &mut Cx<'_, Balancer>, request: &Request, bytes: &[u8]) {
             Some(Response::new(status, JSON, format!("{state}\n")))
         }
         "/metrics" => {
-            if let Some(expires_ms) = app.certificate_expires_ms {
-                let days = expiry::days_left(expires_ms, cx.net.wall_ms());
-                app.metrics.set_certificate_days(days);
-            }
+            (app.metrics).set_certificates(&app.certificates, cx.net.wall_ms());
             let connections = app.upstreams.len();
             let text = app.metrics.text(&app.nodes, app.clients.len(), connections);
             Some(Response::new(200, METRICS, text))

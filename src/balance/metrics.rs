@@ -6,6 +6,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use crate::tls::expiry::{self, Expiry};
+
 use super::nodes::Nodes;
 
 /// Counters, registered once.
@@ -22,8 +24,8 @@ pub struct Metrics {
     pub failed: Counter,
     clients: Gauge,
     connections: Gauge,
-    /// Registered only if there is a certificate.
-    certificate_days: Option<Gauge>,
+    /// The days left and the level of the renewal. Registered only if there is a certificate.
+    certificate: Option<[Gauge; 2]>,
     nodes: Family<[(&'static str, String); 1], Gauge>,
 }
 
@@ -65,25 +67,38 @@ impl Default for Metrics {
             failed,
             clients,
             connections,
-            certificate_days: None,
+            certificate: None,
             nodes,
         }
     }
 }
 
 impl Metrics {
-    /// Sets the days until the certificate expires.
-    pub fn set_certificate_days(&mut self, days: i64) {
-        let gauge = self.certificate_days.get_or_insert_with(|| {
-            let (gauge, help) = (
-                Gauge::default(),
-                "Days until the certificate in use expires",
-            );
-            self.registry
-                .register("certificate_days_left", help, gauge.clone());
+    /// Updates the metrics of the certificates in use.
+    pub fn set_certificates(&mut self, certificates: &Expiry, now_ms: u64) {
+        let (end_ms, renewal) = (certificates.first_end_ms(), certificates.renewal(now_ms));
+        let Some((end_ms, renewal)) = end_ms.zip(renewal) else {
+            return;
+        };
+        let mut gauge = |name: &str, help: &str| {
+            let gauge = Gauge::default();
+            self.registry.register(name, help, gauge.clone());
             gauge
+        };
+        let [days, level] = self.certificate.get_or_insert_with(|| {
+            [
+                gauge(
+                    "certificate_days_left",
+                    "Days until the certificate in use expires",
+                ),
+                gauge(
+                    "certificate_level",
+                    "Urgency of its renewal: 0 none, 1 a warning, 2 a danger",
+                ),
+            ]
         });
-        gauge.set(days);
+        days.set(expiry::days_left(end_ms, now_ms));
+        level.set(renewal.level.into());
     }
 
     /// The metrics in the format of Prometheus. `connections`: to nodes.

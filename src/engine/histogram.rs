@@ -37,6 +37,12 @@ pub struct Histogram {
 }
 
 impl Histogram {
+    /// The histogram with these counts, whose durations add up to `nanos`.
+    pub fn new(buckets: [u64; BUCKETS], nanos: Nanos) -> Histogram {
+        let nanos = nanos.into();
+        Histogram { buckets, nanos }
+    }
+
     /// Adds `count` equal durations.
     #[inline]
     pub fn add(&mut self, nanos: Nanos, count: u32) {

@@ -57,6 +57,7 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::{Nanos, TimerId};
 use crate::script::Scripts;
 use crate::store::HashSeed;
+use crate::tls::expiry::Expiry;
 use crate::tls::hosts::Hosts;
 use crate::wire::reply::Reply;
 use crate::wire::request::Parser;
@@ -138,6 +139,8 @@ pub struct Lifecycle {
     pub http_port: u16,
     /// When the first of the certificates in use expires, in Unix milliseconds.
     pub certificate_expires_ms: Option<u64>,
+    /// When the certificates in use expire.
+    pub certificates: Expiry,
     /// The hosts for which its certificate is valid.
     pub certificate_hosts: Option<Hosts>,
     /// How often certificates were loaded.
@@ -353,6 +356,7 @@ impl Node {
                 listening: SocketAddr::from(([0, 0, 0, 0], 0)),
                 http_port: 0,
                 certificate_expires_ms: None,
+                certificates: Expiry::default(),
                 certificate_hosts: None,
                 certificate_loads: 0,
                 peer_version: peers::VERSION,

@@ -162,6 +162,7 @@ fn tick(cx: &mut Cx<'_, Node>) {
         node.engine.keyspace.expire_sessions(node.engine.at_ms());
         node.take_sample();
         node.log_health(now);
+        node.record_events();
         if let Some(hot_keys) = &mut node.metrics.hot_keys {
             hot_keys.is_active_at(cx.net.now());
         }

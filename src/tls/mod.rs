@@ -56,14 +56,14 @@ static ONLY_TLS13: &[&SupportedProtocolVersion] = &[&TLS13];
 /// A certificate with those between it and the authority, and its key.
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// The configuration of a server, and when the first of its certificates expires.
+/// The configuration of a server, and the facts of its certificates.
 #[derive(Debug, Clone)]
 #[doc(hidden)]
 pub struct Loaded {
     /// The configuration.
     pub config: TlsConfig,
-    /// In Unix milliseconds.
-    pub expires_ms: u64,
+    /// When its certificates expire.
+    pub expiry: expiry::Expiry,
     /// The hosts of its own certificate.
     pub hosts: Option<hosts::Hosts>,
 }
@@ -117,7 +117,7 @@ pub fn load(files: &TlsFiles, policy: TlsPolicy, has_peers: bool) -> Result<Load
     let identity = read_identity(&files.certificate, &files.key)?;
     let authorities = files.authorities.as_deref().map(read_certificates);
     let authorities = authorities.transpose()?.unwrap_or_default();
-    let expires_ms = expiry::first_end(&identity.0, &authorities);
+    let expiry = expiry::Expiry::of(&identity.0, &authorities);
     let authorities = trust(authorities);
     let shown = files.certificate.display();
     let environment = Environment::default();
@@ -126,23 +126,25 @@ pub fn load(files: &TlsFiles, policy: TlsPolicy, has_peers: bool) -> Result<Load
         check_own(&environment, &identity.0, &authorities, policy)
             .map_err(|error| format!("{shown}: {error}"))?;
     }
-    let expires_ms = expires_ms.ok_or_else(|| format!("{shown}: the certificate is malformed"))?;
+    if expiry.first_end_ms().is_none() {
+        return Err(format!("{shown}: the certificate is malformed"));
+    }
     let hosts = identity.0.first().cloned().map(hosts::Hosts::of);
     let config = configure_with(&environment, identity, authorities, policy);
     let config =
         config.map_err(|error| identity_problem(&error, &files.certificate, &files.key))?;
     Ok(Loaded {
         config,
-        expires_ms,
+        expiry,
         hosts,
     })
 }
 
-/// When the first certificate in these files expires that a client depends on, in Unix milliseconds.
+/// When the certificates in these files expire that a client depends on.
 #[doc(hidden)]
-pub fn first_end_in(chain: Option<&Path>, authorities: Option<&Path>) -> Option<u64> {
+pub fn expiry_in(chain: Option<&Path>, authorities: Option<&Path>) -> expiry::Expiry {
     let read = |path: Option<&Path>| read_certificates(path.filter(|it| it.is_file())?).ok();
-    expiry::first_end(
+    expiry::Expiry::of(
         &read(chain).unwrap_or_default(),
         &read(authorities).unwrap_or_default(),
     )

@@ -25,7 +25,7 @@ use crate::topology::zones::{self, ZONES_MIN};
 
 /// Percent of its limit from which the memory of a node is short.
 const MEMORY_PERCENT_MAX: u64 = 90;
-/// Days before the expiry of a certificate from which it is a warning, and a danger.
+/// For members of earlier releases: days before the expiry of a certificate from which it is a warning, and a danger.
 const CERTIFICATE_DAYS: [i64; 2] = [30, 7];
 /// With fewer replicas, a shard accepts no writes while one of them is down.
 const REPLICAS_MIN: usize = 3;
@@ -166,15 +166,16 @@ impl Health {
                 format!("{name} is out of memory and rejects writes"),
                 fix,
             );
-        } else if percent >= MEMORY_PERCENT_MAX && !has("evicts") {
+        } else if percent >= MEMORY_PERCENT_MAX && (!has("evicts") || has("no_ttls")) {
             self.add(
                 (Warning, "memory", id),
                 format!("{name} uses {percent} % of its memory"),
                 fix,
             );
         }
-        // The next snapshot, and the log until then.
-        let needed = keys.saturating_add(node.config.options.snapshot_log_bytes);
+        // The next snapshot, and the log until then. Earlier releases do not send their `snapshot-log-size`.
+        let log_bytes = number("log_size").unwrap_or(node.config.options.snapshot_log_bytes);
+        let needed = keys.saturating_add(log_bytes);
         let fix = "free space or enlarge the disk; no restart is needed";
         if has("disk_full") {
             self.add(
@@ -199,17 +200,19 @@ impl Health {
     }
 
     fn examine_certificate(&mut self, id: NodeId, name: &str, state: &str) {
-        let days = text_in(state, "certificate_days").and_then(|text| text.parse::<i64>().ok());
-        if let Some(days) = days.filter(|&days| days <= CERTIFICATE_DAYS[0]) {
-            let level = if days <= CERTIFICATE_DAYS[1] {
-                Danger
-            } else {
-                Warning
-            };
-            let when = if days < 0 {
-                "has expired".to_owned()
-            } else {
-                format!("expires in {days} days")
+        let signed = |field| text_in(state, field)?.parse::<i64>().ok();
+        let by_days = |days: i64| {
+            let reached = CERTIFICATE_DAYS.iter().filter(|&&limit| days <= limit);
+            (reached.map(|_| 1).sum(), days.saturating_mul(86_400))
+        };
+        let renewal = signed("renewal").map(|level| (level, signed("renewal_s").unwrap_or(0)));
+        let renewal = renewal.or_else(|| signed("certificate_days").map(by_days));
+        if let Some((level @ 1.., left_s)) = renewal {
+            let level = if level > 1 { Danger } else { Warning };
+            let when = match left_s {
+                ..0 => "has expired".to_owned(),
+                0..172_800 => format!("expires in {}", duration(left_s.unsigned_abs())),
+                _ => format!("expires in {} days", left_s / 86_400),
             };
             let fix =
                 "renew its files, for example with marline tls init; the node loads them by itself";

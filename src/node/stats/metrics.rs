@@ -11,6 +11,7 @@ use crate::engine::histogram::{BUCKETS, Histogram, bucket};
 use crate::reactor::stats::Stats as ReactorStats;
 use crate::reactor::timer::Nanos;
 
+use super::events::Events;
 use super::history::History;
 use super::hot_keys::HotKeys;
 use super::latency::LatencyEvents;
@@ -155,6 +156,8 @@ pub struct Metrics {
     pub rates: Rates,
     /// The last minutes.
     pub history: History,
+    /// The latest changes in the cluster.
+    pub events: Events,
     /// The findings about the health that the log has.
     pub logged_findings: Vec<super::finding::Finding>,
     /// The reactor's counters at the last CONFIG RESETSTAT.

@@ -1,11 +1,13 @@
 //! What the node counts and reports about itself.
 
 pub mod arrivals;
+pub mod events;
 pub mod finding;
 pub mod health;
 pub mod history;
 pub mod hot_keys;
 pub mod latency;
+pub mod leaders;
 pub mod log_lines;
 pub mod metrics;
 pub mod overview;

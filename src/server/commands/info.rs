@@ -5,7 +5,6 @@
 use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering;
 
-use crate::cluster::forward;
 use crate::cluster::sentinel;
 use crate::command::parse;
 use crate::config::REDIS_VERSION;
@@ -20,6 +19,7 @@ use crate::node::clients::client_memory;
 use crate::release;
 use crate::store::sessions::Sessions;
 use crate::tls::expiry;
+use crate::topology::map::{ReplicaId, shard_name};
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
 
@@ -42,7 +42,7 @@ enum Shown {
 use Shown::{Always, ByName, InAll};
 
 /// Sections by name.
-const SECTIONS: [(&str, Shown, Section); 18] = [
+const SECTIONS: [(&str, Shown, Section); 21] = [
     ("Server", Always, server),
     ("Clients", Always, clients),
     ("Memory", Always, memory),
@@ -59,7 +59,10 @@ const SECTIONS: [(&str, Shown, Section); 18] = [
     ("Keyspace", Always, keyspace),
     ("Security", InAll, security),
     ("Nodes", InAll, nodes),
+    ("Replicas", ByName, replicas),
+    ("Histograms", ByName, histograms),
     ("History", ByName, history),
+    ("Events", ByName, events),
     ("Log", ByName, log_lines),
 ];
 
@@ -271,6 +274,12 @@ fn persistence(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_history_bytes", engine.history.bytes);
     if let Some(age_s) = node.backup_age_s() {
         out.add("marline_backup_age_seconds", age_s);
+    }
+    for (name, option) in [
+        ("marline_backup_max_age_seconds", "backup-max-age"),
+        ("marline_keep_history_seconds", "keep-history"),
+    ] {
+        out.add(name, node.config.values.number(option));
     }
     out.add("marline_pending_commands", engine.batches.len());
 }
@@ -490,9 +499,8 @@ fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
             format_args!("address={address},is_reachable=1,is_this_node=1,leads=1,{own}"),
         );
     };
-    let leaders: Vec<_> = (0..map.shards)
-        .filter_map(|shard| forward::leader_of(node, shard))
-        .collect();
+    out.add("marline_cluster_shards", map.shards);
+    let leaders = node.leaders();
     let zones = map.zones();
     for (&id, member) in &map.nodes {
         let is_own = id == peers.own.node;
@@ -508,7 +516,7 @@ fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         } else {
             ""
         };
-        let leads = leaders.iter().filter(|&&leader| leader == id).count();
+        let leads = leaders.get(&id).unwrap_or(&0);
         out.add(
             &format!("node{id}"),
             format_args!(
@@ -527,6 +535,47 @@ fn latency(it: &Observer<'_, '_>, out: &mut InfoWriter) {
     out.add("marline_request_latency", it.node.metrics.stats.latencies);
     out.add("marline_commit_latency", engine.batches.commits);
     out.add("marline_sync_latency", engine.log.stats.syncs);
+}
+
+/// The replicas on this node, with the replication lag of the followers of those that lead.
+fn replicas(it: &Observer<'_, '_>, out: &mut InfoWriter) {
+    let replicas = it.node.engine.keyspace.replicas();
+    for shard in replicas.filter(|_| !it.node.is_loading()) {
+        let (state, index, store) = (shard.hard_state(), shard.last_index(), shard.store());
+        let mut text = format!(
+            "is_leader={},term={},index={index},commit={},applied={},keys={},memory={}",
+            u8::from(shard.is_leader()),
+            state.term,
+            state.commit,
+            shard.applied().index,
+            store.len(),
+            store.memory_bytes()
+        );
+        for follower in shard.followers() {
+            let node = ReplicaId(follower.replica).node();
+            let lag = index.saturating_sub(follower.matched);
+            let _ = write!(text, ",lag_{node}={lag}");
+        }
+        out.add(&format!("shard_{}", shard_name(shard.number())), text);
+    }
+}
+
+/// The execution times of each command, in the format of the section `Latency`.
+fn histograms(it: &Observer<'_, '_>, out: &mut InfoWriter) {
+    let used = it.node.metrics.stats.used();
+    for (name, stats) in used.filter(|(_, stats)| stats.calls > 0) {
+        let histogram = histogram::Histogram::new(stats.histogram, stats.nanos);
+        out.add(&format!("histogram_{name}"), histogram);
+    }
+}
+
+/// The latest changes in the cluster, oldest first.
+fn events(it: &Observer<'_, '_>, out: &mut InfoWriter) {
+    for (number, event) in (1..).zip(&it.node.metrics.events.latest) {
+        let (name, level) = (format!("event{number}"), event.level as u8);
+        out.add(&name, format_args!("time={},level={level}", event.unix_s));
+        out.add(&format!("{name}_text"), &event.text);
+    }
 }
 
 /// The load of this node in each second of the last 15 minutes.
@@ -564,8 +613,13 @@ fn security(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         .map(|path| path.display().to_string())
         .collect();
     out.add("marline_exposed_files", exposed.join(","));
-    if let Some(expires_ms) = it.node.lifecycle.certificate_expires_ms {
-        let days = expiry::days_left(expires_ms, it.node.engine.unix_ms());
+    let (certificates, now_ms) = (&it.node.lifecycle.certificates, it.node.engine.unix_ms());
+    if let Some((end_ms, renewal)) = certificates
+        .first_end_ms()
+        .zip(certificates.renewal(now_ms))
+    {
+        let days = expiry::days_left(end_ms, now_ms);
         out.add("marline_certificate_days_left", days);
+        out.add("marline_certificate_level", renewal.level);
     }
 }

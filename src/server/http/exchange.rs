@@ -423,12 +423,8 @@ impl KeyAction {
     }
 }
 
-/// INFO and what belongs to it, for Prometheus.
+/// The sections of INFO that Prometheus gets.
 pub fn metrics() -> Action {
-    let commands = [
-        &["INFO", "EVERYTHING"][..],
-        &["LATENCY", "HISTOGRAM"],
-        &["REPL", "STATUS"],
-    ];
-    Action::Report(commands.map(command).into(), metrics::response)
+    let info = command(&["INFO", "EVERYTHING", "REPLICAS", "HISTOGRAMS"]);
+    Action::Report(vec![info], metrics::response)
 }

@@ -1,8 +1,8 @@
-//! The metrics of a node for Prometheus: the fields of `INFO`, the histograms of `LATENCY HISTOGRAM`, and the replicas
-//! of `REPL STATUS`, in the format OpenMetrics 1.0.
+//! The metrics of a node for Prometheus: the fields of `INFO` in the format OpenMetrics 1.0.
 //!
-//! Everything comes from replies, so that INFO and Prometheus never differ, and the rights of the user hold. Names that
-//! the common exporter for Redis has (`redis_…`) are the same, so that its dashboards work.
+//! Everything comes from one reply to `INFO`, so a user gets either all metrics or an error, and no alert is silent for
+//! lack of a permission. Names that the common exporter for Redis has (`redis_…`) are the same, so that its dashboards
+//! work.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,6 +15,7 @@ use prometheus_client::registry::Registry;
 
 use crate::config::DATABASES;
 use crate::node::stats::finding::KINDS;
+use crate::node::stats::overview::text_in;
 use crate::wire::decode::Value;
 use crate::wire::http::{Response, problem};
 
@@ -29,7 +30,7 @@ use MetricType::{Counter, Gauge};
 type Field = (&'static str, &'static str, MetricType, f64, &'static str);
 
 #[rustfmt::skip]
-const FIELDS: [Field; 48] = [
+const FIELDS: [Field; 50] = [
     ("uptime_in_seconds", "redis_uptime_in_seconds", Gauge, 1.0, "Seconds since the start."),
     ("connected_clients", "redis_connected_clients", Gauge, 1.0, "Open connections."),
     ("maxclients", "redis_config_maxclients", Gauge, 1.0, "Limit of open connections."),
@@ -76,25 +77,15 @@ const FIELDS: [Field; 48] = [
     ("marline_moves_pending", "marline_moves_pending", Gauge, 1.0, "Moves of keys between shards that are running or queued."),
     ("marline_leader_acked_writes_lost", "marline_leader_acked_writes_lost", Counter, 1.0, "Writes that only their leader had acknowledged (CLIENT ACK LEADER) and that may be lost."),
     ("marline_certificate_days_left", "marline_certificate_days_left", Gauge, 1.0, "Days until the certificate or its authority expires."),
+    ("marline_certificate_level", "marline_certificate_level", Gauge, 1.0, "Urgency of its renewal: 0 none, 1 a warning, 2 a danger."),
+    ("marline_ready", "marline_ready", Gauge, 1.0, "Whether the node is ready for requests, as /readyz reports it."),
     ("marline_memory_left", "marline_memory_left_bytes", Gauge, 1.0, "Memory of the process that data can still take."),
     ("marline_clients_overflowed", "marline_clients_overflowed", Counter, 1.0, "Clients that were closed because they did not read."),
 ];
 
-/// Upper bounds of the buckets of a histogram, in microseconds. LATENCY HISTOGRAM has all powers of two.
-const BOUNDS_US: [i64; 12] = [
-    1,
-    4,
-    16,
-    64,
-    256,
-    1 << 10,
-    1 << 12,
-    1 << 14,
-    1 << 16,
-    1 << 18,
-    1 << 20,
-    1 << 22,
-];
+/// The upper bounds of the buckets for the execution of commands, in microseconds: every second one of these powers of
+/// two, from 1 µs to 4 s.
+const COMMAND_POWERS: std::ops::RangeInclusive<u32> = 0..=22;
 
 /// The histograms of INFO: the field, the metric and its description.
 #[rustfmt::skip]
@@ -167,6 +158,19 @@ impl Metrics {
         self.add_databases(fields);
         self.add_latencies(fields);
         self.add_health(fields);
+        self.add_commands(fields);
+        self.add_members(fields);
+        self.add_replicas(fields);
+    }
+
+    /// Adds the address of each member, by which alerts and dashboards name it.
+    fn add_members(&mut self, fields: &BTreeMap<&str, &str>) {
+        for (node, text) in with_prefix(fields, "node") {
+            let address = text_in(text, "address").unwrap_or_default();
+            let labels = vec![("node", node.to_owned()), ("address", address.to_owned())];
+            let help = "Always 1: the address of a member of the cluster.";
+            self.add(("marline_member", Gauge, help), labels, Sample::Number(1.0));
+        }
     }
 
     /// Adds the level of the worst finding of each kind.
@@ -176,10 +180,8 @@ impl Metrics {
             .collect();
         let help = "The worst finding of a kind in the cluster: 0 none, 1 a warning, 2 a danger.";
         for kind in KINDS {
-            let worst = findings
-                .iter()
-                .find(|it| word(it, ',', "kind") == Some(kind));
-            let sample = Sample::Number(worst.map_or(0.0, |it| part(it, ',', "level")));
+            let worst = findings.iter().find(|it| text_in(it, "kind") == Some(kind));
+            let sample = Sample::Number(worst.map_or(0.0, |it| part(it, "level")));
             self.add(
                 ("marline_health", Gauge, help),
                 vec![("kind", kind.to_owned())],
@@ -193,20 +195,7 @@ impl Metrics {
             let Some(text) = fields.get(field) else {
                 continue;
             };
-            let bounds = LATENCY_POWERS.map(|power| f64::from(1_u32 << power));
-            let mut buckets: Vec<(f64, u64)> = bounds
-                .chain([f64::INFINITY])
-                .map(|us| (us / 1e6, 0))
-                .collect();
-            let counts = text
-                .split(',')
-                .filter_map(|part| part.strip_prefix("below_")?.split_once('='));
-            for (bound, count) in counts {
-                let bound = bound.parse().unwrap_or(f64::INFINITY) / 1e6;
-                let at = buckets.partition_point(|(limit, _)| *limit < bound);
-                buckets[at].1 += count.parse().unwrap_or(0);
-            }
-            let sample = Sample::Histogram(part(text, ',', "usec") * 1e-6, buckets);
+            let sample = histogram(text, LATENCY_POWERS);
             self.add((name, MetricType::Histogram, help), Labels::new(), sample);
         }
     }
@@ -226,14 +215,14 @@ impl Metrics {
             let sizes = fields.get(&db[..]).copied();
             let sizes = sizes.or((db == "db0").then_some("keys=0,expires=0"));
             for (name, key, help) in sizes.map_or(&[][..], |_| &SIZES) {
-                let sample = Sample::Number(part(sizes.unwrap_or_default(), ',', key));
+                let sample = Sample::Number(part(sizes.unwrap_or_default(), key));
                 self.add((name, Gauge, help), vec![("db", db.clone())], sample);
             }
         }
     }
 
     /// Adds the counters and durations of each command.
-    fn add_commands(&mut self, fields: &BTreeMap<&str, &str>, histograms: Option<&Value>) {
+    fn add_commands(&mut self, fields: &BTreeMap<&str, &str>) {
         const COUNTERS: [(&str, &str, f64, &str); 4] = [
             ("redis_commands", "calls", 1.0, "Calls of a command."),
             (
@@ -255,36 +244,15 @@ impl Metrics {
                 "Calls that returned an error.",
             ),
         ];
-        for (name, text) in fields {
-            let Some(command) = name.strip_prefix("cmdstat_") else {
-                continue;
-            };
+        for (command, text) in with_prefix(fields, "cmdstat_") {
             for (name, key, factor, help) in COUNTERS {
                 let labels = vec![("cmd", command.to_owned())];
-                let sample = Sample::Number(part(text, ',', key) * factor);
+                let sample = Sample::Number(part(text, key) * factor);
                 self.add((name, Counter, help), labels, sample);
             }
-            let buckets = histograms.and_then(|all| field(all, command));
-            let Some(Value::Map(buckets)) = buckets.and_then(|it| field(it, "histogram_usec"))
-            else {
-                continue;
-            };
-            let count_up_to = |most: i64| {
-                let counts = buckets.iter().filter_map(|pair| match pair {
-                    (Value::Int(bound), Value::Int(count)) if *bound <= most => Some(*count),
-                    _ => None,
-                });
-                counts.max().unwrap_or_default().unsigned_abs()
-            };
-            // The reply has cumulated counts without empty buckets. The encoder cumulates itself.
-            let (mut counted, mut all) = (0, Vec::new());
-            for (bound, limit) in BOUNDS_US.map(|bound| (bound, bound as f64 * 1e-6)) {
-                let count = count_up_to(bound);
-                all.push((limit, count - counted));
-                counted = count;
-            }
-            all.push((f64::INFINITY, count_up_to(i64::MAX) - counted));
-            let sample = Sample::Histogram(part(text, ',', "usec") * 1e-6, all);
+        }
+        for (command, text) in with_prefix(fields, "histogram_") {
+            let sample = histogram(text, COMMAND_POWERS.step_by(2));
             let help = "Time that the node has executed a command, without waiting.";
             let labels = vec![("cmd", command.to_owned())];
             self.add(
@@ -295,50 +263,30 @@ impl Metrics {
         }
     }
 
-    /// Adds the lines of REPL STATUS.
-    fn add_replicas(&mut self, lines: &[Value]) {
-        const GAUGES: [(&str, &str, &str); 4] = [
-            (
-                "marline_replica_term",
-                "term",
-                "Raft term: the number of elections.",
-            ),
-            (
-                "marline_replica_log_index",
-                "index",
-                "Last entry in the log.",
-            ),
-            (
-                "marline_replica_commit_index",
-                "commit",
-                "Last committed entry.",
-            ),
-            (
-                "marline_replica_applied_index",
-                "applied",
-                "Last applied entry.",
-            ),
+    /// Adds the state of each replica on this node.
+    fn add_replicas(&mut self, fields: &BTreeMap<&str, &str>) {
+        #[rustfmt::skip]
+        const GAUGES: [(&str, &str, &str); 7] = [
+            ("marline_replica_is_leader", "is_leader", "Whether this node leads the shard."),
+            ("marline_replica_term", "term", "Raft term: the number of elections."),
+            ("marline_replica_log_index", "index", "Last entry in the log."),
+            ("marline_replica_commit_index", "commit", "Last committed entry."),
+            ("marline_replica_applied_index", "applied", "Last applied entry."),
+            ("marline_replica_keys", "keys", "Keys of the replica in all databases."),
+            ("marline_replica_memory_bytes", "memory", "Memory of the keys and values of the replica."),
         ];
-        for line in lines.iter().filter_map(Value::text) {
-            let shard = word(line, ' ', "shard").unwrap_or_default();
+        for (shard, text) in with_prefix(fields, "shard_") {
             let labels = || vec![("shard", shard.to_owned())];
             for (name, key, help) in GAUGES {
-                let sample = Sample::Number(part(line, ' ', key));
+                let sample = Sample::Number(part(text, key));
                 self.add((name, Gauge, help), labels(), sample);
             }
-            let is_leader = word(line, ' ', "role") == Some("leader");
-            let help = "Whether this node leads the shard.";
-            let sample = Sample::Number(f64::from(u8::from(is_leader)));
-            self.add(("marline_replica_is_leader", Gauge, help), labels(), sample);
-            for (node, lag) in line
-                .split(' ')
-                .filter_map(|part| part.strip_prefix("lag-")?.split_once('='))
-            {
-                let lag = lag.trim_end_matches("(away)").parse().unwrap_or_default();
+            for (node, lag) in parts_with_prefix(text, "lag_") {
                 let labels = [("node", node.to_owned())].into_iter().chain(labels());
                 let help = "Entries that a follower does not have yet.";
                 let metric = ("marline_replica_lag_entries", Gauge, help);
-                self.add(metric, labels.collect(), Sample::Number(lag));
+                let sample = Sample::Number(lag.parse().unwrap_or_default());
+                self.add(metric, labels.collect(), sample);
             }
         }
     }
@@ -373,36 +321,41 @@ fn write(encoder: &mut MetricEncoder<'_>, metric_type: MetricType, sample: &Samp
     }
 }
 
-/// The value of `key=value` in a list.
-fn word<'t>(list: &'t str, separator: char, key: &str) -> Option<&'t str> {
-    let mut pairs = list
-        .split(separator)
-        .filter_map(|pair| pair.split_once('='));
-    pairs.find(|(name, _)| *name == key).map(|(_, value)| value)
+/// The fields whose names begin with `prefix`, without it.
+fn with_prefix<'t>(
+    fields: &BTreeMap<&'t str, &'t str>,
+    prefix: &str,
+) -> impl Iterator<Item = (&'t str, &'t str)> {
+    (fields.iter()).filter_map(move |(&name, &text)| Some((name.strip_prefix(prefix)?, text)))
 }
 
-/// The same as a number; 0 if it is missing.
-fn part(list: &str, separator: char, key: &str) -> f64 {
-    let value = word(list, separator, key).and_then(|value| value.parse().ok());
+/// The pairs of a list `key=value,…` whose keys begin with `prefix`, without it.
+fn parts_with_prefix<'t>(list: &'t str, prefix: &str) -> impl Iterator<Item = (&'t str, &'t str)> {
+    (list.split(',')).filter_map(move |part| part.strip_prefix(prefix)?.split_once('='))
+}
+
+/// The value of a key in a list `key=value,…` as a number; 0 if it is missing.
+fn part(list: &str, key: &str) -> f64 {
+    let value = text_in(list, key).and_then(|value| value.parse().ok());
     value.unwrap_or_default()
 }
 
-/// A field of a map.
-fn field<'v>(map: &'v Value, name: &str) -> Option<&'v Value> {
-    let Value::Map(pairs) = map else {
-        return None;
-    };
-    let found = pairs.iter().find(|(key, _)| key.text() == Some(name));
-    found.map(|(_, value)| value)
+/// A histogram of INFO, in buckets whose upper bounds are these powers of two in microseconds.
+fn histogram(text: &str, powers: impl Iterator<Item = u32>) -> Sample {
+    let bounds = powers.map(|power| f64::from(1_u32 << power));
+    let bounds = bounds.chain([f64::INFINITY]);
+    let mut buckets: Vec<(f64, u64)> = bounds.map(|us| (us / 1e6, 0)).collect();
+    for (bound, count) in parts_with_prefix(text, "below_") {
+        let bound = bound.parse().unwrap_or(f64::INFINITY) / 1e6;
+        let at = buckets.partition_point(|(limit, _)| *limit < bound);
+        buckets[at].1 += count.parse().unwrap_or(0);
+    }
+    Sample::Histogram(part(text, "usec") * 1e-6, buckets)
 }
 
-/// The response for the replies to INFO, LATENCY HISTOGRAM and REPL STATUS. Without the right to one of the latter,
-/// their metrics are missing.
+/// The response for the reply to INFO.
 pub fn response(replies: &[Value]) -> Response {
-    let [info, histograms, replicas] = replies else {
-        return problem(500, "a reply is missing");
-    };
-    let Some(info) = info.text() else {
+    let Some(info) = replies.first().and_then(Value::text) else {
         return json::failed(replies);
     };
     let fields = info
@@ -411,10 +364,6 @@ pub fn response(replies: &[Value]) -> Response {
         .collect();
     let mut metrics = Metrics::default();
     metrics.add_info(&fields);
-    metrics.add_commands(&fields, Some(histograms));
-    if let Value::Array(lines) = replicas {
-        metrics.add_replicas(lines);
-    }
     let mut registry = Registry::default();
     registry.register_collector(Box::new(metrics));
     let mut body = String::new();
@@ -435,19 +384,10 @@ mod tests {
     #[test]
     fn replies_become_metrics() {
         let info = "# Server\r\nuptime_in_seconds:5\r\nmarline_loop_turn_us_max:1500\r\nkeyspace_hits:7\r\n\
-            cmdstat_get:calls=3,usec=1000,usec_per_call=1.00,rejected_calls=1,failed_calls=0\r\ndb0:keys=9,expires=2,avg_ttl=0\r\n";
-        let buckets = Value::Map(vec![
-            (Value::Int(1), Value::Int(1)),
-            (Value::Int(512), Value::Int(3)),
-        ]);
-        let get = Value::Map(vec![
-            (bulk("calls"), Value::Int(3)),
-            (bulk("histogram_usec"), buckets),
-        ]);
-        let histograms = Value::Map(vec![(bulk("get"), get)]);
-        let line = "shard=1 role=leader leader=1 term=4 index=12 commit=11 applied=10 keys=9 lag-2=1 lag-3=5(away)";
-        let replies = [bulk(info), histograms, Value::Array(vec![bulk(line)])];
-        let response = response(&replies);
+            cmdstat_get:calls=3,usec=1000,usec_per_call=1.00,rejected_calls=1,failed_calls=0\r\ndb0:keys=9,expires=2,avg_ttl=0\r\n\
+            histogram_get:count=3,usec=1000,below_1=1,below_512=2\r\nnode3:address=db3:8001,leads=0\r\n\
+            shard_1:is_leader=1,term=4,index=12,commit=11,applied=10,keys=9,memory=64,lag_2=1,lag_3=5\r\n";
+        let response = response(&[bulk(info)]);
         let text = String::from_utf8(response.body).expect("UTF-8");
         for line in [
             "redis_uptime_in_seconds 5.0",
@@ -462,6 +402,8 @@ mod tests {
             "marline_command_seconds_count{cmd=\"get\"} 3",
             "marline_replica_is_leader{shard=\"1\"} 1.0",
             "marline_replica_lag_entries{node=\"3\",shard=\"1\"} 5.0",
+            "marline_replica_keys{shard=\"1\"} 9.0",
+            "marline_member{node=\"3\",address=\"db3:8001\"} 1.0",
             "# EOF",
         ] {
             assert!(
@@ -472,10 +414,8 @@ mod tests {
     }
 
     #[test]
-    fn what_the_user_may_not_see_is_missing() {
-        let denied = || Value::Error(b"NOPERM no".to_vec());
-        let allowed = response(&[bulk("maxclients:5\r\n"), denied(), denied()]);
-        assert_eq!(allowed.status, 200);
-        assert_eq!(response(&[denied(), denied(), denied()]).status, 403);
+    fn a_user_without_info_gets_no_metrics() {
+        assert_eq!(response(&[bulk("maxclients:5\r\n")]).status, 200);
+        assert_eq!(response(&[Value::Error(b"NOPERM no".to_vec())]).status, 403);
     }
 }

@@ -9,6 +9,7 @@ import urllib.request
 from support.cluster import Cluster, encrypt
 from support.deployment import info
 from support.harness import contains, equal, run, scenario
+from support.monitoring import aged_certificate
 from support.server import ROOT, eventually, free_port
 
 
@@ -39,15 +40,6 @@ def prometheus(home, nodes):
             yield firing
         finally:
             process.terminate()
-
-
-def shorten_certificate(node, days):
-    home = node.authority.removesuffix("/ca.pem")
-    authority = ["-CA", node.authority, "-CAkey", f"{home}/ca-key.pem"]
-    short = node.home / f"{days}.pem"
-    subject = ["-key", f"{home}/{node.host}-key.pem", "-subj", "/CN=node", "-addext", f"subjectAltName=IP:{node.host}"]
-    run("openssl", "req", "-x509", "-config", "/dev/null", *subject, *authority, "-days", days, "-out", short)
-    equal(node.call("CONFIG", "SET", "tls-cert-file", str(short)), "OK")
 
 
 @scenario(only_marline=True, seconds=240, alone=True, loopback="it sets up TLS itself, and needs one zone")
@@ -86,7 +78,7 @@ def every_report_has_the_conditions_of_other_nodes(tmp_path):
             equal(node.call("CONFIG", "SET", name, right), "OK")
             expect_health()
         for days, level in ((21, "warning"), (3, "DANGER")):
-            shorten_certificate(third, days)
+            equal(third.call("CONFIG", "SET", "tls-cert-file", aged_certificate(third, 365 * 24, days * 24)), "OK")
             expect("certificate", f"node 3 or its authority expires in {days - 1} days", level)
         third.kill()
         expect("unreachable", "node 3 has been down", "DANGER")

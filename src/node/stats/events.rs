@@ -1,0 +1,171 @@
+//! The latest changes in the cluster, for `INFO EVENTS` and the page.
+//!
+//! Once a second, the node compares its view of the cluster with the previous one. So every node has the events of the
+//! whole cluster since its own start, without further messages, but misses a change that is undone within a second.
+//! Unlike the log, the events name no client, user or key, so the permission for `INFO` is enough to read them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::finding::{Finding, Level};
+use crate::catalog::settings::LAST_BACKUP;
+use crate::command::ranges::Ranges;
+use crate::node::Node;
+use crate::topology::map::NodeId;
+
+/// Events that are kept.
+const EVENTS_MAX: usize = 200;
+/// Members that an event about leaders names.
+const NAMED_MAX: usize = 4;
+
+/// A change in the cluster.
+#[derive(Debug)]
+pub struct Event {
+    /// When the node has noticed it, in Unix seconds.
+    pub unix_s: u64,
+    /// That of the finding that has appeared; otherwise a notice.
+    pub level: Level,
+    /// What has changed.
+    pub text: String,
+}
+
+/// The latest events.
+#[derive(Debug, Default)]
+pub struct Events {
+    /// Oldest first.
+    pub latest: VecDeque<Event>,
+    /// The view of the previous second; `None` before the first.
+    view: Option<View>,
+}
+
+/// The facts whose changes are events.
+#[derive(Debug, Default)]
+struct View {
+    /// The address of each member, and the number of shards that it leads.
+    members: BTreeMap<NodeId, (String, u64)>,
+    /// The owners of the keys, without the running move.
+    ranges: Option<Ranges>,
+    is_moving: bool,
+    /// The setting with the time of the latest backup.
+    backup: Option<String>,
+    /// The warnings and dangers.
+    findings: Vec<Finding>,
+}
+
+impl Node {
+    /// Adds the events since the last call. The findings are those of the last [`log_health`](Self::log_health).
+    pub fn record_events(&mut self) {
+        if self.is_loading() {
+            return;
+        }
+        let (view, unix_s) = (self.view(), self.engine.unix_ms() / 1000);
+        let events = &mut self.metrics.events;
+        let changes = match events.view.take() {
+            Some(before) => view.changes(&before),
+            None => {
+                let start = (Level::Notice, "this node has started".to_owned());
+                [start]
+                    .into_iter()
+                    .chain(view.new_findings(&View::default()))
+                    .collect()
+            }
+        };
+        events.view = Some(view);
+        for (level, text) in changes {
+            if events.latest.len() == EVENTS_MAX {
+                events.latest.pop_front();
+            }
+            events.latest.push_back(Event {
+                unix_s,
+                level,
+                text,
+            });
+        }
+    }
+
+    fn view(&self) -> View {
+        let (leaders, layout) = (self.leaders(), self.owners().layout());
+        let members = self.place().into_iter().flat_map(|(map, _)| &map.nodes);
+        let leads = |id: NodeId| leaders.get(&id).copied().unwrap_or(0);
+        let findings = self.metrics.logged_findings.iter();
+        View {
+            members: members
+                .map(|(&id, it)| (id, (it.address.to_string(), leads(id))))
+                .collect(),
+            ranges: layout.map(|it| it.from.clone()),
+            is_moving: layout.is_some_and(|it| !it.moves.is_empty()),
+            backup: self.catalog.current.settings.get(LAST_BACKUP).cloned(),
+            findings: findings
+                .filter(|it| it.level > Level::Notice)
+                .cloned()
+                .collect(),
+        }
+    }
+}
+
+impl View {
+    /// The levels and texts of the events between `before` and this view.
+    fn changes(&self, before: &View) -> Vec<(Level, String)> {
+        let mut notices = self.member_changes(before);
+        notices.extend(self.leader_change(before));
+        if self.is_moving && !before.is_moving {
+            notices.push("a move of keys has begun".to_owned());
+        }
+        // A short move begins and ends between two views.
+        let has_moved = before.ranges.is_some() && self.ranges != before.ranges;
+        // A node that has just joined receives the results of earlier moves and backups.
+        let is_new = before.members.is_empty() && !self.members.is_empty();
+        if !is_new && (has_moved || before.is_moving && !self.is_moving) {
+            notices.push("a move of keys has ended".to_owned());
+        }
+        if !is_new && self.backup.is_some() && self.backup != before.backup {
+            notices.push("a backup was stored".to_owned());
+        }
+        let ended = before.findings.iter().filter(|it| !self.has(it));
+        notices.extend(ended.map(|it| format!("no longer the case: {}", it.text)));
+        let notices = notices.into_iter().map(|text| (Level::Notice, text));
+        notices.chain(self.new_findings(before)).collect()
+    }
+
+    fn has(&self, finding: &Finding) -> bool {
+        self.findings.iter().any(|it| it.is_like(finding))
+    }
+
+    fn new_findings(&self, before: &View) -> Vec<(Level, String)> {
+        let new = self.findings.iter().filter(|it| !before.has(it));
+        new.map(|it| (it.level, it.text.clone())).collect()
+    }
+
+    fn member_changes(&self, before: &View) -> Vec<String> {
+        if before.members.is_empty() && !self.members.is_empty() {
+            return vec!["this node has entered its cluster".to_owned()];
+        }
+        let left = (before.members.iter()).filter(|(id, _)| !self.members.contains_key(id));
+        let mut texts: Vec<String> = left
+            .map(|(_, (address, _))| format!("{address} has left the cluster"))
+            .collect();
+        for (id, (address, _)) in &self.members {
+            match before.members.get(id) {
+                None => texts.push(format!("{address} has joined the cluster")),
+                Some((old, _)) if old != address => {
+                    texts.push(format!("{old} has moved to {address}"))
+                }
+                Some(_) => {}
+            }
+        }
+        texts
+    }
+
+    fn leader_change(&self, before: &View) -> Option<String> {
+        let changed = self.members.iter().filter_map(|(id, (address, leads))| {
+            let old = before.members.get(id)?.1;
+            (old != *leads).then(|| format!("{address} from {old} to {leads}"))
+        });
+        let mut parts: Vec<String> = changed.collect();
+        if parts.len() > NAMED_MAX {
+            let others = parts.split_off(NAMED_MAX - 1).len();
+            parts.push(format!("and {others} other nodes"));
+        }
+        (!parts.is_empty())
+            .then(|| format!("the number of led shards has changed: {}", parts.join(", ")))
+    }
+}
