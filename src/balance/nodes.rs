@@ -16,6 +16,9 @@ const AVOIDED: Nanos = 1_000_000_000;
 /// A node that leaves a question unanswered for so long is replaced, if another one works.
 const SUSPECTED: Nanos = 750_000_000;
 
+/// A node that leaves a question unanswered for so long does not make the balancer ready.
+const UNREADY: Nanos = 3_000_000_000;
+
 /// Whether a node answers questions about its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Health {
@@ -347,6 +350,12 @@ impl Nodes {
             }
         }
         self.ranges = ranges.into_iter().map(|(_, range)| range).collect();
+    }
+
+    /// Whether the balancer should get requests: some node is ready for them.
+    pub fn is_ready(&self, now: Nanos) -> bool {
+        let mut members = self.list.iter().filter(|it| it.is_member);
+        members.any(|it| it.health == Health::Answering && it.is_ready && !it.is_late(UNREADY, now))
     }
 
     /// Whether commands can be executed, and the state of all nodes as JSON.

@@ -19,7 +19,7 @@ use crate::wire::request::Args;
 
 use super::identity;
 use super::links::{self, FRAME_BYTES_MAX};
-use super::{apply_map, bootstrap, condition, hash_seed, time};
+use super::{apply_map, bootstrap, condition, hash_seed, readiness, time};
 
 /// REPL OPEN: the node sends its messages and requests on this connection from now on. Those on former ones must not
 /// run after newer ones. What this node has sent to it may not arrive any more either.
@@ -148,7 +148,7 @@ pub fn plan(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     Flow::Continue
 }
 
-/// REPL CLOCK: the wall clock of the sender, its state and its zone.
+/// REPL CLOCK: the wall clock of the sender, its state, its zone and its commit indices.
 pub fn clock(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     let Some(wall_ms) = number::parse_u64(args.at(2)) else {
         log::warn!("closing a node's link: malformed clock");
@@ -159,6 +159,9 @@ pub fn clock(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     time::on_clock(ctx.node, ctx.net, &name, wall_ms);
     let [state, zone] = [3, 4].map(|at| args.get(at).unwrap_or_default());
     ctx.node.on_state(&name, state, zone);
+    if let Some(sender) = sender(ctx) {
+        readiness::on_commits(ctx.node, sender, args.get(5));
+    }
     Flow::Continue
 }
 

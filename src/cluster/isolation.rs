@@ -2,8 +2,7 @@
 //!
 //! - When a member falls silent, its changes are missed: all client-side caches are invalidated.
 //! - While no majority of a shard's replicas answers, the clients that are blocked on its keys are disconnected.
-//! - While that holds for all shards, so are subscribers, and the node reports that it is not ready.
-//! - So it does if the link to a leader fails, and the leadership does not move to a node that both reach.
+//! - While that holds for all shards, so are subscribers.
 //!
 //! An election alone has none of these effects: a majority answers during it.
 
@@ -13,7 +12,7 @@ use crate::node::peers::Peers;
 use crate::node::pubsub::invalidation;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
-use crate::topology::map::{NodeId, ReplicaId};
+use crate::topology::map::NodeId;
 
 /// Ticks after which a member that sends nothing is silent: three pings.
 const SILENT_TICKS: u64 = 15;
@@ -57,18 +56,8 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     };
     let has_fallen_silent = update(peers);
     let shards = peers.map.as_ref().map_or(0, |map| map.shards);
-    let is_isolated = shards > 0 && (0..shards).all(|shard| lacks_quorum(peers, shard));
-    let has_silent = (peers.membership.health.received.keys()).any(|&it| is_silent(peers, it));
-    let keyspace = &cx.app.engine.keyspace;
-    let is_leaderless = |shard| {
-        let leader = keyspace.leader(shard).map(|id| ReplicaId(id).node());
-        // Without a replica, this node learns the leader only by sending requests.
-        !keyspace.is_absent(shard) && leader.is_none_or(|leader| is_silent(peers, leader))
-    };
-    let is_leaderless = has_silent && !cx.app.engine.is_loading() && (0..shards).any(is_leaderless);
-    let health = &mut peers.membership.health;
-    health.is_isolated = is_isolated;
-    health.leaderless_ticks = (health.leaderless_ticks + 1) * u64::from(is_leaderless);
+    peers.membership.health.is_isolated =
+        shards > 0 && (0..shards).all(|shard| lacks_quorum(peers, shard));
     if has_fallen_silent || peers.ticks.is_multiple_of(RELEASE_TICKS) {
         release(cx);
     }

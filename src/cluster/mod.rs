@@ -35,7 +35,7 @@
 //! - [`election`]: the ticks of Raft; [`busy`]: keep-alives during long commands.
 //! - [`log_format`]: when the log may have a later format.
 //! - [`health`]: the state of the cluster in the log; `condition`: of its disks and memory; `overdue`: writes that no
-//!   majority stores.
+//!   majority stores; `readiness`: whether this node should get requests.
 //! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
 
 mod absences;
@@ -72,6 +72,7 @@ pub mod membership;
 pub mod moves;
 pub mod outbound;
 mod overdue;
+mod readiness;
 pub mod received;
 mod reconfiguration;
 pub mod redirect;
@@ -128,6 +129,8 @@ pub fn start(cx: &mut Cx<'_, Node>, stored: Option<Map>) {
     own.is_joining = map.is_none() && cx.app.config.options.join.is_some();
     let mut peers = Box::new(Peers::new(own));
     peers.session = OwnSession::new(cx.net.random());
+    // A standalone node that becomes a cluster has been ready all along.
+    (peers.readiness.unready).take_if(|_| cx.app.engine.is_founding());
     cx.app.peers = Some(peers);
     cx.app.clients.number_as_member();
     cx.app.engine.batches.split();
@@ -166,6 +169,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     links::tick(cx);
     health::tick(cx);
     isolation::tick(cx);
+    readiness::tick(cx.app, cx.net.now());
     sentinel::tick(cx);
     sessions::acknowledge(cx.app, cx.net.now(), true);
     responses::tick(cx);

@@ -7,6 +7,8 @@ use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::wire::quote;
 
+use super::readiness;
+
 /// Ticks between two messages with this node's clock.
 const CLOCK_TICKS: u64 = 10;
 
@@ -28,15 +30,14 @@ pub fn on_map(cx: &mut Cx<'_, Node>) {
     begin(cx);
 }
 
-/// The message with this node's clock, state and zone.
+/// The lines with this node's clock, state, zone and commit indices.
 pub fn message(node: &Node, wall_ms: u64) -> String {
     let mut zone = Vec::new();
     quote::double_quoted(node.zone().as_bytes(), &mut zone);
-    format!(
-        "REPL CLOCK {wall_ms} {} {}",
-        node.state(),
-        String::from_utf8_lossy(&zone)
-    )
+    let (state, zone) = (node.state(), String::from_utf8_lossy(&zone));
+    let line = |commits| format!("REPL CLOCK {wall_ms} {state} {zone} {commits}");
+    let lines: Vec<String> = readiness::commits(node).into_iter().map(line).collect();
+    lines.join("\r\n")
 }
 
 /// Another node has sent its clock.
@@ -63,11 +64,9 @@ fn agree(peers: &mut Peers, now: Nanos, wall_ms: u64) {
 /// At every tick: reads this node's clock, and sends it to the others.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let (now, wall_ms) = (cx.net.now(), cx.net.wall_ms());
-    let is_due = cx
-        .app
-        .peers
-        .as_ref()
-        .is_some_and(|it| it.ticks.is_multiple_of(CLOCK_TICKS));
+    // The followers of a new leader are not ready without its commit index.
+    let is_due = readiness::take_leader_change(cx.app)
+        || (cx.app.peers.as_ref()).is_some_and(|it| it.ticks.is_multiple_of(CLOCK_TICKS));
     let message = is_due.then(|| message(cx.app, wall_ms));
     let Some(peers) = &mut cx.app.peers else {
         return;

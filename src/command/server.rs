@@ -116,8 +116,8 @@ macro_rules! server_commands {
             "Between nodes: the membership change of a shard is cancelled because the new replica is unreachable.",
         ReplClock "repl|clock" -3 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             {Admin OwnNode Movable Base [] []} "O(N*log(N)) where N is the number of nodes"
-            "unix-milliseconds [load [zone]]"
-            "Between nodes: the wall clock of the sender, its load and its zone.",
+            "unix-milliseconds [load [zone [commits]]]"
+            "Between nodes: the wall clock of the sender, its load, its zone, and the commit indices of the shards that it leads.",
         ReplComplete "repl|complete" 4 [ADMIN NOSCRIPT NO_MULTI SKIP_SLOWLOG] NONE Server "7.0.15"
             {Admin OwnNode Movable Base [] []} "O(N) where N is the size of the cluster map"
             "shard epoch"

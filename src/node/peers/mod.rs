@@ -6,6 +6,7 @@
 //! - [`clocks`]: the wall clocks of all members.
 //! - [`condition`]: their disks and memory.
 //! - [`reach`]: how many members each node reaches.
+//! - [`readiness`]: whether this node should get requests.
 //! - [`routes`]: the order of requests for each shard.
 //! - [`request`]: requests of this node's clients; [`gathering`]: the replies to their parts.
 //! - [`forwarded`]: commands of other nodes' clients.
@@ -25,6 +26,7 @@ pub mod link;
 pub mod links;
 pub mod messages;
 pub mod reach;
+pub mod readiness;
 pub mod request;
 pub mod routes;
 pub mod secrets;
@@ -55,6 +57,7 @@ use identity::SelfIdentity;
 use link::Link;
 use links::Links;
 use reach::Reach;
+use readiness::Readiness;
 use request::ForwardedRequest;
 use routes::Routes;
 use session::OwnSession;
@@ -191,8 +194,6 @@ pub struct Health {
     pub received: BTreeMap<NodeId, u64>,
     /// Whether no shard has a majority of replicas that answer.
     pub is_isolated: bool,
-    /// For how many ticks a shard has had no leader that answers, although it has a majority.
-    pub leaderless_ticks: u64,
     /// Number of shards that lack a majority of their replicas.
     pub shards_without_majority: usize,
     /// Why this node waits for a cluster.
@@ -375,6 +376,8 @@ pub struct Peers {
     pub transfers: LeaderTransfers,
     /// The disks and the memory of the other nodes.
     pub conditions: Conditions,
+    /// Whether this node should get requests.
+    pub readiness: Readiness,
     /// Snapshots on their way.
     pub snapshots: SnapshotTransfers,
     /// Wall clocks.
@@ -402,6 +405,7 @@ impl Peers {
             membership: Membership::default(),
             transfers: LeaderTransfers::default(),
             conditions: Conditions::default(),
+            readiness: Readiness::default(),
             snapshots: SnapshotTransfers::default(),
             clocks: MemberClocks::default(),
             busy: BTreeMap::new(),

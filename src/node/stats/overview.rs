@@ -16,9 +16,6 @@ const STATE_BYTES_MAX: usize = 512;
 /// Bytes of a zone that distinguish it from others.
 const ZONE_BYTES_MAX: usize = 256;
 
-/// Ticks without a leader that answers, after which the node is not ready: longer than an election.
-const LEADERLESS_TICKS_MAX: u64 = 30;
-
 impl Node {
     /// Takes the sample of a second.
     pub fn take_sample(&mut self) {
@@ -131,8 +128,8 @@ impl Node {
 
     /// Whether the majorities of all shards are silent, or the leader of one for longer than an election takes.
     pub(super) fn is_cut_off(&self) -> bool {
-        let health = self.peers.as_ref().map(|peers| &peers.membership.health);
-        health.is_some_and(|it| it.is_isolated || it.leaderless_ticks > LEADERLESS_TICKS_MAX)
+        let peers = self.peers.as_ref();
+        peers.is_some_and(|it| it.membership.health.is_isolated || it.readiness.lacks_leader())
     }
 
     /// Why the node should get no requests; `None`: it should.
@@ -150,13 +147,7 @@ impl Node {
                     .unwrap_or_default();
                 Some(format!("the node is waiting for its cluster: {reason}"))
             }
-            () if health
-                .is_some_and(|health| health.shards_without_majority > 0 || health.is_isolated) =>
-            {
-                Some("a shard lacks a majority of its replicas".to_owned())
-            }
-            () if self.is_cut_off() => Some("the leader of a shard cannot be reached".to_owned()),
-            () => None,
+            () => Some(self.peers.as_ref()?.readiness.unready?.to_string()),
         }
     }
 }

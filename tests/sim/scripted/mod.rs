@@ -32,6 +32,7 @@ mod order;
 mod placement;
 mod power;
 mod races;
+mod readiness;
 mod recover;
 mod repair;
 mod scale;
