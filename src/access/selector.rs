@@ -275,10 +275,27 @@ impl Selector {
         rules.join(" ")
     }
 
-    /// Whether a key may be read.
-    pub fn may_read(&self, key: &[u8]) -> bool {
+    /// Whether a pattern gives read access to a key. That alone allows nothing: the command must be allowed as well.
+    pub fn has_read_pattern(&self, key: &[u8]) -> bool {
         let patterns = self.keys.as_ref();
         patterns.is_none_or(|patterns| patterns.allow(key, READ))
+    }
+
+    /// Whether it allows listing the keys of its read patterns, and reading their whole values and expiries.
+    pub fn may_export(&self) -> bool {
+        let needed = [CommandId::Scan, CommandId::Dump, CommandId::Pttl];
+        needed.iter().all(|&id| self.commands[id as usize])
+    }
+
+    /// Whether it allows an invalidation message about a key: it has a read pattern for the key, and allows
+    /// CLIENT TRACKING or a command whose reply may be cached.
+    pub fn may_track(&self, key: &[u8]) -> bool {
+        let allows = |id: CommandId| {
+            self.commands[id as usize] || self.first_arguments.iter().any(|it| it.0 == id)
+        };
+        let mut reads = ROWS.iter().filter(|spec| spec.is(flag::READONLY));
+        self.has_read_pattern(key)
+            && (allows(CommandId::ClientTracking) || reads.any(|spec| allows(spec.id)))
     }
 
     /// Whether it allows some command that writes.
@@ -346,7 +363,7 @@ impl Selector {
     }
 
     /// Whether a channel may be used. A pattern of channels must be allowed literally.
-    pub fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
+    fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
         let matches = |allowed: &str| match is_pattern {
             true => allowed.as_bytes() == channel,
             false => Glob::new(allowed.as_bytes()).matches(channel),

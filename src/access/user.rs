@@ -59,9 +59,20 @@ impl User {
         self.is_on && self.is_passwordless
     }
 
-    /// Whether a selector allows reading a key.
-    pub fn may_read(&self, key: &[u8]) -> bool {
-        self.selectors.iter().any(|selector| selector.may_read(key))
+    /// The user without passwords, whose selectors are empty unless a query may return their keys. As for any command,
+    /// one selector must allow both the query and the key, unless it [allows](Selector::may_export) the same by other
+    /// commands.
+    pub fn for_query(&self, spec: &CommandSpec, args: Args<'_>) -> User {
+        let selectors = self.selectors.iter().map(|selector| {
+            match selector.check(spec, args).is_ok() || selector.may_export() {
+                true => selector.clone(),
+                false => Selector::default(),
+            }
+        });
+        User {
+            selectors: selectors.collect(),
+            ..User::new(&self.name)
+        }
     }
 
     /// Whether a selector allows some command that writes.
@@ -297,12 +308,6 @@ impl User {
             }
         }
         denial.map_or(Ok(()), Err)
-    }
-
-    /// Whether it may use a channel, or a pattern of channels.
-    pub fn allows_channel(&self, channel: &[u8], is_pattern: bool) -> bool {
-        let mut selectors = self.selectors.iter();
-        selectors.any(|selector| selector.allows_channel(channel, is_pattern))
     }
 }
 

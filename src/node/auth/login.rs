@@ -59,11 +59,11 @@ impl Login {
         token.map_or(Ok(()), |token| token.scope.check(spec, args))
     }
 
-    /// Whether the user, and the token if there is one, may read a key with some command.
-    pub fn may_read(&self, key: &[u8]) -> bool {
+    /// Whether the user, and the token if there is one, allow an invalidation message about a key.
+    pub fn may_track(&self, key: &[u8]) -> bool {
+        let allows = |user: &User| user.selectors.iter().any(|it| it.may_track(key));
         let token = self.token.as_ref();
-        self.is_unlimited
-            || self.user.may_read(key) && token.is_none_or(|token| token.scope.may_read(key))
+        self.is_unlimited || allows(&self.user) && token.is_none_or(|token| allows(&token.scope))
     }
 
     /// Whether the user, and the token if there is one, allow some command that writes.

@@ -299,7 +299,7 @@ fn add_broadcasts(node: &mut Node) {
             let is_own = |writer: &ConnId| tracking.skips_own && *writer == conn;
             let others = changed.iter().filter(|(_, writer)| !is_own(writer));
             let keys = others.map(|(key, _)| key);
-            let keys = keys.filter(|key| login.may_read(key)).cloned();
+            let keys = keys.filter(|key| login.may_track(key)).cloned();
             let keys: Vec<Box<[u8]>> = keys.collect();
             if !keys.is_empty() {
                 tracking.add(

@@ -18,10 +18,11 @@ pub mod state;
 
 use serde_json::json;
 
-use crate::access::user::User;
+use crate::command::spec::CommandSpec;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::wire::reply::ReplyFormat;
+use crate::wire::request::Args;
 
 use super::scan;
 use crate::node::auth::login::Login;
@@ -38,28 +39,23 @@ pub const NOT_INSTALLED: &str = "ERR SQL needs the program marline-sql beside ma
 const ENGINE_LOST: &str =
     "ERR the SQL engine has ended while it ran this query: the log of the node has the reason";
 
-/// The rules of a user without its passwords.
-fn rights(user: &User) -> String {
-    let mut user = user.clone();
-    user.passwords.clear();
-    user.text()
-}
-
-/// The rules that decide which keys a client may read: those of its user, and of its token. Empty: all keys.
-fn readers(login: &Login) -> Vec<String> {
+/// The rules whose key patterns decide which keys a query may read: those of the user, and of its token. Empty: all keys.
+fn readers(login: &Login, spec: &CommandSpec, args: Args<'_>) -> Vec<String> {
     if login.is_unlimited {
         return Vec::new();
     }
     let scope = login.token.as_ref().map(|token| &token.scope);
-    [&*login.user]
-        .into_iter()
-        .chain(scope)
-        .map(rights)
-        .collect()
+    let users = [&*login.user].into_iter().chain(scope);
+    users.map(|it| it.for_query(spec, args).text()).collect()
 }
 
-/// Runs a query of the present client. The reply follows.
-pub fn submit(ctx: &mut Context<'_, '_, '_>, text: &[u8]) -> Flow {
+/// Runs `text`, the query in the `args` of SQL or TABLE, for the current client. The reply follows.
+pub fn submit(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    text: &[u8],
+) -> Flow {
     if !ctx.node.waiting.queries.is_installed {
         return ctx.error(NOT_INSTALLED);
     }
@@ -76,7 +72,7 @@ pub fn submit(ctx: &mut Context<'_, '_, '_>, text: &[u8]) -> Flow {
         "text": String::from_utf8_lossy(text),
         "format": format,
         "db": client.modes.db,
-        "readers": readers(&client.connection.login),
+        "readers": readers(&client.connection.login, spec, args),
         "may_write": client.connection.login.may_write(),
         "tables": tables,
     });

@@ -7,7 +7,8 @@ use serde_json::{Value as Json, json};
 use crate::access::user::User;
 use crate::cluster::cut;
 use crate::cluster::forward;
-use crate::command::parse;
+use crate::command::id::CommandId;
+use crate::command::{parse, table};
 use crate::config::address::Address;
 use crate::engine::keyspace::Keyspace;
 use crate::node::Node;
@@ -29,9 +30,12 @@ const AHEAD: &str = "ERR the replica has applied entries after that of the scan"
 
 /// SQL, TABLE: the words are joined by blanks, unless the client has sent them as one argument.
 pub fn query(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    let first = usize::from(parse::is(args.at(0), "SQL"));
+    let (command, first) = match parse::is(args.at(0), "SQL") {
+        true => (CommandId::Sql, 1),
+        false => (CommandId::Table, 0),
+    };
     let words: Vec<&[u8]> = args.skip(first).iter().collect();
-    queries::submit(ctx, &words.join(&b' '))
+    queries::submit(ctx, table::spec(command), args, &words.join(&b' '))
 }
 
 /// REPL SQL.

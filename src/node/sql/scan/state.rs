@@ -52,7 +52,7 @@ pub struct Selection {
     pub prefix: Vec<u8>,
     /// Only this one; `None`: all.
     pub key: Option<String>,
-    /// Only those that all of these users may read.
+    /// Only those for which all of these [users](User::for_query) have a read pattern.
     pub users: Vec<User>,
     /// Only one of several shares: its number and their count. The CRC32C of a key decides, in all releases.
     pub share: Option<(u64, u64)>,
@@ -63,10 +63,11 @@ impl Selection {
         let only = self.key.as_ref();
         let is_own =
             |(number, count)| u64::from(crc32c::crc32c(key)).checked_rem(count) == Some(number);
+        let may_read = |user: &User| user.selectors.iter().any(|it| it.has_read_pattern(key));
         key.starts_with(&self.prefix)
             && self.share.is_none_or(is_own)
             && only.is_none_or(|only| only.as_bytes() == key)
-            && self.users.iter().all(|user| user.may_read(key))
+            && self.users.iter().all(may_read)
     }
 }
 
