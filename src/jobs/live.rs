@@ -5,6 +5,8 @@
 //! program has read its line and, later, more input, and its output until then is stored; or when it has ended
 //! successfully. All other entries are pending and are repeated: at once if the program is started again, after
 //! [`SILENCE_MS`] by another worker if this one has died.
+//!
+//! If the output goes to a stream, an entry also stays pending while its result may be in a [buffer](super::buffering).
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
@@ -15,12 +17,12 @@ use std::time::{Duration, Instant};
 
 use super::Failure;
 use super::appender::{Appender, Target};
+use super::buffering::{Position, Rounds};
 use super::entries::{Entry, delivered, entries};
 use super::lines::{Splitter, print_lines};
 use super::program::{Input, Outcome, OutputMark};
 use super::retry::RetryingClient;
 use super::stream_worker::{Pause, StreamWorker};
-use super::terminal;
 use crate::client::error::Error;
 use crate::wire::decode::Value;
 
@@ -30,7 +32,7 @@ const SILENCE_MS: &str = "10000";
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a request waits for entries, in ms.
 const BLOCK_MS: &str = "500";
-/// Entries that are received at once, unless they are large.
+/// Entries that are received or renewed at once, unless they are large.
 const ENTRIES_MAX: usize = 1000;
 /// Length of a write. A pipe has space for it if no more than [`UNREAD_BYTES_MAX`] are unread.
 const WRITE_BYTES: usize = 16 << 10;
@@ -136,7 +138,7 @@ fn take_stored(processed: &mut Processed) -> Vec<String> {
 struct Progress {
     /// The program has read on after them.
     processed: Processed,
-    /// The program has read them last.
+    /// The program has read them last, or may have buffered their results.
     read: Vec<String>,
 }
 
@@ -152,6 +154,12 @@ struct Feeder {
     /// Bytes that were written, and those that the program has read.
     written: u64,
     read: u64,
+    /// Number of entries that have left `pending`.
+    removed: usize,
+    /// `None`: the output does not go to a stream.
+    rounds: Option<Rounds>,
+    /// The output at the beginning of the current round, unless that is the first one.
+    round_mark: Option<OutputMark>,
     /// The last entry that was repeated because the program was started again; `None` when there are no more of them.
     repeated: Option<String>,
     /// Where the search for entries of silent workers continues.
@@ -170,6 +178,9 @@ impl Feeder {
             processed: Processed::new(),
             written: 0,
             read: 0,
+            removed: 0,
+            rounds: worker.into.is_some().then(Rounds::default),
+            round_mark: None,
             repeated: Some("0".to_owned()),
             cursor: "0-0".to_owned(),
             renewed: Instant::now(),
@@ -237,14 +248,13 @@ impl Feeder {
         if self.renewed.elapsed() < RENEW_INTERVAL {
             return Ok(Vec::new());
         }
-        self.renewed = Instant::now();
-        if !self.pending.is_empty() || !self.processed.is_empty() {
-            let ids = self.pending.iter().map(|(_, id)| id.as_str());
-            let ids = ids.chain(self.processed.iter().map(|(_, id)| id.as_str()));
-            let words = ["XCLAIM", key, group, consumer, "0"].into_iter().chain(ids);
-            self.client
-                .call(&words.chain(["JUSTID"]).collect::<Vec<_>>())?;
+        let ids = self.pending.iter().map(|(_, id)| id.as_str());
+        let ids = ids.chain(self.processed.iter().map(|(_, id)| id.as_str()));
+        for ids in ids.collect::<Vec<_>>().chunks(ENTRIES_MAX) {
+            let words = ["XCLAIM", key, group, consumer, "0"];
+            self.client.call(&[&words[..], ids, &["JUSTID"]].concat())?;
         }
+        self.renewed = Instant::now();
         let words = [
             "XAUTOCLAIM",
             key,
@@ -302,7 +312,9 @@ impl Feeder {
     fn measure(&mut self, stdin: &Input) -> io::Result<()> {
         let read = self.written - stdin.unread()?;
         if read > self.read {
-            let count = self.pending.partition_point(|(end, _)| *end <= self.read);
+            let flushed = self.flushed_bytes(stdin);
+            let count = self.pending.partition_point(|(end, _)| *end <= flushed);
+            self.removed += count;
             self.processed.extend(
                 self.pending
                     .drain(..count)
@@ -311,6 +323,22 @@ impl Feeder {
             self.read = read;
         }
         Ok(())
+    }
+
+    /// The program has read on. Returns the bytes of input whose results it has written.
+    fn flushed_bytes(&mut self, stdin: &Input) -> u64 {
+        let Some(rounds) = &mut self.rounds else {
+            return self.read;
+        };
+        let position = Position {
+            bytes: self.read,
+            lines: self.removed + self.pending.partition_point(|(end, _)| *end <= self.read),
+        };
+        let has_printed = self.round_mark.as_ref().is_none_or(OutputMark::is_followed);
+        if rounds.advance(position, has_printed, stdin.flushes_lines()) {
+            self.round_mark = Some(stdin.mark_output());
+        }
+        rounds.flushed_bytes()
     }
 
     /// The entries that are not acknowledged and that the program has read.
@@ -372,7 +400,7 @@ impl Output {
     fn write(&mut self, lines: &[u8]) -> Result<(), Failure> {
         let failed = |error| Failure::error(format!("cannot write to stdout: {error}"));
         match &mut self.appender {
-            Some(appender) => appender.append_next(&terminal::without_jq_colours(lines)),
+            Some(appender) => appender.append_next(lines),
             None => print_lines(lines).map_err(failed),
         }
     }

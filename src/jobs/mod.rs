@@ -25,6 +25,7 @@
 mod appender;
 mod arguments;
 mod blocks;
+mod buffering;
 mod compression;
 mod copies;
 mod entries;
@@ -54,7 +55,6 @@ mod stream_worker;
 mod streams;
 pub mod subcommands;
 mod submit;
-mod terminal;
 mod texts;
 mod windows;
 mod work;

@@ -8,13 +8,11 @@
 //! A program runs in a process group of its own. The group is ended after the program, when it is stopped, when it
 //! makes no progress, and, by a small shell process, when this process dies: SIGTERM first, SIGKILL 5 s later.
 
-use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
-use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,7 +24,7 @@ use nix::unistd::Pid;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 
-use super::terminal;
+use super::buffering::{self, Bursts};
 
 /// Length of the end of stderr that is kept.
 pub const STDERR_BYTES_MAX: usize = 64 << 10;
@@ -34,7 +32,7 @@ pub const STDERR_BYTES_MAX: usize = 64 << 10;
 const TERMINATION_TIME: Duration = Duration::from_secs(5);
 /// Interval at which limits and the request to stop are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Output that is read at once: more than a pipe or a terminal holds.
+/// Output that is read at once: more than a pipe holds.
 const READ_BYTES: usize = 128 << 10;
 /// Number of events, each with up to [`READ_BYTES`] of output, that may wait for the caller.
 const EVENTS_MAX: usize = 8;
@@ -64,8 +62,8 @@ pub struct Program {
     pub ok_exits: Vec<i32>,
     /// Whether its messages are also written to stderr of this process, as soon as they arrive.
     pub shows_messages: bool,
-    /// Whether its stdout is a terminal instead of a pipe.
-    pub has_terminal: bool,
+    /// Whether it is asked to flush each line of its output.
+    pub is_line_buffered: bool,
 }
 
 /// How a program ended.
@@ -110,6 +108,11 @@ impl Input {
         )
     }
 
+    /// Whether the output so far shows that the program flushes its lines.
+    pub fn flushes_lines(&self) -> bool {
+        self.state.flushes_lines.load(Ordering::Relaxed)
+    }
+
     /// Number of bytes that were written and that the program has not read yet.
     ///
     /// # Errors
@@ -127,6 +130,11 @@ impl OutputMark {
     /// Whether the function that receives the output has accepted all of it up to here.
     pub fn is_delivered(&self) -> bool {
         self.0.reads_delivered.load(Ordering::SeqCst) > self.1
+    }
+
+    /// Whether the program has certainly printed more since. The first read after the mark may have earlier output.
+    pub fn is_followed(&self) -> bool {
+        self.0.last_read_with_output.load(Ordering::SeqCst) > self.1 + 1
     }
 }
 
@@ -151,6 +159,9 @@ struct State {
     /// The calls of [`read_waiting`] that have begun, and those whose output is delivered.
     reads_begun: AtomicU64,
     reads_delivered: AtomicU64,
+    /// The number of the last of those calls that has returned output, counted from 1.
+    last_read_with_output: AtomicU64,
+    flushes_lines: AtomicBool,
     stderr: Mutex<Vec<u8>>,
 }
 
@@ -200,8 +211,8 @@ impl Program {
         mut output: impl FnMut(&[u8]) -> Result<(), String>,
         stop: &AtomicBool,
     ) -> Finished {
-        let (mut child, stdout) = match self.start(environment) {
-            Ok(started) => started,
+        let mut child = match self.start(environment) {
+            Ok(child) => child,
             Err(error) => {
                 let reason = format!("cannot start '{}': {error}", self.args[0]);
                 return Finished {
@@ -213,7 +224,7 @@ impl Program {
         let group = Pid::from_raw(child.id().cast_signed());
         lock(&GUARD).add(group);
         let state = Arc::new(State::default());
-        let events = serve(&mut child, stdout, &state, self.shows_messages, input);
+        let events = serve(&mut child, &state, self.shows_messages, input);
         let mut run = Run {
             limit: self.stall_limit,
             group,
@@ -236,40 +247,23 @@ impl Program {
         Finished { outcome, stderr }
     }
 
-    /// Returns the process and its stdout.
-    fn start(&self, environment: &[(&str, String)]) -> io::Result<(Child, File)> {
-        let mut command = match self.memory_bytes_max {
-            None => Command::new(&self.args[0]),
-            Some(bytes) => {
-                let mut command = Command::new("sh");
-                let kib = (bytes / 1024).to_string();
-                command.args(["-c", LIMIT_SCRIPT, &kib, &self.args[0]]);
-                command
-            }
-        };
-        let terminal = self
-            .has_terminal
-            .then(|| terminal::attach(&mut command))
-            .transpose();
-        let terminal = terminal.inspect_err(|error| {
-            log::warn!("the program may buffer its output: cannot open a terminal: {error}");
-        });
-        let stdout = match terminal {
-            Ok(Some(terminal)) => terminal,
-            _ => {
-                let (reader, writer) = io::pipe()?;
-                command.stdout(writer);
-                OwnedFd::from(reader).into()
-            }
-        };
-        command
-            .args(&self.args[1..])
+    fn start(&self, environment: &[(&str, String)]) -> io::Result<Child> {
+        let kib = self.memory_bytes_max.map(|it| (it / 1024).to_string());
+        let limit = kib.iter().flat_map(|kib| ["sh", "-c", LIMIT_SCRIPT, kib]);
+        let (prefix, variables) = self.is_line_buffered.then(buffering::line_buffered).unzip();
+        let words: Vec<&str> = limit
+            .chain(prefix.unwrap_or_default().iter().copied())
+            .chain(self.args.iter().map(String::as_str))
+            .collect();
+        Command::new(words[0])
+            .args(&words[1..])
+            .envs(variables.into_iter().flatten())
             .envs(environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .process_group(0)
             .spawn()
-            .map(|child| (child, stdout))
     }
 
     fn outcome(&self, status: ExitStatus) -> Outcome {
@@ -390,7 +384,6 @@ impl Run {
 /// Starts the threads that serve the pipes of a program and wait for its end.
 fn serve(
     child: &mut Child,
-    mut stdout: File,
     state: &Arc<State>,
     shows_messages: bool,
     input: impl FnOnce(&mut Input) -> io::Result<()> + Send + 'static,
@@ -407,16 +400,20 @@ fn serve(
             let _ = events.send(Event::InputEnd(result));
         });
     }
-    let shared = Arc::clone(state);
-    report(&sender, move |events| {
-        let mut buffer = vec![0; READ_BYTES];
-        while let Some(bytes) = read_waiting(&mut stdout, &shared, &mut buffer) {
-            if events.send(Event::Output(bytes.to_vec())).is_err() {
-                return;
+    if let Some(mut pipe) = child.stdout.take() {
+        let state = Arc::clone(state);
+        report(&sender, move |events| {
+            let (mut buffer, mut bursts) = (vec![0; READ_BYTES], Bursts::default());
+            while let Some(bytes) = read_waiting(&mut pipe, &state, &mut buffer) {
+                let flushes_lines = bursts.add(bytes.len());
+                state.flushes_lines.store(flushes_lines, Ordering::Relaxed);
+                if events.send(Event::Output(bytes.to_vec())).is_err() {
+                    return;
+                }
             }
-        }
-        let _ = events.send(Event::OutputEnd);
-    });
+            let _ = events.send(Event::OutputEnd);
+        });
+    }
     if let Some(mut pipe) = child.stderr.take() {
         let state = Arc::clone(state);
         report(&sender, move |events| {
@@ -450,8 +447,12 @@ fn report(events: &SyncSender<Event>, task: impl FnOnce(&SyncSender<Event>) + Se
 
 /// Reads at least all output that was printed before the call; none if there is none within [`CHECK_INTERVAL`].
 /// `None` at its end.
-fn read_waiting<'a>(stdout: &mut File, state: &State, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
-    state.reads_begun.fetch_add(1, Ordering::SeqCst);
+fn read_waiting<'a>(
+    stdout: &mut ChildStdout,
+    state: &State,
+    buffer: &'a mut [u8],
+) -> Option<&'a [u8]> {
+    let number = state.reads_begun.fetch_add(1, Ordering::SeqCst) + 1;
     let (mut len, mut patience) = (0, Timespec::try_from(CHECK_INTERVAL).unwrap_or_default());
     while len < buffer.len() {
         let wait = || poll(&mut [PollFd::new(&*stdout, PollFlags::IN)], Some(&patience));
@@ -461,9 +462,11 @@ fn read_waiting<'a>(stdout: &mut File, state: &State, buffer: &'a mut [u8]) -> O
         match stdout.read(&mut buffer[len..]) {
             Ok(count @ 1..) => (len, patience) = (len + count, Timespec::default()),
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            // A terminal ends with an error.
             _ => return (len > 0).then_some(&buffer[..len]),
         }
+    }
+    if len > 0 {
+        state.last_read_with_output.store(number, Ordering::SeqCst);
     }
     Some(&buffer[..len])
 }
@@ -536,7 +539,7 @@ mod tests {
             memory_bytes_max: None,
             ok_exits: vec![0],
             shows_messages: false,
-            has_terminal: false,
+            is_line_buffered: false,
         }
     }
 

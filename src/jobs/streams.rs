@@ -81,8 +81,7 @@ pub(super) fn run(
     if source.window.is_none() {
         // There may be no entries for any time.
         program.stall_limit = None;
-        // Output for stdout may be binary, which programs such as gzip do not write to a terminal.
-        program.has_terminal = source.into.is_some();
+        program.is_line_buffered = true;
     }
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {

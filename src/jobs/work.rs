@@ -85,7 +85,7 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
         ok_exits: ok_exits
             .map_err(|_| Failure::usage("--ok-exit: expected exit codes such as 0,1"))?,
         shows_messages: false,
-        has_terminal: false,
+        is_line_buffered: false,
     };
     program.check().map_err(Failure::usage)?;
     let processors = thread::available_parallelism().map_or(1, usize::from) as u64;

@@ -5,15 +5,27 @@ import re
 import subprocess
 import sys
 
-from support.harness import equal, scenario
+from support.harness import contains, equal, scenario
 from support.live_data import Tool, lines
 from support.server import eventually
 
-FILTERS = {
+COPY = "import sys\nfor it in sys.stdin: print(it, end='')"
+# Programs that write each line when the worker asks for it.
+PROMPT_FILTERS = {
     "grep": ["grep", "line"],
     "sed": ["sed", "-n", "/line/p"],
-    "mawk": ["mawk", "-W", "interactive", "/line/"],
-    "python": [sys.executable, "-I", "-c", "import sys\nfor it in sys.stdin: print(it, end='')"],
+    "jq": ["jq", "-Rr", "."],
+    "perl": ["perl", "-ne", "print"],
+    "python": [sys.executable, "-c", COPY],
+    "interactive-mawk": ["mawk", "-W", "interactive", "/line/"],
+    "pipeline": ["sh", "-c", "grep line | sed -n p"],
+}
+FILTERS = {
+    **PROMPT_FILTERS,
+    "mawk": ["mawk", "/line/"],
+    "isolated-python": [sys.executable, "-I", "-c", COPY],
+    "greeting-python": [sys.executable, "-I", "-c", f"print('hello', flush=True)\n{COPY}"],
+    "grep-without-variables": ["env", "-i", "grep", "line"],
 }
 
 
@@ -25,13 +37,13 @@ def wait_for_acknowledgement(server, name):
     """Adds lines until the group has acknowledged one."""
 
     def is_acknowledged():
-        server.call("XADD", "in", "*", "line", f"line {server.call('XLEN', 'in')}")
+        server.call("XADD", "in", "*", "line", f"line {server.call('XLEN', 'in')} {'x' * 200}")
         return server.call("XPENDING", "in", name)[1] not in (None, server.call("XRANGE", "in", "-", "+")[0][0])
 
     eventually(is_acknowledged, "no line is acknowledged", 30)
 
 
-@scenario(only_marline=True, counts_writes=True, seconds=120)
+@scenario(only_marline=True, counts_writes=True, seconds=240)
 def acknowledged_lines_have_their_results_after_a_kill(server):
     for name, program in FILTERS.items():
         server.call("DEL", "in")
@@ -42,7 +54,44 @@ def acknowledged_lines_have_their_results_after_a_kill(server):
             wait_for_acknowledgement(server, name)
         first_pending = server.call("XPENDING", "in", name)[1]
         acknowledged = [it[1][1] for it in server.call("XRANGE", "in", "-", b"(" + first_pending)]
-        equal(lines(server, name)[: len(acknowledged)], acknowledged, name)
+        results = [line for line in lines(server, name) if line != b"hello"]
+        equal(results[: len(acknowledged)], acknowledged, name)
+
+
+@scenario(only_marline=True)
+def a_result_is_stored_without_further_input(server):
+    server.call("XADD", "in", "*", "line", "a line")
+    for name, program in PROMPT_FILTERS.items():
+        with worker(server, name, *program):
+            eventually(lambda name=name: lines(server, name) == [b"a line"], f"{name} has no result")
+
+
+@scenario(only_marline=True, counts_writes=True)
+def the_line_of_a_rare_result_stays_pending_while_that_is_buffered(server):
+    first = server.call("XADD", "in", "*", "line", "rare line")
+    with worker(server, "rare", "env", "-i", "grep", "rare") as tool:
+        while not re.search(rb"cmdstat_xautoclaim:calls=(?![012],)", server.call("INFO", "commandstats")):
+            server.call("XADD", "in", "*", "line", "x" * 1000)
+            server.call("BLPOP", "nothing", "0.05")
+        equal([lines(server, "rare"), server.call("XPENDING", "in", "rare")[1]], [[], first])
+        tool.stop()
+    equal([lines(server, "rare"), server.call("XPENDING", "in", "rare")[0]], [[b"rare line"], 0])
+
+
+@scenario(only_marline=True)
+def a_program_without_output_keeps_running_with_a_limited_number_of_pending_lines(server):
+    with server.connect() as client:
+        list(client.pipeline([["XADD", "in", "*", "line", "x" * 100]] * 22_000))
+    with worker(server, "count", "wc", "-l") as tool:
+
+        def is_limited():
+            groups = [dict(zip(it[::2], it[1::2], strict=True)) for it in server.call("XINFO", "GROUPS", "in")]
+            return groups and groups[0][b"lag"] == 0 and groups[0][b"pending"] < 17_000
+
+        eventually(is_limited, "too many lines are pending", 30)
+        contains(tool.messages, "the program has printed nothing for 5000 lines")
+        tool.stop()
+    equal(lines(server, "count"), [b"22000"])
 
 
 @scenario(only_marline=True, counts_writes=True, seconds=120)
@@ -60,15 +109,17 @@ def lines_are_not_acknowledged_while_their_output_waits(server):
 
 
 @scenario(only_marline=True, quick=True)
-def the_terminal_of_a_filter_changes_no_byte(server):
+def the_stored_bytes_are_those_of_a_pipe(server):
     for name, line, program in [
         ("bytes", bytes(range(11, 256)) * 100 + b"\t\0\4\x1b[31m", ["cat"]),
         ("colours", b"a line", ["grep", "--color=auto", "line"]),
         ("json", b'{"a":[1,null,{}],"m":"m"}', ["jq", "., .m"]),
+        ("redis-cli", b"EXISTS in", ["redis-cli", "-p", str(server.port)]),
+        ("isatty", b"", ["sh", "-c", "read -r _; [ -t 1 ]; echo $? $TERM $NO_COLOR; cat"]),
     ]:
-        expected = subprocess.run(program, input=line + b"\n", capture_output=True, check=True).stdout.split(b"\n")[:-1]
         server.call("DEL", "in")
         server.call("XADD", "in", "*", "line", line)
+        expected = subprocess.run(program, input=line + b"\n", capture_output=True, check=True).stdout.split(b"\n")[:-1]
         with worker(server, name, *program):
             eventually(lambda name=name, expected=expected: len(lines(server, name)) == len(expected), "no output")
         equal(lines(server, name), expected)

@@ -1,0 +1,142 @@
+//! Programs that buffer their output in a pipe, while a stream worker must not acknowledge a line before its result is
+//! stored.
+//!
+//! A program is [asked](line_buffered) to write each line at once. Not all do, so the worker also holds lines back for two
+//! [rounds](Rounds). A terminal is no alternative: many programs print other bytes to it.
+
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+
+/// Runs a program with a line-buffered stdout, if it uses the C library for that. Child processes inherit the setting.
+const STDBUF: [&str; 3] = ["stdbuf", "-oL", "--"];
+/// Sets Perl's `$|`. The variable takes no code, except after the module or version of `-M`.
+const PERL_AUTOFLUSH: &str = "-M5;$|=1";
+/// Output between two pauses is less than any buffer if it is shorter than this, in bytes.
+const SHORT_BYTES: usize = 1024;
+/// Short outputs that show that a program flushes its lines. One may be a greeting.
+const SHORT_OUTPUTS_MIN: u32 = 2;
+/// Input that ends a round of a program that flushes its lines, in bytes: as much as `mawk` reads ahead.
+const ROUND_BYTES: u64 = 4096;
+/// Lines that end a round of any program. They bound the pending entries of one that prints nothing.
+const ROUND_LINES_MAX: usize = 5000;
+
+/// Whether [`STDBUF`] works on this machine.
+static HAS_STDBUF: LazyLock<bool> = LazyLock::new(|| {
+    let mut command = Command::new(STDBUF[0]);
+    command.args(&STDBUF[1..]).arg("true").stdin(Stdio::null());
+    let has_stdbuf = command.output().is_ok_and(|it| it.status.success());
+    if !has_stdbuf {
+        log::warn!("cannot run stdbuf: results are delayed unless the program flushes each line");
+    }
+    has_stdbuf
+});
+
+/// Returns the words before the name of a program, and the variables, that make most programs flush each line.
+pub(super) fn line_buffered() -> (&'static [&'static str], [(&'static str, String); 2]) {
+    let perl = std::env::var("PERL5OPT").unwrap_or_default();
+    let variables = [
+        ("PYTHONUNBUFFERED", "1".to_owned()),
+        ("PERL5OPT", format!("{perl} {PERL_AUTOFLUSH}")),
+    ];
+    (if *HAS_STDBUF { &STDBUF } else { &[] }, variables)
+}
+
+/// Recognizes a program that flushes its lines by the lengths of its output.
+#[derive(Debug, Default)]
+pub(super) struct Bursts {
+    /// Output since the last pause.
+    bytes: usize,
+    short_outputs: u32,
+}
+
+impl Bursts {
+    /// Counts output; 0 bytes stand for a pause. Returns whether the program flushes its lines.
+    pub(super) fn add(&mut self, bytes: usize) -> bool {
+        if bytes == 0 {
+            let is_short = (1..SHORT_BYTES).contains(&std::mem::take(&mut self.bytes));
+            self.short_outputs = self.short_outputs.saturating_add(is_short.into());
+        }
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.short_outputs >= SHORT_OUTPUTS_MIN
+    }
+}
+
+/// How far a program has processed its input: a position that it has read beyond.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Position {
+    pub(super) bytes: u64,
+    pub(super) lines: usize,
+}
+
+/// Determines the lines whose results have left the buffers of a program.
+///
+/// A round ends when the program has printed something and reads on. A buffer is written as a whole, so each round
+/// moves earlier results on by one buffer; Python has two. Much input without any output also ends a round.
+#[derive(Debug, Default)]
+pub(super) struct Rounds {
+    /// The positions at which the last three rounds have ended, the oldest first.
+    ends: [Position; 3],
+    has_warned: bool,
+}
+
+impl Rounds {
+    /// The program has read on beyond `position`. `has_printed`: since the current round has begun. Returns whether the
+    /// next round begins.
+    pub(super) fn advance(&mut self, position: Position, has_printed: bool, flushes: bool) -> bool {
+        let [_, previous, last] = self.ends;
+        let is_flushed = has_printed || flushes && position.bytes - last.bytes >= ROUND_BYTES;
+        if !is_flushed && position.lines - last.lines < ROUND_LINES_MAX {
+            return false;
+        }
+        if !is_flushed && !std::mem::replace(&mut self.has_warned, true) {
+            log::warn!(
+                "the program has printed nothing for {ROUND_LINES_MAX} lines; if it buffers results, a crash can lose them: \
+                 let it flush each line"
+            );
+        }
+        self.ends = [previous, last, position];
+        true
+    }
+
+    /// The bytes of input whose results the program has written.
+    pub(super) fn flushed_bytes(&self) -> u64 {
+        self.ends[0].bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The flushed bytes after each of these numbers of lines, of 10 bytes each.
+    fn flushed(steps: &[(usize, bool)], flushes: bool) -> Vec<u64> {
+        let mut rounds = Rounds::default();
+        let step = |&(lines, has_printed): &(usize, bool)| {
+            let bytes = 10 * lines as u64;
+            rounds.advance(Position { bytes, lines }, has_printed, flushes);
+            rounds.flushed_bytes()
+        };
+        steps.iter().map(step).collect()
+    }
+
+    #[test]
+    fn a_line_is_flushed_after_two_further_outputs() {
+        let steps = [(1, true), (900, false), (901, true), (902, true)];
+        assert_eq!(flushed(&steps, false), [0, 0, 0, 10]);
+    }
+
+    #[test]
+    fn silence_holds_back_fewer_lines_of_a_program_that_flushes() {
+        let steps = [500, 1000, 1500, 5000, 10_000, 15_000].map(|lines| (lines, false));
+        assert_eq!(flushed(&steps, false), [0, 0, 0, 0, 0, 50_000]);
+        assert_eq!(flushed(&steps, true), [0, 0, 5000, 10_000, 15_000, 50_000]);
+    }
+
+    #[test]
+    fn only_repeated_short_outputs_between_pauses_show_that_a_program_flushes() {
+        let mut bursts = Bursts::default();
+        let outputs = [20, 0, 0, 4096, 0, 7, 8192, 0, 30];
+        assert!(!outputs.into_iter().any(|bytes| bursts.add(bytes)));
+        assert!(bursts.add(0));
+    }
+}
