@@ -177,19 +177,26 @@ pub fn utf8<R: Read>(source: R) -> Reader<R> {
 /// A stream as UTF-8 with lines that end in LF, [unless its first line does](LineEnd::detect) already. A line is
 /// returned as soon as its LF has arrived.
 pub fn lines<R: Read>(source: R) -> Reader<Reader<R>> {
-    Reader::new(utf8(source), Conversion::LineEnd(None))
+    lines_by(LineEnd::detect, source)
+}
+
+/// As [`lines`], for a format with its own rule. `detect` gets the text at least up to its first LF, or
+/// [`LINE_END_BYTES`] of it.
+pub fn lines_by<R: Read>(detect: fn(&[u8]) -> LineEnd, source: R) -> Reader<Reader<R>> {
+    Reader::new(utf8(source), Conversion::UnknownLineEnd(detect))
 }
 
 /// A part of a UTF-8 text whose line ends are known, with lines that end in LF.
 pub fn lines_ending_in<R: Read>(end: LineEnd, source: R) -> Reader<R> {
-    Reader::new(source, Conversion::LineEnd(Some(end)))
+    Reader::new(source, Conversion::LineEnd(end))
 }
 
-/// What a [`Reader`] converts; `None` until the beginning of the source has arrived.
+/// What a [`Reader`] converts. Encoding and line end are unknown until the beginning of the source has arrived.
 #[derive(Debug, Clone, Copy)]
 enum Conversion {
     Encoding(Option<Encoding>),
-    LineEnd(Option<LineEnd>),
+    UnknownLineEnd(fn(&[u8]) -> LineEnd),
+    LineEnd(LineEnd),
 }
 
 /// Converts the encoding or the line ends of a stream.
@@ -225,12 +232,12 @@ impl<R: Read> Reader<R> {
                 self.conversion = Conversion::Encoding(Some(encoding));
                 self.convert()
             }
-            Conversion::LineEnd(None) if has_head(LINE_END_BYTES) => {
-                self.conversion = Conversion::LineEnd(Some(LineEnd::detect(pending)));
+            Conversion::UnknownLineEnd(detect) if has_head(LINE_END_BYTES) => {
+                self.conversion = Conversion::LineEnd(detect(pending));
                 self.convert()
             }
-            Conversion::Encoding(None) | Conversion::LineEnd(None) => Vec::new(),
-            Conversion::Encoding(Some(Encoding::Utf8)) | Conversion::LineEnd(Some(LineEnd::Lf)) => {
+            Conversion::Encoding(None) | Conversion::UnknownLineEnd(_) => Vec::new(),
+            Conversion::Encoding(Some(Encoding::Utf8)) | Conversion::LineEnd(LineEnd::Lf) => {
                 std::mem::take(pending)
             }
             Conversion::Encoding(Some(encoding)) => {
@@ -240,7 +247,7 @@ impl<R: Read> Reader<R> {
                 };
                 encoding.decode(pending.drain(..count).as_slice()).into()
             }
-            Conversion::LineEnd(Some(end)) => {
+            Conversion::LineEnd(end) => {
                 let undecided = usize::from(!self.has_ended && pending.ends_with(b"\r"));
                 let rest = pending.split_off(pending.len() - undecided);
                 let mut text = std::mem::replace(pending, rest);
@@ -258,8 +265,8 @@ impl<R: Read> Read for Reader<R> {
             if count > 0 || out.is_empty() || self.has_ended {
                 return Ok(count);
             }
-            if let Conversion::Encoding(Some(Encoding::Utf8))
-            | Conversion::LineEnd(Some(LineEnd::Lf)) = self.conversion
+            if let Conversion::Encoding(Some(Encoding::Utf8)) | Conversion::LineEnd(LineEnd::Lf) =
+                self.conversion
             {
                 return self.source.read(out);
             }

@@ -6,18 +6,23 @@
 use std::io::{self, IsTerminal, Read};
 use std::thread;
 
+use rustix::fs::{FileType, fstat};
+
 use super::sql;
 use crate::tools::connection::{Connection, Expected, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::options::Options;
 use crate::tools::options::command::Once;
-use crate::tools::output::{Style, print, print_error_line, write_reply};
+use crate::tools::output::{Style, print, print_error_line, print_warning, write_reply};
 use crate::tools::{EXIT_ERROR, EXIT_NIL, EXIT_OK, EXIT_USAGE};
 use crate::wire::decode::Value;
 
 /// Maximum length of a string in Marline and Redis.
 const ARGUMENT_BYTES_MAX: u64 = 512 << 20;
+/// Earlier releases read stdin for such a dash.
+const DASH_WARNING: &str = "stdin is not read: after --, the last argument is the text '-'. \
+    For stdin, use -x and omit the dash; < /dev/null silences this warning";
 
 /// Runs the command as often as requested. Returns the first exit code that is not 0.
 pub(in crate::tools) fn run(options: &Options, command: &Once) -> Result<i32, Failure> {
@@ -42,6 +47,16 @@ pub(in crate::tools) fn run(options: &Options, command: &Once) -> Result<i32, Fa
 
 fn arguments(command: &Once) -> Result<Vec<Vec<u8>>, Failure> {
     let mut args = command.args.clone();
+    let has_input = || {
+        let kind = fstat(io::stdin()).map(|it| FileType::from_raw_mode(it.st_mode));
+        matches!(
+            kind,
+            Ok(FileType::RegularFile | FileType::Fifo | FileType::Socket)
+        )
+    };
+    if command.has_escaped_dash && has_input() {
+        print_warning(DASH_WARNING);
+    }
     if command.stdin_last {
         let mut last = Vec::new();
         io::stdin()

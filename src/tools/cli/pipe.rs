@@ -1,4 +1,5 @@
-//! `--pipe`: sends stdin to the node unchanged at full speed, and counts the replies.
+//! `--pipe`: sends stdin to the node at full speed, and counts the replies. Only the encoding of a text, and lines that
+//! end in CR, are converted.
 //!
 //! One thread copies stdin to the socket. The other decodes replies at the same time, so that the socket buffers do not
 //! fill up, and memory does not depend on the amount of data. An ECHO of a random marker follows the data: its reply
@@ -17,8 +18,10 @@ use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
+use super::script;
 use crate::client::error::Cause;
 use crate::client::stream::Stream;
+use crate::text::{LineEnd, lines_by};
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
@@ -72,9 +75,17 @@ pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
     tally.finish(result, &sent, options)
 }
 
+/// Which line ends are converted. The node accepts CRLF, and RESP needs it.
+fn line_end(head: &[u8]) -> LineEnd {
+    match script::line_end(head) {
+        LineEnd::Cr if !head.starts_with(b"*") => LineEnd::Cr,
+        _ => LineEnd::Lf,
+    }
+}
+
 /// The sending thread.
 fn send(input: File, mut stream: Stream, sent: &Sent, marker: Vec<u8>) {
-    let mut input = crate::text::utf8(input);
+    let mut input = lines_by(line_end, input);
     let mut buffer = vec![0; SEND_BUFFER_BYTES];
     loop {
         match input.read(&mut buffer) {

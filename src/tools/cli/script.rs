@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread;
 
 use crate::client::stream::Stream;
-use crate::text::{BYTE_ORDER_MARK, lines};
+use crate::text::{BYTE_ORDER_MARK, LineEnd, lines_by};
 use crate::tools::connection::{Connection, Expected, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
@@ -152,7 +152,7 @@ impl Printer {
 
 /// The sending thread. It ends with the input, or when the printer has ended.
 fn send_lines(mut stream: Stream, sender: &SyncSender<Line>) {
-    let mut input = BufReader::with_capacity(BUFFER_BYTES, lines(io::stdin()));
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, lines_by(line_end, io::stdin()));
     let (mut requests, mut text, mut number) = (Vec::new(), Vec::new(), 0);
     let mut multi = None;
     loop {
@@ -205,6 +205,15 @@ fn send_lines(mut stream: Stream, sender: &SyncSender<Line>) {
     if let Some(number) = multi {
         let reason = "MULTI without EXEC: its commands were not executed";
         let _ = sender.send(Line::Wrong(number, reason));
+    }
+}
+
+/// The line end of commands that begin with `head`. A CR outside of quotes ends a line, also if an LF follows later.
+pub(super) fn line_end(head: &[u8]) -> LineEnd {
+    let end = memchr::memchr2(b'\r', b'\n', head).unwrap_or(head.len());
+    match head[end..] {
+        [b'\r', next, ..] if next != b'\n' && parse(&head[..end]).is_ok() => LineEnd::Cr,
+        _ => LineEnd::detect(head),
     }
 }
 

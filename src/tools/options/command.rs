@@ -26,6 +26,8 @@ pub(in crate::tools) struct Once {
     pub(in crate::tools) typed: usize,
     /// stdin is the last argument.
     pub(in crate::tools) stdin_last: bool,
+    /// The last argument is `-` only because it follows `--`.
+    pub(in crate::tools) has_escaped_dash: bool,
     /// Number of runs; `None`: until interrupted.
     pub(in crate::tools) times: Option<u64>,
     /// Time between two runs.
@@ -35,8 +37,9 @@ pub(in crate::tools) struct Once {
 /// The command in the free arguments, of which there is at least one.
 pub(super) fn parse(matches: &Matches, interval: Duration) -> Result<Once, String> {
     let mut args = matches.free.as_slice();
-    let is_literal = matches.free_trailing_start() == Some(0) || ends_with_bound(args);
-    let has_dash = args.len() > 1 && args[args.len() - 1] == "-" && !is_literal;
+    let ends_with_dash = args.len() > 1 && args[args.len() - 1] == "-" && !ends_with_bound(args);
+    let is_escaped = matches.free_trailing_start() == Some(0);
+    let has_dash = ends_with_dash && !is_escaped;
     args = &args[..args.len() - usize::from(has_dash)];
     if has_password(args) {
         return Err(format!(
@@ -57,6 +60,7 @@ pub(super) fn parse(matches: &Matches, interval: Duration) -> Result<Once, Strin
         args: args.iter().map(|arg| arg.as_bytes().to_vec()).collect(),
         typed: matches.free.len(),
         stdin_last: has_dash || matches.opt_present("x"),
+        has_escaped_dash: ends_with_dash && is_escaped && !matches.opt_present("x"),
         times,
         interval,
     })

@@ -137,6 +137,38 @@ def a_dash_is_stdin_unless_it_is_a_bound_or_follows_two_dashes(server):
 
 
 @scenario(only_marline=True, quick=True)
+def a_literal_dash_causes_a_warning_if_stdin_is_a_file_or_a_pipe(server, tmp_path):
+    def warns(*words, **options):
+        return b"warning: stdin is not read" in marline("cli", "-p", server.port, *words, **options)[1]
+
+    (tmp_path / "value").write_text("input")
+    literal = "--", "set", "k", "-"
+    with open(tmp_path / "value") as file:
+        equal([warns(*literal, input=b"input"), warns(*literal, input=None, stdin=file)], [True, True])
+    expect(server, ("GET k", b"-"))
+    equal(warns(*literal, input=None, stdin=subprocess.DEVNULL), False)
+    others = "set k -", "-x -- mset a - -", "-- xrevrange s + -", "-- set - v"
+    equal([warns(*words.split(), input=b"input") for words in others], [False] * 4)
+
+
+@scenario(only_marline=True, quick=True)
+def lines_of_commands_may_end_in_cr(server):
+    resp = b"*3\r\n$5\r\nRPUSH\r\n$1\r\nl\r\n$3\r\n\r\r\n\r\n"
+    for modes, text, expected in [
+        ([["--pipe"], []], b"RPUSH l a\rRPUSH l 'b c'\r", [b"a", b"b c"]),
+        ([["--pipe"], []], b"RPUSH l a\rRPUSH l b\n", [b"a", b"b"]),
+        ([["--pipe"], []], "RPUSH l a\r\rRPUSH l b\r\n".encode("utf-16"), [b"a", b"b"]),
+        ([["--pipe"], []], b'RPUSH l "a\rb"\nRPUSH l c\n', [b"a\rb", b"c"]),
+        ([["--pipe"]], b"RPUSH l a\r\n" + resp, [b"a", b"\r\r\n"]),
+        ([["--pipe"]], resp, [b"\r\r\n"]),
+    ]:
+        for mode in modes:
+            server.call("DEL", "l")
+            marline("cli", "-p", server.port, *mode, input=text)
+            equal(server.call("LRANGE", "l", 0, -1), expected, f"{mode} {text}")
+
+
+@scenario(only_marline=True, quick=True)
 def no_tool_panics_at_odd_arguments_or_a_full_disk(tmp_path):
     tools = "cli import export backup leave restore recover check balance work map jobs feed tls manual token nosuch"
     with open("/dev/full", "wb") as full:
