@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicIsize, Ordering};
 
 use super::allocator;
-use super::usage::Memory;
+use super::usage::{LIMITS_INTERVAL, Memory};
 
 /// The reserve is this part of the limit.
 const RESERVE_DIVISOR: usize = 10;
@@ -71,6 +71,8 @@ struct Measured {
 pub struct Account {
     /// `None`: the memory is neither limited nor measured, as in simulations.
     limits: Option<Memory>,
+    /// When the limits are read again, in nanoseconds of the caller's clock.
+    limits_due: u64,
     bytes_max: usize,
     reserve: usize,
     /// The size near which the process keeps few free pages, whatever its limits are.
@@ -85,6 +87,7 @@ impl Default for Account {
     fn default() -> Account {
         Account {
             limits: None,
+            limits_due: 0,
             bytes_max: UNLIMITED,
             reserve: 0,
             target: UNLIMITED,
@@ -110,15 +113,30 @@ pub fn reserve_of(bytes_max: usize) -> usize {
 impl Account {
     /// The account of this process.
     pub fn new(limits: Memory) -> Account {
-        let bytes_max = limits.least().min(UNLIMITED);
-        let mut account = Account {
-            limits: Some(limits),
-            bytes_max,
-            reserve: reserve_of(bytes_max),
-            ..Account::default()
-        };
-        account.set_target(0);
+        let mut account = Account::default();
+        account.set_limits(limits);
         account
+    }
+
+    fn set_limits(&mut self, limits: Memory) {
+        (self.limits, self.bytes_max) = (Some(limits), limits.least().min(UNLIMITED));
+        self.reserve = reserve_of(self.bytes_max);
+        self.set_target(self.target);
+    }
+
+    /// Reads the limits of the process again if that is due. Returns whether they have changed.
+    pub fn follow_limits(&mut self, now_nanos: u64) -> bool {
+        let Some(known) = self.limits.filter(|_| now_nanos >= self.limits_due) else {
+            return false;
+        };
+        self.limits_due = now_nanos + LIMITS_INTERVAL.as_nanos() as u64;
+        let changed = known.changed_limits();
+        changed.inspect(|&it| self.set_limits(it)).is_some()
+    }
+
+    /// The limit of the resident memory in bytes, which the other processes of a cgroup share.
+    pub fn resident_bytes_max(&self) -> usize {
+        self.limits.map_or(usize::MAX, |limits| limits.resident)
     }
 
     /// Sets the size that the process should not exceed by free pages: `maxmemory`; 0: none.

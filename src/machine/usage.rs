@@ -1,15 +1,20 @@
 //! Memory and CPU time of this process, from /proc; 0 where that does not exist. The memory that it may use. Free space
 //! of a disk.
 
+use std::cell::Cell;
 use std::fs::File;
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::path::Path;
+use std::time::Duration;
 
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::{TimeVal, TimeValLike};
 
+/// Time between two readings of the limits: those of a cgroup can change while its processes run.
+pub const LIMITS_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Bytes of memory, in each of the ways in which the kernel counts and limits it.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Memory {
     /// Resident memory without the pages of files, which the physical memory and cgroups limit.
     pub resident: usize,
@@ -22,11 +27,38 @@ pub struct Memory {
 impl Memory {
     /// What this process may use; `usize::MAX` where no limit is known.
     pub fn limits() -> Memory {
-        let read = |path: &Path| std::fs::read_to_string(path).ok();
+        Memory::read_limits(&|path| std::fs::read_to_string(path).ok())
+    }
+
+    /// The current limits if they differ from these. A file that cannot be read for now, as without a free descriptor,
+    /// does not count as a lifted limit. Logs a change of the lowest limit.
+    pub fn changed_limits(&self) -> Option<Memory> {
+        let has_failed = Cell::new(false);
+        let limits = Memory::read_limits(&|path| {
+            let text = std::fs::read_to_string(path).map_err(|error| error.kind());
+            if !matches!(
+                text,
+                Ok(_) | Err(ErrorKind::NotFound | ErrorKind::PermissionDenied)
+            ) {
+                has_failed.set(true);
+            }
+            text.ok()
+        });
+        let limits = Some(limits).filter(|it| it != self && !has_failed.get())?;
+        if limits.least() != self.least() {
+            let [before, now] = [self, &limits].map(|it| it.least() >> 20);
+            log::info!(
+                "the memory limit of the process has changed from {before} MiB to {now} MiB"
+            );
+        }
+        Some(limits)
+    }
+
+    fn read_limits(read: &dyn Fn(&Path) -> Option<String>) -> Memory {
         let limit = |resource| getrlimit(resource).map_or(usize::MAX, |(soft, _)| soft as usize);
-        let physical =
-            Some(kib_in("/proc/meminfo", ["MemTotal:"])[0] * 1024).filter(|&bytes| bytes > 0);
-        let resident = physical.into_iter().chain(cgroup_bytes_max(&read)).min();
+        let physical = read(Path::new("/proc/meminfo")).map(|it| kib_of(&it, "MemTotal:") * 1024);
+        let physical = physical.filter(|&bytes| bytes > 0);
+        let resident = physical.into_iter().chain(cgroup_bytes_max(read)).min();
         Memory {
             resident: resident.unwrap_or(usize::MAX),
             mapped: limit(Resource::RLIMIT_AS),

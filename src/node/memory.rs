@@ -3,6 +3,7 @@
 use crate::config::memory::EvictionOrder;
 use crate::engine::keyspace::memory::Reserved;
 use crate::machine::allocator;
+use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::shard::state::LogBudget;
 use crate::store::memory::usage::Tracking;
@@ -53,7 +54,11 @@ impl Node {
     }
 
     /// At the end of each turn: updates the account, and what depends on it.
-    pub fn watch_memory(&mut self, now: Nanos) {
+    pub fn watch_memory(&mut self, net: &mut Net<'_, Node>) {
+        let now = net.now();
+        if self.memory.account.follow_limits(now) {
+            self.fit_to_memory(net);
+        }
         let memory = &mut self.memory;
         let interval = match memory.account.is_short() {
             true => OFTEN_NANOS,
@@ -71,6 +76,21 @@ impl Node {
             self.engine.keyspace.divide_log_budget(budget);
         }
         self.measure_overhead();
+    }
+
+    /// Derives the limits that are not configured again, also for the clients that are connected.
+    fn fit_to_memory(&mut self, net: &mut Net<'_, Node>) {
+        let config = &mut self.config;
+        (config.options).fit_to_memory(&mut config.values, self.memory.account.bytes_max());
+        let bytes_max = config.options.output_bytes_max;
+        let clients = self.clients.iter().filter(|client| client.peer.is_none());
+        for conn in clients.map(|client| client.conn).collect::<Vec<_>>() {
+            net.set_output_hard_limit_of(conn, bytes_max);
+            let client = self.clients.get_mut(conn);
+            if let Some(of_http) = client.and_then(|it| it.pending.unconverted.as_mut()) {
+                of_http.bytes_max = bytes_max;
+            }
+        }
     }
 
     /// What the logs of all shards may keep: at most half of the memory that nothing else needs.

@@ -24,7 +24,6 @@ use crate::config::Options;
 use crate::config::tls::ClientAuth;
 use crate::config::unix_socket::UnixSocket;
 use crate::machine::account;
-use crate::machine::usage::Memory;
 use crate::node::Node;
 use crate::node::sql::queries;
 use crate::reactor::Reactor;
@@ -49,8 +48,10 @@ const READY_INTERVAL: Duration = Duration::from_millis(200);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 /// Time without a heartbeat after which the engine is killed.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time between two checks whether the hash seed or the certificates have changed.
+/// Time between two checks whether the hash seed, the certificates or the memory limit have changed.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The engine is restarted when the memory limit has changed by this part. That of a virtual machine may vary slightly.
+const MEMORY_STEP_DIVISOR: usize = 16;
 /// Longest path of a Unix socket on Linux and macOS, in bytes.
 const SOCKET_PATH_MAX: usize = 100;
 
@@ -162,9 +163,7 @@ fn start_when_ready(cx: &mut Cx<'_, Node>, launch: Arc<Launch>) {
     }
     let configuration = configuration(cx.app, &launch.directory);
     let (sender, updates) = mpsc::channel();
-    if cx.app.is_clustered() || cx.app.config.options.tls.is_some() {
-        watch(cx, secrets(cx.app), launch.directory.clone(), sender);
-    }
+    watch(cx, Basis::of(cx.app), launch.directory.clone(), sender);
     #[expect(
         clippy::disallowed_methods,
         reason = "this thread only waits for the process"
@@ -175,29 +174,48 @@ fn start_when_ready(cx: &mut Cx<'_, Node>, launch: Arc<Launch>) {
 /// A new configuration.
 struct Update {
     configuration: String,
-    needs_restart: bool,
+    /// The part that has changed, if that needs a restart of the engine.
+    restart: Option<&'static str>,
 }
 
-/// The hash seed, and how often certificates were loaded.
-fn secrets(node: &Node) -> (HashSeed, u64) {
-    (node.engine.hash_seed(), node.lifecycle.certificate_loads)
+/// The parts of the configuration that can change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Basis {
+    seed: HashSeed,
+    certificate_loads: u64,
+    memory_bytes: usize,
 }
 
-/// Sends a new configuration whenever the [`secrets`] differ from the `known` ones.
-fn watch(
-    cx: &mut Cx<'_, Node>,
-    known: (HashSeed, u64),
-    directory: PathBuf,
-    updates: mpsc::Sender<Update>,
-) {
-    let present = secrets(cx.app);
+impl Basis {
+    fn of(node: &Node) -> Basis {
+        Basis {
+            seed: node.engine.hash_seed(),
+            certificate_loads: node.lifecycle.certificate_loads,
+            memory_bytes: node.memory.account.resident_bytes_max(),
+        }
+    }
+}
+
+/// Sends a new configuration whenever its basis differs from the `known` one.
+fn watch(cx: &mut Cx<'_, Node>, known: Basis, directory: PathBuf, updates: mpsc::Sender<Update>) {
+    let mut current = Basis::of(cx.app);
+    let step = known.memory_bytes / MEMORY_STEP_DIVISOR;
+    // More memory is no reason to interrupt a query.
+    let can_wait = current.memory_bytes > known.memory_bytes && cx.app.waiting.queries.is_busy();
+    if can_wait || current.memory_bytes.abs_diff(known.memory_bytes) < step {
+        current.memory_bytes = known.memory_bytes;
+    }
+    let restart = match current.seed == known.seed {
+        true => (current.memory_bytes != known.memory_bytes).then_some("the memory limit"),
+        false => Some("the hash seed"),
+    };
     let update = || Update {
         configuration: configuration(cx.app, &directory),
-        needs_restart: present.0 != known.0,
+        restart,
     };
-    if present == known || updates.send(update()).is_ok() {
+    if current == known || updates.send(update()).is_ok() {
         cx.net.call_later(WATCH_INTERVAL, move |cx| {
-            watch(cx, present, directory, updates);
+            watch(cx, current, directory, updates);
         });
     }
 }
@@ -218,7 +236,7 @@ fn configuration(node: &Node, directory: &Path) -> String {
             "requires_tls13": options.tls_policy.requires_tls13,
         })
     });
-    let resident = Memory::limits().resident;
+    let resident = node.memory.account.resident_bytes_max();
     let configuration = json!({
         "socket": directory.join("socket"),
         "directory": directory,
@@ -276,8 +294,8 @@ fn supervise(
         }
         if let Ok(update) = updates.try_recv() {
             *configuration = update.configuration;
-            if update.needs_restart {
-                break "stopped because the hash seed has changed".to_owned();
+            if let Some(part) = update.restart {
+                break format!("stopped because {part} has changed");
             }
             if let Some(Err(error)) = process
                 .stdin

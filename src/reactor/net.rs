@@ -289,6 +289,13 @@ impl<'a, A: App> Net<'a, A> {
         }
     }
 
+    /// Replaces [`OutputLimits::hard_bytes`] of a connection.
+    pub(crate) fn set_output_hard_limit_of(&mut self, id: ConnId, bytes: usize) {
+        if let Some(conn) = self.core.conns.get_mut(id) {
+            conn.output_limits.hard_bytes = bytes;
+        }
+    }
+
     /// Sends a message to a connection's protocol. It is delivered in this turn or the next.
     pub fn post(&mut self, id: ConnId, message: A::Message) {
         self.core.posted.push_back((id, message));

@@ -65,7 +65,7 @@ impl App for Node {
         if serve::awaits_turn(cx.app) {
             cx.net.call_later(Duration::ZERO, |_| {});
         }
-        cx.app.watch_memory(cx.net.now());
+        cx.app.watch_memory(&mut cx.net);
     }
 }
 

@@ -5,6 +5,7 @@ import itertools
 import os
 import pathlib
 
+from support.harness import Skip
 from support.server import eventually
 
 MEBIBYTE = 1 << 20
@@ -40,16 +41,34 @@ def remove(group):
 
 
 @contextlib.contextmanager
+def entered(group):
+    """The command prefix for a process in a cgroup, which is removed afterwards."""
+    try:
+        yield ("sh", "-c", f'echo $$ > {group}/cgroup.procs && exec "$@"', "-")
+    finally:
+        eventually(lambda: remove(group), f"a process is left in {group}")
+
+
+@contextlib.contextmanager
 def container(mebibytes):
     """The command prefix for a process that the kernel kills at this limit: a cgroup, or else `ulimit -d`."""
     group = new_cgroup(mebibytes)
     if group is None:
         yield ulimit("data", mebibytes)
         return
-    try:
-        yield ("sh", "-c", f'echo $$ > {group}/cgroup.procs && exec "$@"', "-")
-    finally:
-        eventually(lambda: remove(group), f"a process is left in {group}")
+    with entered(group) as prefix:
+        yield prefix
+
+
+@contextlib.contextmanager
+def resizable_container(mebibytes):
+    """The command prefix for a process in a cgroup, and a function that changes the limit of that cgroup."""
+    group = new_cgroup(mebibytes)
+    if group is None:
+        raise Skip("this user cannot create a cgroup")
+    [limit] = [path for name in ("memory.limit_in_bytes", "memory.max") if (path := group / name).exists()]
+    with entered(group) as prefix:
+        yield prefix, lambda mebibytes: limit.write_text(str(mebibytes * MEBIBYTE))
 
 
 @contextlib.contextmanager

@@ -71,6 +71,12 @@ impl Queries {
         self.engines.contains_key(&conn)
     }
 
+    /// Whether the engine runs a query or reads keys.
+    pub fn is_busy(&self) -> bool {
+        let mut tasks = self.engines.values();
+        tasks.any(|task| matches!(task, Task::Query(_) | Task::Scan(_)))
+    }
+
     /// What a connection of the engine does; `None`: it is not one.
     pub fn task(&mut self, conn: ConnId) -> Option<&mut Task> {
         self.engines.get_mut(&conn)
