@@ -5,17 +5,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::disk::Disk;
 use crate::disk::encryption::{Entropy, Keyring, require_private};
+use crate::disk::owner::require_access;
 use crate::disk::real::{LOCK, Lock, RealDisk};
 use crate::disk::wal::SEGMENT_BYTES;
 
-use super::files::{BACKUPS, BALLAST_BYTES, Files, IDENTITY, Keys};
+use super::files::{self, BACKUPS, BALLAST_BYTES, Files, IDENTITY, Keys, Kind};
 
 /// Number of retries to lock a directory in use.
 const LOCK_RETRIES: u32 = 20;
 /// Time between two attempts.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How a directory is opened.
+type Open = fn(&Path) -> io::Result<RealDisk>;
 
 /// Opens a data directory for a node and locks it until the lock is dropped. `at_ms` (unix milliseconds) becomes the
 /// creation time of a new key.
@@ -24,19 +27,53 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The directory cannot be created, opened or locked; the keyring cannot be read or is accessible to other users; or it
 /// does not exist although the directory contains data.
 pub fn open(directory: &Path, keyring: Option<&Path>, at_ms: u64) -> Result<(Files, Lock), String> {
-    let text = |error: io::Error| error.to_string();
-    let disk = RealDisk::open(directory).map_err(text)?;
-    let lock = lock(&disk).map_err(text)?;
-    let backups = RealDisk::open(&directory.join(BACKUPS)).map_err(text)?;
-    let listed = disk.list().map_err(text)?;
+    let (mut files, lock) = open_with(RealDisk::open, directory)?;
+    let listed = files.disk.list().map_err(|error| error.to_string())?;
     let is_new = !listed.iter().any(|file| file.name == IDENTITY);
-    let keys = keyring
-        .map(|path| open_keyring(path, is_new, at_ms))
+    files.keys = keyring
+        .map(|path| open_keyring_with(RealDisk::open, path, is_new, at_ms))
         .transpose()?;
+    Ok((files, lock))
+}
+
+/// As [`open`], for a tool and without a keyring. New files belong to [the user of the node](RealDisk::open_for_owner).
+///
+/// # Errors
+/// The directory cannot be created, opened or locked.
+pub fn open_for_tool(directory: &Path) -> Result<(Files, Lock), String> {
+    open_with(RealDisk::open_for_owner, directory)
+}
+
+/// Checks that a node in this process can open the files of a data directory, also those that it needs only later.
+///
+/// # Errors
+/// The text names a file, its owner and the remedy.
+pub fn require_usable(directory: &Path) -> Result<(), String> {
+    require_access(directory, true, directory)?;
+    for entry in directory.read_dir().into_iter().flatten().flatten() {
+        let name = entry.file_name().into_string().unwrap_or_default();
+        let to_write = match files::kind(&name) {
+            _ if name == LOCK => true,
+            // A node runs without making backups.
+            _ if name == BACKUPS => false,
+            Kind::Segment | Kind::Preallocated | Kind::Manifest | Kind::Ballast => true,
+            Kind::Identity | Kind::Map | Kind::Catalog | Kind::Snapshot(..) => false,
+            Kind::History | Kind::Temporary | Kind::Unknown => continue,
+        };
+        require_access(&entry.path(), to_write, directory)?;
+    }
+    Ok(())
+}
+
+fn open_with(open: Open, directory: &Path) -> Result<(Files, Lock), String> {
+    let text = |error: io::Error| error.to_string();
+    let disk = open(directory).map_err(text)?;
+    let lock = lock(&disk).map_err(text)?;
+    let backups = open(&directory.join(BACKUPS)).map_err(text)?;
     let files = Files {
         disk: Arc::new(disk),
         backups: Arc::new(backups),
-        keys,
+        keys: None,
         entropy: kernel_entropy,
         segment_bytes: SEGMENT_BYTES,
         ballast_bytes: BALLAST_BYTES,
@@ -62,14 +99,25 @@ fn lock(disk: &RealDisk) -> io::Result<Lock> {
     }
 }
 
-/// Opens a keyring file. Creates it if it does not exist and `may_create`: then no data can be encrypted yet.
+/// Opens a keyring file. Creates it if it does not exist and `may_create`: then no data can be encrypted yet. A
+/// new one belongs to [the owner of its directory](RealDisk::open_for_owner).
 ///
 /// # Errors
 /// The file cannot be read or created, or is accessible to other users.
 pub fn open_keyring(path: &Path, may_create: bool, at_ms: u64) -> Result<Keys, String> {
+    open_keyring_with(RealDisk::open_for_owner, path, may_create, at_ms)
+}
+
+fn open_keyring_with(
+    open: Open,
+    path: &Path,
+    may_create: bool,
+    at_ms: u64,
+) -> Result<Keys, String> {
     let shown = path.display();
     let (parent, name) = split(path)?;
-    let disk = RealDisk::open(parent)
+    require_access(path, false, path)?;
+    let disk = open(parent)
         .map_err(|error| format!("{shown}: {error}"))?
         .shared();
     let keyring = if path.exists() {
@@ -98,7 +146,7 @@ pub fn open_keyring(path: &Path, may_create: bool, at_ms: u64) -> Result<Keys, S
 /// # Errors
 /// The file cannot be read, or is accessible to other users.
 pub fn open_backup_keyring(path: &Path) -> Result<Arc<Keyring>, String> {
-    if !path.exists() {
+    if path.try_exists().is_ok_and(|exists| !exists) {
         let shown = path.display();
         return Err(format!(
             "backup-keys: {shown}: no such keyring; copy that of the other nodes, or run: marline keys add {shown}"
@@ -135,7 +183,7 @@ fn split(path: &Path) -> Result<(&Path, &str), String> {
 pub fn open_existing(directory: &Path) -> Result<RealDisk, String> {
     let shown = directory.display();
     match directory.is_dir() {
-        true => RealDisk::open(directory).map_err(|error| format!("{shown}: {error}")),
+        true => RealDisk::open_for_owner(directory).map_err(|error| format!("{shown}: {error}")),
         false => Err(format!("{shown}: no such directory")),
     }
 }

@@ -6,6 +6,7 @@
 //!   encryption     AES-256-GCM for both, with a keyring
 //!   header         the first 64 bytes of every file: kind, version, key, salt
 //!   history        replaced segments and snapshots, which are kept for a while
+//!   owner          the user to whom new files belong, and errors about those of another one
 //!   publish        replaces a whole file atomically: temporary file, sync, rename
 //!   ───────────────────────────────────────────────────────────────────────────────────────────
 //!   Disk           six operations; `real` runs them on the operating system, `tests/sim/devices` in memory with faults
@@ -24,6 +25,7 @@
 pub mod encryption;
 pub mod header;
 pub mod history;
+pub mod owner;
 pub mod publish;
 pub mod real;
 pub mod snapshot_file;

@@ -17,6 +17,9 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rustix::fs::{Mode, OFlags};
+
+use super::owner::Owner;
 use super::{DIRECTORY, Disk, FileInfo};
 
 /// The file that is locked while a process uses the directory. [`Disk::list`] omits it.
@@ -35,6 +38,8 @@ pub struct RealDisk {
     device: Option<u64>,
     /// Whether other processes may replace its files.
     is_shared: bool,
+    /// The owner of new files; `None`: this process.
+    owner: Option<Owner>,
     /// Not locked during system calls, so that a slow call for one file does not block the others.
     open: Mutex<BTreeMap<String, Open>>,
 }
@@ -95,8 +100,23 @@ impl RealDisk {
     /// # Errors
     /// Of the operating system.
     pub fn open(path: &Path) -> io::Result<RealDisk> {
+        RealDisk::open_with(path, None)
+    }
+
+    /// As [`open`](Self::open), for a tool. If root runs it, new files get the owner of the directory, or else that of
+    /// its lock file, so that the node can open them. A new directory gets the owner of its parent.
+    ///
+    /// # Errors
+    /// Of the operating system.
+    pub fn open_for_owner(path: &Path) -> io::Result<RealDisk> {
+        let existing = path.ancestors().find(|it| it.is_dir());
+        let existing = existing.unwrap_or(Path::new("."));
+        RealDisk::open_with(path, Owner::of_first(&[existing, &path.join(LOCK)]))
+    }
+
+    fn open_with(path: &Path, owner: Option<Owner>) -> io::Result<RealDisk> {
         if !path.is_dir() {
-            create_directory(path)?;
+            create_directory(path, owner)?;
         }
         let directory = File::open(path).map_err(named(path.display()))?;
         overwrite_in_place(&directory);
@@ -105,6 +125,7 @@ impl RealDisk {
             device: directory.metadata().ok().map(|it| it.dev()),
             directory,
             is_shared: false,
+            owner,
             open: Mutex::new(BTreeMap::new()),
         })
     }
@@ -124,13 +145,7 @@ impl RealDisk {
     /// Another process uses it ([`io::ErrorKind::WouldBlock`]), or of the operating system.
     pub fn try_lock(&self) -> io::Result<Lock> {
         let path = self.path.join(LOCK);
-        let mut file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(false)
-            .mode(0o600)
-            .open(&path)
+        let mut file = self.open_file(&path, true)
             .map_err(named(path.display()))?;
         match file.try_lock() {
             Ok(()) => {}
@@ -158,6 +173,19 @@ impl RealDisk {
         self.path.join(name)
     }
 
+    /// Opens a file, and creates it `to_write`.
+    fn open_file(&self, path: &Path, to_write: bool) -> io::Result<File> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(to_write).mode(0o600);
+        let Some(owner) = self.owner.filter(|_| to_write) else {
+            return options.create(to_write).truncate(false).open(path);
+        };
+        match options.clone().create_new(true).open(path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => options.open(path),
+            created => created.and_then(|file| owner.give(&file).map(|()| file)),
+        }
+    }
+
     /// The descriptor of a file. Opens the file if necessary, and creates it `to_write`.
     fn file(&self, name: &str, to_write: bool) -> io::Result<Arc<File>> {
         if let Some(open) = self.files().get_mut(name)
@@ -166,13 +194,7 @@ impl RealDisk {
             open.is_dirty |= to_write;
             return Ok(Arc::clone(&open.file));
         }
-        let file = OpenOptions::new()
-            .read(true)
-            .write(to_write)
-            .create(to_write)
-            .truncate(false)
-            .mode(0o600)
-            .open(self.path_of(name))?;
+        let file = self.open_file(&self.path_of(name), to_write)?;
         let mut files = self.files();
         if files.len() >= OPEN_FILES_MAX {
             files.retain(|_, open| open.is_dirty);
@@ -212,23 +234,31 @@ fn overwrite_in_place(directory: &File) {
 fn overwrite_in_place(_: &File) {}
 
 /// Creates a directory and its missing parents, and makes their names durable.
-fn create_directory(path: &Path) -> io::Result<()> {
+fn create_directory(path: &Path, owner: Option<Owner>) -> io::Result<()> {
     let parent = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
     };
     if !parent.is_dir() {
-        create_directory(parent)?;
+        create_directory(parent, owner)?;
     }
     let mut builder = DirBuilder::new();
     match builder.mode(0o700).create(path) {
         // Another thread or process has created it concurrently.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {}
-        created => created.map_err(named(path.display()))?,
+        created => created
+            .and_then(|()| owner.map_or(Ok(()), |it| it.give(&open_new_directory(path)?)))
+            .map_err(named(path.display()))?,
     }
     File::open(parent)
         .and_then(|parent| parent.sync_all())
         .map_err(named(parent.display()))
+}
+
+/// Opens a directory, unless a link or a file has replaced it.
+fn open_new_directory(path: &Path) -> io::Result<File> {
+    let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Ok(rustix::fs::open(path, flags, Mode::empty())?.into())
 }
 
 /// Reads from `offset` until `into` is full or the file ends. Returns the number of bytes.

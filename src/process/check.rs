@@ -9,7 +9,7 @@ use crate::config::file::quoted;
 use crate::config::printed;
 use crate::config::values::Values;
 use crate::data::files::IDENTITY;
-use crate::data::opening::{kernel_entropy, open_backup_keyring, open_keyring};
+use crate::data::opening::{kernel_entropy, open_backup_keyring, open_keyring, require_usable};
 use crate::node::peers::secrets::ClusterSecrets;
 use crate::server::user_files;
 use crate::tls;
@@ -42,6 +42,7 @@ pub(super) fn problems(options: &Options) -> Vec<String> {
         // The directories that do not exist are created.
         let existing = data.ancestors().find(|path| path.exists());
         add("data", existing.and_then(missing_directory));
+        add("data", require_usable(data).err());
         let is_new = !data.join(IDENTITY).exists();
         let keyring = options.encryption_keys.as_ref();
         if let Some(path) = keyring.filter(|path| !is_new || path.exists()) {

@@ -8,7 +8,6 @@ pub mod log_output;
 pub mod manual;
 pub mod reload;
 pub mod sql_engine;
-mod systemd;
 pub mod unix_socket;
 
 use std::fmt::Display;
@@ -32,6 +31,7 @@ use crate::data::opening::{self, kernel_entropy};
 use crate::disk::real::Lock;
 use crate::machine::account::Account;
 use crate::machine::allocator::SPARING_VARIABLES;
+use crate::machine::systemd;
 use crate::machine::usage::Memory;
 use crate::node::Node;
 use crate::node::peers::secrets::ClusterSecrets;
@@ -190,6 +190,9 @@ fn open_data(options: &Options, at_ms: u64) -> Option<(Files, Lock)> {
     {
         fail(EXIT_CONFIG, error);
     }
+    if let Err(error) = opening::require_usable(directory) {
+        fail(EXIT_IO, error);
+    }
     let opened = opening::open(directory, options.encryption_keys.as_deref(), at_ms);
     let (files, lock) = opened.unwrap_or_else(|error| fail(EXIT_FAILURE, error));
     Some((files.reclaiming(), lock))
@@ -342,11 +345,13 @@ fn listen_http(reactor: &mut Reactor<MioBackend, Node>, addr: SocketAddr, is_cho
     }
 }
 
-/// Notifies systemd once the data are loaded. Without systemd, this has no effect.
+/// Notifies systemd once the start can no longer fail: the data are loaded, and are no copy of those of a running
+/// member. Without systemd, this has no effect.
 fn notify_when_ready(cx: &mut Cx<'_, Node>) {
-    if cx.app.is_loading() {
+    let may_be_copy = cx.app.peers.as_ref().is_some_and(|it| it.own.may_be_copy);
+    if cx.app.is_loading() || may_be_copy {
         cx.net.call_later(LOADING_INTERVAL, notify_when_ready);
-    } else {
+    } else if cx.app.fatal().is_none() {
         systemd::notify("READY=1");
     }
 }

@@ -65,7 +65,7 @@ fn recover_directory(line: &CommandLine) -> Result<i32, i32> {
     }
     let fail = |error: String| line.fail(error);
     opening::open_existing(directory).map_err(fail)?;
-    let (mut files, _lock) = opening::open(directory, None, 0).map_err(fail)?;
+    let (mut files, _lock) = opening::open_for_tool(directory).map_err(fail)?;
     let open = |path| opening::open_keyring(Path::new(path), false, 0);
     let keyrings = keyrings
         .iter()

@@ -76,7 +76,7 @@ fn restore_file(line: &CommandLine) -> Result<i32, i32> {
     };
     check_target()?;
     let data = open_data(line, until_ms, &keyrings).map_err(unchanged)?;
-    let (mut target, _lock) = opening::open(directory, None, 0).map_err(unchanged)?;
+    let (mut target, _lock) = opening::open_for_tool(directory).map_err(unchanged)?;
     // A node may have used the directory while the backup was verified.
     check_target()?;
     let mut files = shown.clone();

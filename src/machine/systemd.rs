@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// Sends a state such as `READY=1`. Without a service manager, this has no effect.
-pub(super) fn notify(state: &str) {
+pub fn notify(state: &str) {
     let socket = std::env::var_os("NOTIFY_SOCKET").filter(|it| !it.is_empty());
     if let Some(Err(error)) = socket.map(|socket| send(&socket, state)) {
         log::warn!("cannot notify systemd of {state}: {error}");
