@@ -22,6 +22,9 @@ use super::{generic, redis_file, renamed, spelling, unused};
 /// The option that may be a percentage of `maxmemory`.
 const CLIENT_MEMORY: &str = "maxmemory-clients";
 
+/// The flag with which a service names its state directory.
+pub const DEFAULT_DATA: &str = "default-data";
+
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
@@ -214,6 +217,44 @@ impl Values {
         Ok(())
     }
 
+    /// Adds a note for each value of the file that a flag or a variable has replaced by another one.
+    fn note_overridden(&mut self, of_file: &[(String, Origin)]) {
+        for (index, (earlier, line)) in of_file.iter().enumerate() {
+            let (name, (value, origin)) = (SETTINGS[index].name, &self.values[index]);
+            let winner = match origin {
+                _ if value == earlier || !matches!(line, Origin::File(..)) => continue,
+                Origin::Environment(variable) => format!("the variable {variable}"),
+                Origin::Flag => format!("the flag --{name}"),
+                Origin::Default | Origin::File(..) | Origin::Command => continue,
+            };
+            let note = format!("ignored, because {winner} takes precedence");
+            self.notes.add(&line.to_string(), name, Level::Warn, &note);
+        }
+    }
+
+    /// Applies [`DEFAULT_DATA`]. If that directory `has_data`, a line of the file does not make the node abandon them.
+    ///
+    /// # Errors
+    /// The path is invalid.
+    pub fn set_default_data(&mut self, directory: &str, has_data: bool) -> Result<(), Invalid> {
+        let Some((index, _)) = table::find("data") else {
+            return Ok(());
+        };
+        match &mut self.values[index] {
+            (_, Origin::Default) => {}
+            (path, line @ Origin::File(..)) if has_data => {
+                let note = format!(
+                    "ignored, because {directory} holds the data of this node; to use {path}, stop the node and move \
+                     all files there"
+                );
+                let line = std::mem::replace(line, Origin::Default).to_string();
+                self.notes.add(&line, "data", Level::Warn, &note);
+            }
+            _ => return Ok(()),
+        }
+        self.set("data", directory, Origin::Flag)
+    }
+
     /// Computes `maxmemory-clients` from the current `maxmemory`.
     fn apply_percentage(&mut self) {
         if let (Some(percent), Some((index, _))) = (self.client_percent, table::find(CLIENT_MEMORY))
@@ -404,6 +445,12 @@ pub fn flags() -> getopts::Options {
             "configuration file: `name value` lines",
             "FILE",
         )
+        .optopt(
+            "",
+            DEFAULT_DATA,
+            "data directory unless data is set; once it holds data, it takes precedence over the file",
+            "DIR",
+        )
         .optflag(
             "",
             "print-config",
@@ -448,6 +495,7 @@ pub fn gather(
         })?;
         lines = values.set_lines(&path, &text, &read)?;
     }
+    let of_file = values.values.clone();
     values.set_from_environment(variables, read)?;
     for setting in settable().filter(|setting| matches.opt_present(setting.name)) {
         let given = matches.opt_str(setting.name);
@@ -455,6 +503,7 @@ pub fn gather(
         values.set(setting.name, &given, Origin::Flag)?;
     }
     set_from_generic(&mut values, variables)?;
+    values.note_overridden(&of_file);
     for line in lines {
         if let Some(reason) = values.shortfall(&line.name, &line.value) {
             values

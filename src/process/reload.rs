@@ -31,7 +31,15 @@ use crate::server::{certificates, user_files};
 /// The first invalid value.
 pub fn gather(matches: &Matches) -> Result<Values, Invalid> {
     let read = |path: &str| text::read(Path::new(path));
-    values::gather(matches, &environment::variables(), read)
+    let mut values = values::gather(matches, &environment::variables(), read)?;
+    if let Some(directory) = matches.opt_str(values::DEFAULT_DATA) {
+        let identity = |directory: &str| Path::new(directory).join(IDENTITY).canonicalize().ok();
+        let found = identity(&directory);
+        // The file may name the same directory by another path.
+        let has_other_data = found.is_some() && found != identity(values.get("data"));
+        values.set_default_data(&directory, has_other_data)?;
+    }
+    Ok(values)
 }
 
 /// The files of a node.

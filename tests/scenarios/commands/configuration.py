@@ -468,3 +468,15 @@ def the_seed_in_the_log_is_accepted_as_an_option(tmp_path):
             eventually(lambda: STARTED in node.log_text(), "the seed is not logged")
             seed = node.log_text().partition(STARTED)[2].partition(")")[0]
         equal(printed(tmp_path, "", "--seed", seed)[0]["seed"], seed)
+
+
+@scenario(only_marline=True)
+def a_line_of_the_file_that_a_flag_or_a_variable_overrides_is_reported(tmp_path):
+    file = write(tmp_path, "data mine\nbind 127.0.0.2\nport 7001\nmaxclients 7\n")
+    arguments = ["--config", file, "--print-config", "--data", "other", "--port", 7001, "--default-data", "state"]
+    code, _, messages = marline(tmp_path, *arguments, MARLINE_BIND="127.0.0.3")
+    equal((code, messages.count("ignored")), (0, 2), messages)
+    contains(messages, f"{file}:1: data: ignored, because the flag --data takes precedence")
+    contains(messages, f"{file}:2: bind: ignored, because the variable MARLINE_BIND takes precedence")
+    for text, data in (("", "state"), ("data mine\n", "mine")):
+        equal(printed(tmp_path, text, "--default-data", "state")[0]["data"], data)
