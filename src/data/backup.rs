@@ -33,6 +33,25 @@ use super::catalog_file;
 use super::files::Files;
 use super::loading::{self, CATALOG, LIBRARIES, Loader};
 
+/// The name under which `marline backup` has a node create its copy, from Unix seconds and a random number.
+pub fn fetched_name(seconds: u64, random: u64) -> String {
+    format!("fetched-{seconds}-{random:016x}")
+}
+
+/// Whether this is a [`fetched_name`]. Such a copy lasts only as long as the connection that has requested it.
+pub fn is_fetched(name: &str) -> bool {
+    let parts = name
+        .strip_prefix("fetched-")
+        .and_then(|it| it.split_once('-'));
+    let numbers = parts.and_then(|(seconds, random)| {
+        seconds
+            .parse()
+            .ok()
+            .zip(u64::from_str_radix(random, 16).ok())
+    });
+    numbers.is_some_and(|(seconds, random)| fetched_name(seconds, random) == name)
+}
+
 /// The block with the catalog of a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CatalogBlock {

@@ -20,6 +20,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::data::backup::is_fetched;
 use crate::data::files::{self, BALLAST, Files, IDENTITY, Kind, MAP};
 use crate::data::identity::{self, Identity};
 use crate::data::repair::{self, Prognosis};
@@ -81,7 +82,8 @@ fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
     }
     failpoint::reach(Point::LeftoversRemoved);
     let backups = files.backups.list().map_err(unreadable)?;
-    for file in backups.iter().filter(|file| is_temporary(&file.name)) {
+    let is_abandoned = |file: &&FileInfo| is_temporary(&file.name) || is_fetched(&file.name);
+    for file in backups.iter().filter(is_abandoned) {
         files.backups.remove(&file.name).map_err(unreadable)?;
     }
     // Files that only look like a log are reason enough not to create a new identity.

@@ -1,4 +1,5 @@
 //! Files that tools write for their user. No other file is changed, and none is left behind except after SIGKILL.
+//! A temporary file is locked while its process lives, so that a later one can [remove](remove_abandoned) it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
@@ -52,9 +53,35 @@ fn clean_up_on_termination() {
     }
 }
 
-fn directory_of(path: &Path) -> &Path {
+pub(super) fn directory_of(path: &Path) -> &Path {
     let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
     parent.unwrap_or(Path::new("."))
+}
+
+fn temporary_name(random: u64) -> String {
+    format!(".marline-{random:016x}.tmp")
+}
+
+/// Removes the temporary files that killed processes have left in a directory, as far as it is permitted.
+pub(super) fn remove_abandoned(directory: &Path) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let name = entry.file_name().into_string().unwrap_or_default();
+        let digits = name
+            .trim_start_matches(".marline-")
+            .trim_end_matches(".tmp");
+        // An empty file may not be locked yet.
+        if u64::from_str_radix(digits, 16).is_ok_and(|it| temporary_name(it) == name)
+            && entry
+                .metadata()
+                .is_ok_and(|it| it.is_file() && it.len() > 0)
+            && File::options()
+                .write(true)
+                .open(entry.path())
+                .is_ok_and(|it| it.try_lock().is_ok())
+        {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
 }
 
 /// An unused name for a file, which is removed when this is dropped or the process is terminated.
@@ -71,7 +98,7 @@ impl Temporary {
     pub fn beside(path: &Path) -> Temporary {
         static HANDLER: Once = Once::new();
         HANDLER.call_once(clean_up_on_termination);
-        let name = format!(".marline-{:016x}.tmp", fastrand::u64(..));
+        let name = temporary_name(fastrand::u64(..));
         let path = directory_of(path).join(&name);
         temporaries().push(path.clone());
         Temporary { name, path }
@@ -84,7 +111,10 @@ impl Temporary {
     pub fn create(&self, mode: u32) -> io::Result<File> {
         let mut options = File::options();
         options.read(true).write(true).create_new(true);
-        options.mode(mode).open(&self.path)
+        let file = options.mode(mode).open(&self.path)?;
+        // On a file system without locks, `remove_abandoned` gets none either, and keeps the file.
+        let _ = file.try_lock();
+        Ok(file)
     }
 
     /// Gives the synced file its final name, durably.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::disk::{Disk, FileInfo, ReadOnly, real};
 
 use super::failure::Failure;
-use super::files::Temporary;
+use super::files::{Temporary, directory_of, remove_abandoned};
 use super::output::{print, print_error_line};
 
 /// Whether a path stands for standard input or output.
@@ -117,6 +117,7 @@ impl<'p> Output<'p> {
             (unnamed_file(), None, "stdout".to_owned())
         } else {
             require_absent(path)?;
+            remove_abandoned(directory_of(path));
             let temporary = Temporary::beside(path);
             (
                 temporary.create(0o600),

@@ -11,17 +11,18 @@
 //! ```
 //!
 //! A name is not a path: clients cannot write elsewhere on the disk. In a cluster, `marline backup` requests each shard
-//! from its leader.
+//! from its leader. The node removes [such a copy](is_fetched) when the connection of the tool ends, and at its start.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::catalog::CATALOG_VERSION;
 use crate::catalog::settings::LAST_BACKUP;
 use crate::cluster::cut;
 use crate::command::parse;
-use crate::data::backup::CatalogBlock;
+use crate::data::backup::{CatalogBlock, is_fetched};
 use crate::data::opening;
 use crate::disk::encryption::Keyring;
 use crate::disk::publish::is_temporary;
@@ -30,6 +31,8 @@ use crate::engine::snapshots::{BackupError, QueuedBackup};
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, Wait};
+use crate::reactor::app::Cx;
+use crate::reactor::id::ConnId;
 use crate::server::catalog;
 use crate::wire::number;
 use crate::wire::request::Args;
@@ -40,6 +43,8 @@ use super::server::{MEMORY_ONLY, SAVING_FAILED};
 const NAME_BYTES_MAX: usize = 128;
 /// Longest reply to READ in bytes.
 const READ_BYTES_MAX: u64 = 1 << 20;
+/// Time between two checks whether the connection that fetches a backup has ended.
+const FETCH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Words that cannot be names.
 const RESERVED: [&str; 4] = ["LIST", "READ", "REMOVE", "HELP"];
 
@@ -151,7 +156,11 @@ fn create(ctx: &mut Context<'_, '_, '_>, disk: Arc<dyn Disk>, args: Args<'_>) ->
     ctx.net.defer_to_thread(prepare, move |cx, found| {
         let text = match found {
             Ok((None, keyring)) if queue(cx.app, &name, shards, keyring.clone()) => {
-                return cx.app.waiting.backups.push((name, conn));
+                cx.app.waiting.backups.push((name.clone(), conn));
+                if is_fetched(&name) {
+                    remove_after_connection(cx, name, conn);
+                }
+                return;
             }
             Ok(_) => EXISTS.to_owned(),
             Err(error) => format!("ERR {error}"),
@@ -159,6 +168,23 @@ fn create(ctx: &mut Context<'_, '_, '_>, disk: Arc<dyn Disk>, args: Args<'_>) ->
         cx.net.post(conn, Message::Done(TaskResult::Error(text)));
     });
     Flow::Wait(Wait::FOR_TASK)
+}
+
+/// Removes a backup once it is finished and the connection has ended, unless the client has done so.
+fn remove_after_connection(cx: &mut Cx<'_, Node>, name: String, conn: ConnId) {
+    let is_pending = cx.app.waiting.backups.iter().any(|(it, _)| *it == name);
+    if is_pending || cx.app.clients.get(conn).is_some() {
+        let check = move |cx: &mut Cx<'_, Node>| remove_after_connection(cx, name, conn);
+        cx.net.call_later(FETCH_CHECK_INTERVAL, check);
+    } else if let Some(files) = cx.app.engine.snapshots.files() {
+        let (disk, file) = (Arc::clone(&files.backups), name.clone());
+        let job = move || remove(&*disk, &file);
+        cx.net.defer_to_thread(job, move |_, result| match result {
+            Ok(TaskResult::Ok) => log::info!("backup {name}: removed, because its client has left"),
+            Ok(_) => {}
+            Err(error) => log::warn!("backup {name}: cannot remove it: {error}"),
+        });
+    }
 }
 
 /// Queues a backup. The one with shard 0 has the catalog. Returns false if the name is in use.

@@ -429,7 +429,8 @@ fn tolerate<T>(
 /// Reports a backup on a node that could not be removed.
 fn print_leftover(node: &str, name: &str) {
     let hint = format!(
-        "{node} may still have its copy; remove it there with: marline cli backup remove {name}"
+        "{node} may still have its copy, until it notices the closed connection. On a node of an earlier release, run: \
+         marline cli backup remove {name}"
     );
     print_error(Tool::Backup, &hint);
 }
@@ -459,8 +460,7 @@ fn without_leader(missing: &BTreeSet<u16>, errors: &[String]) -> Failure {
 
 /// A name that no other backup of the node has.
 fn unique_name() -> String {
-    let seconds = unix_time().as_secs();
-    format!("fetched-{seconds}-{:016x}", fastrand::u64(..))
+    backup::fetched_name(unix_time().as_secs(), fastrand::u64(..))
 }
 
 fn words(words: &[&str]) -> Vec<Vec<u8>> {

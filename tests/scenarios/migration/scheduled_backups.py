@@ -3,10 +3,12 @@
 import concurrent.futures
 import contextlib
 import datetime
+import os
 import select
 import signal
 import socket
 import socketserver
+import struct
 import subprocess
 import threading
 import time
@@ -139,8 +141,8 @@ def a_rotation_keeps_an_added_key_and_rejects_another_keyring(tmp_path):
 
 
 @contextlib.contextmanager
-def relay(node, action):
-    """Yields an address of the node. Calls `action` before the first BACKUP reaches the node."""
+def relay(node, action, trigger=b"BACKUP"):
+    """Yields an address of the node. Calls `action` before the first `trigger` reaches the node."""
     actions = [action]
 
     class Handler(socketserver.BaseRequestHandler):
@@ -148,7 +150,7 @@ def relay(node, action):
             with contextlib.suppress(OSError), socket.create_connection((node.host, node.port)) as upstream:
                 peers = {upstream: self.request, self.request: upstream}
                 while data := (ready := select.select(list(peers), [], [])[0][0]).recv(1 << 16):
-                    if b"BACKUP" in data and actions:
+                    if trigger in data and actions:
                         actions.pop()()
                     peers[ready].sendall(data)
 
@@ -212,3 +214,46 @@ def a_restarted_schedule_prints_when_the_next_backup_is_due(server, tmp_path):
     with running_schedule(log, "--every", "6h", server.address, tmp_path):
         eventually(log.read_text, "nothing is printed")
     equal(log.read_text(), f"the next backup is due at {now + datetime.timedelta(hours=6):%FT%TZ}\n")
+
+
+@scenario(only_marline=True)
+def a_tool_that_is_ended_by_a_signal_leaves_no_copy_for_long(tmp_path):
+    def interrupt(number):
+        """Sends the signal when the tool has stored the first piece."""
+        is_reading, is_sent = threading.Event(), threading.Event()
+        with relay(node, lambda: is_reading.set() or is_sent.wait(), b"$7\r\n1048576\r\n$7") as address:
+            with subprocess.Popen([node.binary, "backup", address, tmp_path / "backup"]) as process:
+                try:
+                    check(is_reading.wait(patience(10)), "the tool does not read")
+                    equal(len(node.call("BACKUP", "LIST")), 4, "names and sizes of the copies")
+                    process.send_signal(number)
+                    process.wait(patience(10))
+                finally:
+                    is_sent.set()
+
+    with Server(data="data") as node:
+        node.call("SET", "a", os.urandom(2 << 20))
+        equal(node.call("BACKUP", "fetched-by-hand"), "OK")
+        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGKILL):
+            interrupt(number)
+            eventually(lambda: os.listdir(node.data / "backups") == ["fetched-by-hand"], f"a copy after {number!r}")
+        equal(len(os.listdir(tmp_path)), 1, "incomplete files of the tool")
+        tool("backup", node.address, tmp_path / "backup")
+        equal(os.listdir(tmp_path), ["backup"])
+
+
+@scenario(only_marline=True)
+def the_copy_of_a_tool_ends_with_a_reset_during_its_creation_and_with_the_node():
+    name = "fetched-1-00000000000000aa"
+    with Server(data="data") as node:
+        node.call("SET", "a", os.urandom(20 << 20))
+        with node.connect() as client:
+            client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            client.send(f"BACKUP {name}\r\n".encode())
+            eventually(lambda: os.listdir(node.data / "backups"), "the backup does not begin", interval=0.001)
+        eventually(lambda: f"backup {name}: removed" in node.process_log(), "the copy stays")
+        with node.connect() as client:
+            equal([client.call("BACKUP", it) for it in (name, "monday")], ["OK", "OK"])
+            node.kill()
+        node.start()
+        equal(os.listdir(node.data / "backups"), ["monday"])
