@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use crate::disk::Disk;
 use crate::disk::encryption::{Entropy, KEY_BYTES, Keyring};
-use crate::disk::history::{self, Reclaiming};
+use crate::disk::history::{self, Reclaiming, Shortener};
 use crate::disk::publish::is_temporary;
 use crate::disk::wal::ActiveKey;
 use crate::disk::wal::manifest::{self, MANIFEST, Snapshots};
@@ -119,8 +119,9 @@ impl Files {
     /// Lets writes take the space of the history if the disk is full.
     #[must_use]
     pub fn reclaiming(self) -> Files {
+        let history = Shortener::new(Arc::clone(&self.disk));
         let wrap = |disk: &Arc<dyn Disk>| {
-            let (disk, history) = (Arc::clone(disk), Arc::clone(&self.disk));
+            let (disk, history) = (Arc::clone(disk), Arc::clone(&history));
             Arc::new(Reclaiming { disk, history })
         };
         Files {

@@ -1,22 +1,31 @@
 //! The history of a data directory: segments and snapshots that the node no longer needs, kept for a restore.
 //!
 //! ```text
-//!   wal-…04 ── a snapshot replaces it ──▶ history.<time>.wal-…04 ── too old, or the disk is full ──▶ removed
+//!   wal-…04 ── a snapshot replaces it ──▶ history.<time>.wal-…04 ── too old, or space is short ──▶ removed
 //! ```
 //!
 //! The time is that of the renaming, in Unix milliseconds. The files that were renamed after some moment, together with
 //! the current ones, contain the directory of that moment and the whole log since. So they are removed oldest first.
 //!
+//! If files were removed before their time, the empty file `history.<time>.shortened` has the time of the last one. It
+//! expires when that file would have.
+//!
 //! A node never reads these files, and earlier releases ignore them.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::real::lacks_descriptors;
 use super::wal::is_full;
 use super::{Disk, FileInfo};
 
 const PREFIX: &str = "history.";
+/// The original name in that of the file that marks a shortened history.
+const SHORTENED: &str = "shortened";
+/// Calls of [`Disk::keep_free`] until the next removal, after one that has freed no space.
+const PAUSE_ROUNDS: u32 = 10;
+/// Removals of fewer bytes are not compared with the free space, which other writes change too.
+const MEASURED_BYTES_MIN: u64 = 8 << 20;
 
 fn name_of(at_ms: u64, original: &str) -> String {
     format!("{PREFIX}{at_ms:016x}.{original}")
@@ -40,27 +49,116 @@ pub fn retire(disk: &dyn Disk, name: &str, history_ms: Option<u64>) -> io::Resul
     }
 }
 
-/// Removes the files that have entered the history before `before_ms`. Returns the bytes of the others.
+/// Removes the files that have entered the history before `before_ms`. Returns all other files of the directory.
 ///
 /// # Errors
 /// The disk's.
-pub fn expire(disk: &dyn Disk, before_ms: u64) -> io::Result<u64> {
-    let mut bytes = 0;
+pub fn expire(disk: &dyn Disk, before_ms: u64) -> io::Result<Vec<FileInfo>> {
+    let mut others = Vec::new();
     for file in disk.list()? {
         match parse(&file.name) {
-            Some((at_ms, _)) if at_ms < before_ms => remove(disk, &file.name)?,
-            Some(_) => bytes += file.bytes,
-            None => {}
+            Some((at_ms, _)) if at_ms < before_ms => unless_absent(disk.remove(&file.name))?,
+            _ => others.push(file),
         }
     }
-    Ok(bytes)
+    Ok(others)
 }
 
-/// Removes a file, unless another thread has done so.
-fn remove(disk: &dyn Disk, name: &str) -> io::Result<()> {
-    match disk.remove(name) {
+/// The bytes of the history among these files.
+pub fn bytes(files: &[FileInfo]) -> u64 {
+    let own = files.iter().filter(|file| parse(&file.name).is_some());
+    own.map(|file| file.bytes).sum()
+}
+
+/// The time at which the history among these files begins, if it was shortened.
+pub fn shortened_ms(files: &[FileInfo]) -> Option<u64> {
+    files.iter().filter_map(|file| mark_ms(&file.name)).max()
+}
+
+fn mark_ms(name: &str) -> Option<u64> {
+    parse(name).and_then(|(at_ms, original)| (original == SHORTENED).then_some(at_ms))
+}
+
+/// The result of a removal, which another thread may have done before.
+fn unless_absent(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
+    }
+}
+
+/// Removes the oldest files of a history before their time, if that frees space.
+pub struct Shortener {
+    disk: Arc<dyn Disk>,
+    state: Mutex<Shortening>,
+}
+
+#[derive(Default)]
+struct Shortening {
+    /// What is left of [`PAUSE_ROUNDS`]. A snapshot of the file system may hold the space, or it is freed later.
+    pause_rounds: u32,
+    /// The time of the last removed file, until the directory has its mark.
+    unmarked_ms: Option<u64>,
+}
+
+impl Shortener {
+    /// The shortener of the history in a directory.
+    pub fn new(disk: Arc<dyn Disk>) -> Arc<Shortener> {
+        let state = Mutex::default();
+        Arc::new(Shortener { disk, state })
+    }
+
+    /// Removes the fewest of the oldest files that free `wanted` bytes, or as many as possible. A file with another
+    /// link frees none, and is removed only to reach later ones. Returns false if nothing was removed.
+    fn shorten(&self, wanted: u64) -> bool {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.pause_rounds > 0 {
+            return false;
+        }
+        let mut files = self.disk.list().unwrap_or_default();
+        files.retain(|file| parse(&file.name).is_some_and(|it| it.1 != SHORTENED));
+        let (mut count, mut freed) = (0, 0);
+        for (at, file) in files.iter().enumerate() {
+            if freed < wanted && !self.disk.has_other_links(&file.name) {
+                (count, freed) = (at + 1, freed + file.bytes);
+            }
+        }
+        let before = self.disk.free_bytes();
+        let discard = |file: &&FileInfo| unless_absent(self.disk.discard(&file.name)).is_ok();
+        let Some(FileInfo { name, .. }) = files[..count].iter().take_while(discard).last() else {
+            return false;
+        };
+        log::warn!(
+            "the disk is short of space: the history gets shorter than keep-history, the files up to {name} are removed"
+        );
+        state.unmarked_ms = parse(name).map(|(at_ms, _)| at_ms);
+        if freed >= MEASURED_BYTES_MIN && before.is_some() && self.disk.free_bytes() <= before {
+            state.pause_rounds = PAUSE_ROUNDS;
+        }
+        true
+    }
+
+    fn keep_free(&self, bytes: u64) {
+        let Some(free) = self.disk.free_bytes() else {
+            return;
+        };
+        if free < bytes {
+            self.shorten(bytes - free);
+        }
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.pause_rounds = state.pause_rounds.saturating_sub(1);
+        // After a failure, the next round tries again.
+        state.unmarked_ms.take_if(|at_ms| self.mark(*at_ms).is_ok());
+    }
+
+    /// Creates or moves the mark of a shortened history.
+    fn mark(&self, at_ms: u64) -> io::Result<()> {
+        let name = name_of(at_ms, SHORTENED);
+        match shortened_ms(&self.disk.list()?) {
+            Some(old_ms) if old_ms >= at_ms => Ok(()),
+            Some(old_ms) => self.disk.rename(&name_of(old_ms, SHORTENED), &name),
+            None => self.disk.write(&name, 0, &[]),
+        }
     }
 }
 
@@ -68,8 +166,8 @@ fn remove(disk: &dyn Disk, name: &str) -> io::Result<()> {
 pub struct Reclaiming {
     /// The directory that is written.
     pub disk: Arc<dyn Disk>,
-    /// The directory with the history. On another file system, its files are kept.
-    pub history: Arc<dyn Disk>,
+    /// The history. On another file system, its files are kept.
+    pub history: Arc<Shortener>,
 }
 
 impl Reclaiming {
@@ -84,20 +182,10 @@ impl Reclaiming {
 
     /// Removes the oldest file if `error` is one for lack of space. Returns false if nothing was removed.
     fn reclaim(&self, error: &io::Error) -> bool {
-        if !is_full(error)
-            || lacks_descriptors(error)
-            || self.disk.device() != self.history.device()
-        {
-            return false;
-        }
-        let listed = self.history.list().unwrap_or_default();
-        let oldest = listed.iter().find(|file| parse(&file.name).is_some());
-        oldest.is_some_and(|FileInfo { name, .. }| {
-            log::warn!(
-                "the disk is full: the history gets shorter than keep-history, {name} is removed"
-            );
-            remove(&*self.history, name).is_ok()
-        })
+        is_full(error)
+            && !lacks_descriptors(error)
+            && self.disk.device() == self.history.disk.device()
+            && self.history.shorten(1)
     }
 }
 
@@ -132,6 +220,14 @@ impl Disk for Reclaiming {
     fn device(&self) -> Option<u64> {
         self.disk.device()
     }
+
+    fn free_bytes(&self) -> Option<u64> {
+        self.disk.free_bytes()
+    }
+
+    fn keep_free(&self, bytes: u64) {
+        self.history.keep_free(bytes);
+    }
 }
 
 #[cfg(test)]
@@ -146,7 +242,7 @@ mod tests {
         let path = std::env::temp_dir().join(format!("marline-history-{}", std::process::id()));
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&path).unwrap());
         disk.write(&name_of(1, "wal-1"), 0, b"kept").unwrap();
-        let history = Arc::clone(&disk);
+        let history = Shortener::new(Arc::clone(&disk));
         let disk = Reclaiming { disk, history };
         let files_left = [EMFILE, ENFILE, ENOSPC].map(|number| {
             let write = || Err(named("wal-2")(io::Error::from_raw_os_error(number)));

@@ -78,6 +78,25 @@ pub trait Disk: Send + Sync + 'static {
     fn device(&self) -> Option<u64> {
         None
     }
+
+    /// The bytes that can still be written, if that is known.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
+    /// Whether a file has a further name, so that its removal frees no space.
+    fn has_other_links(&self, _name: &str) -> bool {
+        false
+    }
+
+    /// As [`remove`](Self::remove), but frees the space even if another process has the file open.
+    fn discard(&self, name: &str) -> io::Result<()> {
+        self.remove(name)
+    }
+
+    /// Shortens the [`history`] until so many bytes are free, if this disk [reclaims](history::Reclaiming) its space.
+    /// It is called once a second.
+    fn keep_free(&self, _bytes: u64) {}
 }
 
 /// Files that are only read. As a [`Disk`], they reject every change.

@@ -21,6 +21,7 @@ use rustix::fs::{Mode, OFlags};
 
 use super::owner::Owner;
 use super::{DIRECTORY, Disk, FileInfo};
+use crate::machine::usage;
 
 /// The file that is locked while a process uses the directory. [`Disk::list`] omits it.
 pub const LOCK: &str = "LOCK";
@@ -145,8 +146,7 @@ impl RealDisk {
     /// Another process uses it ([`io::ErrorKind::WouldBlock`]), or of the operating system.
     pub fn try_lock(&self) -> io::Result<Lock> {
         let path = self.path.join(LOCK);
-        let mut file = self.open_file(&path, true)
-            .map_err(named(path.display()))?;
+        let mut file = self.open_file(&path, true).map_err(named(path.display()))?;
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::Error(error)) => return Err(named(path.display())(error)),
@@ -350,5 +350,25 @@ impl Disk for RealDisk {
 
     fn device(&self) -> Option<u64> {
         self.device
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        usage::free_bytes(&self.path)
+    }
+
+    fn has_other_links(&self, name: &str) -> bool {
+        fs::metadata(self.path_of(name)).is_ok_and(|it| it.nlink() > 1)
+    }
+
+    fn discard(&self, name: &str) -> io::Result<()> {
+        let file = OpenOptions::new().write(true).open(self.path_of(name));
+        self.remove(name)?;
+        if let Ok(file) = file
+            && file.metadata().is_ok_and(|it| it.nlink() == 0)
+        {
+            // After a failure, the space is freed when the last reader closes the file.
+            let _ = file.set_len(0);
+        }
+        Ok(())
     }
 }

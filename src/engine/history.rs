@@ -1,15 +1,20 @@
-//! Decides whether replaced files enter the [history], and removes them after `keep-history`.
+//! Decides whether replaced files enter the [history], and removes them after `keep-history`, or earlier
+//! to leave space for a restore.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::disk::history;
+use crate::data::files::parse_snapshot_name;
 use crate::disk::wal::is_full;
+use crate::disk::{FileInfo, history};
 use crate::reactor::timer::Nanos;
 
 use super::{Engine, Thread};
 
 /// Time between two looks for expired files.
 const SWEEP_NANOS: Nanos = 1_000_000_000;
+/// Space that stays free for the log between two looks.
+const LOG_HEADROOM_BYTES: u64 = 32 << 20;
 
 impl<T: Default + 'static> Engine<T> {
     /// The time with which a replaced file enters the history now; `None`: it is not kept.
@@ -28,19 +33,44 @@ impl<T: Default + 'static> Engine<T> {
             return;
         };
         state.sweep_at = Some(Nanos::MAX);
-        let disk = Arc::clone(&files.disk);
+        state.keys_bytes_max = (self.keyspace.memory_bytes() as u64).max(state.keys_bytes_max);
+        let (disk, keys_bytes) = (Arc::clone(&files.disk), state.keys_bytes_max);
         let before_ms = self
             .history_ms()
             .map_or(u64::MAX, |now| now.saturating_sub(keep_ms));
-        let expire = move || history::expire(&*disk, before_ms);
-        self.defer(Thread::Pool, expire, |engine, result| {
+        let expire = move || {
+            history::expire(&*disk, before_ms).inspect(|files| {
+                disk.keep_free(headroom(files, keys_bytes, disk.free_bytes().unwrap_or(0)));
+            })
+        };
+        self.defer(Thread::Pool, expire, move |engine, result| {
             engine.history.sweep_at = Some(engine.clock.now + SWEEP_NANOS);
             match result {
-                Ok(bytes) => engine.history.bytes = bytes,
+                Ok(files) => {
+                    let begin_ms = history::shortened_ms(&files).unwrap_or(0);
+                    engine.history.shortfall_s = begin_ms.saturating_sub(before_ms).div_ceil(1000);
+                    engine.history.bytes = history::bytes(&files);
+                }
                 // The next look removes them.
                 Err(error) if is_full(&error) => {}
                 Err(error) => engine.fail_disk(&error),
             }
         });
     }
+}
+
+/// The space that the history leaves free: enough to restore its largest state, with a margin of a quarter. On a disk
+/// that is too small for that, the history keeps half of the space that other files leave.
+fn headroom(files: &[FileInfo], keys_bytes: u64, free_bytes: u64) -> u64 {
+    let mut largest: BTreeMap<u16, u64> = BTreeMap::new();
+    for file in files {
+        let name = history::parse(&file.name).map_or(&*file.name, |it| it.1);
+        if let Some((shard, _)) = parse_snapshot_name(name) {
+            let bytes = largest.entry(shard).or_default();
+            *bytes = file.bytes.max(*bytes);
+        }
+    }
+    let restored = keys_bytes.max(largest.values().sum());
+    let wanted = restored + restored / 4 + LOG_HEADROOM_BYTES;
+    wanted.min(free_bytes.midpoint(history::bytes(files)))
 }

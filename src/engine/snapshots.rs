@@ -57,6 +57,10 @@ pub struct Policy {
 pub struct History {
     /// Bytes of its files at the last look.
     pub bytes: u64,
+    /// If it was shortened for lack of space: the seconds by which it falls short of `keep-history`.
+    pub shortfall_s: u64,
+    /// The most memory that the keys have had since the start. A restore needs space for them after a flush too.
+    pub(super) keys_bytes_max: u64,
     pub(super) is_kept: bool,
     /// When expired files are removed next; `None` while the directory has never had any.
     pub(super) sweep_at: Option<Nanos>,

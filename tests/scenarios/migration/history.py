@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import os
 import re
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -249,3 +250,65 @@ def a_future_time_a_wrong_directory_and_a_dump_of_redis_are_named(tmp_path):
         contains(refusal("history", node.home), "is not the data directory of a node")
         run(node.binary, "export", node.address, tmp_path / "dump.rdb")
         contains(refusal("restore", tmp_path / "dump.rdb", "--data", tmp_path / "new"), "use marline import")
+
+
+@contextlib.contextmanager
+def small_disk(path, mebibytes):
+    run("mount", "-t", "tmpfs", "-o", f"size={mebibytes}m", "marline-test", path)
+    try:
+        yield
+    finally:
+        run("umount", path)
+
+
+def fill_disk(path):
+    with contextlib.suppress(OSError), open(path, "ab", buffering=0) as file:
+        while True:
+            file.write(bytes(1 << 20))
+
+
+@scenario(only_marline=True)
+def a_history_that_fills_its_disk_leaves_space_to_undo_a_flush_and_is_reported(tmp_path):
+    with small_disk(tmp_path, 400), Server(data=tmp_path / "data", options=KEEP) as node:
+        equal({node.call("SET", number, os.urandom(1 << 20)) for number in range(30)}, {"OK"})
+        equal(int(info(node)["marline_history_shortfall_seconds"]), 0)
+        for _ in range(6):
+            fill_log(node)
+        equal(node.call("FLUSHALL"), "OK")
+        for _ in range(4):
+            fill_log(node)
+        eventually(lambda: shutil.disk_usage(tmp_path).free > 64 << 20, "the history leaves no space")
+        [at] = times_of("FLUSHALL", node.data)
+        contains(run(node.binary, "restore", node.data, "--until", at, "--data", tmp_path / "before"), "31 keys")
+        eventually(lambda: "health: the history of the node is" in node.process_log(), "the log has no warning")
+        node.kill()
+        node.start()
+        eventually(lambda: "shorter than keep-history" in info(node, "nodes")["marline_verdict"], "no warning")
+        metrics = run("curl", "-sS", f"http://127.0.0.1:{node.port + 100}/metrics")
+        shortfall = float(re.search(r"^marline_history_shortfall_seconds (.*)", metrics, re.MULTILINE)[1])
+        check(3000 < shortfall <= 3600, f"the shortfall is {shortfall} s")
+        node.call("CONFIG", "SET", "keep-history", "1s")
+        eventually(lambda: "keep-history" not in info(node, "nodes")["marline_verdict"], "the warning stays")
+
+
+@scenario(only_marline=True)
+def files_of_the_history_that_are_linked_or_open_are_not_removed_in_vain(tmp_path):
+    with small_disk(tmp_path, 400), Server(data=tmp_path / "data", options=KEEP) as node:
+        for _ in range(10):
+            fill_log(node)
+        # Afterwards no further file enters the history.
+        node.terminate()
+        kept = [node.data / name for name in history_files(node)]
+        for file in kept:
+            os.link(file, tmp_path / file.name)
+        node.start()
+        fill_disk(tmp_path / "other")
+        with node.connect() as client:
+            eventually(lambda: client.call("SET", "filler", "x" * (1 << 20)) != "OK", "the disk does not fill")
+        check(all(it.exists() for it in kept), "linked files were removed")
+        with contextlib.ExitStack() as readers:
+            for file in kept:
+                readers.enter_context(file.open("rb"))
+                (tmp_path / file.name).unlink()
+            eventually(lambda: node.call("SET", "filler", "x" * (1 << 20)) == "OK", "writes are still rejected")
+            check(kept[-1].exists(), "all open files were removed")
