@@ -3,7 +3,7 @@
 use crate::topology::map::NodeId;
 
 /// The subjects of findings, as `INFO` and the metrics name them.
-pub const KINDS: [&str; 12] = [
+pub const KINDS: [&str; 13] = [
     "majority",
     "unreachable",
     "memory",
@@ -16,6 +16,7 @@ pub const KINDS: [&str; 12] = [
     "clock",
     "backup",
     "move",
+    "history",
 ];
 
 /// How urgent a finding is. The numbers are the exit codes of `marline doctor`.

@@ -79,6 +79,10 @@ impl Node {
             ("out_of_memory", is_full.then_some(1)),
             ("disk_full", engine.log.is_full().then_some(1)),
             ("disk_slow", engine.is_disk_failing().then_some(1)),
+            (
+                "history_shortfall",
+                Some(engine.history.shortfall_s.cast_signed()).filter(|&it| it > 0),
+            ),
         ];
         state.extend(
             optional

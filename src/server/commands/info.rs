@@ -272,6 +272,10 @@ fn persistence(it: &Observer<'_, '_>, out: &mut InfoWriter) {
         out.add("marline_disk_free_bytes", free);
     }
     out.add("marline_history_bytes", engine.history.bytes);
+    out.add(
+        "marline_history_shortfall_seconds",
+        engine.history.shortfall_s,
+    );
     if let Some(age_s) = node.backup_age_s() {
         out.add("marline_backup_age_seconds", age_s);
     }

@@ -221,15 +221,17 @@ def a_tool_that_is_ended_by_a_signal_leaves_no_copy_for_long(tmp_path):
     def interrupt(number):
         """Sends the signal when the tool has stored the first piece."""
         is_reading, is_sent = threading.Event(), threading.Event()
-        with relay(node, lambda: is_reading.set() or is_sent.wait(), b"$7\r\n1048576\r\n$7") as address:
-            with subprocess.Popen([node.binary, "backup", address, tmp_path / "backup"]) as process:
-                try:
-                    check(is_reading.wait(patience(10)), "the tool does not read")
-                    equal(len(node.call("BACKUP", "LIST")), 4, "names and sizes of the copies")
-                    process.send_signal(number)
-                    process.wait(patience(10))
-                finally:
-                    is_sent.set()
+        with (
+            relay(node, lambda: is_reading.set() or is_sent.wait(), b"$7\r\n1048576\r\n$7") as address,
+            subprocess.Popen([node.binary, "backup", address, tmp_path / "backup"]) as process,
+        ):
+            try:
+                check(is_reading.wait(patience(10)), "the tool does not read")
+                equal(len(node.call("BACKUP", "LIST")), 4, "names and sizes of the copies")
+                process.send_signal(number)
+                process.wait(patience(10))
+            finally:
+                is_sent.set()
 
     with Server(data="data") as node:
         node.call("SET", "a", os.urandom(2 << 20))
