@@ -95,7 +95,12 @@ impl Default for Environment {
 )]
 #[doc(hidden)]
 pub fn algorithms() -> CryptoProvider {
-    ring::default_provider()
+    use ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    CryptoProvider {
+        // The cheapest first. Rustls begins with P-384, which would take most of the CPU time of a handshake.
+        kx_groups: vec![X25519, SECP256R1, SECP384R1],
+        ..ring::default_provider()
+    }
 }
 
 /// Reads the files of a server with the default policy.
