@@ -137,8 +137,6 @@ pub struct Lifecycle {
     pub listening: SocketAddr,
     /// The port for HTTP; 0: there is none.
     pub http_port: u16,
-    /// When the first of the certificates in use expires, in Unix milliseconds.
-    pub certificate_expires_ms: Option<u64>,
     /// When the certificates in use expire.
     pub certificates: Expiry,
     /// The hosts for which its certificate is valid.
@@ -355,7 +353,6 @@ impl Node {
                 run_id,
                 listening: SocketAddr::from(([0, 0, 0, 0], 0)),
                 http_port: 0,
-                certificate_expires_ms: None,
                 certificates: Expiry::default(),
                 certificate_hosts: None,
                 certificate_loads: 0,

@@ -31,7 +31,6 @@ pub fn load_changed(before: &Options, options: &Options) -> Result<Option<Loaded
 
 /// Encrypts new connections with these certificates.
 pub fn apply(node: &mut Node, net: &mut Net<'_, Node>, loaded: Loaded) {
-    node.lifecycle.certificate_expires_ms = loaded.expiry.first_end_ms();
     node.lifecycle.certificates = loaded.expiry;
     node.lifecycle.certificate_hosts = loaded.hosts;
     node.lifecycle.certificate_loads += 1;

@@ -51,7 +51,7 @@ pub struct LoanStats {
 #[derive(Debug, Default)]
 pub struct Stats {
     by_command: Vec<CommandStats>,
-    /// Commands that ran for clients of this node.
+    /// Commands that ran for clients of this node, without the subcommands of REPL, which nodes and balancers exchange.
     pub commands: u64,
     /// Commands of clients that another node executed.
     pub forwarded: u64,
@@ -106,7 +106,9 @@ impl Stats {
         stats.calls += count;
         stats.nanos += nanos;
         stats.histogram[bucket(nanos / count.max(1))] += count;
-        self.commands += if is_own { count } else { 0 };
+        if is_own && !ROWS[command as usize].name.starts_with("repl|") {
+            self.commands += count;
+        }
     }
 }
 

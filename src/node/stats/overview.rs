@@ -31,7 +31,7 @@ impl Node {
             commands: self.metrics.rates.commands.per_second,
             took_us: [0; 3],
             memory: self.engine.keyspace.memory_bytes(),
-            clients: self.clients.len(),
+            clients: self.clients.admitted_count(),
             lag,
         };
         let histogram = self.metrics.stats.latencies.buckets;
@@ -53,10 +53,16 @@ impl Node {
             || engine.keyspace.is_full()
             || self.excess_bytes() > 0 && (!evicts || is_stuck);
         let limit = limit.unwrap_or(hard_limit);
+        let (keys, log_size) = (self.key_fields(), options.snapshot_log_bytes);
         let mut state = format!(
-            "{load},version={VERSION},commit={commit},used_memory={used},memory_limit={limit}"
+            "{load},version={VERSION},commit={commit},used_memory={used},memory_limit={limit},{keys},log_size={log_size}"
         );
-        let expires_ms = self.lifecycle.certificate_expires_ms;
+        let certificates = &self.lifecycle.certificates;
+        let (expires_ms, renewal) = (
+            certificates.first_end_ms(),
+            certificates.renewal(engine.unix_ms()),
+        );
+        let needs_ttls = options.memory.eviction.is_some_and(|it| it.only_expiring);
         let optional = [
             (
                 "disk_free",
@@ -70,12 +76,21 @@ impl Node {
                 "certificate_days",
                 expires_ms.map(|it| expiry::days_left(it, engine.unix_ms())),
             ),
+            ("renewal", renewal.map(|it| it.level.into())),
+            (
+                "renewal_s",
+                renewal.filter(|it| it.level > 0).map(|it| it.left_s),
+            ),
             (
                 "own_backup_key",
                 (options.encryption_keys.is_some() && options.backup_keys.is_none()).then_some(1),
             ),
             ("move_paused", self.moves.mover.pause.as_ref().map(|_| 1)),
             ("evicts", evicts.then_some(1)),
+            (
+                "no_ttls",
+                (needs_ttls && engine.keyspace.expiring() == 0).then_some(1),
+            ),
             ("out_of_memory", is_full.then_some(1)),
             ("disk_full", engine.log.is_full().then_some(1)),
             ("disk_slow", engine.is_disk_failing().then_some(1)),
