@@ -24,10 +24,35 @@ const HEADERS_MAX: usize = 100;
 const RETRY_SECONDS: &str = "1";
 /// Length of the line before a chunk, with its extensions.
 const CHUNK_LINE_BYTES_MAX: usize = 4096;
+/// The headers that may give a write another meaning.
+const MODIFIERS: [&str; 12] = [
+    "content-encoding",
+    "content-range",
+    "content-transfer-encoding",
+    "content-type",
+    "idempotency-key",
+    "if-unmodified-since",
+    "range",
+    "upload-offset",
+    "x-http-method",
+    "x-http-method-override",
+    "x-method-override",
+    "x-update-range",
+];
 /// The response to plain HTTP on a port with TLS.
 pub const REQUIRES_TLS: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 37\r\n\
     Connection: close\r\n\r\nthis port requires TLS: use https://\n";
+
+/// The reply to a client of the Redis protocol on an HTTP port. The second line stops one that ignores its first error.
+pub const NOT_FOR_COMMANDS: &[u8] =
+    b"-ERR this port is for HTTP: send commands to the main port, which is 100 lower by default\r\n\
+    HTTP/1.1 400 Bad Request\r\n\r\n";
+
+/// Whether a connection begins with a RESP array or a TLS handshake, whose client would wait for a reply in vain.
+pub fn is_other_protocol(first_bytes: &[u8]) -> bool {
+    matches!(first_bytes.first(), Some(b'*' | 0x16))
+}
 
 /// A method that some path knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,12 +117,8 @@ pub struct Headers {
     pub if_none_match: Option<String>,
     /// The value of [`GUARD_HEADER`].
     pub guard: Option<String>,
-    /// Why a write cannot be done as the other headers demand.
-    pub unsupported: Option<Rejection>,
-    /// Whether it has `If-Unmodified-Since`, which `If-Match` overrides.
-    pub has_date_condition: bool,
-    /// Whether it has `Idempotency-Key`.
-    pub is_to_run_once: bool,
+    /// The headers that may give a write another meaning, with their names in lower case.
+    pub modifiers: Vec<(&'static str, String)>,
 }
 
 /// The header in which a balancer names the guard of its connection, as in `REPL GUARD`.
@@ -400,9 +421,9 @@ impl Headers {
             "if-match" => &mut self.if_match,
             "if-none-match" => &mut self.if_none_match,
             _ => {
-                self.unsupported = self.unsupported.or(unsupported(name, value));
-                self.has_date_condition |= name == "if-unmodified-since";
-                self.is_to_run_once |= name == "idempotency-key";
+                let known = MODIFIERS.iter().find(|it| **it == name);
+                self.modifiers
+                    .extend(known.map(|&name| (name, value.to_owned())));
                 return Ok(());
             }
         };
@@ -416,41 +437,6 @@ impl Headers {
         }
         Ok(())
     }
-}
-
-/// The error for a header that would give a write another meaning.
-fn unsupported(name: &str, value: &str) -> Option<Rejection> {
-    let word = value.split(';').next().unwrap_or_default().trim();
-    let is_any = |words: &[&str]| words.iter().any(|it| word.eq_ignore_ascii_case(it));
-    Some(match name {
-        // RFC 9110, section 14.5.
-        "content-range" | "range" | "x-update-range" | "upload-offset" => reject(
-            400,
-            "a part of a value cannot be written with a range: use SETRANGE or APPEND",
-        ),
-        // Some clients name the character set here, and send the body as it is.
-        "content-encoding"
-            if !is_any(&["", "identity", "none", "binary"])
-                && !is_any(&["utf-8", "utf8", "ascii", "us-ascii", "iso-8859-1"])
-                || word != value =>
-        {
-            reject(
-                415,
-                "the body is not decoded: send it without Content-Encoding",
-            )
-        }
-        "content-transfer-encoding" if is_any(&["base64", "quoted-printable"]) => reject(
-            415,
-            "the body is not decoded: send it without Content-Transfer-Encoding",
-        ),
-        "content-type" if is_any(&["multipart/byteranges", "message/byterange"]) => {
-            return unsupported("content-range", value);
-        }
-        "x-http-method-override" | "x-http-method" | "x-method-override" => {
-            reject(400, "the method cannot be overridden by a header")
-        }
-        _ => return None,
-    })
 }
 
 /// Parses request line and headers. Returns the request without its body, what follows, and whether the client waits

@@ -1,16 +1,20 @@
 //! `?readonly=true`: a request is rejected as a whole if one of its commands may change data, the node or the cluster.
 //!
 //! The page sends it unless "allow changes" is selected. It prevents mistakes; permissions are a matter of the ACL.
+//! Commands that change something are also checked against the headers of their request.
 
 use crate::command::resolve;
 use crate::wire::http::{Request, Response, problem};
 use crate::wire::request::OwnedArgs;
 
 use super::exchange::{Action, Change, Command};
-use super::parameters::query;
+use super::parameters::{check_commands, query};
 
 /// Returns the action of a request, or the response that rejects it.
 pub(super) fn check(request: &Request, action: Action) -> Result<Action, Response> {
+    if let Action::Commands(commands) | Action::Stream(commands, _) = &action {
+        check_commands(request, commands, matches!(action, Action::Stream(..)))?;
+    }
     match query(request, "readonly")?.as_deref() {
         None | Some(b"false") => return Ok(action),
         Some(b"true") => {}

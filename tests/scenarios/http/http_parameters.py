@@ -36,16 +36,23 @@ def an_expiry_is_obeyed_or_rejected_under_any_name(server):
         ("ttl=600", {"ttl": 5}, -2),
         ("ttl=600&ttl=5", {}, -2),
         ("px=600", {}, -2),
-        ("ttl=", {}, -2),
+        ("", {"ttl": 0}, -2),
+        ("expire=1h", {}, -2),
+        ("ex=0&expires=never&px=", {}, -1),
+        ("", {"ttl": 600, "expires_at": "tomorrow", "expire": True}, 600),
         ("", {"expires_in": 600}, -2),
         ("", {"ttlMs": 600}, -2),
-        ("", {"ex": 0}, -2),
+        ("", {"ex": 0, "expire": False, "expires_at": ""}, -1),
     ]:
         requests = [("POST", "/v1/k", json.dumps({"value": "x", **fields}))] + [("PUT", "/v1/kv/k", "x")] * (not fields)
         for method, path, body in requests:
             server.call("DEL", "k")
             code, ttl = client.send(method, f"{path}?{query}", body)[0], server.call("TTL", "k")
             equal((code == 400, 600 if ttl > 500 else ttl), (expected == -2, expected), f"{method} {query} {fields}")
+    equal(
+        [client.send("PUT", f"/v1/kv/k?{it}", "x")[0] for it in ("ttl=", "ttl=0", "ttl=9&ttl_unit=s")], [400, 400, 204]
+    )
+    equal([client.send("POST", "/v1/k?ttl=", '{"value": 1}')[0], server.call("TTL", "k")], [200, -1])
 
 
 @scenario(only_marline=True, quick=True)
@@ -56,7 +63,7 @@ def a_request_selects_its_database(server):
     equal(client.json("GET", "/v1/keys?db=2")[1]["keys"], ["k"])
     equal(client.json("POST", "/v1/commands?db=2&readonly=true", [["GET", "k"]]), (200, ["two"]))
     equal([client.send("DELETE", f"/v1/kv/k?db={db}")[0] for db in (0, 16, "x", -1, "2&db=1")], [404, *[400] * 4])
-    equal(client.send("GET", "/v1/kv/k")[0], 404)
+    equal([client.send("GET", f"/v1/kv/k{query}")[0] for query in ("", "?db=", "?db=00")], [404] * 3)
     equal(server.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-select"), "OK")
     limited = Client(server, basic("app", "secret"))
     equal([limited.send("PUT", f"/v1/kv/k?db={db}", "x")[0] for db in (2, 0)], [403, 204])
