@@ -9,7 +9,8 @@ use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
 use crate::slot;
 use crate::wire::http::{
-    Method, Parser, Progress, REQUIRES_TLS, Request, Response, date, percent_decoded, problem, site,
+    Method, NOT_FOR_COMMANDS, Parser, Progress, REQUIRES_TLS, Request, Response, date,
+    is_other_protocol, percent_decoded, problem, site,
 };
 use crate::wire::opening::{Found, Opening};
 
@@ -161,6 +162,10 @@ impl Protocol<Balancer> for HttpProtocol {
             opening.bytes.extend_from_slice(data);
             return match relay::find_opening(cx, &mut opening) {
                 Found::Incomplete => self.opening = Some(opening),
+                _ if is_other_protocol(&opening.bytes) => {
+                    cx.net.write(NOT_FOR_COMMANDS);
+                    cx.net.lose_connection();
+                }
                 _ => self.data_received(cx, &opening.bytes),
             };
         }

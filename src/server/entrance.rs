@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::node::clients::message::Message;
 use crate::reactor::app::Cx;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
-use crate::wire::http::REQUIRES_TLS;
+use crate::wire::http::{NOT_FOR_COMMANDS, REQUIRES_TLS, is_other_protocol};
 use crate::wire::opening::{Found, Opening};
 use crate::wire::proxy;
 
@@ -87,6 +87,10 @@ impl Entrance {
                     if let Some(client) = cx.app.clients.get_mut(cx.net.id()) {
                         client.connection.is_proxied = self.port != Port::Relayed;
                     }
+                }
+                Found::Other if self.port == Port::Http && is_other_protocol(&opening.bytes) => {
+                    cx.net.write(NOT_FOR_COMMANDS);
+                    return cx.net.lose_connection();
                 }
                 Found::Other => break,
                 Found::Http => {

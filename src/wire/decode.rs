@@ -135,6 +135,7 @@ pub enum DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            DecodeError::UnknownType(b'H') => "it looks like HTTP: use the port for commands",
             DecodeError::UnknownType(byte) => {
                 return write!(
                     f,

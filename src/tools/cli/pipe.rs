@@ -103,7 +103,8 @@ fn send(input: File, mut stream: Stream, sent: &Sent, marker: Vec<u8>) {
             }
         }
     }
-    let mut last = b"\r\n".to_vec();
+    // The second line end makes an HTTP server reply.
+    let mut last = b"\r\n\r\n".to_vec();
     encode_request(&[b"ECHO".to_vec(), marker], &mut last);
     if stream.write_all(&last).is_ok() {
         sent.is_complete.store(true, Ordering::Release);

@@ -4,12 +4,14 @@ import contextlib
 import gzip
 import os
 import pty
+import re
 import select
 import signal
 import stat
 import subprocess
 import time
 
+from support.balancer import Balancer
 from support.deployment import expect, info
 from support.harness import check, contains, equal, scenario
 from support.jobs import Worker, finish, start
@@ -278,3 +280,26 @@ def output_that_has_no_lines_reaches_stdout_unchanged(server):
     copy = server.home / "copy"
     packed = output("packed", f"tee {copy} | gzip", lambda: copy.exists() and copy.read_bytes())
     equal(gzip.decompress(packed), b"a\n")
+
+
+@scenario(only_marline=True, quick=True)
+def tools_fail_at_once_at_an_http_port(server, tmp_path):
+    with Balancer([server]) as balancer:
+        for port in (server.port + 100, balancer.port + 100):
+            for tool, *words in (
+                ["cli", "ping"],
+                ["cli"],
+                ["cli", "--pipe"],
+                ["cli", "--cluster"],
+                ["doctor"],
+                ["feed", "s"],
+                ["jobs"],
+                ["map", "name", "--input", "-"],
+                ["work", "name", "--", "cat"],
+                ["work", "name", "--stream", "s", "--", "cat"],
+                ["backup", tmp_path / "backup"],
+            ):
+                command = [marline_binary(), tool, "-p", str(port), *words]
+                done = subprocess.run(command, input=b"PING\n", capture_output=True, timeout=patience(10))
+                check(done.returncode != 0, f"{tool} {words} succeeds")
+                check(re.search(rb"is for HTTP|looks like HTTP", done.stdout + done.stderr), f"{tool} {words}: {done}")
