@@ -1,8 +1,8 @@
 //! Programs that buffer their output in a pipe, while a stream worker must not acknowledge a line before its result is
 //! stored.
 //!
-//! A program is [asked](line_buffered) to write each line at once. Not all do, so the worker also holds lines back for two
-//! [rounds](Rounds). A terminal is no alternative: many programs print other bytes to it.
+//! A program is [asked](line_buffered) to write each line at once. Not all do, so the worker also holds lines back for
+//! two [rounds](Rounds). A terminal is no alternative: many programs print other bytes to it.
 
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
@@ -90,8 +90,8 @@ impl Rounds {
         }
         if !is_flushed && !std::mem::replace(&mut self.has_warned, true) {
             log::warn!(
-                "the program has printed nothing for {ROUND_LINES_MAX} lines; if it buffers results, a crash can lose them: \
-                 let it flush each line"
+                "the program has printed nothing for {ROUND_LINES_MAX} lines; if it buffers results, a crash can lose \
+                 them: let it flush each line"
             );
         }
         self.ends = [previous, last, position];

@@ -39,7 +39,7 @@ pub const NOT_INSTALLED: &str = "ERR SQL needs the program marline-sql beside ma
 const ENGINE_LOST: &str =
     "ERR the SQL engine has ended while it ran this query: the log of the node has the reason";
 
-/// The rules whose key patterns decide which keys a query may read: those of the user, and of its token. Empty: all keys.
+/// The rules whose patterns decide which keys a query may read: those of the user, and of its token. Empty: all keys.
 fn readers(login: &Login, spec: &CommandSpec, args: Args<'_>) -> Vec<String> {
     if login.is_unlimited {
         return Vec::new();

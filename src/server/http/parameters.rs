@@ -1,5 +1,5 @@
-//! The parameters that decide where a request reads and writes and when its key expires, and the headers that would give
-//! a write another meaning.
+//! The parameters that decide where a request reads and writes and when its key expires, and the headers that would
+//! give a write another meaning.
 //!
 //! Unknown parameters and headers are ignored. A request is rejected only if ignoring one would change its effect, as
 //! with an expiry under another name.
