@@ -11,7 +11,7 @@ use super::job::{Job, JobId};
 use super::queue::Queue;
 use super::{Failure, arguments, texts};
 use crate::client::error::Error;
-use crate::tools::output::counted;
+use crate::tools::output::{counted, print_report};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -45,6 +45,10 @@ pub(super) fn run(args: &[String]) -> Result<(), Failure> {
             ));
         }
     };
+    if matches!(words[..], ["cancel" | "retry", _]) {
+        print_report(&String::from_utf8_lossy(&text));
+        return Ok(());
+    }
     match io::stdout().write_all(&text) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             Err(Failure::error(error.to_string()))

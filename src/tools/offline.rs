@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use getopts::{Matches, Options};
 
+use super::output::print_report;
 use crate::config::renamed;
 use crate::data::opening;
 use crate::disk::Disk;
@@ -129,9 +130,9 @@ pub(super) fn print_error(tool: &str, error: &dyn Display) {
     let _ = writeln!(std::io::stderr().lock(), "marline {tool}: {error}");
 }
 
-/// Prints a line to stdout. A failure is ignored: the reader may have ended, as in `marline check DIR | head`.
+/// Prints a line of a [report](print_report).
 pub(super) fn print(line: &str) {
-    let _ = writeln!(std::io::stdout().lock(), "{}", line.trim_end());
+    print_report(&format!("{}\n", line.trim_end()));
 }
 
 /// A random seed from the kernel.

@@ -6,6 +6,7 @@
 
 use std::io::ErrorKind;
 use std::io::{self, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -23,13 +24,37 @@ const ERRORS_SHOWN_MAX: u64 = 5;
 /// How often the progress is printed if there is no terminal.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Writes bytes to stdout and flushes them.
+/// Whether stdout only reports the work of this tool, instead of being its result.
+static ONLY_REPORTS: AtomicBool = AtomicBool::new(false);
+
+/// Makes all further output a [report](print_report), for a tool whose result is not on stdout.
+pub(super) fn only_report() {
+    ONLY_REPORTS.store(true, Ordering::Relaxed);
+}
+
+/// Writes bytes to stdout and flushes them. After [`only_report`], it never fails.
 pub(super) fn print(bytes: &[u8]) -> Result<(), Failure> {
+    if ONLY_REPORTS.load(Ordering::Relaxed) {
+        print_report(&String::from_utf8_lossy(bytes));
+        return Ok(());
+    }
+    write_stdout(bytes).map_err(Failure::Stdout)
+}
+
+/// Prints lines about work that is done. Neither the work nor the exit code depends on them: if stdout cannot be
+/// written, they go to stderr, unless their reader has ended.
+pub fn print_report(text: &str) {
+    if let Err(error) = write_stdout(text.as_bytes())
+        && error.kind() != ErrorKind::BrokenPipe
+    {
+        let text = text.trim_end();
+        print_warning(&format!("cannot write to stdout: {error}\n{text}"));
+    }
+}
+
+fn write_stdout(bytes: &[u8]) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
-    stdout
-        .write_all(bytes)
-        .and_then(|()| stdout.flush())
-        .map_err(Failure::Stdout)
+    stdout.write_all(bytes).and_then(|()| stdout.flush())
 }
 
 /// Prints a message of a tool to stderr.

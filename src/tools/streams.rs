@@ -6,15 +6,28 @@ use std::io::{self, IsTerminal, Read, Seek, Write};
 use std::path::Path;
 use std::sync::Arc;
 
+use rustix::fs::{OFlags, Stat, fcntl_getfl, fstat, stat};
+
 use crate::disk::{Disk, FileInfo, ReadOnly, real};
 
 use super::failure::Failure;
 use super::files::{Temporary, directory_of, remove_abandoned};
-use super::output::{print, print_error_line};
+use super::output::{print_error_line, print_report};
 
 /// Whether a path stands for standard input or output.
 pub(super) fn is_standard(path: &Path) -> bool {
     path.as_os_str() == "-"
+}
+
+/// Whether a path stands for standard output, and that is `/dev/null`.
+pub(super) fn is_discarded(path: &Path) -> bool {
+    let is_null =
+        |(out, null): (Stat, Stat)| (out.st_dev, out.st_ino) == (null.st_dev, null.st_ino);
+    is_standard(path)
+        && fstat(io::stdout())
+            .ok()
+            .zip(stat("/dev/null").ok())
+            .is_some_and(is_null)
 }
 
 fn unnamed_file() -> io::Result<File> {
@@ -114,6 +127,14 @@ impl<'p> Output<'p> {
                     "stdout is a terminal: pipe this command into another one, or name a file",
                 ));
             }
+            // The runtime of Rust replaces a closed stdout by this device, and opens it for reading too.
+            if is_discarded(path)
+                && fcntl_getfl(io::stdout()).is_ok_and(|it| it.contains(OFlags::RDWR))
+            {
+                return Err(Failure::error(
+                    "stdout is closed or discards the data: pipe this command into another one, or name a file",
+                ));
+            }
             (unnamed_file(), None, "stdout".to_owned())
         } else {
             require_absent(path)?;
@@ -168,12 +189,11 @@ fn write_error(path: &Path, error: &io::Error) -> Failure {
 }
 
 /// Prints the summary of a tool that has written to `path`: to stderr, if stdout has the data.
-pub(super) fn print_summary(path: &Path, text: &str) -> Result<(), Failure> {
-    if !is_standard(path) {
-        return print(text.as_bytes());
+pub(super) fn print_summary(path: &Path, text: &str) {
+    match is_standard(path) {
+        true => print_error_line(text.trim_end().as_bytes()),
+        false => print_report(text),
     }
-    print_error_line(text.trim_end().as_bytes());
-    Ok(())
 }
 
 /// Fails if the file exists.

@@ -9,7 +9,7 @@ use crate::config::environment;
 use super::cli::{cluster, once, pipe, scan, script, shell};
 use super::import::{importer, migrate};
 use super::options::{Mode, Parsed};
-use super::output::{print, print_error};
+use super::output::{only_report, print, print_error};
 use super::{
     EXIT_ERROR, EXIT_OK, EXIT_USAGE, Tool, backup, doctor, export, keys, leave, options, spread,
 };
@@ -68,6 +68,9 @@ fn run_parsed(tool: Tool, parsed: Result<Parsed, String>) -> i32 {
             };
         }
     };
+    if tool != Tool::Cli && !matches!(options.mode, Mode::Prefixes) {
+        only_report();
+    }
     let result = match &options.mode {
         Mode::Once(once) => once::run(&options, once),
         Mode::Pipe => pipe::run(&options),

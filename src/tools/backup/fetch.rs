@@ -33,7 +33,7 @@ use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::output::{counted, print_error, print_warning, progress_bar};
-use crate::tools::streams::{Output, print_summary};
+use crate::tools::streams::{Output, is_discarded, print_summary};
 use crate::tools::{Tool, members, unix_time};
 use crate::topology::map::Map;
 use crate::wire::decode::Value;
@@ -65,7 +65,11 @@ pub(super) fn store(
     let name = output.written.name.clone();
     output.finish()?;
     let took = begun.elapsed();
-    match note_stored(target, took, interrupt) {
+    let noted = match is_discarded(path) {
+        true => Ok(()),
+        false => note_stored(target, took, interrupt),
+    };
+    match noted {
         // Earlier releases take the words for shards, or know no further argument.
         Err(ConnectionError::Rejected(_, text))
             if text.ends_with(b"no such shard") || text.starts_with(b"ERR usage") => {}
@@ -79,7 +83,8 @@ pub(super) fn store(
     print_summary(
         path,
         &format!("{name}: {bytes} bytes, {content}, {seconds:.1} s\n"),
-    )
+    );
+    Ok(())
 }
 
 fn note_stored(

@@ -94,6 +94,6 @@ pub(super) fn run(
     for note in notes {
         print_error(Tool::Export, note);
     }
-    print_summary(path, &tally.summary("exported"))?;
+    print_summary(path, &tally.summary("exported"));
     Ok(tally.is_complete())
 }

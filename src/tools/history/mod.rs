@@ -4,6 +4,7 @@ pub(super) mod directories;
 pub(super) mod time;
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 
 use crate::command::codec::Encoded;
 use crate::command::encode::Change;
@@ -13,6 +14,7 @@ use crate::command::op::Action;
 use crate::data::past;
 use crate::shard::committed::Step;
 
+use super::failure::Failure;
 use super::offline::{CommandLine, EXIT_ERROR, EXIT_OK, run_tool, usage_error};
 use super::options::table;
 use super::output::{counted, print};
@@ -98,7 +100,12 @@ fn list(line: &CommandLine) -> Result<i32, i32> {
     );
     print(text.as_bytes())
         .map(|()| EXIT_OK)
-        .map_err(|_| EXIT_ERROR)
+        .map_err(|failure| match failure {
+            Failure::Stdout(error) if error.kind() != ErrorKind::BrokenPipe => {
+                line.fail(format!("cannot write to stdout: {error}"))
+            }
+            _ => EXIT_ERROR,
+        })
 }
 
 impl Deletions {
