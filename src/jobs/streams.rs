@@ -12,6 +12,7 @@ use super::program::Program;
 use super::stream_worker::StreamWorker;
 use super::{Failure, host_name, live, windows};
 use crate::client::builder::Builder;
+use crate::machine::systemd;
 
 /// Which stream to read, and how.
 pub(super) struct Source {
@@ -119,6 +120,8 @@ pub(super) fn run(
         worker.program.args[0],
         worker.stream
     );
+    // The slots wait for the cluster as long as it takes.
+    systemd::notify("READY=1");
     thread::scope(|scope| {
         let run_slot = &run_slot;
         let slots: Vec<_> = (1..=slots)

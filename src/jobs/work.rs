@@ -21,6 +21,7 @@ use super::submit::start_reduce;
 use super::{Failure, arguments, source, streams, texts};
 use crate::client::builder::Builder;
 use crate::client::error::Error;
+use crate::machine::systemd;
 use crate::tools::client_options;
 
 /// Time between two renewals of the leases.
@@ -124,6 +125,7 @@ impl Worker {
         queue.prepare(&self.name)?;
         queue.remove_old_consumers(&self.name)?;
         log::info!("offering '{}' with {slots} slots", self.name);
+        systemd::notify("READY=1");
         let host = nix::unistd::gethostname().map(|name| name.to_string_lossy().into_owned());
         let host = host.unwrap_or_else(|_| "unknown".to_owned());
         let result = thread::scope(|scope| {

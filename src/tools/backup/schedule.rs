@@ -15,6 +15,7 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
+use crate::machine::systemd;
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::offline::open_keyrings;
@@ -51,6 +52,7 @@ pub(in crate::tools) fn run(options: &Options, backups: &Backups) -> Result<i32,
         let due = Timestamp::from_second(due_s).unwrap_or(Timestamp::MAX);
         print(format!("the next backup is due at {due}\n").as_bytes())?;
     }
+    systemd::notify("READY=1");
     while wait_until(due_s, every_s, &interrupt) {
         let at_s = now_s();
         match add(options, backups, at_s, &interrupt) {

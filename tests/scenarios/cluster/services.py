@@ -85,3 +85,15 @@ def data_in_the_configuration_is_used_once_the_files_are_moved():
         machine.run(f"mv {DATA}/* {other}")
         check("ignored" not in restart(machine), "there is a warning")
         equal(machine.run(f"ls {DATA}"), "", "files in the state directory")
+
+
+@scenario(only_marline=True)
+def every_unit_fails_its_start_if_it_cannot_read_a_secret():
+    with installed() as machine:
+        machine.run("""install -m 600 /dev/null /etc/marline/secret; cd /usr/lib/systemd/system
+            sed s/%i/words/g marline-work@.service > marline-work-words.service""")
+        for name in ("backup", "work-words"):
+            unit, file = f"marline-{name}", f"/etc/marline/{name}.env"
+            machine.run(f"systemctl enable --now {unit} && systemctl disable --now {unit}")
+            machine.run(f"sed -i 's|^OPTIONS=|&--password-file /etc/marline/secret |' {file}")
+            contains(failed_start(machine, unit), "Permission denied")
