@@ -27,6 +27,7 @@ pub struct Metrics {
     /// The days left and the level of the renewal. Registered only if there is a certificate.
     certificate: Option<[Gauge; 2]>,
     nodes: Family<[(&'static str, String); 1], Gauge>,
+    foreign: Family<[(&'static str, String); 1], Gauge>,
 }
 
 impl Default for Metrics {
@@ -59,6 +60,12 @@ impl Default for Metrics {
             connections.clone(),
         );
         registry.register("node_answers", "1 if the node answers", nodes.clone());
+        let foreign = Family::default();
+        registry.register(
+            "foreign_address",
+            "1 if the address leads to another cluster, and is refused",
+            foreign.clone(),
+        );
         Metrics {
             registry,
             requests,
@@ -69,6 +76,7 @@ impl Default for Metrics {
             connections,
             certificate: None,
             nodes,
+            foreign,
         }
     }
 }
@@ -110,6 +118,11 @@ impl Metrics {
         for (address, is_answering) in nodes.answering() {
             let node = self.nodes.get_or_create(&[("node", address)]);
             node.set(i64::from(is_answering));
+        }
+        self.foreign.clear();
+        for (address, _) in nodes.admission.foreign() {
+            let labels = [("node", address.to_string())];
+            self.foreign.get_or_create(&labels).set(1);
         }
         let mut text = String::new();
         // Writing to a string cannot fail.

@@ -11,6 +11,7 @@
 //!
 //! - [`conversation`]: the requests without a reply, and what is repeated if a node is lost.
 //! - [`kind`]: what a request means. [`state`]: what a connection remembers. [`numbering`]: the client session.
+//! - [`admission`]: only nodes of the balancer's cluster are used.
 //! - [`fence`]: the writes of disconnected clients do not arrive late.
 //! - [`upstream`]: a connection to a node. [`replies`]: where replies end.
 //! - [`scripts`]: for nodes that lack them. [`limits`], [`eviction`]: on the memory of clients.
@@ -18,6 +19,7 @@
 //! - [`metrics`]: for Prometheus.
 //! - [`process`]: the command line. [`files`]: certificates and the password.
 
+pub mod admission;
 pub mod balancer;
 pub mod client;
 pub mod conversation;

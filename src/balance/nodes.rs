@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 
+use crate::client::identity::{Answer, Refusal};
 use crate::config::address::Address;
 use crate::reactor::timer::Nanos;
 use crate::wire::decode::Value;
+
+use super::admission::Admission;
 
 /// How long a node that could not be reached is avoided.
 const AVOIDED: Nanos = 1_000_000_000;
@@ -46,6 +49,8 @@ pub struct Node {
     health: Health,
     /// Whether it belongs to the cluster.
     is_member: bool,
+    /// Whether its address has reported another cluster id, or none yet.
+    is_refused: bool,
     /// Whether it should get requests: it is not about to stop, for example.
     is_ready: bool,
     /// Whether it is busy with long commands, according to the last report of any node.
@@ -73,6 +78,7 @@ impl Node {
             run: None,
             health: Health::Unknown,
             is_member: true,
+            is_refused: false,
             is_ready: true,
             is_busy: false,
             knows_proxy_header: true,
@@ -86,7 +92,7 @@ impl Node {
 
     /// Whether it should get requests.
     fn works(&self, now: Nanos) -> bool {
-        self.is_member && self.is_ready && !self.is_late(SUSPECTED, now)
+        self.is_member && !self.is_refused && self.is_ready && !self.is_late(SUSPECTED, now)
     }
 
     fn is_late(&self, nanos: Nanos, now: Nanos) -> bool {
@@ -97,7 +103,8 @@ impl Node {
     }
 
     fn is_usable(&self, now: Nanos) -> bool {
-        self.is_member && self.health != Health::Silent && self.avoided_until <= now
+        let is_avoided = self.is_refused || self.avoided_until > now;
+        self.is_member && self.health != Health::Silent && !is_avoided
     }
 }
 
@@ -126,12 +133,15 @@ pub struct Nodes {
     ranges: Vec<Range>,
     /// The state of the cluster in a sentence.
     verdict: String,
+    /// Which of them report the id of the cluster.
+    pub admission: Admission,
 }
 
 impl Nodes {
     /// These nodes, of which nothing else is known.
     pub fn new(addresses: Vec<Address>) -> Nodes {
         Nodes {
+            admission: Admission::new(&addresses),
             list: addresses.into_iter().map(Node::new).collect(),
             ranges: Vec::new(),
             verdict: String::new(),
@@ -220,10 +230,47 @@ impl Nodes {
 
     /// A node does not answer questions.
     pub fn on_silence(&mut self, node: usize) {
+        self.admission.on_watch_lost(node);
         let node = &mut self.list[node];
         if std::mem::replace(&mut node.health, Health::Silent) != Health::Silent && node.is_member {
             log::warn!("{} does not answer", node.address);
         }
+    }
+
+    /// The watch of a node has received its cluster id. `is_old`: the node is of an earlier release.
+    pub(super) fn on_id(
+        &mut self,
+        node: usize,
+        answer: &Answer,
+        is_old: bool,
+    ) -> Result<(), Refusal> {
+        let it = &mut self.list[node];
+        let result = (self.admission).on_watch_answer((node, &it.address), answer, is_old);
+        it.is_refused = result.is_err();
+        (it.asked_at, it.avoided_until) = (None, 0);
+        if it.is_refused {
+            (it.reach, it.is_ready) = (0, false);
+            it.health = match result {
+                Err(Refusal::Wrong(_)) => Health::Silent,
+                _ => Health::Answering,
+            };
+        }
+        result
+    }
+
+    /// Checks the cluster id on a connection for clients; `None`: the server does not know the question.
+    pub(super) fn admits_connection(
+        &mut self,
+        node: usize,
+        answer: Option<Answer>,
+        now: Nanos,
+    ) -> bool {
+        let address = &self.list[node].address;
+        let is_admitted = self.admission.admits_connection((node, address), answer);
+        if !is_admitted && self.admission.is_decided() {
+            self.avoid(node, now);
+        }
+        is_admitted
     }
 
     /// A node has answered INFO SERVER NODES and CLUSTER SLOTS. Returns the numbers of nodes that were not known.
@@ -385,7 +432,8 @@ impl Nodes {
             (true, verdict) => verdict,
         };
         let is_healthy = is_reachable && !verdict.starts_with("Failing");
-        (is_healthy, json!({ "verdict": verdict, "nodes": nodes }))
+        let state = json!({ "verdict": verdict, "nodes": nodes });
+        self.admission.complete(is_healthy, state)
     }
 
     /// Each member: its address, and whether it answers.

@@ -10,6 +10,7 @@ use getopts::{Matches, Options};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
+use crate::client::identity::Expected;
 use crate::config::address::Address;
 use crate::config::proxies::TrustedProxies;
 use crate::config::{environment, generic, parse_list};
@@ -59,6 +60,7 @@ const DRAIN_INTERVAL: Duration = Duration::from_millis(20);
 /// What the command line selects.
 struct Config {
     nodes: Vec<Address>,
+    cluster: Expected,
     clients: SocketAddr,
     http: Option<SocketAddr>,
     has_http_on_main_port: bool,
@@ -98,6 +100,12 @@ pub fn grammar() -> Options {
     let mut grammar = Options::new();
     grammar
         .optopt("", "nodes", "addresses of the nodes", "LIST")
+        .optopt(
+            "",
+            "cluster-id",
+            "use only nodes whose CLUSTER ID is this one; any: no check (default: the cluster of --nodes at the start)",
+            "ID",
+        )
         .optopt("", "bind", "IP address to listen on (127.0.0.1)", "IP")
         .optopt("", "port", "port for clients (9000)", "PORT")
         .optopt("", "http-port", "port for HTTP (9100); 0: none", "PORT")
@@ -200,6 +208,8 @@ fn configuration(matches: &Matches) -> Result<Config, String> {
     let files = Files::new(matches)?;
     Ok(Config {
         nodes,
+        cluster: (matches.opt_str("cluster-id"))
+            .map_or(Ok(Expected::Undecided), |it| it.parse())?,
         clients: SocketAddr::new(ip, port("port", "9000")?),
         http: (http > 0).then_some(SocketAddr::new(ip, http)),
         has_http_on_main_port,
@@ -238,6 +248,7 @@ fn serve(config: Config) -> i32 {
         u64::from_le_bytes(session.expose()),
         upstream::factory,
     );
+    balancer.nodes.admission.expect(config.cluster);
     balancer.limits.memory_bytes = Memory::limits().least();
     balancer.io_threads = config.io_threads;
     balancer.http_hosts = config.http_hosts;

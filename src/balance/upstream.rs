@@ -1,13 +1,18 @@
-//! A connection to a node: it is given the settings of its client, and passes replies to it.
+//! A connection to a node: it is [checked](super::admission), is given the settings of its client, and passes replies
+//! to it.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
+use crate::client::identity::{self, Answer};
 use crate::order::refusal::{Refusal, refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
 use crate::reactor::timer::Nanos;
+use crate::wire::decode::{Decoder, Limits};
 use crate::wire::opening::{KILLED, proxy_header};
 
 use super::balancer::{Balancer, Scanner};
@@ -31,12 +36,20 @@ const REFUSALS: [&[u8]; 3] = [
 const HELD_BYTES_MAX: usize = 16 << 20;
 /// Bytes at the beginning of such a reply that show its kind.
 const HEAD_BYTES: usize = 64;
+/// The request for the cluster id on a connection for HTTP.
+const HTTP_QUESTION: &[u8] = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n";
+/// Longest reply to a request for the cluster id.
+const ID_BYTES_MAX: usize = 16 << 10;
 
 /// The protocol of a connection to a node.
 struct UpstreamProtocol {
     key: usize,
     /// The client that the node is to see.
     client: Option<SocketAddr>,
+    /// The reply with the cluster id so far; `None`: it is complete, or was not requested.
+    id: Option<Vec<u8>>,
+    /// For the factory: the connection has failed that check.
+    is_misdirected: Rc<Cell<bool>>,
     /// Replies to settings that are missing.
     settings: usize,
     /// Whether the first of them is that to the guard, which a node of an earlier release does not know.
@@ -58,7 +71,56 @@ impl From<Malformed> for Stop {
     }
 }
 
+/// The answer in the reply to `CLUSTER ID`; `None` if the server does not know the command.
+fn answer_in_reply(reply: &[u8]) -> Option<Answer> {
+    let mut decoder = Decoder::new(Limits::default());
+    decoder.feed(reply);
+    Answer::of_reply(&decoder.next_value().ok()??)
+}
+
+/// The answer in the response to [`HTTP_QUESTION`]; `None` if the server does not send the header.
+fn answer_in_response(response: &[u8]) -> Option<Answer> {
+    let text = String::from_utf8_lossy(response);
+    let head = text.lines().take_while(|line| !line.is_empty());
+    let mut headers = head.filter_map(|line| line.split_once(':'));
+    let (_, value) = headers.find(|(name, _)| name.eq_ignore_ascii_case(identity::HEADER))?;
+    Some(Answer::of_header(value.trim()))
+}
+
 impl UpstreamProtocol {
+    /// Removes the reply with the cluster id from `data`. Returns `None` while that is incomplete, and if the
+    /// connection must not be used.
+    fn check_id<'d>(&mut self, cx: &mut Cx<'_, Balancer>, data: &'d [u8]) -> Option<&'d [u8]> {
+        let Some(reply) = &mut self.id else {
+            return Some(data);
+        };
+        let upstream = cx.app.upstreams.get_mut(self.key)?;
+        let (used, is_complete) = upstream.scanner.next(data, false).unwrap_or((0, true));
+        reply.extend_from_slice(&data[..used]);
+        if !is_complete && reply.len() <= ID_BYTES_MAX {
+            return None;
+        }
+        let (node, reply) = (upstream.node, self.id.take()?);
+        let answer = match &upstream.scanner {
+            Scanner::Replies(_) => answer_in_reply(&reply),
+            // The node refuses the client or its address.
+            Scanner::Responses(it) if it.is_last() && !reply.starts_with(b"HTTP/1.1 200") => {
+                reject(cx, self.key, &reply);
+                return None;
+            }
+            Scanner::Responses(_) => answer_in_response(&reply),
+        };
+        if !cx.app.nodes.admits_connection(node, answer, cx.net.now()) {
+            self.is_misdirected.set(true);
+            relay::abandon(cx, self.key, Loss::Refused);
+            return None;
+        }
+        if self.settings == 0 {
+            self.send_requests(cx);
+        }
+        Some(&data[used..])
+    }
+
     /// Removes the replies to settings from `data`. Returns `None` if the node has rejected the client or a setting:
     /// its requests would run as another user, or in another database.
     fn check_opening<'d>(
@@ -71,6 +133,7 @@ impl UpstreamProtocol {
             reject(cx, self.key, data);
             return None;
         }
+        data = self.check_id(cx, data)?;
         while self.settings > 0 && !data.is_empty() {
             let upstream = cx.app.upstreams.get_mut(self.key)?;
             let refusal = refusal(data).filter(|&it| it != Refusal::Denied);
@@ -237,18 +300,25 @@ impl Protocol<Balancer> for UpstreamProtocol {
         if app.nodes.get(upstream.node).knows_proxy_header {
             cx.net.write(proxy_header(self.client).as_bytes());
         }
+        self.id = app.nodes.admission.is_enabled().then(Vec::new);
         if upstream.http.is_some() {
             cx.net.set_timeout(Some(IDLE_TIMEOUT));
+            if self.id.is_some() {
+                cx.net.write(HTTP_QUESTION);
+            }
         } else {
             let (requests, count) = client.conversation.settings().requests();
             (self.settings, self.is_guard_next) = (count + 1, true);
             // After an empty line, no request of a client can turn the connection into one for HTTP.
             cx.net.write(b"\r\n");
+            if self.id.is_some() {
+                cx.net.write(identity::QUESTION);
+            }
             let pipeline = client.conversation.pipeline();
             cx.net.write(&app.fence.announcement(guard, &pipeline));
             cx.net.write(&requests);
         }
-        if self.settings == 0 {
+        if self.settings == 0 && self.id.is_none() {
             self.send_requests(cx);
         }
     }
@@ -294,6 +364,7 @@ pub fn factory(key: usize, client: Option<SocketAddr>) -> Box<dyn ClientFactory<
         key,
         client,
         was_connected: false,
+        is_misdirected: Rc::default(),
     })
 }
 
@@ -301,6 +372,7 @@ struct UpstreamFactory {
     key: usize,
     client: Option<SocketAddr>,
     was_connected: bool,
+    is_misdirected: Rc<Cell<bool>>,
 }
 
 impl Factory<Balancer> for UpstreamFactory {
@@ -314,6 +386,8 @@ impl Factory<Balancer> for UpstreamFactory {
         Some(Box::new(UpstreamProtocol {
             key: self.key,
             client: self.client,
+            id: None,
+            is_misdirected: Rc::clone(&self.is_misdirected),
             settings: 0,
             is_guard_next: false,
             has_received: false,
@@ -321,7 +395,9 @@ impl Factory<Balancer> for UpstreamFactory {
     }
 
     fn stop_factory(&mut self, cx: &mut Cx<'_, Balancer>) {
-        relay::on_lost(cx, self.key, self.was_connected);
+        // A connection that has failed its check has carried no request, so every client can continue elsewhere.
+        let was_connected = self.was_connected && !self.is_misdirected.get();
+        relay::on_lost(cx, self.key, was_connected);
     }
 }
 

@@ -1,11 +1,13 @@
 //! The state of the nodes: each is asked four times a second for its view of the cluster, and is sent the
-//! acknowledgements of the balancer's session and its [fence](super::fence).
+//! acknowledgements of the balancer's session and its [fence](super::fence). Until a node is
+//! [admitted](super::admission), it is only asked for its cluster id.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::client::identity::{self, Answer, Refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
@@ -31,6 +33,9 @@ const NO_ANSWER: Option<i64> = Some(-1);
 /// A request on the connection on which a node is asked.
 #[derive(Debug, Clone, Copy)]
 enum Question {
+    Id,
+    /// In place of the id, for a node of an earlier release.
+    Map,
     Login,
     Acknowledgement,
     /// A part of a fence. The last one has its height.
@@ -51,9 +56,37 @@ struct Watch {
     info: Option<Value>,
     /// The height of the last fence that was sent, unless the node has rejected it.
     fence: Option<u64>,
+    has_logged_in: bool,
+    /// Whether this connection leads to the balancer's cluster.
+    is_admitted: bool,
 }
 
 impl Watch {
+    fn log_in(&mut self, cx: &mut Cx<'_, Balancer>) {
+        if !std::mem::replace(&mut self.has_logged_in, true) && !cx.app.login.is_empty() {
+            cx.net.write(&cx.app.login);
+            self.questions.push_back(Question::Login);
+        }
+    }
+
+    /// Begins to ask an admitted node for its state.
+    fn begin(&mut self, cx: &mut Cx<'_, Balancer>) {
+        self.is_admitted = true;
+        cx.app.watches.insert(self.node, cx.net.id());
+        self.log_in(cx);
+        self.ask(cx);
+    }
+
+    fn on_id(&mut self, cx: &mut Cx<'_, Balancer>, answer: &Answer, is_old: bool) {
+        match cx.app.nodes.on_id(self.node, answer, is_old) {
+            Ok(()) => return self.begin(cx),
+            // The machine that had the address may not have closed its connections.
+            Err(Refusal::Wrong(_)) => relay::evacuate(cx, self.node, true),
+            Err(Refusal::NotReady(_)) => {}
+        }
+        ask_later(cx);
+    }
+
     /// Sends the present fence, unless the node has it.
     fn send_fence(&mut self, cx: &mut Cx<'_, Balancer>) {
         let fence = &cx.app.fence;
@@ -90,6 +123,11 @@ impl Watch {
     }
 
     fn ask(&mut self, cx: &mut Cx<'_, Balancer>) {
+        if !self.is_admitted {
+            cx.net.write(identity::QUESTION);
+            cx.app.nodes.set_asked(self.node, Some(cx.net.now()));
+            return self.questions.push_back(Question::Id);
+        }
         self.send_fence(cx);
         if !cx.app.numbering.is_accepted {
             cx.net.write(&cx.app.numbering.probe());
@@ -102,6 +140,15 @@ impl Watch {
 
     fn on_reply(&mut self, cx: &mut Cx<'_, Balancer>, reply: Value) {
         match (self.questions.pop_front(), reply) {
+            (Some(Question::Id), reply) => match Answer::of_reply(&reply) {
+                Some(answer) => self.on_id(cx, &answer, false),
+                None => {
+                    self.log_in(cx);
+                    cx.net.write(identity::OLD_QUESTION);
+                    self.questions.push_back(Question::Map);
+                }
+            },
+            (Some(Question::Map), reply) => self.on_id(cx, &Answer::of_map(&reply), true),
             (Some(Question::Login), Value::Error(text)) => {
                 let address = &cx.app.nodes.get(self.node).address;
                 let text = String::from_utf8_lossy(&text);
@@ -135,13 +182,17 @@ impl Watch {
                     }
                     found.into_iter().for_each(|node| watch(cx, node));
                 }
-                let id = cx.net.id();
-                cx.net
-                    .call_later(INTERVAL, move |cx| cx.net.post(id, Message::Ask));
+                ask_later(cx);
             }
             _ => {}
         }
     }
+}
+
+fn ask_later(cx: &mut Cx<'_, Balancer>) {
+    let id = cx.net.id();
+    cx.net
+        .call_later(INTERVAL, move |cx| cx.net.post(id, Message::Ask));
 }
 
 /// The doubts in the reply to a fence; `None` if the node has not taken it. An earlier release has no fences.
@@ -159,13 +210,11 @@ fn is_busy(reply: &Value) -> bool {
 
 impl Protocol<Balancer> for Watch {
     fn connection_made(&mut self, cx: &mut Cx<'_, Balancer>) {
-        cx.app.watches.insert(self.node, cx.net.id());
         cx.app.nodes.set_resolved(self.node, cx.net.peer());
-        if !cx.app.login.is_empty() {
-            cx.net.write(&cx.app.login);
-            self.questions.push_back(Question::Login);
+        match cx.app.nodes.admission.is_enabled() {
+            true => self.ask(cx),
+            false => self.begin(cx),
         }
-        self.ask(cx);
     }
 
     fn data_received(&mut self, cx: &mut Cx<'_, Balancer>, data: &[u8]) {
@@ -275,6 +324,8 @@ impl Factory<Balancer> for WatchFactory {
             questions: VecDeque::new(),
             info: None,
             fence: None,
+            has_logged_in: false,
+            is_admitted: false,
         }))
     }
 }

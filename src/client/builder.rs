@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use rustls::ClientConfig;
 
+use super::cluster_id::ClusterId;
+use super::identity::Expected;
+use super::membership::Membership;
+
 /// Configuration of a client. See the methods for the defaults.
 #[derive(Debug, Clone)]
 pub struct Builder {
@@ -16,6 +20,10 @@ pub struct Builder {
     pub(super) tls: Option<Arc<ClientConfig>>,
     /// The AUTH command.
     pub(super) login: Option<Vec<Vec<u8>>>,
+    /// The cluster that each new client begins with.
+    pub(super) expected: Expected,
+    /// In place of that: the cluster of all clients of a program.
+    pub(super) shared: Option<Membership>,
 }
 
 impl Default for Builder {
@@ -28,6 +36,8 @@ impl Default for Builder {
             reply_bytes_max: 1 << 30,
             tls: None,
             login: None,
+            expected: Expected::Undecided,
+            shared: None,
         }
     }
 }
@@ -36,6 +46,26 @@ impl Builder {
     /// The nodes, each `host:port`. The client tries the first one first.
     pub fn nodes<N: Into<String>>(mut self, nodes: impl IntoIterator<Item = N>) -> Builder {
         self.nodes = nodes.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Uses only nodes of this cluster; default: the [cluster of the nodes](super#the-cluster-of-a-client) when the
+    /// client connects.
+    pub fn cluster_id(mut self, id: ClusterId) -> Builder {
+        self.expected = Expected::Id(id);
+        self
+    }
+
+    /// Uses whatever answers at the addresses, without asking for its cluster id. Writes may then go to different
+    /// clusters.
+    pub fn any_cluster(mut self) -> Builder {
+        self.expected = Expected::Any;
+        self
+    }
+
+    /// Lets all clients of this builder and its clones use the same cluster.
+    pub(crate) fn membership(mut self, membership: Membership) -> Builder {
+        self.shared = Some(membership);
         self
     }
 
@@ -55,6 +85,7 @@ impl Builder {
     /// Maximum number of retries of a call after no node accepted a connection or a connection was lost; default 3.
     /// Only calls that are safe to repeat are retried. The pause between attempts grows from 10 ms to 1 s. An attempt
     /// takes at most the connect timeout of every node, and the reply timeout for each reply and each window sent.
+    /// Until the client knows its cluster, it also asks other nodes for their ids, each within the connect timeout.
     pub fn retries(mut self, retries: u32) -> Builder {
         self.retries = retries;
         self

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use super::builder::Builder;
 use super::error::Cause;
+use super::identity::{Answer, Expected, Refusal};
+use super::membership::Membership;
 use super::stream::{IdleState, Stream, is_interrupted};
 use crate::wire::decode::{DecodeError, Decoder, Limits, Value};
 use crate::wire::encode::encode_request;
@@ -22,23 +24,81 @@ pub(super) struct Connection {
     buffer: Box<[u8]>,
     /// Maximum length of a reply.
     reply_bytes_max: usize,
+    has_logged_in: bool,
+    /// Whether the node has reported the client's cluster, or can report none.
+    is_checked: bool,
 }
 
 impl Connection {
-    /// Connects to `node`, a `host:port`, and authenticates.
-    pub(super) fn open(node: &str, config: &Builder) -> Result<Connection, Cause> {
+    /// Connects to `node`, a `host:port`, checks its cluster, and authenticates. The node may not be ready.
+    pub(super) fn open(
+        node: &str,
+        config: &Builder,
+        cluster: &Membership,
+    ) -> Result<Connection, Cause> {
         let mut connection = Connection::connect(node, config).map_err(Cause::Connect)?;
-        if let Some(login) = &config.login {
-            let (mut request, timeout) = (Vec::new(), config.reply_timeout);
+        connection.check(node, config, cluster)?;
+        connection.log_in(config, config.reply_timeout)?;
+        Ok(connection)
+    }
+
+    /// Asks `node` for its cluster id, on a connection of its own.
+    fn probe(node: &str, config: &Builder) -> Answer {
+        let connection = Connection::connect(node, config).ok();
+        let answer = connection.and_then(|mut it| it.ask(config, config.connect_timeout).ok());
+        answer.unwrap_or(Answer::Unreachable)
+    }
+
+    /// Checks the cluster of the node, unless that was done. Returns the error of a node that must get no command yet.
+    ///
+    /// # Errors
+    /// The connection has failed, or leads to another cluster.
+    pub(super) fn check(
+        &mut self,
+        node: &str,
+        config: &Builder,
+        cluster: &Membership,
+    ) -> Result<Option<Vec<u8>>, Cause> {
+        if self.is_checked || cluster.expected() == Expected::Any {
+            self.is_checked = true;
+            return Ok(None);
+        }
+        let answer = self.ask(config, config.reply_timeout)?;
+        match cluster.check(given_nodes(config), node, &answer) {
+            Ok(is_checked) => self.is_checked = is_checked,
+            Err(Refusal::NotReady(error)) => return Ok(Some(error)),
+            Err(Refusal::Wrong(wrong)) => return Err(Cause::Connect(io::Error::other(wrong))),
+        }
+        Ok(None)
+    }
+
+    fn ask(&mut self, config: &Builder, timeout: Duration) -> Result<Answer, Cause> {
+        let answer = Answer::ask(
+            self,
+            |it, request| it.call(request, timeout),
+            |it| it.log_in(config, timeout),
+        )?;
+        match answer.rejection() {
+            Some(text) => Err(Cause::ErrorReply(text.to_vec())),
+            None => Ok(answer),
+        }
+    }
+
+    fn log_in(&mut self, config: &Builder, timeout: Duration) -> Result<(), Cause> {
+        if let Some(login) = config.login.as_ref().filter(|_| !self.has_logged_in) {
+            let mut request = Vec::new();
             encode_request(login, &mut request);
-            connection
-                .send(&request, timeout)
-                .map_err(|(_, cause)| cause)?;
-            if let Value::Error(text) = connection.receive(timeout)? {
+            if let Value::Error(text) = self.call(&request, timeout)? {
                 return Err(Cause::ErrorReply(text));
             }
         }
-        Ok(connection)
+        self.has_logged_in = true;
+        Ok(())
+    }
+
+    fn call(&mut self, request: &[u8], timeout: Duration) -> Result<Value, Cause> {
+        self.send(request, timeout).map_err(|(_, cause)| cause)?;
+        self.receive(timeout)
     }
 
     fn connect(node: &str, config: &Builder) -> io::Result<Connection> {
@@ -57,6 +117,8 @@ impl Connection {
             decoder: Decoder::new(limits),
             buffer: vec![0; READ_BYTES].into(),
             reply_bytes_max,
+            has_logged_in: false,
+            is_checked: false,
         })
     }
 
@@ -112,6 +174,11 @@ impl Connection {
             self.decoder.feed(&self.buffer[..count]);
         }
     }
+}
+
+/// The nodes of `config`, and the function that asks one of them for its cluster id.
+pub(crate) fn given_nodes(config: &Builder) -> (&[String], impl Fn(&str) -> Answer) {
+    (&config.nodes, |node| Connection::probe(node, config))
 }
 
 /// The rest of `timeout`, which is not zero.

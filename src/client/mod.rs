@@ -19,6 +19,7 @@
 //!
 //! - [`error`]: errors, which state whether the command was executed.
 //! - [`builder`]: nodes, timeouts, retries and limits.
+//! - [`cluster_id`]: the id of a cluster. `identity`, `membership`: its check on each connection.
 //! - `calls`: common commands with Rust types; [`Client::call`] sends all others.
 //! - [`pipeline`]: pipelines and transactions.
 //! - `batch`: encoded commands, and which of them can be sent again.
@@ -40,6 +41,13 @@
 //!
 //! A [`Client`] can be sent to another thread, but not be shared by threads. Deliberately absent: background threads,
 //! async, subscriptions and WATCH, which depend on one connection.
+//!
+//! # The cluster of a client
+//!
+//! An address may be reused by another cluster, so each connection begins with `CLUSTER ID`. A client keeps the id that
+//! more than half of its nodes report when it connects, or else the only one that they report. It sends no command to
+//! a node with another id. If no node is left, the cause is [`Cause::Connect`] with a [`WrongCluster`]. A new client
+//! accepts a cluster that has replaced the former one; see also [`Builder::cluster_id`] and [`Builder::any_cluster`].
 
 #![expect(
     clippy::disallowed_methods,
@@ -49,8 +57,11 @@
 mod batch;
 pub mod builder;
 mod calls;
+pub mod cluster_id;
 pub mod connection;
 pub mod error;
+pub(crate) mod identity;
+pub(crate) mod membership;
 pub mod pipeline;
 pub mod stream;
 
@@ -61,8 +72,10 @@ use crate::wire::decode::Value;
 
 use batch::Batch;
 use builder::Builder;
+use cluster_id::{ClusterId, WrongCluster};
 use connection::Connection;
 use error::{Cause, Error, TOO_MANY_CLIENTS};
+use membership::Membership;
 
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -74,6 +87,7 @@ pub struct Client {
     /// Index of the connected node, or of the next one to try.
     current: usize,
     connection: Option<Connection>,
+    cluster: Membership,
     jitter: fastrand::Rng,
 }
 
@@ -82,6 +96,11 @@ struct Failure {
     /// Number of commands that were sent completely, counted from the first of the batch.
     sent: usize,
     cause: Cause,
+}
+
+/// Whether the address of a node has led to another cluster.
+fn is_wrong_cluster(cause: &Cause) -> bool {
+    matches!(cause, Cause::Connect(error) if error.get_ref().is_some_and(|it| it.is::<WrongCluster>()))
 }
 
 impl Builder {
@@ -113,7 +132,9 @@ impl Client {
     fn new(config: Builder) -> Client {
         let seed = fastrand::u64(..);
         log::debug!("client: seed {seed} for the jitter of retries");
+        let own = || Membership::new(config.expected, |text| log::warn!("client: {text}"));
         Client {
+            cluster: config.shared.clone().unwrap_or_else(own),
             config,
             current: 0,
             connection: None,
@@ -125,6 +146,11 @@ impl Client {
     pub fn node(&self) -> &str {
         let node = self.config.nodes.get(self.current);
         node.map_or("", String::as_str)
+    }
+
+    /// The id of the client's cluster; `None` while no node has reported one, and with [`Builder::any_cluster`].
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.cluster.expected().id()
     }
 
     /// Sends a command, beginning with its name, and returns its reply.
@@ -150,12 +176,21 @@ impl Client {
         loop {
             let jittered = pause.mul_f64(1.0 - self.jitter.f64() / 2.0);
             match self.attempt(batch, &mut replies) {
-                Ok(()) => {
+                Ok(unready) => {
                     let is_expired = begun.elapsed() + jittered >= self.config.reply_timeout;
-                    let Some(from) = batch.retry_from(&replies).filter(|_| !is_expired) else {
-                        return Ok(replies);
-                    };
-                    replies.truncate(from);
+                    match (unready, batch.retry_from(&replies)) {
+                        (Some(error), _) if is_expired => {
+                            let (node, cause) = (self.node().to_owned(), Cause::ErrorReply(error));
+                            return Err(Error::NotApplied {
+                                node,
+                                cause,
+                                replies,
+                            });
+                        }
+                        (Some(_), _) => {}
+                        (None, Some(from)) if !is_expired => replies.truncate(from),
+                        (None, _) => return Ok(replies),
+                    }
                     if self.config.nodes.len() > 1 {
                         self.select_next_node();
                     }
@@ -210,13 +245,24 @@ impl Client {
         self.current = (self.current + 1) % self.config.nodes.len().max(1);
     }
 
-    /// Sends the commands without `replies`, and appends their replies.
-    fn attempt(&mut self, batch: &Batch, replies: &mut Vec<Value>) -> Result<(), Failure> {
-        let timeout = self.config.reply_timeout;
-        let connection = self.connected().map_err(|cause| Failure {
-            sent: replies.len(),
-            cause,
-        })?;
+    /// Sends the commands without `replies`, and appends their replies. If the node cannot report its cluster yet,
+    /// sends nothing and returns its error.
+    fn attempt(
+        &mut self,
+        batch: &Batch,
+        replies: &mut Vec<Value>,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let (timeout, sent) = (self.config.reply_timeout, replies.len());
+        let unsent = |cause| Failure { sent, cause };
+        let connection = self.connected().map_err(unsent)?;
+        let connection = self.connection.insert(connection);
+        let node = &self.config.nodes[self.current];
+        if sent < batch.len()
+            && let Some(error) =
+                (connection.check(node, &self.config, &self.cluster)).map_err(unsent)?
+        {
+            return Ok(Some(error));
+        }
         while replies.len() < batch.len() {
             let from = replies.len();
             let (to, bytes) = batch.window(from);
@@ -237,30 +283,32 @@ impl Client {
                 }
             }
         }
-        Ok(())
+        Ok(None)
     }
 
-    /// Returns the connection, and opens a new one if there is none or the node has closed it.
-    fn connected(&mut self) -> Result<&mut Connection, Cause> {
-        let connection = match self.connection.take_if(Connection::is_usable) {
-            Some(connection) => connection,
-            None => self.open()?,
-        };
-        Ok(self.connection.insert(connection))
+    /// Takes the connection, or opens a new one if there is none or the node has closed it.
+    fn connected(&mut self) -> Result<Connection, Cause> {
+        match self.connection.take_if(Connection::is_usable) {
+            Some(connection) => Ok(connection),
+            None => self.open(),
+        }
     }
 
     /// Connects to the first node that accepts; each node is tried once.
     fn open(&mut self) -> Result<Connection, Cause> {
-        let mut cause = Cause::NoNodes;
+        let (mut cause, mut failed) = (Cause::NoNodes, self.current);
         for tried in 0..self.config.nodes.len() {
             if tried > 0 {
                 self.select_next_node();
             }
-            match Connection::open(self.node(), &self.config) {
+            match Connection::open(self.node(), &self.config, &self.cluster) {
                 Ok(connection) => return Ok(connection),
-                Err(error) => cause = error,
+                // Another cluster explains the failure better than a node that is down.
+                Err(_) if is_wrong_cluster(&cause) => {}
+                Err(error) => (cause, failed) = (error, self.current),
             }
         }
+        self.current = failed;
         Err(cause)
     }
 }

@@ -10,6 +10,7 @@
 //! Clients stay connected. Their watches break and a WAIT ends, as after an election.
 
 use crate::catalog::settings::{self, MAXMEMORY};
+use crate::client::cluster_id::ClusterId;
 use crate::config::address::Address;
 use crate::node::{Node, Stopping};
 use crate::reactor::app::Cx;
@@ -17,6 +18,20 @@ use crate::topology::map::Map;
 use crate::topology::plan;
 
 use super::{bootstrap, identity, transaction, wait};
+
+/// The id by which programs recognize the data of this node. `None`: it loads them, or waits for its cluster.
+pub fn cluster_id(node: &Node) -> Option<ClusterId> {
+    match node.place() {
+        _ if node.is_loading() => None,
+        Some((map, _)) => Some(ClusterId::of_cluster(map.cluster)),
+        None => (!node.is_clustered()).then(|| standalone_id(node)),
+    }
+}
+
+fn standalone_id(node: &Node) -> ClusterId {
+    let directory = node.config.options.data.as_ref();
+    ClusterId::of_standalone(directory.map(|_| node.lifecycle.name.as_str()))
+}
 
 /// Creates the replicas of the new cluster and returns its map, as soon as nothing is pending.
 pub(super) fn create_replicas(cx: &mut Cx<'_, Node>) -> Option<Map> {
@@ -26,7 +41,7 @@ pub(super) fn create_replicas(cx: &mut Cx<'_, Node>) -> Option<Map> {
     }
     let is_ready = node.engine.can_found() && node.catalog.writing == 0;
     let target = node.waiting.founding.take_if(|_| is_ready)?;
-    let map = first_map(node, cx.net.random(), target);
+    let map = first_map(node, standalone_id(node).founded(cx.net.random()), target);
     let map = map
         .inspect_err(|reason| log::error!("cannot become a cluster: {reason}"))
         .ok()?;

@@ -137,10 +137,10 @@ impl CommandSpec {
         self.is(flag::SKIP_SLOWLOG) && self.name.starts_with("repl|")
     }
 
-    /// Whether a balancer sends the command of its own accord: a subcommand of REPL that needs no login, and that no
-    /// node sends. Its first argument is the balancer's secret session.
+    /// Whether a balancer sends the command of its own accord: CLUSTER ID, or a subcommand of REPL that needs no login,
+    /// and that no node sends. The first argument of the latter is the balancer's secret session.
     pub fn is_of_balancer(&self) -> bool {
-        self.is(flag::NO_AUTH) && self.name.starts_with("repl|") && !self.is_between_nodes()
+        self.is(flag::NO_AUTH) && self.is_subcommand() && !self.is_between_nodes()
     }
 
     /// Whether the command consists of subcommands only.

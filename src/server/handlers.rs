@@ -220,6 +220,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::ClusterLeave => Admin(cluster::leave),
         Id::ClusterMap => Report(cluster::map),
         Id::ClusterMeet => Admin(cluster::meet),
+        Id::ClusterId => Report(cluster::id),
         Id::ClusterMyid => Report(cluster::my_id),
         Id::ClusterNodes => Report(cluster::nodes),
         Id::ClusterShards => Report(cluster::shards),

@@ -3,6 +3,8 @@
 //! A read returns at least ten times a second, so that the deadline and the flag that Ctrl-C sets are checked. Replies
 //! are returned as soon as they arrive.
 //!
+//! All connections of a [`Target`] and its clones must lead to the [same cluster](crate::client::identity).
+//!
 //! A connection begins in RESP. `HELLO JSON` and `HELLO LINE` switch its replies to lines, `HELLO 2` and `HELLO 3` back
 //! to RESP. [`Expected`] contains the format in which the reply to a command arrives.
 
@@ -22,13 +24,16 @@ use rustls::ClientConfig;
 use super::EXIT_USAGE;
 use super::failure::ConnectionError;
 use super::failure::Failure;
-use super::options::Options;
+use super::options::{Mode, Options};
 use super::prompt;
 use serde_json::value::RawValue;
 
 use crate::client::Client;
 use crate::client::builder::Builder;
+use crate::client::connection::given_nodes;
 use crate::client::error::Cause;
+use crate::client::identity::{self, Answer, Refusal};
+use crate::client::membership::Membership;
 use crate::client::stream::{IdleState, Stream};
 use crate::config::address::Address;
 use crate::tls;
@@ -166,6 +171,7 @@ pub(super) struct Target<'o> {
     login: Option<Vec<Vec<u8>>>,
     /// Encrypts the connection.
     tls: Option<Arc<ClientConfig>>,
+    cluster: Membership,
 }
 
 impl<'o> Target<'o> {
@@ -199,7 +205,16 @@ impl<'o> Target<'o> {
             let message = format!("cannot read the certificates: {error}");
             Failure::Exit(EXIT_USAGE, message)
         })?;
+        // A single connection to a single address has nothing to compare.
+        let connects_once = matches!(options.mode, Mode::Once(_) | Mode::Pipe | Mode::Scan(_));
+        let cluster = match options.cluster {
+            identity::Expected::Undecided if connects_once && options.nodes.len() == 1 => {
+                identity::Expected::Any
+            }
+            cluster => cluster,
+        };
         Ok(Target {
+            cluster: Membership::new(cluster, warn),
             options,
             tls,
             address: None,
@@ -229,13 +244,47 @@ impl<'o> Target<'o> {
         }
     }
 
+    /// The same node, whatever its cluster is.
+    pub(super) fn unchecked(&self) -> Target<'o> {
+        Target {
+            cluster: Membership::new(identity::Expected::Any, warn),
+            ..self.clone()
+        }
+    }
+
+    /// The cluster of all connections.
+    pub(super) fn cluster(&self) -> &Membership {
+        &self.cluster
+    }
+
+    /// Whether the tool has one address for its server.
+    fn is_single(&self) -> bool {
+        self.options.nodes.len() == 1 || self.options.socket.is_some()
+    }
+
+    /// Whether the user has named the server by one address alone, without `--cluster-id`.
+    pub(super) fn may_change_cluster(&self) -> bool {
+        self.is_single() && self.options.cluster == identity::Expected::Undecided
+    }
+
+    /// Each address at which a connection may be opened, in order.
+    fn alternatives(&self) -> Vec<Target<'o>> {
+        if self.address.is_some() || self.is_single() {
+            return vec![self.clone()];
+        }
+        let nodes = self.options.nodes.iter();
+        let addresses = nodes.filter_map(|(host, port)| Address::new(host, *port));
+        addresses.map(|it| self.with_address(it)).collect()
+    }
+
     /// Whether the node is down or frozen: it accepts no connection, or sends no reply within `timeout` or `--timeout`.
     pub(super) fn is_unresponsive(
         &self,
         timeout: Duration,
         interrupt: Option<&Arc<AtomicBool>>,
     ) -> bool {
-        let connection = Connection::open(&self.with_default_timeout(timeout), interrupt);
+        let target = self.unchecked().with_default_timeout(timeout);
+        let connection = Connection::open(&target, interrupt);
         // HELLO needs no permission, so it adds nothing to the ACL log.
         matches!(
             connection.and_then(|mut it| it.call_words(&["HELLO"])),
@@ -245,26 +294,34 @@ impl<'o> Target<'o> {
         )
     }
 
-    /// The first of several nodes of the options that replies, if any does. A frozen node still accepts connections.
+    /// The first of several nodes of the options that replies and belongs to the cluster, if any does. A frozen node
+    /// still accepts connections.
     pub(super) fn first_responsive(&self, interrupt: Option<&Arc<AtomicBool>>) -> Target<'o> {
-        if self.address.is_some() || self.options.nodes.len() == 1 {
+        if self.address.is_some() || self.is_single() {
             return self.clone();
         }
-        let nodes = self.options.nodes.iter();
-        nodes
-            .filter_map(|(host, port)| Some(self.with_address(Address::new(host, *port)?)))
-            .find(|it| !it.is_unresponsive(CONNECT_TIMEOUT, interrupt))
-            .unwrap_or_else(|| self.clone())
+        let replies = |node: &Target<'_>| {
+            let connection =
+                Connection::open(&node.with_default_timeout(CONNECT_TIMEOUT), interrupt);
+            connection
+                .and_then(|mut it| it.call_words(&["HELLO"]))
+                .is_ok()
+        };
+        let found = self.alternatives().into_iter().find(replies);
+        found.unwrap_or_else(|| self.clone())
     }
 
     /// The configuration of a client of the same nodes.
     pub(super) fn client(&self) -> Builder {
         let nodes = self.options.nodes.iter();
+        let nodes = nodes.filter(|_| self.options.socket.is_none());
         let nodes = nodes.map(|(host, port)| match host.contains(':') {
             true => format!("[{host}]:{port}"),
             false => format!("{host}:{port}"),
         });
-        let mut builder = Client::builder().nodes(nodes);
+        let mut builder = Client::builder()
+            .nodes(nodes)
+            .membership(self.cluster.clone());
         if let Some(timeout) = self.timeout {
             builder = builder.connect_timeout(timeout).reply_timeout(timeout);
         }
@@ -282,7 +339,7 @@ impl<'o> Target<'o> {
         let stream = match (&self.address, &self.options.socket) {
             (Some(address), _) => self.connect_to(address.host(), address.port())?,
             (None, Some(path)) => TcpStream::from(OwnedFd::from(UnixStream::connect(path)?)).into(),
-            (None, None) => self.connect_to_first()?,
+            (None, None) => self.connect_to(&self.options.nodes[0].0, self.options.nodes[0].1)?,
         };
         stream.set_read_timeout(Some(WAKE_INTERVAL))?;
         Ok(stream)
@@ -296,18 +353,6 @@ impl<'o> Target<'o> {
             None => Ok(stream),
         }
     }
-
-    /// Connects to the first node of the options that accepts the connection.
-    fn connect_to_first(&self) -> io::Result<Stream> {
-        let mut result = Err(ErrorKind::InvalidInput.into());
-        for (host, port) in &self.options.nodes {
-            result = self.connect_to(host, *port);
-            if result.is_ok() {
-                break;
-            }
-        }
-        result
-    }
 }
 
 impl fmt::Display for Target<'_> {
@@ -317,6 +362,14 @@ impl fmt::Display for Target<'_> {
             Some(address) => address.fmt(f),
             None => self.options.fmt(f),
         }
+    }
+}
+
+/// Logs a warning in a worker, and prints it in a tool that has no log.
+fn warn(text: &str) {
+    match log::log_enabled!(log::Level::Warn) {
+        true => log::warn!("{text}"),
+        false => drop(writeln!(io::stderr(), "marline: warning: {text}")),
     }
 }
 
@@ -357,6 +410,9 @@ pub(super) struct Connection {
     lines: Vec<u8>,
     searched: usize,
     buffer: Box<[u8]>,
+    has_logged_in: bool,
+    /// Whether the node has reported the tool's cluster, or can report none.
+    is_checked: bool,
 }
 
 impl Connection {
@@ -385,25 +441,15 @@ impl Connection {
         interrupt: Option<&Arc<AtomicBool>>,
         ready_until: Option<Instant>,
     ) -> Result<Connection, ConnectionError> {
-        let mut connection = Connection {
-            stream: target.connect().map_err(Cause::Connect)?,
-            timeout: target.timeout,
-            interrupt: interrupt.cloned(),
-            format: ReplyFormat::Resp2,
-            decoder: Decoder::new(Limits::default()),
-            lines: Vec::new(),
-            searched: 0,
-            buffer: vec![0; READ_BYTES].into(),
-        };
-        if let Some(login) = &target.login {
-            connection.call(login)?.checked("AUTH")?;
-        }
+        let mut connection = Connection::connect_to_first(target, interrupt)?;
+        connection.log_in(target)?;
         if let Some(until) = ready_until {
             // Needs all data, and in a cluster a leader.
             let left = until.saturating_duration_since(Instant::now());
             connection.timeout = Some(left.max(READY_TIMEOUT_MIN));
             connection.call(&[b"DBSIZE".to_vec()])?.checked("DBSIZE")?;
             connection.timeout = target.timeout;
+            connection.check(target)?;
         }
         if target.options.db > 0 {
             let db = target.options.db.to_string();
@@ -415,6 +461,84 @@ impl Connection {
                 .checked("HELLO JSON (--json requires a Marline node)")?;
         }
         Ok(connection)
+    }
+
+    /// Connects to the first address of `target` that leads to its cluster.
+    fn connect_to_first(
+        target: &Target<'_>,
+        interrupt: Option<&Arc<AtomicBool>>,
+    ) -> Result<Connection, ConnectionError> {
+        let mut failure = ConnectionError::from(Cause::NoNodes);
+        for node in target.alternatives() {
+            match Connection::connect(&node, interrupt) {
+                Ok(connection) => return Ok(connection),
+                Err(error) if !error.is_temporary() && !error.is_foreign() => return Err(error),
+                // Another cluster explains the failure better than a node that is down.
+                Err(_) if failure.is_foreign() => {}
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    fn connect(
+        node: &Target<'_>,
+        interrupt: Option<&Arc<AtomicBool>>,
+    ) -> Result<Connection, ConnectionError> {
+        let mut connection = Connection {
+            stream: node.connect().map_err(Cause::Connect)?,
+            timeout: node.timeout,
+            interrupt: interrupt.cloned(),
+            format: ReplyFormat::Resp2,
+            decoder: Decoder::new(Limits::default()),
+            lines: Vec::new(),
+            searched: 0,
+            buffer: vec![0; READ_BYTES].into(),
+            has_logged_in: false,
+            is_checked: node.cluster.expected() == identity::Expected::Any,
+        };
+        connection.check(node)?;
+        Ok(connection)
+    }
+
+    /// Checks the cluster of the node, unless that was done. It was not if the node had no id yet, and the tool knew
+    /// none either. The replies must be in RESP, and none may be pending.
+    pub(super) fn check(&mut self, node: &Target<'_>) -> Result<(), ConnectionError> {
+        if self.is_checked {
+            return Ok(());
+        }
+        let call = |it: &mut Connection, request: &[u8]| {
+            it.send_encoded(request)?;
+            it.receive().map(|reply| match reply {
+                Reply::Value(value) => value,
+                Reply::Line(line) | Reply::Json(line) => Value::Bulk(line),
+            })
+        };
+        let answer = Answer::ask(self, call, |it| it.log_in(node))?;
+        let checked = match answer.rejection() {
+            Some(error) => Err(Refusal::NotReady(error.to_vec())),
+            None => (node.cluster).check(given_nodes(&node.client()), &node.to_string(), &answer),
+        };
+        self.is_checked = checked.map_err(|refusal| match refusal {
+            Refusal::NotReady(error) => ConnectionError::Rejected("CLUSTER ID", error),
+            Refusal::Wrong(wrong) => ConnectionError::WrongCluster(wrong),
+        })?;
+        Ok(())
+    }
+
+    /// Makes the cluster of this connection that of `target`, in place of its former one.
+    pub(super) fn switch_cluster(&mut self, target: &Target<'_>) -> Result<(), ConnectionError> {
+        target.cluster.forget();
+        self.is_checked = false;
+        self.check(target)
+    }
+
+    fn log_in(&mut self, target: &Target<'_>) -> Result<(), ConnectionError> {
+        if let Some(login) = target.login.as_ref().filter(|_| !self.has_logged_in) {
+            self.call(login)?.checked("AUTH")?;
+        }
+        self.has_logged_in = true;
+        Ok(())
     }
 
     /// Accepts replies of any length, and limits the time for sending. No reply may be pending.

@@ -5,6 +5,7 @@ use std::io;
 
 use super::options::Options;
 use super::{EXIT_CONNECT, EXIT_ERROR};
+use crate::client::cluster_id::WrongCluster;
 use crate::client::error::Cause;
 use crate::client::stream::is_tls_error;
 
@@ -50,6 +51,8 @@ pub(super) enum ConnectionError {
     Unexpected(&'static str, String),
     /// The server has started again with less data, or with other data.
     DataLost,
+    /// The address does not lead to the cluster of the tool.
+    WrongCluster(WrongCluster),
     /// Ctrl-C.
     Interrupted,
 }
@@ -63,9 +66,19 @@ impl From<Cause> for ConnectionError {
 impl ConnectionError {
     pub(super) fn exit_code(&self) -> i32 {
         match self {
-            ConnectionError::Rejected(..) | ConnectionError::DataLost => EXIT_ERROR,
+            ConnectionError::Rejected(..)
+            | ConnectionError::DataLost
+            | ConnectionError::WrongCluster(_) => EXIT_ERROR,
             _ => EXIT_CONNECT,
         }
+    }
+
+    /// Whether the address leads to another cluster than the one that the tool has chosen.
+    pub(super) fn is_foreign(&self) -> bool {
+        matches!(
+            self,
+            ConnectionError::WrongCluster(WrongCluster::Foreign { .. })
+        )
     }
 
     /// Whether the node may be ready later: it starts, loads its data, or has no leader.
@@ -80,7 +93,12 @@ impl ConnectionError {
         match self {
             ConnectionError::Cause(cause) => !matches!(cause, Cause::Protocol(_)),
             ConnectionError::Rejected(_, text) => CODES.iter().any(|code| text.starts_with(code)),
+            // Another member may answer, or this one may return.
+            ConnectionError::WrongCluster(WrongCluster::Foreign { expected, .. }) => {
+                !expected.is_standalone()
+            }
             ConnectionError::Unexpected(..)
+            | ConnectionError::WrongCluster(_)
             | ConnectionError::DataLost
             | ConnectionError::Interrupted => false,
         }
@@ -102,6 +120,15 @@ impl ConnectionError {
                     "{address} has restarted and has lost data; the target may have the only copy"
                 )
             }
+            ConnectionError::WrongCluster(wrong @ WrongCluster::Ambiguous(_)) => {
+                format!("{wrong}. Correct the addresses, or name one cluster with --cluster-id")
+            }
+            ConnectionError::WrongCluster(wrong) if self.is_temporary() => {
+                format!("{address}: {wrong}")
+            }
+            ConnectionError::WrongCluster(wrong) => format!(
+                "{address}: {wrong}. That node has restarted and has lost data, or another one has its address"
+            ),
             ConnectionError::Interrupted => "interrupted".to_owned(),
         }
     }

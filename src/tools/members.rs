@@ -129,7 +129,9 @@ pub(super) fn query_all(
 }
 
 fn query(target: &Target<'_>, member: &Member) -> MemberState {
-    let mut connection = Connection::open(&target.with_address(member.address.clone()), None)?;
+    // The name identifies the member, and thereby its cluster.
+    let target = target.with_address(member.address.clone()).unchecked();
+    let mut connection = Connection::open(&target, None)?;
     if name(&mut connection)? != member.name {
         return Ok(None);
     }

@@ -20,6 +20,7 @@ use getopts::{Fail, Matches};
 
 use self::command::Once;
 use super::Tool;
+use crate::client::identity::Expected;
 use crate::config::table::secret_file;
 use crate::config::{DATABASES, renamed};
 use crate::wire::number::parse_u64;
@@ -72,6 +73,7 @@ pub(super) struct Options {
     pub(super) json: bool,
     /// Timeout for connecting and for each reply; `None`: the default of each tool.
     pub(super) timeout: Option<Duration>,
+    pub(super) cluster: Expected,
 }
 
 impl fmt::Display for Options {
@@ -486,6 +488,7 @@ fn server(matches: &Matches, url: &str, role: &str) -> Result<Box<Options>, Stri
         raw: None,
         json: false,
         timeout: seconds(matches, "timeout")?,
+        cluster: Expected::Undecided,
     }))
 }
 
@@ -564,6 +567,7 @@ pub(super) fn connection_options(
         raw: None,
         json: false,
         timeout: seconds(matches, "timeout")?,
+        cluster: table::cluster(matches)?,
     };
     // The variable belongs to a password. Without one, the tool does not log in.
     if options.password_file.is_some() || options.asks_password {

@@ -4,7 +4,7 @@ pub mod view;
 
 use crate::catalog::Catalog;
 use crate::cluster::moves;
-use crate::cluster::{forward, membership};
+use crate::cluster::{bootstrap, forward, founding, membership, repair};
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::command::table;
@@ -134,6 +134,18 @@ pub fn map(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
             None => reply.error(NO_MAP),
         },
         None => reply.error(NO_CLUSTER),
+    }
+}
+
+/// CLUSTER ID.
+pub fn id(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
+    match founding::cluster_id(it.node) {
+        Some(id) => reply.bulk(id.to_string().as_bytes()),
+        None if repair::pending(it.node).is_some() => reply.error(&repair::waiting_text(it.node)),
+        None if it.node.is_loading() => {
+            reply.error("LOADING Marline is loading the dataset in memory")
+        }
+        None => reply.error(&bootstrap::waiting_text(it.node)),
     }
 }
 

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 use serde_json::value::RawValue;
 
+use crate::client::identity;
+use crate::cluster::founding;
 use crate::command::resolve;
 use crate::config::address::Address;
 use crate::node::Node;
@@ -88,7 +90,7 @@ pub fn route(
         }
         "/healthz" | "/livez" => {
             allow(&get)?;
-            Ok(Action::Respond(status("ok")))
+            Ok(Action::Respond(liveness(node)))
         }
         "/readyz" | "/health" => allow(&get).map(|()| Action::Respond(readiness(node))),
         "/metrics" => allow(&get).map(|()| metrics()),
@@ -182,6 +184,12 @@ fn write_fields(fields: &[(&str, &str)], reply: &mut Reply<'_>) {
             (_, None) => reply.bulk(value.as_bytes()),
         }
     }
+}
+
+/// The response to `/healthz`, by which a balancer also checks its connections.
+fn liveness(node: &Node) -> Response {
+    let id = founding::cluster_id(node).map(|id| id.to_string());
+    status("ok").with(identity::HEADER, id.as_deref().unwrap_or(identity::NO_ID))
 }
 
 fn status(text: &str) -> Response {

@@ -1,6 +1,8 @@
 //! The options of all tools. Their parsers, help texts and completions come from this table.
 
-use getopts::{HasArg, Occur, ParsingStyle};
+use getopts::{HasArg, Matches, Occur, ParsingStyle};
+
+use crate::client::identity::Expected;
 
 /// Stands for every tool that connects to a given node.
 const CLIENTS: &str = "*";
@@ -18,6 +20,7 @@ type Row = (
 const OPTIONS: &[Row] = &[
     (CLIENTS,         "h", "host",          "HOST",    "host of the node (default 127.0.0.1), or HOST:PORT,HOST:PORT to try several"),
     (CLIENTS,         "p", "port",          "PORT",    "port of the node (default 8001)"),
+    ("*",             "",  "cluster-id",    "ID",      "use only nodes whose CLUSTER ID is this one; any: no check"),
     ("* recover",     "",  "user",          "NAME",    "user name for authentication"),
     ("* recover",     "",  "password-file", "FILE",    "file that contains the password"),
     ("* recover",     "",  "askpass",       "",        "ask for the password on the terminal"),
@@ -100,6 +103,15 @@ pub(in crate::tools) fn of_client(tool: &str) -> getopts::Options {
 /// The options of a tool that needs no running node.
 pub(in crate::tools) fn of_offline(tool: &str) -> getopts::Options {
     grammar(&[tool])
+}
+
+/// The value of `--cluster-id`, which `recover` lacks.
+pub(super) fn cluster(matches: &Matches) -> Result<Expected, String> {
+    let text = matches
+        .opt_defined("cluster-id")
+        .then(|| matches.opt_str("cluster-id"));
+    text.flatten()
+        .map_or(Ok(Expected::Undecided), |text| text.parse())
 }
 
 fn grammar(names: &[&str]) -> getopts::Options {

@@ -1,5 +1,6 @@
 //! Identifies the data of a Marline cluster or standalone node, to detect one that has started again without them.
 
+use crate::client::cluster_id::ClusterId;
 use crate::tools::connection::Connection;
 use crate::tools::failure::ConnectionError;
 use crate::tools::members;
@@ -24,6 +25,15 @@ impl DataId {
         Ok(optional(members::text(connection, "SENTINEL MYID"))?.map(DataId::Node))
     }
 
+    /// Whether this is a standalone node, and `other` the cluster that it has founded.
+    pub(in crate::tools) fn has_grown_into(&self, other: &DataId) -> bool {
+        let (DataId::Node(name), DataId::Cluster(number)) = (self, other) else {
+            return false;
+        };
+        let founder = ClusterId::of_standalone(Some(name));
+        (number.parse()).is_ok_and(|number| founder.matches(ClusterId::of_cluster(number)))
+    }
+
     /// Fails if the server has another id.
     pub(in crate::tools) fn confirm(
         &self,
@@ -31,6 +41,11 @@ impl DataId {
     ) -> Result<(), ConnectionError> {
         match (self, DataId::read(connection)?) {
             (own, Some(found)) if *own == found => Ok(()),
+            // Its keys may move to shards that the tool does not follow.
+            (own, Some(found)) if own.has_grown_into(&found) => Err(ConnectionError::Unexpected(
+                "CLUSTER MAP",
+                "the standalone node has grown into a cluster".to_owned(),
+            )),
             // A member that has lost its directory joins again.
             (DataId::Cluster(_), None | Some(DataId::Node(_))) => Err(ConnectionError::Rejected(
                 "CLUSTER MAP",

@@ -12,6 +12,7 @@ use crate::client::error::{ErrorClass, classify};
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
+use crate::tools::members;
 use crate::wire::decode::Value;
 use crate::wire::encode::encode_request;
 
@@ -76,6 +77,8 @@ pub(in crate::tools) struct Link<'o> {
     name: Option<String>,
     /// The data that the server of each new connection must have.
     data_id: Option<DataId>,
+    /// Whether an empty server may take the place of a standalone node.
+    accepts_empty: bool,
     /// The latest error, and when the first one occurred after the last success.
     failing: Option<(ConnectionError, Instant)>,
     /// Whether the server is known to lack `PEXPIRETIME`, as Redis 6.2 does.
@@ -94,6 +97,7 @@ impl<'o> Link<'o> {
             losses: 0,
             name: None,
             data_id: None,
+            accepts_empty: false,
             failing: None,
             has_relative_times: false,
         };
@@ -120,6 +124,11 @@ impl<'o> Link<'o> {
     pub(in crate::tools) fn require_data(&mut self, id: Option<DataId>) {
         self.data_id = id;
         self.connection = None;
+    }
+
+    /// Continues if a standalone node starts again without its data directory. The caller must detect that loss.
+    pub(in crate::tools) fn accept_empty_server(&mut self) {
+        self.accepts_empty = true;
     }
 
     /// The server that is connected, or is tried next.
@@ -372,11 +381,34 @@ impl<'o> Link<'o> {
         if self.connection.take_if(Connection::is_closed).is_some() {
             self.losses += 1;
         }
-        self.connection.take().map_or_else(|| self.connect(), Ok)
+        let mut connection = self.connection.take().map_or_else(|| self.connect(), Ok)?;
+        connection.check(&self.targets[0])?;
+        Ok(connection)
+    }
+
+    /// Connects to the empty server that has the only address of a standalone node, and takes its id.
+    fn open_replacement(&self) -> Result<Option<Connection>, ConnectionError> {
+        let target = &self.targets[0];
+        let was_standalone =
+            (target.cluster().expected().id()).is_some_and(|id| id.is_standalone());
+        if !(self.accepts_empty && was_standalone && target.may_change_cluster()) {
+            return Ok(None);
+        }
+        let mut connection = Connection::open(&target.unchecked(), None)?;
+        connection.call_words(&["DBSIZE"])?.checked("DBSIZE")?;
+        let keyspace = members::text(&mut connection, "INFO KEYSPACE")?;
+        if keyspace.lines().any(|line| line.starts_with("db")) {
+            return Ok(None);
+        }
+        connection.switch_cluster(target)?;
+        Ok(Some(connection))
     }
 
     fn connect(&mut self) -> Result<Connection, ConnectionError> {
-        let mut connection = Connection::open(&self.targets[0], None)?;
+        let mut connection = match Connection::open(&self.targets[0], None) {
+            Err(error) if error.is_foreign() => self.open_replacement()?.ok_or(error)?,
+            result => result?,
+        };
         connection.prepare_for_copying()?;
         self.db = 0;
         if let Some(id) = &self.data_id {

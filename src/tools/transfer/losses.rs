@@ -42,6 +42,7 @@ impl Losses {
         target: &mut Link<'_>,
         allows_loss: bool,
     ) -> Result<Losses, Failure> {
+        target.accept_empty_server();
         let info = target.info()?;
         if info.is_empty()
             && matches!(target.call(0, &[b"INFO"])?, Value::Error(text) if text.starts_with(b"NOPERM"))
@@ -96,6 +97,14 @@ impl Losses {
         }
         let id = target.with_connection(DataId::read)?;
         Ok(match std::mem::replace(&mut self.data_id, id) {
+            Some(before)
+                if self
+                    .data_id
+                    .as_ref()
+                    .is_some_and(|id| before.has_grown_into(id)) =>
+            {
+                false
+            }
             before if before != self.data_id => true,
             Some(DataId::Cluster(_)) => false,
             Some(DataId::Node(_)) => syncs_later(target)?,

@@ -15,12 +15,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use marline::client::Client;
+use marline::client::cluster_id::WrongCluster;
 use marline::client::error::{Cause, Error};
 use marline::wire::decode::Value;
 use socket2::{Domain, Socket, Type};
 
 /// Upper limit for every call in these tests.
 const LONG: Duration = Duration::from_secs(60);
+
+/// The usual reply of a scripted server to `CLUSTER ID`.
+const ID: &str = "$16\r\n00c0ffee00c0ffee\r\n";
 
 /// A node in a process of its own, killed when dropped.
 struct Node {
@@ -71,18 +75,27 @@ enum Action {
 /// A scripted server.
 struct Fake {
     address: String,
-    /// All requests that were received.
+    /// All requests that were received, except `CLUSTER ID`.
     requests: Arc<Mutex<Vec<String>>>,
 }
 
 impl Fake {
     /// `act` receives the number of previous requests, and the request.
     fn start(act: impl Fn(usize, &str) -> Action + Send + Sync + 'static) -> Fake {
-        Fake::on(TcpListener::bind("127.0.0.1:0").unwrap(), act)
+        Fake::with_id(ID, act)
+    }
+
+    /// `id`: the reply to `CLUSTER ID`.
+    fn with_id(
+        id: &'static str,
+        act: impl Fn(usize, &str) -> Action + Send + Sync + 'static,
+    ) -> Fake {
+        Fake::on(TcpListener::bind("127.0.0.1:0").unwrap(), id, act)
     }
 
     fn on(
         listener: TcpListener,
+        id: &'static str,
         act: impl Fn(usize, &str) -> Action + Send + Sync + 'static,
     ) -> Fake {
         let address = listener.local_addr().unwrap().to_string();
@@ -91,7 +104,7 @@ impl Fake {
         thread::spawn(move || {
             for stream in listener.incoming() {
                 let (log, act, stream) = (Arc::clone(&log), Arc::clone(&act), stream.unwrap());
-                thread::spawn(move || serve(stream, &log, &*act));
+                thread::spawn(move || serve(stream, id, &log, &*act));
             }
         });
         Fake { address, requests }
@@ -102,9 +115,18 @@ impl Fake {
     }
 }
 
-fn serve(mut stream: TcpStream, log: &Mutex<Vec<String>>, act: &dyn Fn(usize, &str) -> Action) {
+fn serve(
+    mut stream: TcpStream,
+    id: &str,
+    log: &Mutex<Vec<String>>,
+    act: &dyn Fn(usize, &str) -> Action,
+) {
     let mut input = BufReader::new(stream.try_clone().unwrap());
     while let Some(request) = request(&mut input) {
+        if request == "CLUSTER ID" {
+            let _ = stream.write_all(id.as_bytes());
+            continue;
+        }
         let before = {
             let mut log = log.lock().unwrap();
             log.push(request.clone());
@@ -237,6 +259,92 @@ fn the_client_continues_with_the_next_node_when_one_dies() {
     assert!(begun.elapsed() < LONG);
 }
 
+/// The reason for which a client has not used its nodes.
+fn wrong_cluster<T: std::fmt::Debug>(result: Result<T, Error>) -> WrongCluster {
+    let Cause::Connect(error) = not_applied(result) else {
+        panic!("the client has connected");
+    };
+    error.downcast().unwrap()
+}
+
+const OTHER_ID: &str = "$16\r\n0badcafe0badcafe\r\n";
+
+#[test]
+fn the_client_sends_nothing_to_a_node_of_another_cluster() {
+    let mut node = Node::start();
+    let other = Fake::with_id(OTHER_ID, |_, _| Action::Reply(":7\r\n"));
+    let nodes = [&other.address, &node.address, &node.address];
+    let mut client = Client::builder().nodes(nodes).connect().unwrap();
+    assert_eq!(client.incr("n").unwrap(), 1);
+    let expected = client.cluster_id().unwrap();
+
+    let two = Client::builder().nodes([&other.address, &node.address]);
+    let ambiguous = wrong_cluster(two.clone().connect());
+    assert!(matches!(ambiguous, WrongCluster::Ambiguous(ids) if ids.len() == 2));
+    let mut named = two.clone().cluster_id(expected).connect().unwrap();
+    assert_eq!(named.incr("n").unwrap(), 2);
+
+    node.kill();
+    let found = "0badcafe0badcafe".parse().ok();
+    assert_eq!(
+        wrong_cluster(client.get("n")),
+        WrongCluster::Foreign { expected, found }
+    );
+    assert!(other.requests().is_empty());
+    assert_eq!(two.any_cluster().connect().unwrap().incr("n").unwrap(), 7);
+}
+
+#[test]
+fn a_node_of_an_earlier_release_is_checked_by_its_map() {
+    let old = |map: &'static str| {
+        Fake::with_id("-ERR unknown subcommand 'ID'\r\n", move |_, request| {
+            Action::Reply(if request == "CLUSTER MAP" {
+                map
+            } else {
+                ":1\r\n"
+            })
+        })
+    };
+    for (map, is_used) in [
+        ("$33\r\ncluster 00c0ffee00c0ffee\nepoch 1\n\r\n", true),
+        ("$33\r\ncluster 0badcafe0badcafe\nepoch 1\n\r\n", false),
+        ("-ERR This instance has cluster support disabled\r\n", false),
+        ("-NOPERM no permissions\r\n", true),
+    ] {
+        let fake = old(map);
+        let builder = Client::builder()
+            .nodes([&fake.address])
+            .login(None, b"secret");
+        let client = builder
+            .cluster_id("00c0ffee00c0ffee".parse().unwrap())
+            .connect();
+        assert_eq!(
+            client.and_then(|mut it| it.incr("n")).is_ok(),
+            is_used,
+            "{map}"
+        );
+        assert_eq!(fake.requests()[..2], ["AUTH secret", "CLUSTER MAP"]);
+    }
+}
+
+#[test]
+fn a_node_without_an_id_gets_commands_only_while_no_cluster_is_known() {
+    let loading = Fake::with_id("-LOADING wait\r\n", |_, _| Action::Reply(":7\r\n"));
+    let member = Fake::start(|_, _| Action::Reply(":1\r\n"));
+    assert_eq!(client(&[&loading, &member]).incr("n").unwrap(), 1);
+    let builder = Client::builder().nodes([&loading.address]);
+    let named = builder.cluster_id("00c0ffee00c0ffee".parse().unwrap());
+    let mut named = named
+        .reply_timeout(Duration::from_secs(2))
+        .connect()
+        .unwrap();
+    assert!(
+        matches!(not_applied(named.incr("n")), Cause::ErrorReply(text) if text == b"LOADING wait")
+    );
+    assert!(loading.requests().is_empty());
+    assert_eq!(client(&[&loading]).incr("n").unwrap(), 7);
+}
+
 #[test]
 fn the_client_reconnects_to_a_node_that_has_returned() {
     let (socket, address) = bound();
@@ -244,7 +352,7 @@ fn the_client_reconnects_to_a_node_that_has_returned() {
     let unreachable = builder.clone().connect();
     assert!(matches!(not_applied(unreachable), Cause::Connect(_)));
     socket.listen(16).unwrap();
-    let fake = Fake::on(socket.into(), |before, _| match before {
+    let fake = Fake::on(socket.into(), ID, |before, _| match before {
         0 => Action::Close(":1\r\n"),
         _ => Action::Reply(":2\r\n"),
     });

@@ -27,7 +27,7 @@ KEYWORDS = ["STREAMS", "STORE", "GROUP", "GET", "BY", "COUNT", "FIELDS", "LIMIT"
 ROLE = ["+@all", "-@admin", "-@dangerous", "-function", "-scan", "-randomkey", "-cluster|getkeysinslot"]
 ROLE += ["+sort", "+sort_ro"]
 REMAINING = {"echo", "eval", "multi", "exec", "discard"}
-OPEN = {"auth", "hello", "help", "quit", "reset"}
+OPEN = {"auth", "cluster|id", "hello", "help", "quit", "reset"}
 # If they are permitted, they change the connection, or do not have one reply.
 CONVERSATIONAL = re.compile(r"(.?(un)?subscribe|multi|exec|discard|watch|select|client\|(reply|tracking|caching))$")
 KEYS = {"key", "key1", "key2", "newkey", "destkey", "sourcekey", "source", "destination", "src", "dst"}

@@ -52,7 +52,7 @@ HARMLESS = {
     "migrate": ["127.0.0.1", "no port", "w:1", "0", "1"], "msetex": ["1", "w:1", "1"], "waitaof": ["0", "0", "0"],
 }
 # These are answered without a login.
-OPEN = {"auth", "hello", "help", "quit", "reset"}
+OPEN = {"auth", "cluster|id", "hello", "help", "quit", "reset"}
 ONLY_NODES = "NOPERM only nodes may send this command"
 
 
@@ -121,7 +121,7 @@ def every_command_needs_the_rights_that_redis_demands(server):
 def expect(judge, known, user, name, args):
     if user is None:
         return "allowed" if name in OPEN else "no login"
-    if name == "help":
+    if name in ("help", "cluster|id"):
         return "allowed"
     check(name in known or name in SIMILAR, f"{name} is not in Redis: add it to SIMILAR")
     if name not in known:

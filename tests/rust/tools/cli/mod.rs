@@ -103,7 +103,7 @@ fn tool(port: u16, args: &[&str], stdin: &[u8]) -> Outcome {
 }
 
 /// Starts a server that sends the result of `respond` for each command, or closes the connection if it is `None`.
-/// Returns its port.
+/// Returns its port. All such servers report the same cluster id.
 fn server(respond: impl Fn(&[String]) -> Option<Vec<u8>> + Send + Sync + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("bound").port();
@@ -124,7 +124,9 @@ fn serve(
 ) {
     let mut out = Vec::new();
     while let Some(args) = request(input) {
-        if !args.is_empty() {
+        if args == ["CLUSTER", "ID"] {
+            out.extend_from_slice(b"$16\r\n00c0ffee00c0ffee\r\n");
+        } else if !args.is_empty() {
             let Some(reply) = respond(&args) else {
                 break;
             };
