@@ -106,7 +106,11 @@ fn begin(cx: &mut Cx<'_, Balancer>, request: &Request, bytes: &[u8]) {
         "/healthz" | "/livez" => Some(Response::new(200, JSON, "{\"status\":\"ok\"}\n")),
         "/health" | "/readyz" => {
             let (is_healthy, state) = app.nodes.health(now);
-            let status = if is_healthy { 200 } else { 503 };
+            let is_ok = match request.path.as_str() {
+                "/readyz" => app.nodes.is_ready(now),
+                _ => is_healthy,
+            };
+            let status = if is_ok { 200 } else { 503 };
             Some(Response::new(status, JSON, format!("{state}\n")))
         }
         "/metrics" => {
