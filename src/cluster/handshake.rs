@@ -67,8 +67,7 @@ pub fn hello(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         }
     };
     let peers = ctx.node.peers.as_deref();
-    let knowing = peers.filter(|peers| !peers.learns_address_from(&candidate.name));
-    let own_address = knowing.map_or(&candidate.target, |peers| &peers.own.address);
+    let own_address = identity::reported_address(ctx.node, &candidate.name, &candidate.target);
     let lifecycle = &ctx.node.lifecycle;
     let (version, run) = version_and_run_text(lifecycle.peer_version, &lifecycle.run_id);
     let (cluster, name) = (
@@ -325,10 +324,7 @@ fn learn_addresses(ctx: &mut Context<'_, '_, '_>, name: &str, address: Address, 
     if peers.announce(name, address) {
         ctx.net.call_later(Duration::ZERO, links::reconcile);
     }
-    let is_local = target.ip().is_some_and(|ip| ip.is_loopback());
-    if peers.learns_address_from(name) && (!is_local || peers.own.address.is_unspecified()) {
-        peers.own.address = target;
-    }
+    identity::on_reached(ctx.node, name, target);
 }
 
 /// Uses other secrets. Links stay open if their proofs are valid with these. The nodes at the other ends learn that

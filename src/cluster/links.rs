@@ -10,6 +10,10 @@
 //! each member in the map, and to the one that the member has announced since. As long as a member is missing, it also
 //! tries the addresses of `--cluster` and `--join`. The leader of the meta shard records addresses that have changed.
 //!
+//! A connection outlasts the lookup of its name, which may have been stale. Links that are not in use are therefore
+//! opened again every few seconds. If a link that is in use occupies the address of a missing member, a second link
+//! tries that address, and the first one stays.
+//!
 //! If connections are encrypted, the certificate of the other node must be valid for the address that this node has
 //! connected to. With a cluster secret, both nodes first prove that they know it: see [`handshake`](super::handshake).
 //!
@@ -25,6 +29,7 @@
 //! A node that is up again connects at once. If a node connects whose former connection has not ended, that one is
 //! closed, which keeps requests on it from running after newer ones, and the link to that node is opened again.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -63,6 +68,8 @@ const SUSPECT_TICKS: u64 = 10;
 const COPY_TICKS_MAX: u64 = 10;
 /// Ticks after which a link that is not used for a member is opened again.
 const UNUSED_TICKS_MAX: u64 = 50;
+/// The same on a node without a cluster map, which may need all its links at once for the bootstrap.
+const WAITING_TICKS_MAX: u64 = 100;
 /// Ticks between two pings.
 const PING_TICKS: u64 = 5;
 /// Ticks after which a link that receives nothing is closed.
@@ -114,7 +121,9 @@ pub fn reconcile(cx: &mut Cx<'_, Node>) {
         }
     }
     let local = Address::from(address::to_connect(local)).or_peer_port(options.peer_port);
-    let wanted = wanted_addresses(peers, options, &local);
+    let doubted = doubted_addresses(peers, options);
+    let mut wanted = wanted_addresses(peers, options, &local);
+    wanted.extend(doubted.iter().cloned());
     let map = peers.map.as_ref();
     let is_member = |node| map.is_some_and(|map| map.nodes.contains_key(&node));
     let is_needed = |link: &Link| match link.member {
@@ -125,7 +134,8 @@ pub fn reconcile(cx: &mut Cx<'_, Node>) {
         cx.net.disconnect(connector);
     }
     for address in wanted {
-        if peers.links.at(&address).is_none() {
+        let is_doubted = doubted.contains(&address);
+        if (peers.links.all_at(&address)).all(|link| is_doubted && link.member.is_some()) {
             let open = |id, address: &Address| open(&mut cx.net, id, address);
             peers.links.add(address, open);
         }
@@ -178,6 +188,36 @@ fn wanted_addresses(peers: &Peers, options: &Options, local: &Address) -> Vec<Ad
         wanted.extend(options.cluster.iter().chain(&options.join).cloned());
     }
     wanted
+}
+
+/// The addresses at which a missing member may be, although they have led to another member. Then all host names are in
+/// doubt: the cluster map may have recorded them while they were stale. So is the address of this node while another
+/// one is contested.
+fn doubted_addresses(peers: &Peers, options: &Options) -> BTreeSet<Address> {
+    let Some(map) = peers.map.as_ref().filter(|_| !peers.own.may_be_copy) else {
+        return BTreeSet::new();
+    };
+    let leads_to_member = |link: &Link| {
+        link.identity()
+            .is_some_and(|it| map.node_by_name(&it.name).is_some())
+    };
+    let mut doubted = BTreeSet::new();
+    for (&node, member) in map.nodes.iter().filter(|(_, it)| !it.is_lost) {
+        if node != peers.own.node && peers.links.to(node).is_none() {
+            let announced = peers.links.announced.get(&member.name);
+            let known = announced.into_iter().chain([&member.address]);
+            let taken = known.filter(|it| peers.links.all_at(it).any(leads_to_member));
+            doubted.extend(taken.cloned());
+        }
+    }
+    if doubted.iter().any(|it| it.ip().is_none()) {
+        let recorded = map.nodes.values().map(|it| &it.address);
+        let all = recorded.chain(&options.cluster).chain(&options.join);
+        doubted.extend(all.filter(|it| it.ip().is_none()).cloned());
+    }
+    let own = peers.own_recorded_address();
+    doubted.extend(peers.membership.contested_since.and(own).cloned());
+    doubted
 }
 
 /// After a link to a member has become ready: sends its address to the others, if the map has another one, and sends it
@@ -237,8 +277,8 @@ pub fn suspect(peers: &mut Peers, name: &str, has_former: bool) {
 }
 
 /// At every tick: pings the other nodes, closes silent links, and opens suspected links again, unless they have another
-/// connection by now. So it does with links that are not used, because they lead to a node that has another one: a
-/// different node may have their address by now.
+/// connection by now. So it does with links that are not used for a member: a different node may have their address by
+/// now.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     let peers = cx.app.peers.as_ref();
     if peers.is_some_and(|peers| peers.own.may_be_copy) {
@@ -247,13 +287,17 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
-    let (has_map, ticks) = (peers.map.is_some(), peers.ticks);
+    let ticks = peers.ticks;
+    let unused_ticks_max = match peers.map {
+        Some(_) => UNUSED_TICKS_MAX,
+        None => WAITING_TICKS_MAX,
+    };
     for (id, link) in peers.links.iter_mut() {
         if link.is_ready() && ticks.is_multiple_of(PING_TICKS) {
             link.send_now(&mut cx.net, "FORWARD", &[]);
         }
-        let is_unused = has_map && link.is_ready() && link.member.is_none();
-        let is_expired = is_unused && ticks - link.ticks.opened > UNUSED_TICKS_MAX;
+        let is_unused = link.is_ready() && link.member.is_none();
+        let is_expired = is_unused && ticks - link.ticks.opened > unused_ticks_max;
         let is_silent = link.is_ready() && ticks - link.ticks.received > SILENT_TICKS_MAX;
         if is_silent {
             log::info!(

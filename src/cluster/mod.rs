@@ -167,6 +167,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     election::tick(cx);
     bootstrap::tick(cx);
     links::tick(cx);
+    identity::tick(cx);
     health::tick(cx);
     isolation::tick(cx);
     readiness::tick(cx.app, cx.net.now());

@@ -2,7 +2,8 @@
 //!
 //! A link is opened to an address. The handshake reports which node answers there, and only this decides to which
 //! member the link belongs: addresses change, and are taken over by other nodes. If several links lead to one member,
-//! the first is used; the others stay idle until their address is not needed any more.
+//! the first is used; the others stay idle until their address is not needed any more. An address has a second link if
+//! its first one is in use, and another member may be there by now.
 
 use std::collections::BTreeMap;
 
@@ -44,9 +45,15 @@ impl Links {
         self.all.get_mut(&id)
     }
 
-    /// The link to an address.
+    /// The links to an address.
+    pub fn all_at(&self, address: &Address) -> impl Iterator<Item = &Link> {
+        self.all.values().filter(move |it| it.address == *address)
+    }
+
+    /// The link that shows which node is at an address: of several ready ones, that with the latest connection.
     pub fn at(&self, address: &Address) -> Option<&Link> {
-        self.all.values().find(|link| link.address == *address)
+        let links = self.all.values().filter(|it| it.address == *address);
+        links.max_by_key(|it| (it.is_ready(), it.ticks.opened))
     }
 
     /// All links.

@@ -239,6 +239,8 @@ pub struct Membership {
     pub is_entering: bool,
     /// The repair of this node.
     pub repair: Option<Repair>,
+    /// The tick since which this node is reached at an address that may result from a stale lookup.
+    pub contested_since: Option<u64>,
     /// Addresses of nodes that shall become members: CLUSTER MEET.
     pub meeting: BTreeSet<Address>,
     /// By name: the nodes that want to join, and do not know their address.
@@ -417,6 +419,12 @@ impl Peers {
     /// The id of the cluster, if this node belongs to one.
     pub fn cluster_id(&self) -> Option<u64> {
         self.map.as_ref().map(|map| map.cluster)
+    }
+
+    /// A member in messages, with its address.
+    pub fn describe(&self, node: NodeId) -> String {
+        let map = self.map.as_ref();
+        map.map_or_else(|| "the node".to_owned(), |it| it.describe(node))
     }
 
     /// The address of this node in the cluster map.

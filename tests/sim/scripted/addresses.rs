@@ -110,6 +110,94 @@ fn containers_may_all_get_new_addresses() {
     }
 }
 
+/// Whether the three nodes have links to all others.
+fn is_linked(world: &mut World) -> bool {
+    (1..=3).all(|node| {
+        let peers = world.node(node).unwrap().peers.as_ref().unwrap();
+        let mut members = peers.map.iter().flat_map(|map| map.nodes.keys());
+        peers.map.is_some() && members.all(|&it| peers.is_reachable(it))
+    })
+}
+
+/// The addresses of the three nodes in the cluster map.
+fn recorded_addresses(world: &World) -> [String; 3] {
+    [1, 2, 3].map(|node| {
+        let (_, id) = world.node(node).unwrap().place().unwrap();
+        world.map().unwrap().nodes[&id].address.to_string()
+    })
+}
+
+const NAMES: [&str; 3] = ["node-1:8001", "node-2:8001", "node-3:8001"];
+
+/// The links that were opened meanwhile stay, until one of them breaks.
+#[test]
+fn links_heal_after_names_have_led_to_the_wrong_nodes() {
+    // The nodes to which the three names lead.
+    let lookups = [[1, 3, 2], [2, 3, 1], [1, 3, 3], [1, 1, 3]];
+    for (has_tls, stale) in [false, true]
+        .map(|tls| lookups.map(|it| (tls, it)))
+        .concat()
+    {
+        for (one, other) in [(1, 2), (1, 3), (2, 3)] {
+            let case = format!("{stale:?}, TLS {has_tls}, {one} and {other}");
+            let mut world = World::bootstrapped(Plan {
+                has_containers: true,
+                has_tls,
+                ..Plan::new(seed())
+            });
+            world.run_for(Duration::from_secs(2));
+            (1..=3).for_each(|node| world.kill(node));
+            (1..=3).for_each(|node| world.start(node));
+            (1..=3).for_each(|node| world.misdirect(node, stale[node - 1]));
+            world.run_for(Duration::from_secs(6));
+            (1..=3).for_each(|node| world.misdirect(node, node));
+            world.reset_connections(one, other);
+            world.run_for(Duration::from_secs(10));
+            assert!(is_linked(&mut world), "{case}");
+            assert_eq!(recorded_addresses(&world), NAMES, "{case}");
+            for node in 1..=3 {
+                assert_eq!(world.request(node, "INCR a"), node.to_string(), "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_bootstrap_continues_after_two_names_have_led_to_one_node() {
+    let mut world = World::new(Plan {
+        has_containers: true,
+        ..Plan::new(seed())
+    });
+    (1..=3).for_each(|node| world.start(node));
+    world.misdirect(2, 3);
+    world.run_for(Duration::from_secs(6));
+    assert!(world.map().is_none());
+    world.misdirect(2, 2);
+    assert!(world.run_within(Duration::from_secs(15), is_linked));
+    assert_eq!(world.request(2, "SET a 1"), "OK");
+    assert_eq!(recorded_addresses(&world), NAMES);
+}
+
+#[test]
+fn names_that_lead_to_other_nodes_are_given_up_after_five_minutes() {
+    let mut world = containers(seed());
+    world.run_for(Duration::from_secs(2));
+    (2..=3).for_each(|node| world.kill(node));
+    (2..=3).for_each(|node| world.start(node));
+    (2..=3).for_each(|node| world.misdirect(node, 5 - node));
+    world.run_for(Duration::from_secs(280));
+    assert!(is_linked(&mut world));
+    assert_eq!(recorded_addresses(&world), NAMES);
+    world.run_for(Duration::from_secs(50));
+    assert!(is_linked(&mut world));
+    // The others try both the exchanged name and the IP address from which the node connects.
+    let recorded = recorded_addresses(&world);
+    for node in 2..=3 {
+        let working = [NAMES[4 - node].to_owned(), world.address(node).to_string()];
+        assert!(working.contains(&recorded[node - 1]), "{recorded:?}");
+    }
+}
+
 /// The copy has the name and the log of a member, at another address.
 #[test]
 fn a_copy_of_a_running_member_stops_and_the_cluster_does_not_notice() {

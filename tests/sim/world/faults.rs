@@ -76,6 +76,13 @@ impl World {
         }
     }
 
+    /// Lets the name of a container lead to the node `other`, until the container is started again.
+    pub fn misdirect(&mut self, node: usize, other: usize) {
+        self.log_node(node, &format!("its name leads to node {other}"));
+        let name = super::container_name(node);
+        self.net.set_name(&name, &[self.address(other)]);
+    }
+
     /// Lets the name server be silent, or answer again.
     pub fn silence_names(&mut self, is_silent: bool) {
         self.log(&format!("the name server is silent: {is_silent}"));
