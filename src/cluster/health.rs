@@ -5,7 +5,7 @@
 //! - why a node that belongs to no cluster still waits.
 
 use crate::config::address::Address;
-use crate::config::values::Values;
+use crate::config::shell;
 use crate::data::recover;
 use crate::node::Node;
 use crate::node::peers::link::Link;
@@ -24,11 +24,10 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
+    let mut has_changed = false;
     match peers.map.take() {
         Some(map) => {
-            if check_members(peers, &map, now) {
-                check_shards(peers, &map, &cx.app.config.values);
-            }
+            has_changed = check_members(peers, &map, now);
             peers.map = Some(map);
         }
         None if peers.ticks.is_multiple_of(REPORT_TICKS) && peers.ticks > 0 => {
@@ -41,6 +40,9 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
             }
         }
         None => {}
+    }
+    if has_changed {
+        check_shards(cx.app);
     }
 }
 
@@ -105,7 +107,10 @@ fn failure<'p>(peers: &'p Peers, address: &Address) -> &'p str {
 }
 
 /// Reports how many shards lack a majority, if that has changed.
-fn check_shards(peers: &mut Peers, map: &Map, values: &Values) {
+fn check_shards(node: &mut Node) {
+    let (doctor, values) = (node.command_line("doctor"), &node.config.values);
+    let Some(peers) = &mut node.peers else { return };
+    let Some(map) = &peers.map else { return };
     let health = &mut peers.membership.health;
     let missing: Vec<NodeId> = health.outages.keys().copied().collect();
     let lacks_majority = |shard: &u16| {
@@ -123,16 +128,20 @@ fn check_shards(peers: &mut Peers, map: &Map, values: &Values) {
         return log::info!("every shard has a majority of its replicas again");
     }
     let is_alone = missing.len() + 1 >= map.nodes.len();
-    let missing: Vec<String> = missing.iter().map(ToString::to_string).collect();
+    let missing: Vec<String> = missing.iter().map(|&it| map.describe(it)).collect();
     log::error!(
-        "{count} of {shards} shards have no majority and accept no writes: unreachable nodes: {}",
+        "{count} of {shards} shards have no majority and accept no writes: unreachable: {}",
         missing.join(", ")
     );
-    let (directory, keyring) = (values.get("data"), values.get("encryption-keys"));
+    let [directory, keyring] = ["data", "encryption-keys"].map(|name| match values.get(name) {
+        path @ ("" | "none") => path.to_owned(),
+        path => shell::absolute(path),
+    });
     let advice = match is_alone {
-        true => recover::advice(map, peers.own.node, directory, keyring),
-        false => "run marline doctor: it compares the logs of the remaining nodes, and names the one for marline recover"
-            .to_owned(),
+        true => recover::advice(map, peers.own.node, &directory, &keyring),
+        false => format!(
+            "compare the logs of the remaining nodes, to find the one for marline recover: {doctor}"
+        ),
     };
     log::error!("start those nodes; only if they are lost for good, {advice}");
 }

@@ -98,7 +98,7 @@ pub fn messages(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
         let (shard, message, used) = match peer::decode(rest) {
             Ok(decoded) => decoded,
             Err(reason) => {
-                log::warn!("closing link of node {from}: {reason}");
+                log::warn!("closing link of {}: {reason}", ctx.node.describe(from));
                 return Flow::Close;
             }
         };

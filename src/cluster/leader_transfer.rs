@@ -39,11 +39,11 @@ const LAG_MAX: u64 = 10;
 
 /// Starts to transfer a shard to another replica, unless a transfer is in progress.
 pub fn begin(node: &mut Node, shard: u16, to: u64) {
+    let transferee = node.describe(ReplicaId(to).node());
     let Some(peers) = &mut node.peers else { return };
     if peers.transfers.current.is_none() {
-        let transferee = ReplicaId(to).node();
         log::info!(
-            "shard {}: transferring the leadership to node {transferee}",
+            "shard {}: transferring the leadership to {transferee}",
             shard_name(shard)
         );
         failpoint::reach(Point::LeaderTransferBegun);

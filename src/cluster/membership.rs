@@ -164,7 +164,8 @@ fn next_step(node: &mut Node, now: Nanos, map: &Map) -> Option<Map> {
     if next.is_none() && settled.as_ref() != Some(&state) {
         for node in &state.1.too_small {
             log::warn!(
-                "node {node} gets no further replicas: its share of the keys exceeds its memory or maxmemory"
+                "{} gets no further replicas: its share of the keys exceeds its memory or maxmemory",
+                map.describe(*node)
             );
         }
         *settled = Some(state);
@@ -248,7 +249,7 @@ fn difference(map: &Map, next: &Map) -> String {
     let Some((shard, placement)) = next.every_placement().find(is_changed) else {
         let changed = next.nodes.iter();
         let changed = changed.filter(|(node, member)| map.nodes.get(node) != Some(member));
-        let nodes = changed.map(|(node, member)| format!("node {node} at {}", member.address));
+        let nodes = changed.map(|(&node, _)| next.describe(node));
         let all = nodes.chain(map.catalog.differences(&next.catalog));
         return all.collect::<Vec<_>>().join(", ");
     };
@@ -328,7 +329,7 @@ pub fn decide(ctx: &mut Context<'_, '_, '_>, request: &MembershipRequest) -> Flo
             propose(ctx.node, &map, &next);
             ctx.reply.ok();
         }),
-        Err(reason) => ctx.error(&format!("ERR {reason}")),
+        Err(reason) => ctx.error(&format!("ERR {}", reason.text(&map))),
     }
 }
 
@@ -388,11 +389,12 @@ pub fn check_replacement(peers: &Peers, map: &Map, former: NodeId) -> Result<(),
     let others = map.nodes.iter();
     let others = others.filter(|&(&node, member)| node != former && !member.is_lost);
     let version = common_version(peers, others.map(|(node, _)| node), REPAIR_VERSION);
+    let name = map.describe(former);
     Err(match weak {
         _ if peers.is_reachable(former) => {
-            format!("node {former} is running: this directory is a copy of its data")
+            format!("{name} is running: this directory is a copy of its data")
         }
-        _ if is_draining => format!("node {former} is leaving the cluster"),
+        _ if is_draining => format!("{name} is leaving the cluster"),
         Some((shard, _)) => format!(
             "the reachable replicas of shard {} are no majority",
             shard_name(shard)
@@ -457,16 +459,20 @@ pub fn meet(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     }
 }
 
-/// CLUSTER FORGET node, CLUSTER LEAVE: `name` is the name or the id of the member that shall leave.
+/// CLUSTER FORGET node, CLUSTER LEAVE: `name` is the address, host, name or number of the member that shall leave.
 pub fn leave(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, name: &str) -> Flow {
-    let peers = ctx.node.peers.as_ref();
-    let node = peers.and_then(|peers| peers.map.as_ref()).and_then(|map| {
-        let id = name.parse().ok();
-        let id = id.filter(|node| map.nodes.contains_key(node));
-        map.node_by_name(name).or(id)
-    });
-    let Some(node) = node else {
-        return ctx.error(&format!("ERR Unknown node {}", name.escape_debug()));
+    let map = ctx.node.place().map(|(map, _)| map);
+    let nodes = map.map_or_else(Vec::new, |map| map.nodes_called(name));
+    let node = match (map, &nodes[..]) {
+        (_, &[node]) => node,
+        (Some(map), [_, ..]) => {
+            let choice = |&it| format!("{} for {}", map.argument_for(it), map.describe(it));
+            let choices = nodes.iter().map(choice).collect::<Vec<_>>().join(", ");
+            return ctx.error(&format!(
+                "ERR Unknown node {name}: several members are there; use {choices}"
+            ));
+        }
+        _ => return ctx.error(&format!("ERR Unknown node {}", name.escape_debug())),
     };
     let node = node.to_string();
     let request = frames::command(&[b"REPL", b"LEAVE", node.as_bytes()]);

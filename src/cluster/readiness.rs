@@ -4,8 +4,8 @@
 //!   shards must keep their clients.
 //! - A new member waits for the replicas that the target placement gives it, and for those of the member that it
 //!   replaces. A spare waits for none.
-//! - Further replicas of a ready member do not count until they vote. Otherwise a node that leaves would make all others
-//!   unready.
+//! - Further replicas of a ready member do not count until they vote. Otherwise a node that leaves would make all
+//!   others unready.
 
 use std::collections::BTreeSet;
 

@@ -72,7 +72,7 @@ pub(super) fn advance(node: &mut Node, shard: u16, map: &Map) -> Option<&'static
         Step::Complete if !keyspace.confirm_members(shard) => {}
         Step::Complete => return Some("COMPLETE"),
         Step::Change(change) => {
-            log::info!("shard {}: {}", shard_name(shard), describe(&change));
+            log::info!("shard {}: {}", shard_name(shard), describe(map, &change));
             failpoint::reach(Point::MembersProposed);
             keyspace.change_members(shard, &change);
         }
@@ -82,8 +82,8 @@ pub(super) fn advance(node: &mut Node, shard: u16, map: &Map) -> Option<&'static
 }
 
 /// A change in words, for the log.
-fn describe(change: &Change) -> String {
-    let node = |id: &u64| format!("node {}", ReplicaId(*id).node());
+fn describe(map: &Map, change: &Change) -> String {
+    let node = |id: &u64| map.describe(ReplicaId(*id).node());
     match change {
         Change::AddLearner(id) => format!("copying it to {}", node(id)),
         Change::Remove(id) => format!("giving up the copy on {}", node(id)),

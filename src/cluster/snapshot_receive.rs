@@ -122,8 +122,8 @@ fn begin(cx: &mut Cx<'_, Node>, source: Source, meta: Meta) {
     };
     let (shard, keys) = (shard_name(part.shard), part.keys);
     log::info!(
-        "shard {shard}: receiving a snapshot of {keys} keys from node {}",
-        source.node
+        "shard {shard}: receiving a snapshot of {keys} keys from {}",
+        peers.describe(source.node)
     );
     peers.snapshots.received += 1;
     peers.snapshots.sizes.remove(&part.shard);
@@ -324,7 +324,10 @@ fn remove(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64) -> Option<Incoming> 
 }
 
 fn give_up(cx: &mut Cx<'_, Node>, from: NodeId, serial: u64, error: &io::Error) {
-    log::warn!("cannot receive a snapshot from node {from}: {error}");
+    log::warn!(
+        "cannot receive a snapshot from {}: {error}",
+        cx.app.describe(from)
+    );
     if let Some(incoming) = remove(cx, from, serial) {
         respond(cx, source_of(from, &incoming), Response::Retry);
     }

@@ -100,8 +100,9 @@ fn begin(cx: &mut Cx<'_, Node>, shard: u16, to: u64) {
     };
     let keys = part.keys;
     log::info!(
-        "shard {}: sending a snapshot of {keys} keys to node {receiver}",
-        shard_name(shard)
+        "shard {}: sending a snapshot of {keys} keys to {}",
+        shard_name(shard),
+        peers.describe(receiver)
     );
     peers.snapshots.outgoing = Some(Outgoing {
         id,
@@ -265,6 +266,9 @@ fn end(node: &mut Node, result: &str) -> Option<Outgoing> {
     }
     keyspace.shard_mut(outgoing.shard).end_snapshot_send();
     let (shard, receiver) = (shard_name(outgoing.shard), ReplicaId(outgoing.to).node());
-    log::info!("shard {shard}: snapshot for node {receiver}: {result}");
+    log::info!(
+        "shard {shard}: snapshot for {}: {result}",
+        node.describe(receiver)
+    );
     Some(outgoing)
 }

@@ -73,6 +73,11 @@ impl Address {
         Some(Address::new(host, self.port)?.or_peer_port(self.peer_port))
     }
 
+    /// `host:port`, to which clients connect.
+    pub fn for_clients(&self) -> String {
+        host_and_port(&self.host, self.port)
+    }
+
     /// `host:port`, to which other nodes connect.
     pub fn for_peers(&self) -> String {
         host_and_port(&self.host, self.peer_port())

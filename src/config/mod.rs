@@ -26,6 +26,7 @@ pub mod proxies;
 pub mod redis;
 mod redis_file;
 pub mod renamed;
+pub mod shell;
 pub mod spelling;
 pub mod streams;
 pub mod table;

@@ -18,6 +18,7 @@ use super::settlement::Settlement;
 use crate::command::encode::encode_op;
 use crate::command::layout::Layout;
 use crate::command::ranges::MAIN;
+use crate::config::shell::word;
 use crate::disk::encryption::KeyLookup;
 use crate::disk::header::{FIRST_VERSION, MOVES_FORMAT, SESSIONS_FORMAT};
 use crate::disk::snapshot_file::write::SnapshotWriter;
@@ -52,8 +53,8 @@ pub struct Recovered {
 pub fn advice(map: &Map, node: NodeId, directory: &str, keyring: &str) -> String {
     let has_replica = |shard| map.voters(shard).iter().any(|it| it.node() == node);
     let files = match keyring {
-        "" => directory.to_owned(),
-        _ => format!("{directory} --encryption-keys {keyring}"),
+        "" => word(directory),
+        _ => format!("{} --encryption-keys {}", word(directory), word(keyring)),
     };
     match (0..map.shards).all(has_replica) {
         _ if directory == "none" => "create a new cluster".to_owned(),

@@ -46,6 +46,7 @@ pub mod backup;
 pub mod check;
 mod cli;
 pub mod client_options;
+mod command_line;
 mod connection;
 pub mod demo;
 mod doctor;

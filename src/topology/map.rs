@@ -229,6 +229,43 @@ impl Map {
             .map(|(&node, _)| node)
     }
 
+    /// A member in messages. Its number alone is easily taken for that in a host name.
+    pub fn describe(&self, node: NodeId) -> String {
+        match self.nodes.get(&node) {
+            Some(member) => format!("node {node} at {}", member.address),
+            None => format!("node {node}"),
+        }
+    }
+
+    /// The members that an operator means by a number, a name, an address or a host.
+    pub fn nodes_called(&self, text: &str) -> Vec<NodeId> {
+        let (number, address) = (text.parse().ok(), text.parse::<Address>().ok());
+        let host = Address::new(text.trim_matches(['[', ']']), 0);
+        let is_called = |(node, it): &(&NodeId, &Member)| {
+            number == Some(**node)
+                || it.name == text
+                || address.as_ref().map(Address::for_clients) == Some(it.address.for_clients())
+                || host.as_ref().map(Address::host) == Some(it.address.host())
+        };
+        self.nodes
+            .iter()
+            .filter(is_called)
+            .map(|it| *it.0)
+            .collect()
+    }
+
+    /// The argument of `CLUSTER FORGET` for a member: its address, or its name if another member has that address too.
+    pub fn argument_for(&self, node: NodeId) -> String {
+        let Some(member) = self.nodes.get(&node) else {
+            return node.to_string();
+        };
+        let address = member.address.for_clients();
+        match self.nodes_called(&address) == [node] {
+            true => address,
+            false => member.name.clone(),
+        }
+    }
+
     /// Members that neither leave nor are lost, in order: those that should hold replicas.
     pub fn active_nodes(&self) -> Vec<NodeId> {
         let active = self.nodes.iter().filter(|(_, member)| member.is_active());

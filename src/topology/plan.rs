@@ -24,7 +24,6 @@
 //! replicas on active nodes below the target, or leaves fewer reachable voters than a majority.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use super::growth::Growth;
 use crate::catalog::{Catalog, settings};
@@ -59,40 +58,40 @@ pub enum MembershipError {
     Exhausted,
 }
 
-impl fmt::Display for MembershipError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl MembershipError {
+    /// The reason in words. `map`: the one that was to be changed.
+    pub fn text(&self, map: &Map) -> String {
+        let name = |node: &NodeId| map.describe(*node);
         match self {
-            MembershipError::Name(name) => write!(
-                f,
+            MembershipError::Name(name) => format!(
                 "'{}' is not a node name: expected 40 lower-case hex digits",
                 name.escape_debug()
             ),
-            MembershipError::Address(address) => {
-                write!(f, "cannot connect to the address {address}")
-            }
+            MembershipError::Address(address) => format!("cannot connect to the address {address}"),
             MembershipError::Full => {
-                write!(f, "the cluster has {NODES_MAX} nodes, which is the limit")
+                format!("the cluster has {NODES_MAX} nodes, which is the limit")
             }
-            MembershipError::Unknown(node) => {
-                write!(f, "node {node} is not a member of the cluster")
-            }
-            MembershipError::Last(node) => write!(f, "node {node} is the only active node"),
-            MembershipError::TooSmall(node, other) => write!(
-                f,
-                "the keys of node {node} would not fit node {other}: raise its maxmemory, delete keys, or add a node"
+            MembershipError::Unknown(node) => format!("node {node} is not a member of the cluster"),
+            MembershipError::Last(node) => format!("{} is the only active node", name(node)),
+            MembershipError::TooSmall(node, other) => format!(
+                "the keys of {} would not fit {}: raise its maxmemory, delete keys, or add a node",
+                name(node),
+                name(other)
             ),
-            MembershipError::Needed(node, down) => write!(
-                f,
-                "node {node} is needed for a majority: first start node {down}, remove it with CLUSTER FORGET {down}, or add a node"
+            MembershipError::Needed(node, down) => format!(
+                "{} is needed for a majority: first start {}, add a node, or remove the missing one with CLUSTER FORGET {}",
+                name(node),
+                name(down),
+                map.argument_for(*down)
             ),
             MembershipError::Holds(node, shard) => {
-                write!(
-                    f,
-                    "node {node} holds a replica of shard {}",
+                format!(
+                    "{} holds a replica of shard {}",
+                    name(node),
                     shard_name(*shard)
                 )
             }
-            MembershipError::Exhausted => f.write_str("the epochs or node numbers are used up"),
+            MembershipError::Exhausted => "the epochs or node numbers are used up".to_owned(),
         }
     }
 }
@@ -394,7 +393,7 @@ pub fn with_catalog(map: &Map, mut catalog: Catalog) -> Result<Map, String> {
     if map.catalog == catalog && map.replicas == replicas {
         return Ok(map.clone());
     }
-    let mut next = next_epoch(map).ok_or_else(|| MembershipError::Exhausted.to_string())?;
+    let mut next = next_epoch(map).ok_or_else(|| MembershipError::Exhausted.text(map))?;
     (next.catalog, next.replicas) = (catalog, replicas);
     next.check().map(|()| next)
 }

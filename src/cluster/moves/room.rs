@@ -58,14 +58,15 @@ pub(super) fn take(node: &mut Node, gains: &[i64]) -> Result<(), String> {
             .filter(|it| it.0 == state)
             .map_or(0, |it| it.1);
         if condition.log_bytes < PLENTY {
-            return Err(format!("the disk of node {id} is full"));
+            return Err(format!("the disk of {} is full", map.describe(id)));
         } else if condition.lacks_memory
             || !evicts(&state) && excess(&state, earlier + gain).is_some()
         {
+            let name = map.describe(id);
             // The next report has all earlier steps.
             node.moves.mover.gained.clear();
             return Err(format!(
-                "node {id} lacks the memory for further keys: raise its maxmemory, delete keys, or add a node"
+                "{name} lacks the memory for further keys: raise its maxmemory, delete keys, or add a node"
             ));
         }
         gained.push((id, (state, earlier + gain)));
@@ -114,7 +115,8 @@ pub(super) fn check(
         .find_map(|(id, gain)| Some((id, excess(&node.state_of(id), gain)?.div_ceil(1 << 20))))
     {
         Some((id, mib)) => Err(format!(
-            "OOM the move would not fit: node {id} would lack about {mib} MiB; raise its maxmemory, or add a node"
+            "OOM the move would not fit: {} would lack about {mib} MiB; raise its maxmemory, or add a node",
+            map.describe(id)
         )),
         None => Ok(()),
     }

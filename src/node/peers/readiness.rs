@@ -2,10 +2,10 @@
 //!
 //! One probe decides both whether the node gets requests and whether another node may be stopped.
 //!
-//! A follower cannot see its replication lag in Raft's messages: a heartbeat has only the commit index that the follower
-//! has reached. So leaders send their commit indices with `REPL CLOCK`, and the lag is the age of the oldest one that
-//! the follower has not applied. A node becomes ready with a short lag and stays ready up to a long one, so that
-//! neither writes nor elections change its readiness.
+//! A follower cannot see its replication lag in Raft's messages: a heartbeat has only the commit index that the
+//! follower has reached. So leaders send their commit indices with `REPL CLOCK`, and the lag is the age of the oldest
+//! one that the follower has not applied. A node becomes ready with a short lag and stays ready up to a long one, so
+//! that neither writes nor elections change its readiness.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

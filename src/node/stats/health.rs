@@ -16,6 +16,7 @@ use super::finding::{Finding, KINDS, Level};
 use super::overview::{number_in, text_in};
 use crate::catalog::settings::LAST_BACKUP;
 use crate::command::ranges::SHARDS_MAX;
+use crate::config::shell;
 use crate::node::Node;
 use crate::node::peers::Peers;
 use crate::node::peers::clocks::DIFFERENCE_MS_MAX;
@@ -48,7 +49,7 @@ impl Node {
         let (is_failing, outlook) = match self.peers.as_deref().zip(self.place()) {
             Some((peers, (map, _))) => {
                 health.examine_members(self, peers, map, now);
-                health.examine_replicas(map);
+                health.examine_replicas(self, map);
                 health.examine_zones(map);
                 let outlook = health.examine_majorities(peers, map);
                 match peers.own.is_removed {
@@ -139,11 +140,7 @@ impl Health {
 
     /// The memory, the disk and the certificate of the node `id`, which has this state.
     fn examine_resources(&mut self, node: &Node, id: NodeId, state: &str) {
-        let name = if id == 0 {
-            "the node".to_owned()
-        } else {
-            format!("node {id}")
-        };
+        let name = node.describe(id);
         let (number, has) = (
             |field| number_in(state, field),
             |field| text_in(state, field).is_some(),
@@ -151,26 +148,27 @@ impl Health {
         let [keys, used, limit] =
             ["memory", "used_memory", "memory_limit"].map(|it| number(it).unwrap_or(0));
         let percent = used.saturating_mul(100).checked_div(limit).unwrap_or(0);
-        let mut fix = "delete keys, choose a maxmemory-policy that evicts, or raise maxmemory and the memory of the node".to_owned();
-        let command = node
-            .place()
-            .and_then(|(map, _)| reshard_command(node, map, 1));
-        fix += &format!(
-            "; or add nodes and run {}",
-            command.as_deref().unwrap_or("marline spread")
-        );
-        let fix = &fix;
+        let fix = || {
+            let reshard = node
+                .place()
+                .and_then(|(map, _)| reshard_command(node, map, 1));
+            format!(
+                "delete keys, choose a maxmemory-policy that evicts, or raise maxmemory and the memory of the node; or add \
+                 nodes and run {}",
+                reshard.unwrap_or_else(|| node.command_line("spread"))
+            )
+        };
         if has("out_of_memory") {
             self.add(
                 (Danger, "memory", id),
                 format!("{name} is out of memory and rejects writes"),
-                fix,
+                &fix(),
             );
         } else if percent >= MEMORY_PERCENT_MAX && (!has("evicts") || has("no_ttls")) {
             self.add(
                 (Warning, "memory", id),
                 format!("{name} uses {percent} % of its memory"),
-                fix,
+                &fix(),
             );
         }
         // The next snapshot, and the log until then. Earlier releases do not send their `snapshot-log-size`.
@@ -246,31 +244,21 @@ impl Health {
         let (health, mut versions) = (&peers.membership.health, BTreeSet::new());
         for (&id, member) in &map.nodes {
             if let Some(outage) = health.outages.get(&id).filter(|outage| outage.is_reported) {
-                let time = duration(now.saturating_sub(outage.since) / 1_000_000_000);
-                let mut fix = format!("start it at {}", member.address);
-                if health.shards_without_majority == 0 {
-                    fix += &format!("; if it is lost: marline cli cluster forget {id}");
-                }
-                let level = if map.replicas_on(id).is_empty() {
-                    Warning
-                } else {
-                    Danger
-                };
-                self.add(
-                    (level, "unreachable", id),
-                    format!("node {id} has been down for {time}"),
-                    &fix,
-                );
+                let seconds = now.saturating_sub(outage.since) / 1_000_000_000;
+                self.add_unreachable(node, map, id, seconds);
                 continue;
             }
             let state = node.state_of(id);
             self.examine_resources(node, id, &state);
             if text_in(&state, "own_backup_key").is_some() {
-                let text = format!("only the keyring of node {id} opens its part of a backup");
+                let text = format!(
+                    "only the keyring of {} opens its part of a backup",
+                    map.describe(id)
+                );
                 let fix = "run marline keys add FILE, keep that file, and start all nodes with --backup-keys FILE";
                 self.add((Notice, "backup", id), text, fix);
             }
-            self.examine_move(&state);
+            self.examine_move(node, &state);
             if !state.is_empty() {
                 versions.insert(text_in(&state, "version").unwrap_or("0.1.0").to_owned());
             }
@@ -286,26 +274,34 @@ impl Health {
             self.add(
                 (Warning, "versions", 0),
                 text,
-                "finish the upgrade; marline cli --cluster shows the version of each node",
+                &format!(
+                    "finish the upgrade; for the version of each node: {} --cluster",
+                    node.command_line("cli")
+                ),
             );
         }
         for (id, ms) in peers.clock_differences() {
             if ms.unsigned_abs() > DIFFERENCE_MS_MAX {
-                let text =
-                    format!("the clock of node {id} differs by {ms} ms from that of the cluster");
+                let text = format!(
+                    "the clock of {} differs by {ms} ms from that of the cluster",
+                    map.describe(id)
+                );
                 self.add(
                     (Warning, "clock", id),
                     text,
-                    "timedatectl set-ntp true, on the machine of that node",
+                    "on the machine of that node: timedatectl set-ntp true",
                 );
             }
         }
     }
 
     /// The state of the leader of `main` shows a pause.
-    fn examine_move(&mut self, state: &str) {
+    fn examine_move(&mut self, node: &Node, state: &str) {
         if text_in(state, "move_paused").is_some() {
-            let fix = "marline spread shows the reason; the move continues by itself";
+            let fix = &format!(
+                "the move continues by itself; for the reason: {}",
+                node.command_line("spread")
+            );
             self.add(
                 (Warning, "move", 0),
                 "a move of keys is paused".to_owned(),
@@ -314,35 +310,65 @@ impl Health {
         }
     }
 
+    fn add_unreachable(&mut self, node: &Node, map: &Map, id: NodeId, seconds: u64) {
+        let (peers, cli) = (node.peers.as_ref(), node.command_line("cli"));
+        let fix = match peers.map_or(0, |it| it.membership.health.shards_without_majority) {
+            0 if map.nodes[&id].is_lost => {
+                format!("wait until a new member has replaced it: {cli} --cluster --wait 600")
+            }
+            0 => format!(
+                "start it; if it is lost: {cli} cluster forget {}",
+                shell::word(&map.argument_for(id))
+            ),
+            _ => "start it".to_owned(),
+        };
+        let level = if map.replicas_on(id).is_empty() {
+            Warning
+        } else {
+            Danger
+        };
+        let text = format!(
+            "{} has been down for {}",
+            map.describe(id),
+            duration(seconds)
+        );
+        self.add((level, "unreachable", id), text, &fix);
+    }
+
     fn add_idle(&mut self, node: &Node, map: &Map, id: NodeId) {
         let first = match reshard_command(node, map, 0) {
             Some(command) => format!("give it keys with {command}"),
             None if shards_with_keys(node, map) > 1 => {
                 "wait until replicas have moved to it".to_owned()
             }
-            None => "give it keys with marline spread".to_owned(),
+            None => format!("give it keys with {}", node.command_line("spread")),
         };
         let fix = format!(
-            "{first}, keep it as a spare, use it with a higher CONFIG SET replicas, or remove it with marline leave"
+            "{first}; or keep it as a spare, use it with a higher CONFIG SET replicas, or remove it: {} cluster forget {}",
+            node.command_line("cli"),
+            shell::word(&map.argument_for(id))
         );
         self.add(
             (Notice, "idle", id),
-            format!("node {id} is idle: it holds no keys"),
+            format!("{} is idle: it holds no keys", map.describe(id)),
             &fix,
         );
     }
 
-    fn examine_replicas(&mut self, map: &Map) {
+    fn examine_replicas(&mut self, node: &Node, map: &Map) {
         let counts = map.every_placement().map(|(_, it)| it.replicas.len());
         let (fewest, wanted) = (counts.min().unwrap_or(0), usize::from(map.replicas));
         let active = map.active_nodes();
         if fewest < wanted {
             let fix = match active.first().filter(|_| active.len() < wanted) {
                 Some(id) => format!(
-                    "marline --join {}, on another machine",
+                    "start a node on another machine, with the options of this one and --join {}",
                     map.nodes[id].address
                 ),
-                None => "wait until they are copied: marline cli --cluster --wait 600".to_owned(),
+                None => format!(
+                    "wait until they are copied: {} --cluster --wait 600",
+                    node.command_line("cli")
+                ),
             };
             self.add(
                 (Warning, "replicas", 0),
@@ -353,7 +379,7 @@ impl Health {
             self.add(
                 (Warning, "replicas", 0),
                 format!("replicas is only {wanted}"),
-                "marline cli config set replicas 3",
+                &format!("{} config set replicas 3", node.command_line("cli")),
             );
         }
     }
@@ -436,7 +462,7 @@ fn reshard_command(node: &Node, map: &Map, further: usize) -> Option<String> {
     let (shards, nodes) = (shards_with_keys(node, map), map.nodes.len() + further);
     let wanted = (2 * nodes).clamp(16, SHARDS_MAX.into());
     (shards > 1 && shards * usize::from(map.replicas) < nodes)
-        .then(|| format!("CLUSTER RESHARD {wanted}"))
+        .then(|| format!("{} cluster reshard {wanted}", node.command_line("cli")))
 }
 
 fn duration(seconds: u64) -> String {

@@ -1,5 +1,7 @@
 //! The state of a node for operators, tests and the simulator.
 
+use crate::config::address::{Address, to_connect};
+use crate::config::shell;
 use crate::shard::Shard;
 use crate::shard::members::Members;
 use crate::shard::state::{AppliedState, Clocks};
@@ -33,6 +35,26 @@ impl Node {
     pub fn place(&self) -> Option<(&Map, NodeId)> {
         let peers = self.peers.as_ref()?;
         Some((peers.map.as_ref()?, peers.own.node))
+    }
+
+    /// A member in messages, with its address.
+    pub fn describe(&self, node: NodeId) -> String {
+        let peers = self.peers.as_ref();
+        peers.map_or_else(|| "the node".to_owned(), |it| it.describe(node))
+    }
+
+    /// The beginning of a command line with which a tool connects to this node.
+    pub fn command_line(&self, tool: &str) -> String {
+        let recorded = self.peers.as_ref().and_then(|it| it.own_recorded_address());
+        let address = recorded.cloned().unwrap_or_else(|| {
+            let local = Address::from(to_connect(self.lifecycle.listening));
+            let hosts = self.lifecycle.certificate_hosts.as_ref();
+            let name = hosts.filter(|it| !it.contains(local.host()));
+            let name = name.and_then(|it| local.with_host(it.names.first()?));
+            name.unwrap_or(local)
+        });
+        let connection = shell::connection(&address, &self.config.values);
+        format!("marline {tool} {connection}")
     }
 
     /// Pending work by kind. All zero if no client waits for anything.

@@ -109,7 +109,7 @@ fn problem(report: &Report, goals: &mut Goals) -> Option<String> {
         .keys()
         .map(|&node| (node, report.state(node, &moves)));
     if let Some((node, state)) = states.find(|(_, state)| *state != State::Up) {
-        return Some(format!("node {node} is {}", state.word()));
+        return Some(format!("{} is {}", report.map.describe(node), state.word()));
     }
     if let Some(shard) = report.leaderless().first() {
         return Some(format!("shard {shard} has no leader"));
@@ -131,26 +131,28 @@ fn follower_problem(report: &Report, leader: &Replica, goal: u64) -> Option<Stri
     let shard = shard_name(leader.shard);
     let follows = |it: &Replica| it.shard == leader.shard && it.has_leader;
     leader.lags.iter().find_map(|&(node, lag)| {
+        let name = report.map.describe(node);
         if !report.replicas(node)?.iter().any(follows) {
             return Some(format!(
-                "node {node} has no contact with the leader of shard {shard}"
+                "{name} has no contact with the leader of shard {shard}"
             ));
         }
         (lag > LAG_MAX.min(leader.index - goal))
-            .then(|| format!("node {node} lacks entries of shard {shard}"))
+            .then(|| format!("{name} lacks entries of shard {shard}"))
     })
 }
 
 /// Followers that reach only their leader could not elect another one.
 fn missing_link(target: &Target<'_>, map: &Map) -> Option<String> {
-    map.nodes.iter().find_map(|(node, member)| {
+    map.nodes.iter().find_map(|(&node, member)| {
+        let name = map.describe(node);
         let reply = Connection::open(&target.with_address(member.address.clone()), None)
             .and_then(|mut connection| members::text(&mut connection, "CLUSTER NODES"));
         let text = match reply {
             Ok(text) => text,
             // The user lacks the permission, or the command is disabled.
             Err(error @ ConnectionError::Rejected(..)) if !error.is_temporary() => return None,
-            Err(_) => return Some(format!("node {node} is unreachable")),
+            Err(_) => return Some(format!("{name} is unreachable")),
         };
         let line = text
             .lines()
@@ -159,7 +161,7 @@ fn missing_link(target: &Target<'_>, map: &Map) -> Option<String> {
             .nodes
             .iter()
             .find(|(_, it)| line.starts_with(&it.name))?;
-        Some(format!("node {node} has no link to node {other}"))
+        Some(format!("{name} has no link to {}", map.describe(*other)))
     })
 }
 

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::EXIT_OK;
 use super::connection::{Connection, Target};
 use super::failure::ConnectionError;
 use super::failure::Failure;
@@ -16,6 +15,8 @@ use super::options::Options;
 use super::output::print;
 use super::recover::survey::{self, Survey};
 use super::spread::report;
+use super::{EXIT_OK, command_line};
+use crate::config::shell::{self, word};
 use crate::data::recover;
 use crate::topology::map::Map;
 use crate::wire::decode::Value;
@@ -52,6 +53,8 @@ struct State {
     name: String,
     /// What helps if the unreachable members are lost for good; only for a cluster without a majority.
     advice: String,
+    /// The options with which the printed commands connect to it.
+    connection: String,
 }
 
 /// Examines a node, prints the findings, and returns the exit code.
@@ -59,11 +62,12 @@ pub(super) fn run(options: &Options) -> Result<i32, Failure> {
     let target = Target::new(options)?.with_default_timeout(members::TIMEOUT);
     let mut connection = Connection::open(&target, None)?;
     let mut state = query(&mut connection)?;
+    state.connection = command_line::connection(options, &target.to_string());
     if let Some(map) = state.map.as_ref().filter(|_| !state.has_majority()) {
         state.advice = recovery_advice(&target, &state, map);
     }
     let mut findings = examine(&state);
-    findings.extend(examine_prefixes(&target, &mut connection, &state));
+    findings.extend(examine_prefixes(&mut connection, &state));
     let mut out = String::new();
     for Finding { level, text, fix } in &findings {
         let word = match level {
@@ -112,16 +116,12 @@ fn query(connection: &mut Connection) -> Result<State, ConnectionError> {
         users,
         map,
         name: name.unwrap_or_default(),
-        advice: String::new(),
+        ..State::default()
     })
 }
 
 /// The prefixes that are worth gathering, and if there are further nodes or memory is short, those worth spreading.
-fn examine_prefixes(
-    target: &Target<'_>,
-    connection: &mut Connection,
-    state: &State,
-) -> Vec<Finding> {
+fn examine_prefixes(connection: &mut Connection, state: &State) -> Vec<Finding> {
     let Some(map) = state.map.as_ref().filter(|_| state.has_majority()) else {
         return Vec::new();
     };
@@ -129,9 +129,9 @@ fn examine_prefixes(
     let is_short = state.info.values().any(|it| it.contains(",kind=memory,"));
     let finding = |row: &report::Row| {
         let (prefix, advice, command) = (
-            report::quoted(row.prefix()),
+            shell::quoted(row.prefix()),
             row.text("advice"),
-            row.command(&target.to_string())?,
+            row.command(&state.connection)?,
         );
         let fix = match has_nodes || advice == "gather" {
             true => command,
@@ -173,7 +173,7 @@ fn recovery_advice(target: &Target<'_>, state: &State, map: &Map) -> String {
     let (directory, keyring) = (state.config("data"), state.config("encryption-keys"));
     if is_alone || directory == "none" || survey.unknown.is_empty() && !(0..map.shards).all(is_held)
     {
-        return recover::advice(map, own, directory, keyring);
+        return state.place_of_files().to_owned() + &recover::advice(map, own, directory, keyring);
     }
     let Some((node, later)) = survey.best(own).filter(|_| survey.unknown.is_empty()) else {
         return "stop the remaining nodes, copy their directories to one of them, and run there: marline recover DIR COPY ..."
@@ -181,25 +181,23 @@ fn recovery_advice(target: &Target<'_>, state: &State, map: &Map) -> String {
     };
     let target = target.with_address(map.nodes[&node].address.clone());
     let best = Connection::open(&target, None).and_then(|mut connection| query(&mut connection));
-    let mut files = best
-        .as_ref()
-        .map_or("DIR", |it| it.config("data"))
-        .to_owned();
+    let mut files = word(best.as_ref().map_or("DIR", |it| it.config("data")));
     files.extend(later.keys().map(|node| format!(" COPY-OF-NODE-{node}")));
     if let Some(keyring) = best
         .iter()
         .map(|it| it.config("encryption-keys"))
         .find(|it| !it.is_empty())
     {
-        files += &format!(" --encryption-keys {keyring}");
+        files += &format!(" --encryption-keys {}", word(keyring));
     }
-    let node = survey::describe(map, node);
+    let node = map.describe(node);
+    let place = best.as_ref().map_or("", State::place_of_files);
     match later.is_empty() {
         true => format!(
-            "stop {node}, which has the latest entries, and there run: marline recover {files}"
+            "{place}stop {node}, which has the latest entries, and there run: marline recover {files}"
         ),
         false => format!(
-            "use {node}, but {}. Stop these nodes, copy their directories to the first, and there run: marline recover {files}",
+            "{place}use {node}, but {}. Stop these nodes, copy their directories to the first, and there run: marline recover {files}",
             survey::later_text(map, &later)
         ),
     }
@@ -227,6 +225,17 @@ impl State {
 
     fn has_majority(&self) -> bool {
         matches!(self.info("marline_shards_without_majority"), "" | "0")
+    }
+
+    /// The beginning of an advice that has its paths, if one of them is relative.
+    fn place_of_files(&self) -> &'static str {
+        let mut paths = ["data", "encryption-keys"]
+            .into_iter()
+            .map(|it| self.config(it));
+        match paths.all(|it| matches!(it, "" | "none") || it.starts_with('/')) {
+            true => "",
+            false => "change to the working directory of the node, ",
+        }
     }
 
     /// Whether only processes of its own machine can reach the node.
@@ -295,7 +304,10 @@ fn examine_users(state: &State, add: &mut Add<'_>) {
 }
 
 fn examine_connections(state: &State, add: &mut Add<'_>) {
-    let create = format!("marline tls init certificates --nodes {}", state.hosts());
+    let create = format!(
+        "marline tls init certificates --nodes {}",
+        word(&state.hosts())
+    );
     if !state.is_local() && state.config("tls-cert").is_empty() {
         let text =
             "connections are not encrypted: the network can read and change passwords and values";
@@ -323,7 +335,7 @@ fn examine_files(state: &State, add: &mut Add<'_>) {
         add(
             Level::Danger,
             &format!("other users of the machine can access {path}"),
-            &format!("chmod go= {path}"),
+            &format!("chmod go= {}", word(path)),
         );
     }
     if matches!(state.config("sync"), "1s" | "never") && state.config("data") != "none" {
@@ -345,6 +357,7 @@ fn examine_health(state: &State, add: &mut Add<'_>) {
     for number in 1..=count {
         let [facts, text, fix] =
             ["", "_text", "_fix"].map(|it| state.info(&format!("marline_finding{number}{it}")));
+        let fix = &shell::with_connection(fix, &state.connection);
         let level = match facts.split(',').next() {
             Some("level=0") => Level::Notice,
             Some("level=1") => Level::Warning,

@@ -26,7 +26,7 @@ use super::failure::Failure;
 use super::members::{self, TIMEOUT};
 use super::options::Options;
 use super::output::{counted, print, print_error, progress_bar};
-use super::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Tool, interrupt_flag};
+use super::{EXIT_CONNECT, EXIT_ERROR, EXIT_OK, Tool, command_line, interrupt_flag};
 use crate::config::address::Address;
 use crate::topology::map::{Map, NodeId, shard_name};
 
@@ -53,6 +53,7 @@ pub(super) fn run(options: &Options, wait: Option<Duration>) -> Result<i32, Fail
         return Err(Failure::error(message));
     };
     let mut removal = Removal {
+        options,
         target,
         node,
         map,
@@ -71,6 +72,7 @@ pub(super) fn run(options: &Options, wait: Option<Duration>) -> Result<i32, Fail
 }
 
 struct Removal<'o> {
+    options: &'o Options,
     target: Target<'o>,
     node: NodeId,
     /// The map with the latest epoch.
@@ -206,11 +208,10 @@ impl Removal<'_> {
     /// The failure of a tool that ends before the removal.
     fn stopped(&self, code: i32, message: &str) -> Failure {
         let member = self.next_member().map(|(_, address)| address);
-        let member = member.map_or(String::new(), |address| {
-            format!(" -h {} -p {}", address.host(), address.port())
-        });
+        let member = member.map_or_else(|| self.target.to_string(), |it| it.for_clients());
         let hint = format!(
-            "The removal continues. To follow it, run marline leave again, or marline cli{member} --cluster."
+            "The removal continues. To follow it, run marline leave again, or: marline cli {} --cluster",
+            command_line::connection(self.options, &member)
         );
         Failure::Exit(code, format!("{message}\n{hint}"))
     }
@@ -229,7 +230,7 @@ fn current_change(map: &Map) -> String {
         return String::new();
     };
     match next.iter().find(|replica| !now.contains(replica)) {
-        Some(new) => format!("moving shard {shard} to node {}", new.node()),
+        Some(new) => format!("moving shard {shard} to {}", map.describe(new.node())),
         None => format!("removing a replica of shard {shard}"),
     }
 }
@@ -297,6 +298,7 @@ mod tests {
             panic!("options");
         };
         let mut removal = Removal {
+            options: &options,
             target: Target::new(&options).unwrap(),
             node: 2,
             map: map(),
@@ -313,13 +315,16 @@ mod tests {
         let Failure::Exit(EXIT_CONNECT, message) = removal.interrupted() else {
             panic!("exit code");
         };
-        let hint = "marline cli -h 127.0.0.1 -p 8004 --cluster";
+        let hint = "marline cli -h 127.0.0.1:8004 --cluster";
         assert!(message.contains(hint), "{message}");
     }
 
     #[test]
     fn the_current_change_is_described() {
-        assert_eq!(current_change(&map()), "moving shard 1 to node 4");
+        assert_eq!(
+            current_change(&map()),
+            "moving shard 1 to node 4 at 127.0.0.1:8004"
+        );
         let fewer = MAP.replace("shard 0 1.1 3.1", "shard 0 1.1 3.1 4.2 > 1.1 4.2");
         let fewer = Map::decode(fewer.as_bytes()).unwrap();
         assert_eq!(current_change(&fewer), "removing a replica of shard 0");

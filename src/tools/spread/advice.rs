@@ -3,12 +3,13 @@
 use indicatif::HumanBytes;
 
 use super::follow::REPLY_TIMEOUT;
-use super::report::{self, Row, quoted};
+use super::report::{self, Row};
+use crate::config::shell::quoted;
 use crate::tools::connection::{Connection, Target};
 use crate::tools::failure::Failure;
 use crate::tools::options::Options;
 use crate::tools::output::print;
-use crate::tools::{EXIT_OK, members};
+use crate::tools::{EXIT_OK, command_line, members};
 
 /// Prints the report.
 pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
@@ -26,7 +27,7 @@ pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
     );
     let commands: Vec<String> = prefixes
         .iter()
-        .filter_map(|it| it.command(&target.to_string()))
+        .filter_map(|it| it.command(&command_line::connection(options, &target.to_string())))
         .collect();
     if commands.is_empty() {
         lines.push("No further prefix is worth spreading.".to_owned());

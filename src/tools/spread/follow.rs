@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use indicatif::{HumanDuration, ProgressBar};
 
-use super::report::{self, Row, quoted};
+use super::report::{self, Row};
+use crate::config::shell::quoted;
 use crate::tools::connection::{Connection, Target};
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::options::{Move, Options};

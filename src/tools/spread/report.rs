@@ -2,6 +2,7 @@
 
 use indicatif::HumanBytes;
 
+use crate::config::shell::quoted;
 use crate::tools::connection::Connection;
 use crate::tools::failure::ConnectionError;
 use crate::tools::members;
@@ -61,8 +62,8 @@ impl Row {
         }
     }
 
-    /// Of a prefix: the command that follows its advice on the node at `address`; `None` if it should stay.
-    pub(in crate::tools) fn command(&self, address: &str) -> Option<String> {
+    /// Of a prefix: the command that follows its advice, with these options to connect; `None` if it should stay.
+    pub(in crate::tools) fn command(&self, connection: &str) -> Option<String> {
         let (verb, prefix) = (self.text("advice"), quoted(self.prefix()));
         let dashes = if self.prefix().starts_with(b"-") {
             "-- "
@@ -70,21 +71,8 @@ impl Row {
             ""
         };
         matches!(verb, "spread" | "gather")
-            .then(|| format!("marline {verb} -h {address} {dashes}{prefix}"))
+            .then(|| format!("marline {verb} {connection} {dashes}{prefix}"))
     }
-}
-
-/// A prefix as one word for Bash, without control characters.
-pub(in crate::tools) fn quoted(prefix: &[u8]) -> String {
-    let escaped = prefix.escape_ascii().to_string();
-    format!(
-        "{}'{escaped}'",
-        if escaped.len() == prefix.len() {
-            ""
-        } else {
-            "$"
-        }
-    )
 }
 
 /// Requests a report.

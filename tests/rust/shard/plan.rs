@@ -88,7 +88,7 @@ fn step(old: &Map, command: &str) -> Result<Map, String> {
             word.parse().unwrap()
         }
     };
-    let text = |error: MembershipError| error.to_string();
+    let text = |error: MembershipError| error.text(old);
     match words[..] {
         ["join", letter, port] => {
             join(old, &name(letter), &address(port.parse().unwrap())).map_err(text)

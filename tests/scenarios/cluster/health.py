@@ -67,7 +67,7 @@ def every_report_has_the_conditions_of_other_nodes(tmp_path):
         used = int(info(second)["used_memory"])
         for node, name, wrong, right, expected in [
             (first, "maxmemory", used * 100 // 95, 0, ("memory", "% of its memory")),
-            (first, "maxmemory", "1mb", 0, ("memory", "node 2 is out of memory", "DANGER")),
+            (first, "maxmemory", "1mb", 0, ("memory", f"{second.address} is out of memory", "DANGER")),
             (first, "snapshot-log-size", "1024gb", "256mb", ("disk", "MiB of disk space left")),
             (first, "replicas", 5, 3, ("replicas", "3 of 5 replicas")),
             (first, "backup-max-age", "1h", 0, ("backup", "there is no backup yet")),
@@ -79,9 +79,9 @@ def every_report_has_the_conditions_of_other_nodes(tmp_path):
             expect_health()
         for days, level in ((21, "warning"), (3, "DANGER")):
             equal(third.call("CONFIG", "SET", "tls-cert-file", aged_certificate(third, 365 * 24, days * 24)), "OK")
-            expect("certificate", f"node 3 or its authority expires in {days - 1} days", level)
+            expect("certificate", f"{third.address} or its authority expires in {days - 1} days", level)
         third.kill()
-        expect("unreachable", "node 3 has been down", "DANGER")
+        expect("unreachable", f"node 3 at {third.address} has been down", "DANGER")
         second.kill()
         expect("majority", "1 of 1 shards accept no writes", "DANGER")
 

@@ -156,7 +156,7 @@ def tools_name_the_node_with_the_latest_term_if_two_of_five_remain(_server):
         longer, later = (node.shards(timeout=60)["0"] for node in (deposed, best))
         check(int(longer["index"]) > int(later["index"]), f"{longer} is not longer than {later}")
         check(int(longer["last_term"]) < int(later["last_term"]), f"{longer} is not earlier than {later}")
-        eventually(lambda: "run marline doctor" in deposed.log_text(), "the log gives no advice", 30)
+        eventually(lambda: f"marline doctor -h {deposed.address}" in deposed.log_text(), "the log gives no advice", 30)
         report = run(deposed.binary, "doctor", deposed.address, fails=True)
         contains(report, f"at {best.address}, which has the latest entries")
         contains(report, f"run: marline recover {best.data}\n")

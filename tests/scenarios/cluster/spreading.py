@@ -18,7 +18,8 @@ def an_idle_node_leads_to_the_command_that_fills_it():
         contains(tool("spread", first.address), "only with more than 3 nodes")
         fourth = moves.join(cluster)
         eventually(lambda: "give it keys with marline spread" in fourth.process_log(), "the log has no advice")
-        command = f"marline spread -h {first.address} 'cache:'"
+        tls = f" --tls-ca {first.authority}" if first.tls else ""
+        command = f"marline spread -h {first.address}{tls} 'cache:'"
         with Tool("doctor", first.address) as doctor:
             doctor.wait_for(f"fix: {command}")
         advice = tool("spread", first.address)
@@ -35,10 +36,11 @@ def an_idle_node_leads_to_the_command_that_fills_it():
 def the_health_names_reshard_if_shards_are_too_few():
     with Cluster(["--replicas", 1], shards=2) as cluster:
         node = cluster.leader_of("0")
-        contains(node.call("INFO", "NODES"), b"give it keys with CLUSTER RESHARD 16")
+        command = rb"marline cli -h [^;]* cluster reshard 16"
+        check(re.search(b"give it keys with " + command, node.call("INFO", "NODES")), "no advice for idle nodes")
         fill(node, 4000)
         equal(node.call("CONFIG", "SET", "maxmemory", "1mb"), "OK")
-        contains(node.call("INFO", "NODES"), b"add nodes and run CLUSTER RESHARD 16")
+        check(re.search(b"add nodes and run " + command, node.call("INFO", "NODES")), "no advice for the memory")
 
 
 @scenario(only_marline=True)

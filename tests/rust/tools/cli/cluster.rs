@@ -130,7 +130,7 @@ fn leave_waits_until_the_node_is_not_a_member() {
     });
     let outcome = endless.leave(&["--wait", "0.3"]);
     outcome.expect(1, "", "still has 2 replicas\nThe removal continues.");
-    let hint = format!("marline cli -h 127.0.0.1 -p {} --cluster", endless.second);
+    let hint = format!("marline cli -h 127.0.0.1:{} --cluster", endless.second);
     assert!(outcome.stderr.contains(&hint), "{outcome:?}");
 }
 
@@ -244,11 +244,23 @@ fn wait_ends_when_all_followers_keep_up_and_have_their_links() {
     for (lag, growth, leader, link, problem) in [
         (0, 0, "1", "connected", ""),
         (6, 4, "1", "connected", ""),
-        (6, 0, "1", "connected", "node 2 lacks entries of shard 0"),
-        (0, 0, "-", "connected", "node 2 has no contact"),
-        (0, 0, "1", "disconnected", "node 1 has no link to node 2"),
-        (0, 0, "1", "closed", "node 1 is unreachable"),
-        (0, 0, "1", "-LOADING data", "node 1 is unreachable"),
+        (
+            6,
+            0,
+            "1",
+            "connected",
+            "node 2 at * lacks entries of shard 0",
+        ),
+        (0, 0, "-", "connected", "node 2 at * has no contact"),
+        (
+            0,
+            0,
+            "1",
+            "disconnected",
+            "node 1 at * has no link to node 2 at *",
+        ),
+        (0, 0, "1", "closed", "node 1 at * is unreachable"),
+        (0, 0, "1", "-LOADING data", "node 1 at * is unreachable"),
         (0, 0, "1", "-NOPERM not for this user", ""),
     ] {
         let (seconds, code) = if problem.is_empty() {
@@ -259,8 +271,15 @@ fn wait_ends_when_all_followers_keep_up_and_have_their_links() {
         let port = replicated(lag, growth, leader, link);
         let outcome = tool(port, &["--cluster", "--json", "--wait", seconds], b"");
         assert_eq!(outcome.code, Some(code), "{}", outcome.stderr);
-        assert!(outcome.stderr.contains(problem), "{}", outcome.stderr);
         let report: serde_json::Value = serde_json::from_str(&outcome.stdout).unwrap();
+        let expected = (0..2).fold(problem.to_owned(), |text, at| {
+            let address = report["nodes"][at]["address"].as_str().unwrap();
+            text.replace(
+                &format!("{} at *", at + 1),
+                &format!("{} at {address}", at + 1),
+            )
+        });
+        assert!(outcome.stderr.contains(&expected), "{}", outcome.stderr);
         assert_eq!(report["ok"], problem.is_empty(), "{report}");
     }
 }
