@@ -18,13 +18,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
 use super::cut;
+use super::source::Source;
 use crate::client::error::Cause;
 use crate::data::backup::{self, Backup};
 use crate::disk::encryption::Keyring;
@@ -49,25 +49,27 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Creates a backup, stores it at `path`, and prints a summary. If there are keyrings, they must open it.
+/// `on_verified` is called before the file gets its name.
 pub(super) fn store(
-    target: &Target<'_>,
+    source: &Source<'_>,
     path: &Path,
     keyrings: &[Arc<Keyring>],
-    interrupt: &Arc<AtomicBool>,
+    on_verified: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let (begun, output) = (Instant::now(), Output::begin(path)?);
-    let backup = fetch(target, &output, keyrings, interrupt)?;
+    let backup = fetch(source, &output, keyrings)?;
     if !keyrings.is_empty() && backup.sections.iter().any(|it| it.key_id == 0) {
         return Err(Failure::error(
             "a node has not encrypted the backup: start all nodes with --backup-keys FILE",
         ));
     }
     let name = output.written.name.clone();
+    on_verified()?;
     output.finish()?;
     let took = begun.elapsed();
     let noted = match is_discarded(path) {
         true => Ok(()),
-        false => note_stored(target, took, interrupt),
+        false => note_stored(source, took),
     };
     match noted {
         // Earlier releases take the words for shards, or know no further argument.
@@ -75,7 +77,7 @@ pub(super) fn store(
             if text.ends_with(b"no such shard") || text.starts_with(b"ERR usage") => {}
         Err(error) => print_warning(&format!(
             "the health does not know of this backup: {}",
-            error.message(target)
+            error.message(&source.target)
         )),
         Ok(()) => {}
     }
@@ -87,34 +89,24 @@ pub(super) fn store(
     Ok(())
 }
 
-fn note_stored(
-    target: &Target<'_>,
-    age: Duration,
-    interrupt: &Arc<AtomicBool>,
-) -> Result<(), ConnectionError> {
-    let mut connection = Connection::open(
-        &target
-            .first_responsive(Some(interrupt))
-            .with_default_timeout(LEADER_TIMEOUT),
-        Some(interrupt),
-    )?;
+fn note_stored(source: &Source<'_>, age: Duration) -> Result<(), ConnectionError> {
+    let mut connection = source.open(&source.target.with_default_timeout(LEADER_TIMEOUT))?;
     let reply = connection.call_words(&["BACKUP", "STORED", "AGE", &age.as_secs().to_string()])?;
     reply.checked("BACKUP STORED").map(drop)
 }
 
 /// Creates a backup, writes it to `output`, and verifies it.
 pub(in crate::tools) fn fetch(
-    target: &Target<'_>,
+    source: &Source<'_>,
     output: &Output<'_>,
     keyrings: &[Arc<Keyring>],
-    interrupt: &Arc<AtomicBool>,
 ) -> Result<Backup, Failure> {
     let mut fetch = Fetch {
         sections: Vec::new(),
-        interrupt: Arc::clone(interrupt),
+        source,
         bar: progress_bar(None, "{spinner} {msg} {bytes} · {bytes_per_sec}"),
     };
-    let result = fetch.run(&target.first_responsive(Some(interrupt)), output, keyrings);
+    let result = fetch.run(output, keyrings);
     fetch.bar.finish_and_clear();
     fetch.clean_up();
     result
@@ -153,24 +145,20 @@ impl Leader<'_> {
     }
 }
 
-struct Fetch {
+struct Fetch<'s> {
     sections: Vec<Section>,
-    /// Set by Ctrl-C.
-    interrupt: Arc<AtomicBool>,
+    source: &'s Source<'s>,
     bar: ProgressBar,
 }
 
-impl Fetch {
-    fn run(
-        &mut self,
-        target: &Target<'_>,
-        output: &Output<'_>,
-        keyrings: &[Arc<Keyring>],
-    ) -> Result<Backup, Failure> {
+impl Fetch<'_> {
+    fn run(&mut self, output: &Output<'_>, keyrings: &[Arc<Keyring>]) -> Result<Backup, Failure> {
         self.bar.set_message("creating the backup");
-        let mut connection = Connection::open(target, Some(&self.interrupt))?;
-        match members::map(&mut connection) {
-            Ok(mut map) => loop {
+        let target = &self.source.target;
+        let mut connection = self.source.open(target)?;
+        if self.source.is_cluster {
+            let mut map = members::map(&mut connection)?;
+            loop {
                 let shards = map.shards;
                 self.create_all(target, map)?;
                 // Keys may have moved into shards that were added meanwhile.
@@ -183,17 +171,14 @@ impl Fetch {
                 };
                 map = grown;
                 self.clean_up();
-            },
-            // The node is not in a cluster.
-            Err(ConnectionError::Rejected(..)) => {
-                let (target, shards) = (target.clone(), Vec::new());
-                self.create(Leader {
-                    target,
-                    connection,
-                    shards,
-                })?;
             }
-            Err(error) => return Err(error.into()),
+        } else {
+            let (target, shards) = (target.clone(), Vec::new());
+            self.create(Leader {
+                target,
+                connection,
+                shards,
+            })?;
         }
         self.bar.set_message("fetching");
         for at in 0..self.sections.len() {
@@ -252,10 +237,8 @@ impl Fetch {
     /// Creates the backups of all leaders at one moment, or none.
     fn create_together(&mut self, mut leaders: Vec<Leader<'_>>) -> Result<(), ConnectionError> {
         let open = |it: &Leader<'_>| {
-            Connection::open(
-                &it.target.with_default_timeout(PROBE_TIMEOUT),
-                Some(&self.interrupt),
-            )
+            self.source
+                .open(&it.target.with_default_timeout(PROBE_TIMEOUT))
         };
         let mut others: Vec<Connection> = leaders.iter().map(open).collect::<Result<_, _>>()?;
         let (name, mut sent) = (unique_name(), 0);
@@ -289,7 +272,7 @@ impl Fetch {
                     return Err(Cause::Timeout(timeout).into());
                 }
                 Err(ConnectionError::Cause(Cause::Timeout(_))) => {
-                    is_unresponsive = target.is_unresponsive(timeout, Some(&self.interrupt));
+                    is_unresponsive = self.source.is_lost(target, timeout);
                 }
                 result => return result,
             }
@@ -346,10 +329,9 @@ impl Fetch {
         if missing.is_empty() {
             return Ok(None);
         }
-        let mut connection = Connection::open(
-            &target.with_default_timeout(members::TIMEOUT),
-            Some(&self.interrupt),
-        )?;
+        let mut connection = self
+            .source
+            .open(&target.with_default_timeout(members::TIMEOUT))?;
         let theirs = members::map(&mut connection)?;
         if theirs.epoch > map.epoch {
             *map = theirs;

@@ -1,33 +1,36 @@
 //! `marline backup --every TIME --keep N DIRECTORY`: backups whose names are their times.
 //!
 //! The directory is the only state: the next backup is due one interval after its newest one, also after a restart.
-//! Old backups are removed only after a new one is stored, and other files are left alone.
+//! It also names the source of each backup. Another source is refused unless `--cluster-id` names it, and `--keep`
+//! removes only backups of the source that is saved.
 
-use std::fs::{self, DirBuilder};
+use std::collections::BTreeSet;
+use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use jiff::civil::DateTime;
-use jiff::tz::Offset;
 
-use crate::machine::systemd;
+use crate::client::cluster_id::ClusterId;
+use crate::client::identity::Expected;
+use crate::machine::{systemd, usage};
 use crate::tools::connection::Target;
 use crate::tools::failure::Failure;
 use crate::tools::offline::open_keyrings;
 use crate::tools::options::Options;
 use crate::tools::options::backups::Backups;
-use crate::tools::output::{print, print_error};
+use crate::tools::output::{counted, print_error, print_report, print_warning};
 use crate::tools::{EXIT_OK, Tool, interrupt_flag, unix_ms};
 
+use super::directory::{Directory, failure};
 use super::fetch;
+use super::source::{Source, refusal};
 
-/// The name of a backup, as a format of its time in UTC.
-const NAME: &str = "marline-%Y%m%dT%H%M%SZ.backup";
+/// Seconds by which the age of a backup may differ between its name and the note of its source.
+const AGE_TOLERANCE_S: u64 = 10;
 /// Longest time between a failure and the next attempt, in seconds.
 const RETRY_S: i64 = 60;
 /// Time between two looks at the clock.
@@ -39,23 +42,23 @@ pub(in crate::tools) fn run(options: &Options, backups: &Backups) -> Result<i32,
     let keyrings = open_keyrings(&backups.keyrings).map_err(Failure::error)?;
     let target = Target::new(options)?;
     if backups.every_s.is_none() && backups.keep.is_none() {
-        return fetch::store(&target, path, &keyrings, &interrupt).map(|()| EXIT_OK);
+        let source = Source::find(options, &target, None, &interrupt)?;
+        return fetch::store(&source, path, &keyrings, || Ok(())).map(|()| EXIT_OK);
     }
     let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.map_err(|error| failure("create the directory", path, &error))?;
     // Two backups in one second would have the same name.
     let every_s = i64::from(backups.every_s.unwrap_or(1));
-    let mut due_s = stored(path, now_s())?
-        .last()
-        .map_or(0, |(at_s, _)| at_s + every_s);
+    let stored = Directory::read(path, now_s())?.backups;
+    let (mut due_s, mut last_id) = (stored.last().map_or(0, |at_s| at_s + every_s), None);
     if backups.every_s.is_some() && due_s > now_s() {
         let due = Timestamp::from_second(due_s).unwrap_or(Timestamp::MAX);
-        print(format!("the next backup is due at {due}\n").as_bytes())?;
+        print_report(&format!("the next backup is due at {due}\n"));
     }
     systemd::notify("READY=1");
     while wait_until(due_s, every_s, &interrupt) {
         let at_s = now_s();
-        match add(options, backups, at_s, &interrupt) {
+        match add(options, backups, at_s, &mut last_id, &interrupt) {
             result if backups.every_s.is_none() => return result.map(|()| EXIT_OK),
             Ok(()) => due_s = at_s + every_s,
             Err(_) if interrupt.load(Ordering::Relaxed) => {}
@@ -86,55 +89,96 @@ fn wait_until(due_s: i64, every_s: i64, interrupt: &AtomicBool) -> bool {
     !interrupt.load(Ordering::Relaxed)
 }
 
-/// Stores the backup of the time `at_s`, and removes the oldest ones. Files with secrets are read again.
+/// Stores the backup of the time `at_s`, and removes the oldest ones. Files with secrets are read again. `last_id` is
+/// the source of the last backup of this process, which counts if another program has emptied the directory.
 fn add(
     options: &Options,
     backups: &Backups,
     at_s: i64,
+    last_id: &mut Option<ClusterId>,
     interrupt: &Arc<AtomicBool>,
 ) -> Result<(), Failure> {
     let keyrings = open_keyrings(&backups.keyrings).map_err(Failure::error)?;
     let target =
         Target::new(options)?.with_default_timeout(Duration::from_secs(RETRY_S.unsigned_abs()));
-    fetch::store(
-        &target,
-        &backups.path.join(name_of(at_s)),
-        &keyrings,
-        interrupt,
-    )?;
-    let all = stored(&backups.path, at_s)?;
-    for (_, path) in &all[..all.len().saturating_sub(backups.keep.unwrap_or(usize::MAX))] {
-        fs::remove_file(path).map_err(|error| failure("remove", path, &error))?;
-        print(format!("removed {}\n", path.display()).as_bytes())?;
+    let mut directory = Directory::read(&backups.path, at_s)?;
+    let former = directory.source_id.or(*last_id);
+    let source = Source::find(options, &target, former, interrupt)?;
+    let (id, is_expected) = (
+        source.id(),
+        former.is_some() || options.cluster != Expected::Undecided,
+    );
+    let mut own = match directory.source_id {
+        Some(_) => directory.marked(|marked| id.is_some_and(|id| marked.matches(id))),
+        None => own_without_marks(&directory, &source, is_expected)?,
+    };
+    // After `--keep` was lowered, this makes room on a full disk.
+    let keep = backups.keep.unwrap_or(usize::MAX);
+    directory.prune(&mut own, keep)?;
+    let unmarked = &own - &directory.marked(|_| true);
+    let mark = || {
+        let mut times = unmarked.iter().chain([&at_s]);
+        id.map_or(Ok(()), |id| {
+            times.try_for_each(|&it| directory.mark(it, id))
+        })
+    };
+    let stored = fetch::store(&source, &directory.backup(at_s), &keyrings, mark);
+    stored.map_err(|failure| match directory.newest() {
+        Some((bytes, _)) if usage::free_bytes(&backups.path).is_some_and(|free| free < bytes) => {
+            failure.followed_by(
+                "The disk needs space for one backup more than --keep: lower --keep, or remove backups",
+            )
+        }
+        _ => failure,
+    })?;
+    let others = directory.backups.len() - own.len();
+    own.insert(at_s);
+    directory.prune(&mut own, keep)?;
+    match id {
+        Some(_) => Directory::read(&backups.path, at_s)?.remove_unused_marks()?,
+        None => print_warning(&format!(
+            "{} reports no id, so the loss of its data may go unnoticed: upgrade it",
+            source.target
+        )),
     }
+    if others > 0 && backups.keep.is_some() {
+        let others = counted(others as u64, "backup");
+        print_report(&format!(
+            "kept {others} of another or an unknown cluster, which --keep does not count or remove\n"
+        ));
+    }
+    *last_id = id;
     Ok(())
 }
 
-fn name_of(at_s: i64) -> String {
-    Timestamp::from_second(at_s)
-        .unwrap_or_default()
-        .strftime(NAME)
-        .to_string()
-}
-
-/// The backups in a directory up to the time `until_s`, the oldest first. Later ones stem from a wrong clock.
-fn stored(directory: &Path, until_s: i64) -> Result<Vec<(i64, PathBuf)>, Failure> {
-    let time_of = |name: &str| {
-        let at_s = Offset::UTC
-            .to_timestamp(DateTime::strptime(NAME, name).ok()?)
-            .ok()?
-            .as_second();
-        (name_of(at_s) == name && at_s <= until_s).then_some(at_s)
+/// The backups of the source in a directory without marks, such as one of an earlier release: all if the source has
+/// noted a backup since the newest of them, else none. `is_expected`: the source was chosen by its id.
+///
+/// # Errors
+/// The source is not expected, and has noted no such backup.
+fn own_without_marks(
+    directory: &Directory<'_>,
+    source: &Source<'_>,
+    is_expected: bool,
+) -> Result<BTreeSet<i64>, Failure> {
+    let Some((_, newest_s)) = directory.newest() else {
+        return Ok(directory.backups.clone());
     };
-    let entries = fs::read_dir(directory).map_err(|error| failure("read", directory, &error))?;
-    let files = entries.flatten().filter(|entry| entry.path().is_file());
-    let mut all: Vec<_> = files
-        .filter_map(|it| Some((time_of(it.file_name().to_str()?)?, it.path())))
-        .collect();
-    all.sort();
-    Ok(all)
-}
-
-fn failure(verb: &str, path: &Path, error: &std::io::Error) -> Failure {
-    Failure::error(format!("cannot {verb} {}: {error}", path.display()))
+    let is_own = match source.backup_age_s()? {
+        Some(age_s) if age_s <= now_s().abs_diff(newest_s) + AGE_TOLERANCE_S => true,
+        Some(_) if !is_expected => {
+            let newest = directory.backup(newest_s);
+            let id = source.id().map_or("any".to_owned(), |id| id.to_string());
+            return Err(refusal(&format!(
+                "{} knows of no backup as recent as {}, so that one is of another cluster. The new id is {id}",
+                source.target,
+                newest.display()
+            )));
+        }
+        // A source without an id never gets marks, and its backups must not pile up.
+        None => source.id().is_none(),
+        Some(_) => false,
+    };
+    let all = directory.backups.iter().copied();
+    Ok(all.filter(|_| is_own).collect())
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use crate::tools::backup::fetch;
+use crate::tools::backup::{fetch, source};
 use crate::tools::connection::Target;
 use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
@@ -57,7 +57,8 @@ pub(super) fn run(
             let keyrings = open_keyrings(&export.keyrings).map_err(Failure::error)?;
             // It is never finished.
             let backup = Output::begin(path)?;
-            fetch::fetch(&Target::new(options)?, &backup, &[], &interrupt)?;
+            let node = source::Source::find(options, &Target::new(options)?, None, &interrupt)?;
+            fetch::fetch(&node, &backup, &[])?;
             let mut input = backup.written;
             input.name = format!("the backup of {options}");
             Source::of_file(input, keyrings, &bar)?

@@ -183,8 +183,12 @@ FILE must not exist; it appears when the backup is verified. Nodes encrypt their
 With --every, the tool runs until it is stopped, and repeats a failed backup after a minute. With
 --keep alone, it adds one backup to the directory, as for cron.
 
-Exit codes: 0 success · 1 a shard has no leader, a node returned an error, or FILE cannot be written ·
-2 usage · 4 cannot connect, or connection lost.
+A directory belongs to the cluster or standalone node of its newest backup. The tool skips other hosts
+in -h, and fails if none remains. --cluster-id accepts a new cluster, and the backups of the former
+one are kept. For a FILE, only --cluster-id protects against a node that has lost its data.
+
+Exit codes: 0 success · 1 a shard has no leader, the hosts belong to another cluster, a node returned
+an error, or FILE cannot be written · 2 usage · 4 cannot connect, or connection lost.
 
 Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.

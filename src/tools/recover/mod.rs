@@ -112,6 +112,9 @@ fn recover_directory(line: &CommandLine) -> Result<i32, i32> {
             "start this node as before, then the others with empty directories and --join {address}"
         ));
     }
+    print(&format!(
+        "to resume scheduled backups, run marline backup once with --cluster-id {cluster:016x} on their directory"
+    ));
     Ok(EXIT_OK)
 }
 

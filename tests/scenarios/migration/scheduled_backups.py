@@ -46,7 +46,8 @@ def a_schedule_outlasts_its_node_and_keeps_the_newest_backups_and_all_other_file
             finally:
                 schedule.terminate()
         tool("backup", "--keep", 1, node.address, tmp_path)
-        [kept] = set(tmp_path.iterdir()) ^ set(others)
+        [mark, kept] = sorted(set(tmp_path.iterdir()) ^ set(others))
+        equal(mark.name, f".{kept.name}.{node.call('CLUSTER', 'ID').decode()}")
         contains(run(node.binary, "backup", "--verify", kept), "1 keys")
         node.kill()
         node.start()
