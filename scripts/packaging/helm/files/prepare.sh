@@ -1,0 +1,49 @@
+# shellcheck shell=sh
+# Runs before the node of a new pod: writes the file of users, and prepares the data directory.
+set -eu
+umask 077
+
+# user NAME RULES
+user() {
+    password="$(head -n 1 "/secrets/$1-password" | tr -d '\r')"
+    case "$password" in
+        "" | *[!!-~]*) echo "$1-password of the Secret must be ASCII without blanks, and not empty" >&2; exit 1 ;;
+    esac
+    printf 'user %s on >%s %s\n' "$1" "$password" "$2"
+}
+
+{
+    echo "user default off"
+    user admin '~* &* +@all'
+    user app "$APP_RULES"
+    user backup '+backup +info +cluster|map +cluster|myid +repl|status'
+    user monitor '+ping +info +cluster|slots'
+} > /users/users
+
+# field NAME: its value in the cluster map on standard input.
+field() { grep -aoE "$1 [0-9a-f]+$" | head -n 1 | cut -d ' ' -f 2; }
+
+# Whether a member has a map of this volume's cluster that is not older than the volume's, and lacks this node.
+has_left() {
+    cluster="$(field cluster < "$MARLINE_DATA/map")"
+    epoch="$(field epoch < "$MARLINE_DATA/map")"
+    for node in $(echo "$FIRST_NODES" | tr , ' '); do
+        map="$(marline cli --timeout 2 -h "$node" cluster map 2> /dev/null)" || continue
+        if [ "$(printf '%s\n' "$map" | field cluster)" = "$cluster" ] && [ "$(printf '%s\n' "$map" | field epoch)" -ge "$epoch" ]; then
+            # shellcheck disable=SC2251 # the status is returned
+            ! printf '%s\n' "$map" | grep -qF " $MARLINE_HOST:8001"
+            return
+        fi
+    done
+    return 1
+}
+
+if [ -e /data/recover ]; then
+    # If the recovery fails, the next attempt starts the unchanged node.
+    rm /data/recover
+    marline recover "$MARLINE_DATA"
+elif [ -e "$MARLINE_DATA/map" ] && has_left; then
+    echo "the node of this volume has left its cluster; a new node joins with an empty directory"
+    mv "$MARLINE_DATA" /data/left
+fi
+rm -rf /data/left

@@ -1,0 +1,72 @@
+# docs/reference/kubernetes.md describes the chart. values.schema.json has the permitted values.
+
+# Built from the Dockerfile. The chart also runs its sh, coreutils, grep and sed.
+image: marline
+imagePullPolicy: IfNotPresent
+# Names of Secrets.
+imagePullSecrets: []
+
+nodes:
+  # At least 3. Change it only with helm, which lets the surplus nodes leave first.
+  count: 3
+  cpu: 500m
+  # In Mi or Gi. maxmemory is three quarters of it.
+  memory: 1Gi
+  # Kubernetes does not let these two change after the installation. An empty class selects the default one.
+  storage: 5Gi
+  storageClass: ""
+  # Whether several nodes may run on one machine, as in a trial. The loss of that machine may then stop the cluster.
+  shareMachines: false
+  # Further options of docs/configuration.md, such as `maxmemory-policy: allkeys-lru`.
+  options: {}
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+
+balancer:
+  # With 0, the Service leads to the nodes.
+  count: 2
+  cpu: 250m
+  memory: 512Mi
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+
+service:
+  type: ClusterIP
+  annotations: {}
+  # Further host names of the Service, for the generated certificate and for HTTP.
+  hosts: []
+
+auth:
+  # A Secret with the keys cluster-secret, admin-password, app-password, backup-password and monitor-password.
+  # If this is empty, the chart generates one.
+  existingSecret: ""
+  # The ACL rules of the user app.
+  appRules: "~* &* +@all -@admin -@dangerous +info"
+
+tls:
+  enabled: true
+  # A Secret with the keys tls.crt, tls.key and ca.crt. If this is empty, the chart generates one.
+  existingSecret: ""
+
+backup:
+  enabled: true
+  # In minutes (m), hours (h) or days (d). The health warns if a backup is an hour late.
+  every: 6h
+  keep: 28
+  cpu: 100m
+  memory: 256Mi
+  storage: 20Gi
+  storageClass: ""
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+
+monitoring:
+  # operator: resources for the Prometheus Operator. files: a ConfigMap with files for Prometheus. none: neither.
+  prometheus: none
+  # The label `job` of the nodes' metrics. Each release that one Prometheus scrapes needs its own.
+  job: marline
+  # The labels by which Prometheus selects these resources.
+  labels: {}
