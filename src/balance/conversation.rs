@@ -13,7 +13,10 @@
 //!   had been connected to the lost node.
 //! - If a client leaves while it waits for an element, its command is revoked: a node puts back what it has removed.
 
+pub mod closure;
 mod loss;
+pub mod marks;
+mod reply;
 mod request;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -21,11 +24,10 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::command::id::CommandId;
 use crate::command::{parse, resolve};
 use crate::order::Order;
+use crate::order::outcome::Outcome;
 use crate::order::progress::Progress;
-use crate::order::refusal::{Refusal, refusal};
 use crate::reactor::timer::Nanos;
 use crate::wire::http::Method;
-use crate::wire::opening::{self, KILLED};
 use crate::wire::request::Args;
 
 use super::kind::{self, Kind, Queued};
@@ -33,6 +35,8 @@ use super::numbering::{Attempt, Numbering};
 use super::replies;
 use super::scripts::{self, Scripts, Use};
 use super::state::{Settings, Subscriptions, with_args};
+use closure::Closure;
+use marks::Marks;
 use request::Request;
 
 /// Bytes that the buffer of an idle client keeps.
@@ -42,13 +46,8 @@ const SUPPLIED_MAX: usize = 256;
 /// Ranges of numbers without a reply, beyond which a client's next write waits: they must fit into `REPL GUARD`.
 const RANGES_MAX: usize = 128;
 
-/// How often a request is repeated because its leader was deposed. A script can return that error for ever.
-const UNDECIDED_MAX: u8 = 20;
-
 /// Sent in place of a CLIENT TRACKING that names another client: the node replies that the balancer rejects that.
 const REDIRECT_TO_NONE: &[u8] = b"CLIENT TRACKING ON REDIRECT balancer\r\n";
-/// The reply to PUBLISH if its node was lost: the message may have been delivered.
-const NO_RECEIVERS: &[u8] = b":0\r\n";
 /// The message that empties the cache of a client.
 const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 
@@ -68,6 +67,8 @@ pub enum Loss {
 pub enum Verdict {
     /// The client gets it.
     Pass,
+    /// The client gets the mark of this outcome, and then the reply.
+    Mark(Outcome),
     /// It is dropped.
     Hide,
     /// The client gets it, and then this message.
@@ -76,8 +77,8 @@ pub enum Verdict {
     Replace(&'static [u8]),
     /// Another node must execute the request.
     Repeat(Loss),
-    /// The client is disconnected: it was killed, its state cannot be restored, or the outcome of a write is unknown.
-    Close,
+    /// The client is disconnected.
+    Close(Closure),
 }
 
 /// What the present node has of the requests.
@@ -160,12 +161,26 @@ pub struct Conversation {
     last_reply: Option<&'static [u8]>,
     /// Whether bytes are only passed on.
     is_raw: bool,
+    /// The marks of the present node.
+    pub marks: Marks,
+    /// Whether the client has asked for marks itself.
+    wants_marks: bool,
 }
 
 impl Conversation {
     /// Whether bytes are only passed on.
     pub fn is_raw(&self) -> bool {
         self.is_raw
+    }
+
+    /// Whether the bytes of the node need not be read any more.
+    pub fn is_unread(&self) -> bool {
+        self.is_raw && self.is_idle() && !self.marks.are_expected()
+    }
+
+    /// Whether the client has asked for marks.
+    pub fn wants_marks(&self) -> bool {
+        self.wants_marks
     }
 
     /// Whether nothing waits for a reply.
@@ -336,6 +351,7 @@ impl Conversation {
         let request = Request {
             arguments: args.len(),
             script: command.and_then(Use::of),
+            asks_for_marks: command == Some(CommandId::ReplMarks),
             is_pop: kind == Kind::Blocking && command.is_some_and(resolve::is_put_back),
             ..Request::new(bytes.len(), kind)
         };
@@ -372,6 +388,7 @@ impl Conversation {
     /// The next requests are sent through a new connection.
     pub fn on_connected(&mut self) {
         self.supplied.clear();
+        self.marks = Marks::default();
     }
 
     /// Appends the requests that the node may get now. `scripts`: if the node accepts their texts.
@@ -432,7 +449,8 @@ impl Conversation {
             self.unsent_writes -= usize::from(kind.is_write());
             sent.add(request, now);
         }
-        if sent.count == self.requests.len() {
+        if sent.count == self.requests.len() && self.is_raw {
+            self.marks.end(out);
             // Bytes that are only passed on are not needed again.
             out.extend(self.text.drain(self.begin + sent.bytes..));
         }
@@ -440,132 +458,6 @@ impl Conversation {
 
     fn has_cache(&self) -> bool {
         self.settings.is_tracking() && self.settings.is_resp3()
-    }
-
-    /// Whether a reply is a message that no request has asked for.
-    pub fn is_message(&self, reply: &[u8]) -> bool {
-        let subscribes = |request: &Request| matches!(request.kind, Kind::Subscription(..));
-        let is_subscribing = self.requests.front().is_some_and(subscribes);
-        match reply.first() {
-            Some(b'>') => !is_subscribing || !replies::is_confirmation(reply),
-            _ if self.sent.count == 0 => true,
-            _ if self.settings.is_resp3() => false,
-            _ => (is_subscribing || !self.subscriptions.is_empty()) && replies::is_message(reply),
-        }
-    }
-
-    /// The node has sent a reply, of which `reply` is at least the beginning.
-    pub fn on_reply(
-        &mut self,
-        now: Nanos,
-        reply: &[u8],
-        numbering: &mut Numbering,
-        scripts: &mut Scripts,
-    ) -> Verdict {
-        if reply == KILLED {
-            return Verdict::Close;
-        }
-        if let Some(number) = opening::waiting_number(reply) {
-            let waiting = self.requests.iter_mut().find(|it| it.number == number);
-            waiting.into_iter().for_each(|it| it.has_waited = true);
-            return Verdict::Hide;
-        }
-        if self.is_message(reply) {
-            return Verdict::Pass;
-        }
-        let (request, is_error) = (self.requests[0], replies::is_error(reply));
-        if is_error && let Some(verdict) = self.on_error(reply) {
-            return verdict;
-        }
-        // Only a client that has not had to wait may still be reading, as `nc -N` is.
-        if request.is_pop && request.has_waited && self.has_ended {
-            return Verdict::Close;
-        }
-        let mut verdict = match request.hidden {
-            None if request.kind == Kind::Publish && request.is_repeated => {
-                Verdict::Replace(NO_RECEIVERS)
-            }
-            // A kept reply may be older than the last invalidation.
-            None if request.is_repeated && request.number > 0 && self.has_cache() => {
-                Verdict::Append(INVALIDATE_ALL)
-            }
-            None => Verdict::Pass,
-            Some(was_error) if was_error == is_error => Verdict::Hide,
-            Some(_) => return Verdict::Close,
-        };
-        if let (Kind::Subscription(topic, _), false) = (request.kind, is_error) {
-            let (count, expected) = &mut self.sent.confirmations;
-            if *count == 0 {
-                let text = &self.text[self.begin..][..request.bytes];
-                *expected = with_args(text, |args| self.subscriptions.confirmations(topic, args))
-                    .unwrap_or(1);
-            }
-            *count += 1;
-            if *count <= request.confirmed {
-                verdict = Verdict::Hide;
-            }
-            self.requests[0].confirmed = request.confirmed.max(*count);
-            if count < expected {
-                return verdict;
-            }
-        }
-        if request.number > 0 {
-            numbering.on_finished(reply.len());
-        }
-        if let Some(script) = request.script {
-            self.update_scripts(script, reply, scripts);
-        }
-        if request.order_kind(request.number > 0).is_some() {
-            self.sent.progress.on_reply(now);
-        }
-        self.finish_first(reply);
-        verdict
-    }
-
-    /// Applies the first request, which has this reply, to the scripts.
-    fn update_scripts(&mut self, script: Use, reply: &[u8], scripts: &mut Scripts) {
-        let (text, is_error) = (&self.text[self.begin..], replies::is_error(reply));
-        match script {
-            // A script that fails is kept too.
-            Use::Define(at) if refusal(reply).is_none() => {
-                let learn = |args: Args<'_>| scripts.learn(args.at(at.into()), at == 2);
-                with_args(text, learn).map(|hash| note_supplied(&mut self.supplied, hash));
-            }
-            Use::Call if is_error => {
-                let hashes = with_args(text, scripts::named).unwrap_or_default();
-                self.supplied.retain(|hash| !hashes.contains(hash));
-            }
-            Use::Flush if !is_error => *scripts = Scripts::default(),
-            Use::Define(_) | Use::Call | Use::Flush => {}
-        }
-    }
-
-    /// What follows if an error is not the outcome of the first request.
-    fn on_error(&mut self, reply: &[u8]) -> Option<Verdict> {
-        let request = &mut self.requests[0];
-        let is_again = request.is_repeated || request.hidden.is_some();
-        let may_have_written = is_again && request.kind.is_write();
-        let loss = match refusal(reply) {
-            Some(Refusal::NotExecuted) => Loss::Refused,
-            Some(Refusal::Busy) if is_again => Loss::Refused,
-            Some(Refusal::Undecided) => {
-                let (number, is_last) = (request.number, request.undecided == UNDECIDED_MAX);
-                request.undecided += u8::from(!is_last);
-                if is_last || !self.can_continue() {
-                    // The client would take TRYAGAIN for "not executed".
-                    return (number > 0).then_some(Verdict::Close);
-                }
-                Loss::Abandoned
-            }
-            // The node has not looked for the reply of the earlier attempt.
-            Some(Refusal::Denied) if may_have_written => return Some(Verdict::Close),
-            _ => return None,
-        };
-        match self.can_continue() {
-            true => Some(Verdict::Repeat(loss)),
-            // An earlier attempt may have been executed.
-            false => may_have_written.then_some(Verdict::Close),
-        }
     }
 
     /// The first request has its reply, of which this is at least the beginning.
@@ -633,6 +525,7 @@ impl Conversation {
                 }
             }
             _ if is_error => {}
+            _ if request.asks_for_marks => self.wants_marks = true,
             Kind::Watch | Kind::Caching => prepared.push((again, text.to_vec())),
             Kind::Unwatch => prepared.clear(),
             Kind::Setting => {

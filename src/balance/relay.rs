@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use crate::order::mark::Mark;
+use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::limits::OutputLimits;
@@ -15,6 +17,7 @@ use crate::wire::opening::{Found, Opening};
 
 use super::balancer::{Balancer, Message, Scanner, Upstream};
 use super::conversation::Loss;
+use super::conversation::closure::Closure;
 use super::fence::Closing;
 use super::nodes::Need;
 use super::replies::{Replies, Responses};
@@ -24,9 +27,13 @@ const WAIT: Nanos = 10_000_000_000;
 /// Time between two attempts when no node can be reached.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The error when no node can be reached.
-const NO_NODE: &str = "CLUSTERDOWN no node can be reached: the command was not executed";
+const NO_NODE: Failure<'_> =
+    Failure::failed("CLUSTERDOWN no node can be reached: the command was not executed");
 /// The error of HTTP requests after a node was lost.
-const UNKNOWN: &str = "UNKNOWN the node that ran the command was lost: it may have been executed";
+const UNKNOWN: Failure<'_> = Failure::new(
+    Outcome::Unknown,
+    "UNKNOWN the node that ran the command was lost: it may have been executed",
+);
 /// If a node closes a connection so soon after its subscriber has not read, that is the reason.
 const LAG: Nanos = 3_000_000_000;
 /// Bytes that the buffer for requests and replies keeps.
@@ -183,6 +190,19 @@ pub(super) fn disconnect(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     }
 }
 
+/// Logs why a client is about to be disconnected. One that has left by itself needs no line.
+pub(super) fn log_closure(app: &Balancer, id: ConnId, closure: Closure) {
+    let client = app
+        .clients
+        .get(&id)
+        .filter(|it| closure != Closure::Left && !it.conversation.is_revoking());
+    match client.map(|it| it.address) {
+        Some(Some(address)) => log::info!("closing client {address}: {closure}"),
+        Some(None) => log::info!("closing a client: {closure}"),
+        None => {}
+    }
+}
+
 /// Accepts no further request, and disconnects every client as soon as it has its replies.
 pub fn drain(cx: &mut Cx<'_, Balancer>) {
     cx.app.is_draining = true;
@@ -281,10 +301,11 @@ fn give_up(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     if !is_unknown {
         reply_errors(cx, id, count, NO_NODE);
     }
-    match is_whole && !is_unknown {
-        true => settle(cx, id),
-        false => disconnect(cx, id),
+    if is_whole && !is_unknown {
+        return settle(cx, id);
     }
+    log_closure(cx.app, id, Closure::NoNode);
+    disconnect(cx, id);
 }
 
 /// Sends the requests of a client through a connection, if it is established.
@@ -410,12 +431,16 @@ pub(super) fn settle(cx: &mut Cx<'_, Balancer>, id: ConnId) {
 }
 
 /// Sends a client the same error for several requests.
-fn reply_errors(cx: &mut Cx<'_, Balancer>, id: ConnId, count: usize, text: &str) {
-    let request = cx.app.clients.get(&id).and_then(|it| it.http.as_ref());
-    let error = match request {
+fn reply_errors(cx: &mut Cx<'_, Balancer>, id: ConnId, count: usize, failure: Failure<'_>) {
+    let client = cx.app.clients.get(&id);
+    let error = match client.and_then(|it| it.http.as_ref()) {
         Some(request) => {
-            let status = if text == NO_NODE { 503 } else { 500 };
-            let response = problem(status, text);
+            let status = if failure.outcome == Outcome::Unknown {
+                500
+            } else {
+                503
+            };
+            let response = problem(status, failure.text);
             let head = response.head(&date(cx.net.wall_ms()), !request.is_last);
             let body = if request.is_head {
                 &[][..]
@@ -424,7 +449,13 @@ fn reply_errors(cx: &mut Cx<'_, Balancer>, id: ConnId, count: usize, text: &str)
             };
             [head.as_bytes(), body].concat()
         }
-        None => format!("-{text}\r\n").into_bytes(),
+        None => {
+            let mut error = Vec::new();
+            if client.is_some_and(|it| it.conversation.wants_marks()) {
+                Mark::Next(failure.outcome).write(&mut error);
+            }
+            [error, format!("-{}\r\n", failure.text).into_bytes()].concat()
+        }
     };
     cx.net.write_to(id, &error.repeat(count));
 }
@@ -514,12 +545,12 @@ fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_c
     };
     let was_waiting = u64::from(client.conversation.is_waiting());
     let has_left = client.has_left() && client.http.is_none() && loss != Loss::Refused;
-    if !is_cut
-        && !has_left
-        && let Some(message) = client
-            .conversation
-            .on_lost(loss, now, app.numbering.is_accepted)
-    {
+    let resumed = match () {
+        () if is_cut => Err(Closure::Cut),
+        () if has_left => Err(Closure::Left),
+        () => (client.conversation).on_lost(loss, now, app.numbering.is_accepted),
+    };
+    if let Ok(message) = resumed {
         app.metrics.repeated.inc_by(was_waiting);
         // A client that waits for an element also waits for a node that has one.
         let is_refused = loss == Loss::Refused && client.conversation.has_unsent();
@@ -532,10 +563,16 @@ fn resume_elsewhere(cx: &mut Cx<'_, Balancer>, id: ConnId, lost: &Upstream, is_c
         return true;
     }
     app.metrics.lost.inc_by(was_waiting);
-    if client.conversation.may_write_later() {
+    let (may_write_later, is_http) = (client.conversation.may_write_later(), client.http.is_some());
+    // A node closes a connection whose bytes are only passed on after QUIT, too.
+    let has_ended = lost.has_ended && client.conversation.is_unread();
+    if let Some(closure) = resumed.err().filter(|_| (!is_http || is_cut) && !has_ended) {
+        log_closure(app, id, closure);
+    }
+    if may_write_later {
         // The connections of a node that is killed end in order too.
         if let Some(&watch) = app.watches.get(&lost.node).filter(|_| lost.has_ended) {
-            client.is_closing = true;
+            app.clients.entry(id).and_modify(|it| it.is_closing = true);
             let (node, doubts) = (lost.node, lost.doubts);
             app.fence.closing.push(Closing {
                 client: id,

@@ -7,19 +7,22 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::client::identity::{self, Answer};
-use crate::order::refusal::{Refusal, refusal};
+use crate::order::mark::Mark;
+use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
 use crate::reactor::timer::Nanos;
 use crate::wire::decode::{Decoder, Limits};
-use crate::wire::opening::{KILLED, proxy_header};
+use crate::wire::opening::proxy_header;
 
 use super::balancer::{Balancer, Scanner};
+use super::conversation::closure::Closure;
+use super::conversation::marks::Received;
 use super::conversation::{Loss, Verdict};
 use super::eviction;
 use super::relay::{self, OUTPUT, reject, retire};
-use super::replies::Malformed;
+use super::replies::{self, Malformed};
 use super::watch;
 
 /// Unused connections for HTTP are closed after this time. Nodes close theirs after 60 s.
@@ -52,9 +55,17 @@ struct UpstreamProtocol {
     is_misdirected: Rc<Cell<bool>>,
     /// Replies to settings that are missing.
     settings: usize,
-    /// Whether the first of them is that to the guard, which a node of an earlier release does not know.
-    is_guard_next: bool,
+    /// The request that the first of them answers.
+    next: Setting,
     has_received: bool,
+}
+
+/// A request with which a connection begins. A node of an earlier release may not know the first two.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Setting {
+    Marks,
+    Guard,
+    OfClient,
 }
 
 /// Why the replies of a node are not read further.
@@ -62,12 +73,12 @@ enum Stop {
     /// The client continues on another connection.
     Repeat(Loss),
     /// The client is disconnected.
-    Close,
+    Close(Closure),
 }
 
 impl From<Malformed> for Stop {
     fn from(_: Malformed) -> Stop {
-        Stop::Close
+        Stop::Close(Closure::Malformed)
     }
 }
 
@@ -136,36 +147,60 @@ impl UpstreamProtocol {
         data = self.check_id(cx, data)?;
         while self.settings > 0 && !data.is_empty() {
             let upstream = cx.app.upstreams.get_mut(self.key)?;
-            let refusal = refusal(data).filter(|&it| it != Refusal::Denied);
-            if upstream.scanner.is_between() && refusal.is_some() {
-                relay::abandon(cx, self.key, Loss::Refused);
+            let Ok((used, is_complete)) = upstream.scanner.next(data, false) else {
+                reject(cx, self.key, b"");
                 return None;
-            }
-            match upstream.scanner.next(data, false) {
-                Ok((used, is_complete))
-                    if !(is_complete && upstream.scanner.is_error()) || self.is_guard_next =>
-                {
-                    if self.is_guard_next && is_complete {
-                        (self.is_guard_next, upstream.is_guarded) =
-                            (false, !upstream.scanner.is_error());
-                        if data.starts_with(b"+") {
-                            cx.app.limits.learn(&data[..used]);
-                        }
-                    }
-                    self.settings -= usize::from(is_complete);
-                    data = &data[used..];
-                    if self.settings == 0 {
-                        self.send_requests(cx);
-                    }
-                }
-                _ => {
-                    log::info!("closing a client: a node no longer accepts its login or settings");
-                    reject(cx, self.key, b"");
-                    return None;
-                }
+            };
+            upstream.partial.extend_from_slice(data.split_off(..used)?);
+            if is_complete {
+                let reply = std::mem::take(&mut upstream.partial);
+                self.on_setting_reply(cx, &reply)?;
             }
         }
         Some(data).filter(|data| !data.is_empty())
+    }
+
+    /// Processes a message that precedes the replies to the client. Returns `None` if the connection is given up.
+    fn on_setting_reply(&mut self, cx: &mut Cx<'_, Balancer>, reply: &[u8]) -> Option<()> {
+        let app = &mut *cx.app;
+        let upstream = app.upstreams.get_mut(self.key)?;
+        let marks = &mut app.clients.get_mut(&upstream.owner?)?.conversation.marks;
+        let is_accepted = match marks.on_received(reply) {
+            Received::Mark => return Some(()),
+            Received::Killed => false,
+            Received::Other => !replies::is_error(reply),
+        };
+        let outcome = marks.take_outcome(reply);
+        if outcome.moves_client() || outcome == Outcome::Refused(Refusal::Busy) {
+            relay::abandon(cx, self.key, Loss::Refused);
+            return None;
+        }
+        match self.next {
+            Setting::Marks => {
+                if is_accepted {
+                    marks.begin();
+                }
+                self.next = Setting::Guard;
+            }
+            Setting::Guard => {
+                if is_accepted {
+                    app.limits.learn(reply);
+                }
+                (self.next, upstream.is_guarded) = (Setting::OfClient, is_accepted);
+            }
+            Setting::OfClient if is_accepted => {}
+            Setting::OfClient => {
+                let owner = upstream.owner?;
+                relay::log_closure(cx.app, owner, Closure::StateRejected);
+                reject(cx, self.key, b"");
+                return None;
+            }
+        }
+        self.settings -= 1;
+        if self.settings == 0 {
+            self.send_requests(cx);
+        }
+        Some(())
     }
 
     /// Sends the requests that have waited for this connection, after the node has accepted all settings.
@@ -197,7 +232,8 @@ impl UpstreamProtocol {
         match result {
             Ok(()) => relay::settle(cx, id),
             Err(Stop::Repeat(loss)) => relay::abandon(cx, self.key, loss),
-            Err(Stop::Close) => {
+            Err(Stop::Close(closure)) => {
+                relay::log_closure(cx.app, id, closure);
                 // Its connection lingers, and no other node may get its requests meanwhile.
                 let mut is_late = false;
                 if let Some(client) = cx.app.clients.get_mut(&id) {
@@ -227,14 +263,14 @@ fn take_replies(
     out: &mut Vec<u8>,
 ) -> Result<(), Stop> {
     let upstream = &mut app.upstreams[key];
-    let client = app.clients.get_mut(&id).ok_or(Stop::Close)?;
+    let client = app.clients.get_mut(&id).ok_or(Stop::Close(Closure::Left))?;
     let is_http = matches!(upstream.scanner, Scanner::Responses(_));
     let is_head = client.http.as_ref().is_some_and(|request| request.is_head);
     while !data.is_empty() {
-        if client.conversation.is_raw() && client.conversation.is_idle() {
+        if client.conversation.is_unread() {
             client.failing_since = None;
             out.append(&mut upstream.partial);
-            out.extend_from_slice(data.strip_suffix(KILLED).unwrap_or(data));
+            out.extend_from_slice(client.conversation.marks.passed_on(data));
             break;
         }
         let (used, is_complete) = upstream.scanner.next(data, is_head)?;
@@ -274,10 +310,14 @@ fn take_replies(
         match verdict {
             Verdict::Pass => out.extend_from_slice(rest),
             Verdict::Append(message) => out.extend_from_slice(&[rest, message].concat()),
+            Verdict::Mark(outcome) => {
+                Mark::Next(outcome).write(out);
+                out.extend_from_slice(rest);
+            }
             Verdict::Hide => {}
             Verdict::Replace(reply) => out.extend_from_slice(reply),
             Verdict::Repeat(loss) => return Err(Stop::Repeat(loss)),
-            Verdict::Close => return Err(Stop::Close),
+            Verdict::Close(closure) => return Err(Stop::Close(closure)),
         }
         if verdict != Verdict::Hide && !is_message || conversation.is_idle() {
             client.failing_since = None;
@@ -308,12 +348,13 @@ impl Protocol<Balancer> for UpstreamProtocol {
             }
         } else {
             let (requests, count) = client.conversation.settings().requests();
-            (self.settings, self.is_guard_next) = (count + 1, true);
+            self.settings = count + 2;
             // After an empty line, no request of a client can turn the connection into one for HTTP.
             cx.net.write(b"\r\n");
             if self.id.is_some() {
                 cx.net.write(identity::QUESTION);
             }
+            cx.net.write(b"REPL MARKS\r\n");
             let pipeline = client.conversation.pipeline();
             cx.net.write(&app.fence.announcement(guard, &pipeline));
             cx.net.write(&requests);
@@ -389,7 +430,7 @@ impl Factory<Balancer> for UpstreamFactory {
             id: None,
             is_misdirected: Rc::clone(&self.is_misdirected),
             settings: 0,
-            is_guard_next: false,
+            next: Setting::Marks,
             has_received: false,
         }))
     }

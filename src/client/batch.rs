@@ -3,7 +3,10 @@
 //! Batches are sent in windows that fit into the socket buffers. Otherwise a node that stops reading until its replies
 //! are read and a client that stops reading until its requests are sent could wait for each other.
 
+use std::collections::BTreeSet;
+
 use super::error::{ErrorClass, classify};
+use crate::command::id::CommandId;
 use crate::command::spec::{CommandSpec, flag};
 use crate::command::table;
 use crate::wire::decode::Value;
@@ -21,6 +24,8 @@ struct Request {
     /// Where it ends in the batch's bytes.
     end: usize,
     is_read_only: bool,
+    /// Whether its reply may be the error of a script, which can have any text.
+    is_script: bool,
 }
 
 /// Commands that are sent together.
@@ -42,13 +47,21 @@ impl Batch {
         } else if spec.is_some_and(|spec| spec.effect.changes_replies()) {
             self.unsupported = Some(CONNECTION_STATE);
         }
-        self.push(args, spec.is_some_and(is_read_only));
+        self.push(
+            args,
+            spec.is_some_and(is_read_only),
+            spec.is_some_and(may_be_script),
+        );
     }
 
-    fn push<A: AsRef<[u8]>>(&mut self, args: &[A], is_read_only: bool) {
+    fn push<A: AsRef<[u8]>>(&mut self, args: &[A], is_read_only: bool, is_script: bool) {
         encode_request(args, &mut self.bytes);
         let end = self.bytes.len();
-        self.requests.push(Request { end, is_read_only });
+        self.requests.push(Request {
+            end,
+            is_read_only,
+            is_script,
+        });
     }
 
     /// The same commands between MULTI and EXEC.
@@ -58,16 +71,17 @@ impl Batch {
             is_transaction: true,
             ..Batch::default()
         };
-        transaction.push(&["MULTI"], true);
+        transaction.push(&["MULTI"], true, false);
         let begin = transaction.bytes.len();
         transaction.bytes.extend_from_slice(&self.bytes);
         transaction
             .requests
             .extend(self.requests.iter().map(|request| Request {
                 end: begin + request.end,
+                is_script: false,
                 ..*request
             }));
-        transaction.push(&["EXEC"], true);
+        transaction.push(&["EXEC"], true, false);
         transaction
     }
 
@@ -83,6 +97,11 @@ impl Batch {
 
     pub(super) fn is_transaction(&self) -> bool {
         self.is_transaction
+    }
+
+    /// Whether the reply to a command may be the error of a script.
+    pub(super) fn is_script(&self, at: usize) -> bool {
+        self.requests[at].is_script
     }
 
     /// Where a command begins in the bytes.
@@ -119,7 +138,8 @@ impl Batch {
 
     /// The first of the last commands that a node did not execute because it was not ready. They can be sent again in
     /// their order. An earlier command is not repeated once a later one was executed.
-    pub(super) fn retry_from(&self, replies: &[Value]) -> Option<usize> {
+    /// `results`: the errors that scripts have returned.
+    pub(super) fn retry_from(&self, replies: &[Value], results: &BTreeSet<usize>) -> Option<usize> {
         let class = |reply: &Value| match reply {
             Value::Error(text) => Some(classify(text)),
             _ => None,
@@ -133,7 +153,7 @@ impl Batch {
             return (is_discarded && replies.iter().any(is_not_ready)).then_some(0);
         }
         let executed = replies.iter().rposition(|reply| !is_not_ready(reply));
-        let from = executed.map_or(0, |at| at + 1);
+        let from = executed.max(results.last().copied()).map_or(0, |at| at + 1);
         (from < replies.len()).then_some(from)
     }
 }
@@ -145,6 +165,10 @@ fn spec<A: AsRef<[u8]>>(args: &[A]) -> Option<&'static CommandSpec> {
         true => table::find_sub(spec, args.get(1)?.as_ref()),
         false => Some(spec),
     }
+}
+
+fn may_be_script(spec: &CommandSpec) -> bool {
+    spec.is_script() || matches!(spec.id, CommandId::ReplOnce | CommandId::ReplScript)
 }
 
 /// Whether a command can be executed twice or late, on another connection. WAIT and WAITAOF concern the writes of their
@@ -224,11 +248,15 @@ mod tests {
         let queued = || Value::Simple(b"QUEUED".to_vec());
         let (loading, abort) = (error("LOADING wait"), error("EXECABORT because"));
         let refused = [queued(), loading.clone(), queued(), abort.clone()];
-        assert_eq!(writes.retry_from(&refused), Some(0));
+        assert_eq!(writes.retry_from(&refused, &BTreeSet::new()), Some(0));
         let wrong = [queued(), error("ERR syntax error"), queued(), abort];
-        assert_eq!(writes.retry_from(&wrong), None);
+        assert_eq!(writes.retry_from(&wrong, &BTreeSet::new()), None);
         let done = [queued(), loading, queued(), Value::Array(Vec::new())];
-        assert_eq!(writes.retry_from(&done), None, "it was executed");
+        assert_eq!(
+            writes.retry_from(&done, &BTreeSet::new()),
+            None,
+            "it was executed"
+        );
     }
 
     #[test]
@@ -242,7 +270,10 @@ mod tests {
             ([&later, &one, &one], None),
             ([&later, &one, &later], Some(2)),
         ] {
-            assert_eq!(three.retry_from(&replies.map(Clone::clone)), from);
+            assert_eq!(
+                three.retry_from(&replies.map(Clone::clone), &BTreeSet::new()),
+                from
+            );
         }
     }
 

@@ -8,10 +8,11 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use super::builder::Builder;
-use super::error::Cause;
+use super::error::{Cause, ErrorClass, classify};
 use super::identity::{Answer, Expected, Refusal};
 use super::membership::Membership;
 use super::stream::{IdleState, Stream, is_interrupted};
+use crate::order::mark;
 use crate::wire::decode::{DecodeError, Decoder, Limits, Value};
 use crate::wire::encode::encode_request;
 
@@ -27,6 +28,10 @@ pub(super) struct Connection {
     has_logged_in: bool,
     /// Whether the node has reported the client's cluster, or can report none.
     is_checked: bool,
+    /// Whether the node sends [marks](mark); `None`: it was not asked.
+    has_marks: Option<bool>,
+    /// Whether the last reply had one.
+    is_marked: bool,
 }
 
 impl Connection {
@@ -96,6 +101,34 @@ impl Connection {
         Ok(())
     }
 
+    /// Asks the node for marks, unless that was done. Returns the error of a node that must get no script yet.
+    ///
+    /// # Errors
+    /// The connection has failed.
+    pub(super) fn ask_for_marks(&mut self, timeout: Duration) -> Result<Option<Vec<u8>>, Cause> {
+        if self.has_marks.is_none() {
+            let mut request = Vec::new();
+            encode_request(&["REPL", "MARKS"], &mut request);
+            self.has_marks = match self.call(&request, timeout)? {
+                Value::Error(text) if classify(&text) == ErrorClass::NotReady => {
+                    return Ok(Some(text));
+                }
+                reply => Some(matches!(reply, Value::Simple(_))),
+            };
+        }
+        Ok(None)
+    }
+
+    /// Whether the node sends marks, and so has accepted the connection.
+    pub(super) fn has_marks(&self) -> bool {
+        self.has_marks == Some(true)
+    }
+
+    /// Whether the last reply is known to be the result of an execution.
+    pub(super) fn was_executed(&self) -> bool {
+        self.has_marks() && !self.is_marked
+    }
+
     fn call(&mut self, request: &[u8], timeout: Duration) -> Result<Value, Cause> {
         self.send(request, timeout).map_err(|(_, cause)| cause)?;
         self.receive(timeout)
@@ -119,6 +152,8 @@ impl Connection {
             reply_bytes_max,
             has_logged_in: false,
             is_checked: false,
+            has_marks: None,
+            is_marked: false,
         })
     }
 
@@ -155,9 +190,14 @@ impl Connection {
     pub(super) fn receive(&mut self, timeout: Duration) -> Result<Value, Cause> {
         let begun = Instant::now();
         let mut received = 0;
+        self.is_marked = false;
         loop {
             match self.decoder.next_value() {
-                Ok(Some(Value::Push(_))) => continue,
+                Ok(Some(Value::Push(words))) => {
+                    self.is_marked |=
+                        matches!(words.first(), Some(Value::Simple(it)) if it == mark::NAME);
+                    continue;
+                }
                 Ok(Some(value)) => return Ok(value),
                 Ok(None) if received <= self.reply_bytes_max => {}
                 Ok(None) | Err(DecodeError::TextTooLong) => {

@@ -31,7 +31,8 @@ pub enum Error {
         /// Of a pipeline: the replies that were received.
         replies: Vec<Value>,
     },
-    /// The node rejected the command. Repeating it has the same result.
+    /// The node rejected the command, and repeating it has the same result. Or a script has returned an error; what it
+    /// has changed before remains.
     Rejected {
         /// The node that replied.
         node: String,
@@ -165,6 +166,17 @@ impl Error {
             ErrorClass::NotReady | ErrorClass::NotApplied => {
                 Error::not_applied(node, Cause::ErrorReply(text))
             }
+        }
+    }
+
+    /// The error that a script has returned after it has had an effect. A kept reply that is lost has an unknown outcome.
+    pub(super) fn of_script(node: &str, text: Vec<u8>) -> Error {
+        match classify(&text) {
+            ErrorClass::UnknownOutcome => Error::from_reply(node, text),
+            _ => Error::Rejected {
+                node: node.to_owned(),
+                text,
+            },
         }
     }
 

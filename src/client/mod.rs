@@ -36,6 +36,9 @@
 //! on its way and overwrite a value that another client sets after the second copy. Such a command returns
 //! [`Error::UnknownOutcome`], which is never returned for a command that was certainly not executed.
 //!
+//! A script can return any of these errors. If it has had an effect, it is not retried and the error is
+//! [`Error::Rejected`], provided that the nodes are later than 0.4.0.
+//!
 //! **Limits.** Connecting, sending, each reply, each pause, the number of attempts and the length of a reply are
 //! limited. Only name resolution takes as long as the system allows.
 //!
@@ -65,6 +68,7 @@ pub(crate) mod membership;
 pub mod pipeline;
 pub mod stream;
 
+use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -88,6 +92,8 @@ pub struct Client {
     current: usize,
     connection: Option<Connection>,
     cluster: Membership,
+    /// The commands of the last batch that are scripts, have had an effect, and have returned an error.
+    results: BTreeSet<usize>,
     jitter: fastrand::Rng,
 }
 
@@ -138,6 +144,7 @@ impl Client {
             config,
             current: 0,
             connection: None,
+            results: BTreeSet::new(),
             jitter: fastrand::Rng::with_seed(seed),
         }
     }
@@ -161,6 +168,9 @@ impl Client {
         let mut batch = Batch::default();
         batch.add(args);
         match self.run(&batch)?.swap_remove(0) {
+            Value::Error(text) if self.results.contains(&0) => {
+                Err(Error::of_script(self.node(), text))
+            }
             Value::Error(text) => Err(Error::from_reply(self.node(), text)),
             value => Ok(value),
         }
@@ -171,6 +181,7 @@ impl Client {
         if let Some(reason) = batch.unsupported() {
             return Err(Error::not_applied("", Cause::Unsupported(reason)));
         }
+        self.results.clear();
         let begun = Instant::now();
         let (mut replies, mut retries, mut pause) = (Vec::new(), 0, PAUSE_MIN);
         loop {
@@ -178,7 +189,7 @@ impl Client {
             match self.attempt(batch, &mut replies) {
                 Ok(unready) => {
                     let is_expired = begun.elapsed() + jittered >= self.config.reply_timeout;
-                    match (unready, batch.retry_from(&replies)) {
+                    match (unready, batch.retry_from(&replies, &self.results)) {
                         (Some(error), _) if is_expired => {
                             let (node, cause) = (self.node().to_owned(), Cause::ErrorReply(error));
                             return Err(Error::NotApplied {
@@ -263,6 +274,11 @@ impl Client {
         {
             return Ok(Some(error));
         }
+        if (sent..batch.len()).any(|at| batch.is_script(at))
+            && let Some(error) = connection.ask_for_marks(timeout).map_err(unsent)?
+        {
+            return Ok(Some(error));
+        }
         while replies.len() < batch.len() {
             let from = replies.len();
             let (to, bytes) = batch.window(from);
@@ -274,7 +290,15 @@ impl Client {
                 })?;
             while replies.len() < to {
                 match connection.receive(timeout) {
-                    Ok(Value::Error(text)) if text == TOO_MANY_CLIENTS => {
+                    Ok(error @ Value::Error(_))
+                        if batch.is_script(replies.len()) && connection.was_executed() =>
+                    {
+                        self.results.insert(replies.len());
+                        replies.push(error);
+                    }
+                    Ok(Value::Error(text))
+                        if text == TOO_MANY_CLIENTS && !connection.has_marks() =>
+                    {
                         let (sent, cause) = (replies.len(), Cause::ErrorReply(text));
                         return Err(Failure { sent, cause });
                     }

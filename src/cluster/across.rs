@@ -1,6 +1,6 @@
 //! Units across shards on the node of their client.
 
-use super::outbound;
+use super::outbound::{self, Way};
 use crate::command::ranges::MAIN;
 use crate::exec::unit::Unit;
 use crate::loan::message::Crossing;
@@ -19,7 +19,7 @@ pub(super) fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>) -> Flow {
         client.pending.watching = owners.shards_of(&client.watched.keys).into_iter().collect();
     }
     client.last_write = Some(MAIN);
-    match outbound::send_with(ctx, unit, MAIN, Some(&crossing)) {
+    match outbound::send_with(ctx, unit, MAIN, Way::Across(&crossing)) {
         Flow::Pending => Flow::Barrier,
         flow => flow,
     }

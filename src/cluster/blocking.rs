@@ -7,7 +7,6 @@ use crate::command::session::RequestId;
 use crate::command::{resolve, table};
 use crate::exec::admit::Needs;
 use crate::exec::command::{Handle, Step};
-use crate::exec::loans::gate::GOES_TO_MAIN;
 use crate::exec::once;
 use crate::exec::unit::Unit;
 use crate::exec::{blocking, run, wake};
@@ -20,6 +19,7 @@ use crate::node::peers::frames::{REPEATABLE, WAITS};
 use crate::node::peers::messages;
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
+use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::topology::map::NodeId;
@@ -39,8 +39,8 @@ pub fn on_waiting(cx: &mut Cx<'_, Node>, ticket: &Ticket, leader: NodeId) {
     let Some(command) = command_of(cx.app, ticket) else {
         return;
     };
-    let before = std::mem::replace(&mut command.state, State::On(leader));
-    debug_assert!(before.is_running(), "an attempt was sent");
+    let before = command.state;
+    command.enter(State::On(leader));
     command.may_be_served |= ticket.command != CommandId::Xread;
     if before == State::Withdrawing {
         // A leader of an earlier version, which removes no element for a client that waits.
@@ -58,7 +58,7 @@ pub fn on_no_leader(cx: &mut Cx<'_, Node>, ticket: &Ticket) {
     let Some(command) = command_of(cx.app, ticket) else {
         return;
     };
-    command.state = State::Due;
+    command.on_attempt_lost();
     match (command.ending, command.may_be_served) {
         (Some(_), true) => {
             let id = command.ticket.id;
@@ -66,11 +66,8 @@ pub fn on_no_leader(cx: &mut Cx<'_, Node>, ticket: &Ticket) {
                 .peers
                 .iter_mut()
                 .for_each(|peers| peers.session.on_unknown(ticket.shard, id));
-            on_reply(
-                cx,
-                ticket.conn,
-                &encoded(ticket.format, |it| it.error(answer::UNKNOWN)),
-            );
+            let error = encoded(ticket.format, |it| it.error(answer::UNKNOWN.text));
+            on_reply(cx, ticket.conn, (Outcome::Unknown, &error));
         }
         (Some(_), false) => abandon(cx, ticket.conn),
         (None, _) => blocking::on_waiting(cx.app, &mut cx.net, ticket.conn),
@@ -94,7 +91,11 @@ fn abandon(cx: &mut Cx<'_, Node>, conn: ConnId) {
         ),
         _ => drop(blocked.queues.remove_attempts(command.watcher(), None)),
     }
-    on_reply(cx, conn, &reply::encoded_nil_array(ticket.format));
+    on_reply(
+        cx,
+        conn,
+        (Outcome::Executed, &reply::encoded_nil_array(ticket.format)),
+    );
 }
 
 /// This node has disconnected a client. Unless the element of its blocked command is put back, that command ends
@@ -137,22 +138,30 @@ pub fn on_served(cx: &mut Cx<'_, Node>, client: u64, id: u64, reply: &[u8]) {
         })
     };
     if let Some(conn) = cx.app.clients.by_id(client).filter(is_served) {
-        on_reply(cx, conn, reply);
+        on_reply(cx, conn, (Outcome::Executed, reply));
     }
 }
 
 /// The reply to an attempt. The command may have been served meanwhile.
-pub fn on_attempt_reply(cx: &mut Cx<'_, Node>, ticket: &Ticket, reply: &[u8]) {
+pub fn on_attempt_reply(
+    cx: &mut Cx<'_, Node>,
+    ticket: &Ticket,
+    (outcome, reply): (Outcome, &[u8]),
+) {
     let Some(command) = command_of(cx.app, ticket) else {
         return;
     };
-    let Some(args) = reply
-        .strip_prefix(&[GOES_TO_MAIN])
-        .and_then(messages::arguments)
-    else {
-        return on_reply(cx, ticket.conn, reply);
+    if outcome != Outcome::Referred {
+        return on_reply(cx, ticket.conn, (outcome, reply));
+    }
+    let Some(args) = reply.get(1..).and_then(messages::arguments) else {
+        let error = encoded(ticket.format, |it| {
+            it.error("ERR malformed reply from another node")
+        });
+        return on_reply(cx, ticket.conn, (Outcome::Failed, &error));
     };
-    (command.args, command.ticket.shard, command.state) = (args, MAIN, State::Due);
+    (command.args, command.ticket.shard) = (args, MAIN);
+    command.enter(State::Due);
     // The numbers of this node count for one shard.
     command.ticket.id.take_if(|id| !id.is_of_client());
     cx.app.waiting.blocked.due.push(ticket.conn);
@@ -169,7 +178,8 @@ pub fn on_late(cx: &mut Cx<'_, Node>, request: &ForwardedRequest) -> bool {
     else {
         return false;
     };
-    (command.state, command.may_be_served, command.is_repeated) = (State::Due, true, true);
+    command.on_attempt_lost();
+    (command.may_be_served, command.is_repeated) = (true, true);
     if command.ending.is_none() {
         blocking::on_waiting(cx.app, &mut cx.net, ticket.conn);
     }
@@ -177,7 +187,7 @@ pub fn on_late(cx: &mut Cx<'_, Node>, request: &ForwardedRequest) -> bool {
 }
 
 /// Sends a client the reply to its blocked command.
-fn on_reply(cx: &mut Cx<'_, Node>, conn: ConnId, reply: &[u8]) {
+fn on_reply(cx: &mut Cx<'_, Node>, conn: ConnId, reply: (Outcome, &[u8])) {
     if let Some(ticket) = cx
         .app
         .waiting
@@ -248,11 +258,8 @@ fn retry(cx: &mut Cx<'_, Node>, conn: ConnId, handle: Handle) {
     let kept = ticket
         .id
         .and_then(|id| once::kept_reply(cx.app, ticket.shard, id));
-    if let Some(response) = kept
-        .filter(|it| it.starts_with(&[GOES_TO_MAIN]))
-        .map(<[u8]>::to_vec)
-    {
-        return on_attempt_reply(cx, &ticket, &response);
+    if let Some(response) = kept.filter(|it| once::is_referral(it)).map(<[u8]>::to_vec) {
+        return on_attempt_reply(cx, &ticket, (Outcome::Referred, &response));
     }
     if blocking::is_given_up(command, &cx.net)
         || command.ending.is_some() && !command.may_be_served && !is_here
@@ -281,7 +288,7 @@ fn retry(cx: &mut Cx<'_, Node>, conn: ConnId, handle: Handle) {
 fn set_state(node: &mut Node, ticket: &Ticket, state: State) {
     command_of(node, ticket)
         .into_iter()
-        .for_each(|command| command.state = state);
+        .for_each(|command| command.enter(state));
 }
 
 /// The link to a node is closed: that node no longer knows the commands that wait there.
@@ -316,7 +323,7 @@ fn move_away(cx: &mut Cx<'_, Node>, has_moved: impl Fn(&Node, &BlockedCommand) -
             continue;
         };
         blocked.queues.remove_attempts(command.watcher(), None);
-        command.state = State::Due;
+        command.on_dequeued();
         // With an id, the next leader knows which entries `$` stands for.
         let has_note = has_sessions && command.ticket.id.is_some();
         match !has_note && resolve::reads_from_last(command.args.args()) {

@@ -25,10 +25,11 @@ use std::collections::BTreeSet;
 use crate::command::encode::encode_op;
 use crate::data::map_file::put_text;
 use crate::node::Node;
-use crate::node::context::Context;
+use crate::node::context::{Context, Flow};
 use crate::node::peers::Bootstrap;
 use crate::node::peers::handshake::{Identity, REMOVED};
 use crate::node::peers::links::LinkId;
+use crate::order::outcome::Failure;
 use crate::reactor::app::Cx;
 use crate::shard::members::Members;
 use crate::shard::recovery::Recovery;
@@ -53,6 +54,12 @@ pub fn start(cx: &mut Cx<'_, Node>) {
         ),
     }
     links::reconcile(cx);
+}
+
+/// Refuses the present request because there is no cluster map.
+pub fn refuse(ctx: &mut Context<'_, '_, '_>) -> Flow {
+    let text = waiting_text(ctx.node);
+    ctx.fail(Failure::unavailable(&text))
 }
 
 /// The error of commands while there is no cluster map.

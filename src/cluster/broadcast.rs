@@ -47,12 +47,12 @@ use crate::node::pubsub::event_classes::EventClasses;
 use crate::node::pubsub::invalidation;
 use crate::node::pubsub::notifications;
 use crate::node::pubsub::tracking::Writer;
+use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::{Map, NodeId};
 use crate::wire::number;
-use crate::wire::opening::KILLED;
 use crate::wire::reply::{self, Reply};
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -135,7 +135,8 @@ pub fn survey(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>)
         survey.write(&mut ctx.reply);
         return if survey.closes {
             if !ctx.in_transaction && ctx.client().is_guarded() {
-                ctx.reply.raw(KILLED);
+                let notice = ctx.client().connection.marks.of_kill();
+                ctx.reply.raw(&notice);
             }
             Flow::Close
         } else {
@@ -209,7 +210,7 @@ pub fn send_map(cx: &mut Cx<'_, Node>, reply: Ticket, answer: Vec<u8>) {
     let map = peers.map.as_ref().map(Map::encode).unwrap_or_default();
     let request = frames::command(&[b"REPL", b"MAP", format!("{seed}\n{map}").as_bytes()]);
     match send(peers, request.args(), true, 0) {
-        0 => forward::deliver(cx, &reply, &answer),
+        0 => forward::deliver(cx, &reply, (Outcome::Executed, &answer)),
         nodes_left => {
             peers.broadcast.publishes.insert(PendingPublish {
                 reply,
@@ -264,7 +265,7 @@ fn add_answer(cx: &mut Cx<'_, Node>, key: usize, reply: &[u8]) {
         })
     });
     out.extend(publish.own_messages);
-    forward::deliver(cx, &publish.reply, &out);
+    forward::deliver(cx, &publish.reply, (Outcome::Executed, &out));
     if publish.survey.is_some_and(|survey| survey.closes) {
         answer::dismiss(cx.app, &mut cx.net, publish.reply.conn);
     }

@@ -27,7 +27,8 @@ use crate::node::peers::request::ForwardedRequest;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 
-use super::{forward, outbound};
+use super::forward;
+use super::outbound::{self, Way};
 
 fn rank(unit: &Unit<'_>) -> Rank {
     match unit.spec.group {
@@ -93,10 +94,7 @@ fn defer(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, rank: Rank)
     if !is_plain || !outbound::is_write(unit) || ctx.request.is_repeated {
         return Flow::Drain;
     }
-    ctx.node.loans.deferring = Some(rank);
-    let flow = outbound::send(ctx, unit, shard);
-    ctx.node.loans.deferring = None;
-    flow
+    outbound::send_with(ctx, unit, shard, Way::Deferred(rank))
 }
 
 /// Whether a client's command may start that runs in parts.

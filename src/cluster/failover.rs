@@ -160,7 +160,7 @@ fn begin(ctx: &mut Context<'_, '_, '_>, request: &Request) -> Flow {
         return ctx.error(NO_REPLICAS);
     };
     let Some(map) = peers.map.as_ref().filter(|_| !route::has_no_map(node)) else {
-        return ctx.error(&bootstrap::waiting_text(node));
+        return bootstrap::refuse(ctx);
     };
     if map.version < FAILOVER_VERSION {
         return ctx.error(NO_FAILOVER);

@@ -24,6 +24,7 @@ use crate::node::peers::ORDER_VERSION;
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
+use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::META;
@@ -147,11 +148,11 @@ fn decode(request: &ForwardedRequest) -> (u64, Vec<u8>) {
 
 /// The fence with this id has got an error, and is sent again. If the disk of its leader is full, the requests behind
 /// it go first: reads must work then, and deletions may make room.
-pub fn on_error(cx: &mut Cx<'_, Node>, id: u64, error: &[u8]) {
+pub fn on_error(cx: &mut Cx<'_, Node>, id: u64, outcome: Outcome) {
     let Some(peers) = &mut cx.app.peers else {
         return;
     };
-    match error.starts_with(b"-NOSPACE ") {
+    match outcome == Outcome::Refused(Refusal::NoSpace) {
         true => peers.requests.on_unstored(id),
         false => peers.requests.on_undecided(id),
     }

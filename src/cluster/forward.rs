@@ -17,10 +17,10 @@ use crate::command::id::CommandId;
 use crate::command::session::RequestId;
 use crate::command::spec::flag;
 use crate::command::table;
-use crate::exec::admit::STOPPING;
 use crate::loan::LOANS_VERSION;
 use crate::node::Node;
 use crate::node::clients::answer;
+use crate::node::clients::spread::Rank;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::Context;
 use crate::node::peers::frames::{
@@ -29,8 +29,9 @@ use crate::node::peers::frames::{
 use crate::node::peers::messages::Message;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::routes::Kind;
-use crate::node::peers::{ORDER_VERSION, SESSIONS_VERSION, gathering};
+use crate::node::peers::{ORDER_VERSION, SESSIONS_VERSION};
 use crate::order;
+use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
@@ -42,18 +43,10 @@ use super::sessions;
 /// Ticks after which another replica is tried if no leader is known.
 const GUESS_TICKS: u64 = 10;
 
-/// Whether a reply is the error for a write with an unknown outcome. Errors of scripts may begin with the same word.
-pub(super) fn is_unknown_outcome(reply: &[u8]) -> bool {
-    let text = reply.strip_prefix(b"-").map(<[u8]>::trim_ascii_end);
-    let texts = [answer::UNKNOWN, gathering::UNKNOWN];
-    text.is_some_and(|text| texts.iter().any(|known| known.as_bytes() == text))
-}
-
 /// Sends a client the reply to its command.
-pub fn deliver(cx: &mut Cx<'_, Node>, pending: &Ticket, reply: &[u8]) {
-    let is_admin = table::spec(pending.command).is(flag::ADMIN);
-    if !is_admin
-        && is_unknown_outcome(reply)
+pub fn deliver(cx: &mut Cx<'_, Node>, pending: &Ticket, (outcome, reply): (Outcome, &[u8])) {
+    if outcome == Outcome::Unknown
+        && !table::spec(pending.command).is(flag::ADMIN)
         && answer::disconnects_if_unknown(cx.app, pending.conn)
     {
         return answer::disconnect_at(cx.app, &mut cx.net, pending);
@@ -63,20 +56,30 @@ pub fn deliver(cx: &mut Cx<'_, Node>, pending: &Ticket, reply: &[u8]) {
         let stats = &mut cx.app.metrics.stats;
         stats.of(pending.command).failed += 1;
         stats.count_error(line.unwrap_or_default());
-        // A balancer repeats it, so the deferred units of its connection must not run first.
-        let client = cx.app.clients.get_mut(pending.conn);
-        if let Some(client) =
-            client.filter(|it| it.is_guarded() && line == Some(STOPPING.as_bytes()))
-        {
-            client.pending.order.on_refused();
-        }
+    }
+    // A balancer repeats it, so the deferred units of its connection must not run first.
+    if outcome.moves_client()
+        && let Some(client) = cx
+            .app
+            .clients
+            .get_mut(pending.conn)
+            .filter(|it| it.is_guarded())
+    {
+        client.pending.order.on_refused();
     }
     let client = cx.app.clients.get_mut(pending.conn);
     if let Some(client) = client.filter(|_| table::spec(pending.command).is(flag::READONLY)) {
         client.pending.on_forwarded_reply(reply.len());
     }
     failpoint::reach(Point::ForwardedReplyDelivered);
-    answer::answer(cx.app, &mut cx.net, pending, 1, reply, Vec::new());
+    answer::answer(
+        cx.app,
+        &mut cx.net,
+        pending,
+        1,
+        (outcome, reply),
+        Vec::new(),
+    );
 }
 
 /// A flag if it is set.
@@ -107,16 +110,17 @@ pub fn request(
     shard: u16,
     is_write: bool,
 ) -> Ticket {
-    request_with(ctx, command, message, (shard, is_write), 0)
+    request_with(ctx, command, message, (shard, is_write), 0, None)
 }
 
-/// As [`request`], with further flags.
+/// As [`request`], with further flags. With a rank, the request is [deferred](super::deferred).
 pub fn request_with(
     ctx: &mut Context<'_, '_, '_>,
     command: CommandId,
     message: Box<[u8]>,
     (shard, is_write): (u16, bool),
     more_flags: u8,
+    deferral: Option<Rank>,
 ) -> Ticket {
     let (flags, ticket) = (flags(ctx) | more_flags, ctx.reserve_reply(command, shard));
     let mut request = ForwardedRequest::encoded(
@@ -134,7 +138,7 @@ pub fn request_with(
             CommandId::Watch | CommandId::Wait | CommandId::Waitaof
         );
     ctx.node.metrics.stats.forwarded += 1;
-    match ctx.node.loans.deferring {
+    match deferral {
         Some(rank) => {
             let deferred = ctx.node.loans.deferred.entry(ctx.conn).or_default();
             (deferred.since, request.shard) = (ctx.net.now(), shard);

@@ -27,6 +27,7 @@ use crate::node::clients::ticket::{
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::Response;
 use crate::node::peers::messages::Attempt;
+use crate::order::outcome::{self, Failure};
 use crate::reactor::app::Cx;
 use crate::wire::reply::encoded;
 
@@ -34,9 +35,13 @@ use super::route::Destination;
 use super::{outbound, sessions, submit};
 
 /// The reply if nothing was done because another node leads the shard.
-const NOT_LEADER: &str = "TRYAGAIN the shard has a new leader: the command was not executed";
+const NOT_LEADER: Failure<'_> =
+    Failure::unavailable("TRYAGAIN the shard has a new leader: the command was not executed");
 /// The last reply on the connection of a balancer after that.
-const REPEAT: &str = "TRYAGAIN the shard has a new leader: repeat the request with its id";
+const REPEAT: Failure<'_> = Failure::new(
+    outcome::Outcome::Undecided,
+    "TRYAGAIN the shard has a new leader: repeat the request with its id",
+);
 
 /// Ends or repeats the units of a reply whose batch has ended with another outcome than its commit.
 pub fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: Handle) {
@@ -50,7 +55,8 @@ pub fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: 
     };
     match ticket.origin {
         _ if ticket.has(ANSWERED) => {
-            answer::answer(node, &mut cx.net, ticket, reply.count, &[], Vec::new());
+            let nothing = (outcome::Outcome::Executed, &[][..]);
+            answer::answer(node, &mut cx.net, ticket, reply.count, nothing, Vec::new());
         }
         Origin::Node => {}
         // Its node sends the command again, with its id.
@@ -70,7 +76,7 @@ pub fn fail(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, handle: 
         }
         _ if outcome == Outcome::NoSpace => {
             if !read_again(cx, reply, handle) {
-                let error = encoded(ticket.format, |it| it.error(NO_SPACE_LEFT));
+                let error = encoded(ticket.format, |it| it.error(NO_SPACE_LEFT.text));
                 once::keep_error(cx.app, ticket.shard, ticket.id, &error);
                 send_error(cx, reply, NO_SPACE_LEFT);
             }
@@ -97,7 +103,7 @@ fn give_up(cx: &mut Cx<'_, Node>, reply: &HeldReply, handle: Handle) {
     if ticket.has(READ) {
         return fail(cx, reply, Outcome::Unknown, handle);
     }
-    let error = encoded(ticket.format, |it| it.error(answer::UNKNOWN));
+    let error = encoded(ticket.format, |it| it.error(answer::UNKNOWN.text));
     once::keep_error(cx.app, ticket.shard, ticket.id, &error);
     match ticket.origin {
         Origin::Peer => send_error(cx, reply, answer::UNKNOWN),
@@ -112,8 +118,7 @@ fn fail_client(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, is_un
         .filter(|_| is_undone && !cx.net.is_disconnecting_of(ticket.conn));
     if ticket.is_of_balancer() {
         // The balancer sends the command to another node, and with it those that follow.
-        let error = encoded(ticket.format, |reply| reply.error(REPEAT));
-        answer::answer(cx.app, &mut cx.net, ticket, reply.count, &error, Vec::new());
+        answer_with(cx, reply, REPEAT);
         answer::disconnect(cx.app, &mut cx.net, ticket.conn);
     } else if is_undone && ticket.has(BLOCKING)
         || is_unknown && answer::disconnects_if_unknown(cx.app, ticket.conn)
@@ -137,16 +142,20 @@ fn fail_client(cx: &mut Cx<'_, Node>, reply: &HeldReply, outcome: Outcome, is_un
     }
 }
 
-fn send_error(cx: &mut Cx<'_, Node>, reply: &HeldReply, text: &str) {
-    (0..reply.count).for_each(|_| cx.app.metrics.stats.count_error(text.as_bytes()));
-    let errors =
-        encoded(reply.ticket.format, |reply| reply.error(text)).repeat(reply.count as usize);
+/// Counts an error, and sends it to each command of a reply.
+fn send_error(cx: &mut Cx<'_, Node>, reply: &HeldReply, failure: Failure<'_>) {
+    (0..reply.count).for_each(|_| cx.app.metrics.stats.count_error(failure.text.as_bytes()));
+    answer_with(cx, reply, failure);
+}
+
+fn answer_with(cx: &mut Cx<'_, Node>, reply: &HeldReply, Failure { outcome, text }: Failure<'_>) {
+    let error = encoded(reply.ticket.format, |reply| reply.error(text));
     answer::answer(
         cx.app,
         &mut cx.net,
         &reply.ticket,
         reply.count,
-        &errors,
+        (outcome, &error),
         Vec::new(),
     );
 }
@@ -169,7 +178,7 @@ fn answer_again(cx: &mut Cx<'_, Node>, ticket: &Ticket) -> bool {
         ctx.request.attempt = Attempt::Withdraw;
         ctx.request.is_repeated = ticket.has(RETRY);
         run::effect(ctx, ticket.command, shard, |ctx| {
-            ctx.reply.error(NO_SPACE_LEFT);
+            ctx.fail(NO_SPACE_LEFT);
         })
     });
     !flow.is_retried()

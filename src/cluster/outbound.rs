@@ -9,17 +9,39 @@ use crate::exec::command::Step;
 use crate::exec::unit::{Exec, Unit, Work};
 use crate::exec::{account, blocking, reads};
 use crate::loan::message::Crossing;
+use crate::node::clients::spread::Rank;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::{REPEATABLE, REPEATED, WAITS};
 use crate::node::peers::messages::{self, Attempt, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::peers::{KEPT_REPLIES_VERSION, SCRIPT_READS_VERSION, SESSIONS_VERSION};
 use crate::node::pubsub::monitor;
+use crate::order::outcome::Outcome;
 use crate::testing::failpoint::{self, Point};
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::{forward, sessions};
+
+/// How a unit gets to its shard.
+#[derive(Clone, Copy)]
+pub enum Way<'c> {
+    /// At the end of the turn.
+    Direct,
+    /// The same, as a unit across shards. A blocking command needs no crossing: it declares all of its keys.
+    Across(&'c Crossing),
+    /// When the earlier writes of its client are answered: see [`deferred`](super::deferred).
+    Deferred(Rank),
+}
+
+impl Way<'_> {
+    fn rank(self) -> Option<Rank> {
+        match self {
+            Way::Deferred(rank) => Some(rank),
+            Way::Direct | Way::Across(_) => None,
+        }
+    }
+}
 
 /// Whether the [order](crate::order) of its connection lets the present request be forwarded to these shards now.
 pub fn may_leave(
@@ -59,12 +81,12 @@ fn only_reads(exec: &Exec<'_>) -> bool {
 
 /// Forwards a unit to the leader of a shard. The response is its reply.
 pub fn send(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -> Flow {
-    send_with(ctx, unit, shard, None)
+    send_with(ctx, unit, shard, Way::Direct)
 }
 
 /// A message with the [`Crossing`] of its unit, if that has one.
-fn wrapped(message: Box<[u8]>, crossing: Option<&Crossing>) -> Box<[u8]> {
-    let Some(crossing) = crossing else {
+fn wrapped(message: Box<[u8]>, way: Way<'_>) -> Box<[u8]> {
+    let Way::Across(crossing) = way else {
         return message;
     };
     messages::with_crossing(
@@ -73,17 +95,12 @@ fn wrapped(message: Box<[u8]>, crossing: Option<&Crossing>) -> Box<[u8]> {
     )
 }
 
-/// As [`send`], for a unit across shards. A blocking command needs no [`Crossing`]: it declares all of its keys.
-pub fn send_with(
-    ctx: &mut Context<'_, '_, '_>,
-    unit: &Unit<'_>,
-    shard: u16,
-    crossing: Option<&Crossing>,
-) -> Flow {
+/// As [`send`], in another way.
+pub fn send_with(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, way: Way<'_>) -> Flow {
     let (spec, version) = (unit.spec, ctx.node.common_version());
     let (args, step) = match unit.work {
         Work::Command(args, step) => (args, step),
-        Work::Transaction(exec) => return send_transaction(ctx, exec, shard, crossing),
+        Work::Transaction(exec) => return send_transaction(ctx, exec, shard, way),
         Work::Watch(watcher, keys) => {
             let message = Message::Watch(watcher.id, keys).encode(version);
             forward::request(ctx, spec.id, message, shard, false);
@@ -93,7 +110,7 @@ pub fn send_with(
     let message = match step {
         // The first attempt may have run through a node that has the script.
         Step::Script(Err(text)) if !ctx.request.is_repeated => {
-            account::reject(ctx, Some(spec), text.as_bytes());
+            account::reject(ctx, Some(spec), (Outcome::Failed, text.as_bytes()));
             return Flow::Continue;
         }
         Step::Script(call) => encode_call(ctx, call),
@@ -110,12 +127,13 @@ pub fn send_with(
         Step::Data(_) | Step::Server => Message::Command(args).encode(version),
     };
     monitor::report(ctx, spec, args);
-    forward::request(
+    forward::request_with(
         ctx,
         spec.id,
-        wrapped(message, crossing),
-        shard,
-        is_write(unit),
+        wrapped(message, way),
+        (shard, is_write(unit)),
+        0,
+        way.rank(),
     );
     match spec.id == CommandId::Migrate {
         // It deletes its keys later: no command of its client may run before.
@@ -165,7 +183,7 @@ fn send_transaction(
     ctx: &mut Context<'_, '_, '_>,
     exec: &Exec<'_>,
     shard: u16,
-    crossing: Option<&Crossing>,
+    way: Way<'_>,
 ) -> Flow {
     let version = ctx.node.common_version();
     // Among nodes without sessions, only a transaction of single writes has an id.
@@ -199,9 +217,10 @@ fn send_transaction(
     forward::request_with(
         ctx,
         CommandId::Exec,
-        wrapped(message.encode(version), crossing),
+        wrapped(message.encode(version), way),
         (shard, !only_reads(exec)),
         flags,
+        way.rank(),
     );
     match selected {
         // The next command needs the database.

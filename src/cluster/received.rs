@@ -22,10 +22,11 @@ use crate::node::context::{self, Context, Flow, Tally};
 use crate::node::loans::Progress;
 use crate::node::peers::forwarded::Turn;
 use crate::node::peers::frames::{
-    self, ACK_ON_LEADER, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATED, Request, Response,
+    self, ACK_ON_LEADER, Head, NO_TOUCH, NO_WRITE_PENDING, REPEATED, Request,
 };
 use crate::node::peers::messages::{self, Attempt, Message};
 use crate::node::{Node, Scratch, catalog};
+use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::testing::failpoint::{self, Point};
@@ -83,13 +84,14 @@ pub fn run(
     };
     ctx.node.engine.keyspace.set_touching(true);
     ctx.reply.fail_if_over_limit(0);
+    let outcome = ctx.outcome;
     match flow {
         _ if ctx.is_held || flow.is_unfinished() => {}
-        Flow::Continue => answer::respond(node, link, id, Response::Reply(&out)),
+        Flow::Continue => answer::respond_with(node, link, id, (outcome, &out)),
         _ => {
             out.clear();
             Reply::new(&mut out, format).error(NOT_FORWARDABLE);
-            answer::respond(node, link, id, Response::Reply(&out));
+            answer::respond_with(node, link, id, (Outcome::Failed, &out));
         }
     }
     node.scratch.forwarded = Scratch::reuse(out);

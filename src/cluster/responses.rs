@@ -7,7 +7,7 @@ use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::command::session::RequestId;
 use crate::exec::loans::poll;
-use crate::exec::once::FENCED;
+use crate::exec::once::{self, FENCED};
 use crate::node::Node;
 use crate::node::catalog::is_change;
 use crate::node::clients::answer;
@@ -17,6 +17,7 @@ use crate::node::peers::links::LinkId;
 use crate::node::peers::messages;
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::pubsub::invalidation;
+use crate::order::outcome::{self, Failure, Outcome, Refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::testing::failpoint::{self, Point};
@@ -30,12 +31,13 @@ use super::{
 };
 
 /// The reply if no leader was found in time.
-pub(super) const NO_LEADER: &str =
-    "CLUSTERDOWN the shard has no reachable leader: the command was not executed";
+pub(super) const NO_LEADER: Failure<'_> =
+    Failure::failed("CLUSTERDOWN the shard has no reachable leader: the command was not executed");
 
 /// The reply to a read that may crash the nodes which run it.
-const LOST_TWICE: &str =
-    "CLUSTERDOWN two nodes were lost while they had the command: it is not sent to another one";
+const LOST_TWICE: Failure<'_> = Failure::failed(
+    "CLUSTERDOWN two nodes were lost while they had the command: it is not sent to another one",
+);
 
 /// Processes a frame of responses. A malformed frame closes the link.
 pub fn on_frame(cx: &mut Cx<'_, Node>, id: LinkId, frame: &[u8]) {
@@ -75,26 +77,8 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
         return;
     };
     let shard = match response {
-        Response::Reply(reply) if reply.starts_with(b"-") && peers.requests.is_fence(id) => {
-            return fence::on_error(cx, id, reply);
-        }
-        Response::Reply(reply) => peers.requests.on_reply(id).map(|(shard, request)| {
-            failpoint::reach(Point::ForwardedReplyReceived);
-            match request {
-                // The later requests of its connection must not reach the next leader, or another shard.
-                Some(it)
-                    if reply.starts_with(b"-")
-                        && it.id.is_some()
-                        && cx.app.owners().layout().is_some()
-                        && reply[1..].trim_ascii_end() == FENCED.as_bytes() =>
-                {
-                    fail(cx, vec![it], FENCED);
-                }
-                Some(it) => finish(cx, &it, reply),
-                None => {}
-            }
-            shard
-        }),
+        Response::Ended(outcome, reply) => on_reply(cx, id, (Some(outcome), reply)),
+        Response::Reply(reply) => on_reply(cx, id, (None, reply)),
         Response::NotLeader(leader) => {
             failpoint::reach(Point::ForwardRejected);
             let leader = Some(ReplicaId(leader).node()).filter(|&node| node != 0);
@@ -123,6 +107,38 @@ fn on_response(cx: &mut Cx<'_, Node>, node: NodeId, id: u64, response: Response<
     if let Some(shard) = shard {
         forward::pump(cx.app, shard, false);
     }
+}
+
+/// Ends the request with this id, and returns its shard. While a member knows no outcomes, a reply has none.
+fn on_reply(
+    cx: &mut Cx<'_, Node>,
+    id: u64,
+    (stated, reply): (Option<Outcome>, &[u8]),
+) -> Option<u16> {
+    let requests = &mut cx.app.peers.as_mut()?.requests;
+    let mut outcome = stated.unwrap_or_else(|| outcome::of_text(reply));
+    if reply.starts_with(b"-") && requests.is_fence(id) {
+        fence::on_error(cx, id, outcome);
+        return None;
+    }
+    let (shard, request) = requests.on_reply(id)?;
+    failpoint::reach(Point::ForwardedReplyReceived);
+    let Some(request) = request else {
+        return Some(shard);
+    };
+    if stated.is_none() && request.flags & WAITS != 0 && once::is_referral(reply) {
+        outcome = Outcome::Referred;
+    }
+    // The later requests of its connection must not reach the next leader, or another shard.
+    if outcome == Outcome::Refused(Refusal::Fenced)
+        && request.id.is_some()
+        && cx.app.owners().layout().is_some()
+    {
+        fail(cx, vec![request], FENCED);
+    } else {
+        finish(cx, &request, (outcome, reply));
+    }
+    Some(shard)
 }
 
 /// Notes the keys that a script of a request has read, for the cache of its client.
@@ -154,9 +170,10 @@ fn on_read(node: &mut Node, sender: NodeId, id: u64, keys: &[u8]) {
     }
 }
 
-fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
+fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[u8])) {
+    let (outcome, reply) = ended;
     if let Some(peers) = &mut cx.app.peers
-        && forward::is_unknown_outcome(reply)
+        && outcome == Outcome::Unknown
     {
         peers.session.on_unknown(request.shard, request.id);
     }
@@ -171,28 +188,32 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
                 _ => {}
             }
             match pending.command {
-                CommandId::Wait | CommandId::Waitaof => wait::deliver(cx, &pending, reply),
+                CommandId::Wait | CommandId::Waitaof => wait::deliver(cx, &pending, ended),
                 CommandId::ClusterSpread | CommandId::ClusterGather | CommandId::ClusterReshard => {
-                    moves::announce::on_accepted(cx, &pending, reply);
+                    moves::announce::on_accepted(cx, &pending, ended);
                 }
                 command if is_change(command) => {
-                    catalog::on_response(cx, pending, &request.args, reply);
+                    catalog::on_response(cx, pending, &request.args, ended);
                 }
-                _ if request.flags & WAITS != 0 => blocking::on_attempt_reply(cx, &pending, reply),
-                _ => forward::deliver(cx, &pending, reply),
+                _ if request.flags & WAITS != 0 => blocking::on_attempt_reply(cx, &pending, ended),
+                _ => forward::deliver(cx, &pending, ended),
             }
         }
         ReplyTo::Part { gathering, part } => {
-            if let Some((pending, reply)) = scatter_gather::on_reply(cx, gathering, part, reply) {
+            if let Some((pending, outcome, reply)) =
+                scatter_gather::on_reply(cx, gathering, part, ended)
+            {
                 match pending.command {
-                    CommandId::Wait | CommandId::Waitaof => wait::deliver(cx, &pending, &reply),
-                    _ => forward::deliver(cx, &pending, &reply),
+                    CommandId::Wait | CommandId::Waitaof => {
+                        wait::deliver(cx, &pending, (outcome, &reply))
+                    }
+                    _ => forward::deliver(cx, &pending, (outcome, &reply)),
                 }
             }
         }
         ReplyTo::Referral(token) => {
             if let Some(referral) = cx.app.loans.referrals.get_mut(&token) {
-                referral.response = Some((reply.to_vec(), cx.net.now()));
+                referral.response = Some((outcome, reply.to_vec(), cx.net.now()));
             }
         }
         ReplyTo::Poll(token, number) => poll::on_reply(cx.app, (token, number), reply),
@@ -201,20 +222,21 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, reply: &[u8]) {
 }
 
 /// Answers requests with an error.
-pub(super) fn answer_with(cx: &mut Cx<'_, Node>, requests: Vec<ForwardedRequest>, text: &str) {
+pub(super) fn answer_with(
+    cx: &mut Cx<'_, Node>,
+    requests: Vec<ForwardedRequest>,
+    failure: Failure<'_>,
+) {
     for request in requests {
         failpoint::reach(Point::ForwardFailed);
-        finish(
-            cx,
-            &request,
-            &encoded(request.format, |reply| reply.error(text)),
-        );
+        let error = encoded(request.format, |reply| reply.error(failure.text));
+        finish(cx, &request, (failure.outcome, &error));
     }
 }
 
 /// Fails requests. A balancer may repeat its own through another node, so the later ones of their connections must
 /// not take effect: those fail too.
-fn fail(cx: &mut Cx<'_, Node>, requests: Vec<ForwardedRequest>, text: &str) {
+fn fail(cx: &mut Cx<'_, Node>, requests: Vec<ForwardedRequest>, failure: Failure<'_>) {
     let Some(peers) = cx.app.peers.as_mut().filter(|_| !requests.is_empty()) else {
         return;
     };
@@ -232,7 +254,7 @@ fn fail(cx: &mut Cx<'_, Node>, requests: Vec<ForwardedRequest>, text: &str) {
             .into_iter()
             .for_each(|client| client.pending.order.on_refused());
     }
-    answer_with(cx, requests, text);
+    answer_with(cx, requests, failure);
     answer_with(cx, later.unknown, answer::UNKNOWN);
     answer_with(cx, later.undone, NO_LEADER);
 }

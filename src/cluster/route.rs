@@ -26,6 +26,7 @@ use crate::node::clients::message::Message;
 use crate::node::context::{Context, Flow};
 use crate::node::pubsub::monitor;
 use crate::node::{Node, peers};
+use crate::order::outcome::{Failure, Outcome};
 use crate::slot;
 use crate::wire::request::Args;
 
@@ -91,7 +92,7 @@ pub enum Route {
 }
 
 fn rejected(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: &str) -> Route {
-    account::reject(ctx, Some(spec), text.as_bytes());
+    account::reject(ctx, Some(spec), (Outcome::Failed, text.as_bytes()));
     Route::Done(Flow::Continue)
 }
 
@@ -190,7 +191,9 @@ fn shard_of(
         return Err(rejected(ctx, spec, text));
     }
     if reach != Reach::None && has_no_map(ctx.node) {
-        return Err(rejected(ctx, spec, &bootstrap::waiting_text(ctx.node)));
+        let text = bootstrap::waiting_text(ctx.node);
+        run::refuse(ctx, spec, Failure::unavailable(&text));
+        return Err(Route::Done(Flow::Continue));
     }
     if ctx.node.has_loans() && borrows(ctx, unit, reach) {
         // No one shard could keep the reply of a read with an id.

@@ -39,6 +39,7 @@ use crate::node::peers::gathering::{Combined, Gathering};
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::{ForwardedRequest, ReplyTo};
 use crate::node::pubsub::monitor;
+use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::timer::Nanos;
 use crate::testing::failpoint::{self, Point};
@@ -208,13 +209,13 @@ fn send_parts(node: &mut Node, now: Nanos, key: usize, parts: Vec<(u16, OwnedArg
     }
 }
 
-/// Processes the reply to a part. Returns the reply to the client if it is complete.
+/// Processes the reply to a part. Returns the outcome and the reply to the client if that is complete.
 pub fn on_reply(
     cx: &mut Cx<'_, Node>,
     key: usize,
     part: usize,
-    reply: &[u8],
-) -> Option<(Ticket, Vec<u8>)> {
+    reply: (Outcome, &[u8]),
+) -> Option<(Ticket, Outcome, Vec<u8>)> {
     let (now, random) = (cx.net.now(), cx.net.random());
     let gatherings = &mut cx.app.peers.as_mut()?.gatherings;
     let gathering = &mut gatherings[key];

@@ -16,6 +16,7 @@ use crate::exec::{account, wake};
 use crate::node::Stall;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
+use crate::order::outcome::Outcome;
 use crate::wire::request::Args;
 
 use super::fence;
@@ -98,7 +99,7 @@ pub fn command(
     if spec.is(flag::WRITE | flag::READONLY)
         && let Some(text) = route::feature_error(ctx.node, ctx.db, spec, args)
     {
-        account::reject(ctx, Some(spec), text.as_bytes());
+        account::reject(ctx, Some(spec), (Outcome::Failed, text.as_bytes()));
         return Flow::Continue;
     }
     command::execute(ctx, spec, args, &step, handle)

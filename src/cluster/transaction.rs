@@ -24,6 +24,7 @@ use crate::node::clients::transaction::{LeaderTerm, Transaction};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::{self, Message};
 use crate::node::peers::request::ForwardedRequest;
+use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
@@ -51,23 +52,27 @@ pub fn check_queued(
     ctx: &mut Context<'_, '_, '_>,
     spec: &CommandSpec,
     args: Args<'_>,
-) -> Result<(), String> {
+) -> Result<(), (Outcome, String)> {
     if ctx.node.peers.is_none() {
         return Ok(());
     }
     let reach = ctx.node.owners().of_command(spec, args);
     if reach != Reach::None && route::has_no_map(ctx.node) {
-        return Err(bootstrap::waiting_text(ctx.node));
+        return Err((
+            Outcome::Refused(Refusal::Unavailable),
+            bootstrap::waiting_text(ctx.node),
+        ));
     }
     if let Some(text) = route::feature_error(ctx.node, ctx.db, spec, args) {
-        return Err(text.to_owned());
+        return Err((Outcome::Failed, text.to_owned()));
     }
     // With loans, all that matters before EXEC is whether there are keys.
     let (watched, may_cross) = (watched_reach(ctx, 1), ctx.node.has_loans());
     let Some(transaction) = &mut ctx.client().transaction else {
         return Ok(());
     };
-    add_reach(transaction, spec, reach, watched, may_cross).map_err(str::to_owned)
+    add_reach(transaction, spec, reach, watched, may_cross)
+        .map_err(|text| (Outcome::Failed, text.to_owned()))
 }
 
 /// A standalone node has become a cluster: notes where the open transactions run, and fails those that cannot.
@@ -188,7 +193,7 @@ pub fn watch(ctx: &mut Context<'_, '_, '_>, keys: Args<'_>, handle: Handle) -> F
     let reach = ctx.node.owners().of_keys(keys.iter());
     let shard = match reach {
         _ if !is_clustered => Some(0),
-        _ if route::has_no_map(ctx.node) => return ctx.error(&bootstrap::waiting_text(ctx.node)),
+        _ if route::has_no_map(ctx.node) => return bootstrap::refuse(ctx),
         Reach::One(shard) if ctx.node.has_loans() || watched_reach(ctx, 1).is_within(shard) => {
             Some(shard)
         }

@@ -24,6 +24,7 @@ use crate::node::clients::ticket::{Origin, Ticket};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::Response;
 use crate::node::peers::messages::Message;
+use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -178,7 +179,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, wanted: Wanted) -> Fl
 }
 
 /// Sends a client the reply to its WAIT, unless CLIENT UNBLOCK has ended it.
-pub fn deliver(cx: &mut Cx<'_, Node>, pending: &Ticket, reply: &[u8]) {
+pub fn deliver(cx: &mut Cx<'_, Node>, pending: &Ticket, reply: (Outcome, &[u8])) {
     let client = cx.app.clients.get_mut(pending.conn);
     let is_same = |wait: &mut Ticket| wait.number == pending.number;
     let wait = client.and_then(|client| client.pending.wait.take_if(is_same));
@@ -199,7 +200,7 @@ pub fn unblock(ctx: &mut Context<'_, '_, '_>, conn: ConnId, with_error: bool) ->
         true => reply.error(UNBLOCKED),
         false => Copies::known(ctx.node, wait.command, count_min(ctx.node, conn)).reply(&mut reply),
     }
-    let send = move |cx: &mut Cx<'_, Node>| forward::deliver(cx, &wait, &out);
+    let send = move |cx: &mut Cx<'_, Node>| forward::deliver(cx, &wait, (Outcome::Executed, &out));
     ctx.net.call_later(Duration::ZERO, send);
     true
 }
@@ -304,9 +305,10 @@ fn check(cx: &mut Cx<'_, Node>, wait: PendingWait, pause: Duration) {
 
 fn finish(cx: &mut Cx<'_, Node>, wait: PendingWait, is_own: bool, copies: Copies) {
     let out = encoded(wait.ticket.format, |reply| copies.reply(reply));
+    let reply = (Outcome::Executed, &out[..]);
     match is_own {
-        true => deliver(cx, &wait.ticket, &out),
-        false => answer::answer(cx.app, &mut cx.net, &wait.ticket, 1, &out, Vec::new()),
+        true => deliver(cx, &wait.ticket, reply),
+        false => answer::answer(cx.app, &mut cx.net, &wait.ticket, 1, reply, Vec::new()),
     }
 }
 

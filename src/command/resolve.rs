@@ -287,9 +287,13 @@ pub fn removes_elements(spec: &CommandSpec) -> bool {
     spec.is(flag::BLOCKING) && !matches!(spec.id, CommandId::Xread | CommandId::Xreadgroup)
 }
 
-/// Whether an XREAD waits for what comes after the last entry of that moment. It cannot be repeated later: entries
-/// could be missed.
+/// Whether an XREAD waits for what comes after the last entry of that moment. Repeated later as it is, it could miss
+/// entries.
 pub fn reads_from_last(args: Args<'_>) -> bool {
     let spec = command(args).filter(|spec| spec.id == CommandId::Xread);
-    spec.is_some() && args.iter().any(|word| matches!(word, b"$" | b"+"))
+    let streams = spec.and_then(|_| args.iter().position(|word| parse::is(word, "STREAMS")));
+    streams.is_some_and(|at| {
+        let mut ids = args.iter().skip(at + 1 + (args.len() - at - 1) / 2);
+        ids.any(|word| matches!(word, b"$" | b"+"))
+    })
 }

@@ -178,10 +178,18 @@ macro_rules! server_commands {
             {Admin OwnNode Movable Base [] []} "O(1)"
             "session:number [numbers]"
             "From the balancer: the number by which it can fence the writes of this connection.",
+        ReplMarks "repl|marks" 2 [ADMIN NOSCRIPT NO_AUTH NO_MULTI LOADING ALLOW_BUSY] NONE Server "7.0.15"
+            {Read OwnNode Movable Base [] []} "O(1)"
+            ""
+            "From the balancer or the client library: a push message precedes each error that is not the result of an execution.",
         ReplOnce "repl|once" -5 [NOSCRIPT] NONE Server "7.0.15"
             {Write OwnNode Movable Base [] []} "That of the commands that it contains"
             "attempt id command [arg ...]"
             "From the balancer: a command that is executed once, however often it is sent with the same id.",
+        ReplRaw "repl|raw" 2 [ADMIN NOSCRIPT NO_AUTH NO_MULTI LOADING ALLOW_BUSY] NONE Server "7.0.15"
+            {Protocol OwnNode Movable Base [] []} "O(1)"
+            ""
+            "From the balancer: ends the messages of REPL MARKS, because it passes the following bytes on without reading them.",
         ReplScript "repl|script" -6 [NOSCRIPT] NONE Server "7.0.15"
             {Write OwnNode Movable Base [] []} "That of the commands that it contains"
             "LOAD|EVAL script command arg [arg ...]"

@@ -6,6 +6,7 @@ use crate::node::context::{Context, Flow, Tally};
 use crate::node::pubsub::monitor;
 use crate::node::stats::recording;
 use crate::node::stats::slowlog::LogType;
+use crate::order::outcome::Outcome;
 use crate::reactor::timer::Nanos;
 use crate::wire::reply;
 use crate::wire::request::{Args, OwnedArgs};
@@ -186,7 +187,12 @@ fn end_timing(
 }
 
 /// Replies with the error of a command that was not admitted, and counts that.
-pub fn reject(ctx: &mut Context<'_, '_, '_>, spec: Option<&CommandSpec>, text: &[u8]) {
+pub fn reject(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: Option<&CommandSpec>,
+    (outcome, text): (Outcome, &[u8]),
+) {
+    ctx.set_outcome(outcome);
     if !is_counted(ctx) {
         let stats = &mut ctx.node.metrics.stats;
         spec.into_iter()

@@ -12,11 +12,13 @@ use crate::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::disk::wal::PAYLOAD_BYTES_MAX;
 use crate::node::clients::message::Message;
 use crate::node::context::{Context, Flow, Request, Tally};
+use crate::node::loans::Lack;
 use crate::node::peers::EVICTION_VERSION;
 use crate::node::peers::condition::Shortage;
 use crate::node::peers::messages::Attempt;
 use crate::node::pubsub::notifications;
 use crate::node::{Node, Stall};
+use crate::order::outcome::{Failure, Refusal};
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
 use crate::shard::section::ENTRY_BYTES_MAX;
@@ -55,8 +57,10 @@ const ASKING_NANOS_MAX: Nanos = 1_000_000_000;
 /// The error of reads on a leader whose followers answer too late.
 const NO_LEASE: &str = "CLUSTERDOWN the other replicas do not confirm the leader in time: the command was not executed";
 /// The error of a write that finds no space.
-pub const NO_SPACE_LEFT: &str =
-    "NOSPACE there is no space on the disk for this write: it was not applied";
+pub const NO_SPACE_LEFT: Failure<'_> = Failure::refused(
+    Refusal::NoSpace,
+    "NOSPACE there is no space on the disk for this write: it was not applied",
+);
 /// The error of writes that need space while the disk is full.
 const DISK_FULL: &str = "NOSPACE the disk is full: writes are rejected until there is space; reads and deletes still work";
 /// The error of writes that need space while a store can address no more.
@@ -71,7 +75,7 @@ const REPLICAS_LACK_SPACE: &str =
 /// The error of a unit whose changes are too long.
 const TOO_LONG: &str = "ERR the changes of one command or transaction take more than 640 MiB";
 /// The error of writes while the node stops.
-pub const STOPPING: &str = "ERR the node is stopping";
+pub const STOPPING: Failure<'_> = Failure::unavailable("ERR the node is stopping");
 
 /// What a write takes, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -152,17 +156,23 @@ impl Needs {
 
 /// Why writes to a shard that take this are rejected now.
 #[inline]
-pub fn write_error(node: &Node, shard: u16, space: Space) -> Option<&'static str> {
+pub fn write_error(node: &Node, shard: u16, space: Space, lack: Lack) -> Option<Failure<'static>> {
     if !node.lifecycle.stopping.accepts_writes() {
         return Some(STOPPING);
     }
+    shortage_error(node, shard, space, lack).map(Failure::failed)
+}
+
+/// The error if a shard lacks the memory or the disk space for writes that take this.
+#[inline]
+fn shortage_error(node: &Node, shard: u16, space: Space, lack: Lack) -> Option<&'static str> {
     let log = &node.engine.log;
     match space {
-        Space::Little => log.rejects_deletes().then_some(NO_SPACE_LEFT),
-        Space::Memory if is_exhausted(node) => Some(OUT_OF_MEMORY),
+        Space::Little => log.rejects_deletes().then_some(NO_SPACE_LEFT.text),
+        Space::Memory if is_exhausted(node, lack) => Some(OUT_OF_MEMORY),
         Space::Memory if lacks_memory(node) => Some(NO_MEMORY_LEFT),
         _ if node.engine.keyspace.is_full() => Some(STORE_FULL),
-        _ if log.is_full() || node.loans.lacks_space => Some(DISK_FULL),
+        _ if log.is_full() || lack.space => Some(DISK_FULL),
         _ => match node.peers.as_ref()?.conditions.shortages.get(&shard)? {
             Shortage::Disk => Some(REPLICAS_LACK_SPACE),
             Shortage::Memory => (space == Space::Memory).then_some(REPLICAS_LACK_MEMORY),
@@ -172,22 +182,23 @@ pub fn write_error(node: &Node, shard: u16, space: Space) -> Option<&'static str
 
 /// Why a unit is rejected now.
 #[inline]
-pub fn refusal(node: &Node, shard: u16, needs: Needs) -> Option<&'static str> {
-    // A script must not get this error from a command: its reply would be kept, and the next node would repeat it.
+pub fn refusal(node: &Node, shard: u16, needs: Needs, lack: Lack) -> Option<Failure<'static>> {
+    // A script must not get this error from a command: it would be its result, which no other node changes.
     if needs.may_write && !node.lifecycle.stopping.accepts_writes() && !needs.is_due {
         return Some(STOPPING);
     }
-    let of_script = (needs.denies_oom && is_exhausted(node)).then_some(OUT_OF_MEMORY);
+    let of_script =
+        (needs.denies_oom && is_exhausted(node, lack)).then_some(Failure::failed(OUT_OF_MEMORY));
     needs
         .space
-        .and_then(|space| write_error(node, shard, space))
+        .and_then(|space| write_error(node, shard, space, lack))
         .or(of_script)
 }
 
 /// Whether this node, or a lender of the present unit, exceeds `maxmemory`.
 #[inline]
-fn is_exhausted(node: &Node) -> bool {
-    node.memory.is_exhausted || node.loans.lacks_memory
+fn is_exhausted(node: &Node, lack: Lack) -> bool {
+    node.memory.is_exhausted || lack.memory
 }
 
 /// Whether the process has only its reserve of memory left.
@@ -366,7 +377,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
         false if is_lease_overdue(node, shard) => {
             let error = encoded(ctx.reply.format(), |it| it.error(NO_LEASE));
             once::keep_error(node, shard, ctx.request.id, &error);
-            return Some(ctx.error(NO_LEASE));
+            return Some(ctx.fail(Failure::failed(NO_LEASE)));
         }
         false => Stall::Lease(shard),
         true if node.engine.batches.is_split() && !node.engine.keyspace.can_execute(shard) => {
@@ -445,7 +456,7 @@ fn evict_bytes(node: &mut Node, bytes: usize) -> bool {
     let limit = node.config.options.memory;
     let can_write = node.engine.keyspace.borrowed().is_none()
         && !node.is_loading()
-        && write_error(node, 0, Space::Little).is_none()
+        && write_error(node, 0, Space::Little, Lack::default()).is_none()
         && !is_overloaded(node);
     let Some(eviction) = limit
         .eviction

@@ -24,6 +24,7 @@ use crate::command::data::{Command, Many, Pop};
 use crate::command::spec::CommandSpec;
 use crate::command::stream_id::ReadFrom;
 use crate::command::{parse, resolve};
+use crate::engine::keyspace::View;
 use crate::loan::message::Message;
 use crate::node::Node;
 use crate::node::clients::answer;
@@ -33,6 +34,7 @@ use crate::node::clients::ticket::{BLOCKING, Origin, Ticket};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::frames::Response;
 use crate::node::peers::messages::Attempt;
+use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
@@ -110,21 +112,40 @@ fn note_consumer(node: &mut Node, ticket: Ticket, many: &Many<'_>, args: Args<'_
     }
 }
 
-/// The arguments of a command that waits. In XREAD, the present last ids replace `$` and `+`.
-fn resolved(node: &Node, db: u8, many: &Many<'_>, args: Args<'_>) -> OwnedArgs {
+/// The arguments of a command that waits. In XREAD, the last ids in this view replace `$` and `+`.
+fn resolved(
+    ctx: &mut Context<'_, '_, '_>,
+    view: View,
+    many: &Many<'_>,
+    args: Args<'_>,
+) -> OwnedArgs {
     let Many::ReadStreams { keys, after, .. } = many else {
         return OwnedArgs::copy(args);
     };
+    let (mut interpreter, _) = ctx.interpreter();
+    interpreter.scope.view = view;
     let mut resolved = OwnedArgs::copy(args.take(args.len() - after.len()));
     for (key, after) in keys.iter().zip(after) {
-        let entry = node.engine.keyspace.lookup(db, key, node.engine.at_ms());
         let id = match *after {
             ReadFrom::After(id) => Some(id),
-            from => entry.and_then(|entry| stream::start(entry, from)),
+            from => interpreter.stream_start(key, from),
         };
         resolved.push(id.unwrap_or_default().to_string().as_bytes());
     }
     resolved
+}
+
+/// Lets the present client's XREAD keep the ids that `$` stands for, so that it misses no entry on a later leader. That
+/// one may lack the uncommitted entries, and give their ids to others. The client's own entries are not new to it.
+fn keep_ids(ctx: &mut Context<'_, '_, '_>, many: &Many<'_>, args: Args<'_>) {
+    let view = match ctx.request.follows_write {
+        true => View::Latest,
+        false => View::Committed,
+    };
+    let args = resolved(ctx, view, many, args);
+    if let Some(command) = ctx.node.waiting.blocked.commands.get_mut(&ctx.conn) {
+        command.args = args;
+    }
 }
 
 /// Lets a command wait if it may and its keys have no elements. `None`: it is executed.
@@ -166,15 +187,18 @@ pub fn wait(
     let term = ctx.node.engine.keyspace.term(shard);
     let serving = match ctx.node.waiting.blocked.commands.get_mut(&ctx.conn) {
         Some(command) => {
-            command.state = State::Here;
+            command.enter(State::Here);
             Serving::Always
         }
         None if ctx.node.engine.keyspace.borrowed().is_some() => Serving::Borrowing(term),
         None if ctx.request.attempt == Attempt::Notify => Serving::Never,
         None => Serving::InTerm(term),
     };
+    if serving == Serving::Always && earlier.is_none() && resolve::reads_from_last(args) {
+        keep_ids(ctx, many, args);
+    }
     let args = earlier.unwrap_or_else(|| {
-        let resolved = resolved(ctx.node, db, many, args);
+        let resolved = resolved(ctx, View::Latest, many, args);
         if resolve::reads_from_last(args) {
             once::keep_note(ctx, shard, resolved.args());
         }
@@ -274,7 +298,7 @@ pub fn end(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, ending: Endin
     }
     if command.state == State::Here {
         blocked.queues.remove_attempts(command.watcher(), None);
-        command.state = State::Due;
+        command.on_dequeued();
     }
     if !command.state.is_running() {
         let ticket = command.ticket;
@@ -287,7 +311,7 @@ pub fn end(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, ending: Endin
                 net,
                 &ticket,
                 1,
-                &reply::encoded_nil_array(ticket.format),
+                (Outcome::Executed, &reply::encoded_nil_array(ticket.format)),
                 Vec::new(),
             ),
             false => blocked.due.push(conn),
@@ -342,8 +366,7 @@ pub fn is_waiting(node: &Node, conn: ConnId) -> bool {
 pub fn wait_again(node: &mut Node, conn: ConnId, is_unknown: bool) {
     let blocked = &mut node.waiting.blocked;
     if let Some(command) = blocked.commands.get_mut(&conn) {
-        debug_assert!(command.state.is_running(), "its reply was held");
-        command.state = State::Due;
+        command.on_attempt_lost();
         command.may_be_served |= is_unknown;
         blocked.due.push(conn);
     }

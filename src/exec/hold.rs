@@ -11,6 +11,7 @@ use crate::node::context::Context;
 use crate::node::peers::{REDIS_8_VERSION, TRANSFERS_VERSION};
 use crate::node::pubsub::notifications;
 use crate::node::pubsub::tracking::Writer;
+use crate::order::outcome::{Failure, Outcome};
 
 use super::once;
 
@@ -75,7 +76,7 @@ pub fn has_written(ctx: &Context<'_, '_, '_>) -> bool {
 /// Undoes a unit, and replaces its reply by an error.
 pub fn abort(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, text: &str) {
     undo(ctx, unit);
-    ctx.reply.error(text);
+    ctx.fail(Failure::failed(text));
 }
 
 /// Undoes a unit, and removes its reply.
@@ -169,7 +170,7 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
     };
     (ticket.db, ticket.flags) = (unit.db, ticket.flags | unit.flags);
     let details = (unit.again.is_some() || ctx.reply.has_shared()).then(|| details(ctx, unit));
-    let node = &mut *ctx.node;
+    let (node, outcome) = (&mut *ctx.node, ctx.outcome);
     let again = details.as_ref().and_then(|details| details.again.as_ref());
     let (reply, notices) = (
         ctx.reply.written_from(unit.before),
@@ -191,7 +192,8 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
     let mut last = None;
     if let Some(client) = node.clients.get_mut(ctx.conn).filter(|_| needs_place) {
         // Invalidations have their places between the replies.
-        let may_merge = details.is_none() && client.tracking.is_none();
+        let may_merge =
+            details.is_none() && client.tracking.is_none() && outcome == Outcome::Executed;
         let pending = &mut client.pending;
         let shared = details.iter().flat_map(|details| &details.shared);
         pending.bytes += std::mem::take(&mut ctx.request.bytes)
@@ -202,6 +204,7 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
         let precedes = |last: &&mut HeldReply| {
             last.ticket.number + 1 == pending.queue.assigned()
                 && last.details.is_none()
+                && last.outcome == outcome
                 && can_merge(&last.ticket, &ticket)
         };
         last = held
@@ -220,12 +223,13 @@ fn hold(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>, shard: u16) {
         None => held.replies.push(HeldReply {
             ticket,
             count: 1,
+            outcome,
             end,
             details,
         }),
     }
     ctx.reply.truncate(unit.before);
-    ctx.is_held = true;
+    (ctx.is_held, ctx.outcome) = (true, Outcome::Executed);
 }
 
 fn details(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) -> Box<Details> {

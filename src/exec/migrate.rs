@@ -30,6 +30,7 @@ use crate::node::Node;
 use crate::node::clients::answer;
 use crate::node::clients::ticket::Ticket;
 use crate::node::context::{Context, Flow};
+use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::limits::OutputLimits;
 use crate::reactor::net::Net;
@@ -302,7 +303,14 @@ impl Migration {
         {
             let error = error.or(moved.next().map(|_| NOT_DELETED.into()));
             put(error, &mut Reply::new(&mut out, ticket.format));
-            return answer::answer(cx.app, &mut cx.net, &ticket, 1, &out, Vec::new());
+            return answer::answer(
+                cx.app,
+                &mut cx.net,
+                &ticket,
+                1,
+                (Outcome::Executed, &out),
+                Vec::new(),
+            );
         }
         let delete = |ctx: &mut Context<'_, '_, '_>| {
             let (mut interpreter, reply) = ctx.interpreter();

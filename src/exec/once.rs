@@ -7,12 +7,14 @@ use std::ops::Range;
 use crate::command::encode::Change;
 use crate::command::id::CommandId;
 use crate::command::session::{RequestId, decode_numbers};
+use crate::command::spec::{CommandSpec, flag};
 use crate::engine::keyspace::View;
 use crate::engine::keyspace::replicas::Keeping;
 use crate::node::Node;
 use crate::node::clients::held::Notice;
 use crate::node::context::Context;
 use crate::node::peers::{KEPT_REPLIES_VERSION, SESSIONS_VERSION, frames};
+use crate::order::outcome::{Failure, Outcome, Refusal};
 use crate::store::sessions::session::{Found, NOTE};
 use crate::wire::reply::encoded;
 use crate::wire::request::{Args, OwnedArgs};
@@ -21,8 +23,13 @@ use crate::wire::request::{Args, OwnedArgs};
 pub(super) const FORGOTTEN: &str =
     "UNKNOWN the command may have been executed, and its reply is no longer kept";
 /// The reply to a write whose connection the balancer has given up. No client receives it.
-pub const FENCED: &str =
-    "ERR the balancer has closed the connection of this command: it was not executed";
+pub const FENCED: Failure<'_> = Failure::refused(
+    Refusal::Fenced,
+    "ERR the balancer has closed the connection of this command: it was not executed",
+);
+/// The first byte of the reply to a blocking command that has to wait in `main` instead. Its arguments follow. The log
+/// keeps no outcome beside a reply, and no other reply of a blocking command begins with this byte.
+pub const GOES_TO_MAIN: u8 = 1;
 /// The reply to a repeated request that has failed before, if it would now take effect behind a later one.
 pub(super) const OVERTAKEN: &str = "TRYAGAIN the command has failed on a node that was lost, and later ones have run: it was not executed";
 /// An error is kept in place of a longer reply.
@@ -76,6 +83,11 @@ pub fn kept_reply(node: &Node, shard: u16, id: RequestId) -> Option<&[u8]> {
     }
 }
 
+/// Whether a reply to a blocking command, which was stored or sent without its outcome, refers it to `main`.
+pub fn is_referral(reply: &[u8]) -> bool {
+    reply.first() == Some(&GOES_TO_MAIN)
+}
+
 /// Rejects the present request if the guard of its connection is fenced. Returns true if it did.
 #[inline]
 pub fn reject_late(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
@@ -85,7 +97,7 @@ pub fn reject_late(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
         .is_some_and(|guard| is_fenced(ctx.node, shard, ctx.request.id, guard));
     if is_late {
         end_connection(ctx, shard);
-        ctx.reply.error(FENCED);
+        ctx.fail(FENCED);
     }
     is_late
 }
@@ -121,13 +133,18 @@ pub(super) fn end_connection(ctx: &mut Context<'_, '_, '_>, shard: u16) {
 
 /// Replies to the present request as before, if it must not be executed. Returns true if it did.
 #[inline]
-pub fn repeat_reply(ctx: &mut Context<'_, '_, '_>, shard: u16) -> bool {
+pub fn repeat_reply(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, shard: u16) -> bool {
     let Some(id) = ctx.request.id else {
         return false;
     };
     match find(ctx.node, shard, id, ctx.request.is_repeated) {
         Found::New | Found::Note(_) => return false,
-        Found::Reply(reply) => ctx.reply.raw(reply),
+        Found::Reply(reply) => {
+            if spec.is(flag::BLOCKING) && is_referral(reply) {
+                ctx.outcome = Outcome::Referred;
+            }
+            ctx.reply.raw(reply);
+        }
         Found::Unknown => ctx.reply.error(FORGOTTEN),
     }
     ctx.node.metrics.stats.repeated_replies += 1;

@@ -71,7 +71,7 @@ pub fn on_repeated(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) {
     let kept = || once::kept_reply(ctx.node, ticket?.shard, ctx.request.id?);
     let is_reported = referral
         .and_then(|it| it.response.as_ref())
-        .is_some_and(|it| kept() == Some(&it.0));
+        .is_some_and(|it| kept() == Some(&it.1));
     if (spec.is_script() || spec.id == CommandId::Exec)
         && (is_local || is_understood)
         && !is_reported

@@ -11,6 +11,7 @@ use crate::node::clients::held::{Held, HeldReply};
 use crate::node::clients::ticket::{ACK_ON_LEADER, ANSWERED, CLOSES};
 use crate::node::context::Context;
 use crate::node::pubsub::{invalidation, notifications};
+use crate::order::outcome::Outcome::Executed;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::testing::failpoint::{self, Point};
@@ -49,7 +50,7 @@ pub fn release(
                 &mut cx.net,
                 &reply.ticket,
                 reply.count,
-                bytes,
+                (reply.outcome, bytes),
                 shared,
             );
             if reply.ticket.has(CLOSES) {
@@ -84,7 +85,14 @@ pub fn acknowledge(cx: &mut Cx<'_, Node>) {
             }
         }
         for (ticket, bytes) in due {
-            answer::answer(cx.app, &mut cx.net, &ticket, 0, &bytes, Vec::new());
+            answer::answer(
+                cx.app,
+                &mut cx.net,
+                &ticket,
+                0,
+                (Executed, &bytes),
+                Vec::new(),
+            );
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::node::clients::transaction::{LeaderTerm, Watcher};
 use crate::node::context::{Context, Flow};
 use crate::node::peers::messages::Attempt;
 use crate::node::pubsub::notifications;
+use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::net::Net;
 
 use super::admit::{self, Needs, OUT_OF_MEMORY, Space};
@@ -98,13 +99,13 @@ pub fn run(
     // The kept reply of a late read would lack the rejected writes before it.
     let (mut flow, has_effect) = (Flow::Continue, needs.may_write || ctx.request.id.is_some());
     if shard.is_some_and(|shard| {
-        once::repeat_reply(ctx, shard) || has_effect && once::reject_late(ctx, shard)
+        once::repeat_reply(ctx, plan.spec, shard) || has_effect && once::reject_late(ctx, shard)
     }) {
         running.flags |= REPEATED;
         ctx.remove_attempts();
         reads::on_repeated(ctx, plan.spec);
-    } else if let Some(text) = refusal(ctx, plan, shard).filter(|_| !is_withdrawn) {
-        refuse(ctx, plan.spec, text);
+    } else if let Some(failure) = refusal(ctx, plan, shard).filter(|_| !is_withdrawn) {
+        refuse(ctx, plan.spec, failure);
         if ctx.request.id.is_some() && ctx.node.lifecycle.stopping.accepts_writes() {
             (running.flags, running.again) = (flags(ctx, plan, flow) & !ACK_ON_LEADER, plan.again);
             hold::end(ctx, &running);
@@ -165,7 +166,8 @@ pub fn resume(
     let mut ctx = Context::resumed(node, net, &mut out, ticket);
     let flow = run(&mut ctx);
     if flow == Flow::Continue && !ctx.is_held {
-        answer::answer(node, net, &ticket, 1, &out, Vec::new());
+        let outcome = ctx.outcome;
+        answer::answer(node, net, &ticket, 1, (outcome, &out), Vec::new());
     }
     flow
 }
@@ -217,9 +219,9 @@ fn end_compound(
     plan: &Plan<'_>,
     running: &hold::Running<'_>,
 ) -> bool {
-    if access::is_trial(ctx.node) {
+    if access::is_trial(ctx.node, ctx.obstacle.as_ref()) {
         hold::undo(ctx, running);
-        (ctx.abort, ctx.db) = (None, running.db);
+        (ctx.abort, ctx.db, ctx.outcome) = (None, running.db, Outcome::Executed);
         ctx.pushed.clear();
         return false;
     }
@@ -279,19 +281,25 @@ fn is_retry(ctx: &Context<'_, '_, '_>, plan: &Plan<'_>) -> bool {
 
 /// Why a unit is not executed.
 #[inline]
-fn refusal(ctx: &Context<'_, '_, '_>, plan: &Plan<'_>, shard: Option<u16>) -> Option<&'static str> {
-    admit::refusal(ctx.node, shard.unwrap_or(0), plan.needs)
-        .or_else(|| once::overtaken_error(ctx, plan.spec.id, shard?))
+fn refusal(
+    ctx: &Context<'_, '_, '_>,
+    plan: &Plan<'_>,
+    shard: Option<u16>,
+) -> Option<Failure<'static>> {
+    admit::refusal(ctx.node, shard.unwrap_or(0), plan.needs, ctx.request.lack)
+        .or_else(|| once::overtaken_error(ctx, plan.spec.id, shard?).map(Failure::failed))
 }
 
 /// Rejects a unit that has done nothing.
 #[cold]
-pub fn refuse(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, text: &str) {
+pub fn refuse(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, failure: Failure<'_>) {
+    let Failure { outcome, text } = failure;
     match spec.id == CommandId::Exec {
-        true if text == OUT_OF_MEMORY => ctx.reply.error(&format!(
-            "EXECABORT Transaction discarded because of: {text}"
-        )),
-        true => ctx.reply.error(text),
-        false => account::reject(ctx, Some(spec), text.as_bytes()),
+        true if text == OUT_OF_MEMORY => {
+            let text = format!("EXECABORT Transaction discarded because of: {text}");
+            ctx.fail(Failure::new(outcome, &text));
+        }
+        true => drop(ctx.fail(failure)),
+        false => account::reject(ctx, Some(spec), (outcome, text.as_bytes())),
     }
 }

@@ -13,8 +13,10 @@ use crate::engine::interpreter::Scope;
 use crate::node::Node;
 use crate::node::auth::users::Denied;
 use crate::node::context::{Context, Flow, Tally};
+use crate::node::loans::{Lack, Obstacle};
 use crate::node::long_script::ScriptTimer;
 use crate::node::peers::missing_feature;
+use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::script::Program;
@@ -49,6 +51,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
     let has_written = hold::has_written(ctx);
     // Its commands need the whole node.
     let (scripts, errors) = (std::mem::take(&mut ctx.node.scripts), ctx.reply.errors());
+    let before = ctx.reply.len();
     let mut running = Running {
         node: ctx.node,
         net: ctx.net,
@@ -59,7 +62,10 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         follows_write: ctx.request.follows_write,
         scope: ctx.scope,
         logged: ctx.logged,
+        lack: ctx.request.lack,
         pushed: &mut ctx.pushed,
+        obstacle: &mut ctx.obstacle,
+        monitored: &mut ctx.monitored,
         call,
         execute,
         db: ctx.db,
@@ -76,17 +82,26 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, call: &Call<'_>, execute: Execute<'_>)
         &mut running,
         &mut ctx.reply,
     );
-    let (reads, abort) = (running.reads.take(), running.abort);
+    let (reads, abort, may_have_written) =
+        (running.reads.take(), running.abort, running.has_written);
     let stopped = running.timer.finish(running.node);
     ctx.is_error_counted = running.has_failed && ctx.reply.errors() != errors;
     ctx.node.scripts = scripts;
+    let has_effect = may_have_written || !ctx.node.listeners.notices.is_empty();
+    if !has_effect
+        && ctx.reply.errors() != errors
+        && reply::is_error(ctx.reply.written_from(before))
+    {
+        ctx.set_outcome(Outcome::Failed);
+    }
     if result == Err(Stop::OutOfMemory) {
         ctx.abort = Some(OUT_OF_MEMORY);
     } else if result == Err(Stop::NoMemoryLeft) {
         ctx.abort = Some(NO_MEMORY_LEFT);
     } else if result.is_err() {
         ctx.abort = Some(abort.unwrap_or(stopped));
-    } else if let Some(reads) = reads.filter(|_| !access::is_trial(ctx.node)) {
+    } else if let Some(reads) = reads.filter(|_| !access::is_trial(ctx.node, ctx.obstacle.as_ref()))
+    {
         reads.report(ctx);
     }
     Flow::Continue
@@ -101,7 +116,10 @@ struct Running<'r, 'n> {
     follows_write: bool,
     scope: Scope,
     logged: u64,
+    lack: Lack,
     pushed: &'r mut Vec<u8>,
+    obstacle: &'r mut Option<Obstacle>,
+    monitored: &'r mut Option<Vec<(ConnId, Vec<u8>)>>,
     call: &'r Call<'r>,
     execute: Execute<'r>,
     db: u8,
@@ -120,7 +138,7 @@ struct Running<'r, 'n> {
 
 impl Commands for Running<'_, '_> {
     fn is_overdue(&mut self) -> bool {
-        self.trial_checks += u32::from(access::is_trial(self.node));
+        self.trial_checks += u32::from(self.is_trial());
         self.trial_checks > TRIAL_CHECKS_MAX || self.timer.check(self.node, self.net)
     }
 
@@ -140,9 +158,10 @@ impl Commands for Running<'_, '_> {
         (ctx.in_transaction, ctx.in_script) = (true, true);
         (ctx.db, ctx.scope, ctx.logged) = (self.db, self.scope, self.logged);
         (ctx.request.tally, ctx.request.follows_write) = (self.tally, self.follows_write);
+        ctx.monitored = self.monitored.take();
         match admitted {
             Ok(spec) => drop((self.execute)(&mut ctx, spec, args)),
-            Err(text) => account::reject(&mut ctx, spec, text.as_bytes()),
+            Err(text) => account::reject(&mut ctx, spec, (Outcome::Failed, text.as_bytes())),
         }
         if ctx.reply.is_over_limit() && ctx.reply.bytes_max() < MEMORY_BYTES_MAX {
             ctx.abort = Some(NO_MEMORY_LEFT);
@@ -150,14 +169,19 @@ impl Commands for Running<'_, '_> {
         ctx.reply.fail_if_over_limit(0);
         self.has_failed = reply::is_error(ctx.reply.written_from(0));
         self.pushed.append(&mut ctx.pushed);
+        *self.monitored = ctx.monitored.take();
         (self.db, self.abort) = (ctx.db, self.abort.or(ctx.abort));
         // A library keeps its variables, so a function must not take a missing key for an absent one.
         self.abort.is_none()
-            && !(matches!(self.call.program, Program::Function(_)) && access::is_trial(self.node))
+            && !(matches!(self.call.program, Program::Function(_)) && self.is_trial())
     }
 }
 
 impl Running<'_, '_> {
+    fn is_trial(&self) -> bool {
+        access::is_trial(self.node, self.obstacle.as_ref())
+    }
+
     /// The specification of a command, if this script may run it now.
     fn admit(
         &mut self,
@@ -187,11 +211,10 @@ impl Running<'_, '_> {
         if parse::exceeds_databases(spec, args, self.node.config.options.databases) {
             return Err(parse::NO_SUCH_DATABASE.into());
         }
-        if self
-            .scope
-            .only
-            .is_some_and(|shard| !access::check(self.node, shard, spec, args))
+        if let Some(shard) = self.scope.only
+            && let Err(obstacle) = access::check(self.node, shard, spec, args)
         {
+            *self.obstacle = obstacle;
             return Err(self.stop(FOREIGN_KEY));
         }
         if spec.is(flag::WRITE) && !self.has_written {
@@ -202,7 +225,8 @@ impl Running<'_, '_> {
                 Space::Memory
             };
             let (shard, space) = (self.scope.only.unwrap_or(0), Space::of(spec).min(most));
-            admit::write_error(self.node, shard, space).map_or(Ok(()), Err)?;
+            admit::write_error(self.node, shard, space, self.lack)
+                .map_or(Ok(()), |it| Err(it.text))?;
             self.has_written = true;
         }
         self.reads.iter_mut().for_each(|it| it.add(spec, args));
@@ -228,7 +252,7 @@ impl Running<'_, '_> {
         let description =
             client.map_or_else(String::new, |client| client.describe(self.net, false));
         let denied = Denied::of(denial, spec, args, "lua", self.call.users[0].name.clone());
-        if !access::is_trial(self.node) {
+        if !self.is_trial() {
             self.node
                 .access
                 .note(denied, self.node.engine.unix_ms(), description);

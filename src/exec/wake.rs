@@ -214,7 +214,7 @@ fn serve_waiter(node: &mut Node, net: &mut Net<'_, Node>, number: u64, handle: H
     }
     if let Some(command) = node.waiting.blocked.commands.get_mut(&ticket.conn) {
         debug_assert_eq!(command.state, State::Here);
-        command.state = State::Running;
+        command.enter(State::Running);
     }
     let step = Step::Data(Ok(command));
     let mut unit = Unit::command(table::spec(ticket.command), waiter.args.args(), &step);
@@ -277,7 +277,8 @@ pub fn on_moved(node: &mut Node, now: Nanos) {
         };
         match blocked.commands.get_mut(&waiter.ticket.conn) {
             Some(command) => {
-                (command.state, command.args) = (State::Due, waiter.args);
+                command.on_dequeued();
+                command.args = waiter.args;
                 blocked.due.push(waiter.ticket.conn);
             }
             None => notify(node, now, waiter),

@@ -236,6 +236,10 @@ impl Borrower {
         })
     }
 
+    fn is_ready(&self, number: u64) -> bool {
+        matches!(self.status(number), Some(Status::Ready(..)))
+    }
+
     /// A ready unit has run, and was undone because it needs these further keys. `base` is its demand on a new lender.
     pub fn extend(
         &mut self,
@@ -244,6 +248,7 @@ impl Borrower {
         claims: &BTreeMap<u16, Claim>,
         base: &Demand,
     ) {
+        debug_assert!(self.is_ready(number), "a unit runs with all of its keys");
         let unit = self.units.get_mut(&number).expect("the unit is ready");
         (unit.runs, unit.waited) = (unit.runs + 1, 0);
         for (&lender, claim) in claims {
@@ -271,10 +276,7 @@ impl Borrower {
         number: u64,
         mut outcome: impl FnMut(u16) -> [Bytes; 2],
     ) {
-        assert!(
-            matches!(self.status(number), Some(Status::Ready(..))),
-            "a unit runs with all of its keys"
-        );
+        assert!(self.is_ready(number), "a unit runs with all of its keys");
         for (lender, lock) in self.end_attempt(number) {
             let ([changes, reply], at_ms) = (outcome(lender), replica.at_ms());
             replica.log(Record::Outbox(Return {
@@ -290,6 +292,7 @@ impl Borrower {
 
     /// Lets a ready unit have its keys until it is removed, however long that takes.
     pub fn keep(&mut self, number: u64) {
+        debug_assert!(self.is_ready(number), "only granted keys are kept");
         self.units.entry(number).and_modify(|it| it.is_kept = true);
     }
 
@@ -305,7 +308,8 @@ impl Borrower {
             return Vec::new();
         };
         if let Some(attempt) = unit.attempt.take() {
-            self.attempts.remove(&attempt);
+            let owner = self.attempts.remove(&attempt);
+            debug_assert_eq!(owner, Some(number), "an attempt belongs to one unit");
         }
         self.pausing.take_if(|it| it.0 == number);
         self.may_start = true;
@@ -335,6 +339,11 @@ impl Borrower {
         let number = self.attempts.get(&grant.lock.attempt);
         let loan = number.and_then(|it| self.units.get_mut(it)?.loans.get_mut(&lender));
         if let Some(loan) = loan.filter(|loan| !loan.is_granted()) {
+            debug_assert!(grant.round <= loan.round, "a grant follows its request");
+            debug_assert!(
+                loan.grant.as_ref().is_none_or(|it| it.lock == grant.lock),
+                "an attempt has one lock at each lender"
+            );
             loan.grant = Some(grant);
         }
     }
@@ -342,6 +351,10 @@ impl Borrower {
     /// Receives REFUSE.
     pub fn on_refused(&mut self, attempt: u64, refusal: Refusal) {
         if let Some(&number) = self.attempts.get(&attempt) {
+            debug_assert!(
+                self.units[&number].refusal.is_none(),
+                "a unit that has failed has no attempt"
+            );
             self.units
                 .entry(number)
                 .and_modify(|it| it.refusal = Some(refusal));
@@ -423,6 +436,10 @@ impl Borrower {
             let unit = self.units.get_mut(&number).expect("it was just listed");
             unit.is_queued = is_queued;
             if is_able && !is_queued {
+                debug_assert!(
+                    unit.loans.values().all(|it| it.grant.is_none()),
+                    "an attempt begins without the grants of an earlier one"
+                );
                 self.last += 1;
                 (unit.attempt, unit.waited) = (Some(self.last), 0);
                 self.attempts.insert(self.last, number);

@@ -113,6 +113,10 @@ impl Lender {
                 keys.take_back(returned, request);
             }
             keys.log(Record::Unlock(name));
+            debug_assert!(
+                keys.ledger().latest().has_ended(name),
+                "a return ends its lock"
+            );
         }
         self.waiting.remove(&name.attempt);
         self.returning.insert(name);
@@ -220,6 +224,13 @@ impl Waiting {
                     claim,
                     request,
                 }));
+                debug_assert!(
+                    keys.ledger()
+                        .latest()
+                        .holders(&demand.claim)
+                        .all(|it| it == attempt),
+                    "a key is lent to one attempt at a time"
+                );
                 self.is_logged = true;
             }
         }

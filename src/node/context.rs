@@ -3,17 +3,18 @@
 use std::io;
 use std::rc::Rc;
 
-use super::loans::Progress;
+use super::loans::{Lack, Obstacle, Progress};
 use crate::command::data::Command;
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
 use crate::command::spec::flag;
 use crate::command::table;
 use crate::engine::interpreter::{Interpreter, Scope};
+use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
-use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::reply::Reply;
 
 use super::clients::blocked::Waiter;
 use super::clients::client::{Client, ReplyMode};
@@ -157,6 +158,8 @@ pub struct Request {
     pub acks_on_leader: bool,
     /// The kind of attempt, if it blocks.
     pub attempt: Attempt,
+    /// What the lenders of its keys lack.
+    pub lack: Lack,
     /// How it is counted.
     pub tally: Tally,
 }
@@ -218,6 +221,10 @@ pub struct Context<'c, 'n, 'o> {
     pub stall: Option<Stall>,
     /// What earlier runs of the present unit have left, if it is forwarded and keys may be lent.
     pub progress: Option<&'c mut Progress>,
+    /// What has stopped a script of the present unit, which is undone and runs again.
+    pub obstacle: Option<Obstacle>,
+    /// The lines of MONITOR, while the present unit may still be undone and run again.
+    pub monitored: Option<Vec<(ConnId, Vec<u8>)>>,
     /// The scope of the present unit.
     pub scope: Scope,
     /// [`Keyspace::logged`](crate::engine::keyspace::Keyspace::logged) when the unit began.
@@ -228,6 +235,8 @@ pub struct Context<'c, 'n, 'o> {
     pub is_error_counted: bool,
     /// Whether the reply to the last unit was moved to a batch.
     pub is_held: bool,
+    /// The outcome of the present request. It moves to the batch with a held reply.
+    pub outcome: Outcome,
 }
 
 impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
@@ -252,11 +261,14 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
             pushed: Vec::new(),
             stall: None,
             progress: None,
+            obstacle: None,
+            monitored: None,
             scope: Scope::default(),
             logged: 0,
             abort: None,
             is_error_counted: false,
             is_held: false,
+            outcome: Outcome::Executed,
         }
     }
 
@@ -353,6 +365,19 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
         Flow::Continue
     }
 
+    /// Answers with an error that is not the result of an execution.
+    pub fn fail(&mut self, failure: Failure<'_>) -> Flow {
+        self.set_outcome(failure.outcome);
+        self.error(failure.text)
+    }
+
+    /// Sets the outcome of the present request. A command of a transaction or a script has none of its own.
+    pub fn set_outcome(&mut self, outcome: Outcome) {
+        if !self.in_transaction {
+            self.outcome = outcome;
+        }
+    }
+
     /// Counts the present command, whose reply follows later, and returns the place of that reply.
     pub fn reserve_reply(&mut self, command: CommandId, shard: u16) -> Ticket {
         self.count(command);
@@ -388,23 +413,14 @@ impl<'c, 'n, 'o> Context<'c, 'n, 'o> {
     /// Pushes bytes to any client: after the reply of the present command if it is the same client. A client with more
     /// than 32 MiB of unread messages is closed.
     pub fn push(&mut self, conn: ConnId, bytes: &[u8]) {
-        let is_own = conn == self.conn;
-        let unsent = if is_own {
-            self.reply.len() + self.pushed.len()
-        } else {
-            0
-        };
+        if conn != self.conn {
+            return output::push(self.node, self.net, conn, bytes);
+        }
+        let unsent = self.reply.len() + self.pushed.len();
         if !output::accepts_push(&self.node.clients, self.net, conn, unsent) {
             return;
         }
-        if !is_own {
-            // In RESP2, a message must not overtake the reply to the EXEC that has subscribed.
-            let client = self.node.clients.get_mut(conn);
-            let client = client.filter(|client| client.modes.format == ReplyFormat::Resp2);
-            if !client.is_some_and(|client| client.pending.keep_behind(bytes)) {
-                self.net.write_to(conn, bytes);
-            }
-        } else if self.in_transaction {
+        if self.in_transaction {
             self.pushed.extend_from_slice(bytes);
         } else {
             self.reply.raw(bytes);

@@ -12,6 +12,7 @@ use crate::loan::message::{Crossing, Message, RemoteWaiter};
 use crate::node::clients::spread::Rank;
 use crate::node::clients::ticket::Ticket;
 use crate::node::peers::request::ForwardedRequest;
+use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::NodeId;
@@ -101,8 +102,8 @@ pub struct Referral {
     pub guard: Option<RequestId>,
     /// Where its own response goes.
     pub ticket: Option<Ticket>,
-    /// The response of `main`, and its time.
-    pub response: Option<(Vec<u8>, Nanos)>,
+    /// The outcome and the reply in `main`, and the time of their arrival.
+    pub response: Option<(Outcome, Vec<u8>, Nanos)>,
 }
 
 /// Why a script cannot continue in its shard.
@@ -112,6 +113,15 @@ pub enum Obstacle {
     Locked(Claim),
     /// Some of these keys are in other shards.
     Foreign(Claim),
+}
+
+/// The writes that one of a unit's lenders rejects.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Lack {
+    /// Those that need memory.
+    pub memory: bool,
+    /// Those that need space in its log.
+    pub space: bool,
 }
 
 /// A shard other than `main` that this node leads.
@@ -172,16 +182,6 @@ pub struct Loans {
     pub last_unit_at_expiry: u64,
     /// The deferred writes, by client.
     pub deferred: BTreeMap<ConnId, Deferred>,
-    /// While a unit that is deferred becomes a request: its rank.
-    pub deferring: Option<Rank>,
-    /// What has stopped the present unit.
-    pub obstacle: Option<Obstacle>,
-    /// The lines of MONITOR, while the present unit may still be undone and run again.
-    pub monitored: Option<Vec<(ConnId, Vec<u8>)>>,
-    /// Whether a lender of the present unit rejects writes that need memory.
-    pub lacks_memory: bool,
-    /// Whether one rejects writes that need space in its log.
-    pub lacks_space: bool,
     /// Whether a blocked client was not served because one of its keys is lent.
     pub has_unserved: bool,
     arrivals: u64,

@@ -12,14 +12,15 @@
 //! 2. **No write is sent while a blocking command is unanswered.** A command that timed out keeps no reply.
 //! 3. **No unit leaves a node that holds an earlier one for its shard.** If the earlier one is undone and repeated, it
 //!    would reach the next leader second.
-//! 4. **No numbered unit starts after an earlier unit has [failed](refusal) in a way that its sender repeats.**
+//! 4. **No numbered unit starts after an earlier unit has [failed](outcome) in a way that its sender repeats.**
 //!
 //! Three further rules need no state here. A node executes no unit while it has forwarded any for that shard. It holds
 //! the reply to a unit that follows a held one, so that both run again or neither does. And a repeated unit without a
 //! kept reply fails if a later one of its connection has one.
 
+pub mod mark;
+pub mod outcome;
 pub mod progress;
-pub mod refusal;
 
 /// What is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -17,17 +17,17 @@ use crate::exec::admit::{self, OUT_OF_MEMORY};
 use crate::exec::command::Step;
 use crate::node::catalog::admission;
 use crate::node::clients::client::{Client, ClientAddress, ReplyMode};
+use crate::node::clients::marks::Marks;
 use crate::node::context::{Context, DelayedReply, Flow, Request, Wait};
 use crate::node::peers::messages::Attempt;
 use crate::node::peers::{ORDER_VERSION, OWN_IDS_VERSION};
 use crate::node::pubsub::invalidation;
-use crate::order::refusal::{Refusal, refusal};
+use crate::order::outcome::{Failure, Outcome, Refusal};
 use crate::wire::number;
-use crate::wire::opening::KILLED;
 use crate::wire::reply::{self, ReplyFormat};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::commands::{pubsub, script, transaction};
+use super::commands::{marks, pubsub, script, transaction};
 use super::handlers::handle;
 use super::{access, audit, catalog};
 
@@ -36,8 +36,9 @@ const LOADING: &str = "LOADING Marline is loading the dataset in memory";
 /// The error of DEBUG where it is disabled.
 const NO_DEBUG: &str = "ERR DEBUG command not allowed: see the option enable-debug-command";
 /// The error of a numbered request before the node knows that all members have sessions.
-const NO_SESSIONS: &str =
-    "TRYAGAIN this node accepts no numbered requests yet: the command was not executed";
+const NO_SESSIONS: Failure<'_> = Failure::unavailable(
+    "TRYAGAIN this node accepts no numbered requests yet: the command was not executed",
+);
 
 /// Runs one request of `request_bytes` bytes.
 pub fn request(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, request_bytes: usize) -> Flow {
@@ -78,15 +79,18 @@ fn check_and_run(
         {
             return request(ctx, call, request_bytes);
         }
+        Ok(spec) if spec.id == CommandId::ReplRaw && ctx.client().connection.marks == Marks::On => {
+            return marks::end(ctx);
+        }
         Ok(spec) => spec,
         Err(_) if is_http(args) => return reject_http(ctx),
         Err((spec, text)) => return reject_with_syntax(ctx, spec, args, &text),
     };
-    if !has_lease && let Some(flow) = catalog::without_lease(ctx, spec, args, reject) {
+    if !has_lease && let Some(flow) = catalog::without_lease(ctx, spec, args, refuse) {
         return flow;
     }
     if !is_unlimited && let Some(text) = access::denial(ctx, spec, args) {
-        return reject_in_turn(ctx, spec, &text);
+        return reject_in_turn(ctx, spec, Failure::refused(Refusal::Denied, &text));
     }
     if ctx.node.is_loading()
         && let Some(flow) = reject_while_loading(ctx, spec)
@@ -96,7 +100,7 @@ fn check_and_run(
     if let Some(script) = &ctx.node.waiting.script
         && let Some(text) = script.refusal(spec, args)
     {
-        return reject(ctx, Some(spec), text.as_bytes());
+        return refuse(ctx, spec, Failure::refused(Refusal::Busy, text));
     }
     if request_bytes > admit::LONG_BYTES
         && let Some(flow) = reject_long(ctx, spec, request_bytes)
@@ -136,7 +140,7 @@ fn reject_with_syntax(
     text: &[u8],
 ) -> Flow {
     let before = ctx.reply.len();
-    let flow = reject(ctx, spec, text);
+    let flow = reject(ctx, spec, (Outcome::Failed, text));
     add_syntax(ctx, args, before);
     flow
 }
@@ -150,13 +154,17 @@ fn reject_long(
 ) -> Option<Flow> {
     let is_final = ctx.request.is_repeated || ctx.client().peer.is_some();
     let text = admit::length_error(ctx.node, bytes).filter(|_| !is_final)?;
-    Some(reject_in_turn(ctx, spec, text))
+    Some(reject_in_turn(ctx, spec, Failure::failed(text)))
 }
 
 /// Rejects a request once all earlier ones of its client are answered.
-fn reject_in_turn(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, text: &str) -> Flow {
+fn reject_in_turn(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &'static CommandSpec,
+    failure: Failure<'_>,
+) -> Flow {
     match ctx.client().pending.count {
-        0 => reject(ctx, Some(spec), text.as_bytes()),
+        0 => refuse(ctx, spec, failure),
         _ => Flow::Drain,
     }
 }
@@ -170,7 +178,7 @@ fn reject_while_loading(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec) -> Op
         (Some(repair), true) if repair.knows_users => None,
         (Some(_), _) => Some(repair::waiting_text(ctx.node)),
     }?;
-    let flow = reject(ctx, Some(spec), text.as_bytes());
+    let flow = refuse(ctx, spec, Failure::unavailable(&text));
     // After a refused AUTH or SELECT, later commands would run as another user or in another database.
     Some(if is_setting { Flow::Close } else { flow })
 }
@@ -185,7 +193,7 @@ fn may_follow(client: &Client, spec: &CommandSpec) -> bool {
         CommandId::ReplOnce | CommandId::ReplScript => true,
         // Pending commands carry their database.
         CommandId::Select => true,
-        CommandId::Quit | CommandId::Reset => false,
+        CommandId::Quit | CommandId::Reset | CommandId::ReplRaw => false,
         // The last command was a message only if all pending ones are. Messages keep their order.
         CommandId::Publish | CommandId::Spublish if client.transaction.is_none() => matches!(
             client.connection.last_command,
@@ -281,28 +289,35 @@ fn run_once(
     {
         // The commands that follow must not overtake this one, which the balancer sends to another node.
         return match ctx.client().pending.count {
-            0 => ctx.error(NO_SESSIONS).or(Flow::Close),
+            0 => ctx.fail(NO_SESSIONS).or(Flow::Close),
             _ => Flow::Drain,
         };
     }
-    let (outer, before) = (std::mem::replace(&mut ctx.request, once), ctx.reply.len());
+    let outer = std::mem::replace(&mut ctx.request, once);
     if once.is_repeated {
         ctx.pipeline = ctx.client().connection.pipeline.clone();
     }
     let flow = request(ctx, command, request_bytes);
-    if once.is_repeated && refusal(ctx.reply.written_from(before)) == Some(Refusal::Busy) {
+    if once.is_repeated && ctx.outcome == Outcome::Refused(Refusal::Busy) {
         ctx.client().pending.order.on_refused();
     }
     (ctx.request, ctx.pipeline) = (outer, None);
     flow
 }
 
-/// A request has got an error, after the first `before` bytes. If a balancer repeats that request, those that follow
-/// must not overtake it.
+/// A request was not executed, and has its error after the first `before` bytes: adds its mark. If a balancer repeats
+/// that request, those that follow must not overtake it.
 #[cold]
-pub fn on_error(ctx: &mut Context<'_, '_, '_>, before: usize) {
-    if refusal(ctx.reply.written_from(before)) == Some(Refusal::NotExecuted) {
-        ctx.client().pending.order.on_refused();
+pub fn on_failure(ctx: &mut Context<'_, '_, '_>, before: usize) {
+    let (outcome, client) = (std::mem::take(&mut ctx.outcome), ctx.client());
+    if outcome.moves_client() {
+        client.pending.order.on_refused();
+    }
+    let marks = client.connection.marks;
+    if marks == Marks::On && ctx.reply.len() > before {
+        let error = marks.with_outcome(outcome, ctx.reply.written_from(before));
+        ctx.reply.truncate(before);
+        ctx.reply.raw(&error);
     }
 }
 
@@ -336,14 +351,22 @@ fn reject_http(ctx: &mut Context<'_, '_, '_>) -> Flow {
     Flow::Close
 }
 
-fn reject(ctx: &mut Context<'_, '_, '_>, spec: Option<&CommandSpec>, text: &[u8]) -> Flow {
+fn refuse(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, failure: Failure<'_>) -> Flow {
+    reject(ctx, Some(spec), (failure.outcome, failure.text.as_bytes()))
+}
+
+fn reject(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: Option<&CommandSpec>,
+    (outcome, text): (Outcome, &[u8]),
+) -> Flow {
     let client = ctx.client();
     if let Some(transaction) = &mut client.transaction {
         transaction.is_broken = true;
     }
     invalidation::end_exception(client, spec);
     let before = ctx.reply.len();
-    account::reject(ctx, spec, text);
+    account::reject(ctx, spec, (outcome, text));
     if spec.is_some_and(|spec| spec.id == CommandId::Exec) {
         ctx.reply.truncate(before);
         transaction::abort(ctx, text);
@@ -422,13 +445,13 @@ fn run_with_modes(
         && !pubsub::is_allowed_while_subscribed(spec.id)
     {
         let text = pubsub::not_allowed_text(spec);
-        return reject(ctx, Some(spec), text.as_bytes());
+        return refuse(ctx, spec, Failure::failed(&text));
     }
     if client.transaction.is_some() {
         // A command that changes replies or their format has no place within a reply.
         if spec.is(flag::NO_MULTI) {
-            let text = b"ERR Command not allowed inside a transaction";
-            return reject(ctx, Some(spec), text);
+            let text = "ERR Command not allowed inside a transaction";
+            return refuse(ctx, spec, Failure::failed(text));
         }
         let runs_now = matches!(
             spec.id,
@@ -467,8 +490,8 @@ fn run_with_modes(
 
 /// Adds a command to the client's transaction.
 fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'_>) -> Flow {
-    if let Err(text) = cluster_transaction::check_queued(ctx, spec, args) {
-        return reject(ctx, Some(spec), text.as_bytes());
+    if let Err((outcome, text)) = cluster_transaction::check_queued(ctx, spec, args) {
+        return refuse(ctx, spec, Failure::new(outcome, &text));
     }
     // EXEC decides in a cluster, by the memory of the leader; and for a balancer, which may repeat what was executed.
     let can_evict = ctx.node.config.options.memory.eviction.is_some();
@@ -478,7 +501,7 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
         && ctx.node.excess_bytes() > 0
         && !ctx.client().connection.is_proxied
     {
-        return reject(ctx, Some(spec), OUT_OF_MEMORY.as_bytes());
+        return refuse(ctx, spec, Failure::failed(OUT_OF_MEMORY));
     }
     let queued = ctx.client().transaction.as_ref().map_or(0, |it| it.bytes());
     if queued > admit::LONG_BYTES
@@ -499,7 +522,8 @@ fn queue(ctx: &mut Context<'_, '_, '_>, spec: &'static CommandSpec, args: Args<'
         ctx.reply
             .error("ERR the transaction is larger than client-query-buffer-limit");
         if ctx.client().is_guarded() {
-            ctx.reply.raw(KILLED);
+            let notice = ctx.client().connection.marks.of_kill();
+            ctx.reply.raw(&notice);
         }
         return Flow::Close;
     }

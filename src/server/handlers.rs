@@ -18,7 +18,7 @@ use crate::wire::request::Args;
 use super::commands::sync;
 use super::commands::{
     acl, backup, client, cluster, command, config, connection, function, help, hotkeys, info, key,
-    latency, pubsub, repl, script, sentinel, server, slot_stats, slowlog, sql, tracking,
+    latency, marks, pubsub, repl, script, sentinel, server, slot_stats, slowlog, sql, tracking,
     transaction,
 };
 
@@ -246,6 +246,8 @@ pub fn handler(id: ServerCommandId) -> Handler {
         // The dispatcher runs the command that it contains.
         Id::ReplOnce => Admin(|ctx, _| ctx.error(NOT_ONCE)),
         Id::ReplScript => Admin(|ctx, _| ctx.error("ERR REPL SCRIPT needs LOAD or EVAL, a script, and its call")),
+        Id::ReplMarks => Connection(marks::begin),
+        Id::ReplRaw => Admin(|ctx, _| ctx.error("ERR REPL RAW needs an earlier REPL MARKS")),
         Id::ReplAck => Admin(sessions::receive),
         Id::ReplFence => Admin(fence::receive),
         Id::ReplGuard => Admin(fence::guard),

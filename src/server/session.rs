@@ -35,6 +35,7 @@ use crate::node::peers::handshake::is_same_machine;
 use crate::node::sql::queries;
 use crate::node::stats::stopwatch::{Stop, Stopwatch};
 use crate::node::{Node, Scratch, prefetch};
+use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::limits::OutputLimits;
 use crate::reactor::protocol::{Factory, Protocol, Reason};
@@ -243,10 +244,10 @@ impl Session {
                     self.phase = Phase::Closing;
                     return Some(input.len());
                 }
-                let (before, errors) = (ctx.reply.len(), ctx.reply.errors());
+                let before = ctx.reply.len();
                 let flow = dispatch::request(ctx, args, consumed);
-                if ctx.reply.errors() != errors {
-                    dispatch::on_error(ctx, before);
+                if ctx.outcome != Outcome::Executed {
+                    dispatch::on_failure(ctx, before);
                 }
                 if !ctx.node.listeners.tracking.is_empty() {
                     let is_final = flow == Flow::Continue;

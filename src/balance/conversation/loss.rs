@@ -5,6 +5,7 @@ use std::ops::Range;
 use crate::reactor::timer::Nanos;
 
 use super::super::kind::Kind;
+use super::closure::Closure;
 use super::request::Request;
 use super::{Conversation, INVALIDATE_ALL, Loss, Sent};
 
@@ -14,7 +15,15 @@ const WAITED: Nanos = 1_000_000_000;
 impl Conversation {
     /// The connection to the node has ended. If another node can continue, all requests are unsent afterwards, and this
     /// returns what the client must be sent first.
-    pub fn on_lost(&mut self, loss: Loss, now: Nanos, can_number: bool) -> Option<&'static [u8]> {
+    ///
+    /// # Errors
+    /// Why no other node can continue.
+    pub fn on_lost(
+        &mut self,
+        loss: Loss,
+        now: Nanos,
+        can_number: bool,
+    ) -> Result<&'static [u8], Closure> {
         let has_waited =
             now.saturating_sub(self.sent.blocked_at) > WAITED && self.sent.order.is_blocked();
         let is_suspect = loss == Loss::Closed && !has_waited;
@@ -23,8 +32,10 @@ impl Conversation {
         }
         let mut sent = self.requests.range(..self.sent.count);
         let is_second = is_suspect && sent.any(|it| it.was_lost);
-        if !self.can_continue() || is_second || self.has(Kind::Watch) && !can_number {
-            return None;
+        if !self.can_continue() || self.has(Kind::Watch) && !can_number {
+            return Err(Closure::NotRepeatable);
+        } else if is_second {
+            return Err(Closure::LostTwice);
         }
         self.has_lost_watches = false;
         let (text, begin) = (
@@ -61,7 +72,7 @@ impl Conversation {
                 text,
             );
         }
-        Some(if self.has_cache() {
+        Ok(if self.has_cache() {
             INVALIDATE_ALL
         } else {
             &[]

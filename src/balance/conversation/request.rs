@@ -12,6 +12,8 @@ pub(super) struct Request {
     pub(super) arguments: usize,
     pub(super) kind: Kind,
     pub(super) script: Option<Use>,
+    /// Whether it is `REPL MARKS`.
+    pub(super) asks_for_marks: bool,
     /// Its number in the session; 0: it has none.
     pub(super) number: u64,
     /// Whether that does not follow the number which the present node has got before it.
@@ -39,6 +41,7 @@ impl Request {
             arguments: 0,
             kind,
             script: None,
+            asks_for_marks: false,
             number: 0,
             begins_range: false,
             is_repeated: false,

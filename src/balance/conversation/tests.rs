@@ -1,5 +1,6 @@
 //! What a node is sent, and what the client gets, before and after a loss.
 
+use super::reply::{NO_RECEIVERS, UNDECIDED_MAX};
 use super::*;
 use crate::wire::request::OwnedArgs;
 
@@ -50,7 +51,7 @@ impl Talk {
 
     fn lose(&mut self, loss: Loss) -> bool {
         self.0.on_connected();
-        self.0.on_lost(loss, 0, self.1.is_accepted).is_some()
+        self.0.on_lost(loss, 0, self.1.is_accepted).is_ok()
     }
 }
 
@@ -198,7 +199,7 @@ fn a_message_is_published_at_most_once() {
 fn a_cache_is_invalidated_with_its_node_and_names_no_other_client() {
     let mut it = Talk::new();
     it.answer(&["HELLO 3", "CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES"]);
-    assert_eq!(it.0.on_lost(Loss::Closed, 0, true), Some(INVALIDATE_ALL));
+    assert_eq!(it.0.on_lost(Loss::Closed, 0, true), Ok(INVALIDATE_ALL));
     assert_eq!(it.send(&["GET a"]), "CLIENT CACHING YES;GET a");
     let sent = it.send(&["CLIENT TRACKING ON REDIRECT 7"]);
     assert_eq!(sent.as_bytes(), REDIRECT_TO_NONE.trim_ascii_end());
@@ -233,7 +234,10 @@ fn the_next_node_gets_a_script_with_its_first_call() {
 #[test]
 fn an_element_is_put_back_if_its_client_has_left_while_it_waited() {
     let element = "*2\r\n$1\r\nq\r\n$1\r\nx\r\n";
-    for (has_waited, verdict) in [(false, Verdict::Pass), (true, Verdict::Close)] {
+    for (has_waited, verdict) in [
+        (false, Verdict::Pass),
+        (true, Verdict::Close(Closure::Left)),
+    ] {
         let mut it = Talk::new();
         it.send(&["BRPOP q 0"]);
         it.0.on_end();
@@ -252,8 +256,8 @@ fn an_error_that_precedes_the_kept_reply_is_not_the_outcome_of_a_repeated_write(
     let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
     for (error, verdict) in [
         ("-BUSY Redis is busy\r\n", Verdict::Repeat(Loss::Refused)),
-        ("-NOPERM no\r\n", Verdict::Close),
-        (aborted, Verdict::Close),
+        ("-NOPERM no\r\n", Verdict::Close(Closure::Denied)),
+        (aborted, Verdict::Close(Closure::Denied)),
     ] {
         let mut it = Talk::new();
         it.send(&["INCR a", "INCR b"]);
@@ -272,7 +276,7 @@ fn a_repeated_write_that_cannot_move_on_is_not_reported_as_unexecuted() {
         assert!(it.lose(Loss::Closed));
         it.send(&[]);
         it.0.pass_on();
-        assert_eq!(it.reply(error), Verdict::Close);
+        assert_eq!(it.reply(error), Verdict::Close(Closure::NotRepeatable));
     }
 }
 
@@ -308,7 +312,11 @@ fn a_script_that_returns_the_error_of_a_deposed_leader_ends() {
         it.send(&[]);
         attempts += 1;
     };
-    assert_eq!(last, Verdict::Close, "the script may have been executed");
+    assert_eq!(
+        last,
+        Verdict::Close(Closure::Undecided),
+        "the script may have been executed"
+    );
 }
 
 #[test]
@@ -318,4 +326,30 @@ fn answered_requests_count_while_another_node_would_need_them() {
     assert_eq!(it.0.bytes(), 18 + 2 * size_of::<Request>());
     it.answer(&["UNWATCH"]);
     assert_eq!(it.0.bytes(), 0);
+}
+
+#[test]
+fn with_marks_only_a_marked_error_is_a_refusal() {
+    let (stopping, mark) = ("-ERR the node is stopping\r\n", ">2\r\n+outcome\r\n+u\r\n");
+    let mut it = Talk::new();
+    it.0.marks.begin();
+    it.send(&["EVAL text 0", "EVAL text 0", "INCR a"]);
+    assert_eq!(it.reply(stopping), Verdict::Pass);
+    let killed = str::from_utf8(crate::wire::opening::KILLED).unwrap();
+    assert_eq!(it.reply(killed), Verdict::Pass);
+    assert_eq!(it.reply(mark), Verdict::Hide);
+    assert_eq!(
+        it.reply("-ERR any words\r\n"),
+        Verdict::Repeat(Loss::Refused)
+    );
+}
+
+#[test]
+fn replies_are_read_until_the_node_has_ended_its_marks() {
+    let mut it = Talk::new();
+    it.0.marks.begin();
+    assert_eq!(it.send(&["HELLO LINE"]), "REPL RAW;HELLO LINE");
+    assert!(!it.0.is_unread());
+    assert_eq!(it.reply(">2\r\n+outcome\r\n+E\r\n"), Verdict::Hide);
+    assert!(it.0.is_unread());
 }

@@ -14,6 +14,7 @@ use crate::node::catalog::state::UnconfirmedChange;
 use crate::node::clients::client::Client;
 use crate::node::context::{Context, Flow};
 use crate::node::peers::CATALOG_LEASE_VERSION;
+use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
@@ -128,6 +129,6 @@ fn answer_changes(cx: &mut Cx<'_, Node>) {
             true => change.reply,
             false => reply::encoded(change.client.format, |reply| reply.error(NOT_CONFIRMED)),
         };
-        forward::deliver(cx, &change.client, &reply);
+        forward::deliver(cx, &change.client, (Outcome::Executed, &reply));
     }
 }

@@ -13,6 +13,7 @@ use crate::command::ranges::MAIN;
 use crate::node::Node;
 use crate::node::clients::ticket::Ticket;
 use crate::node::peers::frames::{self, Head};
+use crate::order::outcome::Outcome;
 use crate::reactor::app::Cx;
 use crate::wire::reply;
 use crate::wire::reply::Reply;
@@ -74,14 +75,17 @@ pub fn adopt(node: &mut Node) {
 }
 
 /// The response to a move. The next command of its client sees it among the pending ones.
-pub fn on_accepted(cx: &mut Cx<'_, Node>, ticket: &Ticket, response: &[u8]) {
+pub fn on_accepted(cx: &mut Cx<'_, Node>, ticket: &Ticket, (outcome, response): (Outcome, &[u8])) {
     let Some(layout) = response.strip_prefix(&[ACCEPTED]) else {
-        return forward::deliver(cx, ticket, response);
+        return forward::deliver(cx, ticket, (outcome, response));
     };
     receive(cx.app, layout);
     forward::deliver(
         cx,
         ticket,
-        &reply::encoded(ticket.format, |it: &mut Reply<'_>| it.ok()),
+        (
+            outcome,
+            &reply::encoded(ticket.format, |it: &mut Reply<'_>| it.ok()),
+        ),
     );
 }

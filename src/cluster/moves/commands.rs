@@ -79,7 +79,7 @@ fn parse(node: &Node, command: CommandId, args: Args<'_>) -> Result<(Move, bool)
 /// Sends the command of a client to the leader of `main`.
 pub fn request(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
     if route::has_no_map(ctx.node) {
-        return ctx.error(&bootstrap::waiting_text(ctx.node));
+        return bootstrap::refuse(ctx);
     } else if ctx.node.common_version() < MOVES_VERSION {
         return ctx
             .error("ERR a member has a version that cannot move keys: upgrade all nodes first");

@@ -31,6 +31,16 @@ fn action_of<'a>(read: &GroupRead<'a>, after: Option<StreamId>) -> Action<'a> {
 }
 
 impl Interpreter<'_> {
+    /// The id after which XREAD reads a stream; `None` if the key is no stream.
+    pub fn stream_start(&mut self, key: &[u8], from: ReadFrom) -> Option<StreamId> {
+        self.prepare([key]);
+        let id = self
+            .lookup(key)
+            .and_then(|entry| stream::start(entry, from));
+        self.keyspace.forward();
+        id
+    }
+
     /// XREAD.
     pub(super) fn read_streams(
         &mut self,

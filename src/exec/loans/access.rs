@@ -7,30 +7,33 @@ use crate::node::Node;
 use crate::node::loans::Obstacle;
 use crate::wire::request::Args;
 
-/// Checks a command of a script that runs in `shard`. Returns false if the script has to be undone.
+/// Checks a command of a script that runs in `shard`.
+///
+/// # Errors
+/// The script has to be undone. It runs again unless there are no loans, and so no obstacle that could end.
 #[inline]
 pub(in crate::exec) fn check(
     node: &mut Node,
     shard: u16,
     spec: &CommandSpec,
     args: Args<'_>,
-) -> bool {
+) -> Result<(), Option<Obstacle>> {
     if let Some(written) = &mut node.moves.writes.open {
         written.add(spec.keys.positions(args).map(|at| args.at(at)));
     }
     if let Some(borrowed) = node.engine.keyspace.borrowed() {
         borrowed.require(Claim::of_command(spec, args).extent);
-        return true;
+        return Ok(());
     }
-    node.loans.obstacle = if !node.owners().of_command(spec, args).is_within(shard) {
-        node.has_loans()
-            .then(|| Obstacle::Foreign(Claim::of_command(spec, args)))
+    if !node.owners().of_command(spec, args).is_within(shard) {
+        Err(node
+            .has_loans()
+            .then(|| Obstacle::Foreign(Claim::of_command(spec, args))))
     } else if is_locked(node, shard, spec, args) {
-        Some(Obstacle::Locked(Claim::of_access(spec, args)))
+        Err(Some(Obstacle::Locked(Claim::of_access(spec, args))))
     } else {
-        return true;
-    };
-    false
+        Ok(())
+    }
 }
 
 /// Whether a shard has lent a key that a command needs.
@@ -50,8 +53,8 @@ pub(in crate::exec) fn is_locked(
 
 /// Whether the present unit has lacked a key. It is undone, and runs again when it has that.
 #[inline]
-pub(in crate::exec) fn is_trial(node: &Node) -> bool {
-    node.loans.obstacle.is_some()
+pub(in crate::exec) fn is_trial(node: &Node, obstacle: Option<&Obstacle>) -> bool {
+    obstacle.is_some()
         || node
             .engine
             .keyspace

@@ -41,7 +41,7 @@ pub(super) enum Verdict {
 
 /// Takes the next step of an admitted unit.
 pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle) -> Verdict {
-    if admit::refusal(ctx.node, MAIN, unit.needs).is_some()
+    if admit::refusal(ctx.node, MAIN, unit.needs, ctx.request.lack).is_some()
         && ctx.request.attempt != Attempt::Withdraw
     {
         return Verdict::Ran(unit.run(ctx, Place::Leader(MAIN), handle));
@@ -155,7 +155,7 @@ fn demands(
 
 /// Runs a unit that has its grants. If it lacks further keys, it is undone and requests them.
 fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: Handle) -> Verdict {
-    let (engine, state) = (&mut ctx.node.engine, &mut ctx.node.loans);
+    let (engine, state) = (&mut ctx.node.engine, &ctx.node.loans);
     let Some(Status::Ready(loans, runs)) = state.borrower.status(number) else {
         unreachable!("the caller has seen the status");
     };
@@ -165,8 +165,8 @@ fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: 
             .filter_map(|it| Some((&it.demand.claim, &it.grant.as_ref()?.contents)))
     };
     for (_, contents) in granted() {
-        state.lacks_memory |= contents.lacks_memory;
-        state.lacks_space |= contents.lacks_space;
+        ctx.request.lack.memory |= contents.lacks_memory;
+        ctx.request.lack.space |= contents.lacks_space;
         if contents.watches_until_ms < engine.at_ms() {
             ctx.request.attempt = Attempt::Withdraw;
         }
@@ -183,7 +183,6 @@ fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: 
     (unit.needs.sees_latest, unit.needs.borrows) = (true, true);
     let flow = unit.run(ctx, Place::Leader(MAIN), handle);
     ctx.node.engine.pin_random(None);
-    (ctx.node.loans.lacks_memory, ctx.node.loans.lacks_space) = (false, false);
     let missed = ctx.node.engine.keyspace.end_borrowing();
     if missed.claim.is_empty() {
         ctx.node.metrics.stats.loans.units += 1;

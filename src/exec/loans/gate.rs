@@ -26,6 +26,7 @@ use crate::node::loans::{Awaited, Obstacle, Referral};
 use crate::node::peers::frames;
 use crate::node::peers::messages::Attempt;
 use crate::node::peers::messages::Message;
+use crate::order::outcome::{Outcome, Refusal};
 use crate::reactor::timer::Nanos;
 use crate::wire::reply::encoded;
 use crate::wire::request::Args;
@@ -37,8 +38,6 @@ const LOCKED: &str = "CLUSTERDOWN a key is locked by a command across shards tha
 /// The error of the part of a command whose sender has missed that keys move.
 pub const OUTDATED: &str =
     "TRYAGAIN keys have just moved to other shards: the command was not executed";
-/// The first byte of the response to a blocking command that has to wait in `main` instead. Its arguments follow.
-pub const GOES_TO_MAIN: u8 = 1;
 /// Time for the return of an overdue lock, after `main` has answered its unit.
 const RETURN_NANOS_MAX: Nanos = 1_000_000_000;
 
@@ -70,7 +69,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: H
     }
     let mut unit = Unit { ..*unit };
     unit.needs.is_admitted = true;
-    ctx.node.loans.monitored = Some(Vec::new());
+    ctx.monitored = Some(Vec::new());
     let mut verdict = decide(ctx, &unit, shard, handle);
     // An element that is put back has no client that could try again. A shard that has referred it does so itself.
     let referral = || ctx.progress.as_ref()?.crossing.as_ref()?.referral;
@@ -84,7 +83,7 @@ pub fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: H
 }
 
 fn conclude(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, verdict: Verdict) -> Flow {
-    let lines = ctx.node.loans.monitored.take();
+    let lines = ctx.monitored.take();
     match verdict {
         Verdict::Ran(flow) => {
             lines
@@ -102,7 +101,7 @@ fn conclude(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, verdict:
         }
         Verdict::Fails(text) => {
             let error = encoded(ctx.reply.format(), |it| it.error(text));
-            answer(ctx, unit, shard, &error)
+            answer(ctx, unit, shard, (Outcome::Failed, &error))
         }
     }
 }
@@ -142,7 +141,7 @@ fn decide(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, handle: Ha
         };
     }
     let flow = unit.run(ctx, Place::Leader(shard), handle);
-    match ctx.node.loans.obstacle.take() {
+    match ctx.obstacle.take() {
         None => Verdict::Ran(flow),
         Some(Obstacle::Locked(claim)) => await_unlock(ctx, shard, claim),
         Some(Obstacle::Foreign(claim)) => on_foreign(ctx, unit, shard, claim, handle),
@@ -193,7 +192,7 @@ fn among_moved(
             }
             Some(
                 all_keys::read(ctx, args, command).map_or_else(Verdict::Waits, |reply| {
-                    Verdict::Ran(answer(ctx, unit, shard, &reply))
+                    Verdict::Ran(answer(ctx, unit, shard, (Outcome::Executed, &reply)))
                 }),
             )
         }
@@ -227,7 +226,7 @@ fn send_to_main(
         return Verdict::Waits(Awaited::Tick);
     }
     let earlier = once::note(ctx, shard).or(ctx.remove_attempts().map(|it| it.args));
-    let mut response = vec![GOES_TO_MAIN];
+    let mut response = vec![once::GOES_TO_MAIN];
     frames::put_args(
         &mut response,
         earlier.as_ref().map_or(args, OwnedArgs::args),
@@ -235,7 +234,7 @@ fn send_to_main(
     // The id of a balancer goes with it, and is not decided here.
     let id = ctx.request.id;
     ctx.request.id.take_if(|id| id.is_of_client());
-    let flow = answer(ctx, unit, shard, &response);
+    let flow = answer(ctx, unit, shard, (Outcome::Referred, &response));
     ctx.request.id = id;
     Verdict::Ran(flow)
 }
@@ -360,12 +359,12 @@ fn follow_referral(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -
         let is_running = referral.is_some_and(|it| {
             it.response
                 .as_ref()
-                .is_none_or(|(_, at)| ctx.net.now() < at + RETURN_NANOS_MAX)
+                .is_none_or(|(.., at)| ctx.net.now() < at + RETURN_NANOS_MAX)
         });
         return Some(
             match !is_running && ctx.progress.is_some() && ctx.node.loans.is_overdue(shard, attempt)
             {
-                true => Verdict::Ran(ctx.error(UNKNOWN)),
+                true => Verdict::Ran(ctx.fail(UNKNOWN)),
                 false => Verdict::Waits(Awaited::Referral),
             },
         );
@@ -379,16 +378,26 @@ fn follow_referral(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) -
         return Some(Verdict::Waits(Awaited::Referral));
     }
     // It only reads, or it was not executed and gets no lock from now on.
-    let (response, _) = ctx.node.loans.referrals.remove(&token)?.response?;
-    let is = |text: &str| response == encoded(ctx.reply.format(), |it| it.error(text));
-    if is(UNKNOWN) || is(once::FENCED) || unit.needs.is_due {
-        return Some(Verdict::Waits(Awaited::Tick));
-    }
-    Some(Verdict::Ran(answer(ctx, unit, shard, &response)))
+    let (outcome, reply, _) = ctx.node.loans.referrals.remove(&token)?.response?;
+    let outcome = match outcome {
+        Outcome::Unknown | Outcome::Refused(Refusal::Fenced | Refusal::Unavailable) => None,
+        Outcome::Executed => Some(outcome),
+        // This shard keeps the error, so no other attempt changes it.
+        _ => Some(Outcome::Failed),
+    };
+    Some(match outcome.filter(|_| !unit.needs.is_due) {
+        Some(outcome) => Verdict::Ran(answer(ctx, unit, shard, (outcome, &reply))),
+        None => Verdict::Waits(Awaited::Tick),
+    })
 }
 
 /// Ends a unit with this reply, which is kept and held like that of an execution.
-fn answer(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, reply: &[u8]) -> Flow {
+fn answer(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    shard: u16,
+    (outcome, reply): (Outcome, &[u8]),
+) -> Flow {
     let needs = Needs {
         may_write: unit.needs.may_write,
         is_admitted: true,
@@ -402,6 +411,7 @@ fn answer(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, reply: &[u
         &Plan::new(unit.spec, Place::Leader(shard), needs),
         |ctx, _| {
             ctx.remove_attempts();
+            ctx.set_outcome(outcome);
             ctx.reply.raw(reply);
             Flow::Continue
         },

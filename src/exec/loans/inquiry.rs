@@ -114,7 +114,7 @@ fn keep_answer(
         }
         _ if !is_complete => {
             once::end_connection(ctx, shard);
-            return Some(Verdict::Ran(ctx.error(UNKNOWN)));
+            return Some(Verdict::Ran(ctx.fail(UNKNOWN)));
         }
         Some((&OVERTAKEN, _)) => reply::encoded(ctx.reply.format(), |it| match unit.work {
             Work::Command(_, Step::Data(Ok(command)))

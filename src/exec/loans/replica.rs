@@ -22,6 +22,7 @@ use crate::loan::message::{Contents, Demand, Message, Refusal, Request, Watched}
 use crate::loan::{BYTES_MAX, Replica};
 use crate::node::Node;
 use crate::node::clients::transaction::LeaderTerm;
+use crate::node::loans::Lack;
 use crate::node::loans::Lending;
 use crate::node::loans::Referral;
 use crate::node::pubsub::notifications;
@@ -155,7 +156,8 @@ impl Keys for Leading<'_> {
         if request.round == 0 {
             self.touch(&request.demand);
         }
-        let lacks = |space| admit::write_error(self.node, self.shard, space).is_some();
+        let lacks =
+            |space| admit::write_error(self.node, self.shard, space, Lack::default()).is_some();
         let (departure, images) = match request.demand.claim.extent {
             Extent::Step(start, end) => {
                 // No sweep removes a key that was alive then.

@@ -4,16 +4,18 @@
 //! nodes, [`ReplyQueue`](super::reply_queue::ReplyQueue) restores it.
 
 use crate::command::session::RequestId;
+use crate::node::peers::OUTCOMES_VERSION;
+use crate::order::outcome::{Failure, Outcome};
 use crate::reactor::app::Cx;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::shared::Insertion;
 use crate::testing::failpoint::{self, Point};
-use crate::wire::opening::KILLED;
 use crate::wire::reply::{self, Reply, ReplyFormat};
 
 use super::blocked::{BlockedCommand, Ending};
 use super::client::Client;
+use super::marks::Marks;
 use super::message::Message;
 use super::reply_queue::CORK;
 use super::ticket::{ANSWERED, BLOCKING, Origin, SILENT, Ticket};
@@ -25,8 +27,10 @@ use crate::node::pubsub::tracking::Invalidation;
 use crate::node::{Node, Scratch};
 
 /// The reply if the outcome is unknown.
-pub const UNKNOWN: &str =
-    "UNKNOWN the leader of the shard was lost: the write was either applied or never will be";
+pub const UNKNOWN: Failure<'_> = Failure::new(
+    Outcome::Unknown,
+    "UNKNOWN the leader of the shard was lost: the write was either applied or never will be",
+);
 
 /// Whether a client is disconnected if the outcome of its write is unknown. Programs written for Redis know what to do
 /// then, but many stop at an error that Redis does not have. People and HTTP clients get the error. A balancer must
@@ -71,6 +75,15 @@ pub fn respond(node: &mut Node, link: ConnId, id: u64, response: Response<'_>) {
     }
 }
 
+/// Adds the reply to a forwarded command to the responses of this turn, with its outcome if all members know those.
+pub fn respond_with(node: &mut Node, link: ConnId, id: u64, (outcome, reply): (Outcome, &[u8])) {
+    let response = match node.common_version().min(node.lifecycle.peer_version) {
+        OUTCOMES_VERSION.. => Response::Ended(outcome, reply),
+        _ => Response::Reply(reply),
+    };
+    respond(node, link, id, response);
+}
+
 /// Rejects a forwarded command because another node leads its shard.
 pub fn reject_forwarded(node: &mut Node, link: ConnId, shard: u16, id: u64) {
     let leader = node.engine.keyspace.leader(shard).unwrap_or(0);
@@ -90,18 +103,24 @@ pub fn reject_undecided(node: &mut Node, link: ConnId, shard: u16, id: u64) {
     }
 }
 
-/// Sends the replies to `count` commands, with long values inserted, to their client or its node.
+/// Sends the replies to `count` commands, with long values inserted, to their client or its node. Unless they were
+/// executed, `reply` is the one error that each of them gets.
 pub fn answer(
     node: &mut Node,
     net: &mut Net<'_, Node>,
     ticket: &Ticket,
     count: u32,
-    reply: &[u8],
+    (outcome, reply): (Outcome, &[u8]),
     shared: Vec<Insertion>,
 ) {
     let (conn, number) = (ticket.conn, ticket.number);
     match ticket.origin {
         Origin::Client | Origin::Blocked => {
+            let errors = (outcome != Outcome::Executed).then(|| {
+                let marks = marks_of(node, conn);
+                marks.with_outcome(outcome, reply).repeat(count as usize)
+            });
+            let reply = errors.as_deref().unwrap_or(reply);
             if ticket.flags & (SILENT | ANSWERED | BLOCKING) == 0 {
                 send(node, net, (conn, number), reply, shared);
             } else if !ticket.has(ANSWERED) {
@@ -113,13 +132,18 @@ pub fn answer(
             }
         }
         _ if ticket.has(ANSWERED) => {}
-        Origin::Peer => respond(node, conn, number, Response::Reply(reply)),
+        Origin::Peer => respond_with(node, conn, number, (outcome, reply)),
         Origin::BlockedPeer => {
             let token = ticket.id.map_or(0, RequestId::token);
             respond(node, conn, number, Response::Served(token, reply));
         }
         Origin::Node => {}
     }
+}
+
+fn marks_of(node: &Node, conn: ConnId) -> Marks {
+    let client = node.clients.get(conn);
+    client.map_or(Marks::Off, |client| client.connection.marks)
 }
 
 /// Answers a command that is silent or may block. The element of a client that has left is put back, unless that
@@ -204,7 +228,14 @@ pub fn deliver_long(cx: &mut Cx<'_, Node>, ticket: &Ticket, mut reply: Vec<u8>) 
             write_out(cx.app, &mut cx.net, ticket.conn, &mut reply, Vec::new());
             on_answered(cx.app, &mut cx.net, ticket.conn, 1);
         }
-        None => answer(cx.app, &mut cx.net, ticket, 1, &reply, Vec::new()),
+        None => answer(
+            cx.app,
+            &mut cx.net,
+            ticket,
+            1,
+            (Outcome::Executed, &reply),
+            Vec::new(),
+        ),
     }
     cx.net.free(reply);
 }
@@ -408,7 +439,7 @@ pub fn dismiss(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     end_delay(node, net, conn);
     let is_told = |it: &Client| it.is_guarded() && it.pending.count == 0;
     if node.clients.get(conn).is_some_and(is_told) {
-        net.write_to(conn, KILLED);
+        net.write_to(conn, &marks_of(node, conn).of_kill());
     }
     disconnect(node, net, conn);
 }
@@ -421,7 +452,7 @@ pub fn kill(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId) {
     let is_told =
         client.is_some_and(|it| it.connection.is_proxied && it.pending.unconverted.is_none());
     if is_told {
-        net.write_to(conn, KILLED);
+        net.write_to(conn, &marks_of(node, conn).of_kill());
         net.lose(conn);
     } else {
         net.abort(conn);

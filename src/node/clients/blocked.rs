@@ -25,6 +25,8 @@ use crate::node::peers::messages::Attempt;
 ///   New ─▶ Here, On ─▶ Due ─┬─▶ Running ─────▶ Here, On, or its reply
 ///                           └─▶ Withdrawing ─▶ its reply
 /// ```
+///
+/// An attempt that ends without a reply, for example because it has found no leader, leads back to `Due`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     /// Its first attempt is on its way to a leader: it has not waited yet.
@@ -45,6 +47,17 @@ impl State {
     /// Whether it is in the queues of a leader.
     pub fn is_waiting(self) -> bool {
         matches!(self, State::Here | State::On(_))
+    }
+
+    /// Whether a command gets from this state to `next` in one step.
+    fn leads_to(self, next: State) -> bool {
+        match next {
+            State::New => false,
+            State::Here | State::Withdrawing => matches!(self, State::New | State::Running),
+            State::On(_) => self.is_running(),
+            State::Running => !self.is_running(),
+            State::Due => true,
+        }
     }
 
     /// Whether the result of an attempt will arrive.
@@ -76,7 +89,7 @@ pub struct BlockedCommand {
     pub since: Nanos,
     /// Its arguments.
     pub args: OwnedArgs,
-    /// Where it is.
+    /// Where it is. It changes by [`enter`](Self::enter).
     pub state: State,
     /// Why it shall wait no longer.
     pub ending: Option<Ending>,
@@ -91,6 +104,36 @@ pub struct BlockedCommand {
 }
 
 impl BlockedCommand {
+    /// Takes the step to another state.
+    pub fn enter(&mut self, next: State) {
+        debug_assert!(
+            self.state.leads_to(next),
+            "a blocked command went from {:?} to {next:?}",
+            self.state
+        );
+        self.state = next;
+    }
+
+    /// Its attempt has ended without a reply, so it has to run again.
+    pub fn on_attempt_lost(&mut self) {
+        debug_assert!(
+            self.state.is_running(),
+            "a blocked command lost an attempt while it was {:?}",
+            self.state
+        );
+        self.enter(State::Due);
+    }
+
+    /// It has left the queues of a leader, so it has to run again.
+    pub fn on_dequeued(&mut self) {
+        debug_assert!(
+            self.state.is_waiting(),
+            "a blocked command left a queue while it was {:?}",
+            self.state
+        );
+        self.enter(State::Due);
+    }
+
     /// The kind of its next attempt.
     pub fn attempt(&self) -> Attempt {
         self.ending.map_or(Attempt::Wait, |_| Attempt::Withdraw)
@@ -101,7 +144,7 @@ impl BlockedCommand {
         debug_assert!(self.state.is_running() && self.ticket.id.is_none_or(|own| own == id));
         self.ticket.id = Some(id);
         if self.ending.is_some() {
-            self.state = State::Withdrawing;
+            self.enter(State::Withdrawing);
         }
         self.attempt()
     }

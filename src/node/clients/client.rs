@@ -10,28 +10,24 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::spread::Spread;
 use crate::access::failures::network_of;
 use crate::command::id::CommandId;
 use crate::command::session::RequestId;
 use crate::command::spec::flag;
 use crate::command::table;
 use crate::engine::keyspace::DbKey;
-use crate::order::Order;
 use crate::reactor::app::App;
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::reactor::timer::Nanos;
-use crate::testing::buggify::{self, Size};
 use crate::wire::reply::ReplyFormat;
 
-use super::reply_queue::ReplyQueue;
-use super::ticket::Ticket;
+use super::marks::Marks;
+use super::pending::PendingReplies;
 use super::transaction::{Transaction, Watcher};
 use crate::node::auth::login::Login;
 use crate::node::peers::identity::PeerIdentity;
 use crate::node::pubsub::tracking::{ClientTracking, Mode};
-use crate::node::stats::arrivals::Arrivals;
 
 /// CLIENT REPLY.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -105,6 +101,8 @@ pub struct Connection {
     pub guard: Option<RequestId>,
     /// The encoded numbers of the requests that the balancer repeats through it.
     pub pipeline: Option<Rc<[u8]>>,
+    /// Whether it gets the outcomes of its requests.
+    pub marks: Marks,
     /// Its user.
     pub login: Login,
 }
@@ -153,87 +151,6 @@ pub struct Modes {
     pub is_watch: bool,
 }
 
-/// Replies that a client waits for.
-#[derive(Debug, Default)]
-pub struct PendingReplies {
-    /// Number of commands without a reply.
-    pub count: u32,
-    /// Whether one of them may write, or see uncommitted writes.
-    pub has_writes: bool,
-    /// Bytes of their requests and, estimated, of the replies to reads among them.
-    pub bytes: usize,
-
-    /// Expected length of the reply to a forwarded read, according to the last ones.
-    pub forwarded_reply_bytes: Option<usize>,
-    /// When their requests arrived.
-    pub arrivals: Arrivals,
-    /// Their order.
-    pub queue: ReplyQueue,
-    /// The reply to a WAIT in a cluster, which CLIENT UNBLOCK can send earlier.
-    pub wait: Option<Ticket>,
-    /// When the next unit may start or be forwarded.
-    pub order: Order,
-    /// No forwarded request before this position in the routes is one of its reads without a number.
-    pub first_unnumbered: u64,
-    /// Whether the requests that have not begun are dropped: the client has left during a blocking command.
-    pub drops_input: bool,
-    /// The database that a forwarded transaction selects if it runs.
-    pub selected: Option<u8>,
-    /// The shards that keep watches of the forwarded transaction, but do not execute it.
-    pub watching: Box<[u16]>,
-    /// Their shards.
-    pub spread: Spread,
-    /// Whether the session waits for a [`Message::Drained`](super::message::Message::Drained).
-    pub notify_when_drained: bool,
-    /// Replies that the front end of the client has to convert; `None` if they are sent as they are.
-    pub unconverted: Option<Unconverted>,
-}
-
-/// Replies that a front end has to convert.
-#[derive(Debug, Default)]
-pub struct Unconverted {
-    /// The replies.
-    pub bytes: Vec<u8>,
-    /// The length at which the client is closed.
-    pub bytes_max: usize,
-}
-
-impl PendingReplies {
-    /// Whether no further command may run before these replies are sent.
-    #[inline]
-    pub fn is_full(&self, maxmemory: usize) -> bool {
-        let count_max = buggify::size(Size::PendingReplies, PENDING_MAX);
-        let bytes_max = match maxmemory {
-            0 => PENDING_BYTES_MAX,
-            _ => (maxmemory / PENDING_DIVISOR).clamp(PENDING_BYTES_MIN, PENDING_BYTES_MAX),
-        };
-        self.count as usize >= count_max || self.bytes >= bytes_max
-    }
-
-    /// Keeps bytes until the replies before them are sent. Returns false if there are none.
-    pub fn keep_behind(&mut self, bytes: &[u8]) -> bool {
-        let is_behind = self.queue.next_number() < self.queue.assigned();
-        if is_behind {
-            let number = self.queue.assign();
-            self.queue.keep(number, bytes);
-            self.bytes += bytes.len() + size_of::<Vec<u8>>();
-        }
-        is_behind
-    }
-
-    /// Expected length of the reply to a forwarded read: this node does not know the value.
-    pub fn expected_reply_bytes(&self) -> usize {
-        let expected = self.forwarded_reply_bytes.unwrap_or(UNKNOWN_REPLY_BYTES);
-        expected.max(REPLY_BYTES_MIN)
-    }
-
-    /// Notes the length of such a reply. Shorter ones lower the expectation slowly.
-    pub fn on_forwarded_reply(&mut self, bytes: usize) {
-        let expected = self.forwarded_reply_bytes.unwrap_or_default();
-        self.forwarded_reply_bytes = Some(bytes.max(expected - expected / 8));
-    }
-}
-
 /// Keys that a client watches.
 #[derive(Debug, Default)]
 pub struct Watched {
@@ -243,18 +160,6 @@ pub struct Watched {
     pub is_broken: bool,
 }
 
-/// Commands of one client that may be pending.
-const PENDING_MAX: usize = 4_096;
-/// Bytes of their requests and replies.
-const PENDING_BYTES_MAX: usize = 1 << 20;
-/// They take at most this part of `maxmemory`: a follower has each in several buffers, and evicts nothing for them.
-const PENDING_DIVISOR: usize = 128;
-/// The same at least, however low `maxmemory` is.
-const PENDING_BYTES_MIN: usize = 128 << 10;
-/// Expected length of the first reply to a forwarded read, in bytes.
-const UNKNOWN_REPLY_BYTES: usize = 64 << 10;
-/// Minimum expected length of such replies, in bytes: a long one may follow many short ones.
-const REPLY_BYTES_MIN: usize = 1 << 10;
 /// Memory of a watched key or a subscription without its name, in bytes: here, and in the index by name.
 const NAME_BYTES: usize = 128;
 
@@ -594,6 +499,7 @@ impl Clients {
             is_proxied: false,
             guard: None,
             pipeline: None,
+            marks: Marks::Off,
             login,
         };
         self.slots[index] = Some(Box::new(Client::new(self.last_id, conn, connection)));

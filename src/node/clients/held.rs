@@ -7,6 +7,7 @@ use crate::command::notification::ChangedFields;
 use crate::command::op::Effect;
 use crate::engine::keyspace::DbKey;
 use crate::node::pubsub::tracking::Writer;
+use crate::order::outcome::Outcome;
 use crate::shared::Insertion;
 use crate::wire::request::OwnedArgs;
 
@@ -22,6 +23,8 @@ pub struct HeldReply {
     pub ticket: Ticket,
     /// Their number.
     pub count: u32,
+    /// Their outcome, if the batch is committed.
+    pub outcome: Outcome,
     /// Where they end in [`Held::bytes`].
     pub end: usize,
     /// More about a single one.

@@ -7,7 +7,7 @@ pub enum Message {
     Resume,
     /// All pending replies of the client are sent.
     Drained,
-    /// Replies have to be [converted](super::client::PendingReplies::unconverted).
+    /// Replies have to be [converted](super::pending::PendingReplies::unconverted).
     Replied,
     /// A task has finished.
     Done(TaskResult),

@@ -1,10 +1,12 @@
 //! Where the replies to a client go: to its connection, or to the front end that converts them (HTTP).
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use crate::reactor::id::ConnId;
 use crate::reactor::net::Net;
 use crate::shared::Insertion;
+use crate::wire::reply::ReplyFormat;
 
 use super::client::Clients;
 use super::message::Message;
@@ -12,6 +14,8 @@ use crate::node::Node;
 
 /// Unread pushed messages at which a client is closed, in bytes. Publishers do not slow down for slow subscribers.
 const PUSHED_BYTES_MAX: usize = 32 << 20;
+/// How long a message waits for the reply to a write, unless the client uses RESP2.
+const PUSH_DELAY_MAX: Duration = Duration::from_millis(250);
 
 /// Whether a client can be sent another message that it has not requested. It is closed if it has read too few.
 /// `unsent`: bytes of replies that precede the message and were not handed to the connection.
@@ -28,6 +32,48 @@ pub fn accepts_push(
         net.abort(conn);
     }
     is_accepted
+}
+
+/// Sends a message to a client whose session is not running. It follows the pending replies if one of their commands
+/// may have caused it: a write, or in RESP2 the EXEC that has subscribed. A command that waits delays no message.
+pub fn push(node: &mut Node, net: &mut Net<'_, Node>, conn: ConnId, message: &[u8]) {
+    let kept = node
+        .clients
+        .get(conn)
+        .map_or(0, |it| it.pending.queue.published_bytes());
+    if !accepts_push(&node.clients, net, conn, kept) {
+        return;
+    }
+    let Some(client) = node.clients.get_mut(conn) else {
+        return;
+    };
+    let (pending, is_resp2) = (
+        &mut client.pending,
+        client.modes.format == ReplyFormat::Resp2,
+    );
+    let blocked = node.waiting.blocked.commands.get(&conn).map(|it| it.ticket);
+    let end = (blocked.or(pending.wait)).map_or(pending.queue.assigned(), |it| it.number);
+    if end <= pending.queue.next_number() || !(pending.has_writes || is_resp2) {
+        return push_now(&mut node.clients, net, conn, message);
+    }
+    if pending.queue.push_after(end - 1, message) && !is_resp2 {
+        net.call_later(PUSH_DELAY_MAX, move |cx| {
+            let client = cx.app.clients.get_mut(conn);
+            let due = client.map(|it| it.pending.queue.take_published(end - 1));
+            if let Some(due) = due.filter(|it| !it.is_empty()) {
+                push_now(&mut cx.app.clients, &mut cx.net, conn, &due);
+            }
+        });
+    }
+}
+
+/// Sends messages after the replies that are corked.
+fn push_now(clients: &mut Clients, net: &mut Net<'_, Node>, conn: ConnId, messages: &[u8]) {
+    let corked = clients.get_mut(conn).map(|it| it.pending.queue.uncork());
+    if let Some(corked) = corked.filter(|it| !it.is_empty()) {
+        net.write_to(conn, &corked);
+    }
+    net.write_to(conn, messages);
 }
 
 /// Sends `out`, with long values inserted at their positions, and clears it.

@@ -41,6 +41,8 @@ pub struct ReplyQueue {
     early: VecDeque<Option<Box<[u8]>>>,
     /// Messages that directly follow the reply with a number.
     following: BTreeMap<u64, Vec<u8>>,
+    /// Published messages that follow those.
+    published: BTreeMap<u64, Vec<u8>>,
     /// End of the burst that `next` belongs to.
     burst_end: u64,
     corked: Vec<u8>,
@@ -82,6 +84,9 @@ impl ReplyQueue {
             if !self.following.is_empty() {
                 out.extend(self.following.remove(&self.next).into_iter().flatten());
             }
+            if !self.published.is_empty() {
+                out.extend(self.published.remove(&self.next).into_iter().flatten());
+            }
             self.next += 1;
             let Some(Some(reply)) = self.early.pop_front() else {
                 break;
@@ -94,6 +99,26 @@ impl ReplyQueue {
     pub fn following(&mut self, number: u64) -> &mut Vec<u8> {
         debug_assert!(self.pending().contains(&number));
         self.following.entry(number).or_default()
+    }
+
+    /// Keeps a published message until the pending reply with this number is sent. Returns true if it is the first one
+    /// behind that reply.
+    pub fn push_after(&mut self, number: u64, message: &[u8]) -> bool {
+        debug_assert!(self.pending().contains(&number));
+        let messages = self.published.entry(number).or_default();
+        messages.extend_from_slice(message);
+        messages.len() == message.len()
+    }
+
+    /// Takes the published messages behind the replies up to this number.
+    pub fn take_published(&mut self, number: u64) -> Vec<u8> {
+        let due = self.published.extract_if(..=number, |_, _| true);
+        due.flat_map(|(_, messages)| messages).collect()
+    }
+
+    /// Bytes of the published messages that are kept.
+    pub fn published_bytes(&self) -> usize {
+        self.published.values().map(Vec::len).sum()
     }
 
     /// Keeps a reply that is not the next one.
@@ -109,7 +134,7 @@ impl ReplyQueue {
     /// Bytes of replies that were not sent.
     pub fn bytes(&self) -> usize {
         let early = self.early.iter().flatten();
-        early.map(|reply| reply.len()).sum::<usize>() + self.corked.len()
+        early.map(|reply| reply.len()).sum::<usize>() + self.corked.len() + self.published_bytes()
     }
 
     /// Corks `out`, which is empty afterwards, and returns true. Returns false if `out` must be sent now: the corked

@@ -19,6 +19,7 @@
 //!             | id u64 | 6                               the next leader knows whether it was done
 //!             | id u64 | 7 | length u32 | arguments      INVALIDATE; the id is that of a flush, or 0
 //!             | id u64 | 8 | length u32 | [arguments]    before its reply: the keys that a script has read, if known
+//!             | id u64 | 9 | outcome u8 | length u32 | reply          the reply and the code of its outcome
 //! ```
 //!
 //! Integers are little-endian. The shard [`ANY`] addresses the node itself. The sender chooses the ids; a request with
@@ -30,6 +31,7 @@
 use std::ops::Range;
 
 use crate::command::session::RequestId;
+use crate::order::outcome::Outcome;
 use crate::wire::reply::ReplyFormat;
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -99,8 +101,10 @@ pub struct Head {
 /// The response to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Response<'f> {
-    /// The reply.
+    /// The reply of a node itself, or of a leader while a member knows no outcomes.
     Reply(&'f [u8]),
+    /// The outcome and the reply.
+    Ended(Outcome, &'f [u8]),
     /// Nothing was done: another replica leads; 0 if it is unknown.
     NotLeader(u64),
     /// The node leads no more, and does not know whether the command was committed.
@@ -207,6 +211,11 @@ pub fn put_response(out: &mut Vec<u8>, id: u64, response: Response<'_>) {
                 Response::Read(_) => 8,
                 _ => 0,
             });
+            out.extend_from_slice(&(reply.len() as u32).to_le_bytes());
+            out.extend_from_slice(reply);
+        }
+        Response::Ended(outcome, reply) => {
+            out.extend_from_slice(&[9, outcome.code()]);
             out.extend_from_slice(&(reply.len() as u32).to_le_bytes());
             out.extend_from_slice(reply);
         }
@@ -345,6 +354,10 @@ pub fn take_response<'f>(frame: &mut &'f [u8]) -> Result<(u64, Response<'f>), &'
         [6] => Response::Undecided,
         [7] => Response::Invalidated(bytes(frame)?),
         [8] => Response::Read(bytes(frame)?),
+        [9] => {
+            let [code] = array(frame)?;
+            Response::Ended(Outcome::from_code(code).ok_or(MALFORMED)?, bytes(frame)?)
+        }
         [5] => Response::Served(u64::from_le_bytes(array(frame)?), bytes(frame)?),
         _ => return Err(MALFORMED),
     };
@@ -432,6 +445,7 @@ mod tests {
     fn responses_are_decoded_and_truncated_ones_rejected() {
         for response in [
             Response::Reply(b"+OK\r\n"),
+            Response::Ended(Outcome::Unknown, b"-UNKNOWN\r\n"),
             Response::NotLeader(9),
             Response::Retry,
             Response::Invalidated(b"keys"),

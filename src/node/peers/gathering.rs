@@ -1,6 +1,7 @@
 //! Replies to the parts of a command that was split over several shards, and their combination.
 
 use crate::command::session::RequestId;
+use crate::order::outcome::{Outcome, Refusal};
 use crate::testing::failpoint::{self, Point};
 use crate::wire::decode::{Decoder, Limits, Value};
 use crate::wire::reply::Reply;
@@ -11,7 +12,7 @@ use crate::node::clients::ticket::Ticket;
 /// Longest value in the reply to a part, in bytes.
 const TEXT_BYTES_MAX: usize = 2 << 30;
 /// The reply if the outcome of a part is unknown.
-pub const UNKNOWN: &str = "UNKNOWN a node that leads one of the shards was lost: in any shard the write was either applied or never will be";
+const UNKNOWN: &str = "UNKNOWN a node that leads one of the shards was lost: in any shard the write was either applied or never will be";
 /// Appended to the error of a part that writes.
 const IN_ONE_SHARD: &[u8] = b" in that shard; other shards may have executed their part";
 
@@ -29,8 +30,8 @@ pub struct Gathering {
     pub is_write: bool,
     /// Number of unanswered parts.
     pub parts_left: usize,
-    /// The most severe error so far.
-    pub error: Option<Vec<u8>>,
+    /// The most severe error so far, with its outcome.
+    pub error: Option<(Outcome, Vec<u8>)>,
     /// The combination of the replies so far.
     pub combined: Combined,
     /// Set if the parts are those of an atomic read.
@@ -86,13 +87,15 @@ impl AsRef<Ticket> for Gathering {
 
 impl Gathering {
     /// Adds the reply to a part. Returns true if it was the last one.
-    pub fn add(&mut self, part: usize, reply: &[u8]) -> bool {
+    pub fn add(&mut self, part: usize, (outcome, reply): (Outcome, &[u8])) -> bool {
         failpoint::reach(Point::PartReceived);
         match decode(reply) {
             Value::Error(text) => {
-                let is_worse = |before: &Vec<u8>| severity(&text) > severity(before);
+                let is_worse = |(known, before): &(Outcome, Vec<u8>)| {
+                    severity(outcome, &text) > severity(*known, before)
+                };
                 if self.error.as_ref().is_none_or(is_worse) {
-                    self.error = Some(text);
+                    self.error = Some((outcome, text));
                 }
             }
             value => match (self.validation.as_mut().filter(|it| !it.borrows), value) {
@@ -116,21 +119,33 @@ impl Gathering {
         }
     }
 
-    /// The reply to the client.
-    pub fn finish(self) -> (Ticket, Vec<u8>) {
+    /// The outcome and the reply to the client.
+    pub fn finish(self) -> (Ticket, Outcome, Vec<u8>) {
         let mut out = Vec::new();
         let mut reply = Reply::new(&mut out, self.reply.format);
-        match self.error {
-            Some(text) if self.is_write && severity(&text) == 3 => reply.error(UNKNOWN),
-            Some(mut text) => {
-                if self.is_write {
-                    text.extend_from_slice(IN_ONE_SHARD);
-                }
-                reply.error_bytes(&text);
+        let outcome = match self.error {
+            None => {
+                self.combined.write(&mut reply);
+                Outcome::Executed
             }
-            None => self.combined.write(&mut reply),
-        }
-        (self.reply, out)
+            Some((outcome, text)) if !self.is_write => {
+                reply.error_bytes(&text);
+                outcome
+            }
+            Some((Outcome::Unknown, _)) => {
+                reply.error(UNKNOWN);
+                Outcome::Unknown
+            }
+            Some((outcome, text)) => {
+                reply.error_bytes(&[&text, IN_ONE_SHARD].concat());
+                match outcome {
+                    // The other shards keep the replies of their parts.
+                    Outcome::Refused(Refusal::Unavailable) => Outcome::Undecided,
+                    _ => Outcome::Executed,
+                }
+            }
+        };
+        (self.reply, outcome, out)
     }
 }
 
@@ -147,9 +162,10 @@ pub fn decode(reply: &[u8]) -> Value {
     }
 }
 
-/// Severity of an error: the most severe one is the reply.
-fn severity(text: &[u8]) -> u8 {
+/// Severity of the error of a part: the most severe one is the reply. No part is a script, so the code is the node's.
+fn severity(outcome: Outcome, text: &[u8]) -> u8 {
     match text.split(|&byte| byte == b' ').next() {
+        _ if outcome == Outcome::Unknown => 4,
         Some(b"UNKNOWN") => 3,
         Some(b"CLUSTERDOWN") => 2,
         Some(b"TRYAGAIN") => 1,
@@ -274,6 +290,9 @@ mod tests {
     #[test]
     fn an_unknown_outcome_is_the_most_severe_error() {
         let texts = ["ERR x", "TRYAGAIN x", "CLUSTERDOWN x", "UNKNOWN x"];
-        assert!(texts.is_sorted_by_key(|text| severity(text.as_bytes())));
+        assert!(texts.is_sorted_by_key(|text| severity(Outcome::Executed, text.as_bytes())));
+        assert!(
+            severity(Outcome::Unknown, b"UNKNOWN x") > severity(Outcome::Executed, b"UNKNOWN x")
+        );
     }
 }

@@ -64,7 +64,7 @@ use session::OwnSession;
 use snapshot_transfer::SnapshotTransfers;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
-pub const VERSION: u32 = 17;
+pub const VERSION: u32 = 18;
 /// The earliest version that this one works with.
 pub const OLDEST_VERSION: u32 = 10;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
@@ -110,6 +110,8 @@ pub const REACH_VERSION: u32 = 13;
 pub const SNAPSHOT_SIZE_VERSION: u32 = 13;
 /// The first version whose leaders report the keys that a script has read.
 pub const SCRIPT_READS_VERSION: u32 = 14;
+/// The first version whose leaders state the outcome of a request beside its reply.
+pub const OUTCOMES_VERSION: u32 = 18;
 
 /// The error of commands on libraries of functions, while members of the cluster do not know any.
 pub const NO_FUNCTIONS: &str =

@@ -44,7 +44,7 @@ pub fn report(ctx: &mut Context<'_, '_, '_>, spec: &CommandSpec, args: Args<'_>)
         };
         let mut bytes = Vec::new();
         Reply::new(&mut bytes, client.modes.format).simple(&line);
-        match &mut ctx.node.loans.monitored {
+        match &mut ctx.monitored {
             Some(lines) if conn != ctx.conn => lines.push((conn, bytes)),
             _ => ctx.push(conn, &bytes),
         }

@@ -15,7 +15,7 @@ use crate::node::clients::client::Client;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, Observer, Wait};
 use crate::node::peers::frames;
-use crate::server::catalog::{self, change_error};
+use crate::server::catalog;
 use crate::server::user_files;
 use crate::wire::number;
 use crate::wire::reply::Reply;
@@ -229,8 +229,8 @@ pub fn set_user(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             return Flow::Continue;
         }
     };
-    if let Some(text) = change_error(ctx, "users") {
-        return ctx.error(&text);
+    if let Some(flow) = catalog::reject_change(ctx, "users") {
+        return flow;
     }
     if ctx.node.access.users.is_configured(name) {
         return ctx.error(&configured_error(name));
@@ -269,8 +269,8 @@ pub fn delete_users(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
     if names.iter().any(|name| name == DEFAULT.as_bytes()) {
         return ctx.error("ERR The 'default' user cannot be removed");
     }
-    if let Some(text) = change_error(ctx, "users") {
-        return ctx.error(&text);
+    if let Some(flow) = catalog::reject_change(ctx, "users") {
+        return flow;
     }
     let access = &ctx.node.access;
     let names: Vec<&str> = names

@@ -41,8 +41,8 @@ pub fn restore(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
 }
 
 fn change(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> Flow {
-    if let Some(text) = catalog::change_error(ctx, "libraries") {
-        return ctx.error(&text);
+    if let Some(flow) = catalog::reject_change(ctx, "libraries") {
+        return flow;
     }
     if ctx.node.common_version() < LIBRARIES_VERSION {
         return ctx.error(NO_FUNCTIONS);

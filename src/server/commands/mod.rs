@@ -14,6 +14,7 @@ pub mod info;
 pub mod key;
 mod key_specifications;
 pub mod latency;
+pub mod marks;
 pub mod pubsub;
 pub mod repl;
 pub mod requirepass;

@@ -4,6 +4,7 @@ use crate::cluster::transaction as cluster_transaction;
 use crate::exec::command::Handle;
 use crate::node::clients::client::Client;
 use crate::node::context::{Context, Flow};
+use crate::order::outcome::{Failure, Refusal};
 use crate::server::access;
 use crate::wire::reply::Reply;
 use crate::wire::request::Args;
@@ -67,11 +68,12 @@ pub fn exec(ctx: &mut Context<'_, '_, '_>, handle: Handle) -> Flow {
     };
     if transaction.is_broken {
         end_watches(ctx);
-        return ctx.error("EXECABORT Transaction discarded because of previous errors.");
+        let text = "EXECABORT Transaction discarded because of previous errors.";
+        return ctx.fail(Failure::refused(Refusal::Denied, text));
     }
     if let Some(text) = access::denial_of_queued(ctx, &transaction) {
         end_watches(ctx);
-        return ctx.error(text);
+        return ctx.fail(Failure::refused(Refusal::Denied, text));
     }
     let flow = cluster_transaction::exec(ctx, &transaction, handle);
     if flow.is_retried() {

@@ -236,6 +236,43 @@ fn common_commands_have_typed_results() {
 }
 
 #[test]
+fn a_script_that_writes_and_returns_the_error_of_an_unready_node_runs_once() {
+    let node = Node::start();
+    let mut client = Client::connect(&[&node.address]).unwrap();
+    let script = "redis.call('INCR', 'count') return {err = ARGV[1]}";
+    let errors = [
+        "TRYAGAIN later",
+        "OOM no memory",
+        "ERR the node is stopping",
+        "ERR max number of clients reached",
+    ];
+    for error in errors {
+        let result = client.call(&["EVAL", script, "0", error]);
+        assert!(
+            matches!(&result, Err(Error::Rejected { text, .. }) if text == error.as_bytes()),
+            "{result:?}"
+        );
+        let replies = client
+            .pipeline()
+            .add(&["EVAL", script, "0", error])
+            .run()
+            .unwrap();
+        assert_eq!(replies, [Value::Error(error.into())]);
+    }
+    assert_eq!(client.get("count").unwrap(), Some(b"8".to_vec()));
+    let without_effect = ["EVAL", "return {err = ARGV[1]}", "0", errors[3]];
+    let replies = client
+        .pipeline()
+        .add(&without_effect)
+        .add(&["INCR", "count"])
+        .run()
+        .unwrap();
+    assert_eq!(replies, [Value::Error(errors[3].into()), Value::Int(9)]);
+    client.call(&["CONFIG", "SET", "maxmemory", "1"]).unwrap();
+    not_applied(client.call(&["EVAL", script, "0", "unused"]));
+}
+
+#[test]
 fn the_client_continues_with_the_next_node_when_one_dies() {
     let (mut first, mut second) = (Node::start(), Node::start());
     let nodes = [first.address.clone(), second.address.clone()];

@@ -1,0 +1,33 @@
+//! REPL MARKS and REPL RAW: a connection begins and ceases to get [marks](crate::order::mark).
+
+use crate::node::clients::client::Client;
+use crate::node::clients::marks::Marks;
+use crate::node::context::{Context, Flow};
+use crate::order::mark::Mark;
+use crate::wire::reply::{Reply, ReplyFormat};
+use crate::wire::request::Args;
+
+/// REPL MARKS. A balancer sends it before its guard: one of an earlier release would not understand the marks that its
+/// client asks for.
+pub fn begin(client: &mut Client, _: Args<'_>, reply: &mut Reply<'_>) -> Flow {
+    let is_resp = matches!(reply.format(), ReplyFormat::Resp2 | ReplyFormat::Resp3);
+    let is_direct = client.connection.guard.is_none() && client.pending.unconverted.is_none();
+    match client.connection.marks {
+        Marks::On => reply.ok(),
+        Marks::Off if is_resp && is_direct => {
+            client.connection.marks = Marks::On;
+            reply.ok();
+        }
+        Marks::Off | Marks::Ended => {
+            reply.error("ERR this connection cannot get marks: it needs RESP, and no earlier REPL GUARD or REPL RAW");
+        }
+    }
+    Flow::Continue
+}
+
+/// REPL RAW on a connection with marks. It is neither queued nor rejected, whatever the balancer's client has sent.
+pub fn end(ctx: &mut Context<'_, '_, '_>) -> Flow {
+    ctx.client().connection.marks = Marks::Ended;
+    Mark::End.write(ctx.reply.out());
+    Flow::Continue
+}
