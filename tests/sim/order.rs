@@ -14,12 +14,14 @@
 
 mod commands;
 mod group;
+pub mod imitations;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use fastrand::Rng;
 use marline::config::DATABASES;
+use marline::node::peers::OUTCOMES_VERSION;
 
 use super::history::is_rejection;
 use super::swarm::{Losses, Swarm};
@@ -170,6 +172,18 @@ impl Session {
         !self.is_unpredictable && !world.troubles.any_since(self.created_at, |it| it == down)
     }
 
+    /// The command that is sent in place of one that was drawn, if the model does not hold for that one.
+    fn adapted(&self, group: Option<usize>, command: Command, version: u32) -> Command {
+        let is_scattered = group.is_some_and(|it| self.groups[it].tag.starts_with(SCATTERED));
+        match command {
+            // DEL of keys in several shards runs in parts.
+            Command::ClearBoth if is_scattered => Command::Clear,
+            // The outcome of a reply from an earlier version follows from its text.
+            Command::Imitation(_) if version < OUTCOMES_VERSION => Command::Script,
+            command => command,
+        }
+    }
+
     /// Appends a unit on all groups to a pipeline.
     fn write_for_all(&self, command: Command, text: &mut String) {
         match (command, self.databases) {
@@ -191,6 +205,10 @@ fn effect(world: &World, command: Command, sent_at: u64, reply: &str) -> Effect 
     let has_parts = plan.shards > 1 && !plan.is_standalone && !plan.has_loans;
     let has_waited = |ms: u64| world.net.now() - sent_at >= ms * 970_000;
     match command {
+        Command::Imitation(_) if let Some(result) = imitations::result(reply) => {
+            Effect::Done(commands::values(result))
+        }
+        Command::Imitation(_) if imitations::is_ambiguous(reply) => Effect::Unknown,
         _ if reply.starts_with("-UNKNOWN") => Effect::Unknown,
         Command::Flush if has_parts && is_rejection(reply) => Effect::Unknown,
         _ if is_rejection(reply) => Effect::None,
@@ -274,7 +292,8 @@ impl Order {
 
     fn create(&mut self, world: &World, client: usize) -> Option<Session> {
         let (entrance, now) = (world.any_entrance()?, world.net.now());
-        let format = [Format::Line, Format::Resp2, Format::Resp3][self.rng.usize(..3)];
+        let formats = [Format::Line, Format::Json, Format::Resp2, Format::Resp3];
+        let format = formats[[0, 1, 2, 2, 3, 3][self.rng.usize(..6)]];
         let mut groups = Vec::new();
         for _ in 0..self.rng.u8(1..=3) {
             self.last_tag += 1;
@@ -348,14 +367,7 @@ impl Order {
                     Command::draw(&mut self.rng, expected[group][0], self.last_value, may_wait),
                 ),
             };
-            // DEL of keys in several shards runs in parts.
-            let is_scattered =
-                group.is_some_and(|it| session.groups[it].tag.starts_with(SCATTERED));
-            let command = if is_scattered && command == Command::ClearBoth {
-                Command::Clear
-            } else {
-                command
-            };
+            let command = session.adapted(group, command, plan.version);
             match group {
                 Some(group) => {
                     let reply = command.apply(&mut expected[group]);

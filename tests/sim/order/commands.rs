@@ -2,6 +2,8 @@
 
 use fastrand::Rng;
 
+use super::imitations;
+
 /// The keys of a group in one database: a number, and two lists whose elements are all [`ELEMENT`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Keys {
@@ -50,6 +52,8 @@ pub enum Command {
     Transaction,
     /// A script for INCR.
     Script,
+    /// The same, with the result in one of the [imitations].
+    Imitation(u8),
     /// A script that reads all keys.
     Snapshot,
     /// A script that pops an element and then reads a key that it has not declared. If that is in another shard, the
@@ -80,6 +84,7 @@ impl Command {
             24 => Command::Script,
             25 => Command::Snapshot,
             26 => Command::Undeclared(rng.u8(..8)),
+            27 => Command::Imitation(rng.u8(..imitations::COUNT)),
             _ => Command::Get,
         }
     }
@@ -110,6 +115,13 @@ impl Command {
                 "MULTI\nINCR {tag}value\nRPUSH {tag}jobs {ELEMENT}\nLLEN {tag}active\nEXEC"
             ),
             Command::Script => writeln!(out, "EVAL \"{INCREMENT}\" 1 {tag}value"),
+            Command::Imitation(number) => {
+                writeln!(
+                    out,
+                    "{}",
+                    imitations::command(number, &format!("{tag}value"))
+                )
+            }
             Command::Snapshot => {
                 writeln!(
                     out,
@@ -137,7 +149,7 @@ impl Command {
                 OK
             }
             Command::Get | Command::GetAll => keys.value.unwrap_or(NIL),
-            Command::Incr | Command::Script => increment(keys),
+            Command::Incr | Command::Script | Command::Imitation(_) => increment(keys),
             Command::Del => keys.value.take().is_some().into(),
             Command::Push => {
                 keys.jobs += 1;

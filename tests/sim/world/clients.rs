@@ -39,6 +39,7 @@ impl World {
     fn greet(&mut self, client: Client, format: Format) {
         let hello = match format {
             Format::Line => Some("HELLO LINE".to_owned()),
+            Format::Json => Some("HELLO JSON".to_owned()),
             Format::Resp2 => None,
             Format::Resp3 => Some("HELLO 3".to_owned()),
         };
@@ -46,7 +47,8 @@ impl World {
         let lines: Vec<String> = hello.into_iter().chain(select).collect();
         let connection = self.connections.get_mut(&client).unwrap();
         connection.ignored_lines = lines.len();
-        connection.resp = (format != Format::Line).then(RespReader::default);
+        connection.resp = matches!(format, Format::Resp2 | Format::Resp3).then(RespReader::default);
+        connection.is_json = format == Format::Json;
         if !lines.is_empty() {
             self.send(client, &lines.join("\n"));
         }

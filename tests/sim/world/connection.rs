@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use marline::reactor::transport::Transport;
+use serde_json::Value;
 
 use super::contract::Contract;
 
@@ -10,6 +11,7 @@ use super::contract::Contract;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     Line,
+    Json,
     Resp2,
     Resp3,
 }
@@ -25,6 +27,8 @@ pub(super) struct Connection {
     pub(super) lines: VecDeque<String>,
     /// Converts RESP; without it, the client reads the received lines.
     pub(super) resp: Option<RespReader>,
+    /// Whether the received lines are JSON.
+    pub(super) is_json: bool,
     /// Data that was not sent yet.
     pub(super) unsent: Vec<u8>,
     /// Encrypts the connection.
@@ -83,6 +87,22 @@ impl RespReader {
     }
 }
 
+/// Converts a reply in JSON to the format LINE. No string may contain a blank.
+fn json_as_line(value: &Value) -> String {
+    match value {
+        Value::Null => "(nil)".to_owned(),
+        Value::String(text) => text.clone(),
+        Value::Array(values) => {
+            let words = values.iter().map(|it| format!(" {}", json_as_line(it)));
+            format!("*{}{}", values.len(), words.collect::<String>())
+        }
+        _ => match value["error"].as_str() {
+            Some(error) => format!("-{error}"),
+            None => value.to_string(),
+        },
+    }
+}
+
 impl Connection {
     /// Returns what is to be written next, encrypted if the connection is.
     pub(super) fn encrypt(&mut self) -> &mut Vec<u8> {
@@ -127,6 +147,12 @@ impl Connection {
             rest = &rest[end..];
             let reply = match &mut self.resp {
                 Some(reader) => reader.add(line),
+                // The error of a node that has rejected HELLO is in RESP.
+                None if self.is_json
+                    && let Ok(value) = serde_json::from_str(line) =>
+                {
+                    Some(json_as_line(&value))
+                }
                 None => Some(line.to_owned()),
             };
             reply.into_iter().for_each(|reply| on_reply(self, reply));

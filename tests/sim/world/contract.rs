@@ -21,6 +21,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use marline::reactor::timer::Nanos;
 
+use super::super::order::imitations;
 use super::connection::Format;
 use super::troubles::{BALANCER, Period, Trouble, Troubles};
 use super::{Entrance, World};
@@ -140,7 +141,13 @@ impl Contract {
             panic!("{}: a reply without a command: {reply}", self.name());
         };
         self.answered_at = now;
-        if !reply.starts_with('-') || reply.as_bytes().get(1).is_some_and(u8::is_ascii_digit) {
+        let is_imitation = command
+            .beginning
+            .starts_with(imitations::BEGINNING.as_bytes());
+        if !reply.starts_with('-')
+            || reply.as_bytes().get(1).is_some_and(u8::is_ascii_digit)
+            || is_imitation && imitations::result(reply).is_some()
+        {
             if now - command.sent_at > SECOND && !command.is_blocking() {
                 late.0.push((command.sent_at, now));
             }
@@ -152,6 +159,7 @@ impl Contract {
         let lacks_space = || has_lacked_space(troubles, sent_at);
         let had_loading = || troubles.any_since(sent_at, |it| matches!(it, Trouble::Unready(_)));
         let is_allowed = match reply.split(' ').next().unwrap_or_default() {
+            _ if is_imitation && imitations::is_ambiguous(reply) => true,
             "-LOADING" if self.is_relayed() => had_loading(),
             "-LOADING" => had(Trouble::Unready(machine)),
             "-OOM" => lacks_memory(),
@@ -243,7 +251,7 @@ impl Contract {
 
     /// Whether the balancer cannot move the connection to another node, and passes on the errors of its present one.
     fn is_relayed(&self) -> bool {
-        self.machine == BALANCER && self.format == Format::Line
+        self.machine == BALANCER && matches!(self.format, Format::Line | Format::Json)
     }
 
     /// Whether the node of the client may have been deposed.
