@@ -97,6 +97,7 @@ def the_production_walk_through_loses_no_acknowledged_write():
             renew_certificates(operator)
             undo_flushall(operator, application)
             add_capacity(operator, application, boot)
+            operator.follow("Restore drill")
             equal(operator.sections, [], "sections that were not followed")
             for host in LAST_MEMBERS:
                 contains(operator.machine.run(f"marline doctor --user admin {host}:{PORT}"), "0 dangers, 0 warnings")
