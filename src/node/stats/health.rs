@@ -194,7 +194,16 @@ impl Health {
                 "look at its other load, or replace it",
             );
         }
+        self.examine_history(id, &name, state);
         self.examine_certificate(id, &name, state);
+    }
+
+    fn examine_history(&mut self, id: NodeId, name: &str, state: &str) {
+        if let Some(time) = number_in(state, "history_shortfall").map(duration) {
+            let text = format!("the history of {name} is {time} shorter than keep-history");
+            let fix = "enlarge its disk, or lower keep-history";
+            self.add((Warning, "history", id), text, fix);
+        }
     }
 
     fn examine_certificate(&mut self, id: NodeId, name: &str, state: &str) {

@@ -280,15 +280,15 @@ def a_history_that_fills_its_disk_leaves_space_to_undo_a_flush_and_is_reported(t
         eventually(lambda: shutil.disk_usage(tmp_path).free > 64 << 20, "the history leaves no space")
         [at] = times_of("FLUSHALL", node.data)
         contains(run(node.binary, "restore", node.data, "--until", at, "--data", tmp_path / "before"), "31 keys")
-        eventually(lambda: list(node.data.glob("*.shortened")), "the history has no mark")
+        eventually(lambda: "health: the history of the node is" in node.process_log(), "the log has no warning")
         node.kill()
         node.start()
-        eventually(lambda: info(node)["marline_history_shortfall_seconds"] != "0", "no shortfall")
+        eventually(lambda: "shorter than keep-history" in info(node, "nodes")["marline_verdict"], "no warning")
         metrics = run("curl", "-sS", f"http://127.0.0.1:{node.port + 100}/metrics")
         shortfall = float(re.search(r"^marline_history_shortfall_seconds (.*)", metrics, re.MULTILINE)[1])
         check(3000 < shortfall <= 3600, f"the shortfall is {shortfall} s")
         node.call("CONFIG", "SET", "keep-history", "1s")
-        eventually(lambda: info(node)["marline_history_shortfall_seconds"] == "0", "the shortfall stays")
+        eventually(lambda: "keep-history" not in info(node, "nodes")["marline_verdict"], "the warning stays")
 
 
 @scenario(only_marline=True)
