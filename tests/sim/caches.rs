@@ -2,8 +2,10 @@
 //!
 //! - In the end, no cache has a value that has changed.
 //!
-//! Some readers use BCAST or READONLY, and some reads are scripts that do not declare their key. A cache ends with its
-//! connection. A reader sends several requests before it gets the first reply, so that messages arrive between them.
+//! Some readers use BCAST or READONLY, and some reads are scripts that do not declare their key. The reader with NOLOOP
+//! also runs scripts that change a key and then read it. A cache ends with its connection.
+//!
+//! A reader sends several requests before it gets the first reply, so that messages arrive between them.
 //! One that has cached everything sends pings: its node may have disappeared.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -12,6 +14,7 @@ use std::time::Duration;
 use super::world::{Client, World};
 
 const KEYS: u64 = 6;
+const NOLOOP: &[&str] = &["CLIENT TRACKING ON NOLOOP"];
 /// Requests of a reader without a reply.
 const REQUESTED_MAX: usize = 4;
 /// Time without a reply after which a reader sends a ping, in nanoseconds.
@@ -51,9 +54,10 @@ impl Default for Caches {
             setup,
             ..Reader::default()
         };
-        let setups: [&[&str]; 4] = [
+        let setups: [&[&str]; 5] = [
             &["CLIENT TRACKING ON"],
             &["CLIENT TRACKING ON"],
+            NOLOOP,
             &["CLIENT TRACKING ON BCAST PREFIX cached"],
             &["READONLY", "CLIENT TRACKING ON"],
         ];
@@ -107,6 +111,11 @@ impl Reader {
                 let text = match world.net.random() % 4 {
                     0 => format!(
                         "EVAL \"return redis.call('GET', ARGV[1])\" 1 {{cached{key}}} cached{key}"
+                    ),
+                    1 if self.setup == NOLOOP => format!(
+                        "EVAL \"redis.call('SET', KEYS[1], ARGV[1]) return redis.call('GET', KEYS[1])\" \
+                         1 cached{key} {}",
+                        world.net.now()
                     ),
                     _ => format!("GET cached{key}"),
                 };
