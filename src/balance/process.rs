@@ -14,7 +14,8 @@ use crate::client::identity::Expected;
 use crate::config::address::Address;
 use crate::config::proxies::TrustedProxies;
 use crate::config::{environment, generic, parse_list};
-use crate::machine::usage::Memory;
+use crate::machine::systemd;
+use crate::machine::usage::{LIMITS_INTERVAL, Memory};
 use crate::reactor::Reactor;
 use crate::reactor::app::Cx;
 use crate::reactor::id::PortId;
@@ -249,7 +250,6 @@ fn serve(config: Config) -> i32 {
         upstream::factory,
     );
     balancer.nodes.admission.expect(config.cluster);
-    balancer.limits.memory_bytes = Memory::limits().least();
     balancer.io_threads = config.io_threads;
     balancer.http_hosts = config.http_hosts;
     balancer.trusted_proxies = config.trusted_proxies;
@@ -283,11 +283,21 @@ fn serve(config: Config) -> i32 {
         .watch
         .start(move || paths.clone(), move || reload(&files, &remote));
     handle_signals(&reactor, ports, config.files);
+    reactor.with(|cx| follow_memory_limit(cx, Memory::limits()));
     reactor.with(watch::start);
+    systemd::notify("READY=1");
     match reactor.run() {
         Ok(()) => 0,
         Err(error) => fail("the event loop failed", &error),
     }
+}
+
+/// Applies the `limits` of this process, and later ones.
+fn follow_memory_limit(cx: &mut Cx<'_, Balancer>, limits: Memory) {
+    cx.app.limits.memory_bytes = limits.least();
+    cx.net.call_later(LIMITS_INTERVAL, move |cx| {
+        follow_memory_limit(cx, limits.changed_limits().unwrap_or(limits));
+    });
 }
 
 /// The first SIGTERM or SIGINT lets clients get their replies, the second ends the process. SIGHUP reads the files

@@ -4,8 +4,10 @@ import contextlib
 import json
 import pathlib
 import random
+import socket
 import types
 
+from support.balancer import Balancer
 from support.caps import MEBIBYTE, resizable_container
 from support.deployment import OOM, info
 from support.harness import check, equal, scenario
@@ -72,3 +74,21 @@ def the_sql_engine_follows_the_limit():
             change_limit(node, resize, mebibytes)
             eventually(lambda it=expected: memory() == it, f"the engine has no limits for {mebibytes} MiB")
             equal(rows(ask(node, "SELECT 1")), [[1]])
+
+
+@scenario(only_marline=True, loopback="one balancer in a cgroup")
+def the_balancer_follows_a_lowered_and_a_raised_limit(server):
+    def status():
+        """The first status for a body of 40 MiB."""
+        with socket.create_connection(("127.0.0.1", balancer.port + 100), timeout=20) as client:
+            headers = f"Host: localhost\r\nExpect: 100-continue\r\nContent-Length: {40 * MEBIBYTE}"
+            client.sendall(f"PUT /v1/kv/k HTTP/1.1\r\n{headers}\r\n\r\n".encode())
+            return int(client.recv(1 << 16).split()[1])
+
+    with resizable_container(800) as (prefix, resize):
+        balancer = Balancer([server])
+        balancer.command[:0] = prefix
+        with balancer:
+            for mebibytes, expected in ((800, 100), (200, 413), (400, 100)):
+                resize(mebibytes)
+                eventually(lambda it=expected: status() == it, f"the status with {mebibytes} MiB is not {expected}")
