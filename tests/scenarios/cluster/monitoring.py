@@ -34,6 +34,7 @@ def prometheus_watches_a_cluster(_server):
         cluster.wait_until_ready()
         for node in cluster.nodes:
             node.call("SET", "a", "1")
+        equal(cluster.nodes[0].call("BACKUP", "STORED", "AGE", 0), "OK")
         targets = ", ".join(f'"{node.host}:{node.port + 100}"' for node in cluster.nodes)
         # A minute is long for a test.
         quick = Path(home, "rules.yml")
