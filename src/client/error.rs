@@ -169,7 +169,7 @@ impl Error {
         }
     }
 
-    /// The error that a script has returned after it has had an effect. A kept reply that is lost has an unknown outcome.
+    /// The error that a script has returned after it has had an effect, or that of a kept reply that is lost.
     pub(super) fn of_script(node: &str, text: Vec<u8>) -> Error {
         match classify(&text) {
             ErrorClass::UnknownOutcome => Error::from_reply(node, text),

@@ -79,9 +79,7 @@ fn check_and_run(
         {
             return request(ctx, call, request_bytes);
         }
-        Ok(spec) if spec.id == CommandId::ReplRaw && ctx.client().connection.marks == Marks::On => {
-            return marks::end(ctx);
-        }
+        Ok(spec) if spec.id == CommandId::ReplRaw && marks::are_on(ctx) => return marks::end(ctx),
         Ok(spec) => spec,
         Err(_) if is_http(args) => return reject_http(ctx),
         Err((spec, text)) => return reject_with_syntax(ctx, spec, args, &text),

@@ -7,9 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::finding::{Finding, Level};
-use crate::catalog::settings::LAST_BACKUP;
 use crate::command::ranges::Ranges;
-use crate::node::Node;
 use crate::topology::map::NodeId;
 
 /// Events that are kept.
@@ -39,27 +37,22 @@ pub struct Events {
 
 /// The facts whose changes are events.
 #[derive(Debug, Default)]
-struct View {
+pub(super) struct View {
     /// The address of each member, and the number of shards that it leads.
-    members: BTreeMap<NodeId, (String, u64)>,
+    pub(super) members: BTreeMap<NodeId, (String, u64)>,
     /// The owners of the keys, without the running move.
-    ranges: Option<Ranges>,
-    is_moving: bool,
+    pub(super) ranges: Option<Ranges>,
+    pub(super) is_moving: bool,
     /// The setting with the time of the latest backup.
-    backup: Option<String>,
+    pub(super) backup: Option<String>,
     /// The warnings and dangers.
-    findings: Vec<Finding>,
+    pub(super) findings: Vec<Finding>,
 }
 
-impl Node {
-    /// Adds the events since the last call. The findings are those of the last [`log_health`](Self::log_health).
-    pub fn record_events(&mut self) {
-        if self.is_loading() {
-            return;
-        }
-        let (view, unix_s) = (self.view(), self.engine.unix_ms() / 1000);
-        let events = &mut self.metrics.events;
-        let changes = match events.view.take() {
+impl Events {
+    /// Adds the changes between the previous view and this one.
+    pub(super) fn record(&mut self, view: View, unix_s: u64) {
+        let changes = match self.view.take() {
             Some(before) => view.changes(&before),
             None => {
                 let start = (Level::Notice, "this node has started".to_owned());
@@ -69,35 +62,16 @@ impl Node {
                     .collect()
             }
         };
-        events.view = Some(view);
+        self.view = Some(view);
         for (level, text) in changes {
-            if events.latest.len() == EVENTS_MAX {
-                events.latest.pop_front();
+            if self.latest.len() == EVENTS_MAX {
+                self.latest.pop_front();
             }
-            events.latest.push_back(Event {
+            self.latest.push_back(Event {
                 unix_s,
                 level,
                 text,
             });
-        }
-    }
-
-    fn view(&self) -> View {
-        let (leaders, layout) = (self.leaders(), self.owners().layout());
-        let members = self.place().into_iter().flat_map(|(map, _)| &map.nodes);
-        let leads = |id: NodeId| leaders.get(&id).copied().unwrap_or(0);
-        let findings = self.metrics.logged_findings.iter();
-        View {
-            members: members
-                .map(|(&id, it)| (id, (it.address.to_string(), leads(id))))
-                .collect(),
-            ranges: layout.map(|it| it.from.clone()),
-            is_moving: layout.is_some_and(|it| !it.moves.is_empty()),
-            backup: self.catalog.current.settings.get(LAST_BACKUP).cloned(),
-            findings: findings
-                .filter(|it| it.level > Level::Notice)
-                .cloned()
-                .collect(),
         }
     }
 }

@@ -16,3 +16,4 @@ pub mod slots;
 pub mod slowlog;
 pub mod status;
 pub mod stopwatch;
+mod view;

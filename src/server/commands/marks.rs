@@ -25,6 +25,11 @@ pub fn begin(client: &mut Client, _: Args<'_>, reply: &mut Reply<'_>) -> Flow {
     Flow::Continue
 }
 
+/// Whether the present client gets marks.
+pub fn are_on(ctx: &mut Context<'_, '_, '_>) -> bool {
+    ctx.client().connection.marks == Marks::On
+}
+
 /// REPL RAW on a connection with marks. It is neither queued nor rejected, whatever the balancer's client has sent.
 pub fn end(ctx: &mut Context<'_, '_, '_>) -> Flow {
     ctx.client().connection.marks = Marks::Ended;

@@ -385,7 +385,8 @@ mod tests {
     #[test]
     fn replies_become_metrics() {
         let info = "# Server\r\nuptime_in_seconds:5\r\nmarline_loop_turn_us_max:1500\r\nkeyspace_hits:7\r\n\
-            cmdstat_get:calls=3,usec=1000,usec_per_call=1.00,rejected_calls=1,failed_calls=0\r\ndb0:keys=9,expires=2,avg_ttl=0\r\n\
+            cmdstat_get:calls=3,usec=1000,usec_per_call=1.00,rejected_calls=1,failed_calls=0\r\n\
+            db0:keys=9,expires=2,avg_ttl=0\r\n\
             histogram_get:count=3,usec=1000,below_1=1,below_512=2\r\nnode3:address=db3:8001,leads=0\r\n\
             shard_1:is_leader=1,term=4,index=12,commit=11,applied=10,keys=9,memory=64,lag_2=1,lag_3=5\r\n";
         let response = response(&[bulk(info)]);
