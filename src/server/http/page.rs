@@ -19,13 +19,16 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 const INDEX: &str = include_str!("page/index.html");
 /// Path, media type and content.
 #[rustfmt::skip]
-const FILES: [(&str, &str, &str); 11] = [
+const FILES: [(&str, &str, &str); 14] = [
+    ("/page/census.js", SCRIPT, include_str!("page/census.js")),
     ("/page/charts.js", SCRIPT, include_str!("page/charts.js")),
     ("/page/common.js", SCRIPT, include_str!("page/common.js")),
     ("/page/console.js", SCRIPT, include_str!("page/console.js")),
     ("/page/editor.js", SCRIPT, include_str!("page/editor.js")),
+    ("/page/events.js", SCRIPT, include_str!("page/events.js")),
     ("/page/jobs.js", SCRIPT, include_str!("page/jobs.js")),
     ("/page/keys.js", SCRIPT, include_str!("page/keys.js")),
+    ("/page/nodes.js", SCRIPT, include_str!("page/nodes.js")),
     ("/page/page.js", SCRIPT, include_str!("page/page.js")),
     ("/page/page.css", "text/css", include_str!("page/page.css")),
     ("/page/ranges.js", SCRIPT, include_str!("page/ranges.js")),
@@ -64,10 +67,11 @@ fn index(replies: &[Value]) -> Response {
         );
     }
     table.push_str("</table>");
+    // From the last placeholder to the first, because a zone or an address may contain their names.
     let html = INDEX
-        .replacen("STATE", &escaped(&state.to_ascii_lowercase()), 1)
+        .replacen("TABLE", &table, 1)
         .replacen("VERDICT", &escaped(verdict), 1)
-        .replacen("TABLE", &table, 1);
+        .replacen("STATE", &escaped(&state.to_ascii_lowercase()), 1);
     Response::new(200, HTML, html)
         .with("Content-Security-Policy", POLICY)
         .with("Cache-Control", "no-store")
@@ -86,10 +90,10 @@ mod tests {
 
     #[test]
     fn the_page_has_a_table_without_scripts_and_is_small() {
-        let info = "marline_verdict:Degraded: <b>\r\nnode1:address=a:1,leads=1\r\n";
+        let info = "marline_verdict:Degraded: <b>TABLE\r\nnode1:address=a:1,leads=1\r\n";
         let response = index(&[Value::Bulk(info.into())]);
         let html = String::from_utf8(response.body).expect("UTF-8");
-        assert!(html.contains("<h1 id=\"verdict\">Degraded: &lt;b&gt;</h1>"));
+        assert!(html.contains("<h1 id=\"verdict\">Degraded: &lt;b&gt;TABLE</h1>"));
         assert!(html.contains("<header class=\"degraded\""));
         assert!(html.contains("<td>node1<td>address=a:1, leads=1"));
         let bytes: usize = FILES.iter().map(|(_, _, content)| content.len()).sum();

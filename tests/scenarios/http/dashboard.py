@@ -4,10 +4,12 @@ import os
 import subprocess
 
 from support import moves
+from support.balancer import Balancer
 from support.cluster import Cluster
 from support.harness import PROGRAMS, equal, run, scenario
 from support.jobs import Worker, start
-from support.server import eventually
+from support.monitoring import MONITOR, add_monitor
+from support.server import Server, eventually
 from support.sql import sql_cluster
 
 BINARY = b"\x00\xff\r\n\\x41"
@@ -16,6 +18,16 @@ MARKUP = "<img src=x onerror=alert(1)>"
 
 def browser(node, part):
     return ["node", PROGRAMS / "node/page.mjs", str(node.port + 100), part, os.environ.get("SCREENSHOTS", "")]
+
+
+def run_with_kill(node, part, victim):
+    """Runs a part of the browser's program that asks for a node to be killed."""
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    with subprocess.Popen(browser(node, part), **pipes) as page:
+        line = page.stdout.readline().strip()
+        victim.kill()
+        rest = page.stdout.read()
+    equal((line, page.returncode), ("kill", 0), rest)
 
 
 def fill(node):
@@ -82,12 +94,7 @@ def page_shows_a_cluster_and_its_jobs():
         first.call("MSET", "in:1", "fast", "in:2", "slow", "in:3", "fast")
         job = start([first], "count", "--input", "keys:in:", "--split", "1")
         try:
-            pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-            with subprocess.Popen(browser(first, "cluster"), **pipes) as page:
-                line = page.stdout.readline().strip()
-                cluster.nodes[2].kill()
-                rest = page.stdout.read()
-            equal((line, page.returncode), ("kill", 0), rest)
+            run_with_kill(first, "cluster", cluster.nodes[2])
         finally:
             job.kill()
             job.communicate()
@@ -120,3 +127,66 @@ def page_shows_a_move_and_the_writes_that_cross():
         moves.hold(node)
         with moves.repeating(lambda number: client.call("MSET", f"{MARKUP}{number % 50}", 1, "other", 1)):
             run(*browser(node, "move"), timeout=120)
+
+
+def log_in(node, target):
+    """The browser logs in at `target` as an administrator, and as the user `monitor` of the walk-through."""
+    with node.connect() as admin:
+        add_monitor(node)
+        equal(admin.call("SET", "greeting", "hello"), "OK")
+        equal(admin.call("ACL", "SETUSER", "admin", "on", ">pässword", "~*", "&*", "+@all"), "OK")
+        equal(admin.call("AUTH", "admin", "pässword"), "OK")
+        equal(admin.call("ACL", "SETUSER", "default", "resetpass", ">another"), "OK")
+        run(*browser(target, "login"), timeout=150)
+        equal(admin.call("GET", "greeting"), b"changed")
+
+
+@scenario(only_marline=True, seconds=180)
+def page_of_a_node_has_a_login():
+    with Server(data="data") as node:
+        log_in(node, node)
+
+
+@scenario(only_marline=True, seconds=180)
+def page_has_a_login_through_the_balancer(tmp_path):
+    (tmp_path / "password").write_text(MONITOR[1])
+    (tmp_path / "password").chmod(0o600)
+    with Cluster() as cluster:
+        add_monitor(cluster.nodes[0])
+        with Balancer(cluster.nodes, ["--user", MONITOR[0], "--password-file", tmp_path / "password"]) as balancer:
+            eventually(balancer.knows_leaders, "the balancer does not know the leaders")
+            log_in(cluster.leader_of("0"), balancer)
+
+
+@scenario(only_marline=True, seconds=180)
+def page_counts_the_keys_of_folders_that_it_has_not_loaded(server):
+    for prefix, count in (("user:old:", 200_000), ("user:new:", 100_000), (f"{MARKUP}:", 3)):
+        for numbers in (range(first, min(first + 10_000, count)) for first in range(0, count, 10_000)):
+            equal(server.call("MSET", *(word for number in numbers for word in (f"{prefix}{number}", ""))), "OK")
+    run(*browser(server, "counts"), timeout=150)
+
+
+@scenario(only_marline=True, seconds=300)
+def page_has_the_true_figures_events_and_backups_of_a_spread_cluster():
+    """The node of the page lacks some shards. Then another node is killed."""
+    with Cluster(places=[("127.0.0.1", ())] * 4) as cluster:
+        first = cluster.nodes[0]
+        moves.fill(first)
+        with first.connect() as client:
+            client.call("MSET", *(word for number in range(300) for word in (f"main:{number}", 1)))
+            client.call("SELECT", 3)
+            client.call("MSET", *(word for number in range(70) for word in (f"cache:{number}", 1)))
+        fifth = moves.join(cluster, "--zone", MARKUP)
+        moves.set_rate(first, 1)
+        moves.request(first, "SPREAD", moves.PREFIX, "FORCE")
+        eventually(lambda: b"has begun" in first.call("INFO", "EVENTS"), "the move is no event")
+        moves.finish(first)
+        equal(first.call("CONFIG", "SET", "backup-max-age", "7h"), "OK")
+        equal(first.call("BACKUP", "STORED", "AGE", 8 * 3600), "OK")
+        run_with_kill(first, "spread", fifth)
+
+
+@scenario(only_marline=True, seconds=180)
+def page_suits_fifty_nodes(server):
+    """The browser multiplies the report of one node."""
+    run(*browser(server, "fifty"), timeout=150)

@@ -1,5 +1,5 @@
-// Charts of the last 15 minutes, with a line for each node. A node stores only its own history: the lines of the
-// others begin when the page is opened.
+// Charts of the last 15 minutes. A small cluster has a line for each node; a large one has the node of the page, the
+// median and the highest value. A node stores only its own history: the other lines begin when the page is opened.
 /* global uPlot */
 import { $, bytes, element, number, time } from "./common.js";
 
@@ -16,16 +16,30 @@ const PLANS = [
   ["Replication lag in log entries", "lag", number, DECIMAL],
 ];
 
-// For each second, the samples by the id of their node.
+// For each second, the samples by the id of their node. Those from the history of one node are not complete.
 const history = [];
-let nodes = [], charts = [];
+// A line has a label, and a function that returns the value of a field in a second.
+let lines = [], charts = [];
 
-export const nodeName = id => id === "0" ? "This node" : `Node ${id}`;
-export const nodeColour = id => `colour${Math.max(Number(id) - 1, 0) % COLOURS}`;
+const valueIn = (sample, field) => sample?.[field] === undefined ? null : Number(sample[field]);
 
-export function addSamples(second, samples) {
+// The value at this fraction of the nodes, in ascending order.
+const quantile = fraction => (moment, field) => {
+  if (!moment.isComplete) return null;
+  const values = moment.sorted[field] ??= Object.values(moment.samples).map(it => valueIn(it, field)).filter(it => it !== null).sort((a, b) => a - b);
+  return values[Math.round(fraction * (values.length - 1))] ?? null;
+};
+
+function linesOf(nodes) {
+  const ofNode = ([id, node]) => ({ label: node.address, value: ({ samples }, field) => valueIn(samples[id], field) });
+  if (nodes.length <= COLOURS) return nodes.map(ofNode);
+  const own = nodes.filter(([, node]) => node.is_this_node === "1").map(ofNode);
+  return [...own, { label: "highest of all nodes", value: quantile(1) }, { label: "median", value: quantile(0.5) }];
+}
+
+export function addSamples(second, samples, isComplete) {
   if (history.at(-1)?.second >= second) return;
-  history.push({ second, samples });
+  history.push({ second, samples, isComplete, sorted: {} });
   while (history[0].second <= second - SECONDS) history.shift();
 }
 
@@ -42,8 +56,7 @@ function create([title, field, format, steps]) {
   const clock = (second, step) => new Date(second * 1000).toLocaleTimeString("en-GB", { timeStyle: step < 60 ? "medium" : "short" });
   const box = element("div", element("h2", title));
   $("charts").append(box);
-  const data = () => [history.map(it => it.second), ...nodes.map(id => history.map(({ samples }) =>
-    samples[id]?.[field] === undefined ? null : Number(samples[id][field])))];
+  const data = () => [history.map(it => it.second), ...lines.map(line => history.map(it => line.value(it, field)))];
   const size = () => ({ width: box.clientWidth - 32, height: HEIGHT });
   const chart = new uPlot({
     ...size(), cursor: { drag: { x: false }, points: { size: 6 } }, legend: { show: false },
@@ -55,7 +68,7 @@ function create([title, field, format, steps]) {
       x: { range: (_, first, last) => [Math.min(first, last - 60), last] },
       y: { range: (_, __, most) => [0, ticks(most ?? 0, steps).at(-1)] },
     },
-    series: [{}, ...nodes.map(id => ({ label: nodeName(id), stroke: colour(nodeColour(id)), width: 1.5, points: { show: false } }))],
+    series: [{}, ...lines.map(({ label }, at) => ({ label, stroke: colour(`colour${at}`), width: 1.5, points: { show: false } }))],
   }, data(), box);
   return { chart, data, size };
 }
@@ -64,12 +77,13 @@ function createAll() {
   charts.forEach(({ chart }) => chart.destroy());
   $("charts").replaceChildren();
   charts = PLANS.map(create);
-  $("lines").replaceChildren(...nodes.map(id => element("span", [element("i", undefined, nodeColour(id)), nodeName(id)])));
+  $("lines").replaceChildren(...lines.map(({ label }, at) => element("span", [element("i", undefined, `colour${at}`), label])));
 }
 
-export function showCharts(ids) {
-  const isSame = String(ids) === String(nodes);
-  nodes = ids;
+export function showCharts(nodes) {
+  const before = lines;
+  lines = linesOf(nodes);
+  const isSame = String(lines.map(it => it.label)) === String(before.map(it => it.label));
   if (isSame) charts.forEach(({ chart, data }) => chart.setData(data()));
   else createAll();
 }

@@ -29,6 +29,14 @@ export function table(titles, rows) {
 
 // Requests
 
+// If the address of the page contains a login, `fetch` rejects relative addresses.
+export const post = (path, commands, signal) => fetch(location.origin + path, { method: "POST", body: JSON.stringify(commands), signal });
+
+// Whether an error means that the user lacks a permission. The node logs each denial, so the page does not try again.
+export const isDenied = text => Boolean(text?.includes("NOPERM"));
+
+export const sleep = ms => new Promise(resolve => setTimeout(resolve, ms));
+
 // Integers that a number cannot hold keep their digits.
 const exact = (_, value, context) =>
   Number.isInteger(value) && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source) ? BigInt(context.source) : value;
@@ -36,8 +44,7 @@ const exact = (_, value, context) =>
 // The replies to commands: arrays of values, or lines. The server rejects changes unless they are allowed.
 export async function send(commands, database = 0) {
   const select = database ? [["SELECT", database]] : [];
-  const body = JSON.stringify([...select, ...commands]);
-  const response = await fetch(`/v1/commands?readonly=${!$("unlock").checked}`, { method: "POST", body });
+  const response = await post(`/v1/commands?readonly=${!$("unlock").checked}`, [...select, ...commands]);
   const replies = JSON.parse(await response.text(), exact);
   if (!response.ok) throw new Error(replies.detail + (replies.detail.endsWith("read-only") ? ': select "allow changes" first' : ""));
   if (database && replies[0].error) throw new Error(replies[0].error);
@@ -54,11 +61,12 @@ export async function run(commands, database = 0) {
 
 // Continues a SCAN until it has found so many keys, or has examined `most`. The cursor "0" is the end. While matches
 // are rare, each request examines twice as many keys, up to what delays other clients by a few milliseconds.
-export async function scan(cursor, options, wanted, database, most = 50_000) {
+export async function scan(cursor, options, wanted, database, most = 50_000, first = 200) {
   let keys = [];
-  for (let left = most, count = 200; left > 0 && keys.length < wanted; left -= count) {
+  for (let left = most, count = first; left > 0 && keys.length < wanted;) {
     const [[next, found]] = await run([["SCAN", cursor, ...options, "COUNT", count]], database);
-    if (found.length * 4 < wanted) count = Math.min(2 * count, 20_000);
+    left -= count;
+    count = Math.min(found.length * 4 < wanted ? 2 * count : count, 20_000, left);
     [cursor, keys] = [next, keys.concat(found)];
     if (cursor === "0") break;
   }
@@ -98,7 +106,11 @@ export const label = value => isPlain(value) || !(typeof value === "string" || v
 const split = (text, separator) => [text.slice(0, text.indexOf(separator)), text.slice(text.indexOf(separator) + 1)];
 export const fields = text => Object.fromEntries(text.split(/\r?\n/).filter(line => line.includes(":")).map(line => split(line, ":")));
 export const parts = (text, separator = ",") => Object.fromEntries(text.split(separator).filter(Boolean).map(part => split(part, "=")));
+// The fields of INFO whose names are a prefix and a number, as pairs of that number and the value.
+export const numbered = (info, prefix) => Object.entries(info).filter(([name]) => new RegExp(`^${prefix}\\d+$`).test(name))
+  .map(([name, text]) => [name.slice(prefix.length), text]);
 export const number = value => Number(value || 0).toLocaleString("en", { maximumFractionDigits: 1 });
+export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 export const time = us => us >= 1e6 ? `${number(us / 1e6)} s` : us >= 1e3 ? `${number(us / 1e3)} ms` : `${number(us)} µs`;
 
 export function bytes(value) {

@@ -1,5 +1,5 @@
 // Jobs and workers, read from the keys that src/jobs/queue.rs describes.
-import { $, SECOND, duration, element, label, number, run, scan, send, table } from "./common.js";
+import { $, SECOND, duration, element, isDenied, label, number, run, scan, send, sleep, table } from "./common.js";
 
 const JOBS = 20, INTERVAL = 2 * SECOND, SILENCE = 10 * SECOND, TASKS = "marline:tasks:";
 
@@ -43,7 +43,12 @@ export async function startJobs() {
   const { keys } = await scan("0", ["MATCH", `${TASKS}{*}`], Infinity, 0).catch(() => ({ keys: [] }));
   const programs = new Set(keys.map(key => label(key).slice(TASKS.length + 1, -1)));
   for (;;) {
-    if (!document.hidden) await show(programs).catch(error => $("jobs").replaceChildren(element("p", error.message, "faint")));
-    await new Promise(resolve => setTimeout(resolve, INTERVAL));
+    try {
+      if (!document.hidden) await show(programs);
+    } catch (error) {
+      $("jobs").replaceChildren(element("p", error.message, "faint"));
+      if (isDenied(error.message)) return;
+    }
+    await sleep(INTERVAL);
   }
 }

@@ -1,116 +1,123 @@
 // The page of a node. Everything comes from commands, so it shows what the user may see.
-import { addSamples, nodeColour, nodeName, showCharts } from "./charts.js";
-import { $, SECOND, bytes, element, fields, label, number, parts, send, table, time } from "./common.js";
+import { addSamples, showCharts } from "./charts.js";
+import { $, SECOND, bytes, counted, element, fields, isDenied, label, numbered, parts, post, send, sleep, table, time } from "./common.js";
 import { startConsole } from "./console.js";
 import { closeKey, showLock } from "./editor.js";
+import { showBackups, showEvents } from "./events.js";
 import { startJobs } from "./jobs.js";
-import { showDatabases, startKeys } from "./keys.js";
-import { showShares, startRanges } from "./ranges.js";
+import { startKeys } from "./keys.js";
+import { showNodes } from "./nodes.js";
+import { startRanges } from "./ranges.js";
 
 const SILENCE = 5 * SECOND;
-const STATE = [["INFO", "SERVER", "KEYSPACE", "NODES"], ["SLOWLOG", "GET", "8"], ["CLIENT", "LIST"], ["CLUSTER", "SLOTS"], ["INFO", "LOG"]];
+// Findings that the header shows without a click.
+const FINDINGS = 4;
 
 // The replies to the same commands, every second. The response has no end: each line is a round.
 async function* watch(commands) {
   const controller = new AbortController();
-  const response = await fetch("/v1/watch?readonly=true", { method: "POST", body: JSON.stringify(commands), signal: controller.signal });
+  const response = await post("/v1/watch?readonly=true", commands, controller.signal);
   if (!response.ok) throw new Error((await response.json()).detail);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-  for (let text = ""; ;) {
-    const timer = setTimeout(() => controller.abort(new Error("It is silent.")), SILENCE);
-    const { done, value } = await reader.read();
-    clearTimeout(timer);
-    if (done) throw new Error("It has closed the connection.");
-    const lines = (text + value).split("\n");
-    text = lines.pop();
-    for (const line of lines) yield JSON.parse(line);
+  try {
+    for (let text = ""; ;) {
+      const timer = setTimeout(() => controller.abort(new Error("It is silent.")), SILENCE);
+      const { done, value } = await reader.read();
+      clearTimeout(timer);
+      if (done) throw new Error("It has closed the connection.");
+      const lines = (text + value).split("\n");
+      text = lines.pop();
+      for (const line of lines) yield JSON.parse(line);
+    }
+  } finally {
+    controller.abort();
   }
 }
 
-// The fields of INFO whose names are a prefix and a number, by that number.
-const numbered = (info, prefix) => Object.entries(info).filter(([name]) => new RegExp(`^${prefix}\\d+$`).test(name))
-  .map(([name, text]) => [name.slice(prefix.length), text]);
 const nodesOf = info => numbered(info, "node").map(([id, text]) => [id, parts(text)]);
+const ownOf = nodes => nodes.find(([, node]) => node.is_this_node === "1");
 
-// Each finding with its next step.
-const findingsOf = info => numbered(info, "marline_finding").map(([id]) =>
-  element("li", [element("b", info[`marline_finding${id}_text`]), ` – ${info[`marline_finding${id}_fix`]}`]));
+// The worst first.
+const findingsOf = info => numbered(info, "marline_finding").map(([id, facts]) =>
+  ({ ...parts(facts), text: info[`marline_finding${id}_text`], fix: info[`marline_finding${id}_fix`] }));
 
 function showVerdict(verdict, note, findings = []) {
-  $("findings").replaceChildren(...findings);
+  const items = findings.map(({ text, fix }) => element("li", [element("b", text), ` – ${fix}`]));
+  // Notices are folded as well if they do not all fit.
+  const shown = items.length <= FINDINGS ? items.length : Math.min(FINDINGS, findings.filter(it => it.level > 0).length);
+  const [title, further] = $("further").children;
+  $("findings").replaceChildren(...items.slice(0, shown));
+  further.replaceChildren(...items.slice(shown));
+  title.textContent = counted(items.length - shown, shown ? "further finding" : "notice");
+  $("further").hidden = shown === items.length;
   $("verdict").textContent = verdict;
   $("header").className = verdict.split(":")[0].toLowerCase();
   $("note").textContent = note;
   document.title = `${verdict.split(":")[0]} – Marline`;
 }
 
-function tile([id, node]) {
-  const isUp = node.is_reachable === "1";
-  const role = isUp ? (node.leads > 0 ? "leader" : "follower") : "not reachable";
-  const rows = [["address", node.address]];
-  if (isUp && node.commands !== undefined) {
-    rows.push(["commands per second", number(node.commands)], ["latency, p99", time(node.p99_us)],
-      ["memory of keys", bytes(node.memory)], ["clients", number(node.clients)]);
-  }
-  if (isUp && node.version !== undefined) {
-    const limit = Number(node.memory_limit);
-    const meter = Object.assign(element("meter"), { max: limit, high: node.evicts ? limit : 0.9 * limit, value: Number(node.used_memory) });
-    rows.push(["memory", [`${bytes(node.used_memory)} of ${bytes(limit)}`, meter]]);
-    if (node.disk_free) rows.push(["free disk space", bytes(node.disk_free)]);
-    rows.push(["version", `${node.version} (${node.commit})`]);
-  }
-  if (node.zone) rows.push(["replicas", number(node.replicas)], ["zone", node.zone]);
-  const list = element("dl", rows.flatMap(([name, value]) => [element("dt", name), element("dd", value)]));
-  return element("article", [element("h2", [nodeName(id), element("span", role)]), list], isUp ? "tile" : "tile down");
-}
+let hasRanges = false;
 
-function showSlots(slots, nodes) {
-  $("slots").hidden = !Array.isArray(slots);
-  if (!Array.isArray(slots)) return;
-  const leaderOf = ([, , [host, port]]) => `${host}:${port}`;
-  const colour = leader => nodeColour(nodes.find(([, node]) => node.address.replace(/[[\]]|@\d+$/g, "") === leader)?.[0] ?? 0);
-  $("strip").replaceChildren(...slots.sort((a, b) => a[0] - b[0]).map(range => {
-    const part = element("i", undefined, colour(leaderOf(range)));
-    part.style.flex = range[1] - range[0] + 1;
-    part.title = `slots ${range[0]} to ${range[1]}: ${leaderOf(range)}`;
-    return part;
-  }));
-  const leaders = [...new Set(slots.map(leaderOf))].sort();
-  $("legend").replaceChildren(...leaders.map(leader => element("span", [element("i", undefined, colour(leader)), leader])));
-}
-
-function showDetails(slow, clients, log) {
-  $("slow").replaceChildren(table(["duration", "when", "command"], Array.isArray(slow) ? slow.map(([, at, us, args]) =>
-    [time(us), new Date(at * SECOND).toLocaleTimeString(), args.map(label).join(" ").slice(0, 200)]) : []));
-  const lines = typeof clients === "string" ? clients.split("\n").filter(Boolean) : [];
-  const others = lines.map(line => parts(line, " ")).filter(client => !client.cmd.startsWith("repl|"));
-  others.sort((a, b) => b["tot-mem"] - a["tot-mem"]);
-  $("clients").replaceChildren(table(["address", "user", "memory", "last command"],
-    others.slice(0, 8).map(client => [client.addr, client.user, bytes(client["tot-mem"]), client.cmd])));
-  const events = log.error ? [log.error] : numbered(fields(log), "line").map(([, line]) => line);
-  $("log").textContent = events.filter(line => !line.includes("audit:")).slice(-30).reverse().join("\n");
-}
-
-function show([text, slow, clients, slots, log]) {
-  if (text.error) throw new Error(text.error);
-  const info = fields(text), nodes = nodesOf(info);
-  const counts = Object.fromEntries(numbered(info, "db").map(([index, text]) => [index, Number(parts(text).keys)]));
-  const keys = Object.values(counts).reduce((sum, count) => sum + count, 0);
-  showVerdict(info.marline_verdict, `${number(keys)} keys on this node, port ${info.tcp_port}; Marline ${info.marline_version}`, findingsOf(info));
-  $("nodes").replaceChildren(...nodes.map(tile));
-  showDatabases(counts);
-  showSlots(slots, nodes);
-  showShares(nodes);
-  showDetails(slow, clients, log);
+function showState(text) {
+  const info = fields(text), nodes = nodesOf(info), findings = findingsOf(info);
+  const own = ownOf(nodes)?.[1].address ?? `port ${info.tcp_port}`;
+  showVerdict(info.marline_verdict, `As seen by ${own}, Marline ${info.marline_version}`, findings);
+  showNodes(nodes, findings, Number(info.marline_cluster_shards ?? info.marline_shards));
+  showEvents(info);
+  showBackups(info, findings);
   // The time of the node, which its history has too.
-  addSamples(Math.floor(info.server_time_usec / 1e6), Object.fromEntries(nodes.filter(([, node]) => node.is_reachable === "1")));
-  showCharts(nodes.map(([id]) => id));
+  addSamples(Math.floor(info.server_time_usec / 1e6), Object.fromEntries(nodes.filter(([, node]) => node.is_reachable === "1")), true);
+  showCharts(nodes);
+  // A standalone node has the number 0, and no ranges.
+  if (!hasRanges && info.node0 === undefined) {
+    hasRanges = true;
+    startRanges();
+  }
+}
+
+function showSlow(commands) {
+  $("slow").replaceChildren(table(["duration", "when", "command"], commands.map(([, at, us, args]) =>
+    [time(us), new Date(at * SECOND).toLocaleTimeString(), args.map(label).join(" ").slice(0, 200)])));
+}
+
+function showClients(text) {
+  const clients = (text.base64 ? atob(text.base64) : text).split("\n").filter(Boolean).map(line => parts(line, " ")).filter(client => !client.cmd?.startsWith("repl|"));
+  clients.sort((a, b) => b["tot-mem"] - a["tot-mem"]);
+  $("clients").replaceChildren(table(["address", "user", "memory", "last command"],
+    clients.slice(0, 8).map(client => [client.addr, client.user, bytes(client["tot-mem"]), client.cmd])));
+}
+
+function showLog(text) {
+  const lines = numbered(fields(text), "line").map(([, line]) => line);
+  $("log").textContent = lines.filter(line => !line.includes("audit:")).slice(-30).reverse().join("\n");
+}
+
+// The commands of each second. `place` is the element for the error of a part that the page can do without.
+let panels = [
+  { command: ["INFO", "SERVER", "PERSISTENCE", "NODES", "EVENTS"], show: showState },
+  { command: ["SLOWLOG", "GET", "8"], show: showSlow, place: "slow" },
+  { command: ["CLIENT", "LIST"], show: showClients, place: "clients" },
+  { command: ["INFO", "LOG"], show: showLog, place: "log" },
+];
+
+// Returns if a panel was denied, and is left out from now on.
+async function follow() {
+  for await (const replies of watch(panels.map(it => it.command))) {
+    panels = panels.filter(({ show, place }, at) => {
+      const { error } = replies[at];
+      if (error && !place) throw new Error(error);
+      if (error) $(place).replaceChildren(element("span", error, "faint"));
+      else show(replies[at]);
+      return !isDenied(error);
+    });
+    if (panels.length < replies.length) return;
+  }
 }
 
 async function loadHistory() {
   const [past, state] = await send([["INFO", "HISTORY"], ["INFO", "NODES"]]);
-  const [own] = nodesOf(fields(state)).find(([, node]) => node.is_this_node === "1");
-  Object.entries(fields(past)).forEach(([second, text]) => addSamples(Number(second), { [own]: parts(text) }));
+  const [own] = ownOf(nodesOf(fields(state)));
+  Object.entries(fields(past)).forEach(([second, text]) => addSamples(Number(second), { [own]: parts(text) }, false));
 }
 
 document.querySelectorAll(".scripted").forEach(part => { part.hidden = false; });
@@ -120,14 +127,9 @@ closeKey();
 startKeys();
 startConsole();
 startJobs();
-startRanges();
 // Without a history, the charts begin now.
 await loadHistory().catch(() => {});
 for (;;) {
-  try {
-    for await (const replies of watch(STATE)) show(replies);
-  } catch (error) {
-    showVerdict("Failing: this node does not answer", error.message);
-  }
-  await new Promise(resolve => setTimeout(resolve, SECOND));
+  await follow().catch(error => showVerdict("Failing: this node does not answer", error.message));
+  await sleep(SECOND);
 }

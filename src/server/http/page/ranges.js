@@ -1,6 +1,5 @@
-// Where the keys of a cluster are: on which nodes, in which ranges, and which writes cross shards.
-import { nodeName } from "./charts.js";
-import { $, SECOND, bytes, element, label, number, run, table } from "./common.js";
+// Where the keys of a cluster are: in which ranges, and which writes cross shards.
+import { $, SECOND, bytes, element, isDenied, label, number, run, sleep, table } from "./common.js";
 
 // Each report samples keys, so they are frequent only during a move.
 const INTERVAL = 10 * SECOND, MOVING_INTERVAL = 2 * SECOND;
@@ -23,30 +22,22 @@ async function showReports() {
     prefixes.map(it => [...size(it), number(it.crossings_per_second), `${it.advice}: ${it.reason}`])));
   $("crossings").replaceChildren(table(["prefix", "command or script", "per second"],
     crossings.map(it => [quoted(it.prefix), label(it.command), number(it.per_second)])));
-  $("reports").hidden = false;
+  $("placement").hidden = false;
   return ranges.some(it => it.state !== "stable");
 }
 
-// A standalone node has the number 0.
-export function showShares(nodes) {
-  $("placement").hidden = nodes.some(([id]) => id === "0");
-  const max = Math.max(1, ...nodes.map(([, node]) => Number(node.memory ?? 0)));
-  const share = node => [Object.assign(element("meter"), { max, value: Number(node.memory ?? 0) }), ` ${bytes(node.memory)}`];
-  $("shares").replaceChildren(table(["node", "shards", "leads", "memory of keys"],
-    nodes.map(([id, node]) => [nodeName(id), number(node.replicas), number(node.leads), share(node)])));
-}
-
+// Returns if the user may not read the reports.
 export async function startRanges() {
   for (;;) {
     let pause = SECOND;
     try {
-      if (!document.hidden && !$("placement").hidden) pause = await showReports() ? MOVING_INTERVAL : INTERVAL;
+      if (!document.hidden) pause = await showReports() ? MOVING_INTERVAL : INTERVAL;
       $("placement-error").textContent = "";
     } catch (error) {
-      // Each further attempt would be logged as a denial.
-      if (error.message.includes("NOPERM")) return;
+      $("placement").hidden = isDenied(error.message);
+      if (isDenied(error.message)) return;
       [$("placement-error").textContent, pause] = [error.message, MOVING_INTERVAL];
     }
-    await new Promise(resolve => setTimeout(resolve, pause));
+    await sleep(pause);
   }
 }

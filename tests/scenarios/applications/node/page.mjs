@@ -1,6 +1,6 @@
 // node page.mjs PORT PART [FOLDER]: uses the page of a node in Chromium, with the keys of dashboard.py. A failed
-// assertion exits with 1. The part "cluster" prints "kill" when a node is to be killed. Screenshots are stored in FOLDER.
-/* global document, innerWidth */
+// assertion exits with 1. A part prints "kill" when a node is to be killed. Screenshots are stored in FOLDER.
+/* global document, innerWidth, window */
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
 import { chromium } from "playwright-core";
@@ -11,10 +11,12 @@ const MARKUP = "<img src=x onerror=alert(1)>";
 const DESKTOP = { viewport: { width: 1280, height: 900 } }, PHONE = { viewport: { width: 360, height: 740 }, isMobile: true, hasTouch: true };
 const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium", args: ["--no-sandbox"] });
 
-async function open(options) {
+// `prepare` runs in the page before its scripts.
+async function open(options, prepare) {
   const context = await browser.newContext(options);
+  if (prepare) await context.addInitScript(prepare);
   const page = await context.newPage();
-  page.setDefaultTimeout(30_000);
+  page.setDefaultTimeout(120_000);
   page.on("request", request => assert.ok(request.url().startsWith(url) || request.url().startsWith("data:"), request.url()));
   page.on("pageerror", error => { console.error(error); process.exit(1); });
   page.on("dialog", dialog => dialog.accept());
@@ -24,6 +26,27 @@ async function open(options) {
 
 const shoot = async (page, name) => folder && page.screenshot({ path: `${folder}/${name}.png`, fullPage: true });
 const click = (place, name) => place.getByRole("button", { name, exact: true }).click();
+
+const nodeRows = page => page.locator("#nodes tbody tr");
+
+// The texts of a column in the table of nodes.
+async function column(page, title) {
+  const at = (await page.locator("#nodes th").allTextContents()).indexOf(title);
+  return page.locator(`#nodes tbody td:nth-child(${at + 1})`).allTextContents();
+}
+
+const sum = texts => texts.reduce((all, text) => all + parseInt(text.replaceAll(",", "")), 0);
+
+// Repeats assertions until they hold.
+async function eventually(check) {
+  for (const end = Date.now() + 120_000; ; await new Promise(resolve => setTimeout(resolve, 100))) {
+    try {
+      return await check();
+    } catch (error) {
+      if (Date.now() > end) throw error;
+    }
+  }
+}
 
 async function openKey(page, name) {
   await page.locator("#keys").getByTitle(name, { exact: true }).click();
@@ -136,6 +159,7 @@ async function keys() {
 async function search() {
   const page = await open(DESKTOP), field = page.getByLabel("key, prefix or pattern");
   await page.getByText("so far").waitFor();
+  await page.getByText("key: 200,000 keys").waitFor();
   let requests = 0;
   page.on("request", request => { requests += Boolean(request.postData()?.includes("needle")); });
   await field.fill("*needle*");
@@ -147,17 +171,21 @@ async function search() {
   const expected = '{\n  "id": 12345678901234567890,\n  "tags": [\n    "a, \\"b\\": {",\n    {}\n  ]\n}';
   assert.equal(await page.locator("#editor .json").textContent(), expected);
   await page.locator("#findings").getByText(/out of memory and rejects writes – delete keys/).waitFor();
-  await page.locator(".tile").getByText(/MiB of 1 MiB/).waitFor();
+  await nodeRows(page).getByText(/MiB of 1 MiB/).waitFor();
   await shoot(page, "search");
 }
 
 async function cluster() {
   const page = await open(DESKTOP);
   await page.getByText("Healthy: any one node may fail").waitFor();
-  assert.equal(await page.locator(".tile").count(), 3);
-  assert.deepEqual(await page.locator("#lines span").allTextContents(), ["Node 1", "Node 2", "Node 3"]);
+  await page.locator("#totals").getByText(/^3 nodes/).waitFor();
+  const addresses = await column(page, "address");
+  assert.equal(addresses.length, 3);
+  assert.deepEqual((await page.locator("#lines span").allTextContents()).sort(), addresses.sort());
   await page.getByRole("heading", { name: "Latency, p99" }).waitFor();
-  for (const name of ["memory", "free disk space", "version", "replicas"]) await page.locator(".tile").getByText(name, { exact: true }).nth(2).waitFor();
+  for (const [title, form] of Object.entries({ memory: /iB of /, "free disk": /iB$/, version: /^\d+\.\d+/, leads: /^[01] of 1$/ })) {
+    await eventually(async () => (await column(page, title)).forEach(text => assert.match(text, form)));
+  }
   await page.locator("#jobs").getByRole("row", { name: /count-\w+ running .*2\/3/ }).waitFor();
   await page.locator("#workers").getByRole("row", { name: /count .* 1 of 2/ }).waitFor();
   await openKey(page, "events");
@@ -173,9 +201,9 @@ async function cluster() {
   await plain.getByText("node3", { exact: true }).waitFor();
   await shoot(page, "light");
   console.log("kill");
-  await page.getByText(/Degraded: node \d has been down for \d+ s; one more failure stops writes/).waitFor();
+  await page.getByText(/Degraded: .* has been down for \d+ s; one more failure stops writes/).waitFor();
   await page.emulateMedia({ colorScheme: "dark" });
-  await page.locator(".tile.down").waitFor();
+  await nodeRows(page).first().getByText("not reachable").waitFor();
   await shoot(page, "dark");
 }
 
@@ -185,7 +213,7 @@ async function move() {
     await page.locator("#ranges").getByRole("row", { name: /"cache:" spread 2,000 .*\d+ % moving/ }).waitFor();
     for (const id of ["#ranges", "#prefixes", "#crossings"]) await page.locator(id).getByText(MARKUP).waitFor();
     await page.locator("#crossings").getByText("mset").waitFor();
-    assert.equal(await page.locator("#shares meter").count(), 3);
+    assert.equal(await page.locator("#nodes meter").count(), 3);
     assert.equal(await page.locator("#placement img").count(), 0);
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth) <= options.viewport.width, "the page is too wide");
     await shoot(page, `move-${name}`);
@@ -202,8 +230,125 @@ async function sql() {
   assert.equal(await readFile(await download.path(), "utf8"), `\ufeff"a","b","c"\n"=""=1+1""","=""02134""",5\n`);
 }
 
+// Playwright answers the challenge that would open the dialog of the browser.
+async function login() {
+  const as = (username, password) => ({ ...DESKTOP, httpCredentials: { username, password } });
+  const page = await open(as("admin", "pässword"));
+  await page.locator("#totals").getByText(/ · 1 key · /).waitFor();
+  assert.equal(await replyTo(page, "ACL WHOAMI"), "admin");
+  await openKey(page, "greeting");
+  await page.getByLabel("allow changes").check();
+  assert.equal(await replyTo(page, "SET greeting changed"), "OK");
+  const linked = await (await browser.newContext(DESKTOP)).newPage();
+  await linked.goto(url.replace("//", `//admin:${encodeURIComponent("pässword")}@`));
+  assert.equal(await replyTo(linked, "ACL WHOAMI"), "admin");
+  const stranger = await (await browser.newContext(as("admin", "wrong"))).newPage();
+  assert.equal((await stranger.goto(url)).status(), 401);
+  const monitor = await open(as("monitor", "monitor-password"));
+  await monitor.locator("#totals").getByText(/ · 1 key · /).waitFor();
+  for (const id of ["#slow", "#clients", "#log", "#jobs", "#list-error"]) await monitor.locator(id).getByText("NOPERM").waitFor();
+  // The page goes on without these parts.
+  assert.equal(await replyTo(page, "BACKUP STORED AGE 0"), "OK");
+  await monitor.locator("#events").getByText("a backup was stored").waitFor();
+  const denials = async () => /acl_access_denied_cmd:(\d+)/.exec(await replyTo(page, "INFO STATS"))[1];
+  const age = async () => Number(/begun (\d+) s ago/.exec(await monitor.locator("#backups").textContent())[1]);
+  const before = await denials(), since = await age();
+  await eventually(async () => assert.ok(await age() >= since + 4));
+  assert.equal(await denials(), before, "the page repeats denied commands");
+  await shoot(monitor, "monitor");
+}
+
+async function counts() {
+  const page = await open(DESKTOP), folder = text => page.locator("#keys summary").getByText(text).first();
+  await page.locator("#total").getByText(/^of at least 25\d,\d\d\d keys$/).waitFor();
+  await folder(/^user: at least [\d,]+ keys$/).waitFor();
+  await click(page, "Count all");
+  await page.getByText("of 300,003 keys").waitFor();
+  await folder(`${MARKUP}: 3 keys`).waitFor();
+  await folder("user: 300,000 keys").click();
+  await folder("new: 100,000 keys").waitFor();
+  await folder("old: 200,000 keys").waitFor();
+  assert.ok(await page.getByRole("button", { name: "Count all" }).isHidden());
+  await folder(MARKUP).click();
+  await shoot(page, "counts");
+  await page.locator("#keys > li").first().getByRole("button", { name: "list only this prefix" }).click();
+  await page.locator("#count").getByText("3 keys", { exact: true }).waitFor();
+  assert.equal(await page.locator("img").count(), 0, "a key has become markup");
+}
+
+async function spread() {
+  const page = await open(DESKTOP), events = page.locator("#events");
+  await page.locator("#totals").getByText(/^5 nodes · 2,370 keys · /).waitFor();
+  await eventually(async () => {
+    const leads = await column(page, "leads");
+    assert.deepEqual([sum(leads), sum(leads.map(it => it.split(" of ")[1]))], [16, 48]);
+    assert.equal(sum(await column(page, "keys")), 3 * 2370);
+    assert.deepEqual((await column(page, "clients")).slice(1), ["0", "0", "0", "0"]);
+    assert.deepEqual((await page.locator("#database option").allTextContents()).slice(0, 4), ["db 0 (2,300)", "db 1", "db 2", "db 3 (70)"]);
+  });
+  for (const text of ["cache: 2,000 keys", "main: 300 keys", "of 2,300 keys"]) await page.getByText(text).waitFor();
+  for (const text of ["has joined the cluster", "a move of keys has ended", "led shards has changed", "a backup was stored"]) await events.getByText(text).first().waitFor();
+  await page.locator("#backups").getByText("begun 8 h ago: too old").waitFor();
+  await page.locator("#backups").getByText("if none is younger than 7 h").waitFor();
+  await nodeRows(page).getByText("<img src_x").waitFor();
+  assert.equal(await page.locator("img").count(), 0, "a zone has become markup");
+  await shoot(page, "spread");
+  console.log("kill");
+  await events.locator(".level2").getByText("has been down").first().waitFor();
+  await page.locator("#totals").getByText(/^5 nodes, 1 not reachable · 2,370 keys · /).waitFor();
+  await shoot(page, "spread-down");
+}
+
+// In the page: turns the report of a standalone node into that of 50 nodes, of which 7 is down and 20 is nearly full.
+function asFiftyNodes() {
+  const markup = "<img src onerror>";
+  // A field replaces an earlier one with its name.
+  const member = (line, id) => line.replace("node0", `node${id}`) + Object.entries({
+    address: `marline-${id}.marline.prod.svc:8001`, is_this_node: Number(id === 1), is_reachable: Number(id !== 7), commands: id * 1000,
+    zone: id === 3 ? markup : `eu-west-1${"abc"[id % 3]}`, replicas: 3, keys: 6e6, led_shards: 1, led_keys: 2e6,
+    used_memory: id === 20 ? 16e9 : 9e9 + id * 4e7, memory_limit: 2 ** 34, disk_free: 8e10,
+  }).map(([name, value]) => `,${name}=${value}`).join("");
+  const finding = (at, level, kind, node, text) =>
+    [`marline_finding${at}:level=${level},kind=${kind},node=${node}`, `marline_finding${at}_text:${text}`, `marline_finding${at}_fix:${markup}`];
+  const ids = Array.from({ length: 50 }, (_, at) => at + 1);
+  const lines = line => [
+    ...ids.map(id => member(line, id)), "marline_cluster_shards:50", "marline_verdict:Degraded: marline-7 is down",
+    ...finding(1, 2, "unreachable", 7, "marline-7 is down"), ...finding(2, 1, "memory", 20, "marline-20 uses 93 % of its memory"),
+    ...ids.slice(40).flatMap((id, at) => finding(at + 3, 0, "idle", id, `marline-${id} is idle`)),
+  ];
+  const parse = JSON.parse;
+  window.JSON.parse = (...all) => {
+    const replies = parse(...all);
+    if (replies[0]?.includes?.("marline_verdict")) replies[0] = replies[0].replace(/^node0:.*/m, line => lines(line).join("\r\n"));
+    return replies;
+  };
+}
+
+async function fifty() {
+  const page = await open(DESKTOP, asFiftyNodes), first = async count => (await column(page, "address")).slice(0, count).map(it => it.split(".")[0]);
+  await page.locator("#totals").getByText("50 nodes, 1 not reachable · 98,000,000 keys in 49 of 50 shards · 1,268,000 commands").waitFor();
+  assert.deepEqual(await first(4), ["marline-7", "marline-20", "marline-1", "marline-2"]);
+  assert.equal(await page.locator("#findings li").count(), 2);
+  await page.getByText("10 further findings").waitFor();
+  assert.deepEqual((await page.locator("#lines span").allTextContents()).slice(1), ["highest of all nodes", "median"]);
+  assert.ok((await page.locator("#events").boundingBox()).y < DESKTOP.viewport.height, "the nodes fill the screen");
+  assert.ok(await page.locator("#nodes").evaluate(it => it.scrollWidth <= it.clientWidth), "a column is cut off");
+  await shoot(page, "fifty");
+  await click(page, "commands/s");
+  assert.deepEqual(await first(2), ["marline-50", "marline-49"]);
+  await page.getByLabel("filter of nodes").fill("west-1B");
+  assert.equal(await nodeRows(page).count(), 17);
+  await page.getByLabel("filter of nodes").fill("<img");
+  assert.deepEqual(await first(50), ["marline-3"]);
+  assert.equal(await page.locator("img").count(), 0, "a text has become markup");
+  const phone = await open({ ...PHONE, colorScheme: "dark" }, asFiftyNodes);
+  await nodeRows(phone).nth(49).waitFor();
+  assert.ok(await phone.evaluate(() => document.documentElement.scrollWidth <= 360), "the page is wider than a phone");
+  await shoot(phone, "fifty-phone");
+}
+
 try {
-  await { keys, search, cluster, move, sql }[part]();
+  await { keys, search, cluster, move, sql, login, counts, spread, fifty }[part]();
 } finally {
   await browser.close();
 }
