@@ -654,7 +654,7 @@ fn a_failed_backup_leaves_no_files() {
     (fetching.run(closing, &[])).expect(
         4,
         "",
-        "may still have its copy; remove it there with: marline cli backup remove",
+        "may still have its copy, until it notices the closed connection. On a node of an earlier release, run: marline cli backup remove",
     );
     let silent = server(|args| match args[1].as_str() {
         "READ" => Some(Vec::new()),
