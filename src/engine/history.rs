@@ -72,5 +72,46 @@ fn headroom(files: &[FileInfo], keys_bytes: u64, free_bytes: u64) -> u64 {
     }
     let restored = keys_bytes.max(largest.values().sum());
     let wanted = restored + restored / 4 + LOG_HEADROOM_BYTES;
-    wanted.min(free_bytes.midpoint(history::bytes(files)))
+    wanted
+        .min(free_bytes.midpoint(history::bytes(files)))
+        .min(free_bytes + expendable_bytes(files))
+}
+
+/// The bytes of the history before the snapshot that each shard has replaced last. That one may be the only copy of
+/// flushed keys, so it gives way only to a write that would fail.
+fn expendable_bytes(files: &[FileInfo]) -> u64 {
+    let retired =
+        || (files.iter()).filter_map(|file| Some((history::parse(&file.name)?, file.bytes)));
+    let mut latest: BTreeMap<u16, u64> = BTreeMap::new();
+    for ((at_ms, name), _) in retired() {
+        if let Some((shard, _)) = parse_snapshot_name(name) {
+            let latest_ms = latest.entry(shard).or_default();
+            *latest_ms = at_ms.max(*latest_ms);
+        }
+    }
+    let spared_ms = latest.into_values().min().unwrap_or(u64::MAX);
+    let older = retired().filter(|((at_ms, _), _)| *at_ms < spared_ms);
+    older.map(|(_, bytes)| bytes).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::data::files::snapshot_name;
+
+    #[test]
+    fn space_for_a_restore_is_not_taken_from_the_last_replaced_snapshot() {
+        const GIB: u64 = 1 << 30;
+        let file = |at_ms: u64, name: &str, bytes| FileInfo {
+            name: format!("history.{at_ms:016x}.{name}"),
+            bytes,
+        };
+        let mut files = vec![
+            file(7, &snapshot_name(0, 1), 4 * GIB),
+            file(7, "wal-2", 2 * GIB),
+        ];
+        assert_eq!(headroom(&files, 0, 4 * GIB), 4 * GIB);
+        files.insert(0, file(5, "wal-1", GIB / 2));
+        assert_eq!(headroom(&files, 0, 4 * GIB), 4 * GIB + GIB / 2);
+    }
 }
