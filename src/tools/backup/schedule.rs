@@ -175,8 +175,8 @@ fn own_without_marks(
                 newest.display()
             )));
         }
-        // A source without an id never gets marks, and its backups must not pile up.
-        None => source.id().is_none(),
+        // A source without an id never gets marks, and a node that has lost its disk is no member of a cluster.
+        None => source.id().is_none() || source.is_cluster,
         Some(_) => false,
     };
     let all = directory.backups.iter().copied();
