@@ -14,7 +14,7 @@ use crate::node::peers::Peers;
 use crate::node::peers::readiness::Unready;
 use crate::reactor::timer::Nanos;
 use crate::shard::Shard;
-use crate::topology::map::{Map, NodeId, ReplicaId};
+use crate::topology::map::{Map, Member, NodeId, ReplicaId};
 use crate::topology::target::Target;
 
 use super::{absences, isolation};
@@ -173,9 +173,16 @@ fn judge(node: &Node, peers: &Peers, map: &Map, missing: &BTreeSet<u16>) -> Opti
     {
         return Some(Unready::CutOff(shard));
     }
+    // A member that has not connected to this node, for example because of a stale lookup, may lead unnoticed.
+    let is_unheard = |it: &ReplicaId| {
+        let has_connected = |member: &Member| peers.membership.zones.contains_key(&member.name);
+        it.node() != peers.own.node
+            && peers.is_reachable(it.node())
+            && !map.nodes.get(&it.node()).is_some_and(has_connected)
+    };
     // After the start, a shard may have a leader until its other replicas have been silent for a while.
     let may_have_leader = |shard: &u16| match shards[shard].has_majority {
-        true => shards[shard].is_served(),
+        true => shards[shard].is_served() || !is_ready && map.voters(*shard).iter().any(is_unheard),
         false => !is_ready && !isolation::lacks_quorum(peers, *shard),
     };
     if let Some(shard) = missing.iter().copied().find(may_have_leader) {

@@ -123,6 +123,37 @@ fn nodes_stay_ready_while_they_get_further_replicas() {
     assert_eq!(world.map().unwrap().nodes.len(), 3);
 }
 
+#[test]
+fn a_restarted_node_is_not_ready_while_its_leaders_cannot_connect_to_it() {
+    let plan = Plan {
+        nodes: 5,
+        shards: 8,
+        has_containers: true,
+        ..Plan::new(seed())
+    };
+    let mut world = play_in(
+        cluster(plan),
+        "kill 3\n sleep 5 s\n write 40 values of 1 KiB",
+    );
+    let applied =
+        |world: &World, node, shard| world.node(node).unwrap().engine.keyspace.applied(shard);
+    let written =
+        Vec::from_iter((0..8).map(|shard| applied(&world, world.leader(shard).unwrap(), shard)));
+    world.start(3);
+    world.misdirect(3, 1);
+    if !world.run_within(10 * SECOND, |it| is_ready(it, 3)) {
+        world.misdirect(3, 3);
+        wait_until_ready(&mut world, &[3]);
+    }
+    let (map, id) = world.node(3).unwrap().place().unwrap();
+    for shard in (0..8).filter(|&shard| map.voters(shard).iter().any(|it| it.node() == id)) {
+        assert!(
+            applied(&world, 3, shard) >= written[usize::from(shard)],
+            "shard {shard}"
+        );
+    }
+}
+
 /// A follower that waits for a snapshot gets only heartbeats, whose commit index it has reached.
 #[test]
 fn a_restarted_node_is_ready_when_it_has_its_backlog() {
