@@ -4,7 +4,7 @@ use crate::command::glob::Glob;
 use crate::command::id::CommandId;
 use crate::command::key_access;
 use crate::command::rows::ROWS;
-use crate::command::spec::{CommandSpec, flag};
+use crate::command::spec::{CommandSpec, Keys, flag};
 use crate::command::{parse, resolve, sort, table};
 use crate::wire::request::Args;
 
@@ -288,12 +288,14 @@ impl Selector {
     }
 
     /// Whether it allows an invalidation message about a key: it has a read pattern for the key, and allows
-    /// CLIENT TRACKING or a command whose reply may be cached.
+    /// CLIENT TRACKING or a command that reads a key.
     pub fn may_track(&self, key: &[u8]) -> bool {
         let allows = |id: CommandId| {
             self.commands[id as usize] || self.first_arguments.iter().any(|it| it.0 == id)
         };
-        let mut reads = ROWS.iter().filter(|spec| spec.is(flag::READONLY));
+        let mut reads = ROWS
+            .iter()
+            .filter(|spec| spec.is(flag::READONLY) && spec.keys != Keys::NONE);
         self.has_read_pattern(key)
             && (allows(CommandId::ClientTracking) || reads.any(|spec| allows(spec.id)))
     }

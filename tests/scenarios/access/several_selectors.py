@@ -58,6 +58,7 @@ def selectors_allow_the_same_commands_as_in_redis(deployment):
 def bcast_names_only_keys_of_selectors_that_allow_tracking_or_reading(server):
     for rules, expected in [
         (["~*", "+set", "(~shop:* +@all)"], [b"shop:1"]),
+        (["~*", "+dbsize", "(~shop:* +client|tracking)"], [b"shop:1"]),
         (["~*", "(~shop:* +get)", "(+client)"], [b"shop:1"]),
         (["~*", "+get", "(+client)"], [b"secret:1", b"shop:1"]),
         (["~*", "+client|tracking"], [b"secret:1", b"shop:1"]),
