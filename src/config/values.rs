@@ -232,7 +232,8 @@ impl Values {
         }
     }
 
-    /// Applies [`DEFAULT_DATA`]. If that directory `has_data`, a line of the file does not make the node abandon them.
+    /// Applies [`DEFAULT_DATA`]. If that directory `has_data`, neither the file nor a variable makes the node abandon
+    /// them.
     ///
     /// # Errors
     /// The path is invalid.
@@ -242,7 +243,7 @@ impl Values {
         };
         match &mut self.values[index] {
             (_, Origin::Default) => {}
-            (path, line @ Origin::File(..)) if has_data => {
+            (path, line @ (Origin::File(..) | Origin::Environment(_))) if has_data => {
                 let note = format!(
                     "ignored, because {directory} holds the data of this node; to use {path}, stop the node and move \
                      all files there"
