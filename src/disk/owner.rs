@@ -27,7 +27,18 @@ impl Owner {
 
     /// Makes this the owner of a file that the process has just created. An existing one might be a link to any file.
     pub(super) fn give(self, file: &File) -> io::Result<()> {
-        fchown(file, Some(self.0), Some(self.1))
+        match fchown(file, Some(self.0), Some(self.1)) {
+            // Some mounts and containers permit no change. If the node cannot open the file, it names the remedy.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput
+                ) =>
+            {
+                Ok(())
+            }
+            changed => changed,
+        }
     }
 }
 
