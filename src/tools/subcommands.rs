@@ -68,7 +68,7 @@ fn run_parsed(tool: Tool, parsed: Result<Parsed, String>) -> i32 {
             };
         }
     };
-    if tool != Tool::Cli && !matches!(options.mode, Mode::Prefixes) {
+    if !matches!(tool, Tool::Cli | Tool::Doctor) && !matches!(options.mode, Mode::Prefixes) {
         only_report();
     }
     let result = match &options.mode {
