@@ -106,7 +106,7 @@ struct Failure {
 
 /// Whether the address of a node has led to another cluster.
 fn is_wrong_cluster(cause: &Cause) -> bool {
-    matches!(cause, Cause::Connect(error) if error.get_ref().is_some_and(|it| it.is::<WrongCluster>()))
+    matches!(cause, Cause::Connect(error) if error.get_ref().and_then(|it| it.downcast_ref::<WrongCluster>()).is_some())
 }
 
 impl Builder {

@@ -156,7 +156,7 @@ pub fn on_attempt_reply(
     }
     let Some(args) = reply.get(1..).and_then(messages::arguments) else {
         let error = encoded(ticket.format, |it| {
-            it.error("ERR malformed reply from another node")
+            it.error("ERR malformed reply from another node");
         });
         return on_reply(cx, ticket.conn, (Outcome::Failed, &error));
     };

@@ -205,7 +205,7 @@ fn finish(cx: &mut Cx<'_, Node>, request: &ForwardedRequest, ended: (Outcome, &[
             {
                 match pending.command {
                     CommandId::Wait | CommandId::Waitaof => {
-                        wait::deliver(cx, &pending, (outcome, &reply))
+                        wait::deliver(cx, &pending, (outcome, &reply));
                     }
                     _ => forward::deliver(cx, &pending, (outcome, &reply)),
                 }

@@ -2,6 +2,7 @@
 
 use super::reply::{NO_RECEIVERS, UNDECIDED_MAX};
 use super::*;
+use crate::wire::opening;
 use crate::wire::request::OwnedArgs;
 
 const OK: &str = "+OK\r\n";
@@ -335,7 +336,7 @@ fn with_marks_only_a_marked_error_is_a_refusal() {
     it.0.marks.begin();
     it.send(&["EVAL text 0", "EVAL text 0", "INCR a"]);
     assert_eq!(it.reply(stopping), Verdict::Pass);
-    let killed = str::from_utf8(crate::wire::opening::KILLED).unwrap();
+    let killed = str::from_utf8(opening::KILLED).unwrap();
     assert_eq!(it.reply(killed), Verdict::Pass);
     assert_eq!(it.reply(mark), Verdict::Hide);
     assert_eq!(

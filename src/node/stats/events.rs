@@ -121,7 +121,7 @@ impl View {
             match before.members.get(id) {
                 None => texts.push(format!("{address} has joined the cluster")),
                 Some((old, _)) if old != address => {
-                    texts.push(format!("{old} has moved to {address}"))
+                    texts.push(format!("{old} has moved to {address}"));
                 }
                 Some(_) => {}
             }

@@ -143,7 +143,7 @@ pub fn id(it: &Observer<'_, '_>, _: Args<'_>, reply: &mut Reply<'_>) {
         Some(id) => reply.bulk(id.to_string().as_bytes()),
         None if repair::pending(it.node).is_some() => reply.error(&repair::waiting_text(it.node)),
         None if it.node.is_loading() => {
-            reply.error("LOADING Marline is loading the dataset in memory")
+            reply.error("LOADING Marline is loading the dataset in memory");
         }
         None => reply.error(&bootstrap::waiting_text(it.node)),
     }

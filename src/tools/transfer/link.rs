@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::data_id::DataId;
+use crate::client::cluster_id::ClusterId;
 use crate::client::error::{ErrorClass, classify};
 use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::ConnectionError;
@@ -390,7 +391,7 @@ impl<'o> Link<'o> {
     fn open_replacement(&self) -> Result<Option<Connection>, ConnectionError> {
         let target = &self.targets[0];
         let was_standalone =
-            (target.cluster().expected().id()).is_some_and(|id| id.is_standalone());
+            (target.cluster().expected().id()).is_some_and(ClusterId::is_standalone);
         if !(self.accepts_empty && was_standalone && target.may_change_cluster()) {
             return Ok(None);
         }
