@@ -87,9 +87,7 @@ impl Answer {
     /// The error with which the server has refused the connection itself, and closes it.
     pub(crate) fn rejection(&self) -> Option<&[u8]> {
         match self {
-            Answer::NotReady(text) if text == TOO_MANY_CLIENTS || text.starts_with(b"DENIED") => {
-                Some(text)
-            }
+            Answer::NotReady(text) if is_rejection(text) => Some(text),
             _ => None,
         }
     }
@@ -104,8 +102,14 @@ fn is_denial(error: &[u8]) -> bool {
     error.starts_with(b"NOAUTH") || error.starts_with(b"NOPERM")
 }
 
+fn is_rejection(error: &[u8]) -> bool {
+    error == TOO_MANY_CLIENTS
+        || error.starts_with(b"DENIED")
+        || error.starts_with(b"ERR this port is for HTTP")
+}
+
 fn is_unsupported(error: &[u8]) -> bool {
-    error.starts_with(b"ERR") && error != TOO_MANY_CLIENTS
+    error.starts_with(b"ERR") && !is_rejection(error)
 }
 
 /// Why a connection must not be used.

@@ -65,7 +65,7 @@ def migrate_to_any_address_of_the_same_server_keeps_the_keys(deployment):
         with proxy(node.port) as target:
             check_keys_remain(client, target)
     http_port = info(deployment.leader)["marline_http_port"]
-    check_keys_remain(client, (LOOPBACK, http_port), error=Error("IOERR"), timeout_ms=50)
+    check_keys_remain(client, (LOOPBACK, http_port), error=Error("this port is for HTTP"))
 
 
 @scenario(only_marline=True, quick=True)

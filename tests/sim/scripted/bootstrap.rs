@@ -207,15 +207,16 @@ fn a_cluster_works_without_disks() {
 fn a_node_accepts_the_version_of_its_cluster_and_later_ones() {
     let name = "0".repeat(40);
     let mut world = World::bootstrapped(Plan::new(seed()));
-    let too_old = "-ERR all nodes of this cluster have been upgraded to version 17";
+    let too_old = "-ERR all nodes of this cluster have been upgraded to version 18";
     for (version, run, expected) in [
         ("10", "1", too_old),
         ("11", "1", too_old),
         ("11", "1/12", too_old),
         ("11", "1/13", too_old),
         ("11", "1/16", too_old),
-        ("11", "1/17", "11 "),
+        ("11", "1/17", too_old),
         ("11", "1/18", "11 "),
+        ("11", "1/19", "11 "),
         (
             "one",
             "1",
