@@ -111,7 +111,7 @@ impl ReadOnly for Input {
 
 /// A new file, or standard output. Nothing arrives there before [`finish`](Self::finish).
 pub(super) struct Output<'p> {
-    path: &'p Path,
+    pub(super) path: &'p Path,
     /// The name of the incomplete file; `None` for standard output.
     temporary: Option<Temporary>,
     /// The data so far.

@@ -16,7 +16,6 @@
 //! verified without its keys, which the tool does not need.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -48,15 +47,15 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// Default timeout of such a check.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Creates a backup, stores it at `path`, and prints a summary. If there are keyrings, they must open it.
+/// Creates a backup, stores it in `output`, and prints a summary. If there are keyrings, they must open it.
 /// `on_verified` is called before the file gets its name.
 pub(super) fn store(
     source: &Source<'_>,
-    path: &Path,
+    output: Output<'_>,
     keyrings: &[Arc<Keyring>],
     on_verified: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (begun, output) = (Instant::now(), Output::begin(path)?);
+    let (begun, path) = (Instant::now(), output.path);
     let backup = fetch(source, &output, keyrings)?;
     if !keyrings.is_empty() && backup.sections.iter().any(|it| it.key_id == 0) {
         return Err(Failure::error(

@@ -23,6 +23,7 @@ use crate::tools::offline::open_keyrings;
 use crate::tools::options::Options;
 use crate::tools::options::backups::Backups;
 use crate::tools::output::{counted, print_error, print_report, print_warning};
+use crate::tools::streams::Output;
 use crate::tools::{EXIT_OK, Tool, interrupt_flag, unix_ms};
 
 use super::directory::{Directory, failure};
@@ -42,8 +43,9 @@ pub(in crate::tools) fn run(options: &Options, backups: &Backups) -> Result<i32,
     let keyrings = open_keyrings(&backups.keyrings).map_err(Failure::error)?;
     let target = Target::new(options)?;
     if backups.every_s.is_none() && backups.keep.is_none() {
+        let output = Output::begin(path)?;
         let source = Source::find(options, &target, None, &interrupt)?;
-        return fetch::store(&source, path, &keyrings, || Ok(())).map(|()| EXIT_OK);
+        return fetch::store(&source, output, &keyrings, || Ok(())).map(|()| EXIT_OK);
     }
     let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
     created.map_err(|error| failure("create the directory", path, &error))?;
@@ -122,7 +124,8 @@ fn add(
             times.try_for_each(|&it| directory.mark(it, id))
         })
     };
-    let stored = fetch::store(&source, &directory.backup(at_s), &keyrings, mark);
+    let path = directory.backup(at_s);
+    let stored = Output::begin(&path).and_then(|it| fetch::store(&source, it, &keyrings, mark));
     stored.map_err(|failure| match directory.newest() {
         Some((bytes, _)) if usage::free_bytes(&backups.path).is_some_and(|free| free < bytes) => {
             failure.followed_by(

@@ -610,13 +610,14 @@ fn backup_fetches_a_file_and_never_replaces_one() {
     let fetched = std::fs::read(fetching.home.join("file")).expect("a file");
     assert_eq!(fetched, fetching.backup);
     let requests: Vec<String> = requests.try_iter().collect();
-    let name = requests[1]
+    assert_eq!(requests[..2], ["CLUSTER MAP", "CLUSTER MYID"]);
+    let name = requests[2]
         .strip_prefix("BACKUP ")
         .expect("a backup is made");
-    assert_eq!(requests.len(), 2 + 6 + 2, "{requests:?}");
-    assert_eq!(requests[4], format!("BACKUP READ {name} 200 1048576"));
-    assert_eq!(requests[8], format!("BACKUP REMOVE {name}"));
-    assert!(requests[9].starts_with("BACKUP STORED AGE "));
+    assert_eq!(requests.len(), 3 + 6 + 2, "{requests:?}");
+    assert_eq!(requests[5], format!("BACKUP READ {name} 200 1048576"));
+    assert_eq!(requests[9], format!("BACKUP REMOVE {name}"));
+    assert!(requests[10].starts_with("BACKUP STORED AGE "));
 
     // The file exists now.
     let outcome = fetching.run(port, &[]);
