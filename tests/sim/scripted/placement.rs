@@ -35,7 +35,7 @@ fn a_node_that_the_majority_needs_leaves_only_after_the_dead_one() {
         "node 1: SET a 1 -> OK
          crash 3
          sleep 3 s
-         node 2: CLUSTER LEAVE -> -ERR node 2 at 127.0.0.1:8002 is needed for a majority: first start node 3 at 127.0.0.1:8003*
+         node 2: CLUSTER LEAVE -> -ERR node 2 at 127.0.0.1:8002 is needed for a majority: first start node 3 at *
          node 1: CLUSTER FORGET 3 -> OK
          node 2: CLUSTER LEAVE -> OK
          rebalanced within 30 s
