@@ -2,7 +2,8 @@
 //! stored.
 //!
 //! A program is [asked](line_buffered) to write each line at once. Not all do, so the worker also holds lines back for
-//! two [rounds](Rounds). A terminal is no alternative: many programs print other bytes to it.
+//! two [rounds](Rounds), or [notes](super::notes) them if it is silent for too long. A terminal is no alternative: many programs print
+//! other bytes to it.
 
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
@@ -71,11 +72,14 @@ pub(super) struct Position {
 /// Determines the lines whose results have left the buffers of a program.
 ///
 /// A round ends when the program has printed something and reads on. A buffer is written as a whole, so each round
-/// moves earlier results on by one buffer; Python has two. Much input without any output also ends a round.
+/// moves earlier results on by one buffer; Python has two. Much input without any output ends a silent round, which
+/// shows nothing about the buffers.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
     /// The positions at which the last three rounds have ended, the oldest first.
     ends: [Position; 3],
+    /// The same in bytes, without the silent rounds.
+    flushed_ends: [u64; 3],
     has_warned: bool,
 }
 
@@ -90,17 +94,30 @@ impl Rounds {
         }
         if !is_flushed && !std::mem::replace(&mut self.has_warned, true) {
             log::warn!(
-                "the program has printed nothing for {ROUND_LINES_MAX} lines; if it buffers results, a crash can lose \
-                 them: let it flush each line"
+                "the program has printed nothing for {ROUND_LINES_MAX} lines; it may buffer results, so all these lines \
+                 are repeated after a failure: let it flush each line"
             );
         }
         self.ends = [previous, last, position];
+        if is_flushed {
+            self.flushed_ends = [self.flushed_ends[1], self.flushed_ends[2], position.bytes];
+        }
         true
     }
 
     /// The bytes of input whose results the program has written.
     pub(super) fn flushed_bytes(&self) -> u64 {
+        self.flushed_ends[0]
+    }
+
+    /// The bytes of input that need not stay pending. Those beyond the flushed ones need a note.
+    pub(super) fn released_bytes(&self) -> u64 {
         self.ends[0].bytes
+    }
+
+    /// A number that changes with each round that is not silent.
+    pub(super) fn output_round(&self) -> u64 {
+        self.flushed_ends[2]
     }
 }
 
@@ -108,13 +125,13 @@ impl Rounds {
 mod tests {
     use super::*;
 
-    /// The flushed bytes after each of these numbers of lines, of 10 bytes each.
+    /// The released bytes after each of these numbers of lines, of 10 bytes each.
     fn flushed(steps: &[(usize, bool)], flushes: bool) -> Vec<u64> {
         let mut rounds = Rounds::default();
         let step = |&(lines, has_printed): &(usize, bool)| {
             let bytes = 10 * lines as u64;
             rounds.advance(Position { bytes, lines }, has_printed, flushes);
-            rounds.flushed_bytes()
+            rounds.released_bytes()
         };
         steps.iter().map(step).collect()
     }
@@ -130,6 +147,20 @@ mod tests {
         let steps = [500, 1000, 1500, 5000, 10_000, 15_000].map(|lines| (lines, false));
         assert_eq!(flushed(&steps, false), [0, 0, 0, 0, 0, 50_000]);
         assert_eq!(flushed(&steps, true), [0, 0, 5000, 10_000, 15_000, 50_000]);
+    }
+
+    #[test]
+    fn silence_releases_lines_but_flushes_none() {
+        let mut rounds = Rounds::default();
+        let mut step = |lines: usize, has_printed| {
+            let bytes = lines as u64;
+            rounds.advance(Position { bytes, lines }, has_printed, false);
+            (rounds.released_bytes(), rounds.flushed_bytes())
+        };
+        let silent = [5000, 10_000, 15_000].map(|lines| step(lines, false));
+        assert_eq!(silent[2], (5000, 0));
+        let printed = [15_001, 15_002, 15_003].map(|lines| step(lines, true));
+        assert_eq!(printed, [(10_000, 0), (15_000, 0), (15_001, 15_001)]);
     }
 
     #[test]

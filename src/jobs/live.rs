@@ -20,6 +20,7 @@ use super::appender::{Appender, Target};
 use super::buffering::{Position, Rounds};
 use super::entries::{Entry, delivered, entries};
 use super::lines::{Splitter, print_lines};
+use super::notes::{Names, Notes};
 use super::program::{Input, Outcome, OutputMark};
 use super::retry::RetryingClient;
 use super::stream_worker::{Pause, StreamWorker};
@@ -27,7 +28,7 @@ use crate::client::error::Error;
 use crate::wire::decode::Value;
 
 /// Entries that were pending for this time, in ms, without a sign of life from their worker are taken over.
-const SILENCE_MS: &str = "10000";
+const SILENCE_MS: u64 = 10_000;
 /// Time between two signs of life, and between two searches for entries of silent workers.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a request waits for entries, in ms.
@@ -44,13 +45,19 @@ const PIPE_PAUSE_MAX: Duration = Duration::from_millis(100);
 pub(super) fn run(worker: &StreamWorker, consumer: &str) -> Result<(), Failure> {
     let (key, name) = (&worker.stream, &worker.name);
     let (mut client, mut pause) = (worker.client(), Pause::default());
+    let names = [key.as_str(), name, consumer].map(str::to_owned);
     while !worker.is_stopping() {
         // The stream may have been deleted since the last run.
         match client.call(&["XGROUP", "CREATE", key, name, "0", "MKSTREAM"]) {
             Err(Error::Rejected { text, .. }) if text.starts_with(b"BUSYGROUP") => {}
             result => drop(result?),
         }
-        let (mut progress, outcome) = run_program(worker, consumer)?;
+        let mut notes = Notes::default();
+        if worker.into.is_some() {
+            notes.rewind(&mut client, &names, SILENCE_MS);
+        }
+        let (mut progress, outcome) = run_program(worker, Feeder::new(worker, &names, notes))?;
+        (progress.notes).remove_stored(&mut client, &names, outcome == Outcome::Success)?;
         let has_read = !progress.processed.is_empty() || !progress.read.is_empty();
         let mut processed = take_stored(&mut progress.processed);
         let problem = match outcome {
@@ -78,9 +85,8 @@ pub(super) fn run(worker: &StreamWorker, consumer: &str) -> Result<(), Failure> 
 }
 
 /// Runs the program once. Returns also which entries it has read.
-fn run_program(worker: &StreamWorker, consumer: &str) -> Result<(Progress, Outcome), Failure> {
+fn run_program(worker: &StreamWorker, mut feeder: Feeder) -> Result<(Progress, Outcome), Failure> {
     let progress = Arc::new(Mutex::new(Progress::default()));
-    let mut feeder = Feeder::new(worker, consumer);
     let shared = Arc::clone(&progress);
     let input = move |stdin: &mut Input| {
         let result = feeder.feed(stdin);
@@ -140,13 +146,13 @@ struct Progress {
     processed: Processed,
     /// The program has read them last, or may have buffered their results.
     read: Vec<String>,
+    notes: Notes,
 }
 
 /// Writes entries to a program.
 struct Feeder {
     client: RetryingClient,
-    /// The key of the stream, the group, and the consumer.
-    names: [String; 3],
+    names: Names,
     stop: Arc<AtomicBool>,
     /// The entries that the program may not have processed, each with the number of bytes up to its end.
     pending: VecDeque<(u64, String)>,
@@ -158,6 +164,7 @@ struct Feeder {
     removed: usize,
     /// `None`: the output does not go to a stream.
     rounds: Option<Rounds>,
+    notes: Notes,
     /// The output at the beginning of the current round, unless that is the first one.
     round_mark: Option<OutputMark>,
     /// The last entry that was repeated because the program was started again; `None` when there are no more of them.
@@ -169,10 +176,10 @@ struct Feeder {
 }
 
 impl Feeder {
-    fn new(worker: &StreamWorker, consumer: &str) -> Feeder {
+    fn new(worker: &StreamWorker, names: &Names, notes: Notes) -> Feeder {
         Feeder {
             client: worker.client(),
-            names: [worker.stream.as_str(), &worker.name, consumer].map(str::to_owned),
+            names: names.clone(),
             stop: Arc::clone(&worker.stop),
             pending: VecDeque::new(),
             processed: Processed::new(),
@@ -180,6 +187,7 @@ impl Feeder {
             read: 0,
             removed: 0,
             rounds: worker.into.is_some().then(Rounds::default),
+            notes,
             round_mark: None,
             repeated: Some("0".to_owned()),
             cursor: "0-0".to_owned(),
@@ -255,12 +263,16 @@ impl Feeder {
             self.client.call(&[&words[..], ids, &["JUSTID"]].concat())?;
         }
         self.renewed = Instant::now();
+        if self.rounds.is_some() {
+            (self.notes).remove_stored(&mut self.client, &self.names, false)?;
+            (self.notes).rewind(&mut self.client, &self.names, SILENCE_MS);
+        }
         let words = [
             "XAUTOCLAIM",
             key,
             group,
             consumer,
-            SILENCE_MS,
+            &SILENCE_MS.to_string(),
             &self.cursor,
             "COUNT",
             "100",
@@ -312,8 +324,8 @@ impl Feeder {
     fn measure(&mut self, stdin: &Input) -> io::Result<()> {
         let read = self.written - stdin.unread()?;
         if read > self.read {
-            let flushed = self.flushed_bytes(stdin);
-            let count = self.pending.partition_point(|(end, _)| *end <= flushed);
+            let released = self.release(stdin).map_err(io::Error::other)?;
+            let count = self.pending.partition_point(|(end, _)| *end <= released);
             self.removed += count;
             self.processed.extend(
                 self.pending
@@ -325,10 +337,10 @@ impl Feeder {
         Ok(())
     }
 
-    /// The program has read on. Returns the bytes of input whose results it has written.
-    fn flushed_bytes(&mut self, stdin: &Input) -> u64 {
+    /// The program has read on. Returns the bytes of input whose results it has written, or that a note covers.
+    fn release(&mut self, stdin: &Input) -> Result<u64, Error> {
         let Some(rounds) = &mut self.rounds else {
-            return self.read;
+            return Ok(self.read);
         };
         let position = Position {
             bytes: self.read,
@@ -338,7 +350,13 @@ impl Feeder {
         if rounds.advance(position, has_printed, stdin.flushes_lines()) {
             self.round_mark = Some(stdin.mark_output());
         }
-        rounds.flushed_bytes()
+        let (flushed, released) = (rounds.flushed_bytes(), rounds.released_bytes());
+        let [first, end] =
+            [flushed, released].map(|bytes| self.pending.partition_point(|it| it.0 <= bytes));
+        let (round, unflushed) = (rounds.output_round(), self.pending.range(first..end));
+        (self.notes).cover(&mut self.client, &self.names, round, unflushed)?;
+        self.notes.on_flushed(flushed, || stdin.mark_output());
+        Ok(released)
     }
 
     /// The entries that are not acknowledged and that the program has read.
@@ -346,6 +364,7 @@ impl Feeder {
         let count = self.pending.partition_point(|(end, _)| *end <= self.read);
         Progress {
             processed: std::mem::take(&mut self.processed),
+            notes: std::mem::take(&mut self.notes),
             read: self.pending.drain(..count).map(|(_, id)| id).collect(),
         }
     }

@@ -39,6 +39,7 @@ mod live;
 mod log_file;
 mod manage;
 mod map;
+mod notes;
 pub mod program;
 mod queue;
 mod records;

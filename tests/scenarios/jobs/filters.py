@@ -94,6 +94,82 @@ def a_program_without_output_keeps_running_with_a_limited_number_of_pending_line
     equal(lines(server, "count"), [b"22000"])
 
 
+def add_rare_line(server, line):
+    """Adds the line, and so many others that it cannot stay pending."""
+    with server.connect() as client:
+        list(client.pipeline([["XADD", "in", "*", "line", it] for it in [line, *["x" * 100] * 22_000]]))
+
+
+def consumers(server, name):
+    return [it[1].decode() for it in server.call("XINFO", "CONSUMERS", "in", name)]
+
+
+def wait_for_note(server, name):
+    """Waits until the group has received all lines, and has acknowledged the first of them."""
+
+    def is_noted():
+        groups = [dict(zip(it[::2], it[1::2], strict=True)) for it in server.call("XINFO", "GROUPS", "in")]
+        last = server.call("XREVRANGE", "in", "+", "-", "COUNT", 1)[0][0]
+        return groups and groups[0][b"last-delivered-id"] == last and 0 < groups[0][b"pending"] < 17_000
+
+    eventually(is_noted, "too many lines are pending", 30)
+    equal(sum(" unflushed " in it for it in consumers(server, name)), 1, "notes")
+
+
+@scenario(only_marline=True, counts_writes=True)
+def a_result_that_is_buffered_for_long_survives_a_kill_of_the_worker_and_a_trimmed_stream(server):
+    program = ["env", "-i", "grep", "rare"]
+    server.call("XADD", "in", "*", "line", "trimmed")
+    add_rare_line(server, "rare line")
+    with worker(server, "rare", *program):
+        wait_for_note(server, "rare")
+    equal([lines(server, "rare"), server.call("XTRIM", "in", "MAXLEN", 22_001)], [[], 1])
+    with worker(server, "rare", *program) as tool:
+        eventually(lambda: "repeating the lines after" in tool.messages, "the group is not rewound", 30)
+        wait_for_note(server, "rare")
+        tool.stop()
+    equal([lines(server, "rare"), consumers(server, "rare")[1:]], [[b"rare line"], []])
+
+
+@scenario(only_marline=True, counts_writes=True)
+def a_result_that_is_buffered_for_long_survives_a_crash_of_the_program(server, tmp_path):
+    script = f"""import os, sys
+for line in sys.stdin:
+    if line == 'crash\\n' and not os.path.exists('{tmp_path}/crashed'):
+        os.mkdir('{tmp_path}/crashed')
+        os._exit(1)
+    if line.startswith('rare'):
+        print(line, end='', flush=line == 'rare end\\n')
+"""
+    add_rare_line(server, "rare line")
+    for line in ("crash", "rare end"):
+        server.call("XADD", "in", "*", "line", line)
+    with worker(server, "rare", sys.executable, "-I", "-c", script):
+        eventually(lambda: lines(server, "rare"), "no result", 30)
+    equal(lines(server, "rare"), [b"rare line", b"rare end"])
+
+
+@scenario(only_marline=True, counts_writes=True)
+def the_note_of_a_running_worker_repeats_nothing_and_ends_when_its_program_prints(server):
+    program = [sys.executable, "-I", "-c", "import sys\nfor it in sys.stdin: it[0] == 'x' or print(it, end='')"]
+    add_rare_line(server, "first")
+    with worker(server, "rare", *program):
+        wait_for_note(server, "rare")
+        with worker(server, "rare", *program) as other:
+            # Each worker looks for silent ones every two seconds.
+            calls = rb"cmdstat_xautoclaim:calls=(?!1?\d,)"
+            eventually(lambda: re.search(calls, server.call("INFO", "commandstats")), "no search", 40, 0.5)
+            equal("repeating" in other.messages, False, "whether the other worker has repeated lines")
+            other.stop()
+
+        def has_no_note():
+            server.call("XADD", "in", "*", "line", "y" * 20_000)
+            return not any(" unflushed " in it for it in consumers(server, "rare"))
+
+        eventually(has_no_note, "the note stays", 30, 0.2)
+    equal(lines(server, "rare").count(b"first"), 1)
+
+
 @scenario(only_marline=True, counts_writes=True, seconds=120)
 def lines_are_not_acknowledged_while_their_output_waits(server):
     """The worker's stdout is a full pipe. An acknowledgement would precede the second renewal of the lines."""
