@@ -158,7 +158,7 @@ fn compare_with_running(
         Err(reason) => return Err(reason),
     };
     for (&node, reason) in &survey.unknown {
-        let node = survey::describe(&map, node);
+        let node = map.describe(node);
         warn(&format!(
             "{node} is running and may have later entries, but cannot be compared: {reason}"
         ));

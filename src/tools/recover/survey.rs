@@ -72,14 +72,6 @@ fn last_entries(replicas: &[Replica]) -> Result<LastEntries, String> {
     entries.ok_or_else(|| "its release does not report the term of its last entry".to_owned())
 }
 
-/// A member, for messages.
-pub(in crate::tools) fn describe(map: &Map, node: NodeId) -> String {
-    match map.nodes.get(&node) {
-        Some(member) => format!("node {node} at {}", member.address),
-        None => format!("node {node}"),
-    }
-}
-
 /// Names the nodes that have later entries, and their shards.
 pub(in crate::tools) fn later_text(map: &Map, later: &BTreeMap<NodeId, Vec<u16>>) -> String {
     let nodes = later.iter().map(|(&node, shards)| {
@@ -92,7 +84,7 @@ pub(in crate::tools) fn later_text(map: &Map, later: &BTreeMap<NodeId, Vec<u16>>
         let noun = if shards.len() == 1 { "shard" } else { "shards" };
         format!(
             "{} has later entries of {noun} {}",
-            describe(map, node),
+            map.describe(node),
             names.join(", ")
         )
     });
