@@ -8,6 +8,7 @@
 //! marline export [options] …   writes an RDB file, or keeps another server up to date
 //! marline restore FILE …       creates a data directory from a backup
 //! marline history DIR          lists the commands that have deleted keys
+//! marline unflush [options] …  undoes a FLUSHALL or FLUSHDB
 //! marline keys rotate|add …    rotates or creates encryption keys
 //! marline recover DIR          continues a cluster without a majority with one node
 //! marline leave [options] …    removes a node from its cluster
@@ -69,6 +70,7 @@ fn main() {
         "export" => tools::subcommands::run(Tool::Export, rest),
         "backup" if rest.iter().any(|arg| arg == "--verify") => tools::backup::verify::run(rest),
         "backup" => tools::subcommands::run(Tool::Backup, rest),
+        "unflush" => tools::subcommands::run(Tool::Unflush, rest),
         "keys" => tools::subcommands::run(Tool::Keys, rest),
         "history" => tools::history::run(rest),
         "leave" => tools::subcommands::run(Tool::Leave, rest),

@@ -68,7 +68,7 @@ macro_rules! server_commands {
             "Returns the unix time of the last complete snapshot.",
         Backup "backup" -2 [ADMIN NOSCRIPT NO_MULTI] NONE Server "7.0.15"
             {Admin OwnNode Movable Base [] []} "O(N) where N is the number of keys"
-            "name [shard ...] | LIST | READ name offset count | REMOVE name | STORED AGE seconds"
+            "name [shard ...] | name AT shard index ... | LIST [FLUSHES] | READ name offset count | REMOVE name | STORED AGE seconds"
             "Makes a backup of shards that this node leads, in the data directory; lists, reads, removes backups.",
         Replconf "replconf" -1 [ADMIN NOSCRIPT LOADING ALLOW_BUSY] NONE Server "3.0.0"
             {Protocol OwnNode Movable Base [] []} "O(1)"

@@ -21,10 +21,12 @@ use std::sync::Arc;
 use crate::catalog::{Catalog, settings};
 use crate::command::layout::{Layout, PREPARING_STEPS};
 use crate::disk::encryption::Keyring;
+use crate::disk::header::MOVES_FORMAT;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{Damage, Disk};
 use crate::shard::meta::{Meta, Part};
+use crate::shard::recovery::Recovery;
 use crate::store::databases::{self, Databases};
 use crate::store::{Entry, HashSeed};
 use crate::wire::rdb::write::libraries_payload;
@@ -32,6 +34,7 @@ use crate::wire::rdb::write::libraries_payload;
 use super::catalog_file;
 use super::files::Files;
 use super::loading::{self, CATALOG, LIBRARIES, Loader};
+use super::restore::write_blocks;
 
 /// The name under which `marline backup` has a node create its copy, from Unix seconds and a random number.
 pub fn fetched_name(seconds: u64, random: u64) -> String {
@@ -108,6 +111,32 @@ pub fn create(
         writer.block(block.tag, &block.bytes)?;
     }
     Ok(writer)
+}
+
+/// Writes and publishes a section without a catalog from shards in memory, of a cluster that had `count` shards.
+///
+/// # Errors
+/// The disk's.
+pub fn write_loaded(
+    files: &Files,
+    name: &str,
+    count: u16,
+    shards: Vec<Recovery>,
+    keyring: Option<&Keyring>,
+) -> io::Result<()> {
+    let meta = Meta {
+        shards: shards
+            .iter()
+            .map(|it| it.number() + 1)
+            .fold(count, u16::max),
+        parts: shards.iter().map(|it| it.part(it.replica())).collect(),
+    };
+    let mut writer = create(files, name, &meta, None, MOVES_FORMAT, keyring)?;
+    for mut shard in shards {
+        shard.store_mut().begin_snapshot();
+        write_blocks(&mut writer, shard.number(), shard.store_mut())?;
+    }
+    writer.finish().map(drop)
 }
 
 /// A verified section.

@@ -33,10 +33,13 @@ use crate::topology::map::Map;
 
 use super::files::{self, MAP};
 use super::identity::{self, Identity};
-use super::{loading, map_file};
-use flushes::Flush;
+use super::{loading, map_file, relocation};
+use flushes::{Command, Flush, Listed};
 use timeline::Timeline;
 use view::View;
+
+/// A file that its node changes while it is read looks damaged, but not each time.
+const ATTEMPTS: usize = 3;
 
 /// Receives each committed change with its shard and its step.
 pub type OnChange<'c> = &'c mut dyn FnMut(u16, &Step<'_>, &Change<'_>);
@@ -200,7 +203,7 @@ impl Past {
                     command,
                     earlier_writes,
                 };
-                self.flushes.extend(flushes::command_of(&change).map(part));
+                self.flushes.extend(Command::of(&change).map(part));
                 earlier_writes += u64::from(matches!(change, Change::One(_) | Change::Transfer(_)));
                 on_change(shard, step, &change);
                 changes = &changes[used..];
@@ -228,6 +231,33 @@ impl Past {
             }
         }
         loading::check_extent(&*self.reader.view, manifest, end.extent())
+    }
+
+    /// The parts of `FLUSHALL` and `FLUSHDB` in this directory.
+    pub fn listed_flushes(&self) -> impl Iterator<Item = Listed> {
+        let parts = self.flushes.iter();
+        let parts = parts.filter(|it| !matches!(it.command, Command::Swap(..)));
+        parts.map(|part| Listed {
+            is_restorable: self.plan_state(part.shard, part.before).is_some(),
+            part: part.clone(),
+        })
+    }
+
+    /// How these states, given as indices by shard, are restored; `None` if the directory lacks one of them.
+    pub fn plan_states(&self, states: &BTreeMap<u16, u64>) -> Option<BTreeMap<u16, Plan>> {
+        let plan = |(&shard, &last)| Some((shard, self.plan_state(shard, last)?));
+        states.iter().map(plan).collect()
+    }
+
+    fn plan_state(&self, shard: u16, last: u64) -> Option<Plan> {
+        let timeline = self.timelines.get(usize::from(shard))?;
+        Some(Plan {
+            term: timeline.term,
+            is_followed: last < timeline.end(),
+            last,
+            origin: timeline.origins(last).last()?.index,
+            directory: 0,
+        })
     }
 
     /// Builds these shards in memory.
@@ -277,6 +307,16 @@ impl Past {
     }
 }
 
+/// Repeats a reading of the directory of a running node, until it succeeds or has failed several times.
+///
+/// # Errors
+/// That of the last attempt.
+pub fn repeat_reading<T, E>(read: impl Fn() -> Result<T, E>) -> Result<T, E> {
+    (1..ATTEMPTS)
+        .find_map(|_| read().ok())
+        .map_or_else(read, Ok)
+}
+
 /// The commands on whole databases in any of these directories, in the order of their times.
 pub fn flushes(pasts: &[Past]) -> Vec<Flush> {
     flushes::join(pasts.iter().flat_map(|past| &past.flushes).collect())
@@ -289,6 +329,15 @@ pub fn shard_count(pasts: &[Past]) -> u16 {
         .map(|past| past.identity.shards)
         .max()
         .unwrap_or(0)
+}
+
+/// Number of shards that the cluster had at the time of these loaded ones.
+pub fn shard_count_of(pasts: &[Past], shards: &[Recovery]) -> u16 {
+    let first_shards = |past: &Past| Some(past.map.as_ref()?.growth.as_ref()?.first_shards);
+    relocation::latest_layout(shards)
+        .map(|it| it.shards)
+        .or_else(|| pasts.iter().find_map(first_shards))
+        .unwrap_or_else(|| shard_count(pasts))
 }
 
 /// How each shard is restored with the writes before `until_ms`; `None` if no directory has that state. If a flush has

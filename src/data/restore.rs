@@ -195,6 +195,16 @@ pub(super) fn write_store(
     number: u16,
     store: &mut Databases,
 ) -> io::Result<()> {
+    write_blocks(&mut writer, number, store)?;
+    writer.finish().map(drop)
+}
+
+/// Writes the blocks of the snapshot that the store of the shard `number` has begun.
+pub(super) fn write_blocks(
+    writer: &mut SnapshotWriter,
+    number: u16,
+    store: &mut Databases,
+) -> io::Result<()> {
     loop {
         let is_done = store.advance_snapshot(SLICE_ENTRIES);
         let mut blocks = store.take_session_blocks();
@@ -205,7 +215,7 @@ pub(super) fn write_store(
             writer.block(tag, &block)?;
         }
         if is_done {
-            return writer.finish().map(drop);
+            return Ok(());
         }
     }
 }

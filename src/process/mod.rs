@@ -71,6 +71,7 @@ Usage: marline [node] [options]               run a node
        marline restore FILE --data DIR        create the data directory of a standalone node from a backup
        marline restore DIR --until TIME …     the same, with the keys that a node had at an earlier time
        marline history DIR                    list the commands that have deleted keys, with their times
+       marline unflush HOST:PORT              bring back the keys that a FLUSHALL or FLUSHDB has deleted
        marline recover DIR                    continue with one node when most of a cluster is lost
        marline feed KEY                       append lines of stdin, a file or connections to a stream
        marline check DIR                      verify a data directory

@@ -6,6 +6,7 @@
 //! - `import`: writes the keys of a dump, a backup, a data directory or a running server into a node or cluster.
 //! - `export`: writes keys into an RDB file, or keeps another server up to date.
 //! - [`backup`]: fetches a backup of a node or cluster into a file, or verifies one.
+//! - `unflush`: brings back the keys that a flush has deleted.
 //! - `keys`: rotates the encryption keys of a cluster, and creates those of backups.
 //! - `leave`: removes a node from its cluster.
 //! - `spread`: distributes the keys with a prefix over all nodes, or gathers them.
@@ -70,6 +71,7 @@ pub mod subcommands;
 pub mod tls;
 pub mod token;
 mod transfer;
+mod unflush;
 
 use std::fmt;
 use std::sync::Arc;
@@ -98,6 +100,8 @@ pub enum Tool {
     Export,
     /// `marline backup`: fetches a backup.
     Backup,
+    /// `marline unflush`: undoes a `FLUSHALL` or `FLUSHDB`.
+    Unflush,
     /// `marline keys`: rotates and creates encryption keys.
     Keys,
     /// `marline leave`: removes a node from its cluster.
@@ -117,6 +121,7 @@ impl fmt::Display for Tool {
             Tool::Import => "import",
             Tool::Export => "export",
             Tool::Backup => "backup",
+            Tool::Unflush => "unflush",
             Tool::Keys => "keys",
             Tool::Leave => "leave",
             Tool::Spread => "spread",

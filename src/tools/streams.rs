@@ -154,6 +154,17 @@ impl<'p> Output<'p> {
         })
     }
 
+    /// Begins a file in `TMPDIR` that is only read again, with its name in messages.
+    pub(super) fn temporary(name: &str) -> Result<Output<'static>, Failure> {
+        let file = unnamed_file().map_err(|error| Failure::error(temporary_error(&error)))?;
+        let (file, name) = (Arc::new(file), name.to_owned());
+        Ok(Output {
+            path: Path::new("-"),
+            temporary: None,
+            written: Input { file, name },
+        })
+    }
+
     /// Appends bytes.
     pub(super) fn write(&self, bytes: &[u8]) -> Result<(), Failure> {
         (&*self.written.file)

@@ -12,6 +12,7 @@ use super::options::{Mode, Parsed};
 use super::output::{only_report, print, print_error};
 use super::{
     EXIT_ERROR, EXIT_OK, EXIT_USAGE, Tool, backup, doctor, export, keys, leave, options, spread,
+    unflush,
 };
 
 /// Runs a tool with the arguments after its name, and returns the exit code.
@@ -68,7 +69,11 @@ fn run_parsed(tool: Tool, parsed: Result<Parsed, String>) -> i32 {
             };
         }
     };
-    if !matches!(tool, Tool::Cli | Tool::Doctor) && !matches!(options.mode, Mode::Prefixes) {
+    let is_listing = match &options.mode {
+        Mode::Unflush(request) => request.only_lists,
+        mode => matches!(mode, Mode::Prefixes),
+    };
+    if !matches!(tool, Tool::Cli | Tool::Doctor) && !is_listing {
         only_report();
     }
     let result = match &options.mode {
@@ -79,6 +84,7 @@ fn run_parsed(tool: Tool, parsed: Result<Parsed, String>) -> i32 {
         Mode::Migrate(migration, copying) => migrate::run(&options, migration, *copying),
         Mode::Export(export, copying) => export::run(&options, export, *copying),
         Mode::Backup(backups) => backup::schedule::run(&options, backups),
+        Mode::Unflush(request) => unflush::run(&options, request),
         Mode::RotateKeys => keys::rotate(&options),
         Mode::AddKey(path) => keys::add(path),
         Mode::Cluster(cluster) => cluster::run(&options, cluster),

@@ -1,72 +1,216 @@
 //! `FLUSHALL`, `FLUSHDB` and `SWAPDB` in the log. In a cluster, each shard executes its part at a time of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use crate::command::encode::Change;
 
 /// Longest time between the parts of one command: that for which a request waits for a leader.
 const SPREAD_MS_MAX: u64 = 10_000;
 
+/// A command on whole databases.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Command {
+    /// `FLUSHALL`.
+    All,
+    /// `FLUSHDB` in this database.
+    Database(u8),
+    /// `SWAPDB`.
+    Swap(u8, u8),
+}
+
 /// The part of a command in one shard.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Part {
+pub struct Part {
     pub(super) at_ms: u64,
-    pub(super) shard: u16,
+    /// Its shard.
+    pub shard: u16,
     /// The state of the shard before it.
-    pub(super) before: u64,
-    pub(super) command: String,
+    pub before: u64,
+    pub(super) command: Command,
     /// Number of writes that precede it in its log entry.
     pub(super) earlier_writes: u64,
 }
 
-/// A command on whole databases.
+/// A part of `FLUSHALL` or `FLUSHDB`, as a line of `BACKUP LIST FLUSHES`:
+///
+/// ```text
+///   at=1795464600250 shard=3 before=90 db=all earlier_writes=0 restorable=1
+/// ```
+#[derive(Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The part.
+    pub part: Part,
+    /// Whether the files of the node have the state before it.
+    pub is_restorable: bool,
+}
+
+/// An execution of a command in all shards.
 #[derive(Debug)]
 pub struct Flush {
     /// The time of its first part.
     pub at_ms: u64,
-    /// The command with its databases.
-    pub command: String,
+    /// The command.
+    pub command: Command,
     /// Number of writes that precede it in its log entries. A restore cannot separate them from it.
-    pub earlier_writes: u64,
+    earlier_writes: u64,
     /// The state of each shard before it.
-    pub(super) before: BTreeMap<u16, u64>,
+    pub before: BTreeMap<u16, u64>,
 }
 
-/// The command of a change, if it concerns whole databases.
-pub(super) fn command_of(change: &Change<'_>) -> Option<String> {
-    match change {
-        Change::Flush => Some("FLUSHALL".to_owned()),
-        Change::FlushDatabase(db) => Some(format!("FLUSHDB in database {db}")),
-        Change::SwapDatabases(one, other) => Some(format!("SWAPDB {one} {other}")),
-        Change::One(_)
-        | Change::Reply(..)
-        | Change::Transaction(_)
-        | Change::Transfer(_)
-        | Change::Replies(_)
-        | Change::Finished(..)
-        | Change::Loan(_) => None,
-    }
-}
-
-/// Joins parts to commands, in the order of their times. Each part belongs to the earliest command that lacks it.
-pub(super) fn join(parts: BTreeSet<&Part>) -> Vec<Flush> {
-    let mut all: Vec<Flush> = Vec::new();
-    for part in parts {
-        let recent = all.partition_point(|it| it.at_ms + SPREAD_MS_MAX < part.at_ms);
-        let lacks =
-            |it: &&mut Flush| it.command == part.command && !it.before.contains_key(&part.shard);
-        match all[recent..].iter_mut().find(lacks) {
-            Some(flush) => {
-                flush.before.insert(part.shard, part.before);
-                flush.earlier_writes += part.earlier_writes;
-            }
-            None => all.push(Flush {
-                at_ms: part.at_ms,
-                command: part.command.clone(),
-                earlier_writes: part.earlier_writes,
-                before: [(part.shard, part.before)].into(),
-            }),
+impl Command {
+    /// The command of a change, if it concerns whole databases.
+    pub(super) fn of(change: &Change<'_>) -> Option<Command> {
+        match *change {
+            Change::Flush => Some(Command::All),
+            Change::FlushDatabase(db) => Some(Command::Database(db)),
+            Change::SwapDatabases(one, other) => Some(Command::Swap(one, other)),
+            Change::One(_)
+            | Change::Reply(..)
+            | Change::Transaction(_)
+            | Change::Transfer(_)
+            | Change::Replies(_)
+            | Change::Finished(..)
+            | Change::Loan(_) => None,
         }
     }
-    all
+}
+
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Command::All => f.write_str("FLUSHALL"),
+            Command::Database(db) => write!(f, "FLUSHDB in database {db}"),
+            Command::Swap(one, other) => write!(f, "SWAPDB {one} {other}"),
+        }
+    }
+}
+
+impl Listed {
+    /// Parses a line. Unknown words are ignored, so that later versions can add some.
+    pub fn parse(line: &str) -> Option<Listed> {
+        let words: BTreeMap<&str, &str> = line
+            .split(' ')
+            .filter_map(|it| it.split_once('='))
+            .collect();
+        let number = |name| words.get(name)?.parse::<u64>().ok();
+        let part = Part {
+            at_ms: number("at")?,
+            shard: number("shard")?.try_into().ok()?,
+            before: number("before")?,
+            command: match *words.get("db")? {
+                "all" => Command::All,
+                db => Command::Database(db.parse().ok()?),
+            },
+            earlier_writes: number("earlier_writes")?,
+        };
+        let is_restorable = number("restorable")? == 1;
+        Some(Listed {
+            part,
+            is_restorable,
+        })
+    }
+}
+
+impl fmt::Display for Listed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Part {
+            at_ms,
+            shard,
+            before,
+            command,
+            earlier_writes,
+        } = self.part;
+        let db = match command {
+            Command::Database(db) => db.to_string(),
+            Command::All | Command::Swap(..) => "all".to_owned(),
+        };
+        let restorable = u8::from(self.is_restorable);
+        write!(
+            f,
+            "at={at_ms} shard={shard} before={before} db={db} earlier_writes={earlier_writes} restorable={restorable}"
+        )
+    }
+}
+
+impl Flush {
+    /// The warning if the states before it lack writes. A script that writes before it flushes shares its log entry with
+    /// earlier writes of the same millisecond.
+    pub fn warning(&self) -> Option<String> {
+        let (command, count) = (self.command, self.earlier_writes);
+        let plural = if count == 1 { "" } else { "s" };
+        (count > 0).then(|| {
+            format!(
+                "{command} is left out with {count} write{plural} before it: those of its transaction or script, and after a \
+                 script possibly others of the same millisecond"
+            )
+        })
+    }
+}
+
+/// Joins parts to commands, in the order of their times. The parts of a shard belong to the latest commands, in their
+/// order: an earlier command may have preceded the creation of that shard, or its part may have left the history.
+pub fn join(parts: BTreeSet<&Part>) -> Vec<Flush> {
+    let mut all: Vec<(&Part, BTreeMap<u16, &Part>)> = Vec::new();
+    for mut part in parts {
+        let recent = all.partition_point(|it| it.0.at_ms + SPREAD_MS_MAX < part.at_ms);
+        let (command, shard) = (part.command, part.shard);
+        let same = all[recent..]
+            .iter_mut()
+            .rev()
+            .filter(|it| it.0.command == command);
+        let mut same: Vec<_> = same.map(|it| &mut it.1).collect();
+        let Some(lacking) = same.iter().position(|it| !it.contains_key(&shard)) else {
+            all.push((part, [(shard, part)].into()));
+            continue;
+        };
+        for later in &mut same[..=lacking] {
+            part = later.insert(shard, part).unwrap_or(part);
+        }
+    }
+    let flush = |(first, parts): (&Part, BTreeMap<u16, &Part>)| Flush {
+        at_ms: first.at_ms,
+        command: first.command,
+        earlier_writes: parts.values().map(|it| it.earlier_writes).sum(),
+        before: parts.values().map(|it| (it.shard, it.before)).collect(),
+    };
+    all.into_iter().map(flush).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The states before each command, of parts that are given as time, shard and state.
+    fn joined(parts: &[(u64, u16, u64)]) -> Vec<Vec<u64>> {
+        let part = |&(at_ms, shard, before)| Part {
+            at_ms,
+            shard,
+            before,
+            command: Command::All,
+            earlier_writes: 0,
+        };
+        let parts: Vec<Part> = parts.iter().map(part).collect();
+        let all = join(parts.iter().collect()).into_iter();
+        all.map(|it| it.before.into_values().collect()).collect()
+    }
+
+    #[test]
+    fn the_part_of_an_added_shard_belongs_to_the_later_command() {
+        let parts = [(1, 0, 10), (5, 0, 20), (6, 1, 3)];
+        assert_eq!(joined(&parts), [vec![10], vec![20, 3]]);
+    }
+
+    #[test]
+    fn the_parts_of_commands_that_overlap_keep_their_order() {
+        let parts = [
+            (1, 0, 10),
+            (1, 0, 11),
+            (2, 1, 3),
+            (2, 1, 4),
+            (3, 0, 12),
+            (3, 1, 5),
+        ];
+        assert_eq!(joined(&parts), [[10, 3], [11, 4], [12, 5]]);
+    }
 }

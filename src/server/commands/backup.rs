@@ -8,6 +8,7 @@
 //!   BACKUP STORED AGE seconds        notes for the health that a complete backup of this age is stored elsewhere
 //!   BACKUP CUT BEGIN | END token     with loans: backups that begin in between show one moment of the cluster
 //!   BACKUP CUT STATE name            `begun`; else `idle` if it could begin at once, or `busy`. Delays other snapshots
+//!   BACKUP LIST FLUSHES, name AT …   see [`backup_past`]
 //! ```
 //!
 //! A name is not a path: clients cannot write elsewhere on the disk. In a cluster, `marline backup` requests each shard
@@ -37,6 +38,7 @@ use crate::server::catalog;
 use crate::wire::number;
 use crate::wire::request::Args;
 
+use super::backup_past;
 use super::server::{MEMORY_ONLY, SAVING_FAILED};
 
 /// Longest name in bytes.
@@ -48,12 +50,13 @@ const FETCH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Words that cannot be names.
 const RESERVED: [&str; 4] = ["LIST", "READ", "REMOVE", "HELP"];
 
-const USAGE: &str = "ERR usage: BACKUP name [shard ...] | LIST | READ name offset count | REMOVE name | STORED AGE seconds";
+pub(super) const USAGE: &str = "ERR usage: BACKUP name [shard ...] | name AT shard index ... | LIST [FLUSHES] | \
+    READ name offset count | REMOVE name | STORED AGE seconds";
 const BAD_NAME: &str =
     "ERR a backup's name has at most 128 letters, digits, '-', '_' and '.', the first no '.'";
-const NO_SHARD: &str = "ERR there is no such shard";
+pub(super) const NO_SHARD: &str = "ERR there is no such shard";
 const NOT_FOUND: &str = "ERR there is no such backup";
-const EXISTS: &str = "ERR a backup with this name exists";
+pub(super) const EXISTS: &str = "ERR a backup with this name exists";
 
 /// The reply to a client that has waited for its backup.
 pub fn result(result: Result<(), BackupError>) -> TaskResult {
@@ -68,13 +71,16 @@ pub fn result(result: Result<(), BackupError>) -> TaskResult {
 
 /// BACKUP.
 pub fn backup(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
-    let Some(files) = ctx.node.engine.snapshots.files() else {
+    let Some(files) = ctx.node.engine.snapshots.files().cloned() else {
         return ctx.error(MEMORY_ONLY);
     };
     let disk = Arc::clone(&files.backups);
     let word = args.at(1);
     match args.len() {
         2 if parse::is(word, "LIST") => ctx.run_task(move || list(&*disk)),
+        3 if parse::is(word, "LIST") && parse::is(args.at(2), "FLUSHES") => {
+            backup_past::list_flushes(ctx, files)
+        }
         3 if parse::is(word, "REMOVE") => match valid_name(args.at(2)) {
             Some(name) => ctx.run_task(move || remove(&*disk, &name)),
             None => ctx.error(BAD_NAME),
@@ -90,6 +96,10 @@ pub fn backup(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             flow
         }
         _ if RESERVED.iter().any(|reserved| parse::is(word, reserved)) => ctx.error(USAGE),
+        4.. if parse::is(args.at(2), "AT") => match valid_name(word) {
+            Some(name) => backup_past::create(ctx, files, name, args.skip(3)),
+            None => ctx.error(BAD_NAME),
+        },
         _ => create(ctx, disk, args),
     }
 }
@@ -171,7 +181,7 @@ fn create(ctx: &mut Context<'_, '_, '_>, disk: Arc<dyn Disk>, args: Args<'_>) ->
 }
 
 /// Removes a backup once it is finished and the connection has ended, unless the client has done so.
-fn remove_after_connection(cx: &mut Cx<'_, Node>, name: String, conn: ConnId) {
+pub(super) fn remove_after_connection(cx: &mut Cx<'_, Node>, name: String, conn: ConnId) {
     let is_pending = cx.app.waiting.backups.iter().any(|(it, _)| *it == name);
     if is_pending || cx.app.clients.get(conn).is_some() {
         let check = move |cx: &mut Cx<'_, Node>| remove_after_connection(cx, name, conn);
@@ -206,7 +216,7 @@ fn queue(node: &mut Node, name: &str, shards: Vec<u16>, keyring: Option<Arc<Keyr
 }
 
 /// The size of a backup in bytes, if it exists.
-fn find(disk: &dyn Disk, name: &str) -> io::Result<Option<u64>> {
+pub(super) fn find(disk: &dyn Disk, name: &str) -> io::Result<Option<u64>> {
     let files = disk.list()?;
     let file = files.iter().find(|file| file.name == name);
     Ok(file.map(|file| file.bytes))

@@ -23,8 +23,7 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use super::cut;
-use super::source::Source;
-use crate::client::error::Cause;
+use super::source::{PROBE_TIMEOUT, Source};
 use crate::data::backup::{self, Backup};
 use crate::disk::encryption::Keyring;
 use crate::loan::LOANS_VERSION;
@@ -33,7 +32,7 @@ use crate::tools::failure::ConnectionError;
 use crate::tools::failure::Failure;
 use crate::tools::output::{counted, print_error, print_warning, progress_bar};
 use crate::tools::streams::{Output, is_discarded, print_summary};
-use crate::tools::{Tool, members, unix_time};
+use crate::tools::{Tool, command_line, members, unix_time};
 use crate::topology::map::Map;
 use crate::wire::decode::Value;
 
@@ -42,10 +41,6 @@ const READ_BYTES: u64 = 1 << 20;
 /// How long to wait until every shard has a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_PAUSE: Duration = Duration::from_millis(500);
-/// Time between two checks that a node still replies while it creates a backup.
-const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// Default timeout of such a check.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Creates a backup, stores it in `output`, and prints a summary. If there are keyrings, they must open it.
 /// `on_verified` is called before the file gets its name.
@@ -100,12 +95,18 @@ pub(in crate::tools) fn fetch(
     output: &Output<'_>,
     keyrings: &[Arc<Keyring>],
 ) -> Result<Backup, Failure> {
+    with_sections(source, |fetch| fetch.run(output, keyrings))
+}
+
+/// Calls `run`, and then removes the sections that it has added from their nodes.
+pub(super) fn with_sections<T>(source: &Source<'_>, run: impl FnOnce(&mut Fetch<'_>) -> T) -> T {
     let mut fetch = Fetch {
         sections: Vec::new(),
         source,
         bar: progress_bar(None, "{spinner} {msg} {bytes} · {bytes_per_sec}"),
     };
-    let result = fetch.run(output, keyrings);
+    fetch.bar.set_message("creating the backup");
+    let result = run(&mut fetch);
     fetch.bar.finish_and_clear();
     fetch.clean_up();
     result
@@ -130,10 +131,10 @@ struct Section {
 }
 
 /// A node, and the shards that it is to save; without any, all.
-struct Leader<'o> {
-    target: Target<'o>,
-    connection: Connection,
-    shards: Vec<u16>,
+pub(super) struct Leader<'o> {
+    pub(super) target: Target<'o>,
+    pub(super) connection: Connection,
+    pub(super) shards: Vec<u16>,
 }
 
 impl Leader<'_> {
@@ -144,7 +145,8 @@ impl Leader<'_> {
     }
 }
 
-struct Fetch<'s> {
+/// The sections of a backup on their nodes.
+pub(super) struct Fetch<'s> {
     sections: Vec<Section>,
     source: &'s Source<'s>,
     bar: ProgressBar,
@@ -152,7 +154,6 @@ struct Fetch<'s> {
 
 impl Fetch<'_> {
     fn run(&mut self, output: &Output<'_>, keyrings: &[Arc<Keyring>]) -> Result<Backup, Failure> {
-        self.bar.set_message("creating the backup");
         let target = &self.source.target;
         let mut connection = self.source.open(target)?;
         if self.source.is_cluster {
@@ -179,10 +180,7 @@ impl Fetch<'_> {
                 shards,
             })?;
         }
-        self.bar.set_message("fetching");
-        for at in 0..self.sections.len() {
-            self.copy(at, output)?;
-        }
+        self.copy_all(output)?;
         self.bar.set_message("verifying");
         let file = &output.written;
         let verified = backup::read(
@@ -208,7 +206,7 @@ impl Fetch<'_> {
     }
 
     /// Waits for a backup that was requested.
-    fn add_section(
+    pub(super) fn add_section(
         &mut self,
         Leader {
             target,
@@ -219,10 +217,10 @@ impl Fetch<'_> {
     ) -> Result<(), ConnectionError> {
         let (node, created) = (
             target.to_string(),
-            self.wait_for_creation(&target, &mut connection),
+            self.source.await_reply(&target, &mut connection),
         );
         if created.is_err() {
-            print_leftover(&node, &name);
+            print_leftover(self.source, &node, &name);
         }
         created?.checked("BACKUP")?;
         self.sections.push(Section {
@@ -254,28 +252,6 @@ impl Fetch<'_> {
             self.clean_up();
         }
         result
-    }
-
-    /// The reply to `BACKUP`. Its time depends on the amount of data, so the wait lasts as long as the node replies on
-    /// other connections.
-    fn wait_for_creation(
-        &self,
-        target: &Target<'_>,
-        connection: &mut Connection,
-    ) -> Result<Reply, ConnectionError> {
-        let timeout = target.given_timeout().unwrap_or(PROBE_TIMEOUT);
-        let mut is_unresponsive = false;
-        loop {
-            match connection.receive_within(Some(PROBE_INTERVAL)) {
-                Err(ConnectionError::Cause(Cause::Timeout(_))) if is_unresponsive => {
-                    return Err(Cause::Timeout(timeout).into());
-                }
-                Err(ConnectionError::Cause(Cause::Timeout(_))) => {
-                    is_unresponsive = self.source.is_lost(target, timeout);
-                }
-                result => return result,
-            }
-        }
     }
 
     /// Creates backups of all shards of a cluster, each on its leader.
@@ -346,6 +322,12 @@ impl Fetch<'_> {
         }))
     }
 
+    /// Appends all sections to the output.
+    pub(super) fn copy_all(&mut self, output: &Output<'_>) -> Result<(), Failure> {
+        self.bar.set_message("fetching");
+        (0..self.sections.len()).try_for_each(|at| self.copy(at, output))
+    }
+
     /// Appends a section to the output.
     fn copy(&mut self, section: usize, output: &Output<'_>) -> Result<(), Failure> {
         let Section {
@@ -375,7 +357,7 @@ impl Fetch<'_> {
             let args = words(&["BACKUP", "REMOVE", &section.name]);
             let removed = section.connection.call(&args);
             if !matches!(removed, Ok(reply) if reply.error().is_none()) {
-                print_leftover(&section.node, &section.name);
+                print_leftover(self.source, &section.node, &section.name);
             }
         }
     }
@@ -413,10 +395,11 @@ fn tolerate<T>(
 }
 
 /// Reports a backup on a node that could not be removed.
-fn print_leftover(node: &str, name: &str) {
+fn print_leftover(source: &Source<'_>, node: &str, name: &str) {
+    let connection = command_line::connection(source.options, node);
     let hint = format!(
         "{node} may still have its copy, until it notices the closed connection. On a node of an earlier release, run: \
-         marline cli backup remove {name}"
+         marline cli {connection} backup remove {name}"
     );
     print_error(Tool::Backup, &hint);
 }
@@ -445,10 +428,10 @@ fn without_leader(missing: &BTreeSet<u16>, errors: &[String]) -> Failure {
 }
 
 /// A name that no other backup of the node has.
-fn unique_name() -> String {
+pub(super) fn unique_name() -> String {
     backup::fetched_name(unix_time().as_secs(), fastrand::u64(..))
 }
 
-fn words(words: &[&str]) -> Vec<Vec<u8>> {
+pub(super) fn words(words: &[&str]) -> Vec<Vec<u8>> {
     words.iter().map(|word| word.as_bytes().to_vec()).collect()
 }

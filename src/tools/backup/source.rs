@@ -12,7 +12,7 @@ use crate::client::connection::given_nodes;
 use crate::client::error::Cause;
 use crate::client::identity::{Answer, Expected};
 use crate::config::address::Address;
-use crate::tools::connection::{Connection, Target};
+use crate::tools::connection::{Connection, Reply, Target};
 use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::members;
 use crate::tools::options::Options;
@@ -21,9 +21,14 @@ use crate::tools::transfer::link::info_field;
 
 /// Default timeout for each host of a list, and for the query about earlier backups.
 const HOST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time between two checks that a node still replies while it creates a backup.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// Default timeout of such a check.
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node of the cluster that is saved, or the standalone node.
 pub(in crate::tools) struct Source<'o> {
+    pub(super) options: &'o Options,
     pub(super) target: Target<'o>,
     pub(super) is_cluster: bool,
     /// Set by Ctrl-C.
@@ -34,7 +39,7 @@ impl<'o> Source<'o> {
     /// The first host of `target` that is ready and belongs to the cluster of `--cluster-id`, or else to the `former`
     /// one, or else to the one that the hosts select. Prints a warning for each host before it.
     pub(in crate::tools) fn find(
-        options: &Options,
+        options: &'o Options,
         target: &Target<'o>,
         former: Option<ClusterId>,
         interrupt: &Arc<AtomicBool>,
@@ -71,6 +76,7 @@ impl<'o> Source<'o> {
                         print_warning(&format!("{text}; using {host} instead"));
                     }
                     return Ok(Source {
+                        options,
                         target: host.clone(),
                         is_cluster,
                         interrupt: Arc::clone(interrupt),
@@ -104,8 +110,30 @@ impl<'o> Source<'o> {
         Connection::open(node, Some(&self.interrupt))
     }
 
+    /// The reply to `BACKUP`. Its time depends on the amount of data, so the wait lasts as long as the node replies on
+    /// other connections.
+    pub(super) fn await_reply(
+        &self,
+        target: &Target<'_>,
+        connection: &mut Connection,
+    ) -> Result<Reply, ConnectionError> {
+        let timeout = target.given_timeout().unwrap_or(PROBE_TIMEOUT);
+        let mut is_unresponsive = false;
+        loop {
+            match connection.receive_within(Some(PROBE_INTERVAL)) {
+                Err(ConnectionError::Cause(Cause::Timeout(_))) if is_unresponsive => {
+                    return Err(Cause::Timeout(timeout).into());
+                }
+                Err(ConnectionError::Cause(Cause::Timeout(_))) => {
+                    is_unresponsive = self.is_lost(target, timeout);
+                }
+                result => return result,
+            }
+        }
+    }
+
     /// Whether a node is down or frozen, or a server of another cluster has its address.
-    pub(super) fn is_lost(&self, node: &Target<'_>, timeout: Duration) -> bool {
+    fn is_lost(&self, node: &Target<'_>, timeout: Duration) -> bool {
         node.is_unresponsive(timeout, Some(&self.interrupt))
             || self
                 .open(&node.with_default_timeout(timeout))

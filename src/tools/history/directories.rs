@@ -14,9 +14,6 @@ use crate::shard::committed::Step;
 
 use super::time;
 
-/// A file that its node changes while it is read looks damaged, but not each time.
-const ATTEMPTS: usize = 3;
-
 /// Reads directories. For each, `on_change` gathers its changes, which it gets with their shard and step, in a `T`.
 pub(in crate::tools) fn read<T: Default>(
     paths: &[String],
@@ -37,11 +34,7 @@ pub(in crate::tools) fn read<T: Default>(
         });
         Ok((past.map_err(|damage| message(path, damage))?, gathered))
     };
-    let attempt = |path| {
-        (1..ATTEMPTS)
-            .find_map(|_| read(path).ok())
-            .map_or_else(|| read(path), Ok)
-    };
+    let attempt = |path| past::repeat_reading(|| read(path));
     let (pasts, gathered): (Vec<Past>, Vec<T>) =
         paths.iter().map(attempt).collect::<Result<_, String>>()?;
     let cluster = |past: &Past| Some(past.map.as_ref()?.cluster);

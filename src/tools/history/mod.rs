@@ -87,7 +87,7 @@ fn list(line: &CommandLine) -> Result<i32, i32> {
     lines.extend(
         past::flushes(&pasts)
             .into_iter()
-            .map(|it| (it.at_ms, it.command)),
+            .map(|it| (it.at_ms, it.command.to_string())),
     );
     lines.sort_by_key(|(at_ms, _)| *at_ms);
     let lines = lines

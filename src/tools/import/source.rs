@@ -45,6 +45,8 @@ pub(in crate::tools) struct Source {
     pub(super) has_keys: bool,
     /// Its catalog; that of a dump is empty.
     pub(super) catalog: Catalog,
+    /// If it is set, the keys of other databases are left out.
+    pub(in crate::tools) only_db: Option<u8>,
 }
 
 enum Kind {
@@ -71,6 +73,7 @@ impl Source {
                 has_keys: matches!(&kind, Kind::Directory { shards, .. } if shards.iter().any(has_keys)),
                 kind,
                 catalog,
+                only_db: None,
             });
         }
         let input = Input::open(&import.path).map_err(Failure::error)?;
@@ -93,6 +96,7 @@ impl Source {
             ahead_ms: 0,
             has_keys: false,
             catalog: Catalog::default(),
+            only_db: None,
         };
         let mut has_keys = false;
         let (at_ms, catalog) = source.pass("verifying", bar, &mut |event| {
@@ -112,6 +116,9 @@ impl Source {
     ) -> Result<(), Failure> {
         let mut handle = |mut event| {
             if let Event::Key(key) = &mut event {
+                if self.only_db.is_some_and(|db| key.db != u64::from(db)) {
+                    return Ok(());
+                }
                 key.expire_earlier(self.ahead_ms);
             }
             handle(event)

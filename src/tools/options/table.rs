@@ -70,6 +70,8 @@ const OPTIONS: &[Row] = &[
     ("spread",        "",  "force",         "",        "spread the prefix although many of its writes would cross shards"),
     ("backup",        "",  "every",         "TIME",    "repeat at this interval, such as 6h, into a directory"),
     ("backup",        "",  "keep",          "N",       "keep only the newest N backups in that directory"),
+    ("unflush",       "",  "list",          "",        "only print the flushes that the nodes have, with their times"),
+    ("unflush",       "",  "at",            "TIME",    "undo the flush with this time (default: the latest one)"),
     ("history",       "",  "pattern",       "GLOB",    "list only the deletions of keys that match"),
     ("restore",       "",  "until",         "TIME",    "restore the writes before this time, from a data directory"),
     ("restore",       "",  "incomplete",    "",        "with --until: leave out the shards that the directories lack"),
@@ -78,7 +80,7 @@ const OPTIONS: &[Row] = &[
     ("restore",       "",  "data",          "DIR",     "the data directory to create"),
     ("recover",       "",  "force",         "",        "continue although a running member has later entries"),
     ("restore",       "",  "force",         "",        "replace the data in the directory"),
-    ("import export backup verify check history restore recover", "", "encryption-keys", "FILE", "keyring of encrypted files"),
+    ("import export backup verify check history restore recover unflush", "", "encryption-keys", "FILE", "keyring of encrypted files"),
 
     ("tls",           "",  "nodes",         "HOSTS",   "hosts of the nodes"),
     ("tls",           "",  "clients",       "NAMES",   "names of clients"),

@@ -9,6 +9,7 @@ pub(in crate::tools) fn help(tool: Tool) -> (&'static str, &'static str) {
         Tool::Import => (IMPORT_USAGE, IMPORT_NOTES),
         Tool::Export => (EXPORT_USAGE, EXPORT_NOTES),
         Tool::Backup => (BACKUP_USAGE, BACKUP_NOTES),
+        Tool::Unflush => (UNFLUSH_USAGE, UNFLUSH_NOTES),
         Tool::Keys => (KEYS_USAGE, KEYS_NOTES),
         Tool::Leave => (LEAVE_USAGE, LEAVE_NOTES),
         Tool::Spread => (SPREAD_USAGE, MOVE_NOTES),
@@ -208,6 +209,28 @@ add: creates a keyring for --backup-keys, or adds a key to it, which encrypts al
 const KEYS_NOTES: &str = "
 Exit codes: 0 success · 1 a member was not rotated, or FILE cannot be written · 2 usage · 4 cannot
 connect.
+";
+
+const UNFLUSH_USAGE: &str = "\
+Usage: marline unflush [options] [HOST:PORT]
+
+Brings back the keys that the latest FLUSHALL or FLUSHDB has deleted, in a running node or cluster.
+Keys that were written since then keep their new values.";
+
+const UNFLUSH_NOTES: &str = "
+The nodes rebuild the keys from their log and history. Without keep-history, these reach back only to
+the latest snapshot: run CONFIG SET keep-history 24h at once. The keys pass through a backup in
+TMPDIR, which is verified before any of them is written. If the nodes encrypt their backups,
+--encryption-keys names that keyring. If the tool was interrupted, run it again.
+
+Exit codes: 0 every key is back · 1 there is no such flush, its keys are no longer in the files, or
+the node returned an error for a key · 2 usage · 4 cannot connect, or connection lost.
+
+Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
+MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.
+
+Example:
+  marline unflush 127.0.0.1:8001
 ";
 
 const LEAVE_USAGE: &str = "\

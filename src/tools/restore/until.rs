@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::catalog::{Catalog, settings};
 use crate::data::past::{self, Past, Plan};
 use crate::data::settlement::Settlement;
-use crate::data::{catalog_file, opening, relocation};
+use crate::data::{catalog_file, opening};
 use crate::disk::Disk;
 use crate::disk::encryption::Keyring;
 use crate::shard::members::Members;
@@ -57,7 +57,12 @@ pub(super) fn load(
         }
         print_warning(&text);
     }
-    warn_of_shared_entry(&pasts, until_ms);
+    let flush = past::flushes(&pasts)
+        .into_iter()
+        .find(|it| it.at_ms == until_ms);
+    if let Some(warning) = flush.and_then(|it| it.warning()) {
+        print_warning(&warning);
+    }
     for (at, (past, path)) in pasts.iter().zip(paths).enumerate() {
         warn_of_lag(past, path, &plans_of(&plans, at));
         warn_of_unconfirmed(past, path, &plans_of(&plans, at));
@@ -111,16 +116,9 @@ fn load_planned(
             );
         }
     }
-    let first_shards = pasts
-        .iter()
-        .find_map(|it| Some(it.map.as_ref()?.growth.as_ref()?.first_shards));
-    if let Some(count) = relocation::latest_layout(&shards)
-        .map(|it| it.shards)
-        .or(first_shards)
-    {
-        plans.resize(count.into(), None);
-        shards.retain(|it| it.number() < count);
-    }
+    let count = past::shard_count_of(pasts, &shards);
+    plans.resize(count.into(), None);
+    shards.retain(|it| it.number() < count);
     Ok(shards)
 }
 
@@ -170,20 +168,6 @@ fn warn_of_unconfirmed(past: &Past, path: &str, plans: &BTreeMap<u16, Plan>) {
         print_warning(&format!(
             "{path}: the last writes to the shards {shards:?}, from {at} on, are restored but not known to be committed; \
              if its node had lost contact with the cluster, also name the directory of another member"
-        ));
-    }
-}
-
-/// A script that writes before it flushes shares its log entry with earlier writes of the same millisecond.
-fn warn_of_shared_entry(pasts: &[Past], until_ms: u64) {
-    let flush = past::flushes(pasts)
-        .into_iter()
-        .find(|it| it.at_ms == until_ms);
-    if let Some(flush) = flush.filter(|it| it.earlier_writes > 0) {
-        let (command, writes) = (flush.command, counted(flush.earlier_writes, "write"));
-        print_warning(&format!(
-            "{command} is left out with {writes} before it: those of its transaction or script, and after a script possibly others of \
-             the same millisecond"
         ));
     }
 }

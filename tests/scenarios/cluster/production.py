@@ -8,7 +8,7 @@ from support.named_hosts import PORT, current_hosts
 from support.server import Server, eventually
 from support.systems import systems
 from support.tools import run_import
-from support.walk_through import FIRST_MEMBERS, VALUE, Application, check_keys, start_cluster, wait_for_series
+from support.walk_through import FIRST_MEMBERS, VALUE, Application, blocks, check_keys, start_cluster, wait_for_series
 
 LAST_MEMBERS = ("node-1", "node-3", "node-4")
 
@@ -49,7 +49,7 @@ def undo_flushall(operator, application):
         equal(operator.call("node-4", "FLUSHALL"), "OK")
         equal(client.call("SET", "changed", "after", "GET"), None)
         application.acknowledged()
-        operator.follow("Undo a FLUSHALL")
+        operator.machine.run(*blocks("docs/runbook.md", "Undo a FLUSHALL"))
         equal(client.call("GET", "changed"), b"after")
 
 

@@ -652,11 +652,10 @@ fn a_failed_backup_leaves_no_files() {
         "MAP" => Some(b"-ERR\r\n".to_vec()),
         _ => Some(b"+OK\r\n".to_vec()),
     });
-    (fetching.run(closing, &[])).expect(
-        4,
-        "",
-        "may still have its copy, until it notices the closed connection. On a node of an earlier release, run: marline cli backup remove",
+    let hint = format!(
+        "On a node of an earlier release, run: marline cli -h 127.0.0.1:{closing} backup remove fetched-"
     );
+    (fetching.run(closing, &[])).expect(4, "", &hint);
     let silent = server(|args| match args[1].as_str() {
         "READ" => Some(Vec::new()),
         "MAP" => Some(b"-ERR\r\n".to_vec()),

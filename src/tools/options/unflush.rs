@@ -1,0 +1,35 @@
+//! The options of `marline unflush`.
+
+use std::path::PathBuf;
+
+use getopts::Matches;
+
+use crate::tools::history::time;
+use crate::tools::unix_ms;
+
+/// Which flush to undo.
+#[derive(Debug)]
+pub(in crate::tools) struct Unflush {
+    /// Its time; `None`: it is the latest one.
+    pub(in crate::tools) at_ms: Option<u64>,
+    /// The flushes are only printed.
+    pub(in crate::tools) only_lists: bool,
+    /// Keyring files that open the backups of the nodes.
+    pub(in crate::tools) keyrings: Vec<PathBuf>,
+}
+
+pub(super) fn parse(matches: &Matches) -> Result<Unflush, String> {
+    let only_lists = matches.opt_present("list");
+    if only_lists {
+        super::reject(matches, "at", "cannot be combined with --list")?;
+    }
+    let at_ms = |text: String| {
+        time::parse(&text, unix_ms().cast_unsigned())
+            .map_err(|_| format!("--at: '{text}' is not a time as --list prints it"))
+    };
+    Ok(Unflush {
+        at_ms: matches.opt_str("at").map(at_ms).transpose()?,
+        only_lists,
+        keyrings: super::keyrings(matches),
+    })
+}
