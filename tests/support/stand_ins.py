@@ -106,11 +106,11 @@ def stop(pid_file):
 def systemctl(*words):
     pid_file = pathlib.Path(f"/run/{words[-1]}.pid")
     match words:
-        case ("enable", "--now", name) | ("restart", name):
+        case ("enable", "--now", name) | ("start" | "restart", name):
             if pid_file.exists():
                 stop(pid_file)
             pid_file.write_text(str(start(name)))
-        case ("disable", "--now", _):
+        case ("disable", "--now", _) | ("stop", _):
             stop(pid_file)
         case ("reload", _):
             os.kill(int(pid_file.read_text()), signal.SIGHUP)

@@ -83,7 +83,6 @@ class Application:
 
     def __init__(self, login):
         self.login, self.counts, self.done = login, [0] * WRITERS, threading.Event()
-        self.pool = concurrent.futures.ThreadPoolExecutor(WRITERS)
 
     def connect(self):
         return Connection(9000, 60, login=self.login)
@@ -113,6 +112,8 @@ class Application:
 
     def __enter__(self):
         eventually(lambda: succeeds(lambda: self.connect().close(), OSError), "the balancer accepts no login")
+        self.done.clear()
+        self.pool = concurrent.futures.ThreadPoolExecutor(WRITERS)
         self.writers = [self.pool.submit(self.write, writer) for writer in range(WRITERS)]
         return self
 
