@@ -68,7 +68,7 @@ pub(super) fn run(worker: &StreamWorker, consumer: &str) -> Result<(), Failure> 
             Outcome::Failed(reason) => Some(reason),
             Outcome::Stopped => None,
         };
-        acknowledge(worker, &processed, &mut client)?;
+        (progress.notes).acknowledge(&mut client, &names, &processed)?;
         match problem {
             None => pause = Pause::default(),
             Some(reason) => {
@@ -104,23 +104,6 @@ fn run_program(worker: &StreamWorker, mut feeder: Feeder) -> Result<(Progress, O
     output.finish(finished.outcome == Outcome::Success)?;
     let progress = std::mem::take(&mut *lock(&progress));
     Ok((progress, finished.outcome))
-}
-
-fn acknowledge(
-    worker: &StreamWorker,
-    ids: &[String],
-    client: &mut RetryingClient,
-) -> Result<(), Error> {
-    if !ids.is_empty() {
-        let words = ["XACK", &worker.stream, &worker.name];
-        client.call(
-            &words
-                .into_iter()
-                .chain(ids.iter().map(String::as_str))
-                .collect::<Vec<_>>(),
-        )?;
-    }
-    Ok(())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -171,6 +154,8 @@ struct Feeder {
     repeated: Option<String>,
     /// Where the search for entries of silent workers continues.
     cursor: String,
+    /// Whether that search precedes the next request: after each sign of life, and as long as it finds entries.
+    is_search_due: bool,
     /// The last sign of life.
     renewed: Instant,
 }
@@ -191,6 +176,7 @@ impl Feeder {
             round_mark: None,
             repeated: Some("0".to_owned()),
             cursor: "0-0".to_owned(),
+            is_search_due: false,
             renewed: Instant::now(),
         }
     }
@@ -207,9 +193,13 @@ impl Feeder {
 
     /// Returns the next entries, or none after half a second.
     fn receive(&mut self) -> Result<Vec<Entry>, Error> {
-        let taken = self.renew()?;
-        if !taken.is_empty() {
-            return Ok(taken);
+        self.renew()?;
+        if self.is_search_due {
+            let taken = self.take_over()?;
+            self.is_search_due = !taken.is_empty();
+            if self.is_search_due {
+                return Ok(taken);
+            }
         }
         let [key, group, consumer] = &self.names;
         let (count, after) = (
@@ -236,25 +226,16 @@ impl Feeder {
         Ok(entries)
     }
 
-    /// Every two seconds: acknowledges what the program has processed, resets the idle time of the other entries, and
-    /// returns some of silent workers.
-    fn renew(&mut self) -> Result<Vec<Entry>, Error> {
+    /// Every two seconds: acknowledges what the program has processed, and resets the idle time of the other entries.
+    fn renew(&mut self) -> Result<(), Error> {
         if self.renewed.elapsed() < RENEW_INTERVAL && self.processed.len() < ENTRIES_MAX {
-            return Ok(Vec::new());
+            return Ok(());
         }
         let [key, group, consumer] = &self.names;
         let stored = take_stored(&mut self.processed);
-        if !stored.is_empty() {
-            let ids = stored.iter().map(String::as_str);
-            self.client.call(
-                &["XACK", key, group]
-                    .into_iter()
-                    .chain(ids)
-                    .collect::<Vec<_>>(),
-            )?;
-        }
+        (self.notes).acknowledge(&mut self.client, &self.names, &stored)?;
         if self.renewed.elapsed() < RENEW_INTERVAL {
-            return Ok(Vec::new());
+            return Ok(());
         }
         let ids = self.pending.iter().map(|(_, id)| id.as_str());
         let ids = ids.chain(self.processed.iter().map(|(_, id)| id.as_str()));
@@ -262,11 +243,17 @@ impl Feeder {
             let words = ["XCLAIM", key, group, consumer, "0"];
             self.client.call(&[&words[..], ids, &["JUSTID"]].concat())?;
         }
-        self.renewed = Instant::now();
+        (self.renewed, self.is_search_due) = (Instant::now(), true);
         if self.rounds.is_some() {
             (self.notes).remove_stored(&mut self.client, &self.names, false)?;
             (self.notes).rewind(&mut self.client, &self.names, SILENCE_MS);
         }
+        Ok(())
+    }
+
+    /// Returns some entries of silent workers, which then belong to this one.
+    fn take_over(&mut self) -> Result<Vec<Entry>, Error> {
+        let [key, group, consumer] = &self.names;
         let words = [
             "XAUTOCLAIM",
             key,
@@ -324,7 +311,7 @@ impl Feeder {
     fn measure(&mut self, stdin: &Input) -> io::Result<()> {
         let read = self.written - stdin.unread()?;
         if read > self.read {
-            let released = self.release(stdin).map_err(io::Error::other)?;
+            let released = self.release(stdin);
             let count = self.pending.partition_point(|(end, _)| *end <= released);
             self.removed += count;
             self.processed.extend(
@@ -338,9 +325,9 @@ impl Feeder {
     }
 
     /// The program has read on. Returns the bytes of input whose results it has written, or that a note covers.
-    fn release(&mut self, stdin: &Input) -> Result<u64, Error> {
+    fn release(&mut self, stdin: &Input) -> u64 {
         let Some(rounds) = &mut self.rounds else {
-            return Ok(self.read);
+            return self.read;
         };
         let position = Position {
             bytes: self.read,
@@ -354,9 +341,9 @@ impl Feeder {
         let [first, end] =
             [flushed, released].map(|bytes| self.pending.partition_point(|it| it.0 <= bytes));
         let (round, unflushed) = (rounds.output_round(), self.pending.range(first..end));
-        (self.notes).cover(&mut self.client, &self.names, round, unflushed)?;
+        self.notes.cover(&self.names[2], round, unflushed);
         self.notes.on_flushed(flushed, || stdin.mark_output());
-        Ok(released)
+        released
     }
 
     /// The entries that are not acknowledged and that the program has read.

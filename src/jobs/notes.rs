@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::program::OutputMark;
-use super::replies::{fields, lossy, number};
+use super::replies::{fields, is_temporary, lossy, number};
 use super::retry::RetryingClient;
 use crate::client::error::Error;
 use crate::wire::decode::Value;
@@ -37,6 +37,14 @@ end
 redis.call('XGROUP', 'DELCONSUMER', key, group, note)
 return exists and 1 or 0";
 
+/// Acknowledges entries together with creating their notes, which another worker removes if this one is silent for a
+/// while. KEYS: stream. ARGV: group, number of notes, notes, ids.
+const ACKNOWLEDGE: &str = r"
+for i = 3, ARGV[2] + 2 do redis.call('XGROUP', 'CREATECONSUMER', KEYS[1], ARGV[1], ARGV[i]) end
+return redis.call('XACK', KEYS[1], ARGV[1], unpack(ARGV, ARGV[2] + 3))";
+/// Entries that are acknowledged at once.
+const IDS_MAX: usize = 1000;
+
 /// The key of a stream, a group, and a consumer.
 pub(super) type Names = [String; 3];
 
@@ -62,30 +70,28 @@ pub(super) struct Notes {
 }
 
 impl Notes {
-    /// Makes sure that a note covers these entries, each of which has the bytes of input up to its end. `round` changes
-    /// with each round of output: a new note begins then, so that the earlier one can end.
+    /// Lets a note cover these entries, each of which has the bytes of input up to its end. `round` changes with each
+    /// round of output: a new note begins then, so that the earlier one can end.
     pub(super) fn cover<'e>(
         &mut self,
-        client: &mut RetryingClient,
-        [key, group, owner]: &Names,
+        owner: &str,
         round: u64,
         entries: impl Iterator<Item = &'e (u64, String)> + Clone,
-    ) -> Result<(), Error> {
+    ) {
         let first = entries.clone().filter_map(|it| parse_id(&it.1)).min();
         let Some((first, &(until, _))) = first.zip(entries.last()) else {
-            return Ok(());
+            return;
         };
         let after = first.saturating_sub(1);
         if let Some(note) = self.open.back_mut()
             && (note.round == round && note.after <= after && note.flushed.is_none())
         {
             note.until = until;
-            return Ok(());
+            return;
         }
         self.count += 1;
         let (ms, sequence) = (after >> u64::BITS, after as u64);
         let name = format!("{owner}{SEPARATOR}{} after {ms}-{sequence}", self.count);
-        client.call(&["XGROUP", "CREATECONSUMER", key, group, &name])?;
         self.open.push_back(Note {
             name,
             after,
@@ -93,7 +99,43 @@ impl Notes {
             until,
             flushed: None,
         });
+    }
+
+    /// Acknowledges entries, and stores the open notes.
+    pub(super) fn acknowledge(
+        &mut self,
+        client: &mut RetryingClient,
+        [key, group, _]: &Names,
+        ids: &[String],
+    ) -> Result<(), Error> {
+        for ids in ids.chunks(IDS_MAX) {
+            let ids = ids.iter().map(String::as_bytes);
+            if !self.open.is_empty() {
+                let count = self.open.len().to_string();
+                let mut args = vec![group.as_bytes(), count.as_bytes()];
+                args.extend(
+                    self.open
+                        .iter()
+                        .map(|it| it.name.as_bytes())
+                        .chain(ids.clone()),
+                );
+                match client.eval(ACKNOWLEDGE, &[key], &args) {
+                    Ok(_) => continue,
+                    Err(error) if is_temporary(&error) => return Err(error),
+                    Err(error) => self.warn(&error),
+                }
+            }
+            let words = ["XACK", key, group].map(str::as_bytes);
+            client.call(&words.into_iter().chain(ids).collect::<Vec<_>>())?;
+        }
         Ok(())
+    }
+
+    /// Logs the first failure. The user of a worker may lack the permissions for notes, which earlier releases did not need.
+    fn warn(&mut self, error: &Error) {
+        if !std::mem::replace(&mut self.has_warned, true) {
+            log::warn!("a failure can lose the results that a silent program buffers: {error}");
+        }
     }
 
     /// The program has written the results of so many bytes of input. `mark` returns the end of its output.
@@ -120,14 +162,10 @@ impl Notes {
     }
 
     /// Rewinds the group to the notes of consumers that have been silent for `silence_ms`, and to those of earlier runs
-    /// of this consumer. A failure is only logged: the notes stay, and a worker's user may lack the permissions.
+    /// of this consumer. A failure is only logged.
     pub(super) fn rewind(&mut self, client: &mut RetryingClient, names: &Names, silence_ms: u64) {
-        if let Err(error) = self.try_rewind(client, names, silence_ms)
-            && !std::mem::replace(&mut self.has_warned, true)
-        {
-            log::warn!(
-                "cannot look for lines whose results a failed program had buffered: {error}"
-            );
+        if let Err(error) = self.try_rewind(client, names, silence_ms) {
+            self.warn(&error);
         }
     }
 

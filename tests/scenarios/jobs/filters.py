@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 import subprocess
 import sys
 
@@ -129,6 +130,52 @@ def a_result_that_is_buffered_for_long_survives_a_kill_of_the_worker_and_a_trimm
         wait_for_note(server, "rare")
         tool.stop()
     equal([lines(server, "rare"), consumers(server, "rare")[1:]], [[b"rare line"], []])
+
+
+@scenario(only_marline=True, counts_writes=True)
+def a_worker_notes_its_lines_again_after_another_one_has_removed_its_note(server):
+    program = ["--ok-exit", "0,1", "--", "env", "-i", "grep", "rare"]
+    arguments = ["work", "rare", "--stream", "in", "--into", "rare", *program]
+    add_rare_line(server, "no result")
+    with Tool(server, *arguments) as paused:
+        wait_for_note(server, "rare")
+        paused.process.send_signal(signal.SIGSTOP)
+        with Tool(server, *arguments) as other:
+            eventually(lambda: "repeating the lines after" in other.messages, "the group is not rewound", 30)
+            other.stop()
+        paused.process.send_signal(signal.SIGCONT)
+        add_rare_line(server, "rare line")
+        wait_for_note(server, "rare")
+    with Tool(server, *arguments) as last:
+        eventually(lambda: "repeating the lines after" in last.messages, "the group is not rewound", 30)
+        wait_for_note(server, "rare")
+        last.stop()
+    equal(lines(server, "rare"), [b"rare line"])
+
+
+@scenario(only_marline=True, counts_writes=True)
+def many_lines_of_a_dead_worker_are_taken_over_without_pauses(server):
+    """A hundred lines every two seconds would take five minutes."""
+    with server.connect() as client:
+        list(client.pipeline([["XADD", "in", "*", "line", number] for number in range(15_000)]))
+        client.call("XGROUP", "CREATE", "in", "copy", 0)
+        while client.call("XREADGROUP", "GROUP", "copy", "dead", "STREAMS", "in", ">"):
+            pass
+    with worker(server, "copy", "cat"):
+        eventually(lambda: server.call("XLEN", "copy") >= 15_000, "lines are missing", 40)
+    equal(sorted(map(int, lines(server, "copy"))), list(range(15_000)))
+
+
+@scenario(only_marline=True)
+def a_worker_without_the_permissions_for_notes_warns_and_continues(server):
+    add_rare_line(server, "rare line")
+    equal(server.call("ACL", "SETUSER", "default", "-xgroup|createconsumer", "-xinfo|consumers"), "OK")
+    with worker(server, "count", "wc", "-l") as tool:
+        eventually(lambda: server.call("XINFO", "GROUPS", "in"), "there is no group")
+        eventually(lambda: server.call("XINFO", "GROUPS", "in")[0][-1] == 0, "the worker stalls", 30)
+        tool.stop()
+        contains(tool.messages, "a failure can lose the results")
+    equal(lines(server, "count"), [b"22001"])
 
 
 @scenario(only_marline=True, counts_writes=True)
