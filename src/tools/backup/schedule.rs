@@ -154,11 +154,11 @@ fn add(
     Ok(())
 }
 
-/// The backups of the source in a directory without marks, such as one of an earlier release: all if the source has
-/// noted a backup since the newest of them, else none. `is_expected`: the source was chosen by its id.
+/// The backups of the source in a directory without marks, such as one of an earlier release: all if the latest
+/// backup that the source has noted is the newest of them, else none. `is_expected`: the source was chosen by its id.
 ///
 /// # Errors
-/// The source is not expected, and has noted no such backup.
+/// The source is not expected, and has noted no backup that is as recent.
 fn own_without_marks(
     directory: &Directory<'_>,
     source: &Source<'_>,
@@ -167,8 +167,11 @@ fn own_without_marks(
     let Some((_, newest_s)) = directory.newest() else {
         return Ok(directory.backups.clone());
     };
-    let is_own = match source.backup_age_s()? {
-        Some(age_s) if age_s <= now_s().abs_diff(newest_s) + AGE_TOLERANCE_S => true,
+    let (noted_age_s, newest_age_s) = (source.backup_age_s()?, now_s().abs_diff(newest_s));
+    let is_own = match noted_age_s {
+        Some(age_s) if age_s.abs_diff(newest_age_s) <= AGE_TOLERANCE_S => true,
+        // Any cluster may have made a later backup elsewhere.
+        Some(age_s) if age_s < newest_age_s => false,
         Some(_) if !is_expected => {
             let newest = directory.backup(newest_s);
             let id = source.id().map_or("any".to_owned(), |id| id.to_string());
@@ -178,8 +181,8 @@ fn own_without_marks(
                 newest.display()
             )));
         }
-        // A source without an id never gets marks, and a node that has lost its disk is no member of a cluster.
-        None => source.id().is_none() || source.is_cluster,
+        // A source without an id never gets marks, and its backups must not pile up.
+        None => source.id().is_none(),
         Some(_) => false,
     };
     let all = directory.backups.iter().copied();

@@ -134,6 +134,23 @@ def backups_of_an_earlier_release_are_pruned_only_for_the_node_that_knows_of_the
 
 
 @scenario(only_marline=True)
+def backups_of_an_earlier_release_are_kept_if_the_source_cannot_show_that_they_are_its_own(tmp_path):
+    """One cluster has made a later backup elsewhere; the user of the other one may not run INFO."""
+    for name, prepare in {
+        "later": lambda node: backup(node.address, tmp_path / "single"),
+        "hidden": lambda node: node.call("ACL", "SETUSER", "default", "-info"),
+    }.items():
+        with Server(data="data") as node, Cluster(places=[("127.0.0.1", ())]) as foreign:
+            folder = tmp_path / name
+            folder.mkdir()
+            backup(node.address, old := folder / "marline-20200101T000000Z.backup")
+            prepare(foreign.nodes[0])
+            for _ in range(2):
+                contains(backup("--keep", 1, foreign.nodes[0].address, folder), "kept 1 backup of another")
+            equal([old.exists(), len(backups(folder))], [True, 2])
+
+
+@scenario(only_marline=True)
 def hosts_of_two_clusters_are_refused_and_a_node_that_waits_to_join_is_skipped(tmp_path):
     joining = Server(data="data", options=["--join", f"127.0.0.1:{free_port()}"])
     with Server(data="data") as one, Server(data="data") as other, joining:
