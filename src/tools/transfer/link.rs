@@ -387,7 +387,7 @@ impl<'o> Link<'o> {
         Ok(connection)
     }
 
-    /// Connects to the empty server that has the only address of a standalone node, and takes its id.
+    /// Connects to the empty standalone node that has the only address of a former one, and takes its id.
     fn open_replacement(&self) -> Result<Option<Connection>, ConnectionError> {
         let target = &self.targets[0];
         let was_standalone =
@@ -398,7 +398,11 @@ impl<'o> Link<'o> {
         let mut connection = Connection::open(&target.unchecked(), None)?;
         connection.call_words(&["DBSIZE"])?.checked("DBSIZE")?;
         let keyspace = members::text(&mut connection, "INFO KEYSPACE")?;
-        if keyspace.lines().any(|line| line.starts_with("db")) {
+        // A member of a cluster lists only the keys of its own replicas.
+        let id = members::text(&mut connection, "CLUSTER ID").ok();
+        let is_standalone =
+            (id.and_then(|it| it.parse().ok())).is_some_and(ClusterId::is_standalone);
+        if !is_standalone || keyspace.lines().any(|line| line.starts_with("db")) {
             return Ok(None);
         }
         connection.switch_cluster(target)?;
