@@ -182,7 +182,8 @@ impl FromStr for Expected {
 /// or its reply is pending.
 ///
 /// The cluster is the one that more than half of the addresses report, or else the only one that any reports. A
-/// standalone node needs that majority while another node is not ready: it may be a member that has lost its disk.
+/// standalone node needs that majority among three or more addresses, and while another node is not ready: it may be a
+/// member that has lost its disk.
 ///
 /// # Errors
 /// All addresses have answered, and have reported several clusters without such a majority.
@@ -196,13 +197,12 @@ pub(crate) fn choose(answers: &[(String, Option<Answer>)]) -> Result<Expected, W
     let votes = |id: ClusterId| ids.iter().filter(|(_, it)| it.matches(id)).count();
     let best = ids.iter().map(|(_, id)| *id).max_by_key(|&id| votes(id));
     let has = |fits: fn(&Answer) -> bool| answers.iter().flat_map(|(_, it)| it).any(fits);
+    let may_be_cluster = answers.len() > 2 || has(|it| matches!(it, Answer::NotReady(_)));
     Ok(match best {
         Some(id) if 2 * votes(id) > answers.len() => Expected::Id(id),
         _ if answers.iter().any(|(_, answer)| answer.is_none()) => Expected::Undecided,
         Some(id) if votes(id) < ids.len() => return Err(WrongCluster::Ambiguous(ids)),
-        Some(id) if id.is_standalone() && has(|it| matches!(it, Answer::NotReady(_))) => {
-            Expected::Undecided
-        }
+        Some(id) if id.is_standalone() && may_be_cluster => Expected::Undecided,
         Some(id) => Expected::Id(id),
         None if has(|it| matches!(it, Answer::Hidden | Answer::Anonymous)) => Expected::First,
         None => Expected::Undecided,
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn the_majority_of_the_addresses_or_their_only_cluster_is_chosen() {
-        let cases: [(&[&str], Option<Expected>); 13] = [
+        let cases: [(&[&str], Option<Expected>); 14] = [
             (&[A], A.parse().ok()),
             (&[A, A, "?"], A.parse().ok()),
             (&[ALONE, A, A], A.parse().ok()),
@@ -244,6 +244,7 @@ mod tests {
             (&["down", ALONE], ALONE.parse().ok()),
             (&[B, "?", "?"], Some(Expected::Undecided)),
             (&[ALONE, "loading", "down"], Some(Expected::Undecided)),
+            (&[ALONE, "down", "down"], Some(Expected::Undecided)),
             (&["down", "loading"], Some(Expected::Undecided)),
             (&["hidden", "down"], Some(Expected::First)),
             (&[A, B], None),

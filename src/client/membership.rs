@@ -26,7 +26,7 @@ impl State {
             && self.logged.insert(node.to_owned(), wrong.clone()).as_ref() != Some(wrong)
         {
             (self.warn)(&format!(
-                "refusing {node}: {wrong}. If the cluster was replaced on purpose, restart this program"
+                "refusing {node}: {wrong}. If the cluster was replaced on purpose, restart this program for the new cluster id"
             ));
         }
         result
