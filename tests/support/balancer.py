@@ -59,10 +59,12 @@ class Balancer:
         status, text = self.get("/health")
         return status == 200 and sum(node["slots"] for node in json.loads(text)["nodes"]) == 16384
 
-    def __exit__(self, *_):
+    def __exit__(self, error, *_):
         code = self.process.poll()
         self.process.terminate()
         _, log = self.process.communicate(timeout=20)
+        if error:
+            print(f"the log of the balancer ends:\n{log[-4000:]}")
         incidents.note_end("the balancer", code, log)
 
 
