@@ -319,7 +319,7 @@ pub fn repeat_reading<T, E>(read: impl Fn() -> Result<T, E>) -> Result<T, E> {
 
 /// The commands on whole databases in any of these directories, in the order of their times.
 pub fn flushes(pasts: &[Past]) -> Vec<Flush> {
-    flushes::join(pasts.iter().flat_map(|past| &past.flushes).collect())
+    flushes::join(pasts.iter().flat_map(|past| &past.flushes).collect(), false)
 }
 
 /// Number of shards. A member that was down may not know those that were added.

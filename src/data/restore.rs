@@ -195,15 +195,15 @@ pub(super) fn write_store(
     number: u16,
     store: &mut Databases,
 ) -> io::Result<()> {
-    write_blocks(&mut writer, number, store)?;
+    write_blocks(number, store, &mut |tag, block| writer.block(tag, block))?;
     writer.finish().map(drop)
 }
 
-/// Writes the blocks of the snapshot that the store of the shard `number` has begun.
+/// Passes the blocks of the snapshot that the store of the shard `number` has begun to `write`, with their tags.
 pub(super) fn write_blocks(
-    writer: &mut SnapshotWriter,
     number: u16,
     store: &mut Databases,
+    write: &mut dyn FnMut(u32, &[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
     loop {
         let is_done = store.advance_snapshot(SLICE_ENTRIES);
@@ -212,7 +212,7 @@ pub(super) fn write_blocks(
             blocks.push(store.take_snapshot_block(BLOCK_BYTES));
         }
         for (tag, block) in blocks.into_iter().flat_map(|it| split_block(number, it)) {
-            writer.block(tag, &block)?;
+            write(tag, &block)?;
         }
         if is_done {
             return Ok(());

@@ -40,8 +40,22 @@ impl Node {
     }
 
     /// Bytes that eviction cannot free: the log that is kept for other nodes or waits for the disk or a link,
-    /// uncommitted work, the replies of client sessions, and Lua's memory.
+    /// uncommitted work, the replies of client sessions, Lua's memory, and the earlier states that a thread builds.
     pub fn uncounted_bytes(&self) -> usize {
+        let past = (self.waiting.reading_past)
+            .map_or(0, |before| self.other_bytes().saturating_sub(before));
+        self.working_bytes() + past
+    }
+
+    /// Bytes that neither the keys nor the work on them take.
+    pub fn other_bytes(&self) -> usize {
+        let keyspace = &self.engine.keyspace;
+        let Reserved { free, removed, .. } = keyspace.reserved();
+        let known = keyspace.dataset_bytes() + free + removed + self.working_bytes();
+        allocator::requested_bytes().saturating_sub(known)
+    }
+
+    fn working_bytes(&self) -> usize {
         let lua = self.scripts.usage().1 + self.scripts.functions.usage().1;
         let log = self.engine.keyspace.reserved().log + self.engine.unwritten_bytes();
         let replicas = self.engine.keyspace.replicas();

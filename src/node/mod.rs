@@ -216,8 +216,8 @@ pub struct Waiting {
     pub snapshots: Vec<ConnId>,
     /// Clients that wait for a backup, with its name.
     pub backups: Vec<(String, ConnId)>,
-    /// Whether a thread reads the history for a client.
-    pub is_reading_past: bool,
+    /// While a thread reads the history for a client: the [`Node::other_bytes`] before it began.
+    pub reading_past: Option<usize>,
     /// The client that receives an RDB file, and the shards that are still to be read.
     pub dump: Option<(ConnId, VecDeque<u16>)>,
     /// The script that is running, if it takes long.

@@ -176,6 +176,8 @@ pub(super) struct Copying {
     pub(super) force: bool,
     /// Keys that the target loses, and a failover of Redis, cause only a warning.
     pub(super) allows_loss: bool,
+    /// Existing keys are named, and streams that have never had an entry do not count as existing.
+    pub(super) undoes_flush: bool,
 }
 
 /// The files to read keys from.

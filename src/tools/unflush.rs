@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::backup::past::{self, Holder};
+use super::backup::past::{self, Holder, States};
 use super::backup::source::Source;
 use super::connection::Target;
 use super::failure::Failure;
@@ -26,20 +26,13 @@ use super::streams::Output;
 use super::transfer::link::Link;
 use super::{EXIT_OK, exit_code};
 use crate::data::past::flushes::{self, Command, Flush};
+use crate::disk::encryption::Keyring;
 
 /// Flushes that a message names.
 const NAMED_MAX: usize = 5;
+const BAR: &str = "{msg} {wide_bar} {percent}%, {eta}";
 
-const KEEP_LATER_KEYS: Copying = Copying {
-    follow: false,
-    verify: false,
-    replace: false,
-    keep_existing: true,
-    force: false,
-    allows_loss: false,
-};
-
-/// Runs the tool. The exit code is 1 if a key is still missing afterwards, unless it has expired.
+/// Runs the tool. The exit code is 1 if a key could not be written.
 pub(super) fn run(options: &Options, request: &Unflush) -> Result<i32, Failure> {
     let keyrings = open_keyrings(&request.keyrings).map_err(Failure::error)?;
     let target = Target::new(options)?;
@@ -47,28 +40,32 @@ pub(super) fn run(options: &Options, request: &Unflush) -> Result<i32, Failure> 
     let source = Source::find(options, &target, None, &Arc::default())?;
     let holders = past::holders(&source)?;
     let parts = holders.iter().flat_map(|it| &it.flushes).map(|it| &it.part);
-    let all = flushes::join(parts.collect());
+    let all = flushes::join(parts.collect(), true);
     if request.only_lists {
         let text: String = all.iter().map(|it| line(it) + "\n").collect();
         return print(text.as_bytes()).map(|()| EXIT_OK);
     }
-    let flush = choose(&all, request.at_ms)?;
-    let states = assign(flush, holders)?;
-    let at = time::format(flush.at_ms);
-    print_report(&format!("undoing the {} of {at}\n", flush.command));
-    if let Some(warning) = flush.warning() {
-        print_warning(&warning);
+    let (earlier, chosen) = choose(&all, request.at_ms)?;
+    // The latest value of a key is written first, and is then kept.
+    let plans = chosen
+        .iter()
+        .rev()
+        .map(|it| Ok((it, assign(it, &holders)?)));
+    let copying = Copying {
+        follow: false,
+        verify: false,
+        replace: false,
+        keep_existing: true,
+        force: false,
+        allows_loss: request.allows_loss,
+        undoes_flush: true,
+    };
+    let mut is_complete = true;
+    for (flush, states) in plans.collect::<Result<Vec<_>, Failure>>()? {
+        let keys = fetch(&source, flush, states, &keyrings)?;
+        let bar = progress_bar(None, BAR);
+        is_complete &= importer::copy(&keys, Link::open(&target)?, copying, "restored", &bar)?;
     }
-    let output = Output::temporary(&format!("the state before {at}"))?;
-    past::fetch(&source, states, &output)?;
-    let bar = progress_bar(None, "{msg} {wide_bar} {percent}%, {eta}");
-    let mut keys = import::source::Source::of_file(output.written, keyrings, &bar)?;
-    if let Command::Database(db) = flush.command {
-        keys.only_db = Some(db);
-    }
-    let link = Link::open(&target)?;
-    let is_complete = importer::copy(&keys, link, KEEP_LATER_KEYS, "restored", &bar)?;
-    let earlier = &all[..all.partition_point(|it| it.at_ms < flush.at_ms)];
     if request.at_ms.is_none() && !earlier.is_empty() {
         let (count, named) = (
             counted(earlier.len() as u64, "earlier command"),
@@ -77,6 +74,28 @@ pub(super) fn run(options: &Options, request: &Unflush) -> Result<i32, Failure> 
         print_report(&format!("--at TIME undoes one of {count}:{named}\n"));
     }
     Ok(exit_code(is_complete))
+}
+
+/// Fetches and verifies the keys that a flush has deleted.
+fn fetch(
+    source: &Source<'_>,
+    flush: &Flush,
+    states: States<'_>,
+    keyrings: &[Arc<Keyring>],
+) -> Result<import::source::Source, Failure> {
+    let at = time::format(flush.at_ms);
+    print_report(&format!("undoing the {} of {at}\n", flush.command));
+    if let Some(warning) = flush.warning() {
+        print_warning(&warning);
+    }
+    let output = Output::temporary(&format!("the state before {at}"))?;
+    past::fetch(source, states, &output)?;
+    let bar = progress_bar(None, BAR);
+    let mut keys = import::source::Source::of_file(output.written, keyrings.to_vec(), &bar)?;
+    if let Command::Database(db) = flush.command {
+        keys.only_db = Some(db);
+    }
+    Ok(keys)
 }
 
 fn line(flush: &Flush) -> String {
@@ -89,8 +108,8 @@ fn lines(all: &[Flush]) -> String {
     last.iter().map(|it| format!("\n  {}", line(it))).collect()
 }
 
-/// The first flush with this time, or else the latest one.
-fn choose(all: &[Flush], at_ms: Option<u64>) -> Result<&Flush, Failure> {
+/// The flushes before this time, and those at it. By default, that is the time of the latest one.
+fn choose(all: &[Flush], at_ms: Option<u64>) -> Result<(&[Flush], &[Flush]), Failure> {
     let Some(latest) = all.last() else {
         return Err(Failure::error(
             "the files of the nodes have no FLUSHALL or FLUSHDB. Without keep-history, they reach back only to the latest \
@@ -98,19 +117,19 @@ fn choose(all: &[Flush], at_ms: Option<u64>) -> Result<&Flush, Failure> {
         ));
     };
     let at_ms = at_ms.unwrap_or(latest.at_ms);
-    all.iter().find(|it| it.at_ms == at_ms).ok_or_else(|| {
-        let (at, named) = (time::format(at_ms), lines(all));
-        Failure::error(format!(
-            "there is no flush at {at}; --list prints all, of which the last are:{named}"
-        ))
-    })
+    let (earlier, rest) = all.split_at(all.partition_point(|it| it.at_ms < at_ms));
+    match rest.partition_point(|it| it.at_ms == at_ms) {
+        0 => Err(Failure::error(format!(
+            "there is no flush at {}; --list prints all, of which the last are:{}",
+            time::format(at_ms),
+            lines(all)
+        ))),
+        count => Ok((earlier, &rest[..count])),
+    }
 }
 
 /// For each shard of a flush, chooses the member with the fewest shards so far among those that have its earlier state.
-fn assign<'o>(
-    flush: &Flush,
-    holders: Vec<Holder<'o>>,
-) -> Result<Vec<(Target<'o>, BTreeMap<u16, u64>)>, Failure> {
+fn assign<'o>(flush: &Flush, holders: &[Holder<'o>]) -> Result<States<'o>, Failure> {
     let mut states = vec![BTreeMap::new(); holders.len()];
     let last = flush.before.keys().max().copied().unwrap_or(0);
     let mut missing: BTreeSet<u16> = (0..=last).collect();
@@ -129,6 +148,6 @@ fn assign<'o>(
             line(flush)
         )));
     }
-    let assigned = holders.into_iter().map(|it| it.target).zip(states);
+    let assigned = holders.iter().map(|it| it.target.clone()).zip(states);
     Ok(assigned.filter(|it| !it.1.is_empty()).collect())
 }

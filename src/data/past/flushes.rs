@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::command::encode::Change;
+use crate::command::ranges::MAIN;
 
 /// Longest time between the parts of one command: that for which a request waits for a leader.
 const SPREAD_MS_MAX: u64 = 10_000;
@@ -150,22 +151,29 @@ impl Flush {
 
 /// Joins parts to commands, in the order of their times. The parts of a shard belong to the latest commands, in their
 /// order: an earlier command may have preceded the creation of that shard, or its part may have left the history.
-pub fn join(parts: BTreeSet<&Part>) -> Vec<Flush> {
+///
+/// With `main_is_first`, each command has locked all shards and begun in `main`. Another shard may then have its part any
+/// time later. Otherwise the parts of a command are those within [`SPREAD_MS_MAX`].
+pub fn join(parts: BTreeSet<&Part>, main_is_first: bool) -> Vec<Flush> {
     let mut all: Vec<(&Part, BTreeMap<u16, &Part>)> = Vec::new();
     for mut part in parts {
-        let recent = all.partition_point(|it| it.0.at_ms + SPREAD_MS_MAX < part.at_ms);
         let (command, shard) = (part.command, part.shard);
-        let same = all[recent..]
-            .iter_mut()
-            .rev()
-            .filter(|it| it.0.command == command);
-        let mut same: Vec<_> = same.map(|it| &mut it.1).collect();
-        let Some(lacking) = same.iter().position(|it| !it.contains_key(&shard)) else {
+        let recent = match main_is_first {
+            true if shard == MAIN => all.len(),
+            true => 0,
+            false => all.partition_point(|it| it.0.at_ms + SPREAD_MS_MAX < part.at_ms),
+        };
+        let lacks = |it: &(&Part, BTreeMap<u16, &Part>)| {
+            it.0.command == command && !it.1.contains_key(&shard)
+        };
+        let Some(lacking) = all[recent..].iter().rposition(lacks) else {
             all.push((part, [(shard, part)].into()));
             continue;
         };
-        for later in &mut same[..=lacking] {
-            part = later.insert(shard, part).unwrap_or(part);
+        // Each later command passes its part on to the one before it.
+        let later = all[recent + lacking..].iter_mut().rev();
+        for (_, of_command) in later.filter(|it| it.0.command == command) {
+            part = of_command.insert(shard, part).unwrap_or(part);
         }
     }
     let flush = |(first, parts): (&Part, BTreeMap<u16, &Part>)| Flush {
@@ -182,7 +190,7 @@ mod tests {
     use super::*;
 
     /// The states before each command, of parts that are given as time, shard and state.
-    fn joined(parts: &[(u64, u16, u64)]) -> Vec<Vec<u64>> {
+    fn joined(parts: &[(u64, u16, u64)], main_is_first: bool) -> Vec<Vec<u64>> {
         let part = |&(at_ms, shard, before)| Part {
             at_ms,
             shard,
@@ -191,14 +199,22 @@ mod tests {
             earlier_writes: 0,
         };
         let parts: Vec<Part> = parts.iter().map(part).collect();
-        let all = join(parts.iter().collect()).into_iter();
+        let all = join(parts.iter().collect(), main_is_first).into_iter();
         all.map(|it| it.before.into_values().collect()).collect()
     }
 
     #[test]
     fn the_part_of_an_added_shard_belongs_to_the_later_command() {
         let parts = [(1, 0, 10), (5, 0, 20), (6, 1, 3)];
-        assert_eq!(joined(&parts), [vec![10], vec![20, 3]]);
+        for main_is_first in [false, true] {
+            assert_eq!(joined(&parts, main_is_first), [vec![10], vec![20, 3]]);
+        }
+    }
+
+    #[test]
+    fn a_command_that_begins_in_main_gets_late_parts_and_no_earlier_ones() {
+        let parts = [(1, 1, 3), (5000, 0, 20), (60_000, 1, 4)];
+        assert_eq!(joined(&parts, true), [vec![3], vec![20, 4]]);
     }
 
     #[test]
@@ -211,6 +227,8 @@ mod tests {
             (3, 0, 12),
             (3, 1, 5),
         ];
-        assert_eq!(joined(&parts), [[10, 3], [11, 4], [12, 5]]);
+        for main_is_first in [false, true] {
+            assert_eq!(joined(&parts, main_is_first), [[10, 3], [11, 4], [12, 5]]);
+        }
     }
 }

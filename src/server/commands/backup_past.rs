@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Both read the whole log and history on a thread of the pool, so only one of them runs at a time. The second builds
-//! the shards in memory, and fails if the node cannot spare that.
+//! the shards in memory, which does not count for `maxmemory`, and fails if the process cannot spare that.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -134,12 +134,13 @@ fn run_alone(
     task: impl FnOnce() -> io::Result<TaskResult> + Send + 'static,
     on_created: impl FnOnce(&mut Cx<'_, Node>) + 'static,
 ) -> Flow {
-    if std::mem::replace(&mut ctx.node.waiting.is_reading_past, true) {
+    if ctx.node.waiting.reading_past.is_some() {
         return ctx.error(IN_USE);
     }
+    ctx.node.waiting.reading_past = Some(ctx.node.other_bytes());
     let conn = ctx.conn;
     ctx.net.defer_to_thread(task, move |cx, result| {
-        cx.app.waiting.is_reading_past = false;
+        cx.app.waiting.reading_past = None;
         let result = result.unwrap_or_else(|error| TaskResult::Error(format!("ERR {error}")));
         if matches!(result, TaskResult::Ok) {
             on_created(cx);

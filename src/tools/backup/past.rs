@@ -13,6 +13,9 @@ use crate::tools::streams::Output;
 
 const LIST: &str = "BACKUP LIST FLUSHES";
 
+/// Nodes, each with states of shards, as indices by shard.
+pub(in crate::tools) type States<'o> = Vec<(Target<'o>, BTreeMap<u16, u64>)>;
+
 /// A node, and the parts of flushes in its files.
 pub(in crate::tools) struct Holder<'o> {
     pub(in crate::tools) target: Target<'o>,
@@ -76,10 +79,10 @@ fn parse(reply: Reply) -> Result<Vec<Listed>, ConnectionError> {
     listed.ok_or_else(|| ConnectionError::Unexpected(LIST, "a line is invalid".to_owned()))
 }
 
-/// Lets each node save its states, given as indices by shard, and writes all of them to `output`.
+/// Lets each node save its states, and writes all of them to `output`.
 pub(in crate::tools) fn fetch(
     source: &Source<'_>,
-    states: Vec<(Target<'_>, BTreeMap<u16, u64>)>,
+    states: States<'_>,
     output: &Output<'_>,
 ) -> Result<(), Failure> {
     fetch::with_sections(source, |fetch| {

@@ -52,6 +52,7 @@ pub(in crate::tools) fn copy(
     bar: &ProgressBar,
 ) -> Result<bool, Failure> {
     let mut writer = Writer::new(link, copying.keep_existing, bar);
+    writer.undoes_flush = copying.undoes_flush;
     if copying.replace && !copying.force && !source.has_keys {
         guards::refuse_emptying(&mut writer.link, &Slots::All)?;
     }

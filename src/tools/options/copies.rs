@@ -30,6 +30,7 @@ fn copying(matches: &Matches) -> Result<Copying, String> {
         keep_existing,
         force: matches.opt_present("force"),
         allows_loss: matches.opt_present("allow-loss"),
+        undoes_flush: false,
     })
 }
 

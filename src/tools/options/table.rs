@@ -72,6 +72,7 @@ const OPTIONS: &[Row] = &[
     ("backup",        "",  "keep",          "N",       "keep only the newest N backups in that directory"),
     ("unflush",       "",  "list",          "",        "only print the flushes that the nodes have, with their times"),
     ("unflush",       "",  "at",            "TIME",    "undo the flush with this time (default: the latest one)"),
+    ("unflush",       "",  "allow-loss",    "",        "only warn if the nodes evict keys meanwhile"),
     ("history",       "",  "pattern",       "GLOB",    "list only the deletions of keys that match"),
     ("restore",       "",  "until",         "TIME",    "restore the writes before this time, from a data directory"),
     ("restore",       "",  "incomplete",    "",        "with --until: leave out the shards that the directories lack"),

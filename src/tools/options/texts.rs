@@ -223,8 +223,9 @@ the latest snapshot: run CONFIG SET keep-history 24h at once. The keys pass thro
 TMPDIR, which is verified before any of them is written. If the nodes encrypt their backups,
 --encryption-keys names that keyring. If the tool was interrupted, run it again.
 
-Exit codes: 0 every key is back · 1 there is no such flush, its keys are no longer in the files, or
-the node returned an error for a key · 2 usage · 4 cannot connect, or connection lost.
+Exit codes: 0 every key is back, or exists with a later value · 1 there is no such flush, its keys
+are no longer in the files, or the node returned an error for a key · 2 usage · 4 cannot connect, or
+connection lost.
 
 Environment: MARLINE_HOST, MARLINE_PORT, MARLINE_USER, MARLINE_PASSWORD_FILE, MARLINE_TLS_CA,
 MARLINE_TLS_CLIENT_CERT, MARLINE_TLS_CLIENT_KEY.

@@ -14,6 +14,8 @@ pub(in crate::tools) struct Unflush {
     pub(in crate::tools) at_ms: Option<u64>,
     /// The flushes are only printed.
     pub(in crate::tools) only_lists: bool,
+    /// Keys that the nodes evict cause only a warning.
+    pub(in crate::tools) allows_loss: bool,
     /// Keyring files that open the backups of the nodes.
     pub(in crate::tools) keyrings: Vec<PathBuf>,
 }
@@ -21,7 +23,7 @@ pub(in crate::tools) struct Unflush {
 pub(super) fn parse(matches: &Matches) -> Result<Unflush, String> {
     let only_lists = matches.opt_present("list");
     if only_lists {
-        super::reject(matches, "at", "cannot be combined with --list")?;
+        super::reject(matches, "at allow-loss", "cannot be combined with --list")?;
     }
     let at_ms = |text: String| {
         time::parse(&text, unix_ms().cast_unsigned())
@@ -30,6 +32,7 @@ pub(super) fn parse(matches: &Matches) -> Result<Unflush, String> {
     Ok(Unflush {
         at_ms: matches.opt_str("at").map(at_ms).transpose()?,
         only_lists,
+        allows_loss: matches.opt_present("allow-loss"),
         keyrings: super::keyrings(matches),
     })
 }

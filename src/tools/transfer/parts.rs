@@ -16,13 +16,32 @@ use crate::wire::request::{Args, OwnedArgs};
 /// Bytes of elements in one command, or one element more.
 const PART_BYTES: usize = 128 * 1024;
 
+/// `RENAMENX`, which also replaces a stream that has never had an entry.
+const RENAME_OVER_UNUSED: &[u8] = br"
+local info = redis.pcall('XINFO', 'STREAM', KEYS[2])
+for i = 1, #info, 2 do
+  if info[i] == 'entries-added' and info[i + 1] == 0 and redis.call('EXISTS', KEYS[1]) == 1 then
+    return redis.call('RENAME', KEYS[1], KEYS[2])
+  end
+end
+return redis.pcall('RENAMENX', KEYS[1], KEYS[2])";
+
+/// What becomes of a key that exists in the target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Existing {
+    Replace,
+    Keep,
+    /// It is kept, unless it is a stream that has never had an entry.
+    KeepUsed,
+}
+
 /// Writes a collection. Returns the reply that `SET` would have: nil if the key exists and is kept.
 pub(super) fn write(
     link: &mut Link<'_>,
     (db, key): (u8, &[u8]),
     (value, dialect): (&Value, Dialect),
     expires_ms: Option<&[u8]>,
-    keep_existing: bool,
+    existing: Existing,
 ) -> Result<Reply, Failure> {
     let temporary = temporary_name(key);
     let mut first_loss = None;
@@ -35,7 +54,7 @@ pub(super) fn write(
             dialect,
             batch: Batch::default(),
         };
-        match parts.write(value, expires_ms, key, keep_existing) {
+        match parts.write(value, expires_ms, key, existing) {
             Ok(reply) => break reply,
             Err(Stop::Rejected(text)) => break Reply::Error(text),
             Err(Stop::Failed(failure)) => return Err(failure),
@@ -83,7 +102,7 @@ impl Parts<'_, '_> {
         value: &Value,
         expires_ms: Option<&[u8]>,
         name: &[u8],
-        keep_existing: bool,
+        existing: Existing,
     ) -> Result<Reply, Stop> {
         match value {
             Value::List(all) => self.add_all(b"RPUSH", 1, all.args().iter())?,
@@ -104,17 +123,18 @@ impl Parts<'_, '_> {
             self.add(b"PEXPIREAT", [time])?;
         }
         self.send()?;
-        let rename: &[u8] = if keep_existing {
-            b"RENAMENX"
-        } else {
-            b"RENAME"
+        let rename: &[&[u8]] = match existing {
+            Existing::Replace => &[b"RENAME"],
+            Existing::Keep => &[b"RENAMENX"],
+            Existing::KeepUsed => &[b"EVAL", RENAME_OVER_UNUSED, b"2"],
         };
-        self.batch.push(self.db, &[rename, self.key, name]);
+        self.batch
+            .push(self.db, &[rename, &[self.key, name]].concat());
         let mut result = self.send();
         let may_expire = expires_ms.is_some() || matches!(value, Value::ExpiringHash(..));
         if may_expire && matches!(&result, Err(Stop::Rejected(text)) if text == b"ERR no such key")
         {
-            if !keep_existing {
+            if existing == Existing::Replace {
                 self.batch.push(self.db, &[b"UNLINK", name]);
             }
             result = self.send().map(|_| Reply::Int(1));

@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 use indicatif::ProgressBar;
 
 use super::link::{Batch, Link, info_field};
-use super::parts;
+use super::parts::{self, Existing};
 use super::reader::{self, Name, Stored};
 use crate::config::DATABASES;
 use crate::tools::failure::Failure;
-use crate::tools::output::{ErrorReplies, print, print_warning};
+use crate::tools::output::{ErrorReplies, print, print_report, print_warning};
 use crate::tools::{EXIT_ERROR, unix_ms};
 use crate::wire::decode::Value as Reply;
 use crate::wire::quote::double_quoted;
@@ -33,6 +33,8 @@ const SMALL_BYTES: usize = 256 * 1024;
 const WHOLE_BYTES_MAX: usize = 32 << 20;
 /// Age at which a batch is sent although it is not full, because the source is slow.
 const BATCH_AGE_MAX: Duration = Duration::from_millis(200);
+/// Existing keys that are named.
+const NAMED_KEYS_MAX: u64 = 20;
 /// The warning about a target that is older than Redis 8.8, or is Valkey.
 pub(in crate::tools) const REDUCED_STREAMS: &str = "only Redis 8.8 has idempotent producers and released entries of \
     streams: the producers are left out, and a consumer with an empty name gets those entries";
@@ -43,6 +45,8 @@ pub(in crate::tools) struct Writer<'o> {
     pub(in crate::tools) tally: Tally,
     pub(in crate::tools) bar: ProgressBar,
     keep_existing: bool,
+    /// Existing keys are named, and streams that have never had an entry are replaced.
+    pub(in crate::tools) undoes_flush: bool,
     /// Commands that are not sent yet, and what their errors name.
     batch: Batch,
     labels: Vec<Vec<u8>>,
@@ -64,6 +68,7 @@ impl<'o> Writer<'o> {
             tally: Tally::default(),
             bar: bar.clone(),
             keep_existing,
+            undoes_flush: false,
             batch: Batch::default(),
             labels: Vec::new(),
             begun: None,
@@ -168,14 +173,17 @@ impl<'o> Writer<'o> {
             _ => Dialect::Redis,
         };
         let bytes = value.bytes();
-        if bytes > SMALL_BYTES && bytes > self.whole_bytes_max()? {
-            let reply = parts::write(
-                &mut self.link,
-                (db, key),
-                (value, dialect),
-                time,
-                self.keep_existing,
-            )?;
+        let existing = match value {
+            Value::Stream(_) if self.undoes_flush && self.is_unused_stream(db, key)? => {
+                Existing::KeepUsed
+            }
+            _ if self.keep_existing => Existing::Keep,
+            _ => Existing::Replace,
+        };
+        if existing == Existing::KeepUsed
+            || bytes > SMALL_BYTES && bytes > self.whole_bytes_max()?
+        {
+            let reply = parts::write(&mut self.link, (db, key), (value, dialect), time, existing)?;
             self.count(key, &reply);
             return Ok(());
         }
@@ -183,6 +191,16 @@ impl<'o> Writer<'o> {
         let mut words = vec![b"RESTORE", key, time.unwrap_or(b"0"), &payload, b"ABSTTL"];
         words.extend((!self.keep_existing).then_some(b"REPLACE".as_slice()));
         self.add(db, &words, key)
+    }
+
+    /// Whether the target has this stream, and has never added an entry to it.
+    fn is_unused_stream(&mut self, db: u8, key: &[u8]) -> Result<bool, Failure> {
+        let Reply::Array(fields) = self.link.call(db, &[b"XINFO", b"STREAM", key])? else {
+            return Ok(false);
+        };
+        let is_unused =
+            |it: &[Reply]| it[0].text() == Some("entries-added") && it[1] == Reply::Int(0);
+        Ok(fields.chunks_exact(2).any(is_unused))
     }
 
     /// The dialect for a stream with state of Redis 8.8. Warns once if the target cannot store that.
@@ -221,6 +239,8 @@ impl<'o> Writer<'o> {
         let version = version.map(|part| part.parse::<u32>().unwrap_or(0));
         let dialect = match field("valkey_version") {
             Some(_) => Dialect::Valkey,
+            // The user may lack the permission for INFO.
+            None if self.link.target().cluster().expected().id().is_some() => Dialect::Marline,
             None if version.lt([8, 8]) => Dialect::Redis7,
             None if field("marline_version").is_some() => Dialect::Marline,
             None => Dialect::Redis,
@@ -279,14 +299,24 @@ impl<'o> Writer<'o> {
             is_library || text.starts_with(b"BUSYKEY ")
         };
         match reply {
-            Reply::Nil => self.tally.existing += 1,
-            Reply::Error(text) if exists(text) => self.tally.existing += 1,
+            Reply::Nil => self.count_existing(key),
+            Reply::Error(text) if exists(text) => self.count_existing(key),
             Reply::Error(text) => {
                 let mut label = Vec::new();
                 double_quoted(key, &mut label);
                 self.tally.errors.add(&self.bar, &label, text);
             }
             _ => self.tally.written += 1,
+        }
+    }
+
+    fn count_existing(&mut self, key: &[u8]) {
+        self.tally.existing += 1;
+        if self.undoes_flush && self.tally.existing <= NAMED_KEYS_MAX {
+            let mut label = Vec::new();
+            double_quoted(key, &mut label);
+            let label = String::from_utf8_lossy(&label);
+            (self.bar).suspend(|| print_report(&format!("kept the later value of {label}\n")));
         }
     }
 }

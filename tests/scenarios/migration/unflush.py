@@ -7,8 +7,8 @@ import signal
 from support import moves
 from support.cluster import Cluster
 from support.copying import tool
-from support.deployment import Error
-from support.harness import check, contains, equal, scenario
+from support.deployment import Error, info
+from support.harness import check, contains, equal, run, scenario
 from support.server import Server, eventually
 
 KEEP = ["--keep-history", "1h"]
@@ -140,3 +140,69 @@ def a_flush_that_was_never_committed_is_not_listed():
             equal(deposed.call("BACKUP", "LIST", "FLUSHES"), b"")
             for node in cluster.nodes:
                 node.kill()
+
+
+@scenario(only_marline=True, quick=True)
+def flushes_of_one_transaction_are_undone_together():
+    with Server(data="data") as node, node.connect() as client:
+        list(client.pipeline([("SET", "a", 1), ("SELECT", 1), ("SET", "b", 1)]))
+        list(client.pipeline([("MULTI",), ("FLUSHDB",), ("SELECT", 0), ("FLUSHDB",), ("EXEC",), ("SELECT", 1)]))
+        tool("unflush", node.address)
+        equal([node.call("KEYS", "*"), client.call("KEYS", "*")], [[b"a"], [b"b"]])
+
+
+@scenario(only_marline=True, quick=True)
+def a_stream_that_a_consumer_has_created_again_is_replaced_unless_it_has_had_an_entry():
+    with Server(data="data", options=["--shards", 4]) as node:
+        for key in ("unused", "used", "drained"):
+            node.call("XADD", key, "1-1", "task", "old")
+            node.call("XGROUP", "CREATE", key, "workers", 0)
+        node.call("FLUSHALL")
+        node.call("XGROUP", "CREATE", "unused", "workers", 0, "MKSTREAM")
+        node.call("XADD", "used", "2-2", "task", "new")
+        node.call("XADD", "drained", "MAXLEN", 0, "2-2", "task", "new")
+        output = tool("unflush", node.address)
+        contains(output, 'kept the later value of "used"')
+        contains(output, "restored: 1, expired: 0, existing: 2, failed: 0")
+        delivered = node.call("XREADGROUP", "GROUP", "workers", "one", "STREAMS", "unused", ">")
+        equal(delivered, [[b"unused", [[b"1-1", [b"task", b"old"]]]]])
+        equal([node.call("XLEN", "drained"), node.call("XRANGE", "used", "-", "+")[0][0]], [0, b"2-2"])
+        equal(node.call("DBSIZE"), 3)
+
+
+@scenario(only_marline=True, counts_writes=True)
+def the_earlier_keys_in_the_memory_of_a_node_cause_no_eviction():
+    options = [*KEEP, "--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru"]
+    with Server(data="data", options=options) as node, node.connect() as client:
+        equal(set(client.pipeline([("SET", number, "x" * 1000) for number in range(45_000)])), {"OK"})
+        list(client.pipeline([("SELECT", 1), ("SET", "a", 1), ("FLUSHDB",)]))
+        with moves.repeating(lambda number: equal(node.call("SET", "live", number), "OK")):
+            tool("unflush", node.address)
+        equal([client.call("GET", "a"), node.call("DBSIZE"), info(node)["evicted_keys"]], [b"1", 45_001, "0"])
+
+
+@scenario(only_marline=True, counts_writes=True)
+def a_copy_that_does_not_fit_the_disk_leaves_the_history(tmp_path):
+    run("mount", "-t", "tmpfs", "-o", "size=400m", "marline-test", tmp_path)
+    try:
+        with Server(data=tmp_path / "data", options=KEEP) as node:
+            equal({node.call("SET", number, os.urandom(1 << 20)) for number in range(40)}, {"OK"})
+            equal([node.call(it) for it in ("SAVE", "FLUSHALL", "SAVE")], ["OK"] * 3)
+            free = os.statvfs(tmp_path)
+            run("fallocate", "-l", free.f_bavail * free.f_frsize - (25 << 20), tmp_path / "filler")
+            contains(tool("unflush", node.address, code=1), "the disk lacks the space")
+            (tmp_path / "filler").unlink()
+            tool("unflush", node.address)
+            equal(node.call("DBSIZE"), 40)
+    finally:
+        run("umount", tmp_path)
+
+
+@scenario(only_marline=True, quick=True)
+def a_user_without_info_gets_back_the_idempotent_producers_of_a_stream():
+    with Server(data="data") as node:
+        add = ("XADD", "events", "IDMP", "producer", 1, "*", "a", "b")
+        first = node.call(*add)
+        equal([node.call("FLUSHALL"), node.call("ACL", "SETUSER", "default", "-info")], ["OK", "OK"])
+        tool("unflush", "--allow-loss", node.address)
+        equal([node.call(*add), node.call("XLEN", "events")], [first, 1])
