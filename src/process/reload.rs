@@ -181,8 +181,13 @@ fn reload_certificates(remote: &Remote<Node>) -> bool {
     };
     match (certificates::load(&options), options.tls) {
         (Ok(Some(loaded)), Some(files)) => {
-            remote.call(|cx| certificates::apply(cx.app, &mut cx.net, loaded));
-            log::info!("using the certificate {}", files.certificate.display());
+            remote.call(move |cx| {
+                // CONFIG SET may have named other files while these were read.
+                if cx.app.config.options.tls.as_ref() == Some(&files) {
+                    certificates::apply(cx.app, &mut cx.net, loaded);
+                    log::info!("using the certificate {}", files.certificate.display());
+                }
+            });
             true
         }
         (Ok(_), _) => false,
