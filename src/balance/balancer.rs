@@ -44,6 +44,8 @@ pub struct HttpRequest {
 pub struct Client {
     /// How many clients came before it.
     pub number: usize,
+    /// The address of its connection, for the log.
+    pub peer: Option<SocketAddr>,
     /// Its address; `None` on the balancer's own machine.
     pub address: Option<SocketAddr>,
     /// Its requests.
@@ -255,6 +257,7 @@ impl Balancer {
         let number = self.accepted;
         let client = Client {
             number,
+            peer: Some(peer),
             address: Some(peer).filter(|peer| !peer.ip().to_canonical().is_loopback()),
             ..Client::default()
         };

@@ -196,10 +196,8 @@ pub(super) fn log_closure(app: &Balancer, id: ConnId, closure: Closure) {
         .clients
         .get(&id)
         .filter(|it| closure != Closure::Left && !it.conversation.is_revoking());
-    match client.map(|it| it.address) {
-        Some(Some(address)) => log::info!("closing client {address}: {closure}"),
-        Some(None) => log::info!("closing a client: {closure}"),
-        None => {}
+    if let Some(address) = client.and_then(|it| it.address.or(it.peer)) {
+        log::info!("closing client {address}: {closure}");
     }
 }
 

@@ -161,7 +161,7 @@ def fail_leader(cluster, balancer, fault, network=None):
     return load.longest
 
 
-@scenario(only_marline=True, seconds=1200, counts_writes=True)
+@scenario(only_marline=True, seconds=1200, counts_writes=True, alone=True)
 def clients_of_every_kind_notice_only_a_pause(request):
     """The leader is killed, stopped and restarted: once each for every 25 of --cycles."""
     with balanced_cluster() as (cluster, balancer):
@@ -237,9 +237,12 @@ def clients_of_every_kind_notice_a_partition_as_a_pause(request):
     return f"longest pauses in seconds: {pauses}"
 
 
-@scenario(only_marline=True, seconds=1200, counts_writes=True)
+@scenario(only_marline=True, seconds=1200, counts_writes=True, alone=True)
 def clients_of_every_kind_notice_a_rolling_restart_as_a_short_pause(request):
-    """All nodes are restarted behind the balancer: once for every 100 of --cycles."""
+    """All nodes are restarted behind the balancer: once for every 100 of --cycles.
+
+    If other tests starve the nodes so that none answers for ten seconds, the balancer closes clients, as it should.
+    """
     with balanced_cluster() as (cluster, balancer), Load([balancer]) as load:
         for node in cluster.nodes * max(1, request.config.option.cycles // 100):
             load.wait_for_progress()
