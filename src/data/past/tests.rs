@@ -80,7 +80,7 @@ fn a_snapshot_after_the_wanted_time_is_never_the_origin() {
         at_ms: UNTIL_MS,
         shard: 0,
         before: 2,
-        command: "FLUSHALL".to_owned(),
+        command: Command::All,
         earlier_writes: 0,
     });
     assert_eq!(chosen(&[flushed, late()]), Some((0, 1, 2)));

@@ -59,7 +59,9 @@ def lose_the_majority(day):
     day.check()
     day.lose("node-2", "node-3")
     doctor = f"marline doctor node-1:{PORT} || true"
-    eventually(lambda: "marline recover" in day.operator.machine.run(doctor), "doctor does not advise a recovery", 60, 1)
+    eventually(
+        lambda: "marline recover" in day.operator.machine.run(doctor), "doctor does not advise a recovery", 60, 1
+    )
     for name in ("node-2", "node-3"):
         day.boot(name)
     day.follow("Recover from a lost majority")

@@ -313,11 +313,13 @@ def an_export_fills_an_emptied_target_again_but_not_one_with_other_keys(server):
 def an_export_does_not_fill_a_cluster_that_has_the_address_of_its_standalone_target(server):
     """A member without replicas looks empty, like this cluster."""
     equal(server.call("SET", "a", 1), "OK")
-    with Server(data="data") as target:
-        with Tool("export", *addresses(server), "--follow", "--replace", url(target)) as exporting:
-            exporting.wait_for()
-            target.kill()
-            with Server(data="data", options=["--cluster", target.address], port=target.port) as member:
-                equal(server.call("SET", "b", 1), "OK")
-                contains(exporting.finish(1), f"leads to cluster {id_of(member)}")
-                equal(member.call("DBSIZE"), 0)
+    with (
+        Server(data="data") as target,
+        Tool("export", *addresses(server), "--follow", "--replace", url(target)) as exporting,
+    ):
+        exporting.wait_for()
+        target.kill()
+        with Server(data="data", options=["--cluster", target.address], port=target.port) as member:
+            equal(server.call("SET", "b", 1), "OK")
+            contains(exporting.finish(1), f"leads to cluster {id_of(member)}")
+            equal(member.call("DBSIZE"), 0)
