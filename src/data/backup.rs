@@ -21,13 +21,10 @@ use std::sync::Arc;
 use crate::catalog::{Catalog, settings};
 use crate::command::layout::{Layout, PREPARING_STEPS};
 use crate::disk::encryption::Keyring;
-use crate::disk::header::MOVES_FORMAT;
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
-use crate::disk::wal::SEGMENT_BYTES;
 use crate::disk::{Damage, Disk};
 use crate::shard::meta::{Meta, Part};
-use crate::shard::recovery::Recovery;
 use crate::store::databases::{self, Databases};
 use crate::store::{Entry, HashSeed};
 use crate::wire::rdb::write::libraries_payload;
@@ -35,10 +32,6 @@ use crate::wire::rdb::write::libraries_payload;
 use super::catalog_file;
 use super::files::Files;
 use super::loading::{self, CATALOG, LIBRARIES, Loader};
-use super::restore::write_blocks;
-
-/// Space that a backup of earlier states leaves for the log.
-const FREE_BYTES_MIN: u64 = 2 * SEGMENT_BYTES;
 
 /// The name under which `marline backup` has a node create its copy, from Unix seconds and a random number.
 pub fn fetched_name(seconds: u64, random: u64) -> String {
@@ -115,41 +108,6 @@ pub fn create(
         writer.block(block.tag, &block.bytes)?;
     }
     Ok(writer)
-}
-
-/// Writes and publishes a section without a catalog from shards in memory, of a cluster that had `count` shards.
-///
-/// # Errors
-/// The disk's, or it is nearly full: the node would then remove the history from which the shards were built.
-pub fn write_loaded(
-    files: &Files,
-    name: &str,
-    count: u16,
-    shards: Vec<Recovery>,
-    keyring: Option<&Keyring>,
-) -> io::Result<()> {
-    let meta = Meta {
-        shards: shards
-            .iter()
-            .map(|it| it.number() + 1)
-            .fold(count, u16::max),
-        parts: shards.iter().map(|it| it.part(it.replica())).collect(),
-    };
-    let mut writer = create(files, name, &meta, None, MOVES_FORMAT, keyring)?;
-    for mut shard in shards {
-        shard.store_mut().begin_snapshot();
-        write_blocks(shard.number(), shard.store_mut(), &mut |tag, block| {
-            let free = files.backups.free_bytes().unwrap_or(u64::MAX);
-            match free >= block.len() as u64 + FREE_BYTES_MIN {
-                true => writer.block(tag, block),
-                false => Err(io::Error::other(
-                    "the disk lacks the space for a copy of the earlier keys; enlarge it, or use marline restore --until \
-                     with a directory on another disk",
-                )),
-            }
-        })?;
-    }
-    writer.finish().map(drop)
 }
 
 /// A verified section.

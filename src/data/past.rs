@@ -10,6 +10,7 @@
 //! changed: its node may be running.
 
 pub mod flushes;
+pub mod saving;
 #[cfg(test)]
 mod tests;
 pub mod timeline;

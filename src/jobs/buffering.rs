@@ -2,8 +2,8 @@
 //! stored.
 //!
 //! A program is [asked](line_buffered) to write each line at once. Not all do, so the worker also holds lines back for
-//! two [rounds](Rounds), or [notes](super::notes) them if it is silent for too long. A terminal is no alternative: many programs print
-//! other bytes to it.
+//! two [rounds](Rounds), or [notes](super::notes) them if it is silent for too long. A terminal is no alternative: many
+//! programs print other bytes to it.
 
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;

@@ -1,10 +1,11 @@
 //! Notes about acknowledged lines whose results may still be in a [buffer](super::buffering).
 //!
 //! A silent program can hold a result for any number of lines, and these cannot all stay pending. Before a worker
-//! acknowledges them, it notes where they begin. If the program or the worker fails, the group is rewound to that place.
+//! acknowledges them, it notes where they begin. If the program or the worker fails, the group is rewound to that
+//! place.
 //!
-//! A note is a consumer of the group that never reads, `OWNER unflushed NUMBER after ID`. So it needs no further key, and
-//! is deleted with the stream.
+//! A note is a consumer of the group that never reads, `OWNER unflushed NUMBER after ID`. So it needs no further key,
+//! and is deleted with the stream.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -131,7 +132,8 @@ impl Notes {
         Ok(())
     }
 
-    /// Logs the first failure. The user of a worker may lack the permissions for notes, which earlier releases did not need.
+    /// Logs the first failure. The user of a worker may lack the permissions for notes, which earlier releases did not
+    /// need.
     fn warn(&mut self, error: &Error) {
         if !std::mem::replace(&mut self.has_warned, true) {
             log::warn!("a failure can lose the results that a silent program buffers: {error}");

@@ -5,23 +5,23 @@
 
 pub(super) mod backups;
 pub(super) mod command;
-mod copies;
 pub(super) mod table;
 #[cfg(test)]
 mod tests;
 mod texts;
 pub(super) mod unflush;
 mod url;
+mod values;
 
 use std::fmt;
 use std::net::Ipv6Addr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use getopts::{Fail, Matches};
 
 use self::command::Once;
-use self::copies::{export_mode, import_mode};
+use self::values::{address, certificate, is_address, keyrings, port, reject, seconds};
 use super::Tool;
 use crate::client::identity::Expected;
 use crate::config::table::secret_file;
@@ -32,8 +32,6 @@ use crate::wire::rdb::write::Dialect;
 const DEFAULT_HOST: &str = "127.0.0.1";
 const DEFAULT_PORT: u16 = 8001;
 const DEFAULT_SCAN_COUNT: u64 = 1000;
-/// Longer intervals and timeouts, beyond a year, are probably typing errors.
-const SECONDS_MAX: f64 = 366.0 * 86_400.0;
 
 /// Why a password cannot be an option.
 const PUBLIC_PASSWORD: &str = "every user of this machine can read a password on the command line; use --askpass, \
@@ -295,18 +293,38 @@ pub(super) fn parse(
     Ok(Parsed::Run(Box::new(options)))
 }
 
-/// Fails if one of these options is given. `reason` follows its name in the error.
-fn reject(matches: &Matches, names: &str, reason: &str) -> Result<(), String> {
-    let given = names.split(' ').find(|name| matches.opt_present(name));
-    given.map_or(Ok(()), |name| {
-        let dashes = if name.len() == 1 { "-" } else { "--" };
-        Err(format!("{dashes}{name} {reason}"))
+fn copying(matches: &Matches) -> Result<Copying, String> {
+    let keep_existing = matches.opt_defined("no-overwrite") && matches.opt_present("no-overwrite");
+    if keep_existing {
+        reject(
+            matches,
+            "follow replace",
+            "changes existing keys: it cannot be combined with --no-overwrite",
+        )?;
+        reject(
+            matches,
+            "verify",
+            "would report the keys that --no-overwrite keeps",
+        )?;
+    }
+    Ok(Copying {
+        follow: matches.opt_present("follow"),
+        verify: matches.opt_present("verify"),
+        replace: matches.opt_present("replace"),
+        keep_existing,
+        force: matches.opt_present("force"),
+        allows_loss: matches.opt_present("allow-loss"),
+        undoes_flush: false,
     })
 }
 
-fn keyrings(matches: &Matches) -> Vec<PathBuf> {
-    let paths = matches.opt_strs("encryption-keys").into_iter();
-    paths.map(PathBuf::from).collect()
+fn stored(matches: &Matches, path: &str) -> Import {
+    Import {
+        is_incomplete: matches.opt_present("incomplete"),
+        has_catalog: matches.opt_defined("catalog") && matches.opt_present("catalog"),
+        path: PathBuf::from(path),
+        keyrings: keyrings(matches),
+    }
 }
 
 fn backup_mode(matches: &Matches, path: &str) -> Result<Mode, String> {
@@ -344,37 +362,129 @@ fn move_mode(tool: Tool, matches: &Matches) -> Result<(Option<&String>, Mode), S
     Ok((node, mode))
 }
 
-/// The values of `--PREFIX-cert` and `--PREFIX-key` as paths.
-fn certificate(
-    prefix: &str,
-    files: [Option<String>; 2],
-) -> Result<Option<(PathBuf, PathBuf)>, String> {
-    match files {
-        [Some(certificate), Some(key)] => Ok(Some((certificate.into(), key.into()))),
-        [None, None] => Ok(None),
-        _ => Err(format!(
-            "--{prefix}-cert and --{prefix}-key belong together"
-        )),
+fn import_mode(matches: &Matches, path: &str) -> Result<Mode, String> {
+    if !url::is_server(path) {
+        let names = "follow source-cluster source-password-file source-tls-ca source-tls-cert source-tls-key";
+        reject(
+            matches,
+            names,
+            "requires a running server as the source: redis://HOST:PORT",
+        )?;
+        return Ok(Mode::Import(stored(matches, path), copying(matches)?));
+    }
+    reject(
+        matches,
+        "encryption-keys incomplete catalog",
+        "has no effect on a running server",
+    )?;
+    let migration = Migration {
+        source: server(matches, path, "source")?,
+        is_cluster: matches.opt_present("source-cluster"),
+    };
+    match migration.source.nodes.len() {
+        1 => Ok(Mode::Migrate(migration, copying(matches)?)),
+        _ => Err("name one server as the source".to_owned()),
     }
 }
 
-/// Whether the source of an export is a node. The name of a file may contain a colon, too.
-fn is_address(text: &str) -> bool {
-    address(text).is_ok() && !text.contains('/') && !Path::new(text).exists()
+fn export_mode(matches: &Matches, path: Option<&String>, to: &str) -> Result<Mode, String> {
+    match path {
+        Some(path) if url::is_server(path) => {
+            return Err("write the source as HOST:PORT".to_owned());
+        }
+        Some(_) => {
+            let names = "follow h p user password-file askpass tls tls-ca tls-cert tls-key";
+            reject(matches, names, "requires a running node as the source")?;
+        }
+        None => reject(
+            matches,
+            "incomplete",
+            "requires a file or a data directory as the source",
+        )?,
+    }
+    let destination = if url::is_server(to) {
+        reject(matches, "format", "has no effect on a running server")?;
+        if path.is_none() {
+            reject(
+                matches,
+                "encryption-keys",
+                "has no effect between running servers",
+            )?;
+        }
+        Destination::Server(server(matches, to, "target")?)
+    } else {
+        let names = "follow verify replace force allow-loss target-password-file target-tls-ca target-tls-cert \
+            target-tls-key";
+        reject(
+            matches,
+            names,
+            "requires a running server as the destination: redis://HOST:PORT",
+        )?;
+        let dialect = match matches.opt_str("format").as_deref() {
+            None | Some("redis") => Dialect::Redis,
+            Some("redis7") => Dialect::Redis7,
+            Some("valkey") => Dialect::Valkey,
+            Some(other) => {
+                return Err(format!(
+                    "--format: '{other}' is not redis, redis7 or valkey"
+                ));
+            }
+        };
+        Destination::File(PathBuf::from(to), dialect)
+    };
+    let export = Export {
+        stored: path.map(|path| stored(matches, path)),
+        keyrings: keyrings(matches),
+        destination,
+    };
+    Ok(Mode::Export(export, copying(matches)?))
 }
 
-/// Splits HOST:PORT; an IPv6 address is in brackets.
-fn address(text: &str) -> Result<(String, u16), String> {
-    let invalid = || format!("'{text}' is not HOST:PORT, for example 127.0.0.1:8001 or [::1]:8001");
-    let (host, digits) = text.rsplit_once(':').ok_or_else(invalid)?;
-    let inner = host
-        .strip_prefix('[')
-        .and_then(|rest| rest.strip_suffix(']'));
-    let host = inner.unwrap_or(host);
-    if host.is_empty() || inner.is_none() && host.contains(':') {
-        return Err(invalid());
+/// The other server of an import or export, from its URL and the options that begin with its `role`.
+fn server(matches: &Matches, url: &str, role: &str) -> Result<Box<Options>, String> {
+    let url = url::parse(url)?;
+    if !url.path.is_empty() {
+        return Err(format!(
+            "all databases of the server are copied: leave out /{}",
+            url.path
+        ));
     }
-    Ok((host.to_owned(), port(digits)?))
+    let value = |name: &str| matches.opt_str(&format!("{role}-{name}"));
+    let (password_file, authorities) = (value("password-file"), value("tls-ca").map(PathBuf::from));
+    if password_file.is_some() && url.password.is_some() {
+        return Err(format!(
+            "the address of the {role} and --{role}-password-file both have a password"
+        ));
+    }
+    if url.user.is_some() && password_file.is_none() && url.password.is_none() {
+        return Err(format!("a user name requires --{role}-password-file FILE"));
+    }
+    let certificate = certificate(
+        &format!("{role}-tls"),
+        [value("tls-cert"), value("tls-key")],
+    )?;
+    Ok(Box::new(Options {
+        nodes: url
+            .nodes
+            .iter()
+            .map(|node| address(node))
+            .collect::<Result<_, _>>()?,
+        socket: None,
+        wait: None,
+        user: url.user,
+        password_file: password_file.map(PathBuf::from),
+        password: url.password,
+        asks_password: false,
+        tls: (url.is_encrypted || authorities.is_some() || certificate.is_some())
+            .then_some(authorities),
+        certificate,
+        db: 0,
+        mode: Mode::Session,
+        raw: None,
+        json: false,
+        timeout: seconds(matches, "timeout")?,
+        cluster: Expected::Undecided,
+    }))
 }
 
 /// The options that all tools have, from arguments and environment.
@@ -550,23 +660,4 @@ fn cli_mode(matches: &Matches) -> Result<Mode, String> {
         };
     }
     command::parse(matches, seconds(matches, "i")?.unwrap_or_default()).map(Mode::Once)
-}
-
-fn port(text: &str) -> Result<u16, String> {
-    parse_u64(text.as_bytes())
-        .and_then(|port| u16::try_from(port).ok())
-        .filter(|&port| port != 0)
-        .ok_or_else(|| format!("'{text}' is not a port: use a number from 1 to 65535"))
-}
-
-fn seconds(matches: &Matches, name: &str) -> Result<Option<Duration>, String> {
-    let Some(text) = matches.opt_str(name) else {
-        return Ok(None);
-    };
-    match text.parse::<f64>() {
-        Ok(seconds) if seconds > 0.0 && seconds <= SECONDS_MAX => {
-            Ok(Some(Duration::from_secs_f64(seconds)))
-        }
-        _ => Err(format!("'{text}' is not a positive number of seconds")),
-    }
 }

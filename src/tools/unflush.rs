@@ -7,7 +7,8 @@
 //!   import                       without overwriting keys
 //! ```
 //!
-//! A flush locks all shards, so their states before it contain whole transactions. No machine needs memory for all keys.
+//! A flush locks all shards, so their states before it contain whole transactions. No machine needs memory for all
+//! keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -135,8 +135,8 @@ impl fmt::Display for Listed {
 }
 
 impl Flush {
-    /// The warning if the states before it lack writes. A script that writes before it flushes shares its log entry with
-    /// earlier writes of the same millisecond.
+    /// The warning if the states before it lack writes. A script that writes before it flushes shares its log entry
+    /// with earlier writes of the same millisecond.
     pub fn warning(&self) -> Option<String> {
         let (command, count) = (self.command, self.earlier_writes);
         let plural = if count == 1 { "" } else { "s" };
@@ -152,8 +152,8 @@ impl Flush {
 /// Joins parts to commands, in the order of their times. The parts of a shard belong to the latest commands, in their
 /// order: an earlier command may have preceded the creation of that shard, or its part may have left the history.
 ///
-/// With `main_is_first`, each command has locked all shards and begun in `main`. Another shard may then have its part any
-/// time later. Otherwise the parts of a command are those within [`SPREAD_MS_MAX`].
+/// With `main_is_first`, each command has locked all shards and begun in `main`. Another shard may then have its part
+/// any time later. Otherwise the parts of a command are those within [`SPREAD_MS_MAX`].
 pub fn join(parts: BTreeSet<&Part>, main_is_first: bool) -> Vec<Flush> {
     let mut all: Vec<(&Part, BTreeMap<u16, &Part>)> = Vec::new();
     for mut part in parts {

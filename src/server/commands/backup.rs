@@ -17,7 +17,6 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::catalog::CATALOG_VERSION;
 use crate::catalog::settings::LAST_BACKUP;
@@ -25,19 +24,20 @@ use crate::cluster::cut;
 use crate::command::parse;
 use crate::data::backup::{CatalogBlock, is_fetched};
 use crate::data::opening;
+use crate::disk::Disk;
 use crate::disk::encryption::Keyring;
 use crate::disk::publish::is_temporary;
-use crate::disk::{DIRECTORY, Disk};
 use crate::engine::snapshots::{BackupError, QueuedBackup};
 use crate::node::Node;
 use crate::node::clients::message::{Message, TaskResult};
 use crate::node::context::{Context, Flow, Wait};
-use crate::reactor::app::Cx;
-use crate::reactor::id::ConnId;
 use crate::server::catalog;
 use crate::wire::number;
 use crate::wire::request::Args;
 
+use super::backup_files::{
+    EXISTS, NO_SHARD, NOT_FOUND, USAGE, find, remove, remove_after_connection,
+};
 use super::backup_past;
 use super::server::{MEMORY_ONLY, SAVING_FAILED};
 
@@ -45,18 +45,11 @@ use super::server::{MEMORY_ONLY, SAVING_FAILED};
 const NAME_BYTES_MAX: usize = 128;
 /// Longest reply to READ in bytes.
 const READ_BYTES_MAX: u64 = 1 << 20;
-/// Time between two checks whether the connection that fetches a backup has ended.
-const FETCH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Words that cannot be names.
 const RESERVED: [&str; 4] = ["LIST", "READ", "REMOVE", "HELP"];
 
-pub(super) const USAGE: &str = "ERR usage: BACKUP name [shard ...] | name AT shard index ... | LIST [FLUSHES] | \
-    READ name offset count | REMOVE name | STORED AGE seconds";
 const BAD_NAME: &str =
     "ERR a backup's name has at most 128 letters, digits, '-', '_' and '.', the first no '.'";
-pub(super) const NO_SHARD: &str = "ERR there is no such shard";
-const NOT_FOUND: &str = "ERR there is no such backup";
-pub(super) const EXISTS: &str = "ERR a backup with this name exists";
 
 /// The reply to a client that has waited for its backup.
 pub fn result(result: Result<(), BackupError>) -> TaskResult {
@@ -180,23 +173,6 @@ fn create(ctx: &mut Context<'_, '_, '_>, disk: Arc<dyn Disk>, args: Args<'_>) ->
     Flow::Wait(Wait::FOR_TASK)
 }
 
-/// Removes a backup once it is finished and the connection has ended, unless the client has done so.
-pub(super) fn remove_after_connection(cx: &mut Cx<'_, Node>, name: String, conn: ConnId) {
-    let is_pending = cx.app.waiting.backups.iter().any(|(it, _)| *it == name);
-    if is_pending || cx.app.clients.get(conn).is_some() {
-        let check = move |cx: &mut Cx<'_, Node>| remove_after_connection(cx, name, conn);
-        cx.net.call_later(FETCH_CHECK_INTERVAL, check);
-    } else if let Some(files) = cx.app.engine.snapshots.files() {
-        let (disk, file) = (Arc::clone(&files.backups), name.clone());
-        let job = move || remove(&*disk, &file);
-        cx.net.defer_to_thread(job, move |_, result| match result {
-            Ok(TaskResult::Ok) => log::info!("backup {name}: removed, because its client has left"),
-            Ok(_) => {}
-            Err(error) => log::warn!("backup {name}: cannot remove it: {error}"),
-        });
-    }
-}
-
 /// Queues a backup. The one with shard 0 has the catalog. Returns false if the name is in use.
 fn queue(node: &mut Node, name: &str, shards: Vec<u16>, keyring: Option<Arc<Keyring>>) -> bool {
     let encode = match node.common_version() >= CATALOG_VERSION {
@@ -215,27 +191,11 @@ fn queue(node: &mut Node, name: &str, shards: Vec<u16>, keyring: Option<Arc<Keyr
     })
 }
 
-/// The size of a backup in bytes, if it exists.
-pub(super) fn find(disk: &dyn Disk, name: &str) -> io::Result<Option<u64>> {
-    let files = disk.list()?;
-    let file = files.iter().find(|file| file.name == name);
-    Ok(file.map(|file| file.bytes))
-}
-
 fn list(disk: &dyn Disk) -> io::Result<TaskResult> {
     let files = disk.list()?;
     let complete = files.into_iter().filter(|file| !is_temporary(&file.name));
     let fields = complete.map(|file| (file.name, vec![("bytes", file.bytes.to_string())]));
     Ok(TaskResult::Fields(fields.collect()))
-}
-
-fn remove(disk: &dyn Disk, name: &str) -> io::Result<TaskResult> {
-    if find(disk, name)?.is_none() {
-        return Ok(TaskResult::Error(NOT_FOUND.to_owned()));
-    }
-    disk.remove(name)?;
-    disk.sync(DIRECTORY)?;
-    Ok(TaskResult::Ok)
 }
 
 fn read(ctx: &mut Context<'_, '_, '_>, disk: Arc<dyn Disk>, args: Args<'_>) -> Flow {

@@ -26,7 +26,7 @@ use crate::reactor::app::Cx;
 use crate::wire::number;
 use crate::wire::request::Args;
 
-use super::backup::{EXISTS, NO_SHARD, USAGE, find, remove_after_connection};
+use super::backup_files::{EXISTS, NO_SHARD, USAGE, find, remove_after_connection};
 
 /// Memory that must be left before each read of a file, for the keys that it contains.
 const SPARE_BYTES_MIN: usize = 4 << 20;
@@ -110,7 +110,7 @@ pub(super) fn create(
         };
         let shards = past.load(&plans).map_err(io::Error::other)?;
         let count = past::shard_count_of(std::slice::from_ref(&past), &shards);
-        backup::write_loaded(&files, &file, count, shards, keyring.as_deref())?;
+        past::saving::write(&files, &file, count, shards, keyring.as_deref())?;
         Ok(TaskResult::Ok)
     };
     run_alone(ctx, write, move |cx| {

@@ -2,6 +2,7 @@
 
 pub mod acl;
 pub mod backup;
+mod backup_files;
 mod backup_past;
 pub mod client;
 pub mod cluster;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use getopts::Matches;
 
+use super::values::{keyrings, reject};
 use crate::tools::history::time;
 use crate::tools::unix_ms;
 
@@ -23,7 +24,7 @@ pub(in crate::tools) struct Unflush {
 pub(super) fn parse(matches: &Matches) -> Result<Unflush, String> {
     let only_lists = matches.opt_present("list");
     if only_lists {
-        super::reject(matches, "at allow-loss", "cannot be combined with --list")?;
+        reject(matches, "at allow-loss", "cannot be combined with --list")?;
     }
     let at_ms = |text: String| {
         time::parse(&text, unix_ms().cast_unsigned())
@@ -33,6 +34,6 @@ pub(super) fn parse(matches: &Matches) -> Result<Unflush, String> {
         at_ms: matches.opt_str("at").map(at_ms).transpose()?,
         only_lists,
         allows_loss: matches.opt_present("allow-loss"),
-        keyrings: super::keyrings(matches),
+        keyrings: keyrings(matches),
     })
 }
