@@ -340,10 +340,8 @@ impl Borrower {
         let loan = number.and_then(|it| self.units.get_mut(it)?.loans.get_mut(&lender));
         if let Some(loan) = loan.filter(|loan| !loan.is_granted()) {
             debug_assert!(grant.round <= loan.round, "a grant follows its request");
-            debug_assert!(
-                loan.grant.as_ref().is_none_or(|it| it.lock == grant.lock),
-                "an attempt has one lock at each lender"
-            );
+            // The lock can be a second one: after the next leader of `main` has returned the first, a lender locks
+            // again for a deposed leader. That leader commits nothing.
             loan.grant = Some(grant);
         }
     }
