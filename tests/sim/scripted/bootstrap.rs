@@ -215,8 +215,9 @@ fn a_node_accepts_the_version_of_its_cluster_and_later_ones() {
         ("11", "1/13", too_old),
         ("11", "1/16", too_old),
         ("11", "1/17", too_old),
-        ("11", "1/18", "11 "),
+        ("11", "1/18", too_old),
         ("11", "1/19", "11 "),
+        ("11", "1/20", "11 "),
         (
             "one",
             "1",
