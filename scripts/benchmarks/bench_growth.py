@@ -5,6 +5,14 @@
     queues     jobs that BullMQ, Sidekiq and Celery run beside the cache: before, during and after a move
     cpu        CPU time of a SET with 16 shards, beside one shard: of three nodes, and of the busiest of five
 
+These cases print their goals, and take their sizes from --scale:
+
+    tag        BullMQ with a {tag} during SPREAD "", RESHARD and GATHER; its longest pause
+    large-key  the longest wait for other keys while a key of 1 GB moves; needs 8 GB of memory
+    large-tag  the same while a tag with a million keys moves
+    pipeline   one connection with 50 scripts, MGET, MSET, DEL or transactions in flight, before and after a spread
+    units      CPU time of small transactions and scripts that use a large key, or a command on all keys
+
 Every sync is replaced by a sleep of 2 ms. All nodes and their clients share all cores.
 """
 
@@ -13,51 +21,20 @@ import concurrent.futures
 import functools
 import subprocess
 import time
-from collections.abc import Sequence
 
-from bench_applications import LIBRARIES, sleeping_sync
+import growth_moves
+import growth_units
+from bench_applications import LIBRARIES
 from benchmark import Benchmark, load_command, load_result, main
+from growth import VALUE_BYTES, double, fill, move, new_cluster
 from support.cluster import Cluster, Node
 from support.deployment import info
 from support.harness import equal, run
 from support.resp import ErrorReply
-from support.server import eventually
 
-VALUE_BYTES, BATCH, MEGA = 200, 5_000, 1e6
-FILL = "for i = ARGV[1], ARGV[2] do redis.call('SET', string.format('key:%012d', i), ARGV[3]) end"
+MEGA = 1e6
 # The time in which a node returns freed memory to the system, and drops the log of the move.
 SETTLING_SECONDS = 15
-
-
-def new_cluster(nodes: int = 3, shards: int = 1, options: Sequence[str] = ()) -> Cluster:
-    return Cluster(options, [("127.0.0.1", ["env", f"LD_PRELOAD={sleeping_sync(2)}"])] * nodes, shards)
-
-
-def fill(cluster: Cluster, keys: int) -> None:
-    for first in range(0, keys, BATCH):
-        equal(cluster.nodes[0].call("EVAL", FILL, 0, first, min(first + BATCH, keys) - 1, "v" * VALUE_BYTES), None)
-
-
-def double(cluster: Cluster, options: Sequence[str] = ()) -> None:
-    """Lets three further nodes join."""
-    first = cluster.nodes[0]
-    for number in (4, 5, 6):
-        cluster.nodes.append(Node(number, ["--join", first.address, *options], prefix=first.prefix))
-        cluster.nodes[-1].start()
-    eventually(lambda: first.call("INFO", "NODES").count(b"used_memory=") == 6, "the nodes do not join", 60)
-
-
-def move(node: Node, *words: object) -> float:
-    """Runs a move. Returns the seconds from its first keys to its end."""
-    equal(node.call("CLUSTER", *words), "OK")
-    eventually(lambda: b"marline_moves_pending:0" in node.call("CLUSTER", "INFO") or has_begun(node), "no step", 60)
-    start = time.monotonic()
-    eventually(lambda: b"marline_moves_pending:0" in node.call("CLUSTER", "INFO"), "the move does not end", 3600)
-    return time.monotonic() - start
-
-
-def has_begun(node: Node) -> bool:
-    return any(int(it["keys"]) for shard, it in node.shards().items() if shard not in ("0", "meta"))
 
 
 def fullest(cluster: Cluster) -> list[float]:
@@ -149,9 +126,20 @@ def cpu(benchmark: Benchmark) -> None:
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--sizes", nargs="+", type=int, default=[2_000_000, 200_000], help="keys (2000000 200000)")
+    parser.add_argument("--scale", type=float, default=1, help="factor for the sizes of the cases with goals (1)")
     parser.set_defaults(rounds=3)
 
 
 if __name__ == "__main__":
-    parts = {"move": moves, "capacity": capacity, "queues": queues, "cpu": cpu}
+    parts = {
+        "move": moves,
+        "capacity": capacity,
+        "queues": queues,
+        "cpu": cpu,
+        "tag": growth_moves.tagged_queue,
+        "large-key": growth_moves.large_key,
+        "large-tag": growth_moves.large_tag,
+        "pipeline": growth_units.pipelines,
+        "units": growth_units.small_units,
+    }
     main("scripts/bench growth", __doc__, parts, peer="before", add_options=add_options)
