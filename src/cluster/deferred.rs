@@ -60,10 +60,7 @@ pub(super) fn order(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16) 
     }
     let is_queued = deferred.is_some_and(|it| it.shards.contains(&shard));
     let is_open = match unit.work {
-        Work::Command(_, Step::Script(Ok(call))) => !ctx
-            .node
-            .scripts
-            .is_confined(&call.program, confinement::is_confined),
+        Work::Command(_, Step::Script(Ok(call))) => !confinement::holds(ctx.node, &call.program),
         _ => rank == Rank::Compound && unit.has_script(),
     };
     let is_open = is_open

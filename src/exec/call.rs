@@ -16,7 +16,11 @@ use crate::script::library::NO_WRITES;
 use crate::script::{Program, Scripts, shebang};
 use crate::wire::request::{Args, OwnedArgs};
 
+use super::loans::confinement;
 use super::reads;
+
+/// The error of a call that was sent beside other commands of its pipeline, but must now keep their order.
+const REPLACED: &str = "TRYAGAIN the function was replaced by one that may use undeclared keys: the call was not executed";
 
 /// A script or function, its keys and its arguments.
 pub struct Call<'c> {
@@ -74,6 +78,9 @@ impl Call<'_> {
             epoch,
             is_readonly: self.is_readonly,
             is_cached: self.is_cached,
+            is_confined: epoch.is_some()
+                && node.owners().shards() > 1
+                && confinement::holds(node, &self.program),
             user: self.users.first().map_or("", |user| &user.name).into(),
             rules: rules.join("\n").into(),
             keys: self.keys,
@@ -202,7 +209,7 @@ fn of_client<'c>(
 /// The call that another node has sent.
 ///
 /// # Errors
-/// That node has found it invalid, or it is unknown here.
+/// That node has found it invalid, it is unknown here, or its function is no longer confined.
 pub fn of_node<'c>(
     scripts: &mut Scripts,
     call: &Result<ScriptCall<'c>, Cow<'_, str>>,
@@ -210,6 +217,9 @@ pub fn of_node<'c>(
     let call = call.as_ref().map_err(ToString::to_string)?;
     let command = call.epoch.map_or(CommandId::Eval, |_| CommandId::Fcall);
     let (program, flags) = find_program(scripts, command, call.program)?;
+    if breaks_verdict(scripts, call) {
+        return Err(REPLACED.to_owned());
+    }
     let users = (call.rules.lines()).map(|rules| User::parse(&call.user, rules).map(Arc::new));
     Ok(Call {
         spec: call.spec,
@@ -233,5 +243,12 @@ fn epoch(node: &Node) -> u64 {
 /// Whether a forwarded call needs a library of a later map than this node has.
 pub fn lacks_library(node: &Node, call: &ScriptCall<'_>) -> bool {
     call.epoch.is_some_and(|sent| sent > epoch(node))
-        && node.scripts.functions.get(call.program).is_none()
+        && (node.scripts.functions.get(call.program).is_none()
+            || breaks_verdict(&node.scripts, call))
+}
+
+/// Whether the sender of a call has another version of its function, which unlike this one is confined.
+fn breaks_verdict(scripts: &Scripts, call: &ScriptCall<'_>) -> bool {
+    let function = || Program::Function(String::from_utf8_lossy(call.program).into_owned());
+    call.is_confined && !scripts.is_confined(&function(), confinement::is_confined)
 }

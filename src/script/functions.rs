@@ -3,6 +3,7 @@
 //! All libraries share a virtual machine, which is not that of EVAL. A library is loaded once: its local variables keep
 //! their values between calls, on each node for itself.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use mlua::{RegistryKey, Table, Value};
 
 use super::commands::Stop;
+use super::flow::{self, rule::Rule};
 use super::library::{self, Libraries};
 use super::machine::{Machine, Purpose};
 
@@ -23,6 +25,8 @@ pub struct Function {
     /// Bits of its [flags](library::flag_names).
     pub flags: u8,
     pub(super) callback: RegistryKey,
+    /// The line of the library at which its code begins; `None` if that is built in.
+    line: Option<usize>,
 }
 
 /// A library that was loaded.
@@ -32,7 +36,14 @@ pub struct Library {
     pub name: String,
     /// Its functions, in the order in which it registered them.
     pub functions: Vec<Function>,
+    /// Its compiled code, unless that is too long to be examined.
+    chunk: Option<RegistryKey>,
+    /// By line: whether the functions that begin there use only their declared keys.
+    confined_lines: OnceCell<BTreeMap<usize, bool>>,
 }
+
+/// The functions that the code of a library has registered, and that code in compiled form.
+type Registered = (Vec<Function>, Option<RegistryKey>);
 
 /// All libraries of a node.
 #[derive(Default)]
@@ -59,9 +70,26 @@ impl Functions {
 
     /// The function with this name, in upper or lower case.
     pub fn get(&self, name: &[u8]) -> Option<&Function> {
+        self.find(name).map(|(_, function)| function)
+    }
+
+    fn find(&self, name: &[u8]) -> Option<(&Library, &Function)> {
         let name = str::from_utf8(name).ok()?.to_ascii_lowercase();
         let (library, at) = self.functions.get(&name)?;
-        library.functions.get(*at)
+        Some((library, library.functions.get(*at)?))
+    }
+
+    /// Whether the function with this name is proved to use only its declared keys. Its library is examined once.
+    pub(super) fn is_confined(&self, name: &[u8], rule: Rule) -> bool {
+        let (Some(machine), Some((library, function))) = (&self.machine, self.find(name)) else {
+            return false;
+        };
+        let lines = library.confined_lines.get_or_init(|| {
+            let chunk = library.chunk.as_ref();
+            let chunk = chunk.and_then(|it| machine.lua.registry_value(it).ok());
+            chunk.map_or_else(BTreeMap::new, |it| flow::confined_lines(&it, rule))
+        });
+        function.line.and_then(|it| lines.get(&it)) == Some(&true)
     }
 
     /// Number of functions, and the memory that they and their machine take, in bytes.
@@ -114,26 +142,31 @@ impl Functions {
             return Ok(Rc::clone(library));
         }
         let (name, text) = library::split(code)?;
-        let functions = match library::is_table(code) {
-            true => Vec::new(),
+        let (functions, chunk) = match library::is_table(code) {
+            true => Registered::default(),
             false => self.register(text)?,
         };
-        let library = Rc::new(Library { name, functions });
+        let library = Rc::new(Library {
+            name,
+            functions,
+            chunk: chunk.filter(|_| text.len() <= flow::SOURCE_BYTES_MAX),
+            confined_lines: OnceCell::new(),
+        });
         self.loaded.insert(Arc::clone(code), Rc::clone(&library));
         Ok(library)
     }
 
-    /// The functions that the code of a library registers.
-    fn register(&mut self, text: &[u8]) -> Result<Vec<Function>, String> {
+    /// Loads the code of a library, which must register a function.
+    fn register(&mut self, text: &[u8]) -> Result<Registered, String> {
         if self.machine.is_none() {
             let machine = Machine::new(Purpose::Functions);
             self.machine = Some(machine.map_err(|error| format!("ERR no functions: {error}"))?);
         }
         let machine = self.machine.as_ref().ok_or_else(String::new)?;
-        let functions = machine.load(text)?;
+        let (functions, chunk) = machine.load(text)?;
         match functions.is_empty() {
             true => Err("ERR No functions registered".to_owned()),
-            false => Ok(functions),
+            false => Ok((functions, chunk)),
         }
     }
 
@@ -201,7 +234,7 @@ impl Functions {
 
 impl Machine {
     /// Runs the code of a library, which registers its functions.
-    fn load(&self, text: &[u8]) -> Result<Vec<Function>, String> {
+    fn load(&self, text: &[u8]) -> Result<Registered, String> {
         self.begin();
         self.lua.expire_registry_values();
         let text = self.lua.create_string(text);
@@ -210,10 +243,11 @@ impl Machine {
             return Err("ERR Error registering functions: ERR FUNCTION LOAD timeout".to_owned());
         }
         match loaded {
-            Ok((Some(functions), _)) => {
-                let functions = functions.sequence_values().map(|it| function(&it?));
+            Ok((Some(table), _)) => {
+                let functions = table.sequence_values().map(|it| function(&it?));
                 let functions: mlua::Result<Vec<Function>> = functions.collect();
-                functions.map_err(|error| format!("ERR {error}"))
+                let registered = functions.and_then(|it| Ok((it, table.raw_get("chunk")?)));
+                registered.map_err(|error| format!("ERR {error}"))
             }
             Ok((None, Value::String(reason))) => Err(format!("ERR {}", reason.to_string_lossy())),
             Ok((None, _)) => Err("ERR Error registering functions: unknown error".to_owned()),
@@ -224,10 +258,13 @@ impl Machine {
 
 fn function(table: &Table) -> mlua::Result<Function> {
     let description: Option<mlua::LuaString> = table.raw_get("description")?;
+    let info = table.raw_get::<mlua::Function>("callback")?.info();
+    let is_in_library = info.source.as_deref() == Some("@user_function");
     Ok(Function {
         name: table.raw_get("name")?,
         description: description.map(|text| text.as_bytes().to_vec()),
         flags: table.raw_get("flags")?,
         callback: table.raw_get("callback")?,
+        line: info.line_defined.filter(|_| is_in_library),
     })
 }

@@ -15,6 +15,7 @@ mod bits;
 pub(crate) mod budget;
 pub mod commands;
 mod error;
+pub mod flow;
 pub mod functions;
 mod json;
 mod json_decode;
@@ -38,6 +39,7 @@ use crate::wire::request::Args;
 
 use budget::{MEMORY_BYTES_MAX, without_limit};
 use commands::{COMMANDS, Commands, Stop};
+use flow::rule::Rule;
 use functions::Functions;
 use machine::{Machine, Purpose, Run, describe, hash};
 
@@ -175,14 +177,20 @@ impl Scripts {
         self.scripts.get(hash).map(|script| &script.text[..])
     }
 
-    /// Whether a program uses only its declared keys. `decide` examines the text of a script, once.
-    pub fn is_confined(&self, program: &Program, decide: fn(&[u8]) -> bool) -> bool {
-        let Program::Script(hash) = program else {
+    /// Whether a program is [proved](flow) to use only its declared keys. Its code is examined once.
+    pub fn is_confined(&self, program: &Program, rule: Rule) -> bool {
+        let hash = match program {
+            Program::Script(hash) => hash,
+            Program::Function(name) => return self.functions.is_confined(name.as_bytes(), rule),
+        };
+        let (Some(machine), Some(script)) = (&self.machine, self.scripts.get(hash)) else {
             return false;
         };
-        self.scripts
-            .get(hash)
-            .is_some_and(|it| *it.is_confined.get_or_init(|| decide(&it.text)))
+        *script.is_confined.get_or_init(|| {
+            let compiled = machine.lua.registry_value(&script.compiled);
+            script.text.len() <= flow::SOURCE_BYTES_MAX
+                && compiled.is_ok_and(|it| flow::is_confined(&it, rule))
+        })
     }
 
     /// The texts of the scripts that were loaded, and not only evaluated.

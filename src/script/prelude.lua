@@ -154,7 +154,9 @@ local function check_shift(t, position)
   check_index(type(t) == "table" and #t, "position out of bounds")
 end
 
+-- It ignores metatables. Otherwise a script could leave a value for later ones in a protected table.
 function table.insert(...)
+  if protected[(...)] then reject() end
   if select("#", ...) == 3 then check_shift(...) end
   insert(...)
 end
@@ -329,7 +331,7 @@ while_loading.server = while_loading.redis
 local function load_library(text)
   local chunk, reason = loadstring(text, "@user_function")
   if not chunk then return nil, "Error compiling function: " .. reason end
-  registered = {}
+  registered = { chunk = chunk }
   -- Only scripts have them.
   redis.replicate_commands, redis.breakpoint, redis.debug = nil, nil, nil
   of_libraries.__index = while_loading

@@ -67,6 +67,8 @@ pub struct ScriptCall<'a> {
     pub is_readonly: bool,
     /// Whether the leader reports the keys that it reads.
     pub is_cached: bool,
+    /// For a function: whether the sender relies on it to use only its declared keys.
+    pub is_confined: bool,
     /// The name of the client's user.
     pub user: Cow<'a, str>,
     /// The rules of that user and of its token, a line for each; empty if the commands need no check.
@@ -307,6 +309,7 @@ fn decode_script<'a>(
         epoch,
         is_readonly: access.starts_with(b"r"),
         is_cached: access.ends_with(b"c"),
+        is_confined: access.contains(&b'k'),
         user: String::from_utf8_lossy(words.next().unwrap_or_default()),
         rules,
         keys: values.take(count),
@@ -317,6 +320,7 @@ fn decode_script<'a>(
 impl ScriptCall<'_> {
     fn encode(&self, version: u32) -> OwnedArgs {
         let mut mode = String::from(if self.is_readonly { "r" } else { "w" });
+        mode.extend(self.is_confined.then_some('k'));
         mode.extend((self.is_cached && version >= SCRIPT_READS_VERSION).then_some('c'));
         if version >= TRANSFERS_VERSION {
             mode.extend([" ", self.spec.name, " ", &self.user]);

@@ -1,6 +1,7 @@
 //! Whole nodes: client sessions, durability, and real processes.
 
 mod cluster;
+mod confinement;
 mod durable;
 mod process;
 mod session;
