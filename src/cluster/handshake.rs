@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use crate::command::parse;
 use crate::config::address::Address;
+use crate::data::recover::FORMER_KEY;
 use crate::node::Node;
 use crate::node::clients::client::ClientAddress;
 use crate::node::context::{Context, Flow};
@@ -116,10 +117,12 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         _ => {}
     }
     let (cluster, name) = (word(3), word(4));
+    let is_replaced = has_replaced(node, &cluster);
     if let (Some(id), Ok(other)) = (
         map.map(|map| map.cluster),
         u64::from_str_radix(&cluster, 16),
     ) && id != other
+        && !is_replaced
     {
         return Err(format!(
             "a node of another cluster ({id:016x}) answers there; start the member at a free address, or remove it \
@@ -133,7 +136,7 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         return Err("a node's address has the form host:port".to_owned());
     };
     let epoch = word(8).parse().ok();
-    let is_removed = map.is_some_and(|map| is_removed(map, &cluster, &name, epoch));
+    let is_removed = is_replaced || map.is_some_and(|map| is_removed(map, &cluster, &name, epoch));
     if is_removed && !has_secret {
         return Err(REMOVED.to_owned());
     }
@@ -150,6 +153,18 @@ fn check(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Result<Candidate, Str
         target,
         transcript,
         is_removed,
+    })
+}
+
+/// Whether a recovery in place has replaced the cluster with this id by that of this node. The lost members count as
+/// removed, so that those that return do not continue the former cluster among themselves.
+fn has_replaced(node: &Node, cluster: &str) -> bool {
+    let meta = node.engine.keyspace.meta();
+    let former = meta.and_then(|meta| meta.lookup(0, FORMER_KEY, node.engine.at_ms()));
+    former.is_some_and(|it| {
+        String::from_utf8_lossy(it.value)
+            .lines()
+            .any(|id| id == cluster)
     })
 }
 

@@ -9,7 +9,8 @@
 //!   map                          the cluster map, if the node is a member of a cluster
 //!   catalog                      users, functions, tables and settings, if it is not
 //!   ballast                      removed when the disk is full, so that snapshots can be written and the log shortened
-//!   recovering                   `recover` has begun to copy shards, and must be repeated
+//!   recovering                   `recover` has begun, and must be completed or cancelled
+//!   recovered                    the report of the last recovery in place
 //!   backups/<name>               created by BACKUP
 //!   history.<time>.<name>        a replaced segment or snapshot, for `marline restore --until`
 //!   damaged.<name>               a file that a repair has put aside; it is never read again
@@ -40,8 +41,10 @@ pub const CATALOG: &str = "catalog";
 pub const USERS: &str = "users";
 /// File name of the function libraries before format 3.
 pub const FUNCTIONS: &str = "functions";
-/// Name of the file that exists while `recover` copies shards of other directories.
+/// Name of the file that exists while `recover` copies shards of other directories, or between a report and its plan.
 pub const RECOVERING: &str = "recovering";
+/// Name of the file with the report of the last recovery in place.
+pub const RECOVERED: &str = "recovered";
 /// Name of the file that is removed when the disk is full.
 pub const BALLAST: &str = "ballast";
 /// Least length of the ballast.

@@ -9,6 +9,14 @@
 //! leader, which lacks all acknowledged writes of its successors. Shards of other directories are written as snapshots
 //! before the record. They end after the node's own log, which a start then skips. Meanwhile the file `recovering`
 //! keeps the node from starting: in its former cluster, it would vote with entries that it never had.
+//!
+//! That needs the memory for all keys. In a recovery in place, each member keeps its own shards instead: see [`plan`],
+//! and [`report`], [`apply`] and [`strays`] for its steps.
+
+pub mod apply;
+pub mod plan;
+pub mod report;
+pub mod strays;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,12 +36,15 @@ use crate::shard::meta::Meta;
 use crate::shard::recovery::Recovery;
 use crate::shard::state::{LastEntry, SOLE_REPLICA};
 use crate::topology::map::{MAP_KEY, META, Map, NodeId, ReplicaId};
-use crate::topology::plan;
+use crate::topology::plan::continue_alone;
 
 use super::files::{self, Files, MAP, RECOVERING};
 use super::loading::{self, Stored};
 use super::map_file::{self, put_text};
 use super::{identity, relocation, restore};
+
+/// Key in the meta shard: the ids of the clusters that recoveries in place have replaced, one on each line.
+pub const FORMER_KEY: &[u8] = b"former-clusters";
 
 /// The last entry of each shard that a node has a replica of.
 pub type LastEntries = BTreeMap<u16, LastEntry>;
@@ -59,11 +70,24 @@ pub fn advice(map: &Map, node: NodeId, directory: &str, keyring: &str) -> String
     match (0..map.shards).all(has_replica) {
         _ if directory == "none" => "create a new cluster".to_owned(),
         true => format!("stop this node and run: marline recover {files}"),
-        false => format!(
-            "stop the remaining nodes, create a new cluster, and run for each of them: marline import --incomplete \
-             NEW-ADDRESS {files}"
-        ),
+        false => advice_in_place(directory, keyring),
     }
+}
+
+/// What helps if no remaining member has all shards.
+pub fn advice_in_place(directory: &str, keyring: &str) -> String {
+    let keys = match keyring {
+        "" => String::new(),
+        _ => format!(
+            " --encryption-keys {} --backup-keys COMMON-KEYRING",
+            word(keyring)
+        ),
+    };
+    format!(
+        "stop all remaining nodes, and recover them in place as marline recover --help describes. Begin on each with: \
+         marline recover --report {}{keys} > REPORT",
+        word(directory)
+    )
 }
 
 /// The nodes of `others` that are needed beside `own`, each with the shards in which it has the latest entry of all.
@@ -109,14 +133,7 @@ impl Survivor {
     /// # Errors
     /// It is damaged, or not that of a member.
     pub fn load(disk: &Arc<dyn Disk>, keys: KeyLookup<'_>) -> Result<Survivor, String> {
-        let mut stored = loading::load_shards(disk, keys, &mut |_, _| {}).map_err(unchanged)?;
-        let listed = disk.list().map_err(unchanged)?;
-        if !listed.iter().any(|file| file.name == MAP) {
-            return Err(unchanged(
-                "this is not the directory of a member of a cluster",
-            ));
-        }
-        let map = map_file::read(Arc::clone(disk)).map_err(unchanged)?;
+        let (mut stored, map) = load_member(disk, keys)?;
         let replicas = stored.shards.iter().filter(|shard| has_data(shard));
         let last_entries = replicas.map(|it| (it.number(), it.last_entry())).collect();
         let terms = stored
@@ -147,8 +164,8 @@ impl Survivor {
         if other.map.cluster != self.map.cluster {
             return Err(unchanged("this directory belongs to another cluster"));
         }
-        self.grow(other.stored.identity.shards);
-        other.grow(self.stored.shards.len() as u16 - 1);
+        add_shards(&mut self.stored, other.stored.identity.shards);
+        add_shards(&mut other.stored, self.stored.shards.len() as u16 - 1);
         let name = other.name().to_owned();
         for (own, theirs) in self.stored.shards.iter_mut().zip(other.stored.shards) {
             let number = own.number();
@@ -172,17 +189,6 @@ impl Survivor {
         Ok(())
     }
 
-    /// Adds absent shards up to this number: the cluster has got them after the last write to this directory.
-    fn grow(&mut self, shards: u16) {
-        let stored = &mut self.stored;
-        for number in stored.shards.len() as u16 - 1..shards {
-            stored
-                .shards
-                .insert(number.into(), Recovery::new(number, stored.identity.seed));
-            stored.snapshots.insert(number.into(), (number, 0));
-        }
-    }
-
     /// The shards that had an election after their last entry here, with its term. Its winner may have written more.
     pub fn later_terms(&self) -> Vec<(u16, u64)> {
         let is_later = |(shard, term): &(u16, u64)| {
@@ -198,7 +204,7 @@ impl Survivor {
     /// # Errors
     /// It lacks a shard, or is no member any more; or the disk's.
     pub fn recover(mut self, files: &Files) -> Result<Recovered, String> {
-        self.grow(self.map.shards);
+        add_shards(&mut self.stored, self.map.shards);
         let old = &self.map;
         let layout = relocation::latest_layout(&self.stored.shards);
         let first_shards = old.growth.as_ref().map_or(old.shards, |it| it.first_shards);
@@ -208,8 +214,9 @@ impl Survivor {
         let node = node.ok_or_else(|| unchanged("this node was removed from its cluster"))?;
         if let Some(missing) = (0..owners).find(|it| !self.last_entries.contains_key(it)) {
             return Err(unchanged(format!(
-                "this node has no replica of shard {missing}: also name the directory of a node that has one, or copy \
-                 the keys of each remaining node into a new cluster with marline import --incomplete"
+                "this node has no replica of shard {missing}: recover all remaining nodes in place with --report and \
+                 --apply, name the directory of a node that has one, or copy the keys of each remaining node \
+                 into a new cluster with marline import --incomplete"
             )));
         }
         let new = ReplicaId::new(node, old.epoch as u32 + 1).0;
@@ -220,7 +227,7 @@ impl Survivor {
         let mut cluster = [0; 8];
         (files.entropy)()(&mut cluster);
         let replica = |shard| ReplicaId(replicas[&shard]);
-        let map = plan::continue_alone(old, u64::from_le_bytes(cluster), node, replica);
+        let map = continue_alone(old, u64::from_le_bytes(cluster), node, replica);
         let map = map.map_err(unchanged)?;
         let mut settlement = Settlement::of(&self.stored.shards, false);
         if map.growth.is_some() {
@@ -286,7 +293,8 @@ impl Survivor {
             if shard.number() == META {
                 encode_op(&put_text(MAP_KEY, text.as_bytes()), &mut changes);
             }
-            shard.write_takeover(replica, &changes, &mut record);
+            let term = shard.term().max(shard.applied().term).max(1) + 1;
+            shard.write_takeover((replica, &[replica]), term, &changes, &mut record);
         }
         if record.len() > PAYLOAD_BYTES_MAX {
             let text = "over 1 GiB of keys would have to change their shard: use marline import --incomplete instead";
@@ -301,6 +309,28 @@ impl Survivor {
             disk.sync(DIRECTORY)?;
         }
         Ok(())
+    }
+}
+
+/// Loads the directory of a member, with its stored map.
+fn load_member(disk: &Arc<dyn Disk>, keys: KeyLookup<'_>) -> Result<(Stored, Map), String> {
+    let stored = loading::load_shards(disk, keys, &mut |_, _| {}).map_err(unchanged)?;
+    let listed = disk.list().map_err(unchanged)?;
+    if !listed.iter().any(|file| file.name == MAP) {
+        return Err(unchanged(
+            "this is not the directory of a member of a cluster",
+        ));
+    }
+    Ok((stored, map_file::read(Arc::clone(disk)).map_err(unchanged)?))
+}
+
+/// Adds absent shards up to this number: the cluster has got them after the last write to this directory.
+fn add_shards(stored: &mut Stored, shards: u16) {
+    for number in stored.shards.len() as u16 - 1..shards {
+        stored
+            .shards
+            .insert(number.into(), Recovery::new(number, stored.identity.seed));
+        stored.snapshots.insert(number.into(), (number, 0));
     }
 }
 

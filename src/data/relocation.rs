@@ -12,8 +12,8 @@ use crate::command::layout::Layout;
 use crate::command::loan::Record;
 use crate::command::ranges::MAIN;
 use crate::shard::recovery::Recovery;
-use crate::store::images;
 use crate::store::ledger::State;
+use crate::store::{Entry, images};
 
 fn state(shard: &Recovery) -> &State {
     shard.store().ledger().latest()
@@ -87,36 +87,70 @@ impl Relocation {
             .collect()
     }
 
-    /// After the outbox is applied: the encoded changes of each shard. A key whose owner is missing stays.
-    pub(super) fn changes(&self, shards: &[Recovery]) -> BTreeMap<u16, Vec<u8>> {
+    /// After the outbox is applied: the shards that are [behind](Self::behind), those with earlier values first.
+    pub(super) fn behind_by_age(&self, shards: &[Recovery]) -> Vec<u16> {
+        let mut behind = self.behind(shards);
+        behind.sort_by_key(|it| self.ends[it].0.boundary.steps);
+        behind
+    }
+
+    /// The encoded changes that give each shard the latest layout.
+    pub(super) fn layouts(&self) -> BTreeMap<u16, Vec<u8>> {
+        self.ends
+            .keys()
+            .map(|&it| (it, layout_changes(&self.latest)))
+            .collect()
+    }
+
+    /// After the outbox is applied: visits the keys of the shard `from` that have another owner. A key whose owner is
+    /// missing stays.
+    pub(super) fn for_each_misplaced(
+        &self,
+        shards: &[Recovery],
+        from: u16,
+        visit: OnMisplaced<'_>,
+    ) {
         let with_layout = shards
             .iter()
             .filter_map(|it| Some((it.number(), (it.store(), &self.ends.get(&it.number())?.0))));
         let stores: BTreeMap<u16, _> = with_layout.collect();
-        let mut changes: BTreeMap<u16, Vec<u8>> = stores
-            .keys()
-            .map(|&it| (it, layout_changes(&self.latest)))
-            .collect();
-        let mut behind = self.behind(shards);
+        let (store, own) = stores[&from];
+        store.for_each(0, &mut |db, key, entry| {
+            let to = self.latest.owner(key);
+            let Some((target, theirs)) = stores.get(&to).filter(|_| to != from) else {
+                return;
+            };
+            let has_arrived = match theirs.owner(key) == to {
+                true => theirs.boundary.steps >= own.boundary.steps,
+                false => target.lookup(db, key, 0).is_some(),
+            };
+            visit(db, key, (!has_arrived).then_some((to, entry)));
+        });
+    }
+
+    /// After the outbox is applied: the encoded changes of each shard.
+    pub(super) fn changes(&self, shards: &[Recovery]) -> BTreeMap<u16, Vec<u8>> {
+        let mut changes = self.layouts();
         // Later values overwrite earlier ones.
-        behind.sort_by_key(|it| stores[it].1.boundary.steps);
-        for from in behind {
-            let (store, own) = stores[&from];
-            store.for_each(0, &mut |db, key, entry| {
-                let to = self.latest.owner(key);
-                let Some((target, theirs)) = stores.get(&to).filter(|_| to != from) else {
-                    return;
-                };
-                let has_arrived = match theirs.owner(key) == to {
-                    true => theirs.boundary.steps >= own.boundary.steps,
-                    false => target.lookup(db, key, 0).is_some(),
-                };
+        for from in self.behind_by_age(shards) {
+            self.for_each_misplaced(shards, from, &mut |db, key, missing| {
                 images::put(db, key, None, changes.entry(from).or_default());
-                if !has_arrived {
+                if let Some((to, entry)) = missing {
                     images::put(db, key, Some(entry), changes.entry(to).or_default());
                 }
             });
         }
         changes
     }
+}
+
+/// Receives a key with its database. If it has not arrived at its owner, that owner and the value follow.
+type OnMisplaced<'v> = &'v mut dyn FnMut(u8, &[u8], Option<(u16, Entry<'_>)>);
+
+/// The warning about shards that are [behind](Relocation::behind).
+pub(super) fn warning(behind: &[u16]) -> String {
+    format!(
+        "the logs of the shards {behind:?} end at an earlier step of a move: keys that have moved into them since may be \
+         missing or have earlier values"
+    )
 }

@@ -114,6 +114,9 @@ fn clear(disk: &dyn Disk) -> io::Result<Vec<String>> {
     for file in disk.list()? {
         match files::kind(&file.name) {
             Kind::Identity | Kind::Catalog => {}
+            Kind::Unknown if [files::RECOVERING, files::RECOVERED].contains(&&*file.name) => {
+                disk.remove(&file.name)?
+            }
             Kind::Unknown => unknown.push(file.name),
             Kind::Map
             | Kind::Segment

@@ -7,10 +7,10 @@
 
 use std::collections::BTreeMap;
 
-use super::relocation::Relocation;
+use super::relocation::{self, Relocation};
 use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
-use crate::command::loan::{LockName, Record, Return};
+use crate::command::loan::{Lock, LockName, Record, Return};
 use crate::command::ranges::MAIN;
 use crate::shard::recovery::Recovery;
 use crate::store::Stamp;
@@ -66,9 +66,7 @@ impl Settlement {
         if behind.is_empty() {
             return;
         }
-        self.warnings.push(format!(
-"the logs of the shards {behind:?} end at an earlier step of a move: keys that have moved into them since \
-             may be missing or have earlier values"));
+        self.warnings.push(relocation::warning(&behind));
         let changes = relocation.changes(shards);
         apply_changes(&changes, shards);
         for (shard, more) in changes {
@@ -77,7 +75,8 @@ impl Settlement {
     }
 }
 
-fn apply_changes(changes: &BTreeMap<u16, Vec<u8>>, shards: &mut [Recovery]) {
+/// Applies encoded changes, by shard.
+pub(super) fn apply_changes(changes: &BTreeMap<u16, Vec<u8>>, shards: &mut [Recovery]) {
     for shard in shards {
         let (own, at) = (
             changes.get(&shard.number()),
@@ -112,7 +111,7 @@ fn changes(main: &State, lender: u16, state: &State) -> Vec<u8> {
 }
 
 /// The warning if one of the two logs ends before loans that the other has completed.
-fn gap(main: &State, lender: u16, state: &State, is_one_moment: bool) -> Option<String> {
+pub(super) fn gap(main: &State, lender: u16, state: &State, is_one_moment: bool) -> Option<String> {
     let forgotten = main.last_forgotten(lender);
     let known = returns_to(main, lender)
         .map(|it| it.lock.serial)
@@ -138,18 +137,43 @@ fn gap(main: &State, lender: u16, state: &State, is_one_moment: bool) -> Option<
 }
 
 /// The warning about the locks of a lender, if `main` is missing.
-fn undecided(lender: u16, state: &State) -> Option<String> {
-    state.locks().first_key_value()?;
-    let keys = state.locks().values().flat_map(|lock| &lock.claim.keys);
+pub(super) fn undecided(lender: u16, state: &State) -> Option<String> {
+    let names = key_names(&Vec::from_iter(state.locks().values()))?;
+    Some(format!(
+        "without shard {MAIN}, shard {lender} may lack the last write across shards to: {names}"
+    ))
+}
+
+/// The warning about the locks of a lender that are released, although their units may have been executed.
+/// `is_main_whole`: `main` has all its acknowledged writes.
+pub(super) fn released(
+    main: &State,
+    lender: u16,
+    state: &State,
+    is_main_whole: bool,
+) -> Option<String> {
+    let may_be_executed = |lock: &&Lock| {
+        !main.outbox().contains_key(&(lender, lock.name))
+            && (!is_main_whole || lock.name.serial <= main.last_forgotten(lender))
+    };
+    let names = key_names(&Vec::from_iter(
+        state.locks().values().filter(may_be_executed),
+    ))?;
+    Some(format!(
+        "shard {lender} may lack its part of a write across shards to: {names}"
+    ))
+}
+
+/// The first keys of these locks; `None` without locks.
+fn key_names(locks: &[&Lock]) -> Option<String> {
+    locks.first()?;
+    let keys = locks.iter().flat_map(|lock| &lock.claim.keys);
     let mut names: Vec<String> = keys
         .take(NAMED_MAX + 1)
         .map(|key| format!("\"{}\"", key.escape_ascii()))
         .collect();
-    if names.len() > NAMED_MAX || state.locks().values().any(|lock| lock.claim.is_whole()) {
+    if names.len() > NAMED_MAX || locks.iter().any(|lock| lock.claim.is_whole()) {
         names.splice(names.len().min(NAMED_MAX).., ["any other key".to_owned()]);
     }
-    let names = names.join(", ");
-    Some(format!(
-        "without shard {MAIN}, shard {lender} may lack the last write across shards to: {names}"
-    ))
+    Some(names.join(", "))
 }

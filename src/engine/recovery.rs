@@ -73,7 +73,7 @@ fn read_directory(files: &Files, own: &Identity) -> Result<Directory, Damage> {
         |error: io::Error| Damage::new("the directory", 0, error.to_string()).of_intact_file();
     let listed = disk.list().map_err(unreadable)?;
     if listed.iter().any(|file| file.name == files::RECOVERING) {
-        let reason = "a recovery was interrupted: repeat marline recover";
+        let reason = "a recovery is incomplete: repeat marline recover. After --report, continue with --apply or --cancel";
         return Err(Damage::new(files::RECOVERING, 0, reason).of_intact_file());
     }
     let is_leftover = |file: &&FileInfo| files::kind(&file.name) == Kind::Temporary;

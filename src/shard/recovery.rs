@@ -12,6 +12,8 @@
 //! The caller has checked the files for damage. Contents that are undamaged and still invalid are reported as an error
 //! with a reason, and never guessed at.
 
+pub mod takeover;
+
 use bytes::Bytes;
 use raft::eraftpb::{Entry as RaftEntry, EntryType, HardState as RaftHardState};
 
@@ -475,39 +477,6 @@ impl Recovery {
             Some(at_ms)
         });
         stamps.fold(self.applied.at_ms, u64::max)
-    }
-
-    /// Appends sections after which `replica` is the only member of the group, with the store as it is and one more
-    /// committed entry of a new term, which has these changes. That entry also keeps the record in the log until a
-    /// snapshot has the new members.
-    pub fn write_takeover(&self, replica: u64, changes: &[u8], record: &mut Vec<u8>) {
-        let (members, applied) = (Members::from_voters(&[replica]), self.applied);
-        let base = match applied.index {
-            0 => Recovery::bootstrap(replica, &members, Vec::new()),
-            index => Base {
-                replica,
-                index,
-                term: applied.term,
-                at_ms: applied.at_ms,
-                changes: None,
-                members,
-            },
-        };
-        let term = self.term().max(base.term) + 1;
-        let state = |commit| HardState {
-            term,
-            vote: 0,
-            commit,
-        };
-        let entry = RaftEntry {
-            index: base.index + 1,
-            term,
-            data: [&applied.at_ms.to_le_bytes()[..], changes].concat().into(),
-            ..RaftEntry::default()
-        };
-        section::put_base(record, self.number, state(base.index), &base);
-        section::begin(record, self.number, state(entry.index), 1);
-        section::put_entry(record, &entry);
     }
 
     /// Appends a section with the hard state and all entries that are not applied. The first record of the next segment

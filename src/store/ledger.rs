@@ -243,7 +243,7 @@ impl Ledger {
     }
 
     /// The committed state as blocks of a snapshot: each is the mark and one change.
-    pub(super) fn blocks(&self) -> impl Iterator<Item = Vec<u8>> {
+    pub fn blocks(&self) -> impl Iterator<Item = Vec<u8>> {
         let (state, serial) = (&self.committed, self.committed.last_serial);
         let last = (serial > 0).then_some(Record::Unlock(LockName { serial, attempt: 0 }));
         let locks = state.locks.values().cloned().map(Record::Lock);
@@ -260,7 +260,7 @@ impl Ledger {
     }
 
     /// The committed layout as such a block. A backup needs it too.
-    pub(super) fn layout_block(&self) -> Option<Vec<u8>> {
+    pub fn layout_block(&self) -> Option<Vec<u8>> {
         Some(block(&Record::Layout(self.committed.layout.clone()?)))
     }
 

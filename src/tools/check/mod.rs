@@ -145,6 +145,15 @@ impl Check {
                 Kind::Unknown if file.name.starts_with(files::DAMAGED) => {
                     findings.other_file(file, "put aside by a repair; can be removed");
                 }
+                Kind::Unknown if file.name == files::RECOVERING => {
+                    findings.other_file(file, "a recovery is incomplete; no node starts here");
+                }
+                Kind::Unknown if file.name == files::RECOVERED => {
+                    findings.other_file(
+                        file,
+                        "report of a recovery; can be removed when all members run",
+                    );
+                }
                 Kind::Unknown => findings.other_file(file, "unknown"),
             }
         }

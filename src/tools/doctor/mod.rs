@@ -18,7 +18,7 @@ use super::spread::report;
 use super::{EXIT_OK, command_line};
 use crate::config::shell::{self, word};
 use crate::data::recover;
-use crate::topology::map::Map;
+use crate::topology::map::{Map, NodeId};
 use crate::wire::decode::Value;
 
 /// The node cannot be examined.
@@ -174,6 +174,17 @@ fn recovery_advice(target: &Target<'_>, state: &State, map: &Map) -> String {
     if is_alone || directory == "none" || survey.unknown.is_empty() && !(0..map.shards).all(is_held)
     {
         return state.place_of_files().to_owned() + &recover::advice(map, own, directory, keyring);
+    }
+    let has_all = |node: &NodeId| {
+        (0..map.shards).all(|shard| map.voters(shard).iter().any(|it| it.node() == *node))
+    };
+    if !survey
+        .last_entries
+        .keys()
+        .chain(survey.unknown.keys())
+        .any(has_all)
+    {
+        return state.place_of_files().to_owned() + &recover::advice_in_place(directory, keyring);
     }
     let Some((node, later)) = survey.best(own).filter(|_| survey.unknown.is_empty()) else {
         return "stop the remaining nodes, copy their directories to one of them, and run there: marline recover DIR COPY ..."

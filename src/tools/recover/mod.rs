@@ -2,32 +2,35 @@
 //!
 //! The tool must not lose more writes than the failure has. It takes each shard from the best of the directories that
 //! it is given, and refuses if a member that is still running has a later entry. [`survey`] asks those members.
+//!
+//! [`in_place`] continues with all remaining nodes instead.
 
+mod in_place;
 pub(super) mod survey;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::connection::Target;
-use super::failure::Failure;
-use super::members::TIMEOUT;
 use super::offline::{CommandLine, EXIT_OK, print, print_error, run_tool, secret, usage_error};
-use super::options::{Mode, connection_options, table};
-use crate::config::environment;
+use super::options::table;
 use crate::data::opening;
 use crate::data::recover::{self, Recovered, Survivor};
 use crate::disk::Disk;
 use crate::disk::encryption::Keyring;
-use crate::topology::map::{Map, shard_name};
+use crate::topology::map::shard_name;
 use survey::Survey;
 
 const USAGE: &str = "\
 Usage: marline recover DIR [OTHER-DIR ...] [--encryption-keys FILE ...] [--force]
+       marline recover --report DIR > REPORT
+       marline recover --plan REPORT ... [--incomplete]
+       marline recover --apply DIR REPORT ... [--incomplete]
+       marline recover --cancel DIR
 
-Turns the data directory of a stopped member into a new cluster of that one node, with its keys,
-users and functions. Use it only if most members are lost for good, and on one node only: writes
-that had not reached this node are lost.
+The first form turns the data directory of a stopped member into a new cluster of that one node,
+with its keys, users and functions. Use it only if most members are lost for good, and on one node
+only: writes that had not reached this node are lost. The node needs the memory for all keys.
 
 If several members remain, also name the directories of the others, or copies of them. They are
 only read. Each shard is taken from the directory whose last entry has the highest term, then the
@@ -35,6 +38,14 @@ highest index. Give one keyring for all directories, or one for each. The tool a
 that are still running, and changes nothing if one of them has a later entry.
 
 Then start the node as before, and the others with empty directories. Former members are refused.
+
+The other forms recover a cluster in place: each remaining node keeps its shards.
+  1. Stop all remaining nodes, and run --report on each. Collect the reports, in one file or several.
+  2. --plan prints which shards may have lost writes. Up to here, --cancel reverts the first step.
+  3. Run --apply on each of these nodes, with all reports; - is stdin. This cannot be undone: the
+     writes that only the lost nodes have are lost, even if those nodes return.
+  4. Start the nodes as before. They copy the shards that have too few replicas.
+Each step can be repeated. Encrypted nodes need their --encryption-keys, and common --backup-keys.
 
 Exit codes: 0 recovered · 1 failed · 2 usage";
 
@@ -45,8 +56,15 @@ pub fn run(args: &[String]) -> i32 {
         USAGE,
         &table::of_offline("recover"),
         args,
-        recover_directory,
+        recover,
     )
+}
+
+fn recover(line: &CommandLine) -> Result<i32, i32> {
+    match in_place::Step::of(line)? {
+        Some(step) => step.run(line),
+        None => recover_directory(line),
+    }
 }
 
 fn recover_directory(line: &CommandLine) -> Result<i32, i32> {
@@ -126,16 +144,6 @@ fn load_other(directory: &Path, keyring: Option<&Keyring>) -> Result<Survivor, S
     })
 }
 
-/// Asks the running members of a map.
-fn ask(line: &CommandLine, map: &Map) -> Result<Survey, String> {
-    let options = connection_options(&line.matches, environment::variable, Mode::Session)?;
-    match Target::new(&options) {
-        Ok(target) => Ok(Survey::of(&target.with_default_timeout(TIMEOUT), map)),
-        Err(Failure::Exit(_, reason)) => Err(reason),
-        Err(_) => Err("cannot read the options of the connections".to_owned()),
-    }
-}
-
 /// Warns of what may be lost. `is_given`: whether the directory of the member with a name was loaded.
 ///
 /// # Errors
@@ -149,7 +157,7 @@ fn compare_with_running(
     let mut map = survivor.map.clone();
     map.nodes.retain(|_, member| !is_given(&member.name));
     let is_forced = line.matches.opt_present("force");
-    let survey = match ask(line, &map) {
+    let survey = match Survey::ask(line, &map) {
         Ok(survey) => survey,
         Err(reason) if is_forced => {
             warn(&format!("no running member is compared: {reason}"));

@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 
 use crate::client::error::Cause;
 use crate::client::stream::is_tls_error;
+use crate::config::environment;
 use crate::data::recover::{self, LastEntries};
 use crate::shard::state::LastEntry;
 use crate::tools::connection::Target;
-use crate::tools::failure::ConnectionError;
+use crate::tools::failure::{ConnectionError, Failure};
 use crate::tools::members::{self, Replica};
+use crate::tools::offline::CommandLine;
+use crate::tools::options::{Mode, connection_options};
 use crate::topology::map::{Map, NodeId, shard_name};
 
 /// Most shards that a message lists for a node.
@@ -47,6 +50,19 @@ impl Survey {
             }
         }
         survey
+    }
+
+    /// Asks all members of `map`, with the options of a command line.
+    pub(super) fn ask(line: &CommandLine, map: &Map) -> Result<Survey, String> {
+        let options = connection_options(&line.matches, environment::variable, Mode::Session)?;
+        match Target::new(&options) {
+            Ok(target) => Ok(Survey::of(
+                &target.with_default_timeout(members::TIMEOUT),
+                map,
+            )),
+            Err(Failure::Exit(_, reason)) => Err(reason),
+            Err(_) => Err("cannot read the options of the connections".to_owned()),
+        }
     }
 
     /// The node to recover, and the further ones that it needs, each with its shards. The node is one that needs the

@@ -34,6 +34,7 @@ mod power;
 mod races;
 mod readiness;
 mod recover;
+mod recover_in_place;
 mod repair;
 mod scale;
 mod scans;
