@@ -56,7 +56,7 @@ use crate::wire::number;
 use crate::wire::reply::{self, Reply};
 use crate::wire::request::{Args, OwnedArgs};
 
-use super::{barrier, condition, leader_transfer};
+use super::{barrier, condition, eviction, leader_transfer};
 use super::{forward, inbound, subscriptions, survey};
 
 /// How long the answers of other nodes are waited for.
@@ -327,6 +327,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, request: &Request<'_>) {
         }
         b"REACH" => return leader_transfer::on_reach(ctx, args.get(1).unwrap_or_default()),
         b"LOAN" => return loans::receive(ctx, args.get(1).unwrap_or_default()),
+        eviction::REQUEST => return eviction::receive(ctx, args.get(1).unwrap_or_default()),
         b"LAYOUT" => {
             return super::moves::announce::receive(ctx.node, args.get(1).unwrap_or_default());
         }

@@ -33,7 +33,7 @@
 //! - [`repair`]: a member with damaged files joins again.
 //! - [`time`]: the time by which keys expire; [`hash_seed`]: the order in which SCAN returns them.
 //! - [`election`]: the ticks of Raft; [`busy`]: keep-alives during long commands.
-//! - [`log_format`]: when the log may have a later format.
+//! - [`log_format`]: when the log may have a later format. [`eviction`]: `maxmemory` across nodes.
 //! - [`health`]: the state of the cluster in the log; `condition`: of its disks and memory; `overdue`: writes that no
 //!   majority stores; `readiness`: whether this node should get requests.
 //! - [`snapshot_send`], [`snapshot_receive`]: snapshots for replicas that lag behind.
@@ -52,6 +52,7 @@ mod condition;
 pub mod cut;
 pub mod deferred;
 pub mod election;
+pub mod eviction;
 pub mod failover;
 pub mod fence;
 pub mod forward;
@@ -182,6 +183,7 @@ pub fn tick(cx: &mut Cx<'_, Node>) {
     snapshot_receive::tick(cx.app);
     hash_seed::tick(cx.app);
     condition::tick(cx.app);
+    eviction::tick(cx.app);
     overdue::tick(cx.app);
     leader_transfer::advance(cx.app);
     failover::tick(cx);
@@ -269,6 +271,7 @@ pub fn flush(cx: &mut Cx<'_, Node>) {
     forward::pump_all(cx.app, false);
     moves::announce::flush(cx.app);
     loans::flush(cx.app);
+    eviction::flush(cx);
     subscriptions::announce(cx.app);
     let (engine, Some(peers)) = (&mut cx.app.engine, &mut cx.app.peers) else {
         return;

@@ -3,16 +3,16 @@
 //! As in Redis, nothing orders all keys by their use: that would cost memory and time at each access. Instead, a few
 //! keys are sampled for each one that is evicted, and the best candidates so far are kept for the next choices.
 //!
-//! Only keys of shards that this node leads are chosen: their removal is a write like any other.
+//! Keys are sampled in proportion to the size of their shards, whichever node leads these.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 
 use crate::config::memory::{Eviction, EvictionOrder};
-use crate::shard::Shard;
 use crate::store::Sample;
 use crate::store::database::Store;
+use crate::store::memory::usage::Tracking;
 
 use super::keyspace::{DbKey, Keyspace};
 
@@ -21,10 +21,91 @@ const CANDIDATES_MAX: usize = 16;
 /// Keys that are chosen at a time: their choice takes a millisecond at most.
 const KEYS_MAX: usize = 500;
 
+/// A key that was chosen for eviction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Victim {
+    /// Its database and name.
+    pub key: DbKey,
+    /// Its [score](Ranking::score) when it was chosen.
+    pub score: u64,
+    /// Bytes of memory that it takes.
+    pub bytes: u64,
+}
+
+/// The order in which a policy evicts the keys of all replicas on a node.
+pub struct Ranking<'a> {
+    /// The replicas.
+    pub keyspace: &'a Keyspace,
+    /// The policy.
+    pub policy: Eviction,
+    /// What the stores record for it.
+    pub tracking: Tracking,
+    /// By shard whose earlier usage is unknown: the time at which its keys count as created.
+    pub loaded_ms: &'a BTreeMap<u16, u64>,
+    /// The time of the node, in Unix milliseconds.
+    pub at_ms: u64,
+}
+
+impl<'a> Ranking<'a> {
+    /// Whether the order depends on the use of keys, which differs between replicas.
+    pub fn depends_on_usage(&self) -> bool {
+        !matches!(
+            self.policy.order,
+            EvictionOrder::Random | EvictionOrder::Ttl
+        )
+    }
+
+    /// The time of a shard. The clock of its leader may be ahead.
+    fn time_of(&self, shard: u16) -> u64 {
+        self.at_ms.max(self.keyspace.shard(shard).applied().at_ms)
+    }
+
+    /// A key of a shard, if it exists.
+    pub fn sample(&self, shard: u16, db: u8, key: &[u8]) -> Option<Sample<'a>> {
+        let store = self.keyspace.shard(shard).store().get(db)?;
+        store.sample_of(key, self.time_of(shard))
+    }
+
+    /// A key of a shard, if it exists, is not locked, and the policy may evict it.
+    pub fn evictable(&self, shard: u16, (db, key): &DbKey) -> Option<Sample<'a>> {
+        let sample = self.sample(shard, *db, key)?;
+        let is_evictable = (sample.expire_at_ms.is_some() || !self.policy.only_expiring)
+            && self.keyspace.shard_of(key) == shard
+            && !self.keyspace.is_locked(key);
+        is_evictable.then_some(sample)
+    }
+
+    /// Whether the last use of a key is unknown, because its shard was loaded since.
+    pub fn is_unknown(&self, shard: u16, sample: &Sample<'_>) -> bool {
+        let seconds = |loaded_ms: &u64| self.time_of(shard).saturating_sub(*loaded_ms) / 1_000;
+        let known_seconds = self.loaded_ms.get(&shard).map(seconds);
+        self.depends_on_usage()
+            && known_seconds.is_some_and(|it| u64::from(sample.idle_seconds) > it)
+    }
+
+    /// The coldness of a key. In a loaded shard, no key is colder than one that was created at the load.
+    pub fn coldness(&self, shard: u16, sample: &Sample<'_>) -> u32 {
+        let at_ms = self.time_of(shard);
+        let of_new = |loaded_ms: &u64| self.tracking.coldness_of_new(at_ms.min(*loaded_ms), at_ms);
+        let most = self.loaded_ms.get(&shard).map_or(u32::MAX, of_new);
+        sample.coldness.min(most)
+    }
+
+    /// The score of a key. The highest is evicted first.
+    pub fn score(&self, shard: u16, sample: &Sample<'_>) -> u64 {
+        match self.policy.order {
+            EvictionOrder::Lru | EvictionOrder::Lrm | EvictionOrder::Lfu => {
+                self.coldness(shard, sample).into()
+            }
+            EvictionOrder::Ttl => u64::MAX - sample.expire_at_ms.unwrap_or(u64::MAX),
+            EvictionOrder::Random => 0,
+        }
+    }
+}
+
 struct Candidate {
-    /// The largest is evicted first.
     score: u64,
-    shard: usize,
+    shard: u16,
     key: DbKey,
 }
 
@@ -45,66 +126,54 @@ impl Default for Candidates {
 
 /// A database of a shard, with the number of its keys that may be evicted.
 struct Source<'k> {
-    shard: usize,
+    shard: u16,
     db: u8,
     store: &'k Store,
     keys: usize,
 }
 
-/// All keys that may be evicted, also in shards that another node leads.
-fn sources(keyspace: &Keyspace, only_expiring: bool) -> Vec<Source<'_>> {
-    let shards = keyspace.shards()[..keyspace.count().into()].iter();
-    let all = shards
-        .enumerate()
-        .flat_map(|(number, shard): (usize, &Shard)| {
-            shard.store().iter().map(move |(db, store)| Source {
-                shard: number,
-                db,
-                store,
-                keys: match only_expiring {
-                    true => store.expiring(),
-                    false => store.len(),
-                },
-            })
-        });
+/// The keys of these shards that may be evicted.
+fn sources<'k>(ranking: &Ranking<'k>, shards: &[u16]) -> Vec<Source<'k>> {
+    let (keyspace, only_expiring) = (ranking.keyspace, ranking.policy.only_expiring);
+    let all = shards.iter().flat_map(|&shard| {
+        let stores = keyspace.shard(shard).store().iter();
+        stores.map(move |(db, store)| Source {
+            shard,
+            db,
+            store,
+            keys: match only_expiring {
+                true => store.expiring(),
+                false => store.len(),
+            },
+        })
+    });
     all.filter(|source| source.keys > 0).collect()
 }
 
-fn score(order: EvictionOrder, sample: &Sample<'_>) -> u64 {
-    match order {
-        EvictionOrder::Lru | EvictionOrder::Lrm | EvictionOrder::Lfu => sample.coldness.into(),
-        EvictionOrder::Ttl => u64::MAX - sample.expire_at_ms.unwrap_or(u64::MAX),
-        EvictionOrder::Random => 0,
-    }
-}
-
 impl Candidates {
-    /// Forgets the candidates: they were chosen by another policy.
-    pub fn clear(&mut self) {
-        self.candidates.clear();
-    }
-
-    /// Chooses keys that take `bytes` of memory, or as many as are found quickly. `samples`: keys that are examined for
-    /// each of them. Returns `None` if no key may be evicted, by this node or by another one.
+    /// Chooses keys that take `bytes` of memory, or as many as are found quickly, and returns them with their shards.
+    /// `shards`: where to look, in ascending order. `pending`: keys that were chosen before. `samples`: keys that are
+    /// examined for each chosen one.
     pub fn choose(
         &mut self,
-        keyspace: &Keyspace,
-        eviction: Eviction,
+        ranking: &Ranking<'_>,
+        shards: &[u16],
+        pending: &BTreeSet<DbKey>,
         samples: usize,
-        (bytes, at_ms): (usize, u64),
-    ) -> Option<BTreeSet<DbKey>> {
-        let mut sources = sources(keyspace, eviction.only_expiring);
-        if sources.is_empty() {
-            return None;
-        }
-        let (mut chosen, mut freed) = (BTreeSet::new(), 0);
-        sources.retain(|source| keyspace.can_execute(source.shard as u16));
+        bytes: usize,
+    ) -> Vec<(u16, Victim)> {
+        let sources = sources(ranking, shards);
         let total = sources.iter().map(|source| source.keys).sum::<usize>();
-        if total == 0 {
-            return Some(chosen);
-        }
-        for _ in 0..2 * KEYS_MAX {
-            if freed >= bytes || chosen.len() == KEYS_MAX {
+        (self.candidates).retain(|it| shards.binary_search(&it.shard).is_ok());
+        let (mut chosen, mut freed) = (BTreeMap::new(), 0);
+        let keys_max = KEYS_MAX.min(total.saturating_sub(pending.len()));
+        // The keys of one sample belong to one shard, which may have only hot ones. So a choice needs several samples.
+        let first = match self.candidates.len() < CANDIDATES_MAX / 2 {
+            true => CANDIDATES_MAX,
+            false => 0,
+        };
+        for draw in 0..2 * (keys_max + CANDIDATES_MAX) {
+            if freed >= bytes || chosen.len() == keys_max {
                 break;
             }
             let mut nth = self.random.usize(..total);
@@ -113,61 +182,58 @@ impl Candidates {
                 nth = nth.saturating_sub(source.keys);
                 is_here
             });
-            self.examine(source?, eviction, samples, at_ms);
-            let Some((key, bytes)) = self.take_best(keyspace, eviction.order, at_ms) else {
-                continue;
-            };
-            if chosen.insert(key) {
-                freed += bytes;
+            let source = source.expect("the total is that of the sources");
+            let is_taken = |key: &DbKey| pending.contains(key) || chosen.contains_key(key);
+            self.examine(ranking, source, samples, &is_taken);
+            if draw >= first
+                && let Some((shard, victim)) = self.take_best(ranking)
+            {
+                freed += victim.bytes as usize;
+                chosen.insert(victim.key.clone(), (shard, victim));
             }
         }
-        Some(chosen)
+        chosen.into_values().collect()
     }
 
     /// Examines some keys and keeps the best candidates.
-    fn examine(&mut self, source: &Source<'_>, eviction: Eviction, samples: usize, at_ms: u64) {
+    fn examine(
+        &mut self,
+        ranking: &Ranking<'_>,
+        source: &Source<'_>,
+        samples: usize,
+        is_taken: &dyn Fn(&DbKey) -> bool,
+    ) {
         let mut left = samples;
         let random = self.random.u64(..);
         let candidates = &mut self.candidates;
         let mut examine = |sample: Sample<'_>| {
-            let score = score(eviction.order, &sample);
+            let score = ranking.score(source.shard, &sample);
             let is_known = |it: &Candidate| it.key.0 == source.db && *it.key.1 == *sample.key;
             let worst = (0..candidates.len()).min_by_key(|&at| candidates[at].score);
             let worst = worst.filter(|_| candidates.len() == CANDIDATES_MAX);
             let is_better = worst.is_none_or(|at| candidates[at].score < score);
             if is_better && !candidates.iter().any(is_known) {
-                if let Some(worst) = worst {
-                    candidates.swap_remove(worst);
+                let (shard, key) = (source.shard, (source.db, sample.key.into()));
+                if !is_taken(&key) {
+                    if let Some(worst) = worst {
+                        candidates.swap_remove(worst);
+                    }
+                    candidates.push(Candidate { score, shard, key });
                 }
-                candidates.push(Candidate {
-                    score,
-                    shard: source.shard,
-                    key: (source.db, sample.key.into()),
-                });
             }
             left -= 1;
             left > 0
         };
-        (source.store).sample(random, at_ms, eviction.only_expiring, &mut examine);
+        let (at_ms, policy) = (ranking.time_of(source.shard), ranking.policy);
+        (source.store).sample(random, at_ms, policy.only_expiring, &mut examine);
     }
 
-    /// Removes the best candidate, and returns it with its bytes of memory unless it was used or removed meanwhile.
-    fn take_best(
-        &mut self,
-        keyspace: &Keyspace,
-        order: EvictionOrder,
-        at_ms: u64,
-    ) -> Option<(DbKey, usize)> {
+    /// Removes the best candidate, and returns it unless it was used, locked or removed meanwhile.
+    fn take_best(&mut self, ranking: &Ranking<'_>) -> Option<(u16, Victim)> {
         let best = (0..self.candidates.len()).max_by_key(|&at| self.candidates[at].score)?;
-        let best = self.candidates.swap_remove(best);
-        let shard = keyspace.shards().get(best.shard)?;
-        let sample = shard
-            .store()
-            .get(best.key.0)?
-            .sample_of(&best.key.1, at_ms)?;
-        let is_valid = keyspace.can_execute(shard.number())
-            && keyspace.shard_of(&best.key.1) == shard.number()
-            && score(order, &sample) >= best.score;
-        is_valid.then_some((best.key, sample.bytes))
+        let Candidate { score, shard, key } = self.candidates.swap_remove(best);
+        let sample = ranking.evictable(shard, &key)?;
+        let bytes = sample.bytes as u64;
+        (ranking.score(shard, &sample) >= score).then_some((shard, Victim { key, score, bytes }))
     }
 }

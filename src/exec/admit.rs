@@ -4,19 +4,16 @@
 //! parked. `maxmemory` gates the start of a unit only. The [hard limits](limit_error) also end it, and undo all of it.
 
 use crate::command::data::{Command, Counted, Many};
-use crate::command::encode::Change;
 use crate::command::id::CommandId;
-use crate::command::op::{Action, Event, Op};
+use crate::command::op::Action;
 use crate::command::spec::{CommandSpec, flag};
 use crate::config::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::disk::wal::PAYLOAD_BYTES_MAX;
 use crate::node::clients::message::Message;
 use crate::node::context::{Context, Flow, Request, Tally};
 use crate::node::loans::Lack;
-use crate::node::peers::EVICTION_VERSION;
 use crate::node::peers::condition::Shortage;
 use crate::node::peers::messages::Attempt;
-use crate::node::pubsub::notifications;
 use crate::node::{Node, Stall};
 use crate::order::outcome::{Failure, Refusal};
 use crate::reactor::net::Net;
@@ -24,17 +21,12 @@ use crate::reactor::timer::Nanos;
 use crate::shard::section::ENTRY_BYTES_MAX;
 use crate::slot;
 use crate::store::working;
-use crate::testing::buggify::{self, Size};
 use crate::wire::reply::{NO_MEMORY_LEFT, encoded};
 
+use super::eviction::{self, evict};
 use super::once;
+use super::overload::{COPIES, UNCOMMITTED_BYTES_MAX, is_overloaded};
 
-/// Bytes of uncommitted work beyond which writers wait.
-const UNCOMMITTED_BYTES_MAX: usize = 256 << 20;
-/// The same at least, however low `maxmemory` is.
-const UNCOMMITTED_BYTES_MIN: usize = 2 << 20;
-/// Uncommitted work takes at most this part of `maxmemory`, and of the memory of the process.
-const UNCOMMITTED_DIVISOR: usize = 16;
 /// Bytes that one unit may log: enough for the longest value, and for the units before it in the same record.
 const CHANGES_BYTES_MAX: usize = 640 << 20;
 const _: () = assert!(
@@ -44,8 +36,6 @@ const _: () = assert!(
 );
 /// Requests and changes of more bytes need memory for their copies before they are accepted.
 pub const LONG_BYTES: usize = 1 << 20;
-/// Copies of a request that a node holds at once: on links, in the store, and on their way to the disk.
-const COPIES: usize = 4;
 /// Keys that a full node always deletes with one command, and bytes that it always logs for one transaction.
 const DELETED_KEYS_MIN: usize = 64;
 const LOGGED_BYTES_MIN: u64 = 4 << 10;
@@ -169,7 +159,7 @@ fn shortage_error(node: &Node, shard: u16, space: Space, lack: Lack) -> Option<&
     let log = &node.engine.log;
     match space {
         Space::Little => log.rejects_deletes().then_some(NO_SPACE_LEFT.text),
-        Space::Memory if is_exhausted(node, lack) => Some(OUT_OF_MEMORY),
+        Space::Memory if is_exhausted(node, shard, lack) => Some(OUT_OF_MEMORY),
         Space::Memory if lacks_memory(node) => Some(NO_MEMORY_LEFT),
         _ if node.engine.keyspace.is_full() => Some(STORE_FULL),
         _ if log.is_full() || lack.space => Some(DISK_FULL),
@@ -187,18 +177,18 @@ pub fn refusal(node: &Node, shard: u16, needs: Needs, lack: Lack) -> Option<Fail
     if needs.may_write && !node.lifecycle.stopping.accepts_writes() && !needs.is_due {
         return Some(STOPPING);
     }
-    let of_script =
-        (needs.denies_oom && is_exhausted(node, lack)).then_some(Failure::failed(OUT_OF_MEMORY));
+    let of_script = (needs.denies_oom && is_exhausted(node, shard, lack))
+        .then_some(Failure::failed(OUT_OF_MEMORY));
     needs
         .space
         .and_then(|space| write_error(node, shard, space, lack))
         .or(of_script)
 }
 
-/// Whether this node, or a lender of the present unit, exceeds `maxmemory`.
+/// Whether this node, a follower of the shard, or a lender of the present unit, exceeds `maxmemory`.
 #[inline]
-fn is_exhausted(node: &Node, lack: Lack) -> bool {
-    node.memory.is_exhausted || lack.memory
+fn is_exhausted(node: &Node, shard: u16, lack: Lack) -> bool {
+    node.memory.is_exhausted || lack.memory || eviction::has_full_follower(node, shard)
 }
 
 /// Whether the process has only its reserve of memory left.
@@ -303,23 +293,6 @@ pub fn message_error(node: &Node) -> Option<&'static str> {
     (has_many && node.memory.account.spare() < 0).then_some(NO_MEMORY_LEFT)
 }
 
-/// Whether so much is uncommitted that writers have to wait. While the node becomes a cluster, anything is too much.
-#[inline]
-fn is_overloaded(node: &Node) -> bool {
-    let bytes = node.engine.uncommitted_bytes();
-    if bytes <= buggify::size(Size::Uncommitted, UNCOMMITTED_BYTES_MIN) {
-        return node.waiting.founding.is_some();
-    }
-    let limit = Some(node.config.options.memory.bytes_max).filter(|&limit| limit > 0);
-    let account = &node.memory.account;
-    let memory = account.bytes_max().min(limit.unwrap_or(usize::MAX));
-    let of_others = node.peers.as_ref().map(|it| it.conditions.spare_bytes());
-    let spare = account.spare_bytes().min(of_others.unwrap_or(usize::MAX));
-    let most = (memory / UNCOMMITTED_DIVISOR).min(spare / (2 * COPIES));
-    bytes > most.min(buggify::size(Size::Uncommitted, UNCOMMITTED_BYTES_MAX))
-        || node.waiting.founding.is_some()
-}
-
 /// Whether no other node can have led the shard since the present request has arrived. If not, the lease is renewed.
 #[inline]
 pub fn has_lease(node: &mut Node, net: &Net<'_, Node>, shard: u16) -> bool {
@@ -393,6 +366,7 @@ pub fn wait(ctx: &mut Context<'_, '_, '_>, shard: u16, needs: Needs) -> Option<F
         // A blocked command runs again at ticks, at which other writers may always have taken the room.
         true if is_overloaded(node) && ctx.request.tally != Tally::Again => Stall::Commit,
         true if evict(node) && needs.space != Some(Space::Little) => Stall::Turn,
+        true if eviction::is_behind(node) && needs.space != Some(Space::Little) => Stall::Eviction,
         true => return None,
     });
     Some(Flow::Locked)
@@ -425,6 +399,7 @@ pub fn resume_stalled(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
                 is_lost(node, shard) || has_lease(node, net, shard) || is_lease_overdue(node, shard)
             }
             Stall::Commit => !is_overloaded(node),
+            Stall::Eviction => !eviction::is_behind(node),
             Stall::Turn | Stall::Keys => true,
         };
         if is_over {
@@ -434,68 +409,4 @@ pub fn resume_stalled(node: &mut Node, net: &mut Net<'_, Node>) -> bool {
     });
     node.waiting.stalled = stalled;
     has_room && net.random().is_multiple_of(2)
-}
-
-/// Evicts keys if the node exceeds `maxmemory`, a limited number at a time. Returns true if more have to follow. Their
-/// removal is in the log, so that all replicas stay equal: each node evicts keys of the shards that it leads.
-#[inline]
-pub fn evict(node: &mut Node) -> bool {
-    let excess = node.excess_bytes();
-    node.memory.is_exhausted = excess > 0;
-    excess > 0 && evict_bytes(node, excess) && node.excess_bytes() > 0
-}
-
-/// Whether `maxmemory` rejects a command that needs memory but has no keys. Evicts keys first.
-pub fn is_out_of_memory(node: &mut Node) -> bool {
-    evict(node);
-    node.memory.is_exhausted
-}
-
-/// Returns true if it has evicted a key.
-fn evict_bytes(node: &mut Node, bytes: usize) -> bool {
-    let limit = node.config.options.memory;
-    let can_write = node.engine.keyspace.borrowed().is_none()
-        && !node.is_loading()
-        && write_error(node, 0, Space::Little, Lack::default()).is_none()
-        && !is_overloaded(node);
-    let Some(eviction) = limit
-        .eviction
-        .filter(|_| can_write && node.waiting.pause.is_none())
-    else {
-        return false;
-    };
-    let (at_ms, candidates) = (node.engine.at_ms(), &mut node.memory.candidates);
-    let Some(mut chosen) = candidates.choose(
-        &node.engine.keyspace,
-        eviction,
-        limit.samples,
-        (bytes, at_ms),
-    ) else {
-        return false;
-    };
-    node.memory.is_exhausted = false;
-    let keyspace = &node.engine.keyspace;
-    chosen.retain(|(_, key)| {
-        !node.is_transferring(keyspace.shard_of(key)) && !keyspace.is_locked(key)
-    });
-    let event = match node.common_version() < EVICTION_VERSION {
-        true => Event::Del,
-        false => Event::Evicted,
-    };
-    for (db, key) in &chosen {
-        let (engine, action) = (&mut node.engine, Action::Remove { event });
-        let shard = engine.keyspace.shard_of(key);
-        engine.keyspace.change(
-            shard,
-            &Change::One(Op {
-                db: *db,
-                key,
-                action,
-            }),
-            at_ms,
-            &mut engine.changes,
-        );
-        notifications::hold(node, shard);
-    }
-    !chosen.is_empty()
 }

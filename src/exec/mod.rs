@@ -14,7 +14,7 @@
 //! and do not wait.
 //!
 //! - [`unit`](mod@unit): a request as a value. [`run`](mod@run): its steps. [`admit`]: leadership, memory and log
-//!   space, before the first write.
+//!   space, before the first write. [`eviction`]: keys are removed for `maxmemory`.
 //! - [`command`]: the one function that executes a command. [`account`]: MONITOR, statistics and the slow log.
 //! - [`call`], [`script`]: Lua. [`blocking`], [`wake`]: blocked clients. [`later`]: reads that take long.
 //!   [`migrate`]: transfers to other servers. [`loans`]: units across shards.
@@ -25,11 +25,13 @@ pub mod admit;
 pub mod blocking;
 pub mod call;
 pub mod command;
+pub mod eviction;
 pub mod hold;
 pub mod later;
 pub mod loans;
 pub mod migrate;
 pub mod once;
+mod overload;
 pub mod reads;
 pub mod release;
 pub mod run;

@@ -162,15 +162,20 @@ impl Node {
     /// Applies the options for memory.
     pub(super) fn configure_memory(&mut self) {
         self.set_tracking();
-        self.memory.candidates.clear();
+        (self.memory.evictions).set_policy(self.config.options.memory.eviction);
         (self.memory.account).set_target(self.config.options.memory.bytes_max);
         self.measure_overhead();
     }
 
     /// Lets all shards record what the policy needs; also those that were received since the last call.
     pub fn set_tracking(&mut self) {
+        self.engine.keyspace.set_tracking(self.tracking());
+    }
+
+    /// What the policy needs to know about the use of keys.
+    pub fn tracking(&self) -> Tracking {
         let limit = &self.config.options.memory;
-        let tracking = match limit.eviction.map(|eviction| eviction.order) {
+        match limit.eviction.map(|eviction| eviction.order) {
             Some(EvictionOrder::Lfu) => Tracking::Frequency {
                 log_factor: limit.log_factor,
                 decay_minutes: limit.decay_minutes,
@@ -179,7 +184,6 @@ impl Node {
             Some(EvictionOrder::Lru | EvictionOrder::Random | EvictionOrder::Ttl) | None => {
                 Tracking::Recency
             }
-        };
-        self.engine.keyspace.set_tracking(tracking);
+        }
     }
 }

@@ -7,7 +7,7 @@
 //! - [`auth`]: their users, rights and passwords. [`pubsub`]: what they listen to, and what they have in their caches.
 //! - [`functions`]: function libraries. [`long_script`]: a script that takes long. [`memory`]: `maxmemory`.
 //! - [`catalog`]: stored users, functions, tables and settings. [`migrating`]: the keys that MIGRATE is sending.
-//! - [`sql`]: SQL, which another process computes.
+//! - [`eviction`]: the keys to evict. [`sql`]: SQL, which another process computes.
 //! - [`stats`]: what is measured and reported.
 //! - [`peers`]: the other nodes of the cluster. [`loans`]: units across shards. [`moves`]: keys change shards.
 //! - [`context`]: what a command runs with, and what it returns.
@@ -20,6 +20,7 @@ pub mod catalog;
 pub mod clients;
 pub mod context;
 pub mod dump;
+pub mod eviction;
 pub mod functions;
 pub mod loans;
 pub mod long_script;
@@ -46,7 +47,6 @@ use crate::config::values::{Origin, Values};
 use crate::data::files::{self, Files};
 use crate::data::identity::Identity;
 use crate::engine::Engine;
-use crate::engine::eviction::Candidates;
 use crate::engine::keyspace::Keyspace;
 use crate::engine::snapshots::Policy;
 use crate::engine::startup::LoadOptions;
@@ -177,6 +177,8 @@ pub enum Stall {
     Commit,
     /// Keys that are lent, or in another shard. Only a forwarded unit waits for them.
     Keys,
+    /// The eviction of keys that other nodes lead.
+    Eviction,
     /// The next turn.
     Turn,
 }
@@ -679,8 +681,8 @@ pub struct Memory {
     pub(super) measured_at: Nanos,
     /// When the budget of the logs was last divided.
     pub(super) divided_at: Nanos,
-    /// The next keys to evict.
-    pub candidates: Candidates,
+    /// The state of eviction.
+    pub evictions: eviction::Evictions,
     /// Bytes that counted at the end of the last turn, besides keys and values.
     pub(super) overhead: usize,
     /// Whether writes that need memory are rejected, as of the start of the last unit that may write.

@@ -9,7 +9,7 @@ use crate::config::PASSWORDS_WITHOUT_SECRET;
 use crate::engine::batches::Outcome;
 use crate::engine::startup::Loaded;
 use crate::engine::{Event, Job, Thread};
-use crate::exec::{admit, release};
+use crate::exec::{admit, eviction, release};
 use crate::node::catalog::renewal;
 use crate::node::clients::answer;
 use crate::node::clients::client::Client;
@@ -50,7 +50,7 @@ impl App for Node {
     }
 
     fn commit(cx: &mut Cx<'_, Node>) {
-        if admit::evict(cx.app) {
+        if eviction::evict(cx.app) {
             // There is more to evict.
             cx.net.call_later(Duration::ZERO, |_| {});
         }
@@ -140,6 +140,7 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             snapshot_send::forget(cx.app, shard);
             scan::forget(cx.app, shard);
             dump::forget(cx.app, shard);
+            cx.app.memory.evictions.on_loaded(shard);
         }
         Event::SnapshotsFinished(is_done) => {
             cx.app
@@ -153,6 +154,9 @@ fn process(cx: &mut Cx<'_, Node>, event: Event<Held>) {
             let Loaded { identity, map } = *loaded;
             take_shard_count(cx.app, identity.shards, map.is_some());
             cx.app.lifecycle.name = identity.node;
+            for shard in (0..cx.app.engine.keyspace.count()).filter(|_| map.is_some()) {
+                cx.app.memory.evictions.on_loaded(shard);
+            }
             cluster::start(cx, map);
             // A member needs neither --cluster nor --join, so its options have not shown this. Its command line must
             // keep working.

@@ -125,6 +125,8 @@ pub struct Sample<'a> {
     pub expire_at_ms: Option<u64>,
     /// How well it can be missed: seconds since its last access, or 255 minus the counter of its accesses.
     pub coldness: u32,
+    /// Seconds for which it has been unused at least.
+    pub idle_seconds: u32,
     /// Bytes of memory that it takes.
     pub bytes: usize,
 }

@@ -34,6 +34,12 @@ impl Keyspace {
             .sum()
     }
 
+    /// Bytes of that memory that are in use in one shard.
+    pub fn shard_bytes(&self, number: u16) -> usize {
+        let store = self.shard(number).store();
+        store.memory_bytes() - store.free_bytes()
+    }
+
     /// Memory that is allocated, but not for keys and values.
     pub fn reserved(&self) -> Reserved {
         let waiting = self.removed.waiting.iter().map(DeferredFree::bytes);

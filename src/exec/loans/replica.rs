@@ -15,7 +15,7 @@ use crate::disk::header::LOANS_FORMAT;
 use crate::engine::keyspace::replicas::Keeping;
 use crate::engine::keyspace::{DbKey, KeyChanges};
 use crate::exec::admit::{self, Space};
-use crate::exec::once;
+use crate::exec::{eviction, once};
 use crate::loan::borrower::Borrower;
 use crate::loan::lender::{Admission, Keys, Lender};
 use crate::loan::message::{Contents, Demand, Message, Refusal, Request, Watched};
@@ -152,7 +152,7 @@ impl Keys for Leading<'_> {
     }
 
     fn contents(&mut self, request: &Request) -> Contents {
-        admit::evict(self.node);
+        eviction::evict(self.node);
         if request.round == 0 {
             self.touch(&request.demand);
         }

@@ -15,6 +15,7 @@ use crate::command::op::Op;
 use crate::command::session::united_numbers;
 use crate::disk::header::MOVES_FORMAT;
 use crate::engine::keyspace::KeyChanges;
+use crate::exec::eviction;
 use crate::node::Node;
 use crate::store::HashSeed;
 use crate::store::census::INDEX_BYTES;
@@ -169,6 +170,7 @@ pub fn is_step(changes: &[u8]) -> bool {
 
 /// Executes the changes of a step in a shard that this node leads. The next record joins the same entry.
 pub fn apply(node: &mut Node, shard: u16, changes: &[u8]) {
+    eviction::send_departing(node, shard, changes);
     let (at_ms, engine) = (node.engine.at_ms(), &mut node.engine);
     engine.log.raise_version(MOVES_FORMAT);
     engine.keyspace.begin_unit();

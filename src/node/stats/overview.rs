@@ -46,9 +46,10 @@ impl Node {
         let hard_limit = used.saturating_add_signed(room);
         let limit = Some(options.memory.bytes_max).filter(|it| (1..hard_limit).contains(it));
         let evicts = limit.is_some() && options.memory.eviction.is_some();
-        // Only leaders evict.
-        let is_stuck =
-            self.memory.is_exhausted && self.led_shards().any(|(shard, _)| shard != META);
+        // Writes are rejected in the shards that it leads, and by the leaders that it has warned.
+        let is_stuck = self.memory.is_exhausted
+            && (self.led_shards().any(|(shard, _)| shard != META)
+                || !self.memory.evictions.warned.is_empty());
         let is_full = room < 0
             || engine.keyspace.is_full()
             || self.excess_bytes() > 0 && (!evicts || is_stuck);

@@ -5,7 +5,7 @@ use crate::command::glob::Glob;
 use crate::command::id::CommandId;
 use crate::command::spec::flag;
 use crate::command::{parse, table};
-use crate::exec::admit;
+use crate::exec::{admit, eviction};
 use crate::node::context::{Context, Flow, Observer};
 use crate::node::peers::{NO_FUNCTIONS, ScriptKind, frames};
 use crate::script::library::flag_names;
@@ -47,7 +47,7 @@ fn change(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) -> 
     if ctx.node.common_version() < LIBRARIES_VERSION {
         return ctx.error(NO_FUNCTIONS);
     }
-    if table::spec(command).is(flag::DENYOOM) && admit::is_out_of_memory(ctx.node) {
+    if table::spec(command).is(flag::DENYOOM) && eviction::is_out_of_memory(ctx.node) {
         return ctx.error(admit::OUT_OF_MEMORY);
     }
     catalog::change(ctx, command, args)

@@ -99,6 +99,25 @@ impl Tracking {
         }
     }
 
+    /// Seconds for which a key has been unused at least. A frequency has the time in minutes.
+    pub(in crate::store) fn idle_seconds(self, record: u32, at_ms: u64) -> u32 {
+        match self {
+            Tracking::Recency | Tracking::Modification => idle_seconds(record, at_ms),
+            Tracking::Frequency { .. } => {
+                (minute(at_ms).wrapping_sub(record >> 8) & 0xFFFF).saturating_sub(1) * 60
+            }
+        }
+    }
+
+    /// The coldness of a key that was not used after its creation.
+    pub fn coldness_of_new(self, created_ms: u64, at_ms: u64) -> u32 {
+        let usage = Usage {
+            tracking: self,
+            ..Usage::UNRECORDED
+        };
+        self.coldness(usage.next(|| None, created_ms), at_ms)
+    }
+
     /// How well a key can be missed: the seconds since its last access, or 255 minus its counter.
     pub(in crate::store) fn coldness(self, record: u32, at_ms: u64) -> u32 {
         match self {

@@ -1,0 +1,27 @@
+//! The replicas with which this node exchanges messages about eviction.
+
+use crate::node::Node;
+use crate::node::eviction::messages::SHARED_EVICTION_VERSION;
+use crate::topology::map::{NodeId, ReplicaId};
+
+/// The ticks since this node has started.
+pub(super) fn ticks(node: &Node) -> u64 {
+    node.peers.as_ref().map_or(0, |peers| peers.ticks)
+}
+
+/// The node of a replica, if it is another one that can be sent messages now.
+pub(super) fn receiver(node: &Node, replica: u64) -> Option<NodeId> {
+    let (peers, to) = (node.peers.as_ref()?, ReplicaId(replica).node());
+    let link = peers.links.to(to).filter(|_| to != peers.own.node)?;
+    (link.is_ready() && link.speaks(SHARED_EVICTION_VERSION)).then_some(to)
+}
+
+/// The leader of a shard, if it is another node that can be sent messages now.
+pub(super) fn remote_leader(node: &Node, shard: u16) -> Option<NodeId> {
+    receiver(node, node.engine.keyspace.leader(shard)?)
+}
+
+/// Whether this node has a replica of a data shard.
+pub(super) fn holds(node: &Node, shard: u16) -> bool {
+    shard < node.engine.keyspace.count() && !node.engine.keyspace.is_absent(shard)
+}

@@ -1,0 +1,276 @@
+//! Eviction: a node that exceeds `maxmemory` chooses keys among all its replicas, and their leaders remove them.
+//!
+//! A removal is a write like any other, so all replicas stay equal. Keys of other leaders are
+//! [pending](crate::node::eviction::Pending) until this node has applied their removal, and count as freed meanwhile.
+//! The replicas of a shard are usually full at the same time. So a request names the applied index of its sender, and
+//! the leader deducts what it has evicted after that entry.
+
+use std::collections::BTreeMap;
+
+use super::overload::is_overloaded;
+use crate::command::encode::{self, Change};
+use crate::command::op::{Action, Event, Op};
+use crate::engine::eviction::{Ranking, Victim};
+use crate::engine::keyspace::DbKey;
+use crate::node::Node;
+use crate::node::eviction::messages::{Message, Receipt, Request, SHARED_EVICTION_VERSION, Usage};
+use crate::node::eviction::{FullFollower, History, Queue};
+use crate::node::peers::EVICTION_VERSION;
+use crate::node::pubsub::notifications;
+use crate::topology::map::{NodeId, ReplicaId};
+
+/// Pending keys take this part of `maxmemory`, or half of a larger excess: other nodes choose keys for the same excess.
+const PENDING_DIVISOR: usize = 32;
+/// Number of pending keys beyond which no further ones are chosen.
+const PENDING_KEYS_MAX: usize = 8_000;
+/// While keys are pending, writes wait if the excess is above this part of `maxmemory`, and above so many bytes.
+const TOLERATED_DIVISOR: usize = 16;
+const TOLERATED_BYTES_MIN: usize = 256 << 10;
+/// Longest key whose usage is sent to other nodes without a request for its eviction, in bytes.
+pub const USAGE_KEY_BYTES_MAX: usize = 4 << 10;
+
+/// Evicts keys if the node exceeds `maxmemory`, a limited number at a time. Returns true if more have to follow.
+#[inline]
+pub fn evict(node: &mut Node) -> bool {
+    if node.excess_bytes() == 0 {
+        node.memory.is_exhausted = false;
+        return false;
+    }
+    // A unit that borrows does not see the replicas.
+    node.engine.keyspace.borrowed().is_none() && evict_excess(node)
+}
+
+/// Whether `maxmemory` rejects a command that needs memory but has no keys. Evicts keys first.
+pub fn is_out_of_memory(node: &mut Node) -> bool {
+    evict(node);
+    node.memory.is_exhausted
+}
+
+/// Whether writes have to wait until other leaders have evicted keys.
+#[inline]
+pub fn is_behind(node: &Node) -> bool {
+    let tolerated = node.config.options.memory.bytes_max / TOLERATED_DIVISOR;
+    node.memory.evictions.pending.bytes > 0
+        && excess_bytes(node) > tolerated.max(TOLERATED_BYTES_MIN)
+}
+
+/// Whether a shard that this node leads must not grow, because a follower is full and has nothing to evict.
+#[inline]
+pub fn has_full_follower(node: &Node, shard: u16) -> bool {
+    let followers = &node.memory.evictions.full_followers;
+    let is_reached = |follower: &FullFollower| {
+        let bytes = node.engine.keyspace.shard_bytes(shard);
+        node.place().is_some_and(|it| it.0.epoch == follower.epoch)
+            && follower.limit.is_some_and(|it| bytes >= it.0)
+    };
+    !followers.is_empty()
+        && (followers.range((shard, 0)..=(shard, NodeId::MAX))).any(|it| is_reached(it.1))
+}
+
+/// The bytes to evict. A snapshot that is being received takes memory only until it replaces a store.
+pub fn excess_bytes(node: &Node) -> usize {
+    let (peers, excess) = (node.peers.as_ref(), node.excess_bytes());
+    match peers.is_some_and(|it| !it.snapshots.incoming.is_empty()) {
+        true => excess.min(excess_of_keys(node)),
+        false => excess,
+    }
+}
+
+/// The bytes by which keys and values alone exceed `maxmemory`, if that is set.
+pub fn excess_of_keys(node: &Node) -> usize {
+    match node.config.options.memory.bytes_max {
+        0 => 0,
+        limit => node.engine.keyspace.dataset_bytes().saturating_sub(limit),
+    }
+}
+
+/// The data shards in which the policy may evict a key.
+pub fn evictable_shards(node: &Node) -> impl Iterator<Item = u16> {
+    let (keyspace, policy) = (&node.engine.keyspace, node.config.options.memory.eviction);
+    (0..keyspace.count()).filter(move |&shard| {
+        let store = keyspace.shard(shard).store();
+        policy.is_some_and(|it| match it.only_expiring {
+            true => store.expiring() > 0,
+            false => !store.is_empty(),
+        })
+    })
+}
+
+/// The order of eviction; `None` if the policy is `noeviction`.
+pub fn ranking(node: &Node) -> Option<Ranking<'_>> {
+    Some(Ranking {
+        keyspace: &node.engine.keyspace,
+        policy: node.config.options.memory.eviction?,
+        tracking: node.tracking(),
+        loaded_ms: &node.memory.evictions.loaded_ms,
+        at_ms: node.engine.at_ms(),
+    })
+}
+
+/// Whether this node can remove keys of a shard itself.
+pub fn can_remove(node: &Node, shard: u16) -> bool {
+    node.engine.keyspace.can_execute(shard) && !node.is_transferring(shard)
+}
+
+/// Whether this node may log evictions now.
+fn may_evict(node: &Node) -> bool {
+    !node.is_loading()
+        && node.waiting.pause.is_none()
+        && node.lifecycle.stopping.accepts_writes()
+        && !node.engine.log.rejects_deletes()
+        && !is_overloaded(node)
+}
+
+/// Whether the leader of a shard takes requests, unless it is known to have an earlier version.
+fn takes_requests(node: &Node, shard: u16) -> bool {
+    let leader = node.engine.keyspace.leader(shard);
+    node.lifecycle.peer_version >= SHARED_EVICTION_VERSION
+        && node.peers.as_ref().is_some_and(|peers| {
+            let link = leader.and_then(|it| peers.links.to(ReplicaId(it).node()));
+            link.is_none_or(|it| !it.is_ready() || it.speaks(SHARED_EVICTION_VERSION))
+        })
+}
+
+/// Chooses keys, removes those of its own shards, and queues the others. Returns true if more have to follow.
+fn evict_excess(node: &mut Node) -> bool {
+    let queues = &node.memory.evictions.queues;
+    let is_silent = |shard| queues.get(&shard).is_some_and(Queue::is_silent);
+    let mut shards: Vec<u16> = evictable_shards(node)
+        .filter(|&shard| can_remove(node, shard) || !is_silent(shard))
+        .collect();
+    node.memory.is_exhausted = shards.is_empty();
+    shards.retain(|&shard| can_remove(node, shard) || takes_requests(node, shard));
+    let is_shared = shards.iter().any(|&shard| !can_remove(node, shard));
+    let bytes = unchosen_bytes(node, is_shared);
+    if shards.is_empty() || bytes == 0 || !may_evict(node) {
+        return false;
+    }
+    let mut candidates = std::mem::take(&mut node.memory.evictions.candidates);
+    let (pending, samples) = (
+        &node.memory.evictions.pending.keys,
+        node.config.options.memory.samples,
+    );
+    let chosen = ranking(node).map(|it| candidates.choose(&it, &shards, pending, samples, bytes));
+    node.memory.evictions.candidates = candidates;
+    let chosen = chosen.unwrap_or_default();
+    let has_chosen = !chosen.is_empty();
+    for (shard, victim) in chosen {
+        if can_remove(node, shard) {
+            remove(node, shard, &victim);
+        } else {
+            let evictions = &mut node.memory.evictions;
+            evictions.pending.add(&victim);
+            let queue = evictions.queues.entry(shard).or_default();
+            queue.waiting.push(victim);
+        }
+    }
+    has_chosen && unchosen_bytes(node, is_shared) > 0
+}
+
+/// The bytes for which keys have to be chosen now. `is_shared`: other leaders will evict some of them.
+fn unchosen_bytes(node: &Node, is_shared: bool) -> usize {
+    let (excess, pending) = (excess_bytes(node), &node.memory.evictions.pending);
+    let window = (node.config.options.memory.bytes_max / PENDING_DIVISOR).max(excess.div_ceil(2));
+    match is_shared {
+        true if pending.keys.len() >= PENDING_KEYS_MAX => 0,
+        true => excess.min(window).saturating_sub(pending.bytes),
+        false => excess.saturating_sub(pending.bytes),
+    }
+}
+
+/// The recent evictions in a shard that this node leads.
+fn history(node: &mut Node, number: u16) -> &mut History {
+    let (shard, evictions) = (
+        node.engine.keyspace.shard(number),
+        &mut node.memory.evictions,
+    );
+    let history = evictions.histories.entry(number);
+    let history = history.or_insert_with(|| History::new(shard));
+    if history.term != shard.hard_state().term {
+        *history = History::new(shard);
+    }
+    history.settle(shard, &mut evictions.outgoing);
+    history
+}
+
+/// Evicts a key of a shard that this node leads.
+fn remove(node: &mut Node, shard: u16, victim: &Victim) {
+    if node.peers.is_some() {
+        let last_index = node.engine.keyspace.shard(shard).last_index();
+        history(node, shard).add(last_index, victim.bytes);
+    }
+    let event = match node.common_version() < EVICTION_VERSION {
+        true => Event::Del,
+        false => Event::Evicted,
+    };
+    let op = Op {
+        db: victim.key.0,
+        key: &victim.key.1,
+        action: Action::Remove { event },
+    };
+    let (at_ms, engine) = (node.engine.at_ms(), &mut node.engine);
+    (engine.keyspace).change(shard, &Change::One(op), at_ms, &mut engine.changes);
+    notifications::hold(node, shard);
+}
+
+/// Evicts the keys that the node `from` has chosen, unless they were used since, or other evictions will relieve it.
+/// If this node cannot write now, the sender repeats the request.
+pub fn serve(node: &mut Node, from: NodeId, shard: u16, request: Request) {
+    if !can_remove(node, shard) || !may_evict(node) {
+        return;
+    }
+    // The excess of a node that lags far behind may have ended long ago.
+    let unseen = history(node, shard).bytes_after(request.applied);
+    let (mut unseen, mut kept) = (unseen.unwrap_or(u64::MAX), Vec::new());
+    for victim in request.victims {
+        if unseen > victim.bytes / 2 {
+            unseen = unseen.saturating_sub(victim.bytes);
+            continue;
+        }
+        let Some(ranking) = ranking(node) else { return };
+        let Some(sample) = ranking.evictable(shard, &victim.key) else {
+            continue;
+        };
+        if ranking.score(shard, &sample) >= victim.score || ranking.is_unknown(shard, &sample) {
+            let bytes = sample.bytes as u64;
+            remove(node, shard, &Victim { bytes, ..victim });
+        } else {
+            let coldness = ranking.coldness(shard, &sample);
+            kept.push((victim.key, coldness));
+        }
+    }
+    let receipt = Receipt {
+        serial: request.serial,
+        index: 0,
+        kept,
+    };
+    history(node, shard).receipts.push((from, receipt));
+}
+
+/// Sends the usage of the keys that leave a shard with these changes of a step, to the replicas of their next shards.
+pub fn send_departing(node: &mut Node, shard: u16, changes: &[u8]) {
+    let layout = node.engine.keyspace.ledger(shard).latest().layout();
+    let ranking = ranking(node).filter(Ranking::depends_on_usage);
+    let (Some(layout), Some(ranking), Some((map, _))) = (layout, ranking, node.place()) else {
+        return;
+    };
+    let mut by_shard = BTreeMap::<u16, Vec<Usage>>::new();
+    for change in encode::changes(changes) {
+        if let Change::One(Op { db, key, action }) = change
+            && matches!(action, Action::Del)
+            && key.len() <= USAGE_KEY_BYTES_MAX
+            && let Some(sample) = ranking.sample(shard, db, key)
+        {
+            let name: DbKey = (db, key.into());
+            let usages = by_shard.entry(layout.to.owner(key)).or_default();
+            usages.push((name, ranking.coldness(shard, &sample)));
+        }
+    }
+    let mut messages = Vec::new();
+    for (to, usages) in by_shard.into_iter().filter(|it| it.0 < map.shards) {
+        for replica in map.voters(to) {
+            messages.push((replica.node(), Message::Moved(to, usages.clone())));
+        }
+    }
+    node.memory.evictions.outgoing.append(&mut messages);
+}

@@ -1,0 +1,218 @@
+//! The state of eviction: the next keys, and what this node has requested from others and done for them.
+//!
+//! [`exec::eviction`](crate::exec::eviction) chooses and removes keys, and
+//! [`cluster::eviction`](crate::cluster::eviction) exchanges the [`messages`].
+
+pub mod messages;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::config::memory::Eviction;
+use crate::engine::eviction::{Candidates, Victim};
+use crate::engine::keyspace::DbKey;
+use crate::shard::Shard;
+use crate::topology::map::NodeId;
+
+use messages::{Message, Position, Receipt, Usage};
+
+/// Batches with evictions that a leader remembers for each shard.
+const BATCHES_MAX: usize = 256;
+
+/// The keys that are chosen, but not yet removed from the replicas of this node.
+#[derive(Default)]
+pub struct Pending {
+    /// Their names.
+    pub keys: BTreeSet<DbKey>,
+    /// The bytes of memory that they take.
+    pub bytes: usize,
+}
+
+impl Pending {
+    /// Adds a key.
+    pub fn add(&mut self, victim: &Victim) {
+        self.keys.insert(victim.key.clone());
+        self.bytes += victim.bytes as usize;
+    }
+
+    /// Removes a key that was added.
+    pub fn remove(&mut self, victim: &Victim) {
+        self.keys.remove(&victim.key);
+        self.bytes -= victim.bytes as usize;
+    }
+}
+
+/// A request whose evictions this node has not applied yet.
+pub struct Sent {
+    /// Its number.
+    pub serial: u64,
+    /// The tick at which it was sent.
+    pub tick: u64,
+    /// The index in its receipt.
+    pub index: Option<u64>,
+    /// Its keys.
+    pub victims: Vec<Victim>,
+}
+
+/// The chosen keys of a shard to which this node cannot write. One request is in flight at a time.
+#[derive(Default)]
+pub struct Queue {
+    /// The keys for the next request.
+    pub waiting: Vec<Victim>,
+    /// The request in flight.
+    pub sent: Option<Sent>,
+    /// Ticks since a request was last completed, or since the first key.
+    pub ticks: u64,
+}
+
+impl Queue {
+    /// Ticks after which a shard counts as silent: more than an election takes.
+    pub const SILENT_TICKS: u64 = 30;
+
+    /// Whether requests for the shard are not completed, so that its keys are not chosen.
+    pub fn is_silent(&self) -> bool {
+        self.ticks >= Queue::SILENT_TICKS
+    }
+
+    /// Gives up all keys.
+    pub fn clear(&mut self, pending: &mut Pending) {
+        let sent = self.sent.take().into_iter().flat_map(|it| it.victims);
+        sent.chain(self.waiting.drain(..))
+            .for_each(|it| pending.remove(&it));
+    }
+}
+
+/// The recent evictions in a shard that this node leads.
+pub struct History {
+    /// The term in which it leads.
+    pub term: u64,
+    /// All evictions after this entry are known.
+    start: u64,
+    /// The last entry and the evicted bytes of each batch, the oldest first.
+    batches: VecDeque<(u64, u64)>,
+    /// The evictions that are not proposed yet: the last entry before them, and their bytes.
+    open: Option<(u64, u64)>,
+    /// The receipts that wait for the index of those evictions.
+    pub receipts: Vec<(NodeId, Receipt)>,
+}
+
+impl History {
+    /// No evictions so far.
+    pub fn new(shard: &Shard) -> History {
+        History {
+            term: shard.hard_state().term,
+            start: shard.last_index(),
+            batches: VecDeque::new(),
+            open: None,
+            receipts: Vec::new(),
+        }
+    }
+
+    /// Counts an eviction in the open entry, which follows `last_index`. Call [`settle`](Self::settle) first.
+    pub fn add(&mut self, last_index: u64, bytes: u64) {
+        self.open.get_or_insert((last_index, 0)).1 += bytes;
+    }
+
+    /// Gives proposed evictions their index, forgets undone ones, and sends the receipts that waited for either.
+    pub fn settle(&mut self, shard: &Shard, outgoing: &mut Vec<(NodeId, Message)>) {
+        let index = shard.last_index();
+        match self.open {
+            Some((before, bytes)) if index > before => self.batches.push_back((index, bytes)),
+            Some(_) if shard.has_open_entry() => return,
+            Some(_) | None => {}
+        }
+        self.open = None;
+        if self.batches.len() > BATCHES_MAX {
+            self.start = self.batches.pop_front().map_or(index, |it| it.0);
+        }
+        outgoing.extend(self.receipts.drain(..).map(|(to, receipt)| {
+            let receipt = Receipt { index, ..receipt };
+            (to, Message::Receipt(shard.number(), receipt))
+        }));
+    }
+
+    /// The bytes that were evicted after an entry; `None` if it is too old.
+    pub fn bytes_after(&self, index: u64) -> Option<u64> {
+        let later = self.batches.iter().rev().take_while(|it| it.0 > index);
+        (index >= self.start).then(|| later.chain(&self.open).map(|it| it.1).sum())
+    }
+}
+
+/// The progress of a replica in copying the usage of its keys from another one.
+#[derive(Default)]
+pub struct Pass {
+    /// Where the next query begins.
+    pub position: Position,
+    /// When the current or the last pass began, in Unix milliseconds.
+    pub began_ms: u64,
+    /// The replica knows the uses before this time; 0: none.
+    pub known_ms: u64,
+    /// The number of the query in flight, and the tick at which it was sent.
+    pub sent: Option<(u64, u64)>,
+    /// The node that has answered last.
+    pub source: Option<NodeId>,
+}
+
+/// What a leader knows of a follower that is full.
+#[derive(Default)]
+pub struct FullFollower {
+    /// The epoch of the follower's map. Another map may have another `maxmemory`.
+    pub epoch: u64,
+    /// An entry that the follower has to apply, and the bytes of the shard's keys at that entry.
+    pub mark: Option<(u64, usize)>,
+    /// The bytes at the last mark that the follower has applied while it was full, and the tick of that report.
+    pub limit: Option<(usize, u64)>,
+}
+
+/// The state of eviction.
+#[derive(Default)]
+pub struct Evictions {
+    /// The policy by which keys were chosen.
+    policy: Option<Eviction>,
+    /// The next keys to evict.
+    pub candidates: Candidates,
+    /// The keys in all queues.
+    pub pending: Pending,
+    /// By shard: the keys that its leader shall evict.
+    pub queues: BTreeMap<u16, Queue>,
+    /// By shard that this node leads: its recent evictions.
+    pub histories: BTreeMap<u16, History>,
+    /// By shard that was loaded from files and has not copied the usage of its keys since: the time at which its keys
+    /// count as created, in Unix milliseconds. [`u64::MAX`], which means now, until the shard has a leader.
+    pub loaded_ms: BTreeMap<u16, u64>,
+    /// By shard: the progress in copying the usage.
+    pub passes: BTreeMap<u16, Pass>,
+    /// The shard that was queried last.
+    pub last_queried: u16,
+    /// The number of evicted keys at the last tick.
+    pub evicted: u64,
+    /// By shard: the usage of keys that are about to move there, with the tick at which it was received.
+    pub arrivals: BTreeMap<u16, VecDeque<(u64, Vec<Usage>)>>,
+    /// By shard that this node leads, and node: the followers that are full.
+    pub full_followers: BTreeMap<(u16, NodeId), FullFollower>,
+    /// The leaders to which this node has reported that it is full.
+    pub warned: BTreeSet<NodeId>,
+    /// The messages of this turn.
+    pub outgoing: Vec<(NodeId, Message)>,
+    /// The number of the last request or query.
+    pub serial: u64,
+}
+
+impl Evictions {
+    /// Forgets the keys that another policy has chosen.
+    pub fn set_policy(&mut self, policy: Option<Eviction>) {
+        if std::mem::replace(&mut self.policy, policy) != policy {
+            self.candidates = Candidates::default();
+            self.pending = Pending::default();
+            self.queues.clear();
+            self.passes.clear();
+            self.arrivals.clear();
+            self.outgoing.clear();
+        }
+    }
+
+    /// Notes that the keys of a shard were loaded from files, which do not have their usage.
+    pub fn on_loaded(&mut self, shard: u16) {
+        self.loaded_ms.insert(shard, u64::MAX);
+        self.passes.remove(&shard);
+    }
+}
