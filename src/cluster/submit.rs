@@ -20,6 +20,7 @@ use crate::order::outcome::Outcome;
 use crate::wire::request::Args;
 
 use super::fence;
+use super::moves::sampling;
 use super::route::{self, Destination, Route};
 
 /// Runs a unit on this node, or forwards it.
@@ -40,10 +41,9 @@ pub fn submit(
             Route::Done(flow) => return flow,
         },
     };
-    let is_counted =
-        unit.needs.may_write && place == Place::Leader(MAIN) && ctx.node.peers.is_some();
-    if is_counted && ctx.node.moves.writes.is_due() {
-        unit.sample(&mut ctx.node.moves.writes);
+    let is_counted = place == Place::Leader(MAIN) && ctx.node.peers.is_some();
+    if is_counted {
+        sampling::begin(ctx.node, unit);
     }
     let flow = match place {
         Place::Leader(shard) if ctx.node.may_have_loans() && !gate::is_free(ctx, unit, shard) => {
@@ -52,10 +52,8 @@ pub fn submit(
         _ => unit.run(ctx, place, handle),
     };
     if is_counted {
-        ctx.node
-            .moves
-            .writes
-            .end(flow.is_retried() || flow == Flow::Pending);
+        let samples = ctx.node.moves.samples(unit.needs.may_write);
+        samples.end(flow.is_retried() || flow == Flow::Pending);
     }
     // A read that runs again serves no blocked command: further reads may precede one in its pipeline.
     if ctx.node.waiting.blocked.queues.has_ready()

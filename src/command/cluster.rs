@@ -56,9 +56,9 @@ macro_rules! cluster_commands {
             {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of nodes and shards"
             ""
             "Returns the nodes, one line each, with the slots that they lead.",
-        ClusterPrefixes "cluster|prefixes" 2 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
+        ClusterPrefixes "cluster|prefixes" -2 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
             {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of shards"
-            "" "Returns the largest key prefixes, and whether they are worth spreading.",
+            "[prefix]" "Returns the largest key prefixes or the given one, and whether they are worth spreading.",
         ClusterRanges "cluster|ranges" 2 [ADMIN NOSCRIPT NO_MULTI] NONE Cluster "7.0.15"
             {Read OwnNode Movable Base [] [Varying]} "O(N) where N is the number of shards"
             "" "Returns the ranges of keys with their sizes, and the progress of their moves.",

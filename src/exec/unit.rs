@@ -16,10 +16,8 @@ use crate::node::clients::held::Again;
 use crate::node::clients::popped;
 use crate::node::clients::transaction::Watcher;
 use crate::node::context::{Context, Flow};
-use crate::node::moves::writes::{Writes, Written};
 use crate::node::peers::messages::{Attempt, ScriptCall};
 use crate::node::pubsub::invalidation;
-use crate::script::Program;
 use crate::wire::request::{Args, OwnedArgs};
 
 use super::admit::Needs;
@@ -175,31 +173,6 @@ impl<'a> Unit<'a> {
                 .keys
                 .iter()
                 .any(|key| layout.splits_tag(key))
-    }
-
-    /// Begins its sample, with the keys that it declares.
-    #[cold]
-    pub fn sample(&self, writes: &mut Writes) {
-        let written = writes.begin(match self.work {
-            Work::Command(_, Step::Script(Ok(call))) => match &call.program {
-                Program::Script(hash) => format!("evalsha {hash}").into(),
-                Program::Function(name) => format!("fcall {name}").into(),
-            },
-            _ => self.spec.name.into(),
-        });
-        let add = |written: &mut Written, spec: &CommandSpec, args: Args<'_>| {
-            written.add(spec.keys.positions(args).map(|at| args.at(at)));
-        };
-        match self.work {
-            Work::Command(_, Step::Script(Ok(call))) => written.add(call.keys.iter()),
-            Work::Command(_, Step::Script(Err(_))) | Work::Watch(..) => {}
-            Work::Command(args, _) => add(written, self.spec, args),
-            Work::Transaction(exec) => exec.parts.iter().for_each(|part| match &part.call {
-                Some(call) => written.add(call.iter().flat_map(|it| it.keys.iter())),
-                None => add(written, part.spec, part.args),
-            }),
-        }
-        written.needs_main = written.names.is_empty();
     }
 
     /// Whether it runs a script, and so may use keys that it does not declare.

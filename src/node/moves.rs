@@ -1,14 +1,18 @@
 //! The state of moves on a node. All but the announced layout belongs to the leader of `main`.
 
-pub mod writes;
+pub mod samples;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use crate::command::layout::Layout;
+use crate::command::spec::CommandSpec;
 use crate::reactor::timer::Nanos;
 use crate::topology::map::NodeId;
+use crate::wire::request::Args;
+
+use samples::{Sample, Samples};
 
 /// The next step of the running move.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,7 +58,36 @@ pub struct Moves {
     /// The progress of the running move.
     pub mover: Mover,
     /// A sample of the recent writes in `main`.
-    pub writes: writes::Writes,
+    pub writes: Samples,
+    /// A sample of its reads.
+    pub reads: Samples,
+    /// A sample of its commands that may use all keys, also of those within other units.
+    pub listings: Samples,
     /// Number of shards for which the fences of this node were sent.
     pub fenced_shards: u16,
+}
+
+impl Moves {
+    /// The samples of the writes, or of the reads.
+    #[inline]
+    pub fn samples(&mut self, may_write: bool) -> &mut Samples {
+        match may_write {
+            true => &mut self.writes,
+            false => &mut self.reads,
+        }
+    }
+
+    /// The sample of the present unit, if it has one.
+    #[inline]
+    pub fn open_sample(&mut self) -> Option<&mut Sample> {
+        self.writes.open.as_mut().or(self.reads.open.as_mut())
+    }
+
+    /// Counts a command in `main` if it may use all keys. `within` names its unit, unless it is one itself.
+    #[inline]
+    pub fn count_listing(&mut self, spec: &CommandSpec, args: Args<'_>, within: &str) {
+        if spec.is_on_all_keys() || spec.has_key_patterns() && spec.reads_other_keys(args) {
+            self.listings.count(|| [spec.name, within].concat());
+        }
+    }
 }

@@ -35,6 +35,8 @@ const SHARDS_MIN: usize = 16;
 const SHARDS_PER_NODE: usize = 2;
 /// Moves that may be pending.
 const PENDING_MAX: usize = 64;
+/// The first version of the protocol between nodes in which CLUSTER PREFIXES has warnings, and takes a prefix.
+const WARNINGS_VERSION: u32 = 19;
 
 /// Whether a command requests a move.
 pub fn is_move(command: CommandId) -> bool {
@@ -85,6 +87,15 @@ pub fn request(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>
             .error("ERR a member has a version that cannot move keys: upgrade all nodes first");
     } else if ctx.node.owners().shards() > SHARDS_MAX {
         return ctx.error("ERR keys cannot move in a cluster with more than 1024 shards");
+    } else if command == ClusterPrefixes && args.len() > 3 {
+        return ctx.error("ERR syntax error");
+    } else if command == ClusterPrefixes
+        && args.len() == 3
+        && ctx.node.common_version() < WARNINGS_VERSION
+    {
+        return ctx.error(
+            "ERR a member has a version that cannot report on one prefix: upgrade all nodes first",
+        );
     } else if is_move(command)
         && let Err(text) = parse(ctx.node, command, args)
     {
@@ -163,7 +174,7 @@ pub fn serve(ctx: &mut Context<'_, '_, '_>, command: CommandId, args: Args<'_>) 
         Ok(shards) => reports::prefixes(
             ctx.node,
             (&layout, default_shards(ctx.node)),
-            &shards,
+            (&shards, args.get(2)),
             &mut ctx.reply,
         ),
     }

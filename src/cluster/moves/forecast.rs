@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use crate::command::ranges::Ranges;
-use crate::node::moves::writes::Writes;
+use crate::node::moves::samples::Samples;
 use crate::store::census::Name;
 
 /// The share of crossing writes, in percent, and the loans of one key in a second, from which a prefix is not spread.
-const PERCENT_MAX: u64 = 5;
+pub(super) const PERCENT_MAX: u64 = 5;
 const LOANS_MAX: f64 = 10.0;
 /// Fewer samples are no evidence.
-const SAMPLES_MIN: u64 = 4;
+pub(super) const SAMPLES_MIN: u64 = 4;
 
 /// The writes to one prefix.
 #[derive(Default)]
@@ -27,21 +27,21 @@ pub(super) struct Forecast {
 
 impl Forecast {
     /// For the names with a prefix that are spread in these ranges.
-    pub(super) fn of(writes: &Writes, prefix: &[u8], ranges: &Ranges) -> Forecast {
+    pub(super) fn of(writes: &Samples, prefix: &[u8], ranges: &Ranges) -> Forecast {
         let is_own = |name: &&Name| name.text.starts_with(prefix) && ranges.range_of(&name.text).1;
         let (mut all, mut crossing, mut loans) = (0, [0; 2], BTreeMap::<&Name, [u64; 2]>::new());
-        for written in writes
+        for sample in writes
             .recent
             .iter()
             .filter(|it| it.names.iter().any(|name| is_own(&name)))
         {
-            all += written.count;
+            all += sample.count;
             let add = |[count, samples]: &mut [u64; 2]| {
-                (*count, *samples) = (*count + written.count, *samples + 1);
+                (*count, *samples) = (*count + sample.count, *samples + 1);
             };
-            if written.crosses(ranges) {
+            if sample.crosses(ranges) {
                 add(&mut crossing);
-                written
+                sample
                     .names
                     .iter()
                     .filter(is_own)

@@ -6,7 +6,8 @@
 //!
 //! The [layout](crate::command::layout) is all the state that a move has, so the next leader continues it.
 //!
-//! - [`commands`]: which moves are accepted. `reports`: ranges, prefixes and advice. `forecast`: what would cross.
+//! - [`commands`]: which moves are accepted. `reports`: ranges, prefixes and advice.
+//! - [`sampling`]: the recent units. `forecast`: which writes would cross. `warnings`: what else would be slow.
 //! - [`mover`]: when the next [step](crate::exec::loans::step) is taken. `room`: whether keys fit their nodes.
 //! - [`sizes`]: the sizes of shards, by which their replicas are placed. [`announce`]: the layout on other nodes.
 
@@ -16,7 +17,9 @@ mod forecast;
 pub mod mover;
 mod reports;
 mod room;
+pub mod sampling;
 pub mod sizes;
+mod warnings;
 
 use super::fence;
 use crate::exec::loans::waiters;
@@ -42,6 +45,8 @@ pub fn on_layout(cx: &mut Cx<'_, Node>) {
 /// Ten times a second.
 pub fn tick(cx: &mut Cx<'_, Node>) {
     cx.app.moves.writes.tick();
+    cx.app.moves.reads.tick();
+    cx.app.moves.listings.tick();
     if let Some(layout) = mover::led_layout(cx.app) {
         sizes::weigh(cx.app, &mut cx.net, &layout);
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
 use super::forecast::Forecast;
+use super::warnings::Outlook;
 use crate::command::layout::{Layout, POSITIONS};
 use crate::command::ranges::{MAIN, Move, Ranges, common_len};
 use crate::node::Node;
@@ -18,6 +19,7 @@ const WORTH_DIVISOR: u64 = 20;
 
 enum Field<'f> {
     Text(&'f [u8]),
+    Texts(&'f [String]),
     Count(u64),
 }
 
@@ -27,6 +29,10 @@ fn put_row(reply: &mut Reply<'_>, fields: &[(&str, Field<'_>)]) {
         reply.bulk(name.as_bytes());
         match field {
             Field::Text(text) => reply.bulk(text),
+            Field::Texts(texts) => {
+                reply.array(texts.len());
+                texts.iter().for_each(|it| reply.bulk(it.as_bytes()));
+            }
             Field::Count(count) => reply.int(count.cast_signed()),
         }
     }
@@ -122,36 +128,61 @@ fn group<'n>(ranges: &Ranges, name: &'n [u8]) -> &'n [u8] {
     &name[..family(name).len().max(ranges.range_of(name).0.len())]
 }
 
-/// The largest prefixes, with advice. A cluster with one shard would spread them over `default_shards`.
-pub(super) fn prefixes(
-    node: &Node,
-    (layout, default_shards): (&Layout, u16),
-    shards: &[Census],
-    reply: &mut Reply<'_>,
-) {
-    let (goal, mut groups) = (layout.goal(), BTreeMap::<&[u8], (&[u8], u64, u64)>::new());
+/// The prefixes with the most bytes: each with its keys and its bytes.
+fn largest<'c>(goal: &Ranges, shards: &'c [Census]) -> Vec<(&'c [u8], u64, u64)> {
+    let mut groups = BTreeMap::<&[u8], (&[u8], u64, u64)>::new();
     for share in shards.iter().flat_map(|it| &it.shares) {
         let name = &share.name.text[..];
-        let (common, keys, bytes) = groups.entry(group(&goal, name)).or_insert((name, 0, 0));
+        let (common, keys, bytes) = groups.entry(group(goal, name)).or_insert((name, 0, 0));
         (*common, *keys, *bytes) = (
             &name[..common_len(common, name)],
             *keys + share.keys,
             *bytes + share.bytes,
         );
     }
-    let (total, mut groups): (u64, Vec<_>) = (
-        groups.values().map(|it| it.2).sum(),
-        groups.into_iter().collect(),
-    );
+    let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|(_, (.., bytes))| Reverse(*bytes));
-    groups.truncate(ROWS_MAX);
-    reply.array(groups.len());
-    for (group, (common, keys, bytes)) in groups {
-        let longest = common
-            .iter()
-            .rposition(is_separator)
-            .filter(|_| !goal.prefixes.contains_key(group) && !group.ends_with(b":"));
-        let prefix = &common[..longest.map_or(0, |at| at + 1).max(group.len())];
+    let rows = groups
+        .into_iter()
+        .take(ROWS_MAX)
+        .map(|(group, (common, keys, bytes))| {
+            let longest = common
+                .iter()
+                .rposition(is_separator)
+                .filter(|_| !goal.prefixes.contains_key(group) && !group.ends_with(b":"));
+            (
+                &common[..longest.map_or(0, |at| at + 1).max(group.len())],
+                keys,
+                bytes,
+            )
+        });
+    rows.collect()
+}
+
+/// The keys and the bytes of the names with a prefix.
+fn size_of_prefix(shards: &[Census], prefix: &[u8]) -> (u64, u64) {
+    let shares = shards.iter().flat_map(|it| &it.shares);
+    let own = shares.filter(|it| it.name.text.starts_with(prefix));
+    own.fold((0, 0), |(keys, bytes), it| {
+        (keys + it.keys, bytes + it.bytes)
+    })
+}
+
+/// The largest prefixes or the chosen one, with advice. A cluster with one shard would spread them over
+/// `default_shards`.
+pub(super) fn prefixes(
+    node: &Node,
+    (layout, default_shards): (&Layout, u16),
+    (shards, chosen): (&[Census], Option<&[u8]>),
+    reply: &mut Reply<'_>,
+) {
+    let (goal, (_, total)) = (layout.goal(), size_of_prefix(shards, b""));
+    let rows = match chosen.map(|it| (it, size_of_prefix(shards, it))) {
+        Some((prefix, (keys, bytes))) => vec![(prefix, keys, bytes)],
+        None => largest(&goal, shards),
+    };
+    reply.array(rows.len());
+    for (prefix, keys, bytes) in rows {
         let spread = goal.after(
             &Move::Spread(prefix.into(), default_shards),
             layout.first_shards,
@@ -160,6 +191,11 @@ pub(super) fn prefixes(
             Forecast::of(&node.moves.writes, prefix, &spread),
             goal.range_of(prefix).1 && goal.slots.shards > 1,
         );
+        // Only `main` is sampled, so the other commands on a spread prefix are unknown.
+        let outlook = match is_spread {
+            true => Outlook::default(),
+            false => Outlook::of(&node.moves, shards, prefix, &spread),
+        };
         let (advice, reason) = match (is_spread, forecast.objection.as_deref()) {
             (true, _) if forecast.has_hot_key => {
                 ("gather", "writes across shards wait for its hottest key")
@@ -168,12 +204,14 @@ pub(super) fn prefixes(
             (false, Some(objection)) => ("keep", objection),
             (false, None) if keys < spread.slots.shards.into() => ("keep", "it has too few keys"),
             (false, None) if bytes < total / WORTH_DIVISOR => ("keep", "it takes little memory"),
+            (false, None) if outlook.is_mostly_slow => {
+                ("keep", "most of its commands would be slow")
+            }
             (false, None) => (
                 "spread",
                 "it takes much memory, and few of its writes would cross shards",
             ),
         };
-        // Only `main` is sampled, so the other writes to a spread prefix are unknown.
         let crossing = (forecast.writes * forecast.percent as f64 / 100.0).ceil() as u64;
         let (writes, percent) = if is_spread {
             (0, 0)
@@ -192,6 +230,9 @@ pub(super) fn prefixes(
                 ("crossings_per_second", Field::Count(crossing)),
                 ("advice", Field::Text(advice.as_bytes())),
                 ("reason", Field::Text(reason.as_bytes())),
+                ("reads_per_second", Field::Count(outlook.reads)),
+                ("crossing_reads_percent", Field::Count(outlook.percent)),
+                ("warnings", Field::Texts(&outlook.warnings)),
             ],
         );
     }

@@ -1,6 +1,7 @@
 //! Whether a command may use its keys: they are in its shard and not lent, or its unit has borrowed them.
 
 use crate::command::loan::Claim;
+use crate::command::ranges::MAIN;
 use crate::command::spec::CommandSpec;
 use crate::engine::borrowed::Borrowed;
 use crate::node::Node;
@@ -18,8 +19,12 @@ pub(in crate::exec) fn check(
     spec: &CommandSpec,
     args: Args<'_>,
 ) -> Result<(), Option<Obstacle>> {
-    if let Some(written) = &mut node.moves.writes.open {
-        written.add(spec.keys.positions(args).map(|at| args.at(at)));
+    if shard == MAIN {
+        node.moves.count_listing(spec, args, " in a script");
+    }
+    if let Some(sample) = node.moves.open_sample() {
+        let keys = spec.keys.positions(args).map(|at| args.at(at));
+        sample.add(node.engine.keyspace.shard(MAIN).store(), keys);
     }
     if let Some(borrowed) = node.engine.keyspace.borrowed() {
         borrowed.require(Claim::of_command(spec, args).extent);

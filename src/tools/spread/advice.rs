@@ -1,4 +1,4 @@
-//! `marline spread` without a prefix: the largest prefixes with advice, and the pending moves.
+//! `marline spread` without a prefix: the largest prefixes with advice and warnings, and the pending moves.
 
 use indicatif::HumanBytes;
 
@@ -19,6 +19,7 @@ pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
     let prefixes = report::read(&mut connection, "CLUSTER PREFIXES")?;
     let ranges = report::read(&mut connection, "CLUSTER RANGES")?;
     let mut lines = vec![table(&prefixes)];
+    lines.extend(warnings(&prefixes));
     lines.extend(
         ranges
             .iter()
@@ -40,6 +41,23 @@ pub(in crate::tools) fn run(options: &Options) -> Result<i32, Failure> {
     lines.extend(commands.iter().map(|it| format!("Next: {it}")));
     print((lines.join("\n") + "\n").as_bytes())?;
     Ok(EXIT_OK)
+}
+
+/// A line for each warning, with the prefixes that it concerns.
+fn warnings(prefixes: &[Row]) -> Vec<String> {
+    let mut all: Vec<(&str, Vec<String>)> = Vec::new();
+    for row in prefixes {
+        for text in row.warnings() {
+            match all.iter_mut().find(|it| it.0 == text) {
+                Some((_, names)) => names.push(quoted(row.prefix())),
+                None => all.push((text, vec![quoted(row.prefix())])),
+            }
+        }
+    }
+    let line = |(text, names): (&str, Vec<String>)| {
+        format!("If you spread {}: {text}.", names.join(" or "))
+    };
+    all.into_iter().map(line).collect()
 }
 
 fn table(prefixes: &[Row]) -> String {

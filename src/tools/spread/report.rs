@@ -39,6 +39,15 @@ impl Row {
         }
     }
 
+    /// Of a prefix: what would be slow if it were spread. Earlier releases report nothing.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = &str> {
+        let texts = match self.field("warnings") {
+            Some(Value::Array(texts)) => &texts[..],
+            _ => &[],
+        };
+        texts.iter().filter_map(Value::text)
+    }
+
     /// Its keys and their bytes.
     pub(in crate::tools) fn size(&self) -> String {
         format!(

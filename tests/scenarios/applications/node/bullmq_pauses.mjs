@@ -1,6 +1,6 @@
 // node bullmq_pauses.mjs PORT KEPT: runs jobs of a BullMQ queue with a {tag}, 50 at a time, until it is ended. Each
-// completed job is replaced by a new one, and the last KEPT stay stored. For each line of input, it prints three figures
-// of the time since the previous line: jobs per second, the longest pause between two jobs in ms, and errors.
+// completed job is replaced by a new one, and the last KEPT stay stored. For each line of input, it prints three
+// figures of the time since the previous line: jobs per second, the longest pause between two jobs in ms, and errors.
 import { createInterface } from "node:readline";
 import { Queue, Worker } from "bullmq";
 
@@ -23,7 +23,8 @@ function endPause() {
 
 const queue = new Queue("pauses", { ...options, defaultJobOptions: { removeOnComplete: kept } }).on("error", report);
 await queue.addBulk(Array.from({ length: BACKLOG }, () => ({ name: "nothing" })));
-new Worker("pauses", async () => {}, { ...options, concurrency: CONCURRENCY }).on("error", report).on("completed", () => {
+const worker = new Worker("pauses", async () => {}, { ...options, concurrency: CONCURRENCY }).on("error", report);
+worker.on("completed", () => {
   endPause();
   interval.jobs++;
   queue.add("nothing").catch(report);

@@ -1,69 +1,92 @@
-//! A sample of the writing units in `main`. It shows which would cross shards if a prefix were spread.
+//! Samples of the units in `main`. They show which would be slow if a prefix were spread.
 //!
 //! The first units of a tick are all sampled, and later ones at growing distances: some twenty of ten thousand.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
+use crate::command::codec::Key;
 use crate::command::ranges::MAIN;
-use crate::command::ranges::Ranges;
+use crate::command::ranges::{PREFIX_BYTES_MAX, Ranges};
 use crate::store::census::Name;
+use crate::store::databases::Databases;
 
 /// Samples that are kept, and the ticks for which they are.
 const SAMPLES_MAX: usize = 1_000;
 const TICKS_MAX: u64 = 300;
 /// Keys of a sample.
 pub const NAMES_MAX: usize = 12;
+/// A key with at least so many bytes is large.
+const LARGE_BYTES: usize = 1 << 20;
 
 /// A sampled unit.
-pub struct Written {
+pub struct Sample {
     /// Its command, with the hash of its script or the name of its function.
     pub command: Cow<'static, str>,
     /// Its first keys.
     pub names: Vec<Name>,
-    /// Whether it declares no key, and so runs in `main` wherever its keys are.
-    pub needs_main: bool,
+    /// How many of those it declares. Without any, it runs in `main` wherever its keys are.
+    pub declared: usize,
+    /// Whether it has a script that is not proved to use only its declared keys.
+    pub is_unproved: bool,
+    /// The largest of its keys before it has run, and the bytes, if that is a large one.
+    pub large: Option<(Key, usize)>,
     /// Number of the units for which it stands.
     pub count: u64,
     tick: u64,
 }
 
-impl Written {
+impl Sample {
     /// Whether it would borrow keys with these ranges.
     pub fn crosses(&self, ranges: &Ranges) -> bool {
         let mut owners = self
             .names
             .iter()
             .map(|it| it.owner(ranges))
-            .chain(self.needs_main.then_some(MAIN));
+            .chain((self.declared == 0).then_some(MAIN));
         owners
             .next()
             .is_some_and(|first| owners.any(|it| it != first))
     }
 
-    /// Adds keys.
-    pub fn add<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
-        for name in keys.take(NAMES_MAX - self.names.len()).map(Name::of) {
+    /// Whether it would find an undeclared key in another shard than its declared ones, and so run again.
+    pub fn misses_keys(&self, ranges: &Ranges) -> bool {
+        let (declared, others) = self.names.split_at(self.declared);
+        let is_borrowed = |shard| declared.iter().any(|it| it.owner(ranges) == shard);
+        let mut shards = others.iter().map(|it| it.owner(ranges));
+        self.crosses(ranges) && shards.any(|it| !is_borrowed(it))
+    }
+
+    /// Adds keys of `main`, whose databases are given.
+    #[cold]
+    pub fn add<'k>(&mut self, databases: &Databases, keys: impl Iterator<Item = &'k [u8]>) {
+        for key in keys.take(NAMES_MAX - self.names.len()) {
+            let name = Name::of(key);
             if !self.names.contains(&name) {
                 self.names.push(name);
+            }
+            let entries = databases.iter().filter_map(|(_, it)| it.sample_of(key, 0));
+            let bytes = entries.map(|it| it.bytes).max().unwrap_or(0);
+            if bytes >= self.large.as_ref().map_or(LARGE_BYTES, |it| it.1 + 1) {
+                self.large = Some((key[..key.len().min(PREFIX_BYTES_MAX)].into(), bytes));
             }
         }
     }
 }
 
-/// The samples of the last half minute.
+/// The samples of one kind of units in the last half minute.
 #[derive(Default)]
-pub struct Writes {
+pub struct Samples {
     /// The samples, the oldest first.
-    pub recent: VecDeque<Written>,
+    pub recent: VecDeque<Sample>,
     /// That of the present unit.
-    pub open: Option<Written>,
+    pub open: Option<Sample>,
     /// Units in this tick: all, and up to the last sample.
     counts: (u64, u64),
     ticks: u64,
 }
 
-impl Writes {
+impl Samples {
     /// Counts a unit. Returns whether it is sampled.
     #[inline]
     pub fn is_due(&mut self) -> bool {
@@ -72,12 +95,14 @@ impl Writes {
     }
 
     /// Begins the sample of the present unit.
-    pub fn begin(&mut self, command: Cow<'static, str>) -> &mut Written {
+    pub fn begin(&mut self, command: Cow<'static, str>) -> &mut Sample {
         let (count, tick) = (self.counts.0 - self.counts.1, self.ticks);
-        self.open.insert(Written {
+        self.open.insert(Sample {
             command,
             names: Vec::new(),
-            needs_main: false,
+            declared: 0,
+            is_unproved: false,
+            large: None,
             count,
             tick,
         })
@@ -92,14 +117,22 @@ impl Writes {
         }
     }
 
+    /// Counts a unit whose keys do not matter.
+    pub fn count(&mut self, command: impl FnOnce() -> String) {
+        if self.is_due() {
+            self.begin(command().into());
+            self.end(false);
+        }
+    }
+
     #[cold]
     fn keep(&mut self, is_retried: bool) {
-        if let Some(mut written) = self.open.take().filter(|_| !is_retried) {
+        if let Some(mut sample) = self.open.take().filter(|_| !is_retried) {
             self.counts.1 = self.counts.0;
-            written.names.shrink_to_fit();
+            sample.names.shrink_to_fit();
             self.recent
                 .drain(..usize::from(self.recent.len() == SAMPLES_MAX));
-            self.recent.push_back(written);
+            self.recent.push_back(sample);
         }
     }
 
