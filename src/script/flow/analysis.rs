@@ -12,16 +12,24 @@ const WORK_MAX: usize = 200_000;
 /// A captured variable: its function and its register.
 pub(super) type Variable = (usize, usize);
 
+/// The access of a closure to a captured variable.
+#[derive(Clone, Copy)]
+pub(super) struct Upvalue {
+    pub variable: Variable,
+    /// Whether an enclosing function may have captured it in an earlier call of a library.
+    pub is_kept: bool,
+}
+
 /// What is known of all closures of one function.
 #[derive(Default)]
 pub(super) struct Function {
     pub is_called: bool,
     pub arguments: List,
     pub results: List,
-    pub upvalues: Vec<Variable>,
+    pub upvalues: Vec<Upvalue>,
     /// Whether it, or a function that it calls, may use an undeclared key.
     pub is_open: bool,
-    /// Whether its upvalues may be those of an earlier call of a library.
+    /// Whether it may outlast the call of a library that has created it.
     pub is_kept: bool,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::analysis::{Analysis, raise};
+use super::analysis::{Analysis, Upvalue, raise};
 use super::bytecode::{Constant, Instruction, Op, Prototype};
 use super::values::{List, Origin, Value};
 
@@ -83,6 +83,23 @@ impl<'d> Frame<'_, '_, 'd> {
             self.analysis.assign((self.function, at), value);
         }
         Some(())
+    }
+
+    fn capture(&mut self, at: usize) -> Option<Upvalue> {
+        let value = self.get(at)?;
+        self.registers[at].is_captured = true;
+        self.set(at, value)?;
+        Some(Upvalue {
+            variable: (self.function, at),
+            is_kept: false,
+        })
+    }
+
+    fn upvalue(&self, at: usize) -> Option<Upvalue> {
+        let function = &self.analysis.functions[self.function];
+        let mut upvalue = *function.upvalues.get(at)?;
+        upvalue.is_kept |= function.is_kept;
+        Some(upvalue)
     }
 
     fn literal(&mut self, constant: Constant<'d>) -> Option<Value> {
@@ -225,9 +242,9 @@ impl<'d> Frame<'_, '_, 'd> {
             Op::LoadK => self.literal(*self.prototype.constants.get(bx)?)?,
             Op::LoadNil => return self.put_list(a, (b + 2).checked_sub(a)?, List::default()),
             Op::GetUpval => {
-                let function = &self.analysis.functions[self.function];
-                let value = self.analysis.variable(*function.upvalues.get(b)?);
-                match function.is_kept {
+                let upvalue = self.upvalue(b)?;
+                let value = self.analysis.variable(upvalue.variable);
+                match upvalue.is_kept {
                     true => self.analysis.keep(value)?,
                     false => value,
                 }
@@ -280,7 +297,7 @@ impl<'d> Frame<'_, '_, 'd> {
         match op {
             Op::SetGlobal => self.expose(a),
             Op::SetUpval => {
-                let variable = *self.analysis.functions[self.function].upvalues.get(b)?;
+                let variable = self.upvalue(b)?.variable;
                 let value = self.get(a)?;
                 let value = self.analysis.keep(value)?;
                 self.analysis.assign(variable, value);
@@ -319,18 +336,10 @@ impl<'d> Frame<'_, '_, 'd> {
         let mut upvalues = Vec::new();
         for _ in 0..self.analysis.code[child].upvalues {
             let Instruction { op, b, .. } = self.fetch()?;
-            if op == Op::Move {
-                let value = self.get(b)?;
-                self.registers[b].is_captured = true;
-                self.set(b, value)?;
-                upvalues.push((self.function, b));
-                continue;
-            }
-            let own = &self.analysis.functions[self.function];
-            upvalues.push(*own.upvalues.get(b)?);
-            if own.is_kept {
-                self.analysis.keep(closure)?;
-            }
+            upvalues.push(match op {
+                Op::Move => self.capture(b)?,
+                _ => self.upvalue(b)?,
+            });
         }
         self.analysis.functions[child].upvalues = upvalues;
         Some(())

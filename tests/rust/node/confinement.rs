@@ -194,6 +194,28 @@ fn a_script_cannot_leave_a_value_for_a_later_one() {
 }
 
 #[test]
+fn each_function_of_a_library_has_its_own_verdict() {
+    let mut scripts = Scripts::default();
+    library(
+        &mut scripts,
+        "local function count(key, by) return redis.call('incrby', key, by) end
+         local function all() return redis.call('keys', '*') end
+         redis.register_function('counts', function(keys, args) return count(keys[1], args[1]) end)
+         redis.register_function('lists', function() return all() end)
+         redis.register_function('encodes', function(keys) return cjson.encode(keys) end)
+         redis.register_function('logs', redis.log)
+         local function twice(keys)
+           local function once() return count(keys[1], 1) end
+           return once() + once()
+         end
+         redis.register_function{function_name = 'twice', callback = twice, flags = {'allow-oom'}}",
+    );
+    let names = ["counts", "lists", "encodes", "logs", "TWICE", "absent"];
+    let verdicts = names.map(|it| is_proved(&scripts, &Program::Function(it.to_owned())));
+    assert_eq!(verdicts, [true, false, true, false, true, false]);
+}
+
+#[test]
 fn a_key_of_an_earlier_call_is_not_declared() {
     let mut scripts = Scripts::default();
     for body in [

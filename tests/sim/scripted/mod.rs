@@ -15,6 +15,7 @@ mod catalog;
 mod catalog_lease;
 mod clients;
 mod clocks;
+mod confinement;
 mod disks;
 mod elections;
 mod exactly_once;
