@@ -19,6 +19,7 @@ use super::limits::Limits;
 use super::metrics::Metrics;
 use super::nodes::{Need, Nodes};
 use super::numbering::Numbering;
+use super::placement::{Leaders, Placement, SAMPLE_KEYS};
 use super::replies::{Malformed, Replies, Responses};
 use super::scripts::Scripts;
 
@@ -35,6 +36,8 @@ pub struct HttpRequest {
     pub is_head: bool,
     /// The slot of its key.
     pub slot: Option<u16>,
+    /// The shard of its key, if keys are spread.
+    pub shard: Option<u16>,
     /// Whether the client expects the connection to be closed afterwards.
     pub is_last: bool,
 }
@@ -42,7 +45,7 @@ pub struct HttpRequest {
 /// A client.
 #[derive(Debug, Default)]
 pub struct Client {
-    /// How many clients came before it.
+    /// Counts the clients, from a random number on: several balancers must not choose the same nodes.
     pub number: usize,
     /// The address of its connection, for the log.
     pub peer: Option<SocketAddr>,
@@ -50,6 +53,8 @@ pub struct Client {
     pub address: Option<SocketAddr>,
     /// Its requests.
     pub conversation: Conversation,
+    /// Its node if keys are spread.
+    pub placement: Placement,
     /// `None`: it sends commands.
     pub http: Option<HttpRequest>,
     /// The connection to a node that it uses.
@@ -82,9 +87,9 @@ impl Client {
     /// What the next request needs.
     pub fn need(&self) -> Need {
         match &self.http {
-            Some(request) => Need::Slot(request.slot),
+            Some(request) => request.shard.map_or(Need::Slot(request.slot), Need::Shard),
             None if self.conversation.settings().reads_replicas() => Need::Any(self.number),
-            None => Need::Leader(self.number),
+            None => (self.placement.target).map_or(Need::Leader(self.number), Need::Node),
         }
     }
 }
@@ -150,6 +155,10 @@ pub struct Upstream {
     pub is_guarded: bool,
     /// Until when its client counts as one that reads too slowly.
     pub lags_until: Nanos,
+    /// When it last had a reply, or a request while none was pending.
+    pub active_at: Nanos,
+    /// Whether its node is not ready, so that it gets no further requests.
+    pub is_draining: bool,
     /// The doubts of its node when it was opened.
     pub doubts: Option<i64>,
     /// Whether the node was sent the end of its client's input. Further requests need another connection.
@@ -174,7 +183,11 @@ pub struct Balancer {
     pub upstreams: Slab<Upstream>,
     /// Those for HTTP that no client uses, the last one used at the end.
     pub idle: Vec<usize>,
-    /// Clients that have ever connected.
+    /// The nodes among which clients are divided.
+    pub leaders: Leaders,
+    /// Keys by which the node of a client is chosen, at least 1. With fewer, simulated clients move more often.
+    pub sample_keys: usize,
+    /// The number of the last client.
     accepted: usize,
     /// Opens them.
     pub upstream_factory: UpstreamFactory,
@@ -233,7 +246,9 @@ impl Balancer {
             clients: BTreeMap::new(),
             upstreams: Slab::new(),
             idle: Vec::new(),
-            accepted: 0,
+            leaders: Leaders::default(),
+            sample_keys: SAMPLE_KEYS,
+            accepted: (session >> 48) as usize,
             upstream_factory,
             buffer: Vec::new(),
             numbering: Numbering::new(session),

@@ -8,12 +8,12 @@ use crate::reactor::timer::Nanos;
 use crate::wire::opening::{Found, Opening};
 use crate::wire::request::{self, Parser, Progress};
 
-use super::balancer::{Balancer, Message};
-use super::conversation::Conversation;
+use super::balancer::{Balancer, Client, Message};
 use super::eviction;
 use super::http::HttpProtocol;
 use super::limits::Limits;
 use super::relay::{self, OUTPUT, forward};
+use super::routes::Routes;
 
 /// A client that closes its side so soon after its last request may still read an element, as on a node.
 const HALF_CLOSE_MAX: Nanos = 1_000_000_000;
@@ -38,11 +38,11 @@ impl ClientProtocol {
     /// Adds the requests at the beginning of `input` to the conversation. Returns how many there are, and their length.
     fn parse(
         &mut self,
-        conversation: &mut Conversation,
-        limits: &Limits,
+        client: &mut Client,
+        (limits, routes): (&Limits, Option<&Routes>),
         input: &[u8],
     ) -> (u64, usize) {
-        let (mut at, mut count) = (0, 0);
+        let (conversation, mut at, mut count) = (&mut client.conversation, 0, 0);
         while at < input.len() {
             let rest = &input[at..];
             if conversation.last_reply().is_some() {
@@ -61,6 +61,9 @@ impl ClientProtocol {
                 Ok(Progress::Skipped { consumed }) => at += consumed,
                 Ok(Progress::Request { consumed }) => {
                     let args = self.parser.args(rest);
+                    if let Some(routes) = routes {
+                        client.placement.sample(routes, args);
+                    }
                     conversation.on_request(args, &rest[..consumed]);
                     (at, count) = (at + consumed, count + 1);
                 }
@@ -120,7 +123,9 @@ impl Protocol<Balancer> for ClientProtocol {
             kept.extend_from_slice(data);
         }
         let input = if kept.is_empty() { data } else { &kept };
-        let (count, used) = self.parse(&mut client.conversation, &cx.app.limits, input);
+        let routes = cx.app.nodes.routes.as_ref();
+        let (count, used) = self.parse(client, (&cx.app.limits, routes), input);
+        client.placement.requests += count;
         let (limits, conversation) = (&cx.app.limits, &client.conversation);
         if conversation.bytes() > limits.kept_bytes()
             || conversation.blocked_bytes() > limits.request_bytes

@@ -221,9 +221,18 @@ impl Conversation {
 
     /// Whether the next request can be sent to another node than the last one, and nothing is lost by that.
     pub fn is_movable(&self) -> bool {
+        self.prepared.is_empty() && !(self.is_bound() || self.is_waiting())
+    }
+
+    /// Whether the client would lose something on another node, also between two requests.
+    pub fn is_bound(&self) -> bool {
         let is_listening = !self.subscriptions.is_empty() || self.settings.is_tracking();
-        self.prepared.is_empty()
-            && !(self.is_raw || is_listening || self.is_fixed || self.is_waiting())
+        self.is_raw || is_listening || self.is_fixed
+    }
+
+    /// Whether requests are pending whose replies will arrive soon: the first one does not wait for an element.
+    pub fn expects_replies(&self) -> bool {
+        self.is_waiting() && !self.is_blocked()
     }
 
     /// Whether another node could continue now.

@@ -1,4 +1,4 @@
-//! HTTP clients: each request goes to the leader of its key's slot. The balancer itself answers for its own state:
+//! HTTP clients: each request goes to the leader of its key. The balancer itself answers for its own state:
 //! `/health`, `/healthz`, `/readyz` and `/metrics`.
 
 use std::net::SocketAddr;
@@ -134,7 +134,8 @@ fn begin(cx: &mut Cx<'_, Balancer>, request: &Request, bytes: &[u8]) {
         client.http = Some(HttpRequest {
             authorization: Rc::from(authorization),
             is_head: request.method == Method::Head,
-            slot: key.map(|key| slot::of_key(&key)),
+            slot: key.as_deref().map(slot::of_key),
+            shard: (app.nodes.routes.as_ref().zip(key)).map(|(it, key)| it.shard_of(&key)),
             is_last: !request.keeps_alive,
         });
         client.conversation.on_http_request(request.method, bytes);

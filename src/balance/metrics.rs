@@ -22,6 +22,8 @@ pub struct Metrics {
     pub lost: Counter,
     /// Requests that got an error because no node could be reached.
     pub failed: Counter,
+    /// Clients that were moved to a better node between two requests.
+    pub moved: Counter,
     clients: Gauge,
     connections: Gauge,
     /// The days left and the level of the renewal. Registered only if there is a certificate.
@@ -51,6 +53,10 @@ impl Default for Metrics {
             "failed_requests",
             "Requests for which no node could be reached",
         );
+        let moved = counter(
+            "moved_clients",
+            "Clients that were moved to a better node between two requests",
+        );
         let (clients, connections) = (Gauge::default(), Gauge::default());
         let nodes = Family::default();
         registry.register("clients", "Connections of clients", clients.clone());
@@ -72,6 +78,7 @@ impl Default for Metrics {
             repeated,
             lost,
             failed,
+            moved,
             clients,
             connections,
             certificate: None,

@@ -11,6 +11,7 @@
 //!
 //! - [`conversation`]: the requests without a reply, and what is repeated if a node is lost.
 //! - [`kind`]: what a request means. [`state`]: what a connection remembers. [`numbering`]: the client session.
+//! - [`placement`], [`rebalance`]: which node a client uses when keys are spread. [`routes`]: where the keys are.
 //! - [`admission`]: only nodes of the balancer's cluster are used.
 //! - [`fence`]: the writes of disconnected clients do not arrive late.
 //! - [`upstream`]: a connection to a node. [`replies`]: where replies end.
@@ -32,9 +33,12 @@ pub mod limits;
 pub mod metrics;
 pub mod nodes;
 pub mod numbering;
+pub mod placement;
 pub mod process;
+pub mod rebalance;
 pub mod relay;
 pub mod replies;
+pub mod routes;
 pub mod scripts;
 pub mod state;
 pub mod upstream;

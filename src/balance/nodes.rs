@@ -12,12 +12,13 @@ use crate::reactor::timer::Nanos;
 use crate::wire::decode::Value;
 
 use super::admission::Admission;
+use super::routes::Routes;
 
 /// How long a node that could not be reached is avoided.
 const AVOIDED: Nanos = 1_000_000_000;
 
 /// A node that leaves a question unanswered for so long is replaced, if another one works.
-const SUSPECTED: Nanos = 750_000_000;
+pub(super) const SUSPECTED: Nanos = 750_000_000;
 
 /// A node that leaves a question unanswered for so long does not make the balancer ready.
 const UNREADY: Nanos = 3_000_000_000;
@@ -61,6 +62,8 @@ pub struct Node {
     reach: usize,
     /// Slots that it leads.
     slots: usize,
+    /// Whether it leads a shard with keys. Clients may be shown no slots for it.
+    is_leader: bool,
     avoided_until: Nanos,
     /// Since when its answer to the last questions is missing.
     asked_at: Option<Nanos>,
@@ -84,6 +87,7 @@ impl Node {
             knows_proxy_header: true,
             reach: 0,
             slots: 0,
+            is_leader: false,
             avoided_until: 0,
             asked_at: None,
             load: BTreeMap::new(),
@@ -120,7 +124,11 @@ struct Range {
 pub enum Need {
     /// It leads the slot of the client's key, if there is one.
     Slot(Option<u16>),
-    /// It leads any slots. The number selects one.
+    /// It leads this shard.
+    Shard(u16),
+    /// It is this node.
+    Node(usize),
+    /// It leads any shard. The number selects one.
     Leader(usize),
     /// Nothing. The number selects one.
     Any(usize),
@@ -131,6 +139,8 @@ pub enum Need {
 pub struct Nodes {
     list: Vec<Node>,
     ranges: Vec<Range>,
+    /// `None` unless keys are spread.
+    pub routes: Option<Routes>,
     /// The state of the cluster in a sentence.
     verdict: String,
     /// Which of them report the id of the cluster.
@@ -144,6 +154,7 @@ impl Nodes {
             admission: Admission::new(&addresses),
             list: addresses.into_iter().map(Node::new).collect(),
             ranges: Vec::new(),
+            routes: None,
             verdict: String::new(),
         }
     }
@@ -165,20 +176,35 @@ impl Nodes {
 
     /// A node for this need, else the node that leads most slots. `None`: no node can be used now.
     pub fn choose(&self, need: Need, now: Nanos) -> Option<usize> {
-        let is_usable =
-            |node: &usize| self.list[*node].works(now) && self.list[*node].is_usable(now);
+        let is_usable = |node: &usize| self.can_use(*node, now);
         let chosen = match need {
             Need::Slot(slot) => slot.and_then(|slot| {
                 let at = self.ranges.partition_point(|it| it.last < slot.into());
                 self.ranges.get(at)?.leader.filter(is_usable)
             }),
+            Need::Shard(shard) => {
+                let routes = self.routes.as_ref();
+                routes.and_then(|it| it.leader(shard)).filter(is_usable)
+            }
+            Need::Node(node) => Some(node).filter(is_usable),
             Need::Leader(number) | Need::Any(number) => {
-                let fits = |node: &usize| need == Need::Any(number) || self.list[*node].slots > 0;
+                let fits = |node: &usize| need == Need::Any(number) || self.list[*node].is_leader;
                 let all: Vec<usize> = (0..self.len()).filter(is_usable).filter(fits).collect();
                 all.get(number % all.len().max(1)).copied()
             }
         };
         chosen.or_else(|| self.busiest(now))
+    }
+
+    /// Whether a node should get further clients.
+    pub fn can_use(&self, node: usize, now: Nanos) -> bool {
+        self.list[node].works(now) && self.list[node].is_usable(now)
+    }
+
+    /// The nodes that lead a shard and should get further clients, in ascending order.
+    pub fn working_leaders(&self, now: Nanos) -> Vec<usize> {
+        let is_leader = |node: &usize| self.list[*node].is_leader && self.can_use(*node, now);
+        (0..self.len()).filter(is_leader).collect()
     }
 
     /// The node that leads most slots, if possible a ready one; of several, the first.
@@ -187,7 +213,7 @@ impl Nodes {
         let usable = nodes.filter(|(_, node)| node.is_usable(now));
         usable
             .rev()
-            .max_by_key(|(_, node)| (node.works(now), node.slots))
+            .max_by_key(|(_, node)| (node.works(now), node.slots, node.is_leader))
             .map(|(at, _)| at)
     }
 
@@ -195,8 +221,8 @@ impl Nodes {
     pub fn is_misplaced(&self, node: usize, now: Nanos) -> bool {
         let best = self.busiest(now).map(|best| &self.list[best]);
         let present = &self.list[node];
-        let is_useful = present.is_ready && present.slots > 0;
-        !is_useful && best.is_some_and(|best| best.is_ready && best.slots > 0)
+        let is_useful = present.is_ready && present.is_leader;
+        !is_useful && best.is_some_and(|best| best.is_ready && best.is_leader)
     }
 
     /// Whether the clients of a node should move: it is silent, cut off, or about to stop, and another one works.
@@ -273,7 +299,7 @@ impl Nodes {
         is_admitted
     }
 
-    /// A node has answered INFO SERVER NODES and CLUSTER SLOTS. Returns the numbers of nodes that were not known.
+    /// A node has answered INFO and CLUSTER SLOTS. Returns the numbers of nodes that were not known.
     pub fn on_report(&mut self, node: usize, info: &str, slots: &Value, now: Nanos) -> Vec<usize> {
         let fields: BTreeMap<&str, &str> = info
             .lines()
@@ -323,6 +349,7 @@ impl Nodes {
         let known = self.list.len();
         self.update_members(&members);
         self.update_slots(slots);
+        self.update_routes(&fields);
         (known..self.list.len()).collect()
     }
 
@@ -397,6 +424,19 @@ impl Nodes {
             }
         }
         self.ranges = ranges.into_iter().map(|(_, range)| range).collect();
+    }
+
+    fn update_routes(&mut self, fields: &BTreeMap<&str, &str>) {
+        self.routes = Routes::parse(fields, |member| {
+            let mut items = fields.get(&*format!("node{member}"))?.split(',');
+            self.find(items.find_map(|it| it.strip_prefix("address="))?)
+        });
+        for node in &mut self.list {
+            node.is_leader = node.slots > 0;
+        }
+        for leader in self.routes.iter().flat_map(Routes::leaders) {
+            self.list[leader].is_leader = true;
+        }
     }
 
     /// Whether the balancer should get requests: some node is ready for them.

@@ -1,8 +1,11 @@
 //! Requests to the nodes, and replies back to the clients.
 //!
-//! A client that sends commands has one connection to a node from its beginning, and moves only if that node fails or
-//! leads nothing. A client that sends HTTP has one for each request, which is kept for the next one. Each connection
-//! begins with a PROXY header, so that the node applies its limits to the address of the client.
+//! A client that sends commands has one connection to a node. It moves if that node fails or leads nothing, or if the
+//! [placement](super::placement) chooses another one. As long as its node answers, its further requests are held back
+//! until the pending ones have their replies, so that none is repeated.
+//!
+//! A client that sends HTTP has a connection for each request, which is kept for the next one. Each connection begins
+//! with a PROXY header, so that the node applies its limits to the address of the client.
 
 use std::time::Duration;
 
@@ -19,7 +22,7 @@ use super::balancer::{Balancer, Message, Scanner, Upstream};
 use super::conversation::Loss;
 use super::conversation::closure::Closure;
 use super::fence::Closing;
-use super::nodes::Need;
+use super::nodes::{Need, SUSPECTED};
 use super::replies::{Replies, Responses};
 
 /// How long clients wait for a node before they get an error.
@@ -63,19 +66,30 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
     }
     if let Some(key) = client.upstream {
         let (upstream, need) = (&mut app.upstreams[key], client.need());
-        let is_misplaced = upstream.need != need
-            || matches!(need, Need::Leader(_)) && app.nodes.is_misplaced(upstream.node, now);
-        if !is_misplaced || !client.conversation.is_movable() {
+        let conversation = &client.conversation;
+        if upstream.is_draining {
+            match conversation.can_continue() && app.nodes.is_failing(upstream.node, now) {
+                true if conversation.is_waiting() => return,
+                true => return abandon(cx, key, Loss::Abandoned),
+                false => upstream.is_draining = false,
+            }
+        }
+        let is_misplaced = match need {
+            Need::Node(node) => node != upstream.node && app.nodes.can_use(node, now),
+            Need::Leader(_) => upstream.need != need || app.nodes.is_misplaced(upstream.node, now),
+            Need::Slot(_) | Need::Shard(_) | Need::Any(_) => upstream.need != need,
+        };
+        if !is_misplaced || conversation.is_bound() {
+            return send(cx, id, key);
+        } else if (app.nodes.choose(need, now)).is_none_or(|it| it == upstream.node) {
+            upstream.need = need;
+            return send(cx, id, key);
+        } else if conversation.expects_replies() {
+            return;
+        } else if !conversation.is_movable() {
             return send(cx, id, key);
         }
-        upstream.need = need;
-        if app
-            .nodes
-            .choose(need, now)
-            .is_none_or(|it| it == upstream.node)
-        {
-            return send(cx, id, key);
-        }
+        app.metrics.moved.inc();
         client.upstream = None;
         release(cx, key, true);
     }
@@ -323,6 +337,9 @@ pub(super) fn send(cx: &mut Cx<'_, Balancer>, id: ConnId, key: usize) {
     } else if !app.fence.admits(upstream.node) {
         return pause_client(cx, id);
     }
+    if !client.conversation.is_waiting() {
+        upstream.active_at = cx.net.now();
+    }
     let (scripts, out) = (
         upstream.is_guarded.then_some(&mut app.scripts),
         &mut app.buffer,
@@ -380,6 +397,8 @@ fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize {
         guard: None,
         is_guarded: false,
         lags_until: 0,
+        active_at: cx.net.now(),
+        is_draining: false,
         doubts: cx.app.fence.of(node).doubts,
         is_half_closed: false,
         has_ended: false,
@@ -481,21 +500,24 @@ pub(super) fn abandon(cx: &mut Cx<'_, Balancer>, key: usize, loss: Loss) {
     }
 }
 
-/// Moves the clients of a node to others: all of them, or those that lose nothing by it.
+/// Moves the clients of a node to others: all of them, or those that lose nothing by it. Of these, a client that still
+/// gets replies moves when it has all.
 pub(super) fn evacuate(cx: &mut Cx<'_, Balancer>, node: usize, is_forced: bool) {
-    let app = &*cx.app;
-    let can_move = |id: ConnId| {
-        let client = app.clients.get(&id);
-        client.is_none_or(|it| it.conversation.can_continue() && !it.has_left())
-    };
-    let own = app
-        .upstreams
-        .iter()
-        .filter(|(_, upstream)| upstream.node == node);
-    let movable = own.filter(|(_, upstream)| {
-        is_forced || !upstream.is_streaming && upstream.owner.is_none_or(can_move)
-    });
-    for key in movable.map(|(key, _)| key).collect::<Vec<_>>() {
+    let (app, now, mut abandoned) = (&mut *cx.app, cx.net.now(), Vec::new());
+    let answers = !app
+        .nodes
+        .is_silent_for(node, Duration::from_nanos(SUSPECTED), now);
+    for (key, upstream) in app.upstreams.iter_mut().filter(|(_, it)| it.node == node) {
+        let client = upstream.owner.and_then(|id| app.clients.get(&id));
+        let can_move = !upstream.is_streaming
+            && client.is_none_or(|it| it.conversation.can_continue() && !it.has_left());
+        let gets_replies = answers
+            && now.saturating_sub(upstream.active_at) < SUSPECTED
+            && client.is_some_and(|it| it.conversation.expects_replies());
+        upstream.is_draining = can_move;
+        abandoned.extend((is_forced || can_move && !gets_replies).then_some(key));
+    }
+    for key in abandoned {
         abandon(cx, key, Loss::Abandoned);
     }
 }

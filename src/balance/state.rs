@@ -57,6 +57,8 @@ impl Settings {
         };
         let part = match spec.id {
             CommandId::Hello => return self.apply_hello(args),
+            // A node sends no such notifications through the balancer.
+            CommandId::ClientMaintNotifications => return,
             CommandId::Auth => Part::Login,
             CommandId::Select => Part::Database,
             CommandId::ClientSetname => Part::Name,

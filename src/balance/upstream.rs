@@ -320,7 +320,7 @@ fn take_replies(
             Verdict::Close(closure) => return Err(Stop::Close(closure)),
         }
         if verdict != Verdict::Hide && !is_message || conversation.is_idle() {
-            client.failing_since = None;
+            (client.failing_since, upstream.active_at) = (None, now);
         }
     }
     Ok(())

@@ -14,7 +14,7 @@ use crate::reactor::protocol::{ClientFactory, Factory, Protocol, Reason, Retry};
 use crate::wire::decode::{Decoder, Limits, Value};
 
 use super::balancer::{Balancer, Message};
-use super::relay;
+use super::{rebalance, relay};
 
 /// Time between two questions.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -25,7 +25,7 @@ const RECONNECT: Duration = Duration::from_secs(1);
 /// A node that is silent for so long is not used any more, unless it is busy or the only one.
 const SILENCE: Duration = Duration::from_secs(3);
 /// The state of the node and its cluster, and the leaders of all slots.
-const QUESTIONS: &[u8] = b"INFO SERVER NODES\r\nCLUSTER SLOTS\r\n";
+const QUESTIONS: &[u8] = b"INFO SERVER NODES ROUTES\r\nCLUSTER SLOTS\r\n";
 
 /// In place of the doubts of a node that has not answered: it differs from all that a node reports.
 const NO_ANSWER: Option<i64> = Some(-1);
@@ -275,7 +275,7 @@ fn reconnect(cx: &mut Cx<'_, Balancer>) {
     ids.into_iter().for_each(|id| relay::connect_idle(cx, id));
 }
 
-/// Moves clients away from nodes that fail, and acknowledges replies.
+/// Moves clients away from nodes that fail, chooses the nodes of the others, and acknowledges replies.
 fn tick(cx: &mut Cx<'_, Balancer>) {
     cx.net.call_later(TICK, tick);
     let now = cx.net.now();
@@ -286,6 +286,7 @@ fn tick(cx: &mut Cx<'_, Balancer>) {
             relay::evacuate(cx, node, is_silent);
         }
     }
+    rebalance::tick(cx.app, now);
     acknowledge(cx, true);
 }
 

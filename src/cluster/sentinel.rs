@@ -85,8 +85,27 @@ pub fn announce(cx: &mut Cx<'_, Node>) {
     }
 }
 
-/// At every tick: announces the members that have become unreachable, or are back. Some clients wait for nothing else.
+/// Announces the members that have joined, so that clients add them to their sentinels.
+fn announce_members(cx: &mut Cx<'_, Node>) {
+    let Some(peers) = &mut cx.app.peers else {
+        return;
+    };
+    let (Some(map), Some(master)) = (&peers.map, peers.transfers.master.clone()) else {
+        return;
+    };
+    let newest = map.nodes.keys().next_back().copied().unwrap_or_default();
+    let known = peers.transfers.newest.replace(newest).unwrap_or(newest);
+    let joined = map.nodes.range(known + 1..);
+    let joined: Vec<Address> = joined.map(|(_, it)| it.address.clone()).collect();
+    for address in joined.iter().filter(|&it| *it != master) {
+        publish(cx, "+slave", |name| instance(name, address, &master));
+    }
+}
+
+/// At every tick: announces the members that have joined, have become unreachable, or are back. Some clients wait for
+/// nothing else.
 pub fn tick(cx: &mut Cx<'_, Node>) {
+    announce_members(cx);
     let Some(peers) = &mut cx.app.peers else {
         return;
     };

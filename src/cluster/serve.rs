@@ -11,6 +11,7 @@
 //!                    └─▶ another node leads: rejected
 //! ```
 
+use crate::cluster::redirect::notices;
 use crate::command::resolve;
 use crate::command::spec::{CommandSpec, flag};
 use crate::exec::command::Handle;
@@ -54,6 +55,7 @@ pub fn requests(ctx: &mut Context<'_, '_, '_>, args: Args<'_>, handle: Handle) -
             prefetched_to = prefetch::prefetch_forwarded(ctx.node, rest);
         }
         match frames::take_request(&mut rest, &mut ranges) {
+            Ok(request) if request.head.shard == ANY && notices::receive(ctx, request.args) => {}
             Ok(request) if request.head.shard == ANY => broadcast::serve(ctx, &request),
             Ok(request) => serve(ctx, &request, handle),
             Err(reason) => {

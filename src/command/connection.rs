@@ -202,6 +202,10 @@ macro_rules! connection_commands {
             {Setting(Capability) OwnNode Pinned Base [] []} "O(1)"
             "capability [capability ...]"
             "Declares what the client supports. No reply depends on that: nodes forward commands instead of redirecting.",
+        ClientMaintNotifications "client|maint_notifications" -3 [NOSCRIPT LOADING ALLOW_BUSY] NONE Connection "8.0.0"
+            {Setting(Mode) OwnNode Movable Base [] []} "O(1)"
+            "<ON|OFF> [moving-endpoint-type type]"
+            "Sets whether the connection gets the push message SMIGRATED when the masters or members change.",
         ClientImportSource "client|import-source" 3 [NOSCRIPT LOADING] NONE Connection "8.1.0"
             {Read OwnNode Movable Base [] []} "O(1)"
             "<OFF|ON>"

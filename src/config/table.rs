@@ -103,7 +103,7 @@ pub const EVICTION_POLICIES: [&str; 10] = [
 
 /// All options.
 #[rustfmt::skip]
-pub static SETTINGS: [Setting; 120] = [
+pub static SETTINGS: [Setting; 122] = [
     row("bind", "127.0.0.1", Text, Startup, "IP address or host name to listen on; 0.0.0.0 stands for all addresses"),
     row("port", "8001", Integer(0, 65_535), Startup, "port to listen on; 0 selects a free port and prints it"),
     row("peer-port", "", OptionalInteger(1, 65_535), Startup, "port for the other nodes of a cluster only, so that a firewall can protect it; empty: they use the port of clients"),
@@ -146,7 +146,9 @@ pub static SETTINGS: [Setting; 120] = [
     row("sentinel-roles", "no", YesNo, Shared, "whether followers report the role slave in ROLE and INFO, which some clients of Redis Sentinel require of a replica"),
     row("sentinel-auth", "yes", YesNo, Shared, "whether clients of Redis Sentinel need a password to ask for the addresses of the nodes"),
     row("sentinel-events", "auto", Choice(&["auto", "all", "named"]), Shared, "who gets the events of Redis Sentinel for PSUBSCRIBE *: Lettuce (auto), every client (all), or no client with a login (named)"),
-    row("cluster-redirects", "", Text, Shared, "clients in cluster mode that get MOVED from a node that stops: beginnings of their libraries or names, separated by commas; * stands for all"),
+    row("cluster-masters", "auto", Choice(&["auto", "all"]), Shared, "the masters that cluster clients see: one if the cluster was created with one shard (auto), or the leaders of all shards with spread keys (all)"),
+    row("cluster-notices", "yes", YesNo, Shared, "whether libraries in cluster mode are made to read the slots again when masters or members change, without MOVED"),
+    row("cluster-redirects", "", Text, Shared, "clients in cluster mode that get MOVED from a node that stops or leaves: beginnings of their libraries or names, separated by commas; * stands for all"),
     row("availability-zone", "", Text, Runtime, "the zone of the node, also called zone: replicas are spread over the zones, and clients find a near node by it; empty: its host"),
     row("seed", "", OptionalInteger(0, i64::MAX), Startup, "seed of the random numbers; empty takes one from the kernel"),
     row("maxclients", "10000", Integer(1, 1_000_000), Shared, "maximum number of client connections"),

@@ -1,5 +1,6 @@
 //! The handler of each command. Its type limits what the command can do.
 
+use crate::cluster::redirect::notices;
 use crate::cluster::{
     broadcast, busy, catalog, failover, fence, handshake, inbound, joining, log_format, repair,
     serve, sessions, snapshot_receive,
@@ -125,6 +126,7 @@ pub fn handler(id: ServerCommandId) -> Handler {
         Id::AclUsers => Report(acl::names),
         Id::AclWhoami => Connection(acl::who_am_i),
         Id::ClientAck => Connection(client::ack),
+        Id::ClientMaintNotifications => Admin(notices::listen),
         Id::ClientCapa => Connection(client::capabilities),
         Id::ClientImportSource => Report(client::import_source),
         Id::ClientCaching => Connection(tracking::caching),

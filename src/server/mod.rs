@@ -174,6 +174,7 @@ fn tick(cx: &mut Cx<'_, Node>) {
     client_memory::evict(cx.app, &mut cx.net);
     catalog::store_deferred(cx.app, &mut cx.net);
     cluster::tick(cx);
+    cluster::redirect::notices::tick(cx);
 }
 
 /// Logs the progress of loading.

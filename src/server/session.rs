@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::links::INBOUND_TIMEOUT;
-use crate::cluster::{self, handshake};
+use crate::cluster::{self, handshake, redirect::notices};
 use crate::exec::{admit, blocking};
 use crate::node::auth::login::Login;
 use crate::node::clients::blocked::Ending;
@@ -499,10 +499,10 @@ fn is_lenient(format: ReplyFormat) -> bool {
 
 impl Protocol<Node> for Session {
     fn data_received(&mut self, cx: &mut Cx<'_, Node>, data: &[u8]) {
-        if self.phase == Phase::Closing {
-            return;
-        }
-        if self.phase != Phase::Open || self.input.is_some() {
+        let is_between = self.phase == Phase::Open && self.input.is_none();
+        if self.phase == Phase::Closing || !notices::accepts_input(cx, data.len(), is_between) {
+            return self.phase = Phase::Closing;
+        } else if !is_between {
             self.keep(cx, data);
             let len = self.input.as_ref().map_or(0, |input| input.len());
             match self.phase {
@@ -556,6 +556,7 @@ impl Protocol<Node> for Session {
     fn message(&mut self, cx: &mut Cx<'_, Node>, message: Message) {
         match (message, self.phase) {
             (Message::Resume, Phase::Held) | (Message::Drained, Phase::Draining) => self.resume(cx),
+            (Message::Drained, Phase::Closing) => cx.net.lose_connection(),
             (Message::Drained, Phase::Open) if self.has_ended => self.end(cx),
             (Message::Done(result), Phase::Waiting(_)) => {
                 self.cancel_timer(cx);
@@ -606,6 +607,7 @@ impl Protocol<Node> for Session {
             cluster::deferred::send_left(cx, conn);
         }
         blocking::end(cx.app, &mut cx.net, conn, Ending::Left);
+        notices::on_closed(cx.app, conn);
         cluster::remove_session(cx, conn);
         queries::remove(cx, conn);
         cx.app.remove_client(conn);

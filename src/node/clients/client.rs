@@ -107,7 +107,7 @@ pub struct Connection {
     pub login: Login,
 }
 
-/// Names that a client gave its connection.
+/// Names that a client gave its connection, and what is noted for some libraries only.
 #[derive(Debug, Default)]
 pub struct Labels {
     /// CLIENT SETNAME.
@@ -118,6 +118,12 @@ pub struct Labels {
     pub version: Vec<u8>,
     /// CLIENT CAPA redirect.
     pub can_redirect: bool,
+    /// For ioredis: whether the last read from its connection may have ended within a pipeline.
+    pub has_long_read: bool,
+    /// For ioredis: since when its requests have followed each other without a long pause.
+    pub used_since: Nanos,
+    /// For ioredis: whether its requests may be meant for the master, in spite of READONLY.
+    pub needs_latest: bool,
 }
 
 /// Modes of a connection, which RESET restores.
@@ -307,7 +313,10 @@ impl Client {
     /// Whether a local replica may answer its reads. What it caches must not be older than the messages that invalidate
     /// it, and what it reads after WATCH not older than the watch.
     pub fn allows_stale_reads(&self) -> bool {
-        self.modes.allow_stale_reads && self.tracking.is_none() && self.watched.keys.is_empty()
+        self.modes.allow_stale_reads
+            && self.tracking.is_none()
+            && self.watched.keys.is_empty()
+            && !(self.connection.labels.as_ref()).is_some_and(|it| it.needs_latest)
     }
 
     /// Whether its next command runs without special treatment: no transaction, subscription or mode concerns it.

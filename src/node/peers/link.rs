@@ -94,6 +94,10 @@ pub struct Announced {
     pub log_format: u16,
     /// The layout of this version.
     pub layout: u64,
+    /// This version of the list of the shards that this node leads.
+    pub leaders: u64,
+    /// Whether it has the addresses of cluster clients that this node knows.
+    pub has_hosts: bool,
     /// The state of the lease on the catalog.
     pub lease: lease::Message,
 }

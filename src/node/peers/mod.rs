@@ -7,6 +7,7 @@
 //! - [`condition`]: their disks and memory.
 //! - [`reach`]: how many members each node reaches.
 //! - [`readiness`]: whether this node should get requests.
+//! - [`notices`]: what clients in cluster mode have to learn.
 //! - [`routes`]: the order of requests for each shard.
 //! - [`request`]: requests of this node's clients; [`gathering`]: the replies to their parts.
 //! - [`forwarded`]: commands of other nodes' clients.
@@ -25,6 +26,7 @@ pub mod identity;
 pub mod link;
 pub mod links;
 pub mod messages;
+pub mod notices;
 pub mod reach;
 pub mod readiness;
 pub mod request;
@@ -56,6 +58,7 @@ use gathering::Gathering;
 use identity::SelfIdentity;
 use link::Link;
 use links::Links;
+use notices::{Leaders, Notices};
 use reach::Reach;
 use readiness::Readiness;
 use request::ForwardedRequest;
@@ -304,6 +307,8 @@ pub struct LeaderTransfers {
     pub failover: Option<Failover>,
     /// The master that was last announced to clients of Sentinel.
     pub master: Option<Address>,
+    /// The last member that was announced to them.
+    pub newest: Option<NodeId>,
     /// The members that were announced to them as down.
     pub down: BTreeSet<NodeId>,
 }
@@ -382,6 +387,10 @@ pub struct Peers {
     pub conditions: Conditions,
     /// Whether this node should get requests.
     pub readiness: Readiness,
+    /// The shards that each member leads.
+    pub leaders: Leaders,
+    /// What clients in cluster mode have to learn.
+    pub notices: Notices,
     /// Snapshots on their way.
     pub snapshots: SnapshotTransfers,
     /// Wall clocks.
@@ -410,6 +419,8 @@ impl Peers {
             transfers: LeaderTransfers::default(),
             conditions: Conditions::default(),
             readiness: Readiness::default(),
+            leaders: Leaders::default(),
+            notices: Notices::default(),
             snapshots: SnapshotTransfers::default(),
             clocks: MemberClocks::default(),
             busy: BTreeMap::new(),

@@ -4,7 +4,8 @@ pub mod view;
 
 use crate::catalog::Catalog;
 use crate::cluster::moves;
-use crate::cluster::{bootstrap, forward, founding, membership, repair};
+use crate::cluster::redirect::masters;
+use crate::cluster::{bootstrap, founding, membership, repair};
 use crate::command::id::CommandId;
 use crate::command::resolve;
 use crate::command::table;
@@ -24,15 +25,19 @@ use view::View;
 const NO_MAP: &str = "ERR this node has no cluster map yet: the cluster is starting, or has not accepted the node yet";
 
 /// The cluster as this node sees it.
-fn view_of(node: &Node, peers: &Peers) -> View {
+fn view_of(node: &Node, peers: &Peers, is_for_libraries: bool) -> View {
     let own = &peers.own;
     let Some(map) = &peers.map else {
         return View::of_single_node(&own.name, own.address.clone());
     };
-    let leader = |shard| forward::leader_of(node, shard);
-    let mut view = View::new((map, node.owners()), own.node, leader, |id| {
-        peers.is_reachable(id)
-    });
+    let leader = |shard| match is_for_libraries {
+        true => masters::master(node, shard),
+        false => masters::leader(node, shard),
+    };
+    let owners = (map, node.owners(), &masters::slots(node));
+    let mut view = View::new(owners, own.node, leader, |id| peers.is_reachable(id));
+    let is_leaving = |id| map.nodes.get(&id).is_some_and(|it| it.is_draining);
+    view.omit_followers(|id| is_for_libraries && is_leaving(id));
     if own.node == 0 {
         view.add_node(0, &own.name, Some(own.address.clone()), true);
     }
@@ -52,7 +57,10 @@ fn report(
     write: impl Fn(&View, &Peers, &mut Reply<'_>),
 ) {
     match &it.node.peers {
-        Some(peers) => write(&view_of(it.node, peers), peers, reply),
+        Some(peers) => {
+            let view = view_of(it.node, peers, view::is_for_libraries(reply));
+            write(&view, peers, reply);
+        }
         None => reply.error(NO_CLUSTER),
     }
 }

@@ -5,6 +5,7 @@
 use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering;
 
+use crate::cluster::redirect::masters;
 use crate::cluster::sentinel;
 use crate::command::parse;
 use crate::config::REDIS_VERSION;
@@ -42,7 +43,7 @@ enum Shown {
 use Shown::{Always, ByName, InAll};
 
 /// Sections by name.
-const SECTIONS: [(&str, Shown, Section); 21] = [
+const SECTIONS: [(&str, Shown, Section); 22] = [
     ("Server", Always, server),
     ("Clients", Always, clients),
     ("Memory", Always, memory),
@@ -60,6 +61,7 @@ const SECTIONS: [(&str, Shown, Section); 21] = [
     ("Security", InAll, security),
     ("Nodes", InAll, nodes),
     ("Replicas", ByName, replicas),
+    ("Routes", ByName, routes),
     ("Histograms", ByName, histograms),
     ("History", ByName, history),
     ("Events", ByName, events),
@@ -530,6 +532,15 @@ fn nodes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
                 u8::from(is_own)
             ),
         );
+    }
+}
+
+/// What the balancer needs to find the leader of a key.
+fn routes(it: &Observer<'_, '_>, out: &mut InfoWriter) {
+    if it.node.place().is_some() && !it.node.is_loading() {
+        for (name, value) in masters::routes(it.node) {
+            out.add(name, value.join(","));
+        }
     }
 }
 

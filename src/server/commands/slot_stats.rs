@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::cluster::redirect::masters;
 use crate::command::id::CommandId;
 use crate::command::parse::{INVALID_SLOT, SYNTAX, is};
 use crate::engine::keyspace::slots::SlotScan;
@@ -139,7 +140,7 @@ pub fn slot_stats(ctx: &mut Context<'_, '_, '_>, args: Args<'_>) -> Flow {
             return Flow::Continue;
         }
     };
-    let slots = keyspace.owners().shown_slots();
+    let slots = masters::slots(ctx.node);
     let named: BTreeSet<u16> = query.slots.clone().map(|it| slots.of(it)).collect();
     let mut shards = own_shards(ctx.node);
     // After a move, any shard may have keys of a slot.
@@ -186,7 +187,7 @@ impl Counting {
     /// Replies, without the shards that have left the node during the count.
     fn reply(&self, node: &Node, reply: &mut Reply<'_>) {
         let (keyspace, query) = (&node.engine.keyspace, &self.query);
-        let shown = keyspace.owners().shown_slots();
+        let shown = masters::slots(node);
         let has_moved = keyspace.owners().layout().is_some();
         let is_own = |&slot: &u16| {
             let (shard, [keys, _]) = (shown.of(slot), self.scan.totals[usize::from(slot)]);

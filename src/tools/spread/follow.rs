@@ -29,6 +29,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// The tool ends if no member has replied for this time.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The note after a spread that cluster clients do not see.
+const ONE_MASTER: &str = "clients in cluster mode still send all commands to one node. \
+    CONFIG SET cluster-masters all shows them every leader; clients that add up DBSIZE or SCAN of all masters then count each key several times";
+
 /// Requests the move, and waits for its end.
 pub(in crate::tools) fn run(options: &Options, tool: Tool, request: &Move) -> Result<i32, Failure> {
     let (interrupt, prefix) = (interrupt_flag(), request.prefix.as_bytes());
@@ -68,6 +72,9 @@ pub(in crate::tools) fn run(options: &Options, tool: Tool, request: &Move) -> Re
         None => return Err(Failure::error("another command has reversed the move")),
     };
     print(format!("{} {result}{size}\n", quoted(prefix)).as_bytes())?;
+    if tool == Tool::Spread && cluster.shows_one_master() {
+        print_error(tool, ONE_MASTER);
+    }
     Ok(EXIT_OK)
 }
 
@@ -110,6 +117,13 @@ impl Cluster<'_> {
         let is_done = info.lines().any(|it| it == "marline_moves_pending:0")
             && ranges.iter().all(|it| it.text("state") == "stable");
         Ok((ranges, is_done))
+    }
+
+    /// Whether cluster clients are shown one master although there are several members.
+    fn shows_one_master(&mut self) -> bool {
+        let info = (self.connection.as_mut()).and_then(|it| members::text(it, "CLUSTER INFO").ok());
+        let has = |line: &str| info.iter().flat_map(|it| it.lines()).any(|it| it == line);
+        has("cluster_size:1") && !has("cluster_known_nodes:1")
     }
 
     /// Returns the ranges when no move is pending.

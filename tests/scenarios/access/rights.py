@@ -35,7 +35,7 @@ SIMILAR = {
     **{f"commandlog|{name}": ["SLOWLOG", "LEN"] for name in ("get", "len", "reset")},
     **{f"hotkeys|{name}": ["SLOWLOG", "LEN"] for name in ("get", "reset", "start", "stop")},
     **dict.fromkeys(("commandlog|help", "hotkeys|help"), ["MEMORY", "HELP"]),
-    **dict.fromkeys(("client|capa", "client|import-source"), ["CLIENT", "ID"]),
+    **dict.fromkeys(("client|capa", "client|import-source", "client|maint_notifications"), ["CLIENT", "ID"]),
     "clusterscan": ["SCAN", "0"], "cluster|slot-stats": ["CLUSTER", "SLOTS"],
     **{f"cluster|{name}": ["CLUSTER", "FORGET", "1"] for name in (
         "crossings", "gather", "prefixes", "ranges", "reshard", "spread")},

@@ -1,5 +1,7 @@
 //! The loss of a leader is a pause for the clients of a surviving node and of the balancer.
 
+mod rebalancing;
+
 use std::time::Duration;
 
 use super::once::Once;

@@ -39,7 +39,11 @@ impl World {
         };
         let nodes = Nodes::new(addresses.collect());
         let (at, session) = (backend.node(), self.net.random());
-        let balancer = Balancer::new(nodes, session, upstream::factory);
+        let mut balancer = Balancer::new(nodes, session, upstream::factory);
+        // In half of these runs, the clients of spread keys move all the time.
+        if self.plan().has_moves && session.is_multiple_of(2) {
+            balancer.sample_keys = 1;
+        }
         let mut process = Reactor::new(backend, balancer, Limits::default());
         let options = ListenOptions::new(address());
         let factory = Box::new(ClientFactory::default());
@@ -55,6 +59,21 @@ impl World {
 
     pub fn has_balancer(&self) -> bool {
         self.balancer.is_some()
+    }
+
+    /// The state of the running balancer.
+    pub fn balancer(&self) -> &Balancer {
+        let machine = self.balancer.as_ref().unwrap();
+        machine.process.as_ref().unwrap().app()
+    }
+
+    /// The node that each client of the balancer uses, in the order in which they have connected.
+    pub fn nodes_of_balanced_clients(&self) -> Vec<usize> {
+        let balancer = self.balancer();
+        let mut clients: Vec<_> = balancer.clients.values().collect();
+        clients.sort_by_key(|it| it.number);
+        let keys = clients.iter().map(|it| it.upstream.unwrap());
+        keys.map(|key| balancer.upstreams[key].node + 1).collect()
     }
 
     /// Whether the balancer runs and is not paused.

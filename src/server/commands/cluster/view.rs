@@ -12,6 +12,7 @@
 //! - Client libraries reject a node in two roles. People and HTTP get each shard with all of its replicas instead.
 //! - Every node accepts commands for every key. While the leader of a shard is unknown or unreachable, its first
 //!   reachable replica is reported as the master: it keeps commands until there is a leader.
+//! - For client libraries, a node that leaves the cluster has no slots and is not listed as a replica of any.
 //! - A node that is unreachable *from here* is `fail` and leads no shard.
 //! - A node without replicas is a `slave` too: clients send commands on all keys to every `master`.
 //! - Adjacent shards with the same leader and replicas form one range of slots.
@@ -23,6 +24,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use crate::command::ranges::Slots;
 use crate::command::route::Owners;
 use crate::config::address::Address;
 use crate::config::renamed;
@@ -80,7 +82,7 @@ impl View {
 
     /// The view of node `own`.
     pub fn new(
-        (map, owners): (&Map, &Owners),
+        (map, owners, shown): (&Map, &Owners, &Slots),
         own: NodeId,
         leader: impl Fn(u16) -> Option<NodeId>,
         is_reachable: impl Fn(NodeId) -> bool,
@@ -100,7 +102,7 @@ impl View {
         }
         view.used.1 = (0..owners.shards().min(view.used.0))
             .all(|it| leader(it).is_some_and(|it| view.is_reachable(it)));
-        for (slots, shard) in owners.shown_slots().runs() {
+        for (slots, shard) in shown.runs() {
             let voters: Vec<NodeId> = map.voters(shard).iter().map(|id| id.node()).collect();
             let shard_view = view.shard_view((shard, slots), &voters, leader(shard));
             view.shards.push(shard_view);
@@ -154,6 +156,13 @@ impl View {
             master,
             followers,
             is_led: leader_here.is_some(),
+        }
+    }
+
+    /// Removes the followers for which `is_omitted` holds.
+    pub fn omit_followers(&mut self, is_omitted: impl Fn(NodeId) -> bool) {
+        for shard_view in &mut self.shards {
+            shard_view.followers.retain(|&node| !is_omitted(node));
         }
     }
 
@@ -420,7 +429,8 @@ impl NodeView {
     }
 }
 
-fn is_for_libraries(reply: &Reply<'_>) -> bool {
+/// Whether a reply is for a client library, and not for people or HTTP.
+pub fn is_for_libraries(reply: &Reply<'_>) -> bool {
     matches!(reply.format(), ReplyFormat::Resp2 | ReplyFormat::Resp3)
 }
 
@@ -448,7 +458,8 @@ mod tests {
     fn view(leaders: [Option<NodeId>; 4], reachable: &[NodeId]) -> View {
         let map = Map::decode(MAP.as_bytes()).unwrap();
         let leader = |shard: u16| leaders[usize::from(shard)];
-        View::new((&map, &Owners::new(map.shards)), 2, leader, |node| {
+        let (owners, slots) = (Owners::new(map.shards), Slots::even(map.shards));
+        View::new((&map, &owners, &slots), 2, leader, |node| {
             reachable.contains(&node)
         })
     }
