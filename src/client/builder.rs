@@ -24,6 +24,8 @@ pub struct Builder {
     pub(super) expected: Expected,
     /// In place of that: the cluster of all clients of a program.
     pub(super) shared: Option<Membership>,
+    /// Whether other members than `nodes` may be used.
+    pub(super) finds_members: bool,
 }
 
 impl Default for Builder {
@@ -38,6 +40,7 @@ impl Default for Builder {
             login: None,
             expected: Expected::Undecided,
             shared: None,
+            finds_members: true,
         }
     }
 }
@@ -60,6 +63,12 @@ impl Builder {
     /// clusters.
     pub fn any_cluster(mut self) -> Builder {
         self.expected = Expected::Any;
+        self
+    }
+
+    /// Uses only the given nodes; default: also the [other members](super#the-members-of-the-cluster) of their cluster.
+    pub fn only_given_nodes(mut self) -> Builder {
+        self.finds_members = false;
         self
     }
 

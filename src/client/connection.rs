@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use super::builder::Builder;
 use super::error::{Cause, ErrorClass, classify};
 use super::identity::{Answer, Expected, Refusal};
+use super::members::Members;
 use super::membership::Membership;
 use super::stream::{IdleState, Stream, is_interrupted};
 use crate::order::mark;
@@ -17,6 +18,11 @@ use crate::wire::decode::{DecodeError, Decoder, Limits, Value};
 use crate::wire::encode::encode_request;
 
 const READ_BYTES: usize = 64 * 1024;
+/// Least time between two requests for the members.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
+/// That time for each member of a large cluster, whose list is long.
+const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(100);
+
 /// A connection of a [`Client`](super::Client).
 #[derive(Debug)]
 pub(super) struct Connection {
@@ -32,6 +38,10 @@ pub(super) struct Connection {
     has_marks: Option<bool>,
     /// Whether the last reply had one.
     is_marked: bool,
+    /// When the node is next asked for the members; `None`: it cannot list any that the client could use.
+    members_due: Option<Instant>,
+    /// Whether it leads to the announced address of the node.
+    is_direct: bool,
 }
 
 impl Connection {
@@ -119,6 +129,39 @@ impl Connection {
         Ok(None)
     }
 
+    /// Asks the node for the members of the cluster, if that is due.
+    ///
+    /// # Errors
+    /// The connection has failed.
+    pub(super) fn find_members(
+        &mut self,
+        timeout: Duration,
+        cluster: &Membership,
+    ) -> Result<(), Cause> {
+        // Without an id, a member cannot be distinguished from a later owner of its address.
+        if self.members_due.is_none_or(|it| it > Instant::now())
+            || cluster.expected().id().is_none()
+        {
+            return Ok(());
+        }
+        let mut request = Vec::new();
+        encode_request(&["CLUSTER", "NODES"], &mut request);
+        let reply = self.call(&request, timeout)?;
+        let members = reply.text().and_then(Members::parse).filter(|members| {
+            let peer = self.stream.socket.peer_addr();
+            self.is_direct || peer.is_ok_and(|it| members.is_reached_at(it))
+        });
+        let is_unready = matches!(&reply, Value::Error(it) if classify(it) == ErrorClass::NotReady);
+        let count = members.as_ref().map_or(0, |it| it.all.len() as u32);
+        let interval = MEMBERS_INTERVAL.max(INTERVAL_PER_MEMBER * count);
+        self.members_due = (members.is_some() || is_unready).then(|| Instant::now() + interval);
+        if let Some(members) = members {
+            self.is_direct = true;
+            cluster.set_members(members.all);
+        }
+        Ok(())
+    }
+
     /// Whether the node sends marks, and so has accepted the connection.
     pub(super) fn has_marks(&self) -> bool {
         self.has_marks == Some(true)
@@ -154,6 +197,10 @@ impl Connection {
             is_checked: false,
             has_marks: None,
             is_marked: false,
+            members_due: config
+                .finds_members
+                .then(|| Instant::now() + MEMBERS_INTERVAL),
+            is_direct: false,
         })
     }
 

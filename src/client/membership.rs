@@ -17,6 +17,8 @@ struct State {
     warn: fn(&str),
     /// The last warning about each address.
     logged: BTreeMap<String, WrongCluster>,
+    /// The addresses of the members, as a node has last listed them.
+    members: Vec<String>,
 }
 
 impl State {
@@ -40,6 +42,7 @@ impl Membership {
             expected,
             warn,
             logged,
+            members: Vec::new(),
         })))
     }
 
@@ -49,6 +52,14 @@ impl Membership {
 
     pub(crate) fn expected(&self) -> Expected {
         self.state().expected
+    }
+
+    pub(super) fn members(&self) -> Vec<String> {
+        self.state().members.clone()
+    }
+
+    pub(super) fn set_members(&self, members: Vec<String>) {
+        self.state().members = members;
     }
 
     /// Forgets the id, and takes the next one that a server reports.

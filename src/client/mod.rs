@@ -20,6 +20,7 @@
 //! - [`error`]: errors, which state whether the command was executed.
 //! - [`builder`]: nodes, timeouts, retries and limits.
 //! - [`cluster_id`]: the id of a cluster. `identity`, `membership`: its check on each connection.
+//! - `members`: the other members of the cluster.
 //! - `calls`: common commands with Rust types; [`Client::call`] sends all others.
 //! - [`pipeline`]: pipelines and transactions.
 //! - `batch`: encoded commands, and which of them can be sent again.
@@ -51,6 +52,12 @@
 //! more than half of its nodes report when it connects, or else the only one that they report. It sends no command to
 //! a node with another id. If no node is left, the cause is [`Cause::Connect`] with a [`WrongCluster`]. A new client
 //! accepts a cluster that has replaced the former one; see also [`Builder::cluster_id`] and [`Builder::any_cluster`].
+//!
+//! # The members of the cluster
+//!
+//! At most once a second, a call begins with `CLUSTER NODES`. The client tries these members after the given nodes, so
+//! it keeps working when all of those have been replaced. It does not if it is connected through a balancer or a mapped
+//! port, if its user may not send that command, or after [`Builder::only_given_nodes`].
 
 #![expect(
     clippy::disallowed_methods,
@@ -64,6 +71,7 @@ pub mod cluster_id;
 pub mod connection;
 pub mod error;
 pub(crate) mod identity;
+mod members;
 pub(crate) mod membership;
 pub mod pipeline;
 pub mod stream;
@@ -88,6 +96,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Client {
     config: Builder,
+    /// The given nodes, then the other members.
+    nodes: Vec<String>,
     /// Index of the connected node, or of the next one to try.
     current: usize,
     connection: Option<Connection>,
@@ -107,6 +117,13 @@ struct Failure {
 /// Whether the address of a node has led to another cluster.
 fn is_wrong_cluster(cause: &Cause) -> bool {
     matches!(cause, Cause::Connect(error) if error.get_ref().and_then(|it| it.downcast_ref::<WrongCluster>()).is_some())
+}
+
+/// The given nodes, then the other known members.
+fn with_members(config: &Builder, cluster: &Membership) -> Vec<String> {
+    let mut members = cluster.members();
+    members.retain(|it| !config.nodes.contains(it));
+    [config.nodes.clone(), members].concat()
 }
 
 impl Builder {
@@ -139,8 +156,10 @@ impl Client {
         let seed = fastrand::u64(..);
         log::debug!("client: seed {seed} for the jitter of retries");
         let own = || Membership::new(config.expected, |text| log::warn!("client: {text}"));
+        let cluster = config.shared.clone().unwrap_or_else(own);
         Client {
-            cluster: config.shared.clone().unwrap_or_else(own),
+            nodes: with_members(&config, &cluster),
+            cluster,
             config,
             current: 0,
             connection: None,
@@ -151,7 +170,7 @@ impl Client {
 
     /// The node that the client is connected to or tries next; empty if it has no nodes.
     pub fn node(&self) -> &str {
-        let node = self.config.nodes.get(self.current);
+        let node = self.nodes.get(self.current);
         node.map_or("", String::as_str)
     }
 
@@ -202,7 +221,7 @@ impl Client {
                         (None, Some(from)) if !is_expired => replies.truncate(from),
                         (None, _) => return Ok(replies),
                     }
-                    if self.config.nodes.len() > 1 {
+                    if with_members(&self.config, &self.cluster).len() > 1 {
                         self.select_next_node();
                     }
                 }
@@ -253,7 +272,13 @@ impl Client {
     /// Closes the connection and selects the next node.
     fn select_next_node(&mut self) {
         self.connection = None;
-        self.current = (self.current + 1) % self.config.nodes.len().max(1);
+        let nodes = with_members(&self.config, &self.cluster);
+        // An address may be given twice.
+        let is_kept = nodes.get(self.current) == self.nodes.get(self.current);
+        let position = || nodes.iter().position(|it| it == self.node());
+        let current = is_kept.then_some(self.current).or_else(position);
+        self.current = current.map_or(0, |it| (it + 1) % nodes.len().max(1));
+        self.nodes = nodes;
     }
 
     /// Sends the commands without `replies`, and appends their replies. If the node cannot report its cluster yet,
@@ -267,13 +292,14 @@ impl Client {
         let unsent = |cause| Failure { sent, cause };
         let connection = self.connected().map_err(unsent)?;
         let connection = self.connection.insert(connection);
-        let node = &self.config.nodes[self.current];
+        let node = &self.nodes[self.current];
         if sent < batch.len()
             && let Some(error) =
                 (connection.check(node, &self.config, &self.cluster)).map_err(unsent)?
         {
             return Ok(Some(error));
         }
+        (connection.find_members(timeout, &self.cluster)).map_err(unsent)?;
         if (sent..batch.len()).any(|at| batch.is_script(at))
             && let Some(error) = connection.ask_for_marks(timeout).map_err(unsent)?
         {
@@ -321,7 +347,7 @@ impl Client {
     /// Connects to the first node that accepts; each node is tried once.
     fn open(&mut self) -> Result<Connection, Cause> {
         let (mut cause, mut failed) = (Cause::NoNodes, self.current);
-        for tried in 0..self.config.nodes.len() {
+        for tried in 0..with_members(&self.config, &self.cluster).len() {
             if tried > 0 {
                 self.select_next_node();
             }
@@ -332,7 +358,7 @@ impl Client {
                 Err(error) => (cause, failed) = (error, self.current),
             }
         }
-        self.current = failed;
+        self.current = failed.min(self.nodes.len().saturating_sub(1));
         Err(cause)
     }
 }
