@@ -7,6 +7,7 @@ from support.balancer import Balancer
 from support.cluster import Cluster, Node
 from support.deployment import Error, expect, has_reply, info
 from support.harness import check, equal, run, scenario
+from support.programs import worker
 from support.server import eventually, marline_binary
 from support.steady import LIBRARIES, Steady, make_progress, running
 
@@ -148,3 +149,48 @@ def maintenance_notifications_need_resp3_and_valid_arguments(server):
     for words in ("MAYBE", "ON moving-endpoint-type", "ON moving-endpoint-type far", "ON other none"):
         expect(client, (f"CLIENT MAINT_NOTIFICATIONS {words}", Error("syntax error")))
     expect(client, ("CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none", "OK"))
+
+
+@scenario(only_marline=True)
+def ioredis_reads_from_the_leader_at_first_when_it_turns_to_a_replica(_server):
+    """While it reads the slots, it sends the commands for its master to any node, after READONLY."""
+    with Cluster() as cluster:
+        follower = leader_last(cluster)[0]
+        cluster.wait_until_caught_up()
+        with as_ioredis(follower) as refresher:
+            refresher.call("CLUSTER", "SLOTS")
+
+        def is_forwarded(client):
+            before = info(follower, "stats")["marline_forwarded_commands"]
+            expect(client, ("READONLY", "OK"), ("GET k", None))
+            return info(follower, "stats")["marline_forwarded_commands"] != before
+
+        eventually(lambda: is_forwarded(as_ioredis(follower)), "the first read may be stale")
+        check(not is_forwarded(follower.connect()), "the read of another library is forwarded")
+        client = as_ioredis(follower)
+        eventually(lambda: not is_forwarded(client), "a connection in steady use gets no stale reads")
+
+
+@scenario(only_marline=True, seconds=240, counts_writes=True, loopback="the program is given no certificate")
+def a_program_with_the_client_library_outlives_the_nodes_that_it_was_given(tmp_path):
+    path, lines = tmp_path / "log", []
+    path.touch()
+    with Cluster() as cluster, worker(marline_binary(), "feed", "log", "--file", path, "-h", cluster.nodes[0].address):
+
+        def requests():
+            counts = (info(it, "commandstats").get("cmdstat_cluster|nodes", "calls=0") for it in cluster.nodes)
+            return sum(int(it.split(",")[0].removeprefix("calls=")) for it in counts)
+
+        def append():
+            lines.append(b"%d" % len(lines))
+            with path.open("ab") as file:
+                file.write(lines[-1] + b"\n")
+            eventually(lambda: cluster.nodes[-1].call("XLEN", "log") == len(lines), "a line is missing", 40)
+
+        for node in list(cluster.nodes):
+            add(cluster)
+            before = requests()
+            eventually(lambda it=before: append() or requests() > it, "the members are not requested", 20, 0.2)
+            remove(cluster, node)
+            append()
+        equal([fields[1] for _, fields in cluster.nodes[0].call("XRANGE", "log", "-", "+")], lines)
