@@ -48,6 +48,15 @@ static ALLOCATOR: Cap<Allocator> = Cap::new(Allocator {}, usize::MAX);
 fn main() {
     allocator::register(&ALLOCATOR);
     marline::release::set_commit(env!("SOURCE_COMMIT"));
+    #[cfg(debug_assertions)]
+    if let Ok(list) = std::env::var("BUGGIFY")
+        && let Err(item) = marline::testing::buggify::set_listed(&list)
+    {
+        process::fail(
+            EXIT_USAGE,
+            format!("BUGGIFY: {item} is not of the form Size=number"),
+        );
+    }
     let raw = arguments();
     if let Some((first, rest)) = raw.split_first()
         && first == "cli"

@@ -87,7 +87,7 @@ pub struct LockName {
 pub struct Lock {
     /// Its name.
     pub name: LockName,
-    /// When it was first taken, in Unix milliseconds.
+    /// When it was taken or last extended, in Unix milliseconds. Writes to its named keys are executed at this time.
     pub at_ms: u64,
     /// Its keys.
     pub claim: Claim,
@@ -104,7 +104,8 @@ pub struct Return {
     pub lock: LockName,
     /// The time of the unit, in Unix milliseconds.
     pub at_ms: u64,
-    /// [Encoded](super::encode) changes: flushes and exchanges of databases, then the state of each changed key.
+    /// [Encoded](super::encode) changes: the operations on remote keys, flushes and exchanges of databases, and then
+    /// the state of each other changed key.
     pub changes: Bytes,
     /// The reply to the [request](Lock::request) of the lock; empty if there is none, or the unit was not executed.
     pub reply: Bytes,

@@ -106,6 +106,7 @@ pub mod operands;
 pub mod parse;
 pub mod ranges;
 pub mod redaction;
+pub mod remote;
 pub mod resolve;
 pub mod route;
 pub mod rows;

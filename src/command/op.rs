@@ -186,7 +186,7 @@ all_operations! { define_actions }
 macro_rules! coded {
     ($(#[$doc:meta])+ enum $type:ident = $what:literal; $($(#[$about:meta])+ $variant:ident = $code:literal $word:literal,)+) => {
         $(#[$doc])+
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
         #[repr(u8)]
         pub enum $type {
             $($(#[$about])+ $variant = $code,)+
@@ -679,7 +679,7 @@ coded! {
 
 /// What an operation did, for WATCH and notifications: bit 0 is set if the key was modified, and one bit for each
 /// event, at the position after its code.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Effect(pub(super) u128);
 
 #[inline]

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 
+use super::remote::Remote;
 use crate::command::codec::Key;
 use crate::command::loan::{Claim, Extent};
 use crate::shard::Shard;
@@ -12,12 +13,21 @@ pub(super) const IMAGES: usize = 1;
 /// What a run of a unit has lacked.
 #[derive(Default)]
 pub struct Missed {
-    /// All of it.
+    /// The keys that were not locked.
     pub claim: Claim,
     /// The first key. The names of later ones may follow from its absence.
     pub first: Option<Key>,
     /// The first key that the run before has lacked, unless this one has used it.
     pub unused: Option<Key>,
+    /// Its calls on remote keys, and its selections.
+    pub remote: Remote,
+}
+
+impl Missed {
+    /// Whether the run has lacked nothing.
+    pub fn is_empty(&self) -> bool {
+        self.claim.is_empty() && !self.remote.has_missed()
+    }
 }
 
 /// What the present unit has borrowed, and what it lacks.
@@ -48,8 +58,8 @@ impl Borrowed {
         }
     }
 
-    /// Whether the unit has lacked a key.
+    /// Whether the unit has lacked a key or an answer.
     pub fn has_missed(&self) -> bool {
-        !self.missed.borrow().claim.is_empty()
+        !self.missed.borrow().is_empty()
     }
 }

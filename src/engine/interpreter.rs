@@ -6,13 +6,14 @@
 //! - `generic`: strings and keys of any type. `collections`, `streams`: several keys of the other types.
 //! - `conditional`: writes whose conditions are decided here, so that the log has plain operations.
 //! - `all_keys`: commands on a whole database. `stream_settings`: writes that depend on options of the node.
-//! - `lookups`: hits and misses.
+//! - `lookups`: hits and misses. `remote`: borrowed keys that stay in their lenders.
 
 mod all_keys;
 mod collections;
 mod conditional;
 mod generic;
 mod lookups;
+mod remote;
 mod stream_settings;
 mod streams;
 
@@ -70,6 +71,8 @@ pub struct Serialized {
 /// The error reply of a command that has changed nothing and has not replied.
 type Failure = &'static str;
 
+/// The error of a call that no leader of `main` makes.
+const MALFORMED: Failure = "ERR malformed request from another node";
 /// The error of an option that a replica could not replay.
 const NEW_OPTION: Failure =
     "ERR a node of the cluster has a version without this option: upgrade all nodes first";
@@ -90,7 +93,7 @@ impl Interpreter<'_> {
     /// Whether a key exists.
     pub fn exists(&mut self, key: &[u8]) -> bool {
         self.prepare([key]);
-        let exists = self.lookup(key).is_some();
+        let exists = self.outline(key).is_some();
         self.keyspace.forward();
         exists
     }
@@ -141,6 +144,9 @@ impl Interpreter<'_> {
         source: Option<Source<'_>>,
         reply: &mut Reply<'_>,
     ) -> Effect {
+        if self.needs_lender(op) {
+            return self.call_operation(op, reply);
+        }
         if self.changes.records_fields {
             return self.operate_with_fields(op, reply);
         }
@@ -156,6 +162,8 @@ impl Interpreter<'_> {
                 });
             if self.keyspace.logged() == logged {
                 self.keyspace.see(index, op.db, op.key);
+            } else if let Some(mut remote) = self.keyspace.remote() {
+                remote.replace(op.db, op.key);
             }
             effect
         } else {
@@ -230,6 +238,11 @@ impl Interpreter<'_> {
         self.keyspace.lookup(self.db, key, self.time.at_ms)
     }
 
+    /// As [`lookup`](Self::lookup), for a command that needs only the type and the expiry.
+    fn outline(&self, key: &[u8]) -> Option<Entry<'_>> {
+        self.keyspace.outline(self.db, key, self.time.at_ms)
+    }
+
     fn entries(&mut self, keys: Args<'_>) -> Vec<Option<Entry<'_>>> {
         self.prepare(keys.iter());
         keys.iter().map(|key| self.lookup(key)).collect()
@@ -268,9 +281,9 @@ impl Interpreter<'_> {
             self.move_element([from, to], [from_end, to_end], reply)?;
         }
         Many::PopFirst { keys, pop, count, timeout_ms: _ } => self.pop_first(keys, pop, count, reply)?,
-        Many::StoreRange { from, to, range, page } => reply.count(self.store_range(from, to, range, page)?),
-        Many::StorePlaces { from, to, ref search, with_distances, is_search } => {
-            reply.count(self.store_places(from, to, (search, with_distances), is_search)?);
+        Many::StoreRange { to, .. } | Many::StorePlaces { to, .. } => {
+            let (value, event) = self.selected(many)?;
+            reply.count(self.store(to, &value, event)?);
         }
         Many::ReadStreams { keys, ref after, count, timeout_ms: _ } => self.read_streams(keys, after, count, reply),
         Many::ReadGroup(ref read) => self.read_group(read, reply),

@@ -8,6 +8,7 @@
 //! - [`keys`]: the command KEYS.
 //! - [`memory`]: how much there is, and what another thread frees.
 //! - [`progress`]: from proposals over the shared log record to committed entries.
+//! - `remote`: borrowed keys that stay in their lenders.
 //! - [`replicas`]: the shards as replicas of Raft groups.
 //! - [`slots`]: the number and the memory of the keys in each hash slot.
 //!
@@ -18,6 +19,7 @@ mod images;
 pub mod keys;
 pub mod memory;
 pub mod progress;
+mod remote;
 pub mod replicas;
 pub mod slots;
 
@@ -211,6 +213,8 @@ pub struct Keyspace {
     borrowed: Option<Box<Borrowed>>,
     /// The shard for images, while no unit borrows.
     spare: Option<Box<Shard>>,
+    /// The keyspace of [`try_out`](Self::try_out), between its calls.
+    trial: Option<Box<Keyspace>>,
 }
 
 impl Keyspace {
@@ -253,6 +257,7 @@ impl Keyspace {
             removed: Removed::default(),
             borrowed: None,
             spare: None,
+            trial: None,
             shards,
         }
     }
@@ -402,6 +407,9 @@ impl Keyspace {
         for index in self.writes.open.iter() {
             self.shards[index].undo_unit(self.writes.mark);
         }
+        if let Some(mut remote) = self.remote() {
+            remote.is_undone = true;
+        }
         self.begin_unit();
         self.count_uncommitted();
     }
@@ -502,8 +510,8 @@ impl Keyspace {
         })
     }
 
-    /// The latest entry of `key`, unless it is missing or expired. Does not count as an access.
-    pub fn lookup(&self, db: u8, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
+    /// As [`lookup`](Self::lookup), but a remote key has only its [outline](crate::store::types::excerpts).
+    pub fn outline(&self, db: u8, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
         let Location { shard, hash, .. } = self.locate(db, key);
         let (shard, was_seen) = (&self.shards[shard], &self.writes.was_seen);
         was_seen.set(
@@ -532,7 +540,7 @@ impl Keyspace {
 
     /// Whether `key` exists and has not expired.
     pub fn exists(&self, db: u8, key: &[u8], at_ms: u64) -> bool {
-        self.lookup(db, key, at_ms).is_some()
+        self.outline(db, key, at_ms).is_some()
     }
 
     /// The time after which a field of the hash `key` has expired; the end of time for other values. `None` if the key

@@ -42,6 +42,7 @@ pub mod log_writer;
 pub mod marks;
 mod received;
 pub mod recovery;
+pub mod remote;
 mod reruns;
 mod shard_sets;
 pub mod snapshots;

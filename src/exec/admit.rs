@@ -209,7 +209,7 @@ pub fn length_error(node: &Node, bytes: usize) -> Option<&'static str> {
 
 /// The error of a short command that would create a string for which the process lacks the memory.
 #[inline]
-pub fn growth_error(ctx: &Context<'_, '_, '_>, command: &Command<'_>) -> Option<&'static str> {
+pub fn growth_error(node: &Node, command: &Command<'_>) -> Option<&'static str> {
     let Command::One(op) = command else {
         return None;
     };
@@ -220,25 +220,25 @@ pub fn growth_error(ctx: &Context<'_, '_, '_>, command: &Command<'_>) -> Option<
         Action::Append { value } => (None, value.len()),
         _ => return None,
     };
-    let (engine, spare) = (&ctx.node.engine, ctx.node.memory.account.spare_bytes());
+    let (engine, spare) = (&node.engine, node.memory.account.spare_bytes());
     let end = offset.map(|offset| (offset as usize).saturating_add(added));
     if 3 * end.unwrap_or(VALUE_BYTES_MAX).min(VALUE_BYTES_MAX) <= spare {
         return None;
     }
-    let entry = engine.keyspace.lookup(op.db, op.key, engine.at_ms());
+    let entry = engine.keyspace.outline(op.db, op.key, engine.at_ms());
     let old = entry.map_or(0, |entry| entry.value.len());
     let len = Some(end.unwrap_or(old + added)).filter(|&len| len <= VALUE_BYTES_MAX)?;
     // The string moves to memory that is a quarter longer, and a snapshot copies it.
-    let needed = len + old / 4 + len.saturating_sub(ctx.node.memory.account.set_aside_bytes());
+    let needed = len + old / 4 + len.saturating_sub(node.memory.account.set_aside_bytes());
     (len > old.max(LONG_BYTES) && needed > spare).then_some(NO_MEMORY_LEFT)
 }
 
 /// The error of a command that would remove more than the process can keep for an undo.
 #[inline]
-pub fn removal_error(ctx: &Context<'_, '_, '_>, command: &Command<'_>) -> Option<&'static str> {
-    let engine = &ctx.node.engine;
+pub fn removal_error(node: &Node, db: u8, command: &Command<'_>) -> Option<&'static str> {
+    let engine = &node.engine;
     let bytes = |key: &[u8], action: &Action<'_>| {
-        let entry = engine.keyspace.lookup(ctx.db, key, engine.at_ms());
+        let entry = engine.keyspace.outline(db, key, engine.at_ms());
         entry.map_or(0, |entry| working::undo_bytes(entry, action))
     };
     let needed = match command {

@@ -42,6 +42,7 @@ use crate::store::types::{stream, stream_groups};
 use crate::wire::request::{Args, OwnedArgs};
 use crate::wire::{opening, reply};
 
+use super::loans::access;
 use super::once;
 
 /// A client that closes its side so soon after a command still reads the reply, as `nc -N` does. Later, it has left.
@@ -84,7 +85,8 @@ pub fn timeout_ms(command: &Command<'_>) -> Option<u64> {
 
 /// Whether a blocking command has a result, or an error, without waiting.
 fn has_result(node: &Node, db: u8, many: &Many<'_>, keys: &[&[u8]]) -> bool {
-    let entry = |key: &[u8]| node.engine.keyspace.lookup(db, key, node.engine.at_ms());
+    let keyspace = &node.engine.keyspace;
+    let entry = |key: &[u8]| keyspace.outline(db, key, node.engine.at_ms());
     match many {
         Many::ReadStreams { after, .. } => keys
             .iter()
@@ -93,7 +95,9 @@ fn has_result(node: &Node, db: u8, many: &Many<'_>, keys: &[&[u8]]) -> bool {
         Many::ReadGroup(read) => keys.iter().zip(&read.after).any(|(key, after)| {
             let has_result =
                 |it| stream_groups::has_result(it, read.group, read.claim_ms, read.now_ms);
-            after.is_some() || entry(key).is_none_or(has_result)
+            after.is_some()
+                || (keyspace.remote_group(db, key, read))
+                    .map_or_else(|| entry(key).is_none_or(has_result), |it| it.has_result)
         }),
         _ => keys.iter().any(|key| entry(key).is_some()),
     }
@@ -163,21 +167,17 @@ pub fn wait(
         ctx.reply.nil_array();
         return Some(Flow::Continue);
     }
-    // An earlier attempt of XREAD has the ids that `$` stood for.
     let earlier = (interest == Interest::Entries)
-        .then(|| once::note(ctx, shard).or(earlier.map(|earlier| earlier.args)))
+        .then(|| earlier_args(ctx, shard, earlier))
         .flatten();
-    if let Some(earlier) = earlier.as_ref().map(OwnedArgs::args)
-        && let Some(Ok(command @ Command::Many(Many::ReadStreams { .. }))) =
-            parse::data(spec, earlier, ctx.node.engine.time(), db)
-        && matches!(&command, Command::Many(many) if self::has_result(ctx.node, db, many, &keys))
-    {
-        let (mut interpreter, reply) = ctx.interpreter();
-        interpreter.execute(&command, reply);
+    if (earlier.as_ref()).is_some_and(|it| read_as_earlier(ctx, spec, it.args(), &keys)) {
         return Some(Flow::Continue);
     }
     if has_result {
         return None;
+    }
+    if lacks_answer_to_wait(ctx, many) {
+        return Some(Flow::Continue);
     }
     let mut ticket = park(ctx, spec, args, shard, timeout_ms);
     if ticket.origin == Origin::Peer {
@@ -222,13 +222,56 @@ pub fn wait(
     Some(Flow::Barrier)
 }
 
+/// The arguments of an earlier attempt of XREAD, which have the ids that `$` stood for.
+fn earlier_args(
+    ctx: &mut Context<'_, '_, '_>,
+    shard: u16,
+    waiter: Option<Waiter>,
+) -> Option<OwnedArgs> {
+    let of_last_run = ctx
+        .progress
+        .as_mut()
+        .and_then(|it| it.remote.earlier.take());
+    once::note(ctx, shard)
+        .or(waiter.map(|it| it.args))
+        .or(of_last_run)
+}
+
+/// Executes XREAD with those arguments if it has a result. Returns whether it has.
+fn read_as_earlier(
+    ctx: &mut Context<'_, '_, '_>,
+    spec: &CommandSpec,
+    args: Args<'_>,
+    keys: &[&[u8]],
+) -> bool {
+    let parsed = parse::data(spec, args, ctx.node.engine.time(), ctx.db);
+    let Some(Ok(command @ Command::Many(many @ Many::ReadStreams { .. }))) = &parsed else {
+        return false;
+    };
+    if !has_result(ctx.node, ctx.db, many, keys) {
+        return false;
+    }
+    let (mut interpreter, reply) = ctx.interpreter();
+    interpreter.execute(command, reply);
+    // The unit may run again for the entries of remote keys.
+    if let Some(progress) = &mut ctx.progress {
+        progress.remote.earlier = Some(OwnedArgs::copy(args));
+    }
+    true
+}
+
+/// Records the consumer of an XREADGROUP that is about to wait, if it has borrowed its streams: only now does it have
+/// them. Returns true if the unit has to run again for that.
+fn lacks_answer_to_wait(ctx: &mut Context<'_, '_, '_>, many: &Many<'_>) -> bool {
+    if let (Many::ReadGroup(read), Some(_)) = (many, ctx.node.engine.keyspace.borrowed()) {
+        ctx.interpreter().0.touch_consumer(read);
+    }
+    access::is_trial(ctx.node, None)
+}
+
 /// Adds the present client to the queues of its keys.
 fn enqueue(ctx: &mut Context<'_, '_, '_>, many: &Many<'_>, waiter: Waiter) {
     if let Serving::Borrowing(_) = waiter.serving {
-        // Only now does it have its streams.
-        if let Many::ReadGroup(read) = many {
-            ctx.interpreter().0.touch_consumer(read);
-        }
         let waiters = waiter.by_lender(ctx.node.owners());
         ctx.node
             .loans

@@ -11,6 +11,7 @@ use crate::wire::request::Args;
 use super::account::{self, Shown};
 use super::admit::{self, Needs, Space};
 use super::call::{self, Call};
+use super::loans::remote;
 use super::{blocking, later, migrate, script};
 
 /// Runs a command that is neither on keys nor a script: the server layer passes its handlers.
@@ -151,6 +152,7 @@ fn execute_data(
     args: Args<'_>,
     command: &Command<'_>,
 ) -> Flow {
+    let is_borrowing = ctx.node.engine.keyspace.borrowed().is_some();
     if let Command::Many(many) = command
         && !ctx.in_transaction
         && let Some(flow) =
@@ -168,8 +170,11 @@ fn execute_data(
     {
         return ctx.error(migrate::OWN_TARGET);
     }
-    if let Some(text) =
-        admit::growth_error(ctx, command).or_else(|| admit::removal_error(ctx, command))
+    if is_borrowing && remote::forward(ctx, spec, args, command) {
+        return Flow::Continue;
+    }
+    if let Some(text) = admit::growth_error(ctx.node, command)
+        .or_else(|| admit::removal_error(ctx.node, ctx.db, command))
     {
         return ctx.error(text);
     }

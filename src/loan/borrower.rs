@@ -16,7 +16,9 @@ use bytes::Bytes;
 
 use super::message::{Demand, Grant, Message, Refusal, Request};
 use super::{OVERDUE_TICKS, Replica, transfer_ticks};
+use crate::command::codec::Trailing;
 use crate::command::loan::{Claim, LockName, Record, Return};
+use crate::command::remote::{Answers, Queries};
 use crate::store::ledger::Ledger;
 
 /// Ticks that the first attempt of a unit waits for its grants. Each further one waits twice as long.
@@ -41,6 +43,12 @@ pub struct Loan {
 }
 
 impl Loan {
+    /// Its queries and their answers, if it is granted and has some.
+    pub fn answered(&self) -> Option<(&Queries, &Answers)> {
+        let answers = self.grant.as_ref()?.contents.answers.as_ref();
+        self.demand.queries.0.as_ref().zip(answers)
+    }
+
     fn is_granted(&self) -> bool {
         self.grant.as_ref().is_some_and(|it| it.round == self.round)
     }
@@ -268,6 +276,26 @@ impl Borrower {
         unit.request(replica, &self.silent, None);
     }
 
+    /// As [`extend`](Self::extend), for a unit that also has new queries, by lender.
+    pub fn query(
+        &mut self,
+        replica: &mut impl Replica,
+        number: u64,
+        (mut claims, queries): (BTreeMap<u16, Claim>, BTreeMap<u16, Queries>),
+        base: &Demand,
+    ) {
+        let unit = self.units.get_mut(&number).expect("the unit is ready");
+        for (lender, queries) in queries {
+            let loan = unit
+                .loans
+                .get_mut(&lender)
+                .expect("the lender has answered");
+            loan.demand.queries = Trailing(Some(queries));
+            claims.entry(lender).or_default();
+        }
+        self.extend(replica, number, &claims, base);
+    }
+
     /// A ready unit is executed: adds its returns to the entry of its own changes. `outcome` has the changes and the
     /// reply for a lender.
     pub fn on_executed(
@@ -320,8 +348,8 @@ impl Borrower {
         unit.loans.iter_mut().filter_map(take).collect()
     }
 
-    /// Returns the keys of a unit unchanged.
-    fn release(&mut self, number: u64) {
+    /// Returns the keys of a unit unchanged. Unless it has failed, it queues again at its old place.
+    pub fn release(&mut self, number: u64) {
         let locks = self.end_attempt(number);
         self.unused.extend(locks);
     }

@@ -35,7 +35,10 @@ pub trait Keys: Replica {
     fn admit(&mut self, request: &Request, arrival: u64) -> Admission;
 
     /// The state of the keys, which are locked.
-    fn contents(&mut self, request: &Request) -> Contents;
+    ///
+    /// # Errors
+    /// The queries of the request need too many bytes.
+    fn contents(&mut self, request: &Request) -> Result<Contents, Refusal>;
 
     /// Executes the changes of a return, and keeps its reply for `request`. The next record joins the same entry.
     fn take_back(&mut self, returned: &Return, request: Option<RequestId>);
@@ -164,13 +167,26 @@ impl Lender {
 }
 
 impl Waiting {
+    /// Responds to a request whose lock is committed. Returns false if the request has ended.
+    fn grant(&mut self, shard: u16, keys: &mut impl Keys, lock: LockName) -> bool {
+        let message = match keys.contents(&self.request) {
+            Ok(contents) => {
+                self.quiet = transfer_ticks(contents.bytes()) - 1;
+                Message::Grant(Grant {
+                    lock,
+                    round: self.request.round,
+                    contents,
+                })
+            }
+            Err(refusal) => Message::Refuse(lock.attempt, refusal),
+        };
+        keys.send(shard, message);
+        self.quiet > 0
+    }
+
     /// Takes the next step. Returns false if the request has ended.
     fn advance(&mut self, shard: u16, keys: &mut impl Keys) -> bool {
-        let Request {
-            attempt,
-            round,
-            ref demand,
-        } = self.request;
+        let (attempt, demand) = (self.request.attempt, &self.request.demand);
         let ledger = keys.ledger();
         let [committed, latest] =
             [ledger.committed(), ledger.latest()].map(|it| it.locks().get(&attempt));
@@ -178,17 +194,8 @@ impl Waiting {
             _ if self.quiet > 0 => return true,
             (Some(_), None) => return false,
             (Some(lock), _) if lock.claim.covers(&demand.claim) => {
-                let (lock, contents) = (lock.name, keys.contents(&self.request));
-                self.quiet = transfer_ticks(contents.images.len()) - 1;
-                keys.send(
-                    shard,
-                    Message::Grant(Grant {
-                        lock,
-                        round,
-                        contents,
-                    }),
-                );
-                return self.quiet > 0;
+                let lock = lock.name;
+                return self.grant(shard, keys, lock);
             }
             (_, Some(lock)) if lock.claim.covers(&demand.claim) => return true,
             _ if self.is_logged => return false,
@@ -203,9 +210,7 @@ impl Waiting {
             _ => {}
         }
         let serial = ledger.latest().last_serial() + 1;
-        let (name, at_ms) = latest.map_or((LockName { serial, attempt }, keys.at_ms()), |it| {
-            (it.name, it.at_ms)
-        });
+        let name = latest.map_or(LockName { serial, attempt }, |it| it.name);
         debug_assert!(
             latest.is_none_or(|lock| demand.claim.covers(&lock.claim)),
             "the claims of an attempt only grow"
@@ -220,7 +225,7 @@ impl Waiting {
                 let claim = demand.claim.clone();
                 keys.log(Record::Lock(Lock {
                     name,
-                    at_ms,
+                    at_ms: keys.at_ms(),
                     claim,
                     request,
                 }));

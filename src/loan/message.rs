@@ -9,6 +9,7 @@ use crate::command::codec::{Encoded, Key};
 use crate::command::codec::{Trailing, encoded, unknown};
 use crate::command::encode;
 use crate::command::loan::{Claim, LockName, Return};
+use crate::command::remote::{Answers, Queries};
 use crate::command::session::RequestId;
 use crate::store::departure::Departure;
 
@@ -49,6 +50,8 @@ pub struct Demand {
     pub pipeline: Option<(RequestId, Bytes)>,
     /// The token with which this lender has referred the unit to `main`.
     pub referral: Option<u64>,
+    /// What it needs of remote keys and of a listing; `None` if it takes all images.
+    pub queries: Trailing<Queries>,
 }
 
 /// LEND.
@@ -56,7 +59,7 @@ pub struct Demand {
 pub struct Request {
     /// The attempt.
     pub attempt: u64,
-    /// 0, or a higher number each time that the attempt needs further keys.
+    /// 0, or a higher number each time that the attempt needs further keys or answers.
     pub round: u32,
     /// All that it needs of this lender so far.
     pub demand: Demand,
@@ -73,8 +76,46 @@ pub struct Contents {
     pub lacks_memory: bool,
     /// Whether it rejects writes that need space in the log.
     pub lacks_space: bool,
+    /// The response to the queries of the request.
+    pub answers: Option<Answers>,
     /// What it has found for a step of a move.
     pub departure: Trailing<Departure>,
+}
+
+impl Contents {
+    /// About their size in a message.
+    pub fn bytes(&self) -> usize {
+        self.images.len() + self.answers.as_ref().map_or(0, Answers::bytes)
+    }
+}
+
+/// Earlier versions have only `lacks_space` in the byte whose second bit announces the answers.
+impl Encoded for Contents {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.images.put(out);
+        (self.watches_until_ms, self.lacks_memory).put(out);
+        out.push(u8::from(self.lacks_space) | u8::from(self.answers.is_some()) << 1);
+        self.answers.iter().for_each(|it| it.put(out));
+        self.departure.put(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (images, (watches_until_ms, lacks_memory)) = Encoded::take(reader)?;
+        let flags = match reader.byte()? {
+            flags @ 0..4 => flags,
+            code => return Err(unknown("the flags of a grant", code)),
+        };
+        Ok(Contents {
+            images,
+            watches_until_ms,
+            lacks_memory,
+            lacks_space: flags & 1 != 0,
+            answers: (flags & 2 != 0)
+                .then(|| Answers::take(reader))
+                .transpose()?,
+            departure: Encoded::take(reader)?,
+        })
+    }
 }
 
 /// GRANT.
@@ -162,9 +203,8 @@ impl Message {
 
 encoded! { struct Watched { client, keys } }
 encoded! { struct Crossing { referral, claim, watched } }
-encoded! { struct Demand { claim, unread, only_reads, watched, guard, pipeline, referral } }
+encoded! { struct Demand { claim, unread, only_reads, watched, guard, pipeline, referral, queries } }
 encoded! { struct Request { attempt, round, demand } }
-encoded! { struct Contents { images, watches_until_ms, lacks_memory, lacks_space, departure } }
 encoded! { struct Grant { lock, round, contents } }
 encoded! { enum Refusal, "a refusal" { 0 => Unavailable, 1 => TooLarge, 2 => NoMemory, 3 => Overtaken, 4 => TooManyRuns } }
 encoded! {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::peers::forwarded::{Lane, ParkedCommand};
 use crate::command::codec::Key;
-use crate::command::loan::Claim;
+use crate::command::loan::{Claim, LockName};
 use crate::command::session::RequestId;
 use crate::loan::borrower::Borrower;
 use crate::loan::lender::Lender;
@@ -15,7 +15,9 @@ use crate::node::peers::request::ForwardedRequest;
 use crate::order::outcome::Outcome;
 use crate::reactor::id::ConnId;
 use crate::reactor::timer::Nanos;
+use crate::store::types::excerpts::Excerpt;
 use crate::topology::map::NodeId;
+use crate::wire::request::OwnedArgs;
 
 /// What a unit waits for. It also runs again at each tick.
 #[derive(Debug)]
@@ -49,6 +51,8 @@ pub struct Progress {
     pub pinned: Option<(u64, u64)>,
     /// The first key that its last run has lacked, and the number of runs that have not needed such a key any more.
     pub missed: (Option<Key>, u32),
+    /// What its runs on remote keys have left.
+    pub remote: RemoteProgress,
     /// In another shard: the token of its latest [`Referral`].
     pub referral: Option<u64>,
     /// The message that is referred in place of its own: the command that puts back its element.
@@ -59,6 +63,43 @@ pub struct Progress {
     pub is_part: bool,
     /// The tokens of its polls.
     pub polls: Vec<u64>,
+}
+
+/// What lasts from one run on [remote keys](crate::command::remote) to the next.
+#[derive(Debug, Default)]
+pub struct RemoteProgress {
+    /// Number of its attempts that have ended because a key or a field had expired since the lock.
+    pub outdated: u32,
+    /// Whether a run has made other calls than the one before, given the same answers.
+    pub has_diverged: bool,
+    /// The arguments of an earlier attempt of its XREAD, with the ids that `$` stood for.
+    pub earlier: Option<OwnedArgs>,
+    /// By database and key: the images that it receives in pieces.
+    pub assemblies: BTreeMap<(u8, Key), Assembly>,
+    /// Number of its rounds that have only requested pieces.
+    pub piece_rounds: u32,
+}
+
+/// The pieces of an image so far.
+#[derive(Debug)]
+pub struct Assembly {
+    /// The lock under which they were read.
+    pub lock: LockName,
+    /// Their elements.
+    pub value: Excerpt,
+    /// The position of the next piece; `None` after the last one.
+    pub next: Option<u64>,
+}
+
+impl Assembly {
+    /// No piece.
+    pub fn new(lock: LockName) -> Assembly {
+        Assembly {
+            lock,
+            value: Excerpt::default(),
+            next: Some(0),
+        }
+    }
 }
 
 /// What a poll is about.

@@ -144,7 +144,7 @@ impl Databases {
     }
 
     #[inline]
-    fn get_mut(&mut self, db: u8) -> &mut Store {
+    pub(super) fn get_mut(&mut self, db: u8) -> &mut Store {
         if usize::from(db) >= self.stores.len() {
             self.create(db);
         }
@@ -224,6 +224,7 @@ impl Databases {
         at: Stamp,
         reply: &mut Reply<'_>,
     ) -> (Effect, bool) {
+        let at = self.ledger.stamp(op, at);
         self.get_mut(op.db).run(hash, op, source, at, reply)
     }
 

@@ -1,5 +1,8 @@
 //! Images: the state of keys as operations of the log, with which a [loan](crate::loan) hands them to another shard.
 
+mod listing;
+mod lock_time;
+
 use std::collections::BTreeSet;
 
 use super::Entry;
@@ -8,9 +11,14 @@ use crate::command::codec::Key;
 use crate::command::encode;
 use crate::command::loan::{Claim, Extent};
 use crate::command::op::{Action, Encoding, Event, Op, ValueType};
+use crate::command::remote::Queries;
+use crate::testing::buggify::{self, Size};
 
 /// What each key of a listing counts for in the size of a loan, in bytes.
 const LISTED_BYTES: usize = 64;
+/// A larger key is [remote](crate::command::remote), and a larger listing is partial. Copying so many bytes takes about
+/// as much CPU time as two further rounds.
+const COPIED_BYTES_MAX: usize = 16 << 10;
 
 /// Appends the operation that gives a key this state.
 pub fn put(db: u8, key: &[u8], entry: Option<Entry<'_>>, out: &mut Vec<u8>) {
@@ -25,7 +33,7 @@ pub fn put(db: u8, key: &[u8], entry: Option<Entry<'_>>, out: &mut Vec<u8>) {
 }
 
 /// The shortest entry with the same type and expiry, for a unit that does not read the value.
-fn placeholder(entry: Entry<'_>) -> Entry<'_> {
+pub(super) fn placeholder(entry: Entry<'_>) -> Entry<'_> {
     let (encoding, value): (_, &[u8]) = match entry.encoding.value_type() {
         ValueType::String => (Encoding::Plain, &[]),
         ValueType::List => (Encoding::ListFlat, &[0]),
@@ -50,39 +58,62 @@ pub struct Lent<'a> {
     pub claim: &'a Claim,
     /// Its keys whose values the unit does not read.
     pub unread: &'a BTreeSet<Key>,
+    /// The queries of the unit; `None` if it needs all images.
+    pub queries: Option<&'a Queries>,
     /// The time, in Unix milliseconds.
     pub at_ms: u64,
 }
 
 impl Lent<'_> {
-    /// The named keys that exist, with their databases.
-    pub fn named(&self) -> impl Iterator<Item = (u8, &[u8], Entry<'_>)> {
+    fn stored(&self) -> impl Iterator<Item = (u8, &[u8], Entry<'_>)> {
         self.store.iter().flat_map(move |(db, store)| {
-            self.claim.keys.iter().filter_map(move |key| {
-                let entry = store.lookup(key, self.at_ms)?;
-                Some((
-                    db,
-                    &key[..],
-                    if self.unread.contains(key) && !entry.encoding.has_expiring_fields() {
-                        placeholder(entry)
-                    } else {
-                        entry
-                    },
-                ))
-            })
+            let keys = self.claim.keys.iter();
+            keys.filter_map(move |key| Some((db, &key[..], store.lookup(key, self.at_ms)?)))
         })
+    }
+
+    fn is_remote(&self, key: &[u8], entry: Entry<'_>) -> bool {
+        self.queries.is_some_and(|it| !it.images.contains(key))
+            && remote_bytes(entry) > buggify::size(Size::LentKey, COPIED_BYTES_MAX)
+    }
+
+    /// The named keys that are remote, with their databases.
+    pub fn remote(&self) -> impl Iterator<Item = (u8, &[u8], Entry<'_>)> {
+        self.stored().filter(|it| self.is_remote(it.1, it.2))
+    }
+
+    /// The named keys that exist, with their databases. Those whose values are not copied have placeholders.
+    pub fn named(&self) -> impl Iterator<Item = (u8, &[u8], Entry<'_>)> {
+        self.stored().map(|(db, key, entry)| {
+            let is_unread = self.unread.contains(key) && !entry.encoding.has_expiring_fields();
+            match is_unread || self.is_remote(key, entry) {
+                true => (db, key, placeholder(entry)),
+                false => (db, key, entry),
+            }
+        })
+    }
+
+    /// Whether the unit lists keys, and gets only those that it [selects](Self::select).
+    pub fn is_selective(&self) -> bool {
+        self.claim.extent == Extent::Listing
+            && self.queries.is_some()
+            && LISTED_BYTES * self.store.len() > buggify::size(Size::LentKey, COPIED_BYTES_MAX)
+    }
+
+    fn lists_all(&self) -> bool {
+        self.claim.extent == Extent::Listing && !self.is_selective()
     }
 
     /// An estimate of the length of the [images](Self::images), which reads no value.
     pub fn bytes(&self) -> usize {
         let named: usize = self.named().map(|(_, key, it)| key.len() + bytes(it)).sum();
-        named + usize::from(self.claim.extent == Extent::Listing) * LISTED_BYTES * self.store.len()
+        named + usize::from(self.lists_all()) * LISTED_BYTES * self.store.len()
     }
 
     /// The operations that create these keys in an empty store.
     pub fn images(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        if self.claim.extent == Extent::Listing {
+        if self.lists_all() {
             self.store.for_each(self.at_ms, &mut |db, key, entry| {
                 put(db, key, Some(placeholder(entry)), &mut out);
             });
@@ -98,4 +129,10 @@ pub fn bytes(entry: Entry<'_>) -> usize {
     entry
         .large
         .map_or(entry.value.len(), |it| it.items.allocated())
+}
+
+/// As [`bytes`], with the consumer groups of a stream.
+pub fn remote_bytes(entry: Entry<'_>) -> usize {
+    let stream = entry.large.filter(|_| entry.encoding == Encoding::Stream);
+    stream.map_or(bytes(entry), |it| it.allocated())
 }

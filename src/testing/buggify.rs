@@ -11,7 +11,7 @@
 //! constant that may be replaced is a [`Size`]; the code must be correct with any value from 1 on.
 //!
 //! Values are thread-local, because a simulated cluster runs on one thread. Without debug assertions, as in a release
-//! build, [`size`] returns its second argument.
+//! build, [`size`] returns its second argument. With them, a real node takes values from the variable `BUGGIFY`.
 //!
 //! Deliberately absent: values that an operator may want to choose (those are options), and values that all nodes of a
 //! cluster must agree on.
@@ -59,11 +59,13 @@ pub enum Size {
     StepKeys,
     /// Bytes of a key that is not too large to move.
     MovedKey,
+    /// Bytes of a borrowed key that is not remote, and of a listing that is whole.
+    LentKey,
 }
 
 impl Size {
     /// All sizes, in the order of their declaration.
-    pub const ALL: [Size; 18] = [
+    pub const ALL: [Size; 19] = [
         Size::LogRetained,
         Size::LogSnapshot,
         Size::Message,
@@ -82,6 +84,7 @@ impl Size {
         Size::Uncommitted,
         Size::StepKeys,
         Size::MovedKey,
+        Size::LentKey,
     ];
 }
 
@@ -112,6 +115,20 @@ pub fn size(size: Size, default: usize) -> usize {
 #[cfg(debug_assertions)]
 pub fn set(size: Size, value: Option<usize>) {
     VALUES.with(|values| values[size as usize].set(value.unwrap_or(0)));
+}
+
+/// Sets the sizes in a list such as `LentKey=1,Job=60` on this thread.
+///
+/// # Errors
+/// The item that names no size, or has no number.
+#[cfg(debug_assertions)]
+pub fn set_listed(list: &str) -> Result<(), &str> {
+    for item in list.split_terminator(',') {
+        let (name, value) = item.split_once('=').ok_or(item)?;
+        let size = Size::ALL.into_iter().find(|it| format!("{it:?}") == name);
+        set(size.ok_or(item)?, Some(value.parse().or(Err(item))?));
+    }
+    Ok(())
 }
 
 #[cfg(all(test, debug_assertions))]

@@ -19,6 +19,7 @@
 mod json;
 mod json_items;
 mod limit;
+mod relay;
 
 use json::json_string;
 

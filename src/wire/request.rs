@@ -214,7 +214,7 @@ impl<'a> Args<'a> {
 }
 
 /// A request that owns its arguments, e.g. a queued command.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct OwnedArgs {
     text: Vec<u8>,
     ranges: Vec<Range<usize>>,

@@ -15,7 +15,7 @@ import time
 sys.path.insert(1, str(pathlib.Path(__file__).resolve().parents[1]))
 
 from cases import Batch, Blocked, Case, Command, Counted, DistantCase, Monitored, Notified, RawBytes, Scan, Sleep, Tracked, ValkeyCase  # noqa: E402
-from sharded import ShardedCase, ShardedFieldCase
+from sharded import RemoteCase, RemoteFieldCase, ShardedCase, ShardedFieldCase
 from commands import Commands  # noqa: E402
 from differences import are_equivalent, counts_otherwise, is_intended  # noqa: E402
 from documented import grammar  # noqa: E402
@@ -24,6 +24,7 @@ from fields import DistantFieldCase, FieldCase  # noqa: E402
 from support.balancer import Balancer  # noqa: E402
 from support.deployment import Deployment, has_reply, info  # noqa: E402
 from support.harness import clip  # noqa: E402
+from support.moves import move  # noqa: E402
 from support.resp import Incomplete, Push, encode, encode_inline, split  # noqa: E402
 from support.server import REDIS, REDIS_8, VALKEY, Connection, Server, eventually  # noqa: E402
 
@@ -396,7 +397,9 @@ def run_case(pair, seed, number, kind=Case):
 def kind_of(options, number):
     if options.valkey:
         return ValkeyCase
-    if options.shards > 1:
+    if options.remote:
+        return RemoteFieldCase if number % 3 == 1 else RemoteCase
+    if options.shards > 1 or options.spread:
         return ShardedFieldCase if number % 3 == 1 else ShardedCase
     if options.through:
         return DistantFieldCase if number % 3 == 1 else DistantCase
@@ -463,6 +466,8 @@ def main():
     parser.add_argument("--valkey", action="store_true", help="compare with Valkey instead of Redis, only its additions")
     parser.add_argument("--through", choices=("follower", "balancer"), help="send the commands to three nodes")
     parser.add_argument("--shards", type=int, default=1, help="with --through: the number of shards")
+    parser.add_argument("--spread", action="store_true", help="with --through: spread all keys of one shard over four")
+    parser.add_argument("--remote", action="store_true", help="with several shards: copy no borrowed key; needs a debug build")
     parser.add_argument("--balanced", action="store_true", help="send all commands through a balancer to the one node")
     parser.add_argument("--self-test", action="store_true", help="test that simulated bugs are found")
     options = parser.parse_args()
@@ -476,9 +481,19 @@ def main():
                 node.port = stack.enter_context(Balancer([node])).port
                 Commands.redirects = 0
             return run(Pair(redis, node), options)
-        cluster = stack.enter_context(Deployment(True, shards=options.shards))
+        cluster = Deployment(True, shards=options.shards)
+        for node in cluster.nodes if options.remote else ():
+            node.environment["BUGGIFY"] = "LentKey=1"
+        stack.enter_context(cluster)
+        if options.spread:
+            move(cluster.front, "RESHARD", 4)
+            move(cluster.front, "SPREAD", "")
         front = cluster.front if options.through == "follower" else stack.enter_context(Balancer(cluster.nodes))
-        code = run(Pair(redis, front, nodes=cluster.nodes, has_shards=options.shards > 1), options)
+        code = run(Pair(redis, front, nodes=cluster.nodes, has_shards=options.shards > 1 or options.spread), options)
+        if options.remote:
+            calls = sum(int(info(node, "stats")["marline_loan_calls"]) for node in cluster.nodes)
+            print(f"{calls} calls on remote keys")
+            code = code or int(calls == 0)
         cluster.check_health()
         return code
 

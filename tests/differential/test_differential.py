@@ -40,6 +40,11 @@ def test_sixteen_shards_reply_as_one_redis(seed, path):
     compare("--seed", seed + 4, "--commands", 20_000, "--through", path, "--shards", 16)
 
 
+@pytest.mark.parametrize("layout", [["--shards", 16], ["--spread"]], ids=["shards", "spread"])
+def test_remote_keys_reply_as_one_redis(seed, layout):
+    compare("--seed", seed + 5, "--commands", 20_000, "--through", "follower", "--remote", *layout)
+
+
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("path", ["node", "follower", "balancer"])
 def test_a_million_commands_reply_as_redis(seed, path):

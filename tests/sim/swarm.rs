@@ -76,13 +76,20 @@ fn draw_sizes(rng: &mut Rng) -> Vec<(Size, usize)> {
             Size::SweepRounds => 40,
             // The clients expect that their writes are accepted.
             Size::StorePages => return None,
-            Size::StepKeys | Size::MovedKey => return None,
+            Size::StepKeys | Size::MovedKey | Size::LentKey => return None,
             Size::Inflight | Size::SnapshotSlice | Size::BlocksAhead | Size::PendingReplies => 6,
         };
         let chosen = rng.usize(1..=most);
         (is_enabled && rng.u8(..3) == 0).then_some((size, chosen))
     });
     sizes.collect()
+}
+
+/// Draws the size from which on borrowed keys are remote. A third of all seeds copy all of theirs.
+fn draw_lent_key(seed: u64) -> Option<(Size, usize)> {
+    let mut rng = Rng::with_seed(seed.rotate_left(36));
+    let bytes = choose(&mut rng, &[0, 0, 1, 1, 8, 60]);
+    (bytes > 0).then_some((Size::LentKey, bytes))
 }
 
 /// Draws the latency of the network and the disks, and the sizes of reads and writes.
@@ -359,7 +366,8 @@ impl Swarm {
         if failpoint.is_some() {
             weights.push((FaultKind::Halt, failpoint_rng.u32(1..=4)));
         }
-        let sizes = draw_sizes(&mut rng);
+        let mut sizes = draw_sizes(&mut rng);
+        sizes.extend(draw_lent_key(seed).filter(|_| has_loans));
         let has = |size| sizes.iter().any(|(it, _)| *it == size);
         // Whether each command takes many turns or round trips.
         let is_costly = plan.resolution_ns == 0

@@ -3,6 +3,9 @@
 use crate::command::data::Time;
 use crate::command::encode::Change;
 use crate::command::glob::Glob;
+use crate::command::layout::POSITIONS;
+use crate::command::remote::Selection;
+use crate::engine::borrowed::IMAGES;
 use crate::engine::cursor::Cursor;
 use crate::engine::keyspace::{CURSOR_SHARD_BITS, cursor_shard, put_keys};
 use crate::slot;
@@ -26,6 +29,9 @@ impl Interpreter<'_> {
             self.keyspace
                 .change(index as u16, change, self.time.at_ms, self.changes);
         }
+        if let Some(mut remote) = self.keyspace.remote() {
+            remote.change_all(change);
+        }
         self.changes.writes += 1;
         self.changes.has_flushed = true;
         if let Change::SwapDatabases(one, other) = *change {
@@ -37,12 +43,20 @@ impl Interpreter<'_> {
     /// DBSIZE, which counts expired keys that are not removed yet.
     pub(super) fn size(&mut self) -> usize {
         self.prepare_all();
-        self.keyspace
-            .sizes(self.db, self.keyspace.range_of(self.scope.only))[0]
+        let shards = self.keyspace.range_of(self.scope.only);
+        self.keyspace.sizes(self.db, shards)[0] + self.unlisted()
+    }
+
+    /// Number of the keys that the present unit has borrowed without an image.
+    fn unlisted(&self) -> usize {
+        self.keyspace.remote().map_or(0, |it| it.unlisted(self.db))
     }
 
     pub(super) fn keys(&mut self, pattern: &[u8], reply: &mut Reply<'_>) {
         self.prepare_all();
+        if let Some(mut remote) = self.keyspace.remote() {
+            remote.select(self.db, &|db| Selection::Matching(db, pattern.into()));
+        }
         let scan = self.keyspace.begin_keys(self.db, pattern, self.scope.only);
         self.keyspace
             .finish_keys(scan, self.time.at_ms)
@@ -51,6 +65,9 @@ impl Interpreter<'_> {
 
     pub(super) fn keys_of_slot(&mut self, slot: u16, count: usize) -> Vec<Box<[u8]>> {
         self.prepare_all();
+        if let Some(mut remote) = self.keyspace.remote() {
+            remote.select(0, &|db| Selection::Slot(db, slot));
+        }
         self.keyspace
             .keys_of_slot((slot, self.scope.only), count, self.time.at_ms)
     }
@@ -101,10 +118,12 @@ impl Interpreter<'_> {
             let store = keyspace.shards()[keyspace.index_in_unit(shard)]
                 .store()
                 .get(db);
+            let listed = keyspace.listed_until((db, Some(shard as u16)), (position, count), true);
             position = store.map_or(0, |store| {
                 store.scan(position, count - seen, at_ms, &mut |key| {
                     if is_borrowed
-                        && shard != usize::from(slot::shard_of(slot::of_key(key), shards))
+                        && (shard != usize::from(slot::shard_of(slot::of_key(key), shards))
+                            || store.hash(key).position() >= listed)
                     {
                         return;
                     }
@@ -114,6 +133,10 @@ impl Interpreter<'_> {
                     }
                 })
             });
+            if listed < POSITIONS && !(1..listed).contains(&position) {
+                position = listed;
+                break;
+            }
             shard += usize::from(position == 0);
         }
         let next = match shard >= all_end {
@@ -136,7 +159,8 @@ impl Interpreter<'_> {
         let shards = &self.keyspace.shards()[self.keyspace.range_of(self.scope.only)];
         let cursor = Cursor::parse(cursor, (shards.len() > 1).then_some(Cursor::FIRST));
         let (first_shards, mut found) = (self.keyspace.owners().first_shards(), Vec::new());
-        let mut next = cursor.advanced(0, first_shards);
+        let listed = (self.keyspace).listed_until((self.db, None), (cursor.position, count), true);
+        let mut next = cursor.advanced(listed % POSITIONS, first_shards);
         for store in shards.iter().filter_map(|it| it.store().get(self.db)) {
             let position = store.scan(cursor.position, count, self.time.at_ms, &mut |key| {
                 found.extend(
@@ -153,8 +177,10 @@ impl Interpreter<'_> {
         let (db, Time { at_ms, random, .. }) = (self.db, self.time);
         let mut nth = random.checked_rem(total).unwrap_or(0);
         let shards = &self.keyspace.shards()[self.keyspace.range_of(self.scope.only)];
-        let first = shards.iter().position(|shard| {
-            let len = shard.store().get(db).map_or(0, Store::len) as u64;
+        let unlisted = |shard: usize| if shard == IMAGES { self.unlisted() } else { 0 };
+        let first = (0..shards.len()).position(|shard| {
+            let len =
+                (shards[shard].store().get(db).map_or(0, Store::len) + unlisted(shard)) as u64;
             let is_here = nth < len;
             nth = nth.saturating_sub(len);
             is_here
@@ -162,9 +188,26 @@ impl Interpreter<'_> {
         // If a shard holds only expired keys, the next one with a live key is used.
         let in_order = (0..shards.len()).map(|step| (first.unwrap_or(0) + step) % shards.len());
         let key = in_order.into_iter().find_map(|shard| {
-            let store = shards[shard].store().get(db)?;
-            store.random_key(random.rotate_left(17), at_ms)
+            let (store, random) = (shards[shard].store().get(db), random.rotate_left(17));
+            match unlisted(shard) {
+                0 => store?.random_key(random, at_ms),
+                _ => [random % POSITIONS, 0]
+                    .into_iter()
+                    .find_map(|it| self.next_key(store, it)),
+            }
         });
         reply.bulk_or_nil(key);
+    }
+
+    /// The first borrowed key from a position on, in the store of a partial listing.
+    fn next_key<'s>(&self, store: Option<&'s Store>, mut position: u64) -> Option<&'s [u8]> {
+        (self.keyspace).listed_until((self.db, None), (position, 1), false);
+        let mut found = None;
+        loop {
+            position = store?.scan(position, 1, self.time.at_ms, &mut |key| found = Some(key));
+            if found.is_some() || position == 0 {
+                return found;
+            }
+        }
     }
 }

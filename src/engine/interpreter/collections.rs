@@ -1,29 +1,43 @@
 //! Commands on several lists, sets or sorted sets.
 
 use crate::command::combine::{Combine, CombineAnswer, SetOperator};
-use crate::command::data::Pop;
+use crate::command::data::{Many, Pop};
 use crate::command::op::{Action, Encoding, Event, ValueType};
-use crate::command::operands::{End, GeoSearch, Page, PopCount, SortedRange};
+use crate::command::operands::{End, PopCount};
+use crate::command::remote::Task;
 use crate::command::sort::{Pattern, Sort};
 use crate::store::types::multi_key::{self, Members};
 use crate::store::types::{geo, sort};
 use crate::store::{Entry, WRONG_TYPE, working};
 use crate::wire::reply::Reply;
-use crate::wire::request::Args;
+use crate::wire::request::{Args, OwnedArgs};
 
 use super::lookups::Deferred;
-use super::{Failure, Interpreter};
+use super::{Failure, Interpreter, MALFORMED};
 
 /// Bytes of a member in a flat collection besides its text: its length and its score.
 const FLAT_BYTES: usize = 10;
 
 /// A collection: the number of its elements, its encoding and its bytes.
-type Value = (usize, (Encoding, Vec<u8>));
+pub(super) type Value = (usize, (Encoding, Vec<u8>));
 
 fn value_of(members: &Members<'_>, is_sorted: bool) -> Result<Value, Failure> {
     let bytes = members.iter().map(|(member, _)| member.len() + FLAT_BYTES);
     working::ask(3 * bytes.sum::<usize>())?;
     Ok((members.len(), multi_key::to_value(members, is_sorted)))
+}
+
+/// The action that replaces a key by elements, or deletes it if there are none.
+pub(super) fn storing((count, (encoding, value)): &Value, event: Event) -> Action<'_> {
+    match count {
+        0 => Action::Del,
+        _ => Action::Put {
+            event,
+            encoding: *encoding,
+            value,
+            expire_at_ms: None,
+        },
+    }
 }
 
 impl Interpreter<'_> {
@@ -33,7 +47,11 @@ impl Interpreter<'_> {
         combine: &Combine<'_>,
         reply: &mut Reply<'_>,
     ) -> Result<(), Failure> {
-        let entries = self.entries(combine.sources);
+        let excerpts = self.excerpts_to_combine(combine);
+        let entries = match &excerpts {
+            Some(excerpts) => self.entries_of(combine.sources, excerpts),
+            None => self.entries(combine.sources),
+        };
         let CombineAnswer::Store { to } = combine.answer else {
             multi_key::reply_combined(combine, &entries, reply);
             return Ok(());
@@ -47,7 +65,7 @@ impl Interpreter<'_> {
             (SetOperator::Difference, true) => Event::ZDiffStore,
         };
         let value = value_of(&multi_key::combine(combine, &entries)?, combine.is_sorted)?;
-        reply.count(self.store(to, value, event)?);
+        reply.count(self.store(to, &value, event)?);
         Ok(())
     }
 
@@ -67,64 +85,52 @@ impl Interpreter<'_> {
         let value = sort::sorted(sort, lookup, at_ms)
             .and_then(|found| Ok((found.len(), sort::to_list(&found)?)));
         self.count_deferred(deferred);
-        reply.count(self.store(to, value?, Event::SortStore)?);
+        reply.count(self.store(to, &value?, Event::SortStore)?);
         Ok(())
     }
 
-    /// ZRANGESTORE.
-    pub(super) fn store_range(
-        &mut self,
-        from: &[u8],
-        to: &[u8],
-        range: SortedRange<'_>,
-        page: Page,
-    ) -> Result<usize, Failure> {
-        let value = value_of(&multi_key::range(self.lookup(from), range, page)?, true)?;
-        self.store(to, value, Event::ZRangeStore)
-    }
-
-    /// GEOSEARCHSTORE if `is_search`, otherwise GEORADIUS with STORE.
-    pub(super) fn store_places(
-        &mut self,
-        from: &[u8],
-        to: &[u8],
-        (search, with_distances): (&GeoSearch<'_>, bool),
-        is_search: bool,
-    ) -> Result<usize, Failure> {
-        let value = value_of(
-            &geo::members(self.lookup(from), search, with_distances)?,
-            true,
-        )?;
-        let event = match is_search {
-            true => Event::GeoSearchStore,
-            false => Event::GeoRadiusStore,
+    /// What ZRANGESTORE, GEOSEARCHSTORE or GEORADIUS with STORE stores, and its event.
+    pub(super) fn selected(&self, many: &Many<'_>) -> Result<(Value, Event), Failure> {
+        let (members, event) = match *many {
+            Many::StoreRange {
+                from, range, page, ..
+            } => (
+                multi_key::range(self.lookup(from), range, page)?,
+                Event::ZRangeStore,
+            ),
+            Many::StorePlaces {
+                from,
+                ref search,
+                with_distances,
+                is_search,
+                ..
+            } => (
+                geo::members(self.lookup(from), search, with_distances)?,
+                match is_search {
+                    true => Event::GeoSearchStore,
+                    false => Event::GeoRadiusStore,
+                },
+            ),
+            _ => return Err(MALFORMED),
         };
-        self.store(to, value, event)
+        Ok((value_of(&members, true)?, event))
     }
 
     /// Replaces a key by elements, or deletes it if there are none. Returns their number.
-    fn store(
+    pub(super) fn store(
         &mut self,
         to: &[u8],
-        (count, (encoding, value)): Value,
+        value: &Value,
         event: Event,
     ) -> Result<usize, Failure> {
+        let (count, (encoding, flat)) = value;
         working::ask(working::stored_bytes(
             encoding.value_type(),
-            count,
-            value.len(),
+            *count,
+            flat.len(),
         ))?;
-        let action = match count {
-            0 => Action::Del,
-            _ => Action::Put {
-                event,
-                encoding,
-                value: &value,
-                expire_at_ms: None,
-            },
-        };
-        self.change(to, action);
-        Ok(count)
+        self.change(to, storing(value, event));
+        Ok(*count)
     }
 
     /// SMOVE: whether the source had the member.
@@ -134,14 +140,18 @@ impl Interpreter<'_> {
         to: &[u8],
         member: Args<'_>,
     ) -> Result<bool, Failure> {
-        let Some(source) = self.lookup(from) else {
+        let Some(source) = self.outline(from) else {
             return Ok(false);
         };
         let is_set = |entry: Entry<'_>| entry.encoding.value_type() == ValueType::Set;
-        if !is_set(source) || !self.lookup(to).is_none_or(is_set) {
+        if !is_set(source) || !self.outline(to).is_none_or(is_set) {
             return Err(WRONG_TYPE);
         }
-        let has_member = multi_key::has_member(source, member.at(0));
+        let has_member = match self.excerpt(from, || Task::Members(OwnedArgs::copy(member))) {
+            Some(excerpt) => multi_key::has_member(excerpt.entry(), member.at(0)),
+            // The guess saves a round.
+            None => self.is_remote(from) || multi_key::has_member(source, member.at(0)),
+        };
         if has_member && from != to {
             let members = member.into();
             self.change(from, Action::SRem { members });
@@ -157,7 +167,8 @@ impl Interpreter<'_> {
         ends: [End; 2],
         reply: &mut Reply<'_>,
     ) -> Result<(), Failure> {
-        let Some(source) = self.lookup(from) else {
+        let excerpt = self.excerpt(from, || Task::End(ends[0] == End::Left));
+        let Some(source) = self.entry_of(from, excerpt.as_ref()) else {
             reply.nil();
             return Ok(());
         };
@@ -186,10 +197,14 @@ impl Interpreter<'_> {
         count: Option<usize>,
         reply: &mut Reply<'_>,
     ) -> Result<(), Failure> {
-        let Some((key, entry)) = keys.iter().find_map(|key| Some((key, self.lookup(key)?))) else {
+        let Some((key, entry)) = keys.iter().find_map(|key| Some((key, self.outline(key)?))) else {
             reply.nil_array();
             return Ok(());
         };
+        if self.is_remote(key) {
+            self.pop_remote(key, (pop, count), reply);
+            return Ok(());
+        }
         if let (Pop::List(end), None) = (pop, count) {
             let element = multi_key::element_at(entry, end).ok_or(WRONG_TYPE)?;
             reply.array(2);

@@ -47,7 +47,7 @@ impl Interpreter<'_> {
     ) -> bool {
         let keys = || pairs.iter().step_by(2);
         let must_exist = condition.map(|condition| condition == SetCondition::Present);
-        if must_exist.is_some_and(|must| keys().any(|key| self.lookup(key).is_some() != must)) {
+        if must_exist.is_some_and(|must| keys().any(|key| self.outline(key).is_some() != must)) {
             return false;
         }
         for (key, value) in keys().zip(pairs.iter().skip(1).step_by(2)) {
@@ -83,7 +83,7 @@ impl Interpreter<'_> {
         only_if_absent: bool,
         reply: &mut Reply<'_>,
     ) -> Result<(), Failure> {
-        self.lookup(from).ok_or("ERR no such key")?;
+        self.outline(from).ok_or("ERR no such key")?;
         let is_done =
             from != to && self.transfer(TransferKind::Rename, from, (self.db, to), !only_if_absent);
         match only_if_absent {
@@ -103,10 +103,9 @@ impl Interpreter<'_> {
         replace: bool,
     ) -> bool {
         let (db, at_ms) = (self.db, self.time.at_ms);
-        let Some(entry) = self
-            .lookup(from)
-            .filter(|_| replace || !self.keyspace.exists(to.0, to.1, at_ms))
-        else {
+        let is_free = || replace || !self.keyspace.exists(to.0, to.1, at_ms);
+        let source = self.outline(from).filter(|_| is_free());
+        let Some(entry) = source.and_then(|_| self.lookup(from)) else {
             return false;
         };
         let (expire_at_ms, encoding) = (entry.expire_at_ms, entry.encoding);
@@ -118,6 +117,9 @@ impl Interpreter<'_> {
                 to,
             });
             self.keyspace.change(shard, &change, at_ms, self.changes);
+            if let Some(mut remote) = self.keyspace.remote() {
+                remote.replace(to.0, to.1);
+            }
             return true;
         }
         // The log of the destination cannot refer to the source: it gets the value.
@@ -149,7 +151,7 @@ impl Interpreter<'_> {
         expire_at_ms: Option<u64>,
         replace: bool,
     ) -> Result<(), Failure> {
-        if !replace && self.lookup(key).is_some() {
+        if !replace && self.outline(key).is_some() {
             return Err("BUSYKEY Target key name already exists.");
         }
         let restored = serialized::restored(

@@ -100,7 +100,7 @@ impl Interpreter<'_> {
     fn count_lookups<'a>(&mut self, keys: impl IntoIterator<Item = &'a [u8]>) {
         for key in keys {
             self.prepare([key]);
-            match self.lookup(key) {
+            match self.outline(key) {
                 Some(_) => {
                     self.changes.reads += 1;
                     self.keyspace.touch(self.db, key, self.time.at_ms);

@@ -1,6 +1,7 @@
 //! Commands on several streams.
 
-use crate::command::op::{Action, Op};
+use crate::command::op::{Action, Encoding, Op};
+use crate::command::remote::Task;
 use crate::command::stream_id::{
     ClaimIdle, Count, GroupRead, NoAck, Now, OptionalId, ReadFrom, StreamId,
 };
@@ -14,15 +15,15 @@ use super::{Interpreter, NEW_OPTION};
 /// The streams for which an XREADGROUP has a result, each with the id in the command.
 type GroupReads<'a> = Vec<(&'a [u8], Option<StreamId>)>;
 
-/// What XREADGROUP does with one stream.
-fn action_of<'a>(read: &GroupRead<'a>, after: Option<StreamId>) -> Action<'a> {
+/// What XREADGROUP does with one stream at a time.
+fn action_of<'a>(read: &GroupRead<'a>, after: Option<StreamId>, now_ms: u64) -> Action<'a> {
     let action = Action::XReadGroup {
         group: read.group,
         consumer: read.consumer,
         after: OptionalId(after),
         count: Count(read.count.map(|count| count as u64)),
         no_ack: NoAck(read.no_ack),
-        now: Now(read.now_ms),
+        now: Now(now_ms),
     };
     action.revised(StreamOptions {
         claim: ClaimIdle(read.claim_ms),
@@ -35,7 +36,7 @@ impl Interpreter<'_> {
     pub fn stream_start(&mut self, key: &[u8], from: ReadFrom) -> Option<StreamId> {
         self.prepare([key]);
         let id = self
-            .lookup(key)
+            .outline(key)
             .and_then(|entry| stream::start(entry, from));
         self.keyspace.forward();
         id
@@ -49,7 +50,26 @@ impl Interpreter<'_> {
         count: usize,
         reply: &mut Reply<'_>,
     ) {
-        let streams: Vec<_> = keys.iter().zip(self.entries(keys)).collect();
+        // If a key has another type, the command fails before it reads an entry.
+        let is_stream = |key| {
+            self.outline(key)
+                .is_none_or(|it| it.encoding == Encoding::Stream)
+        };
+        let fails = self.keyspace.borrowed().is_some() && !keys.iter().all(is_stream);
+        let excerpt = |(key, &from): (&[u8], &ReadFrom)| {
+            let outline = self
+                .outline(key)
+                .filter(|it| !fails && stream::has_news(*it, from))?;
+            let id = stream::start(outline, from)?;
+            self.excerpt(key, || Task::Entries(id.ms, id.number, count as u64))
+        };
+        let excerpts: Option<Vec<_>> =
+            (self.keyspace.borrowed()).map(|_| keys.iter().zip(after).map(excerpt).collect());
+        let entries = match &excerpts {
+            Some(excerpts) => self.entries_of(keys, excerpts),
+            None => self.entries(keys),
+        };
+        let streams: Vec<_> = keys.iter().zip(entries).collect();
         stream::read(&streams, after, count, reply);
     }
 
@@ -68,7 +88,7 @@ impl Interpreter<'_> {
         }
         let has_all = reads.len() == read.keys.len();
         for (key, after) in reads {
-            let (db, action) = (self.db, action_of(read, after));
+            let (db, action) = (self.db, self.action_on(key, read, after));
             self.operate(&Op { db, key, action }, reply);
         }
         if !has_all {
@@ -83,10 +103,25 @@ impl Interpreter<'_> {
                 stream_groups::is_unseen(entry, read.group, read.consumer, read.now_ms)
                     && !stream_groups::has_result(entry, read.group, read.claim_ms, read.now_ms)
             };
-            if self.lookup(key).is_some_and(is_due) {
-                self.change(key, action_of(read, None));
+            let is_due = match self.keyspace.remote_group(self.db, key, read) {
+                Some(group) => group.is_unseen && !group.has_result,
+                None => self.outline(key).is_some_and(is_due),
+            };
+            if is_due {
+                self.change(key, self.action_on(key, read, None));
             }
         }
+    }
+
+    /// What XREADGROUP does with one stream. A remote one has the time of its lock, which is the same in each run.
+    fn action_on<'a>(
+        &self,
+        key: &[u8],
+        read: &GroupRead<'a>,
+        after: Option<StreamId>,
+    ) -> Action<'a> {
+        let remote = self.keyspace.find_remote(self.db, key);
+        action_of(read, after, remote.map_or(read.now_ms, |(at_ms, _)| at_ms))
     }
 
     /// # Errors
@@ -94,10 +129,12 @@ impl Interpreter<'_> {
     fn group_reads<'a>(&self, read: &GroupRead<'a>) -> Result<GroupReads<'a>, Vec<u8>> {
         let mut reads = Vec::new();
         for (key, &after) in read.keys.iter().zip(&read.after) {
-            let entry = match self
-                .lookup(key)
-                .map(|it| (it, stream_groups::has_group(it, read.group)))
-            {
+            let remote = self.keyspace.remote_group(self.db, key, read);
+            let has_group = |entry| match remote {
+                Some(group) => Ok(group.exists),
+                None => stream_groups::has_group(entry, read.group),
+            };
+            let entry = match self.outline(key).map(|it| (it, has_group(it))) {
                 Some((entry, Ok(true))) => entry,
                 Some((_, Err(text))) => return Err(text.into()),
                 None | Some((_, Ok(false))) => {
@@ -113,10 +150,14 @@ impl Interpreter<'_> {
             };
             // A stream that is named twice has those entries left that the reads before do not take.
             let has_result = || match reads.iter().filter(|&&it| it == (key, None)).count() {
-                0 => stream_groups::has_result(entry, read.group, read.claim_ms, read.now_ms),
+                0 => remote.map_or_else(
+                    || stream_groups::has_result(entry, read.group, read.claim_ms, read.now_ms),
+                    |group| group.has_result,
+                ),
                 earlier => {
                     let taken = earlier.saturating_mul(read.count.unwrap_or(usize::MAX));
-                    stream_groups::count_undelivered(entry, read.group) > taken
+                    let local = || stream_groups::count_undelivered(entry, read.group);
+                    remote.map_or_else(local, |group| group.undelivered as usize) > taken
                 }
             };
             if after.is_some() || has_result() {

@@ -101,11 +101,16 @@ impl Keyspace {
                 }
             }
         }
-        let lenders = (MAIN + 1..self.owners.shards()).take_while(|_| !of_all.is_empty());
-        let mut changed: BTreeMap<u16, Vec<u8>> = lenders.map(|it| (it, of_all.clone())).collect();
+        let mut changed = self.remote().map(|it| it.changes()).unwrap_or_default();
+        for lender in (MAIN + 1..self.owners.shards()).take_while(|_| !of_all.is_empty()) {
+            changed.entry(lender).or_default().extend(&of_all);
+        }
         for (db, key) in keys {
             let out = changed.entry(self.owners.of_key(key)).or_default();
-            images::put(db, key, shard.lookup(db, key, at_ms), out);
+            match self.operations_on((db, key), at_ms) {
+                Some(operations) => out.extend(operations),
+                None => images::put(db, key, shard.lookup(db, key, at_ms), out),
+            }
         }
         changed
     }

@@ -5,14 +5,18 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::outbox::TOO_LARGE;
-use super::replica;
+use super::{pieces, replica};
+use crate::command::codec::Trailing;
 use crate::command::loan::Claim;
 use crate::command::ranges::MAIN;
+use crate::command::remote::{Queries, REMOTE_VERSION};
+use crate::engine::borrowed::Missed;
 use crate::exec::command::Handle;
 use crate::exec::run::Place;
 use crate::exec::unit::Unit;
 use crate::exec::{admit, blocking, once};
-use crate::loan::borrower::Status;
+use crate::loan::BYTES_MAX;
+use crate::loan::borrower::{Loan, Status};
 use crate::loan::message::{Crossing, Demand, Refusal};
 use crate::node::context::{Context, Flow};
 use crate::node::loans::Awaited;
@@ -28,6 +32,9 @@ const TOO_MANY_RUNS: &str = "ERR the script keeps naming further keys of other s
 const RUNS_BEFORE_PIN: u32 = 3;
 /// Runs that have computed other names than the one before, after which the other writes of `main` wait.
 const CHANGES_BEFORE_PAUSE: u32 = 2;
+/// Attempts of a unit that end because a remote key or a field of one has expired since its lock. Fields may expire
+/// in every millisecond, so the next attempt takes them as they were at the time of the lock.
+const OUTDATED_MAX: u32 = 2;
 
 /// What becomes of a unit.
 pub(super) enum Verdict {
@@ -66,7 +73,11 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
         .unit
         .and_then(|it| Some((it, ctx.node.loans.borrower.status(it)?)))
     {
-        Some((number, Status::Ready(..))) => return execute(ctx, unit, number, handle),
+        Some((number, Status::Ready(..))) => {
+            if is_complete(ctx, number) {
+                return execute(ctx, unit, number, handle);
+            }
+        }
         Some((_, Status::Failed(refusal))) => {
             return Verdict::Fails(match refusal {
                 Refusal::Unavailable => UNAVAILABLE,
@@ -94,12 +105,42 @@ pub(super) fn run(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, handle: Handle
     Verdict::Waits(Awaited::Loan)
 }
 
+/// Whether a unit can run on its grants. Otherwise it requests the next pieces of its images, or new locks because a
+/// remote key or a field has expired.
+fn is_complete(ctx: &mut Context<'_, '_, '_>, number: u64) -> bool {
+    let status = ctx.node.loans.borrower.status(number);
+    let (Some(Status::Ready(loans, _)), Some(progress)) = (status, &mut ctx.progress) else {
+        unreachable!("the caller has seen the status");
+    };
+    let at_ms = ctx.node.engine.at_ms();
+    let mut answered = loans.values().filter_map(Loan::answered);
+    if progress.remote.outdated < OUTDATED_MAX && answered.any(|(_, it)| it.until_ms < at_ms) {
+        progress.remote.outdated += 1;
+        ctx.node.loans.borrower.release(number);
+        return false;
+    }
+    let queries = pieces::receive(&mut progress.remote, loans);
+    if queries.is_empty() {
+        return true;
+    }
+    replica::with_borrower(ctx.node, |borrower, replica| {
+        borrower.query(
+            replica,
+            number,
+            (BTreeMap::new(), queries),
+            &Demand::default(),
+        );
+    });
+    false
+}
+
 /// What every lender has to know of the present request.
 fn base_demand(ctx: &Context<'_, '_, '_>, unit: &Unit<'_>) -> Demand {
     let own = ctx.request.id.filter(|id| !id.is_of_client());
     Demand {
         guard: ctx.request.guard.or(own.map(|id| id.outside_of(MAIN))),
         only_reads: !unit.needs.may_write,
+        queries: Trailing((ctx.node.common_version() >= REMOTE_VERSION).then(Queries::default)),
         ..Demand::default()
     }
 }
@@ -176,6 +217,14 @@ fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: 
         ctx.progress.as_mut().and_then(|it| it.missed.0.take()),
         engine.at_ms(),
     );
+    for (&lender, loan) in loans {
+        if let Some((queries, answers)) = loan.answered() {
+            (engine.keyspace).add_answers(lender, queries, answers, engine.at_ms());
+        }
+    }
+    let progress = &ctx.progress.as_ref().expect("the unit has waited").remote;
+    pieces::add_to_images(&mut engine.keyspace, progress);
+    let runs = runs.saturating_sub(progress.piece_rounds);
     pin(ctx, unit, runs);
     // The lenders have the write only after its commit.
     ctx.request.acks_on_leader = false;
@@ -184,44 +233,57 @@ fn execute(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, number: u64, handle: 
     let flow = unit.run(ctx, Place::Leader(MAIN), handle);
     ctx.node.engine.pin_random(None);
     let missed = ctx.node.engine.keyspace.end_borrowing();
-    if missed.claim.is_empty() {
+    if missed.is_empty() {
         ctx.node.metrics.stats.loans.units += 1;
         return Verdict::Ran(flow);
     }
     ctx.node.metrics.stats.loans.reruns += 1;
     assert!(flow.is_retried(), "a unit that has lacked a key is undone");
-    let (claims, base) = (
-        ctx.node.owners().lenders(missed.claim),
-        base_demand(ctx, &unit),
-    );
-    replica::with_borrower(ctx.node, |borrower, replica| {
-        borrower.extend(replica, number, &claims, &base);
-    });
-    if let Some(progress) = &mut ctx.progress {
-        progress.missed = (
-            missed.first,
-            progress.missed.1 + u32::from(missed.unused.is_some()),
-        );
-        if missed.unused.is_some() && progress.missed.1 >= CHANGES_BEFORE_PAUSE {
-            ctx.node.loans.borrower.pause(number);
-        }
-    }
+    request_missed(ctx, &unit, (number, runs), missed);
     Verdict::Waits(Awaited::Loan)
 }
 
-/// Lets a script compute the same names as in its last run: with the same random numbers, and in the end the same TIME.
+/// Requests what a unit has lacked in its last run, after so many earlier ones.
+fn request_missed(
+    ctx: &mut Context<'_, '_, '_>,
+    unit: &Unit<'_>,
+    (number, runs): (u64, u32),
+    missed: Missed,
+) {
+    let has_diverged = missed.remote.has_diverged;
+    let has_changed = missed.unused.is_some() || has_diverged;
+    let claims = ctx.node.owners().lenders(missed.claim);
+    let (queries, base) = (
+        missed.remote.into_queries(runs, BYTES_MAX),
+        base_demand(ctx, unit),
+    );
+    replica::with_borrower(ctx.node, |borrower, replica| {
+        borrower.query(replica, number, (claims, queries), &base);
+    });
+    if let Some(progress) = &mut ctx.progress {
+        progress.missed = (missed.first, progress.missed.1 + u32::from(has_changed));
+        progress.remote.has_diverged |= has_diverged;
+        if has_changed && progress.missed.1 >= CHANGES_BEFORE_PAUSE {
+            ctx.node.loans.borrower.pause(number);
+        }
+    }
+}
+
+/// Lets a unit need the same as in its last run: with the same random numbers, and in the end the same TIME.
 fn pin(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, runs: u32) {
-    let Some(progress) = ctx.progress.as_mut().filter(|_| unit.has_script()) else {
+    let Some(progress) = ctx.progress.as_mut() else {
         return;
     };
     let now_us = ctx.node.engine.unit_us(ctx.net.clock());
     let (seed, unix_us) = progress
         .pinned
         .get_or_insert_with(|| (ctx.net.random(), now_us));
-    if runs < RUNS_BEFORE_PIN {
+    if runs < RUNS_BEFORE_PIN && !progress.remote.has_diverged {
         *unix_us = now_us;
     }
-    ctx.node.engine.pin_time(*unix_us);
     ctx.node.engine.pin_random(Some(*seed));
-    ctx.node.scripts.seed(*seed);
+    if unit.has_script() {
+        ctx.node.engine.pin_time(*unix_us);
+        ctx.node.scripts.seed(*seed);
+    }
 }

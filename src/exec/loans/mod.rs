@@ -10,7 +10,7 @@
 //! forwarded units wait: a node forwards those of its own clients to itself.
 //!
 //! - [`gate`]: what a unit does next. `access`: the check of each command of a script.
-//! - `borrow`: the runs of a unit in `main`. `outbox`: the end of the last one.
+//! - `borrow`: the runs of a unit in `main`. `outbox`: the end of the last one. `remote`, `pieces`: its large keys.
 //! - [`step`]: a step of a move. [`inquiry`]: repeated requests whose keys have moved. `all_keys`: SCAN and the like
 //!   among keys that move. [`poll`]: their requests to other shards.
 //! - [`confinement`]: scripts that cannot use other keys than their declared ones.
@@ -23,7 +23,9 @@ pub mod confinement;
 pub mod gate;
 pub mod inquiry;
 pub(super) mod outbox;
+mod pieces;
 pub mod poll;
+pub(super) mod remote;
 pub mod replica;
 pub mod step;
 pub mod waiters;

@@ -25,10 +25,7 @@ pub(in crate::exec) fn fill(ctx: &mut Context<'_, '_, '_>, unit: &Running<'_>) {
         changed.clear();
     }
     let missed = ctx.node.engine.keyspace.end_borrowing();
-    assert!(
-        missed.claim.is_empty(),
-        "a unit commits only on its own keys"
-    );
+    assert!(missed.is_empty(), "a unit commits only on its own keys");
     let progress = ctx
         .progress
         .as_ref()

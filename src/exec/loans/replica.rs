@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::step;
+use super::{remote, step};
 use crate::command::codec::Encoded;
 use crate::command::codec::Trailing;
 use crate::command::encode::{self, Change};
@@ -16,10 +16,10 @@ use crate::engine::keyspace::replicas::Keeping;
 use crate::engine::keyspace::{DbKey, KeyChanges};
 use crate::exec::admit::{self, Space};
 use crate::exec::{eviction, once};
+use crate::loan::Replica;
 use crate::loan::borrower::Borrower;
 use crate::loan::lender::{Admission, Keys, Lender};
 use crate::loan::message::{Contents, Demand, Message, Refusal, Request, Watched};
-use crate::loan::{BYTES_MAX, Replica};
 use crate::node::Node;
 use crate::node::clients::transaction::LeaderTerm;
 use crate::node::loans::Lack;
@@ -151,31 +151,37 @@ impl Keys for Leading<'_> {
         Admission::Lock(id)
     }
 
-    fn contents(&mut self, request: &Request) -> Contents {
+    fn contents(&mut self, request: &Request) -> Result<Contents, Refusal> {
         eviction::evict(self.node);
         if request.round == 0 {
             self.touch(&request.demand);
         }
+        // No sweep removes a key that was alive then.
+        let at_ms = self.ledger().committed().locks()[&request.attempt].at_ms;
+        let (departure, (images, answers)) = match request.demand.claim.extent {
+            Extent::Step(start, end) => {
+                let (departure, images) = step::departure(self.node, self.shard, start..end, at_ms);
+                (Some(departure), (images, None))
+            }
+            Extent::Keys | Extent::Shard | Extent::Listing => (
+                None,
+                remote::grant(self.node, self.shard, &request.demand, at_ms)?,
+            ),
+        };
         let lacks =
             |space| admit::write_error(self.node, self.shard, space, Lack::default()).is_some();
-        let (departure, images) = match request.demand.claim.extent {
-            Extent::Step(start, end) => {
-                // No sweep removes a key that was alive then.
-                let at_ms = self.ledger().committed().locks()[&request.attempt].at_ms;
-                let (departure, images) = step::departure(self.node, self.shard, start..end, at_ms);
-                (Some(departure), images)
-            }
-            Extent::Keys | Extent::Shard | Extent::Listing => {
-                (None, self.lent(&request.demand).images())
-            }
-        };
-        Contents {
+        let contents = Contents {
             images: images.into(),
+            answers,
             departure: Trailing(departure),
             watches_until_ms: self.watches_until_ms(&request.demand.watched),
             lacks_memory: lacks(Space::Memory) && !lacks(Space::Log),
             lacks_space: lacks(Space::Log),
+        };
+        if contents.departure.0.is_none() {
+            self.node.metrics.stats.loans.bytes += contents.bytes() as u64;
         }
+        Ok(contents)
     }
 
     fn take_back(&mut self, returned: &Return, request: Option<RequestId>) {
@@ -183,6 +189,7 @@ impl Keys for Leading<'_> {
         if step::is_step(&returned.changes) {
             return step::apply(self.node, self.shard, &returned.changes);
         }
+        self.node.metrics.stats.loans.bytes += returned.changes.len() as u64;
         self.node.engine.keyspace.begin_unit();
         let (at_ms, shard, node) = (self.at_ms(), self.shard, &mut *self.node);
         for change in encode::changes(&returned.changes) {
@@ -223,12 +230,7 @@ impl Keys for Leading<'_> {
 
 impl Leading<'_> {
     fn lent<'a>(&'a self, demand: &'a Demand) -> Lent<'a> {
-        Lent {
-            store: self.node.engine.keyspace.shard(self.shard).store(),
-            claim: &demand.claim,
-            unread: &demand.unread,
-            at_ms: self.at_ms(),
-        }
+        remote::lent(self.node, self.shard, demand)
     }
 
     fn refusal(&self, demand: &Demand) -> Option<Refusal> {
@@ -236,11 +238,9 @@ impl Leading<'_> {
         let is_overtaken = demand.pipeline.as_ref().is_some_and(|(id, numbers)| {
             decode_numbers(numbers).is_ok_and(|it| lent.store.sessions().is_overtaken(*id, &it))
         });
-        match lent.bytes() {
-            _ if is_overtaken => Some(Refusal::Overtaken),
-            ..=admit::LONG_BYTES => None,
-            bytes if bytes > BYTES_MAX => Some(Refusal::TooLarge),
-            bytes => admit::length_error(self.node, bytes).map(|_| Refusal::NoMemory),
+        match is_overtaken {
+            true => Some(Refusal::Overtaken),
+            false => remote::size_refusal(self.node, lent.bytes()),
         }
     }
 

@@ -45,6 +45,10 @@ pub struct LoanStats {
     pub reruns: u64,
     /// Units that have waited for a lent key.
     pub waits: u64,
+    /// Calls that were executed on remote keys, in all rounds.
+    pub calls: u64,
+    /// Bytes of images, replies and changes that were granted to units or returned by them.
+    pub bytes: u64,
 }
 
 /// Counters since the start or CONFIG RESETSTAT.

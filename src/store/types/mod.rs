@@ -2,6 +2,7 @@
 
 pub(super) mod bitfield;
 pub(super) mod bits;
+pub mod excerpts;
 pub(super) mod field_expiry;
 pub mod geo;
 pub(super) mod hash;

@@ -471,7 +471,7 @@ pub fn begin_streams(count: usize, reply: &mut Reply<'_>) {
 }
 
 /// Begins the part of one stream in such a reply. Its entries follow.
-pub(super) fn begin_stream(key: &[u8], reply: &mut Reply<'_>) {
+pub fn begin_stream(key: &[u8], reply: &mut Reply<'_>) {
     if reply.format() == ReplyFormat::Resp2 {
         reply.array(2);
     }

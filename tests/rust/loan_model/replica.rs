@@ -291,13 +291,13 @@ impl Keys for Turn<'_> {
         }
     }
 
-    fn contents(&mut self, request: &Request) -> Contents {
+    fn contents(&mut self, request: &Request) -> Result<Contents, Refusal> {
         let keys = request.demand.claim.keys.iter().map(|it| char::from(it[0]));
         let images = encode(keys.map(|key| (key, self.shard.latest(key).to_owned())));
-        Contents {
+        Ok(Contents {
             images,
             ..Contents::default()
-        }
+        })
     }
 
     fn take_back(&mut self, returned: &Return, _: Option<RequestId>) {
