@@ -1,7 +1,7 @@
 //! Remote keys: borrowed keys that are too large to copy. Their lender executes the commands of the unit.
 //!
 //! A request for a loan has [`Queries`], and its grant the [`Answers`]. Each request has all calls of the unit so far,
-//! so a lender keeps nothing between two rounds. `docs/internals/loans.md` has the design.
+//! so a lender keeps nothing between two rounds. `docs/internals/large-keys.md` has the design.
 
 use std::collections::{BTreeMap, BTreeSet};
 
