@@ -4,7 +4,8 @@
 //! as long as enough other nodes remain. The map does not record that, so the member may return at any time.
 //!
 //! A step is *safe* if its new replica is reachable, and a majority of the voters before and after it. Other steps
-//! wait. So does one that would overfill a node, unless it replaces a member that leaves or is lost.
+//! wait. So does one that would overfill a node, unless it replaces a member that leaves or is lost, or adds a
+//! replica of the only shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -149,10 +150,13 @@ impl<'m> Target<'m> {
     fn changed(&self, now: &[ReplicaId], shard: u16) -> Option<Vec<ReplicaId>> {
         let (target, absences) = (self.nodes(shard), self.absences);
         let lacks = |node: &NodeId| now.iter().all(|replica| replica.node() != *node);
+        // After a recovery, the remaining nodes would otherwise fill their memory with the keys of all shards.
+        let is_added = now.len() < target.len() && shard != META && self.map.used_shards() > 1;
         let new = target
             .iter()
             .copied()
             .filter(lacks)
+            .filter(|it| !(is_added && absences.too_small.contains(it)))
             .find(|it| !absences.unreachable.contains(it));
         let old = self.surplus(now, target, new);
         let is_optional =

@@ -120,3 +120,32 @@ fn steps_are_safe_and_end_with_separate_zones_whatever_happens() {
         }
     }
 }
+
+#[test]
+fn a_node_that_is_too_small_gets_no_missing_replica_of_one_of_several_shards() {
+    for (shards, expected) in [(4, vec![1, 3]), (1, vec![1, 2, 3])] {
+        let member = |node: u16| {
+            (
+                format!("{node:040x}"),
+                format!("127.0.0.1:{node}").parse().unwrap(),
+            )
+        };
+        let mut map = plan::bootstrap(1, shards, 3, (1..=3).map(member).collect()).unwrap();
+        for placement in &mut map.placements {
+            placement.replicas.retain(|it| it.node() == 1);
+        }
+        let absences = Absences {
+            too_small: [2].into(),
+            ..Absences::default()
+        };
+        while let Some(next) = plan::next(&map, &absences) {
+            map = (0..shards)
+                .find_map(|shard| plan::complete(&next, shard))
+                .unwrap_or(next);
+        }
+        for shard in 0..shards {
+            let nodes: BTreeSet<u32> = map.voters(shard).iter().map(|it| it.node()).collect();
+            assert_eq!(Vec::from_iter(nodes), expected, "{shards} shards");
+        }
+    }
+}
