@@ -20,6 +20,8 @@ SLOW_RUST_TESTS=(
     scripted::membership::a_node_joins_under_load_without_client_errors
     scripted::membership::a_running_node_is_removed_under_load
     scripted::membership::shards_with_one_replica_move_without_data_loss
+    scripted::recover_in_place::after_random_losses
+    scripted::recover_in_place::recovery_is_repeated
     scripted::secrets::a_node_with_a_wrong_secret_stays_out_and_disturbs_nothing
     scripted::secrets::a_secret_is_replaced_under_load_without_closing_a_link
 )

@@ -3,13 +3,18 @@
 //! The replica with the latest log passes its [`Tail`] to the others. Those that it brings to the same entry write the
 //! same [takeover](Recovery::write_takeover), so they form a group with equal logs.
 
+use std::collections::VecDeque;
+
 use raft::Storage;
 use raft::eraftpb::Entry as RaftEntry;
 
 use super::Recovery;
 use crate::shard::members::Members;
-use crate::shard::section::{self, Base, HardState};
+use crate::shard::section::{self, Base, ENTRY_BYTES_MAX, HardState};
 use crate::shard::state::LastEntry;
+
+/// Most bytes of a tail. Each node reads the tails of all replicas of the cluster.
+pub const TAIL_BYTES_MAX: usize = 256 << 10;
 
 /// The last entries of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,11 +37,19 @@ impl Tail {
 }
 
 impl Recovery {
-    /// The entries that are still in memory.
+    /// The last entries that are still in memory, up to [`TAIL_BYTES_MAX`].
     pub fn tail(&self) -> Tail {
-        let index = self.log.first_index().unwrap_or(1) - 1;
-        let term = self.log.term(index).expect("the term of the base is known");
-        let entries: Vec<&RaftEntry> = self.log.after(index).collect();
+        let mut index = self.log.first_index().unwrap_or(1) - 1;
+        let mut entries: VecDeque<&RaftEntry> = self.log.after(index).collect();
+        let size = |entry: &RaftEntry| ENTRY_BYTES_MAX + entry.data.len();
+        let mut total: usize = entries.iter().copied().map(size).sum();
+        while let Some(entry) = entries.pop_front_if(|_| total > TAIL_BYTES_MAX) {
+            (index, total) = (entry.index, total - size(entry));
+        }
+        let term = self
+            .log
+            .term(index)
+            .expect("the log has the entry before its tail");
         let mut bytes = Vec::new();
         section::begin(&mut bytes, self.number, self.state, entries.len());
         for entry in entries {

@@ -201,6 +201,10 @@ fn lose_and_recover(seed: u64) -> Vec<&'static str> {
     if request != spread {
         run_move(&mut world, 1, spread);
     }
+    // The first node falls behind first, and the last ones are lost: most often, the others of one of its shards.
+    let of_shard = world.nodes_with_replica(rng.u16(..4));
+    nodes.sort_by_key(|it| of_shard.contains(it));
+    nodes.swap(0, 3);
     units.run(&mut world, 20);
     assert_eq!(world.request(nodes[5], &format!("CLUSTER {request}")), "OK");
     for &node in &nodes[..rng.usize(..3)] {
@@ -210,7 +214,10 @@ fn lose_and_recover(seed: u64) -> Vec<&'static str> {
     let longest = *rng.choice(&[100, 600, 2_500]).unwrap();
     units.run(&mut world, rng.u32(..longest));
     let mut world = play_in(world, "power off\nheal");
-    let remaining = open(&world, &nodes[..rng.usize(2..=5)]);
+    let remaining = open(
+        &world,
+        &nodes[..*rng.choice(&[2, 3, 4, 4, 4, 4, 4, 5]).unwrap()],
+    );
     let (before, plan) = (remaining_keys(&remaining), plan(&remaining).unwrap());
     let strays = apply_all(&plan, &remaining);
     let keys = start(&mut world, &remaining, &strays);
@@ -269,7 +276,7 @@ fn lose_and_recover(seed: u64) -> Vec<&'static str> {
 
 #[test]
 fn after_random_losses_no_remaining_key_is_lost_and_no_unit_is_partial_without_a_warning() {
-    for seed in (0..3).map(|nth| 3 * seed() + nth) {
+    for seed in (0..4).map(|nth| 4 * seed() + nth) {
         println!("seed {seed}: {:?}", lose_and_recover(seed));
     }
 }
@@ -305,6 +312,21 @@ fn replicas_that_lack_the_last_entries_get_them_and_keep_their_votes() {
         Vec::from_iter(start(&mut world, &remaining, &[])),
         ["a", "b", "c"]
     );
+}
+
+#[test]
+fn a_replica_that_lacks_more_than_the_tail_is_replaced() {
+    let (mut world, _) = spread_cluster();
+    let behind = world.nodes_with_replica(1)[0];
+    let number = world.node(behind).unwrap().place().unwrap().1;
+    world.kill(behind);
+    let mut world = play_in(world, "sleep 3 s\nwrite 60 values of 32 KiB\npower off");
+    let remaining = open(&world, &Vec::from_iter(world.nodes()));
+    let plan = plan(&remaining).unwrap();
+    let voters = Vec::from_iter(plan.map.voters(1).iter().map(|it| it.node()));
+    assert!(voters.len() == 2 && !voters.contains(&number), "{voters:?}");
+    apply_all(&plan, &remaining);
+    assert_eq!(start(&mut world, &remaining, &[]).len(), OLD_KEYS + 60);
 }
 
 #[test]
