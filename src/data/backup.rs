@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use crate::catalog::{Catalog, settings};
 use crate::command::layout::{Layout, PREPARING_STEPS};
-use crate::disk::encryption::Keyring;
+use crate::disk::encryption::{KeyLookup, Keyring};
 use crate::disk::snapshot_file::read::SnapshotReader;
 use crate::disk::snapshot_file::write::SnapshotWriter;
 use crate::disk::{Damage, Disk};
@@ -246,6 +246,42 @@ pub fn read(
             };
         }
     }
+}
+
+/// Passes every key of a node's snapshot file to `on_key`, also expired ones. Reports the bytes since its last call to
+/// `on_progress`. Returns the latest timestamp.
+///
+/// # Errors
+/// Those of [`read`].
+pub fn read_snapshot(
+    disk: &Arc<dyn Disk>,
+    name: &str,
+    keys: KeyLookup<'_>,
+    on_progress: &mut dyn FnMut(u64),
+    mut on_key: OnKey<'_>,
+) -> Result<u64, Damage> {
+    let (mut reader, meta) = SnapshotReader::open(Arc::clone(disk), name, keys)?;
+    let meta = Meta::decode(&meta).map_err(|reason| Damage::new(name, 0, reason))?;
+    let mut loader = KeyLoader {
+        on_key: &mut on_key,
+        is_stopped: false,
+        catalog: &mut Catalog::default(),
+        layouts: &mut BTreeMap::new(),
+        beginning: None,
+    };
+    loading::read_parts(
+        &mut reader,
+        name,
+        &meta,
+        &mut |bytes, _| on_progress(bytes),
+        &mut loader,
+    )?;
+    Ok(meta
+        .parts
+        .iter()
+        .map(|it| it.applied.at_ms)
+        .max()
+        .unwrap_or(0))
 }
 
 /// The numbers of shards in a section and in its cluster; both 0 if they are encrypted. `None` for other files.

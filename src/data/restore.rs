@@ -61,18 +61,19 @@ pub fn restore(source: &Source, target: &Files, identity: &Identity) -> io::Resu
     })
 }
 
-/// As [`restore`], from shards in memory.
+/// As [`restore`], from shards in memory. Each is freed before the next is requested.
 ///
 /// # Errors
 /// The disk's.
 pub fn restore_shards(
-    shards: Vec<Recovery>,
+    shards: impl Iterator<Item = io::Result<Recovery>>,
     catalog: Catalog,
     target: &Files,
     identity: &Identity,
 ) -> io::Result<Vec<String>> {
     replace(target, identity, catalog, || {
-        for mut shard in shards.into_iter().filter(|it| it.applied().index > 0) {
+        for shard in shards {
+            let mut shard = shard?;
             let mut part = shard.part(SOLE_REPLICA);
             part.applied.term = 1;
             part.state = HardState {

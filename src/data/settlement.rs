@@ -51,6 +51,14 @@ impl Settlement {
         all
     }
 
+    /// Whether keys may have to change their shard, so that all of these shards are needed with their keys.
+    pub fn moves_keys(shards: &[Recovery]) -> bool {
+        let mut outlines: Vec<Recovery> = shards.iter().map(Recovery::outline).collect();
+        let relocation = Relocation::of(&outlines);
+        apply_changes(&Settlement::of(&outlines, true).changes, &mut outlines);
+        relocation.is_some_and(|it| !it.behind(&outlines).is_empty())
+    }
+
     /// Applies it to the same shards. Returns its warnings.
     pub fn apply(mut self, shards: &mut [Recovery]) -> Vec<String> {
         self.complete(shards);

@@ -445,6 +445,19 @@ impl Recovery {
         }
     }
 
+    /// A copy without keys and entries: the position, the layout, the locks and the outbox.
+    pub fn outline(&self) -> Recovery {
+        let (mut outline, ledger) = (
+            Recovery::new(self.number, self.store.seed()),
+            self.store.ledger(),
+        );
+        outline.begin_load(&self.part(self.replica), 0);
+        for block in ledger.layout_block().into_iter().chain(ledger.blocks()) {
+            outline.load(&block).expect("a ledger reads its own blocks");
+        }
+        outline
+    }
+
     /// The store, to take a snapshot of it.
     pub fn store_mut(&mut self) -> &mut Databases {
         &mut self.store

@@ -11,7 +11,7 @@ mod tests;
 mod texts;
 pub(super) mod unflush;
 mod url;
-mod values;
+pub(super) mod values;
 
 use std::fmt;
 use std::net::Ipv6Addr;

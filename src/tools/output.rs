@@ -58,7 +58,7 @@ fn write_stdout(bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Prints a message of a tool to stderr.
-pub(super) fn print_error(tool: Tool, message: &str) {
+pub(super) fn print_error(tool: impl std::fmt::Display, message: &str) {
     print_error_line(format!("marline {tool}: {message}").as_bytes());
 }
 
@@ -255,7 +255,7 @@ fn number(at: usize, width: usize, mark: char, indent: usize, out: &mut Vec<u8>)
 
 impl Failure {
     /// Prints the message, and returns the exit code.
-    pub(super) fn report(&self, tool: Tool, options: &Options) -> i32 {
+    pub(super) fn report(&self, tool: impl std::fmt::Display, options: &Options) -> i32 {
         let (code, message) = match self {
             Failure::Exit(code, message) => (*code, message.clone()),
             Failure::Connection(error) => (error.exit_code(), error.message_with_hint(options)),

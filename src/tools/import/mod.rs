@@ -2,6 +2,7 @@
 //!
 //! - `importer`: imports a `source`: a Redis dump, a backup, or a data directory.
 //! - `catalog`: imports its tables, users and settings.
+//! - `restore`: restores a backup with its layout into an empty cluster.
 //! - `migrate`: imports from a running server of Redis or Valkey through `replication`, or from the `masters` of a
 //!   Redis Cluster.
 //! - `checks`: refuses such an import if it would destroy data, or could not become exact.
@@ -23,5 +24,6 @@ mod masters;
 pub(super) mod migrate;
 mod repair;
 mod replication;
+pub(super) mod restore;
 mod rewrite;
 pub(super) mod source;

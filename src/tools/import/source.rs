@@ -1,21 +1,23 @@
 //! What `marline import` and `marline export` read keys from: a Redis dump, a backup, or the data directory of a node.
 //!
 //! A source is verified completely before its first key is returned. Files are then read a second time; a directory is
-//! loaded once, like at the start of a node, and needs as much memory.
+//! loaded once, like at the start of a node, and needs as much memory. One that `marline restore` has created, and
+//! no node has used, has only snapshots: they are read like files.
 
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
 use crate::catalog::Catalog;
+use crate::data::backup::{self, Backup, OnKey};
 use crate::data::settlement::Settlement;
-use crate::data::{backup, loading, opening};
+use crate::data::{catalog_file, files, identity, loading, opening};
 use crate::disk::encryption::Keyring;
 use crate::disk::real::Lock;
-use crate::disk::{Damage, Disk};
+use crate::disk::{Damage, Disk, FileInfo};
 use crate::shard::recovery::Recovery;
 use crate::shard::state::NO_REPLICA;
 use crate::store::gatherer::{Gatherer, key_of};
@@ -52,11 +54,21 @@ pub(in crate::tools) struct Source {
 enum Kind {
     Dump(Input),
     Backup(Input, Vec<Arc<Keyring>>),
+    Restored(Restored),
     Directory {
         shards: Vec<Recovery>,
         /// No node can start from the directory meanwhile.
         _lock: Lock,
     },
+}
+
+/// A data directory without a log.
+struct Restored {
+    path: PathBuf,
+    disk: Arc<dyn Disk>,
+    snapshots: Vec<FileInfo>,
+    keyrings: Vec<Arc<Keyring>>,
+    _lock: Lock,
 }
 
 impl Source {
@@ -65,6 +77,9 @@ impl Source {
         let keyrings = open_keyrings(&import.keyrings).map_err(Failure::error)?;
         if import.path.is_dir() && !is_standard(&import.path) {
             refuse_append_only(import, None)?;
+            if let Some(restored) = Restored::open(&import.path, &keyrings) {
+                return Source::verified(Kind::Restored(restored), bar);
+            }
             let (kind, at_ms, catalog) = load(import, &keyrings, bar)?;
             let ahead_ms = ahead_ms(at_ms);
             let has_keys = |shard: &Recovery| !shard.store().is_empty();
@@ -91,6 +106,21 @@ impl Source {
             true => Kind::Backup(input, keyrings),
             false => Kind::Dump(input),
         };
+        Source::verified(kind, bar)
+    }
+
+    /// The source for a backup that is verified already.
+    pub(super) fn of_backup(input: Input, keyrings: Vec<Arc<Keyring>>, backup: &Backup) -> Source {
+        Source {
+            kind: Kind::Backup(input, keyrings),
+            ahead_ms: ahead_ms(backup.parts().map(|it| it.applied.at_ms).max().unwrap_or(0)),
+            has_keys: backup.keys() > 0,
+            catalog: backup.catalog.clone(),
+            only_db: None,
+        }
+    }
+
+    fn verified(kind: Kind, bar: &ProgressBar) -> Result<Source, Failure> {
         let mut source = Source {
             kind,
             ahead_ms: 0,
@@ -140,6 +170,7 @@ impl Source {
         let result = match &self.kind {
             Kind::Dump(input) => read_dump(input, bar, handle).map(|()| Default::default()),
             Kind::Backup(input, keyrings) => read_backup(input, keyrings, bar, handle),
+            Kind::Restored(restored) => restored.read(bar, handle),
             Kind::Directory { shards, .. } => {
                 read_shards(shards, bar, handle).map(|()| Default::default())
             }
@@ -216,6 +247,76 @@ fn read_dump(input: &Input, bar: &ProgressBar, handle: Handler<'_>) -> Result<()
     Ok(())
 }
 
+/// Passes the entries that `read` finds to `handle`, as whole keys. Returns the result of `read`.
+fn gather<T>(handle: Handler<'_>, read: impl FnOnce(OnKey<'_>) -> T) -> Result<T, Failure> {
+    let (mut result, mut gatherer) = (Ok(()), Gatherer::default());
+    let read = read(&mut |db, key, entry| {
+        if let Some(key) = gatherer.add(db, key, entry) {
+            result = handle(Event::Key(key));
+        }
+        result.is_ok()
+    });
+    result?;
+    gatherer
+        .finish()
+        .map_or(Ok(()), |key| handle(Event::Key(key)))?;
+    Ok(read)
+}
+
+impl Restored {
+    /// Locks the directory; `None` if it is another kind, or needs the checks of [`load`].
+    fn open(path: &Path, keyrings: &[Arc<Keyring>]) -> Option<Restored> {
+        let disk = opening::open_existing(path).ok()?;
+        let lock = disk.try_lock().ok()?;
+        let disk: Arc<dyn Disk> = Arc::new(disk);
+        let mut snapshots = disk.list().ok()?;
+        snapshots.retain(|it| {
+            !matches!(
+                files::kind(&it.name),
+                files::Kind::Identity | files::Kind::Catalog | files::Kind::Unknown
+            )
+        });
+        let shards = snapshots
+            .iter()
+            .map(|it| files::parse_snapshot_name(&it.name).map(|it| it.0));
+        shards
+            .eq((0..identity::read(Arc::clone(&disk)).ok()?.shards).map(Some))
+            .then(|| Restored {
+                path: path.to_owned(),
+                disk,
+                snapshots,
+                keyrings: keyrings.to_vec(),
+                _lock: lock,
+            })
+    }
+
+    /// Returns the time of the last write, and the catalog.
+    fn read(&self, bar: &ProgressBar, handle: Handler<'_>) -> Result<(u64, Catalog), Failure> {
+        let keys = |id| self.keyrings.iter().find_map(|keyring| keyring.secret(id));
+        bar.set_length(self.snapshots.iter().map(|it| it.bytes).sum());
+        let mut at_ms = 0;
+        for FileInfo { name, .. } in &self.snapshots {
+            let read = gather(handle, |on_key| {
+                backup::read_snapshot(&self.disk, name, &keys, &mut |bytes| bar.inc(bytes), on_key)
+            })?;
+            at_ms = read
+                .map_err(|damage| damaged(&self.path, damage))?
+                .max(at_ms);
+        }
+        let catalog = catalog_file::read_stored(&self.disk);
+        Ok((
+            at_ms,
+            catalog.map_err(|damage| damaged(&self.path, damage))?,
+        ))
+    }
+}
+
+/// The failure for damage in a directory.
+fn damaged(directory: &Path, damage: Damage) -> Failure {
+    let file = directory.join(&damage.file).display().to_string();
+    Failure::error(Damage { file, ..damage }.to_string())
+}
+
 fn read_backup(
     input: &Input,
     keyrings: &[Arc<Keyring>],
@@ -223,23 +324,15 @@ fn read_backup(
     handle: Handler<'_>,
 ) -> Result<(u64, Catalog), Failure> {
     bar.set_length(input.bytes());
-    let (mut result, mut gatherer) = (Ok(()), Gatherer::default());
-    let read = backup::read(
-        &input.disk(),
-        &input.name,
-        keyrings,
-        &mut |at| bar.set_position(at),
-        &mut |db, key, entry| {
-            if let Some(key) = gatherer.add(db, key, entry) {
-                result = handle(Event::Key(key));
-            }
-            result.is_ok()
-        },
-    );
-    result?;
-    gatherer
-        .finish()
-        .map_or(Ok(()), |key| handle(Event::Key(key)))?;
+    let read = gather(handle, |on_key| {
+        backup::read(
+            &input.disk(),
+            &input.name,
+            keyrings,
+            &mut |at| bar.set_position(at),
+            on_key,
+        )
+    })?;
     let backup = read.map_err(|damage| Failure::error(damage.to_string()))?;
     let at_ms = backup.parts().map(|part| part.applied.at_ms).max();
     match backup.encrypted() {
@@ -268,10 +361,7 @@ fn load(
     let keys = |id| keyrings.iter().find_map(|keyring| keyring.secret(id));
     let directory = loading::load_directory(&disk, &keys, &mut |bytes, _| bar.inc(bytes));
     bar.finish_and_clear();
-    let directory = directory.map_err(|damage| {
-        let file = path.join(&damage.file).display().to_string();
-        failed(Damage { file, ..damage }.to_string())
-    })?;
+    let directory = directory.map_err(|damage| damaged(path, damage))?;
     let shown = path.display();
     if directory.is_member && !import.is_incomplete {
         return Err(failed(format!(

@@ -20,15 +20,15 @@ type Row = (
 const OPTIONS: &[Row] = &[
     (CLIENTS,         "h", "host",          "HOST",    "host of the node (default 127.0.0.1), or HOST:PORT,HOST:PORT to try several"),
     (CLIENTS,         "p", "port",          "PORT",    "port of the node (default 8001)"),
-    ("*",             "",  "cluster-id",    "ID",      "use only nodes whose CLUSTER ID is this one; any: no check"),
-    ("* recover",     "",  "user",          "NAME",    "user name for authentication"),
-    ("* recover",     "",  "password-file", "FILE",    "file that contains the password"),
-    ("* recover",     "",  "askpass",       "",        "ask for the password on the terminal"),
-    ("* recover",     "",  "tls",           "",        "encrypt the connection"),
-    ("* recover",     "",  "tls-ca",        "FILE",    "certificate authorities to trust (default: those of the system); implies --tls"),
-    ("* recover",     "",  "tls-cert",      "FILE",    "client certificate; implies --tls"),
-    ("* recover",     "",  "tls-key",       "FILE",    "key of the client certificate"),
-    ("* recover",     "",  "timeout",       "SECONDS", "timeout for connecting and for each reply"),
+    ("* restore",     "",  "cluster-id",    "ID",      "use only nodes whose CLUSTER ID is this one; any: no check"),
+    ("* recover restore", "",  "user",          "NAME",    "user name for authentication"),
+    ("* recover restore", "",  "password-file", "FILE",    "file that contains the password"),
+    ("* recover restore", "",  "askpass",       "",        "ask for the password on the terminal"),
+    ("* recover restore", "",  "tls",           "",        "encrypt the connection"),
+    ("* recover restore", "",  "tls-ca",        "FILE",    "certificate authorities to trust (default: those of the system); implies --tls"),
+    ("* recover restore", "",  "tls-cert",      "FILE",    "client certificate; implies --tls"),
+    ("* recover restore", "",  "tls-key",       "FILE",    "key of the client certificate"),
+    ("* recover restore", "",  "timeout",       "SECONDS", "timeout for connecting and for each reply"),
 
     ("cli",           "s", "socket",        "PATH",    "Unix socket of the node"),
     ("cli",           "u", "uri",           "URL",     "the node as redis://[USER@]HOST:PORT[/DB], or rediss:// with TLS"),
@@ -86,7 +86,9 @@ const OPTIONS: &[Row] = &[
     ("recover",       "",  "incomplete",    "",        "continue without the keys of the shards that have no replica left"),
     ("recover",       "",  "backup-keys",   "FILE",    "keyring of the reports, the same on all nodes"),
     ("recover",       "",  "force",         "",        "continue although a running member has later entries, or no report"),
-    ("restore",       "",  "force",         "",        "replace the data in the directory"),
+    ("restore",       "",  "into",          "HOST:PORT", "the running node or cluster to fill, in place of --data"),
+    ("restore",       "",  "allow-loss",    "",        "with --into: only warn if the nodes evict keys meanwhile"),
+    ("restore",       "",  "force",         "",        "replace the data in the directory, or in the cluster"),
     ("import export backup verify check history restore recover unflush", "", "encryption-keys", "FILE", "keyring of encrypted files"),
 
     ("tls",           "",  "nodes",         "HOSTS",   "hosts of the nodes"),
@@ -99,6 +101,18 @@ const OPTIONS: &[Row] = &[
     ("token",         "",  "key",           "ID",      "id of the key (default: the first one)"),
     ("token",         "",  "ttl",           "TIME",    "validity, at most 24h (default 1h)"),
     ("token",         "",  "audience",      "NAME",    "--token-audience of the nodes (default marline)"),
+];
+
+/// The options with which `recover` and `restore` connect.
+pub(in crate::tools) const OF_CONNECTIONS: [&str; 8] = [
+    "user",
+    "password-file",
+    "askpass",
+    "tls",
+    "tls-ca",
+    "tls-cert",
+    "tls-key",
+    "timeout",
 ];
 
 /// Options that can be given several times.

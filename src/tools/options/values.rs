@@ -44,7 +44,7 @@ pub(super) fn is_address(text: &str) -> bool {
 }
 
 /// Splits HOST:PORT; an IPv6 address is in brackets.
-pub(super) fn address(text: &str) -> Result<(String, u16), String> {
+pub(in crate::tools) fn address(text: &str) -> Result<(String, u16), String> {
     let invalid = || format!("'{text}' is not HOST:PORT, for example 127.0.0.1:8001 or [::1]:8001");
     let (host, digits) = text.rsplit_once(':').ok_or_else(invalid)?;
     let inner = host

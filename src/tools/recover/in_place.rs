@@ -16,22 +16,10 @@ use crate::disk::encryption::Keyring;
 use crate::disk::real::Lock;
 use crate::tools::history::time;
 use crate::tools::offline::{CommandLine, EXIT_OK, open_keyrings, print, print_error, usage_error};
+use crate::tools::options::table::OF_CONNECTIONS;
 use crate::tools::output::counted;
 use crate::tools::streams::Input;
 use crate::topology::map::{META, shard_name};
-
-/// The options with which running members are asked.
-const OF_SURVEY: [&str; 9] = [
-    "force",
-    "user",
-    "password-file",
-    "askpass",
-    "tls",
-    "tls-ca",
-    "tls-cert",
-    "tls-key",
-    "timeout",
-];
 
 /// A step of the recovery.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -77,8 +65,11 @@ impl Step {
                 (arguments < 2).then(|| "expected arguments: DIR REPORT ...".to_owned())
             }
             [_] if arguments != 1 => Some("expected one argument: DIR".to_owned()),
-            [(step, _)] => (OF_SURVEY.into_iter().chain(["incomplete"]).find(is_given))
-                .map(|name| format!("--{name} has no effect with --{step}")),
+            [(step, _)] => (OF_CONNECTIONS
+                .into_iter()
+                .chain(["force", "incomplete"])
+                .find(is_given))
+            .map(|name| format!("--{name} has no effect with --{step}")),
             [(one, _), (other, _), ..] => Some(format!("--{one} and --{other} are separate steps")),
         };
         match error {

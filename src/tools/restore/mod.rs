@@ -1,34 +1,44 @@
 //! `marline restore FILE --data DIR`: creates the data directory of a standalone node from a backup, or
-//! with `--until` from an earlier state of a node.
+//! with `--until` from an earlier state of a node. With `--into`, it [fills a running cluster](Restore) instead.
 
 mod until;
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::backup::verify;
 use super::history::time;
+use super::import::restore::Restore;
 use super::offline::{
     CommandLine, EXIT_OK, kernel_seed, open_keyrings, print, run_tool, usage_error,
 };
-use super::options::table;
-use super::output::print_warning;
+use super::options::{Mode, connection_options, table, values};
+use super::output::{only_report, print_warning};
 use super::streams::Input;
+use crate::config::environment;
+use crate::data::backup::{self, Backup};
 use crate::data::files::{self, BACKUPS, Kind};
 use crate::data::identity::Identity;
+use crate::data::opening;
 use crate::data::restore::{self, Source};
-use crate::data::{backup, opening};
+use crate::disk::encryption::Keyring;
 use crate::disk::real::LOCK;
 use crate::topology::map::NAME_CHARS;
 use crate::wire::rdb::Rdb;
 
 const USAGE: &str = "\
 Usage: marline restore FILE --data DIR [--encryption-keys FILE] [--force]
+       marline restore FILE --into HOST:PORT [--encryption-keys FILE] [--force] [--allow-loss]
        marline restore DIRECTORY ... --until TIME --data DIR [--encryption-keys FILE] [--force]
 
-Creates the data directory of a standalone node from a backup, which is verified first. To restore
-into a running node or a cluster, use marline import. The FILE - is stdin.
+Creates the data directory of a standalone node from a backup, which is verified first. The FILE - is
+stdin.
+
+With --into, it fills a running node or cluster that has no keys. A cluster first spreads the same
+prefixes, so no process needs the memory for all keys. --force deletes the keys and functions of
+the target first. To add keys to those of a target, use marline import.
 
 With --until, DIR gets the keys that a node had before TIME. DIRECTORY is the data directory of that
 node, which may be running; name several members if none has all shards. marline history lists the
@@ -40,7 +50,7 @@ DIR must be empty or absent. --force replaces the data in it, and keeps users, b
 An encrypted backup needs its keyrings. The first keyring encrypts the new directory, and is created
 if it does not exist.
 
-Exit codes: 0 restored · 1 failed · 2 usage";
+Exit codes: 0 restored · 1 failed · 2 usage · 4 cannot connect";
 
 /// Runs the tool with the arguments after `marline restore`, and returns the exit code.
 pub fn run(args: &[String]) -> i32 {
@@ -49,8 +59,59 @@ pub fn run(args: &[String]) -> i32 {
         USAGE,
         &table::of_offline("restore"),
         args,
-        restore_file,
+        restore,
     )
+}
+
+fn restore(line: &CommandLine) -> Result<i32, i32> {
+    let is_given = |name: &&str| line.matches.opt_present(name);
+    let address = line.matches.opt_str("into");
+    let error = match address {
+        Some(_) => (["data", "until", "incomplete"].into_iter().find(is_given))
+            .map(|name| format!("--{name} cannot be combined with --into")),
+        None => (table::OF_CONNECTIONS
+            .into_iter()
+            .chain(["cluster-id", "allow-loss"])
+            .find(is_given))
+        .map(|name| format!("--{name} requires --into HOST:PORT")),
+    };
+    match (error, address) {
+        (Some(error), _) => Err(usage_error(line.tool, &error)),
+        (None, Some(address)) => restore_into(line, &address),
+        (None, None) => restore_file(line),
+    }
+}
+
+fn restore_into(line: &CommandLine, address: &str) -> Result<i32, i32> {
+    let (path, wrong) = (line.argument("FILE")?, |error: String| {
+        usage_error(line.tool, &error)
+    });
+    if path.is_dir() {
+        return Err(wrong(
+            "--into requires a backup; marline import reads a data directory".to_owned(),
+        ));
+    }
+    let mut options =
+        connection_options(&line.matches, environment::variable, Mode::Session).map_err(wrong)?;
+    options.nodes = address
+        .split(',')
+        .map(values::address)
+        .collect::<Result<_, _>>()
+        .map_err(wrong)?;
+    let keyrings = line.keyrings()?;
+    let (input, backup) = open_backup(&path, &keyrings)
+        .map_err(|error| line.fail(format!("{error}; nothing was changed")))?;
+    let restore = Restore {
+        input,
+        keyrings,
+        backup,
+        is_forced: line.matches.opt_present("force"),
+        allows_loss: line.matches.opt_present("allow-loss"),
+    };
+    only_report();
+    restore
+        .run(&options)
+        .map_err(|failure| failure.report(line.tool, &options))
 }
 
 fn restore_file(line: &CommandLine) -> Result<i32, i32> {
@@ -60,7 +121,10 @@ fn restore_file(line: &CommandLine) -> Result<i32, i32> {
         .opt_str("data")
         .filter(|data| !matches!(&**data, "" | "none"))
     else {
-        return Err(usage_error(line.tool, &"--data must name a directory"));
+        return Err(usage_error(
+            line.tool,
+            &"--data must name a directory, or --into a running node",
+        ));
     };
     let directory = Path::new(&shown);
     let keyrings = line.matches.opt_strs("encryption-keys");
@@ -96,10 +160,7 @@ fn restore_file(line: &CommandLine) -> Result<i32, i32> {
             verify::summary(&it.backup),
             restore::restore(&it, &target, &new_identity(it.backup.shards)),
         ),
-        Data::Earlier(it) => (
-            it.summary,
-            restore::restore_shards(it.shards, it.catalog, &target, &new_identity(it.count)),
-        ),
+        Data::Earlier(it) => it.restore(&target, new_identity),
     };
     let failed = |error| {
         format!("{error}\n{shown} was not restored: repeat with --force, or with another directory")
@@ -142,26 +203,37 @@ fn open_data(
         }
         return until::load(line, &keyrings, until_ms).map(Data::Earlier);
     }
-    let input = Input::open(Path::new(&line.matches.free[0]))?;
+    let (input, backup) = open_backup(Path::new(&line.matches.free[0]), &keyrings)?;
+    Ok(Data::Backup(Source {
+        disk: input.disk(),
+        name: input.name,
+        keyrings,
+        backup,
+    }))
+}
+
+/// Verifies a backup, which the keyrings must decrypt.
+fn open_backup(path: &Path, keyrings: &[Arc<Keyring>]) -> Result<(Input, Backup), String> {
+    let input = Input::open(path)?;
+    let name = &input.name;
     if input.rewound().is_ok_and(|file| Rdb::new(file).is_ok()) {
         return Err(format!(
-            "{} is a dump of Redis, not a backup: start a node, and use marline import",
-            input.name
+            "{name} is a dump of Redis, not a backup: start a node, and use marline import"
         ));
     }
-    let (disk, name) = (input.disk(), input.name);
-    let backup = backup::read(&disk, &name, &keyrings, &mut |_| {}, &mut |_, _, _| true);
+    let backup = backup::read(
+        &input.disk(),
+        name,
+        keyrings,
+        &mut |_| {},
+        &mut |_, _, _| true,
+    );
     let backup = backup.map_err(|damage| damage.to_string())?;
     match backup.encrypted() {
         Some(id) => Err(format!(
             "{name} is encrypted: use --encryption-keys with an existing keyring that has key {id}"
         )),
-        None => Ok(Data::Backup(Source {
-            disk,
-            name,
-            keyrings,
-            backup,
-        })),
+        None => Ok((input, backup)),
     }
 }
 

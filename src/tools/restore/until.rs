@@ -1,13 +1,19 @@
 //! `marline restore DIRECTORY --until TIME`: loads an [earlier state](past) of a node or cluster.
+//!
+//! Several directories are read twice, so that only the keys of one are in memory: first for the outlines of their
+//! shards, by which all are settled, and then for the keys.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::catalog::{Catalog, settings};
+use crate::data::files::Files;
+use crate::data::identity::Identity;
 use crate::data::past::{self, Past, Plan};
 use crate::data::settlement::Settlement;
-use crate::data::{catalog_file, opening};
+use crate::data::{catalog_file, opening, restore};
 use crate::disk::Disk;
 use crate::disk::encryption::Keyring;
 use crate::shard::members::Members;
@@ -20,11 +26,72 @@ use crate::tools::output::{counted, print_warning};
 
 /// The keys of a moment, with the current catalog.
 pub(super) struct State {
-    /// Number of shards, including those that are left out.
-    pub(super) count: u16,
-    pub(super) shards: Vec<Recovery>,
-    pub(super) catalog: Catalog,
-    pub(super) summary: String,
+    pasts: Vec<Past>,
+    paths: Vec<String>,
+    /// By shard, including those that are left out.
+    plans: Vec<Option<Plan>>,
+    /// The shards before they are settled.
+    shards: Vec<Recovery>,
+    /// Whether those have their keys, or are outlines.
+    has_keys: bool,
+    catalog: Catalog,
+    until: String,
+}
+
+impl State {
+    /// Writes it to a directory. Returns a summary, and the result of [`restore::restore_shards`].
+    pub(super) fn restore(
+        mut self,
+        target: &Files,
+        identity: fn(u16) -> Identity,
+    ) -> (String, io::Result<Vec<String>>) {
+        let (identity, shards) = (identity(self.plans.len() as u16), self.shards.len() as u64);
+        let (catalog, until, mut keys) = (std::mem::take(&mut self.catalog), self.until.clone(), 0);
+        let rounds = if self.has_keys { 1 } else { self.pasts.len() };
+        let settled = (0..rounds).flat_map(|at| match self.settled(at) {
+            Ok(shards) => shards.into_iter().map(Ok).collect(),
+            Err(reason) => vec![Err(io::Error::other(reason))],
+        });
+        let settled =
+            settled.inspect(|it| keys += it.as_ref().map_or(0, |it| it.store().len() as u64));
+        let restored = restore::restore_shards(settled, catalog, target, &identity);
+        (
+            format!(
+                "{}: {}, before {until}",
+                counted(shards, "shard"),
+                counted(keys, "key")
+            ),
+            restored,
+        )
+    }
+
+    /// The settled shards of the directory at this position, or all if they have their keys. The first directory also
+    /// returns the empty ones.
+    fn settled(&mut self, at: usize) -> Result<Vec<Recovery>, String> {
+        let mut shards = match self.has_keys {
+            true => std::mem::take(&mut self.shards),
+            false => {
+                let is_other = |it: &&Recovery| {
+                    self.plans[usize::from(it.number())].is_some_and(|plan| plan.directory != at)
+                };
+                let mut shards =
+                    load_own(&self.pasts[at], &self.paths[at], &plans_of(&self.plans, at))?;
+                shards.extend(self.shards.iter().filter(is_other).map(Recovery::outline));
+                shards
+            }
+        };
+        Settlement::of(&shards, true).apply(&mut shards);
+        add_empty(
+            &mut shards,
+            self.plans.len() as u16,
+            self.pasts[0].identity.seed,
+        )?;
+        shards.retain(|it| {
+            self.has_keys
+                || self.plans[usize::from(it.number())].map_or(0, |plan| plan.directory) == at
+        });
+        Ok(shards)
+    }
 }
 
 /// Loads the writes before `until_ms` from the directories of the command line.
@@ -36,7 +103,12 @@ pub(super) fn load(
     let (paths, until) = (&line.matches.free, time::format(until_ms));
     let (pasts, _) = directories::read(paths, keyrings, until_ms, |(): &mut (), _, _, _| {})?;
     let mut plans = past::plan(&pasts, until_ms);
-    let mut shards = load_planned(&pasts, paths, &mut plans)?;
+    let mut has_keys = paths.len() == 1;
+    let mut shards = load_planned(&pasts, paths, &mut plans, has_keys)?;
+    if !has_keys && Settlement::moves_keys(&shards) {
+        has_keys = true;
+        shards = load_planned(&pasts, paths, &mut plans, has_keys)?;
+    }
     let missing: Vec<usize> = (0..plans.len())
         .filter(|&shard| plans[shard].is_none())
         .collect();
@@ -67,7 +139,8 @@ pub(super) fn load(
         warn_of_lag(past, path, &plans_of(&plans, at));
         warn_of_unconfirmed(past, path, &plans_of(&plans, at));
     }
-    let warnings = Settlement::of(&shards, true).apply(&mut shards);
+    let mut outlines: Vec<Recovery> = shards.iter().map(Recovery::outline).collect();
+    let warnings = Settlement::of(&outlines, true).apply(&mut outlines);
     warnings.iter().for_each(|text| print_warning(text));
     let disk: Arc<dyn Disk> = Arc::new(opening::open_existing(Path::new(&paths[0]))?);
     let mut catalog = catalog_file::read_stored(&disk)
@@ -75,20 +148,14 @@ pub(super) fn load(
     catalog
         .settings
         .retain(|name, _| !settings::is_of_node(name));
-    let keys = counted(shards.iter().map(|it| it.store().len() as u64).sum(), "key");
-    let (count, summary) = (
-        plans.len() as u16,
-        format!(
-            "{}: {keys}, before {until}",
-            counted(shards.len() as u64, "shard")
-        ),
-    );
-    add_empty(&mut shards, count, pasts[0].identity.seed)?;
     Ok(State {
-        count,
+        pasts,
+        paths: paths.clone(),
+        plans,
         shards,
+        has_keys,
         catalog,
-        summary,
+        until,
     })
 }
 
@@ -100,21 +167,28 @@ fn plans_of(plans: &[Option<Plan>], directory: usize) -> BTreeMap<u16, Plan> {
     (0..).zip(plans).filter_map(own).collect()
 }
 
-/// Loads the shards that the cluster has had at the time of the plans, and leaves one plan for each of them.
+/// Loads the shards of one directory.
+fn load_own(past: &Past, path: &str, plans: &BTreeMap<u16, Plan>) -> Result<Vec<Recovery>, String> {
+    match plans.is_empty() {
+        true => Ok(Vec::new()),
+        false => past
+            .load(plans)
+            .map_err(|damage| directories::message(path, damage)),
+    }
+}
+
+/// Loads the shards that the cluster has had at the time of the plans, or their outlines, and leaves one plan for each
+/// of them.
 fn load_planned(
     pasts: &[Past],
     paths: &[String],
     plans: &mut Vec<Option<Plan>>,
+    has_keys: bool,
 ) -> Result<Vec<Recovery>, String> {
     let mut shards = Vec::new();
     for (at, (past, path)) in pasts.iter().zip(paths).enumerate() {
-        let own = plans_of(plans, at);
-        if !own.is_empty() {
-            shards.extend(
-                past.load(&own)
-                    .map_err(|damage| directories::message(path, damage))?,
-            );
-        }
+        let own = load_own(past, path, &plans_of(plans, at))?.into_iter();
+        shards.extend(own.map(|it| if has_keys { it } else { it.outline() }));
     }
     let count = past::shard_count_of(pasts, &shards);
     plans.resize(count.into(), None);
