@@ -1,4 +1,4 @@
-"""Five mishaps in a row on the cluster of the walk-through, each mended with the commands of the runbook."""
+"""Seven mishaps in a row on the cluster of the walk-through, each mended with the commands of the runbook."""
 
 import itertools
 import os
@@ -12,6 +12,7 @@ from support.systems import systems
 from support.walk_through import FIRST_MEMBERS, Application, blocks, check_keys, start_cluster
 
 DISK_MEBIBYTES = 160
+GROWN_MEMBERS = (*FIRST_MEMBERS, "node-5", "node-6")
 
 
 class Day:
@@ -101,6 +102,32 @@ def flush_after_growth(day):
     day.check()
 
 
+def lose_majorities_after_growth(day):
+    run = day.operator.machine.run
+    # No acknowledged write is lost if every replica has it.
+    run("marline cli -h node-1 --cluster --wait 600")
+    day.lose("node-2", "node-3")
+    doctor = f"marline doctor node-1:{PORT} || true"
+    eventually(lambda: "marline recover --report" in run(doctor), "doctor does not advise a recovery in place", 60, 1)
+    for name in ("node-2", "node-3"):
+        day.boot(name)
+    contains(day.follow("Recover a grown cluster"), "has lost its majority")
+    run(blocks("docs/runbook.md", "Recover from a lost majority")[-1])
+    day.check()
+    day.wait_for_a_scheduled_backup()
+
+
+def lose_the_grown_cluster(day):
+    day.lose(*GROWN_MEMBERS)
+    for name in GROWN_MEMBERS:
+        day.boot(name)
+    steps = "".join(blocks("docs/runbook.md", "Restore a lost cluster"))
+    output = day.operator.machine.run(steps.replace(" ".join(FIRST_MEMBERS), " ".join(GROWN_MEMBERS)))
+    contains(output, "in a cluster of 16 shards")
+    day.check()
+    day.wait_for_a_scheduled_backup()
+
+
 def reuse_an_address(day):
     """A standalone node with the same users and a valid certificate gets the first address of all lists."""
     run = day.operator.machine.run
@@ -126,14 +153,22 @@ def reuse_an_address(day):
     equal(day.operator.call("node-1", "DBSIZE"), 0, "keys on the standalone node")
 
 
-@scenario(only_marline=True, seconds=600, counts_writes=True)
+@scenario(only_marline=True, seconds=800, counts_writes=True)
 def the_runbook_mends_a_bad_day_and_no_acknowledged_write_is_lost():
     with systems(current_hosts()) as boot:
         day = Day(boot)
         day.operator.follow("Schedule backups")
         day.operator.wait_for_backups(1)
         day.operator.follow("Monitor with Prometheus")
-        for mishap in (lose_the_majority, lose_the_cluster, fill_the_disks, flush_after_growth, reuse_an_address):
+        for mishap in (
+            lose_the_majority,
+            lose_the_cluster,
+            fill_the_disks,
+            flush_after_growth,
+            lose_majorities_after_growth,
+            lose_the_grown_cluster,
+            reuse_an_address,
+        ):
             print(f"== {mishap.__name__}")
             mishap(day)
         return f"{sum(day.application.counts)} acknowledged writes"

@@ -1,0 +1,257 @@
+"""`recover` and `restore` for a cluster whose keys do not fit the memory of any node or tool."""
+
+import contextlib
+import itertools
+import re
+import shutil
+import subprocess
+import time
+
+from support import moves
+from support.caps import MEBIBYTE, containers, ulimit
+from support.cluster import Cluster
+from support.copying import LIBRARY, Tool, tool
+from support.harness import check, contains, equal, scenario
+from support.server import Server, eventually, marline_binary, patience
+
+LIMIT_MEBIBYTES = 300
+# By default, the allocator keeps address space that it does not use.
+LIMITED = ("env", "_RJEM_MALLOC_CONF=retain:false,narenas:1", *ulimit("data", LIMIT_MEBIBYTES))
+VALUE_BYTES = MEBIBYTE // 8
+# 320 MiB, of which a fifth stays in `main`.
+KEYS = [b"%s:%d" % (b"cache" if number % 5 else b"cache:own", number) for number in range(2560)]
+BATCHES = [KEYS[at : at + 64] for at in range(0, len(KEYS), 64)]
+EXPIRY_MS = 4_000_000_000_000
+
+
+def limited(*arguments, code=0):
+    """Runs a tool with less memory than the keys take, and returns its output."""
+    with Tool(*arguments, prefix=LIMITED) as running:
+        equal(running.process.wait(patience(300)), code, "exit code")
+        return running.output()
+
+
+@contextlib.contextmanager
+def six_nodes(tmp_path, name):
+    """Encrypted nodes, each with its own keyring. Yields the cluster and the keyring of its backups."""
+    shared = tmp_path / "backup.keys"
+    if not shared.exists():
+        tool("keys", "add", shared)
+    keyrings = [tmp_path / f"{name}{number}.keys" for number in range(6)]
+    options = ["--backup-keys", shared, "--keep-history", "1h"]
+    with containers(6, LIMIT_MEBIBYTES) as places, Cluster(options, places, keyrings=keyrings) as cluster:
+        for node, keyring in zip(cluster.nodes, keyrings, strict=True):
+            node.keyring = keyring
+        yield cluster, shared
+
+
+def placements(node):
+    """The numbers of the nodes of each shard; None while a replica moves."""
+    text = node.call("CLUSTER", "MAP").decode()
+    lines = re.findall(r"^shard \d+ (.*)", text, re.MULTILINE)
+    return None if ">" in "".join(lines) else [{int(it.split(".")[0]) for it in line.split()} for line in lines]
+
+
+def number_of(node):
+    return int(re.search(rb"node (\d+) %s" % node.call("CLUSTER", "MYID"), node.call("CLUSTER", "MAP"))[1])
+
+
+def wait_for_replicas(node):
+    limited("cli", "-h", node.address, "--cluster", "--wait", 280)
+    eventually(lambda: {len(it) for it in placements(node) or []} == {3}, "shards lack replicas", 240, 0.5)
+
+
+def fill(node):
+    """Spreads a prefix, and writes the keys and one of everything else that a backup has."""
+    moves.move(node, "SPREAD", "cache:", "FORCE")
+    moves.move(node, "GATHER", "cache:own:")
+    with node.connect() as client:
+        for at, keys in enumerate(BATCHES):
+            equal(set(client.pipeline([("SET", key, key.ljust(VALUE_BYTES)) for key in keys])), {"OK"})
+            if at == len(BATCHES) // 10:
+                eventually(
+                    lambda: re.search(rb"growth 1 16 [34]", client.call("CLUSTER", "MAP")), "main has no weight", 30
+                )
+        equal(client.call("FUNCTION", "LOAD", LIBRARY.format(1, 7)), b"lib1")
+        equal(client.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+get"), "OK")
+        equal(client.call("SELECT", 3), "OK")
+        equal(client.call("SET", "cache:expiring", 1, "PXAT", EXPIRY_MS), "OK")
+        equal(client.call("XADD", "cache:stream", "1-1", "field", "value"), b"1-1")
+        equal(client.call("XGROUP", "CREATE", "cache:stream", "group", 0), "OK")
+        equal(len(client.call("XREADGROUP", "GROUP", "group", "worker", "STREAMS", "cache:stream", ">")), 1)
+    wait_for_replicas(node)
+
+
+def check_all(node):
+    with node.connect() as client:
+        for keys in BATCHES:
+            values = zip(keys, client.pipeline([("GET", key) for key in keys]), strict=True)
+            equal([key for key, value in values if value != key.ljust(VALUE_BYTES)], [], "wrong values")
+        equal(client.call("DBSIZE"), len(KEYS))
+        equal(client.call("FCALL", "f1", 0), 7)
+        contains(client.call("ACL", "USERS"), b"app")
+        equal(client.call("SELECT", 3), "OK")
+        equal(client.call("PEXPIRETIME", "cache:expiring"), EXPIRY_MS)
+        equal(client.call("XPENDING", "cache:stream", "group"), [1, b"1-1", b"1-1", [[b"worker", b"1"]]])
+    ranges = {it["prefix"]: it["placement"] for it in moves.report(node, "RANGES")}
+    equal(ranges, {"": "main", "cache:": "spread", "cache:own:": "main"})
+
+
+def report(node, file, *options, prefix=()):
+    """Appends the report of a stopped node to a file."""
+    with open(file, "ab") as out:
+        command = [*prefix, marline_binary(), "recover", "--report", node.data, *options]
+        subprocess.run(command, stdout=out, check=True, timeout=patience(120))
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=600)
+def half_of_the_nodes_are_recovered_in_place_without_the_memory_for_all_keys(tmp_path):
+    with six_nodes(tmp_path, "node") as (cluster, shared):
+        fill(cluster.nodes[0])
+        shards, numbers = placements(cluster.nodes[0]), {node: number_of(node) for node in cluster.nodes}
+
+        def is_recoverable(nodes):
+            held = [len(it & {numbers[node] for node in nodes}) for it in shards]
+            return held[0] == 1 and min(held) > 0
+
+        kept = next(it for it in itertools.combinations(cluster.nodes, 3) if is_recoverable(it))
+        lost, first = [node for node in cluster.nodes if node not in kept], kept[0]
+        for node in lost:
+            node.kill()
+
+        def advises():
+            with Tool("doctor", first.address) as doctor:
+                doctor.process.wait(patience(60))
+                return "marline recover --report" in doctor.output()
+
+        eventually(advises, "doctor does not advise a recovery in place", 60, 1)
+        for node in kept:
+            node.kill()
+        keyrings = [word for node in kept for word in ("--encryption-keys", node.keyring)]
+        with Tool("recover", *[node.data for node in kept], *keyrings, prefix=LIMITED) as alone:
+            check(alone.process.wait(patience(120)) != 0, "all keys fit the memory of one node")
+        reports, keys = tmp_path / "reports", ("--backup-keys", shared)
+        for node in kept:
+            report(node, reports, "--encryption-keys", node.keyring, *keys, prefix=LIMITED)
+        check(b"cache:" not in reports.read_bytes(), "a report is not encrypted")
+        contains(tool("recover", "--plan", reports, code=1), "--backup-keys")
+        plan = limited("recover", "--plan", reports, *keys)
+        contains(plan, "shard 0: has lost its majority, and may lack writes after 20")
+        contains(plan, f"--apply on 3 nodes recovers about {len(KEYS) + 2} keys")
+        for node in kept:
+            limited("recover", "--apply", node.data, reports, "--encryption-keys", node.keyring, *keys)
+            limited("check", node.data, "--encryption-keys", node.keyring)
+        for node in kept:
+            node.launch()
+        for node in kept:
+            eventually(node.is_ready, f"{node} is not ready", 120)
+        check_all(first)
+        eventually(lambda: any("gets no further replicas" in it.log_text() for it in kept), "replicas are added", 60)
+        equal(first.call("MSET", "cache:1", b"cache:1".ljust(VALUE_BYTES), "later", 1), "OK")
+        equal(first.call("DEL", "later"), 1)
+        lost[0].launch()
+        eventually(lambda: "removed from the cluster" in lost[0].log_text(), "a lost node is not fenced", 120)
+        lost[0].kill()
+        for node in lost:
+            shutil.rmtree(node.data)
+            node.launch()
+        eventually(lambda: all(node.is_ready(unreachable=0) for node in lost), "the new nodes do not join", 120)
+        wait_for_replicas(first)
+        check_all(lost[0])
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=600)
+def a_backup_and_an_earlier_state_fill_a_cluster_that_is_larger_than_any_process(tmp_path):
+    backup, earlier = tmp_path / "backup", tmp_path / "earlier"
+    with six_nodes(tmp_path, "old") as (cluster, shared):
+        node, keys = cluster.nodes[0], ("--encryption-keys", shared)
+        fill(node)
+        limited("backup", node.address, backup, *keys)
+        limited("export", backup, tmp_path / "dump.rdb", *keys)
+        shards, numbers = placements(node), {it: number_of(it) for it in cluster.nodes}
+        subsets = (it for count in range(2, 5) for it in itertools.combinations(cluster.nodes, count))
+        needed = next(it for it in subsets if all(shard & {numbers[node] for node in it} for shard in shards))
+        moment = time.time()
+        eventually(lambda: time.time() > moment + 0.01, "the clock stands still")
+        equal(node.call("FLUSHALL"), "OK")
+        for node in cluster.nodes:
+            node.kill()
+        keyrings = [word for node in needed for word in ("--encryption-keys", node.keyring)]
+        directories = [node.data for node in needed]
+        output = limited("restore", *directories, "--until", f"{moment:.3f}", "--data", earlier, *keys, *keyrings)
+        contains(output, f"restored 16 shards: {len(KEYS) + 2} keys")
+    with six_nodes(tmp_path, "new") as (cluster, _):
+        node = cluster.nodes[1]
+        equal(node.call("SET", "other", 1), "OK")
+        contains(tool("restore", backup, "--into", node.address, *keys, code=1), "has keys: --force")
+        output = limited("restore", backup, "--into", node.address, "--force", *keys)
+        contains(output, f"restored: {len(KEYS) + 2}, expired: 0, existing: 0, failed: 0")
+        check_all(node)
+        equal(node.call("DEL", *KEYS[:20]), 20)
+        contains(limited("import", "--no-overwrite", node.address, earlier, *keys), "imported: 20,")
+        check_all(node)
+
+
+@scenario(only_marline=True, counts_writes=True, loopback="a standalone node without TLS")
+def a_restore_into_a_node_or_cluster_keeps_the_spread_of_a_backup_from_a_move(tmp_path):
+    backup = tmp_path / "backup"
+    with Cluster() as cluster:
+        moves.fill(cluster.nodes[0])
+        moves.hold(cluster.nodes[0])
+        tool("backup", cluster.nodes[0].address, backup)
+    with Cluster(shards=4) as cluster, Server() as alone:
+        node = cluster.nodes[0]
+        for target in (node, alone):
+            tool("restore", backup, "--into", target.address)
+            moves.check_keys(target)
+        ranges = {it["prefix"]: it["placement"] for it in moves.report(node, "RANGES")}
+        equal((ranges, len(moves.keys_by_shard(cluster))), ({"": "main", "cache:": "spread"}, 16))
+        for arguments, text in (
+            (("--into", node.address, "--data", tmp_path / "data"), "--data cannot be combined"),
+            (("--data", tmp_path / "data", "--tls"), "--tls requires --into"),
+            (("--into", "nowhere"), "is not HOST:PORT"),
+        ):
+            contains(tool("restore", backup, *arguments, code=2), text)
+
+
+@scenario(only_marline=True, counts_writes=True, seconds=240)
+def a_recovery_in_place_names_what_is_lost_and_saves_the_keys_of_a_move(tmp_path):
+    """Each shard has one replica. The node with `main` is behind a move, and another node is lost."""
+    with Cluster(["--replicas", 1]) as cluster:
+        main = cluster.leader_of("0")
+        other, lost = (node for node in cluster.nodes if node is not main)
+        moves.fill(main)
+        main.kill()
+        before = shutil.copytree(main.data, tmp_path / "before")
+        main.start()
+        cluster.wait_until_ready()
+        moves.move(main, "SPREAD", moves.PREFIX, "FORCE")
+        tool("cli", "-h", main.address, "--cluster", "--wait", 50)
+        main.kill()
+        other.kill()
+        shutil.rmtree(main.data)
+        shutil.copytree(before, main.data)
+        reports = tmp_path / "reports"
+        for node in (main, other):
+            report(node, reports)
+        equal(subprocess.run(main.command(), capture_output=True, check=False).returncode, 74, "a reported node")
+        contains(tool("recover", "--plan", reports, "--incomplete", code=1), "is running, but has no report")
+        lost.kill()
+        contains(tool("recover", "--apply", main.data, reports, code=1), "--incomplete continues without their keys")
+        contains(tool("recover", "--cancel", main.data), "cancelled")
+        plan = tool("recover", "--plan", reports, "--incomplete")
+        for text in ("has no report, and is removed", "has no replica left", "an earlier step of a move"):
+            contains(plan, text)
+        for contents in (b"", b"text\n", reports.read_bytes()[:-1], (main.data / "map").read_bytes()):
+            (tmp_path / "wrong").write_bytes(contents)
+            contains(tool("recover", "--apply", main.data, tmp_path / "wrong", code=1), "wrong")
+        for arguments in (["--incomplete"], ["--apply"], ["--report", "--cancel"], ["--cancel", "--force"]):
+            tool("recover", main.data, *arguments, code=2)
+        outputs = [tool("recover", "--apply", node.data, reports, "--incomplete") for node in (main, other, main)]
+        equal(outputs[0], outputs[2], "the output of a repetition")
+        for node in (main, other):
+            node.launch()
+        eventually(main.is_ready, "the recovered node is not ready", 30)
+        check(0 < main.call("DBSIZE") < len(moves.KEYS), "no key or every key is in its shard")
+        tool(*re.search(r"marline (import .*)", outputs[0])[1].split())
+        moves.check_keys(main)
