@@ -14,6 +14,7 @@ SLOW_RUST_TESTS=(
     node::cluster::
     scripted::clocks::a_cluster_works_while_monotonic_clocks_drift
     scripted::disks::another_node_leads_within_5_s_if_the_disk_of_the_leader_is_full
+    scripted::exactly_once::rebalancing::
     scripted::failover::chosen_leader_stays_over_restarts_and_clients_notice_nothing
     scripted::machines::a_node_takes_part_3_s_after_its_network_is_back
     scripted::membership::a_machine_leaves_and_rejoins_with_an_empty_directory
