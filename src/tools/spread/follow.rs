@@ -43,6 +43,11 @@ pub(in crate::tools) fn run(options: &Options, tool: Tool, request: &Move) -> Re
         Tool::Spread => ("CLUSTER SPREAD", "spread", "is spread"),
         _ => ("CLUSTER GATHER", "main", "is in one shard"),
     };
+    if tool == Tool::Spread {
+        for warning in report::warnings(&mut connection, &request.prefix)? {
+            print_error(tool, &format!("warning: {warning}"));
+        }
+    }
     send(&mut connection, command, request)?;
     let others = map
         .nodes

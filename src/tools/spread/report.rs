@@ -3,7 +3,7 @@
 use indicatif::HumanBytes;
 
 use crate::config::shell::quoted;
-use crate::tools::connection::Connection;
+use crate::tools::connection::{Connection, Reply};
 use crate::tools::failure::ConnectionError;
 use crate::tools::members;
 use crate::tools::output::counted;
@@ -82,6 +82,20 @@ impl Row {
         matches!(verb, "spread" | "gather")
             .then(|| format!("marline {verb} {connection} {dashes}{prefix}"))
     }
+}
+
+/// The warnings on one prefix; none if the cluster cannot report them.
+pub(super) fn warnings(
+    connection: &mut Connection,
+    prefix: &str,
+) -> Result<Vec<String>, ConnectionError> {
+    let reply = connection.call_words(&["CLUSTER", "PREFIXES", prefix])?;
+    if let Reply::Value(Value::Array(mut rows)) = reply
+        && let Some(Value::Array(fields)) = rows.pop()
+    {
+        return Ok(Row(fields).warnings().map(str::to_owned).collect());
+    }
+    Ok(Vec::new())
 }
 
 /// Requests a report.

@@ -97,6 +97,7 @@ def reads_across_shards_change_the_advice_and_refuse_no_move():
             contains(tool("spread", node.address), f"If you spread 'cache:': {warning}.\n")
             equal(warnings(node, "other:"), [])
             output = tool("spread", node.address, PREFIX)
+        contains(output, warning)
         contains(output, "'cache:' is spread")
         equal(warnings(node), [])
 
