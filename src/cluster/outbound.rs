@@ -113,7 +113,7 @@ pub fn send_with(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, way
             account::reject(ctx, Some(spec), (Outcome::Failed, text.as_bytes()));
             return Flow::Continue;
         }
-        Step::Script(call) => encode_call(ctx, call),
+        Step::Script(call) => encode_call(ctx, call, false),
         Step::Data(_) if ctx.request.attempt == Attempt::Revoke => {
             Message::Revoke(args).encode(version)
         }
@@ -142,12 +142,20 @@ pub fn send_with(ctx: &mut Context<'_, '_, '_>, unit: &Unit<'_>, shard: u16, way
     }
 }
 
-fn encode_call(ctx: &mut Context<'_, '_, '_>, call: &Result<Call<'_>, String>) -> Box<[u8]> {
+fn encode_call(
+    ctx: &mut Context<'_, '_, '_>,
+    call: &Result<Call<'_>, String>,
+    is_part: bool,
+) -> Box<[u8]> {
     // Such a leader does not report what the script reads.
     if ctx.node.common_version() < SCRIPT_READS_VERSION && reads::is_cached(ctx) {
         reads::report(ctx, None);
     }
-    let call = call.as_ref().map(|call| call.message(ctx.node));
+    let mut call = call.as_ref().map(|call| call.message(ctx.node));
+    // A transaction with a script keeps its order in all shards, so it relies on no verdict.
+    if is_part && let Ok(call) = &mut call {
+        call.is_confined = false;
+    }
     Message::Script(call.map_err(Into::into)).encode(ctx.node.common_version())
 }
 
@@ -245,7 +253,7 @@ fn encode_part(
     } else if spec.is_script()
         && let Step::Script(call) = Step::parse(ctx, spec, args)
     {
-        return encode_call(ctx, &call);
+        return encode_call(ctx, &call, true);
     }
     Message::Command(args).encode(ctx.node.common_version())
 }

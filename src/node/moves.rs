@@ -77,7 +77,7 @@ impl Moves {
         }
     }
 
-    /// The sample of the present unit, if it has one.
+    /// The sample of the current unit, if it has one.
     #[inline]
     pub fn open_sample(&mut self) -> Option<&mut Sample> {
         self.writes.open.as_mut().or(self.reads.open.as_mut())

@@ -117,7 +117,7 @@ impl<'c, 'd> Analysis<'c, 'd> {
         (!value.meets(Value::REDIS | Value::CALL)).then_some(())
     }
 
-    /// What a value is worth in a place that may outlast the present call.
+    /// Returns the origins of a value once it is in a place that may outlast the current call.
     pub(super) fn keep(&mut self, value: Value) -> Option<Value> {
         if !self.is_library {
             return Some(value);

@@ -163,7 +163,7 @@ impl<'d> Frame<'_, '_, 'd> {
         (0..count - 1).try_for_each(|at| self.set(first + at, list.at(at)))
     }
 
-    /// Lets a later pass continue at a position with the present registers, unless it has had them all.
+    /// Lets a later pass continue at a position with the current registers, unless it has had them all.
     fn branch(&mut self, target: usize) -> Option<()> {
         self.analysis.spend(self.registers.len())?;
         let mut has_grown = false;

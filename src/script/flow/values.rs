@@ -11,7 +11,7 @@ pub(super) const ORIGINS_MAX: usize = 512;
 pub(super) enum Origin<'d> {
     /// Any string or number, or anything that has escaped.
     Unknown,
-    /// A declared key of the present call.
+    /// A declared key of the current call.
     Key,
     /// The library `redis`.
     Redis,
