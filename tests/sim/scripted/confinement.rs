@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use marline::topology::map::META;
+
 use super::seed;
 use super::world::World;
 use super::world::plan::Plan;
@@ -63,4 +65,36 @@ fn a_call_that_is_not_confined_precedes_a_later_write_in_another_shard() {
         assert_eq!(replies, ["(nil)", "1", "1", "(nil)", "1"], "{command}");
         assert_eq!(world.request(x, "DEL c"), "1");
     }
+}
+
+/// Sends commands in which `CALL` stands for a call of `f`, and `KEY` for a key in another shard. While they are
+/// forwarded, `f` is replaced by a function that reads that key. Returns the lines of their replies.
+fn replace_during<const N: usize>(commands: &str) -> [String; N] {
+    let (mut world, [main, x, y]) = cluster();
+    assert_eq!(world.request(main, &load(LIMITER)), "l");
+    // The link that delays the call must not delay the new library.
+    let meta = world.leader(META).unwrap();
+    let (sender, key) = if meta == x { (main, "b") } else { (x, "c") };
+    assert_eq!(world.request(sender, &format!("SET {key} 7")), "OK");
+    let (client, admin) = (world.connect(sender), world.connect(meta));
+    world.run_for(SECOND);
+    world.clog(sender, y, 15 * ROUND_TRIP);
+    let commands = commands.replace("CALL", "FCALL f 1 a 60000 KEY");
+    world.send(client, &commands.replace("KEY", key));
+    world.send(admin, &load("return redis.call('GET', ARGV[2])"));
+    assert_eq!(world.wait_for_line(admin, 5 * SECOND).unwrap(), "l");
+    [(); N].map(|()| world.wait_for_line(client, 5 * SECOND).unwrap())
+}
+
+#[test]
+fn a_function_that_is_replaced_during_its_call_does_not_see_a_later_write() {
+    let [call, write] = replace_during("CALL\nINCR KEY");
+    assert!(call.starts_with("-TRYAGAIN the function was"), "{call}");
+    assert_eq!(write, "8");
+}
+
+#[test]
+fn a_transaction_runs_the_function_that_has_replaced_its_own() {
+    let replies = replace_during("MULTI\nSET a 1\nCALL\nEXEC");
+    assert_eq!(replies, ["OK", "QUEUED", "QUEUED", "*2 OK 7"]);
 }
