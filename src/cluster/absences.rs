@@ -30,7 +30,8 @@ pub(super) fn of(node: &Node, now: Nanos, map: &Map) -> Absences {
     absences
 }
 
-/// The nodes that would reject writes if they had their part of the target. The map has the sizes of the shards.
+/// The nodes that would reject writes, or shrink a cache, if they had their part of the target. The map has the sizes
+/// of the shards.
 pub(super) fn too_small(node: &Node, map: &Map, absences: &Absences) -> BTreeSet<NodeId> {
     let target = Target::of(map, absences);
     let mut counts: BTreeMap<NodeId, [u64; 2]> = BTreeMap::new();
@@ -55,8 +56,12 @@ pub(super) fn too_small(node: &Node, map: &Map, absences: &Absences) -> BTreeSet
     };
     let replicas: u64 = counts.values().map(|[now, _]| now).sum();
     let shard_bytes = counts.keys().map(keys).fold(0, u64::saturating_add) / replicas.max(1);
+    // A cache is always full. Only a node with a lower limit than others would shrink it by taking replicas.
+    let limits = counts.keys().filter_map(|id| number(id, "memory_limit"));
+    let usual = limits.max().unwrap_or(0) / 10 * 9;
     counts.retain(|id, &mut [now, then]| {
-        let limit = number(id, "memory_limit").filter(|_| number(id, "evicts").is_none());
+        let limit =
+            number(id, "memory_limit").filter(|&it| number(id, "evicts").is_none() || it < usual);
         then > now && limit.is_some_and(|limit| shard_bytes.saturating_mul(then) > limit)
     });
     counts.into_keys().collect()

@@ -33,11 +33,19 @@ pub const USAGE_KEY_BYTES_MAX: usize = 4 << 10;
 #[inline]
 pub fn evict(node: &mut Node) -> bool {
     if node.excess_bytes() == 0 {
-        node.memory.is_exhausted = false;
+        (node.memory.is_exhausted, node.memory.evictions.lacks_keys) = (false, false);
         return false;
     }
     // A unit that borrows does not see the replicas.
-    node.engine.keyspace.borrowed().is_none() && evict_excess(node)
+    if node.engine.keyspace.borrowed().is_some() {
+        return false;
+    }
+    let has_more = evict_excess(node);
+    let pending = &node.memory.evictions.pending;
+    let all = (0..node.engine.keyspace.count()).map(|shard| evictable_keys(node, shard));
+    node.memory.evictions.lacks_keys =
+        excess_of_keys(node) > pending.bytes && all.sum::<usize>() <= pending.keys.len();
+    has_more
 }
 
 /// Whether `maxmemory` rejects a command that needs memory but has no keys. Evicts keys first.
@@ -84,15 +92,13 @@ pub fn excess_of_keys(node: &Node) -> usize {
     }
 }
 
-/// The data shards in which the policy may evict a key.
-pub fn evictable_shards(node: &Node) -> impl Iterator<Item = u16> {
-    let (keyspace, policy) = (&node.engine.keyspace, node.config.options.memory.eviction);
-    (0..keyspace.count()).filter(move |&shard| {
-        let store = keyspace.shard(shard).store();
-        policy.is_some_and(|it| match it.only_expiring {
-            true => store.expiring() > 0,
-            false => !store.is_empty(),
-        })
+/// The number of keys in a shard that the policy may evict.
+fn evictable_keys(node: &Node, shard: u16) -> usize {
+    let store = node.engine.keyspace.shard(shard).store();
+    let policy = node.config.options.memory.eviction;
+    policy.map_or(0, |it| match it.only_expiring {
+        true => store.expiring(),
+        false => store.len(),
     })
 }
 
@@ -118,7 +124,6 @@ fn may_evict(node: &Node) -> bool {
         && node.waiting.pause.is_none()
         && node.lifecycle.stopping.accepts_writes()
         && !node.engine.log.rejects_deletes()
-        && !is_overloaded(node)
 }
 
 /// Whether the leader of a shard takes requests, unless it is known to have an earlier version.
@@ -135,14 +140,15 @@ fn takes_requests(node: &Node, shard: u16) -> bool {
 fn evict_excess(node: &mut Node) -> bool {
     let queues = &node.memory.evictions.queues;
     let is_silent = |shard| queues.get(&shard).is_some_and(Queue::is_silent);
-    let mut shards: Vec<u16> = evictable_shards(node)
+    let mut shards: Vec<u16> = (0..node.engine.keyspace.count())
+        .filter(|&shard| evictable_keys(node, shard) > 0)
         .filter(|&shard| can_remove(node, shard) || !is_silent(shard))
         .collect();
     node.memory.is_exhausted = shards.is_empty();
     shards.retain(|&shard| can_remove(node, shard) || takes_requests(node, shard));
     let is_shared = shards.iter().any(|&shard| !can_remove(node, shard));
     let bytes = unchosen_bytes(node, is_shared);
-    if shards.is_empty() || bytes == 0 || !may_evict(node) {
+    if shards.is_empty() || bytes == 0 || !may_evict(node) || is_overloaded(node) {
         return false;
     }
     let mut candidates = std::mem::take(&mut node.memory.evictions.candidates);
@@ -214,7 +220,8 @@ fn remove(node: &mut Node, shard: u16, victim: &Victim) {
 }
 
 /// Evicts the keys that the node `from` has chosen, unless they were used since, or other evictions will relieve it.
-/// If this node cannot write now, the sender repeats the request.
+/// If this node cannot write now, the sender repeats the request. A leader that is only overloaded serves it: each node
+/// has one request in flight.
 pub fn serve(node: &mut Node, from: NodeId, shard: u16, request: Request) {
     if !can_remove(node, shard) || !may_evict(node) {
         return;

@@ -4,11 +4,15 @@
 //! that need memory. A report may be outdated, so a leader notes the last entry and the size of the shard, and waits
 //! for a report with that entry applied. It then rejects writes only while the shard has at least that size. Deletes
 //! thus take effect at once, and a follower that lags or fails does not stop its shards.
+//!
+//! `CONFIG SET maxmemory` on a leader has to end `OOM`, as on one Redis. So a follower whose own option keeps its limit
+//! below the shared setting reports nothing.
 
 use std::collections::BTreeMap;
 
-use super::replicas::{holds, remote_leader, ticks};
-use crate::exec::eviction::{evictable_shards, excess_of_keys};
+use super::replicas::{holds, is_voter, remote_leader, ticks};
+use crate::catalog::settings;
+use crate::exec::eviction::excess_of_keys;
 use crate::node::Node;
 use crate::node::eviction::messages::Message;
 use crate::topology::map::NodeId;
@@ -17,7 +21,12 @@ use crate::topology::map::NodeId;
 const REPORT_TICKS: u64 = 10;
 
 fn is_full(node: &Node) -> bool {
-    excess_of_keys(node) > 0 && evictable_shards(node).next().is_none()
+    let own = node.config.options.memory.bytes_max as u64;
+    let is_overruled = || {
+        let shared = node.catalog.current.settings.get(settings::MAXMEMORY);
+        shared.is_some_and(|it| settings::limit(it) > own)
+    };
+    node.memory.evictions.lacks_keys && excess_of_keys(node) > 0 && !is_overruled()
 }
 
 fn epoch(node: &Node) -> u64 {
@@ -63,10 +72,10 @@ pub(super) fn on_report(node: &mut Node, from: NodeId, epoch: u64, applied: &[(u
     }
     let now = ticks(node);
     for &(number, applied) in applied {
-        let is_voter = node.place().is_some_and(|(map, _)| {
-            number < map.shards && map.voters(number).iter().any(|it| it.node() == from)
-        });
-        if !is_voter || !holds(node, number) || !node.engine.keyspace.is_leader(number) {
+        if !holds(node, number)
+            || !is_voter(node, from, number)
+            || !node.engine.keyspace.is_leader(number)
+        {
             continue;
         }
         let shard = node.engine.keyspace.shard(number);

@@ -20,7 +20,7 @@ use crate::node::eviction::messages::{Message, SHARED_EVICTION_VERSION, policy_c
 use crate::node::peers::frames::{self, Head};
 use crate::reactor::app::Cx;
 
-use replicas::holds;
+use replicas::{holds, is_voter};
 
 /// The name of the request.
 pub const REQUEST: &[u8] = b"EVICT";
@@ -79,6 +79,8 @@ pub fn receive(ctx: &mut Context<'_, '_, '_>, bytes: &[u8]) {
         | Message::Page(shard, _)
         | Message::Moved(shard, _)
             if !holds(node, shard) => {}
+        // A new replica may still be cancelled.
+        Message::Request(shard, _) if !is_voter(node, from, shard) => {}
         Message::Request(shard, request) => eviction::serve(node, from, shard, request),
         Message::Receipt(shard, receipt) => {
             usage::merge(node, shard, &receipt.kept);

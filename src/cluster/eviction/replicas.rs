@@ -25,3 +25,9 @@ pub(super) fn remote_leader(node: &Node, shard: u16) -> Option<NodeId> {
 pub(super) fn holds(node: &Node, shard: u16) -> bool {
     shard < node.engine.keyspace.count() && !node.engine.keyspace.is_absent(shard)
 }
+
+/// Whether the map gives a node a vote in a shard.
+pub(super) fn is_voter(node: &Node, other: NodeId, shard: u16) -> bool {
+    node.place()
+        .is_some_and(|(map, _)| map.voters(shard).iter().any(|it| it.node() == other))
+}

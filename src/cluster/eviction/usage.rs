@@ -140,7 +140,6 @@ pub(super) fn on_query(node: &mut Node, from: NodeId, shard: u16, query: Query) 
             break;
         };
         let cursor = store.scan(cursor, SCAN_KEYS, ranking.at_ms, &mut |key| {
-            left = left.saturating_sub(1);
             let sample = ranking.sample(shard, db, key);
             if let Some(sample) = sample.filter(|it| it.idle_seconds <= query.idle_max)
                 && key.len() <= USAGE_KEY_BYTES_MAX
@@ -149,7 +148,8 @@ pub(super) fn on_query(node: &mut Node, from: NodeId, shard: u16, query: Query) 
                 usages.push(((db, key.into()), ranking.coldness(shard, &sample)));
             }
         });
-        left = left.saturating_sub(1);
+        // A scan also examines expired keys, which it does not report.
+        left = left.saturating_sub(SCAN_KEYS.min(store.len()));
         next = Some((db + u8::from(cursor == 0), cursor));
     }
     let page = Page {

@@ -189,6 +189,8 @@ pub struct Evictions {
     pub arrivals: BTreeMap<u16, VecDeque<(u64, Vec<Usage>)>>,
     /// By shard that this node leads, and node: the followers that are full.
     pub full_followers: BTreeMap<(u16, NodeId), FullFollower>,
+    /// Whether the keys alone exceed `maxmemory`, even without all that the policy may evict.
+    pub lacks_keys: bool,
     /// The leaders to which this node has reported that it is full.
     pub warned: BTreeSet<NodeId>,
     /// The messages of this turn.

@@ -84,3 +84,43 @@ def the_leader_rejects_writes_for_a_follower_with_less_memory():
         check(client.call("SET", "more", 1).startswith("OOM"), "the error is not OOM")
         eventually(lambda: b"is out of memory" in client.call("INFO", "NODES"), "the health does not name the node")
         equal(list(client.pipeline([("FLUSHALL",), ("SET", "more", 1)])), ["OK", "OK"])
+
+
+def is_rejected(client):
+    return str(client.call("SET", "more", 1)).startswith("OOM")
+
+
+@scenario(only_marline=True)
+def a_higher_maxmemory_on_the_leader_ends_the_rejections_for_a_follower():
+    with with_small_follower("noeviction") as cluster, cluster.nodes[0].connect() as client:
+        list(client.pipeline([("SET", key, VALUE) for key in moves.KEYS]))
+        eventually(lambda: is_rejected(client), "the limit is not enforced")
+        equal(client.call("CONFIG", "SET", "maxmemory", "1gb"), "OK")
+        for number in range(20):
+            equal(client.call("SET", number, VALUE), "OK")
+            time.sleep(0.05)
+
+
+@scenario(only_marline=True)
+def expiring_keys_that_keep_arriving_do_not_hide_a_full_follower():
+    with with_small_follower("volatile-lru") as cluster, cluster.nodes[0].connect() as client:
+        with (
+            cluster.nodes[0].connect() as other,
+            moves.repeating(lambda number: other.call("SET", f"lock:{number}", 1, "EX", 9000)),
+        ):
+            list(client.pipeline([("SET", key, VALUE) for key in moves.KEYS]))
+            eventually(lambda: is_rejected(client), "the limit is not enforced")
+
+
+@scenario(only_marline=True)
+def a_new_node_with_little_memory_does_not_shrink_the_cache():
+    with Cluster(["--maxmemory-policy", "allkeys-lru"], shards=4) as cluster:
+        first = cluster.nodes[0]
+        equal(first.call("CONFIG", "SET", "maxmemory", 4 * LIMIT_BYTES), "OK")
+        moves.fill(first, len(VALUE))
+        moves.join(cluster, "--maxmemory", "2mb")
+        eventually(
+            lambda: any("gets no further replicas" in it.process_log() for it in cluster.nodes),
+            "the node is not spared",
+        )
+        moves.check_keys(first, len(VALUE))
