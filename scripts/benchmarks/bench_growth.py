@@ -7,6 +7,7 @@
 
 These cases print their goals, and take their sizes from --scale:
 
+    misses     misses of a Zipf load at maxmemory with each policy, beside the first of --peers with as many keys
     tag        BullMQ with a {tag} during SPREAD "", RESHARD and GATHER; its longest pause
     large-key  the longest wait for other keys while a key of 1 GB moves; needs 8 GB of memory
     large-tag  the same while a tag with a million keys moves
@@ -22,9 +23,10 @@ import functools
 import subprocess
 import time
 
+import growth_eviction
 import growth_moves
 import growth_units
-from bench_applications import LIBRARIES
+from bench_applications import LIBRARIES, add_peers_option
 from benchmark import Benchmark, load_command, load_result, main
 from growth import VALUE_BYTES, double, fill, move, new_cluster
 from support.cluster import Cluster, Node
@@ -127,6 +129,7 @@ def cpu(benchmark: Benchmark) -> None:
 def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--sizes", nargs="+", type=int, default=[2_000_000, 200_000], help="keys (2000000 200000)")
     parser.add_argument("--scale", type=float, default=1, help="factor for the sizes of the cases with goals (1)")
+    add_peers_option(parser)
     parser.set_defaults(rounds=3)
 
 
@@ -136,6 +139,7 @@ if __name__ == "__main__":
         "capacity": capacity,
         "queues": queues,
         "cpu": cpu,
+        "misses": growth_eviction.zipf_misses,
         "tag": growth_moves.tagged_queue,
         "large-key": growth_moves.large_key,
         "large-tag": growth_moves.large_tag,
