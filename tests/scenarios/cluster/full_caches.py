@@ -103,13 +103,14 @@ def a_higher_maxmemory_on_the_leader_ends_the_rejections_for_a_follower():
 
 @scenario(only_marline=True)
 def expiring_keys_that_keep_arriving_do_not_hide_a_full_follower():
-    with with_small_follower("volatile-lru") as cluster, cluster.nodes[0].connect() as client:
-        with (
-            cluster.nodes[0].connect() as other,
-            moves.repeating(lambda number: other.call("SET", f"lock:{number}", 1, "EX", 9000)),
-        ):
-            list(client.pipeline([("SET", key, VALUE) for key in moves.KEYS]))
-            eventually(lambda: is_rejected(client), "the limit is not enforced")
+    with (
+        with_small_follower("volatile-lru") as cluster,
+        cluster.nodes[0].connect() as client,
+        cluster.nodes[0].connect() as other,
+        moves.repeating(lambda number: other.call("SET", f"lock:{number}", 1, "EX", 9000)),
+    ):
+        list(client.pipeline([("SET", key, VALUE) for key in moves.KEYS]))
+        eventually(lambda: is_rejected(client), "the limit is not enforced")
 
 
 @scenario(only_marline=True)
