@@ -73,7 +73,7 @@ pub enum FaultKind {
     LongRoundTrips,
     /// Commands and turns of a node take time.
     SlowCpu,
-    /// All nodes slightly exceed `maxmemory`, and evict keys.
+    /// One node or all slightly exceed `maxmemory`, and have keys evicted.
     Eviction,
     /// An operator moves leaders with FAILOVER.
     Failover,

@@ -49,14 +49,17 @@ impl Nemesis {
                 Step::SlowCpu(node)
             }
             FaultKind::Eviction => {
-                for node in world.nodes() {
+                let hits_all = rng.bool();
+                let nodes: Vec<usize> =
+                    world.nodes().filter(|&it| hits_all || it == node).collect();
+                for &node in &nodes {
                     let used = world
                         .node(node)
                         .map(|it| it.engine.keyspace.dataset_bytes());
                     let bytes = used.unwrap_or(0).saturating_sub(rng.usize(..1_000));
                     world.set_maxmemory(node, bytes.max(1));
                 }
-                return Some(world.nodes().map(Step::Memory).collect());
+                return Some(nodes.into_iter().map(Step::Memory).collect());
             }
             FaultKind::Failover | FaultKind::Replicas => {
                 let text = OPERATIONS[usize::from(kind == FaultKind::Replicas)][rng.usize(..3)];

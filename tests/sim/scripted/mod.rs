@@ -18,6 +18,7 @@ mod clocks;
 mod confinement;
 mod disks;
 mod elections;
+mod eviction;
 mod exactly_once;
 mod failover;
 mod formats;

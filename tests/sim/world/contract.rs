@@ -155,7 +155,10 @@ impl Contract {
         }
         let (machine, sent_at) = (self.machine, command.sent_at);
         let had = |trouble| troubles.any_since(sent_at, |it| it == trouble);
-        let lacks_memory = || troubles.any_since(sent_at, |it| matches!(it, Trouble::Memory(_)));
+        // The report of a full follower may be late, and its withdrawal lost.
+        let reported_at = sent_at.saturating_sub(AFTERMATH_NS);
+        let lacks_memory =
+            || troubles.any_since(reported_at, |it| matches!(it, Trouble::Memory(_)));
         let lacks_space = || has_lacked_space(troubles, sent_at);
         let had_loading = || troubles.any_since(sent_at, |it| matches!(it, Trouble::Unready(_)));
         let is_allowed = match reply.split(' ').next().unwrap_or_default() {
