@@ -16,6 +16,9 @@ SLOW_RUST_TESTS=(
     scripted::disks::another_node_leads_within_5_s_if_the_disk_of_the_leader_is_full
     scripted::exactly_once::rebalancing::
     scripted::failover::chosen_leader_stays_over_restarts_and_clients_notice_nothing
+    scripted::loans::remote::an_image_arrives_in_pieces
+    scripted::loans::remote::random_members_and_new_ids
+    scripted::loans::remote::small_units_copy_no_large_key
     scripted::machines::a_node_takes_part_3_s_after_its_network_is_back
     scripted::membership::a_machine_leaves_and_rejoins_with_an_empty_directory
     scripted::membership::a_node_joins_under_load_without_client_errors

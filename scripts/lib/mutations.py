@@ -130,7 +130,7 @@ def directed_scenarios(names: list[str]) -> dict[str, str]:
     scenarios = {}
     for name, test in (line.split() for line in lines if line and not line.startswith("#")):
         module, _, function = test.rpartition("::")
-        source = ROOT / "tests/sim/scripted" / f"{module}.rs"
+        source = ROOT / "tests/sim/scripted" / f"{module.replace('::', '/')}.rs"
         if name not in names:
             raise MutationError(f"scenarios.txt: there is no {name}.patch")
         if not source.is_file() or f"fn {function}()" not in source.read_text():
