@@ -14,6 +14,7 @@ SLOW_RUST_TESTS=(
     node::cluster::
     scripted::clocks::a_cluster_works_while_monotonic_clocks_drift
     scripted::disks::another_node_leads_within_5_s_if_the_disk_of_the_leader_is_full
+    scripted::eviction::
     scripted::exactly_once::rebalancing::
     scripted::failover::chosen_leader_stays_over_restarts_and_clients_notice_nothing
     scripted::loans::remote::an_image_arrives_in_pieces
