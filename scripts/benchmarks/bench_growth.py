@@ -13,6 +13,7 @@ These cases print their goals, and take their sizes from --scale:
     large-tag  the same while a tag with a million keys moves
     pipeline   one connection with 50 scripts, MGET, MSET, DEL or transactions in flight, before and after a spread
     units      CPU time of small transactions and scripts that use a large key, or a command on all keys
+    busiest    CPU time of the busiest of six and twelve nodes, with a cluster client and the balancer; Valkey Cluster
 
 Every sync is replaced by a sleep of 2 ms. All nodes and their clients share all cores.
 """
@@ -24,6 +25,7 @@ import subprocess
 import time
 
 import growth_eviction
+import growth_busiest
 import growth_moves
 import growth_units
 from bench_applications import LIBRARIES, add_peers_option
@@ -145,5 +147,6 @@ if __name__ == "__main__":
         "large-tag": growth_moves.large_tag,
         "pipeline": growth_units.pipelines,
         "units": growth_units.small_units,
+        "busiest": growth_busiest.busiest,
     }
     main("scripts/bench growth", __doc__, parts, peer="before", add_options=add_options)
