@@ -10,16 +10,16 @@ use bytes::Bytes;
 use super::binary::{Coded, Malformed, Reader, put_number, put_string};
 use super::codec::{Encoded, Key, encoded, unknown};
 use super::data::{Command, Many};
-use super::encode;
+use super::encode::{self, Change};
 use super::notification::ChangedFields;
-use super::op::{Effect, Event};
+use super::op::{Action, Effect, Event};
 use super::sort::Pattern;
 use crate::wire::request::OwnedArgs;
 
 /// The first version of the protocol between nodes that has remote keys.
 pub const REMOTE_VERSION: u32 = 19;
 
-/// What a lender does with a remote key.
+/// A lender's task on a remote key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Task {
     /// Executes a command that has [no other key](sole_key).
@@ -46,6 +46,15 @@ impl Task {
         matches!(self, Task::Command(_) | Task::Operation(_))
     }
 
+    /// About its size in a message.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Task::Command(args) | Task::Members(args) | Task::Stored(args) => args.bytes(),
+            Task::Operation(op) => op.len(),
+            Task::End(_) | Task::Entries(..) | Task::Group(..) | Task::Piece(_) => 0,
+        }
+    }
+
     /// The name of its command, if it is one.
     pub fn name(&self) -> Option<&[u8]> {
         match self {
@@ -62,7 +71,7 @@ pub struct Call {
     pub task: Task,
     /// Whether the reply is in RESP3, not RESP2.
     pub is_resp3: bool,
-    /// Whether its run had lacked something before, so that the next run may make another call.
+    /// Whether it follows a missing key or answer in its run, so that the next run may make another call.
     pub is_guess: bool,
     /// The latest time for the id of XADD, in Unix milliseconds.
     pub at_ms: u64,
@@ -100,7 +109,7 @@ pub struct Answer {
     pub image: Bytes,
 }
 
-/// What XREADGROUP with `>` would find in a stream.
+/// The state of a consumer group, as XREADGROUP with `>` finds it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct GroupState {
     /// Whether the stream has the group.
@@ -124,7 +133,7 @@ pub enum Selection {
     Slot(u8, u16),
 }
 
-/// What a unit needs of a lender besides the images of its small keys.
+/// The requests of a unit to a lender, besides those for the images of its small keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Queries {
     /// By database and key: the calls in order.
@@ -170,6 +179,17 @@ pub struct Answers {
     pub listing: Option<Listing>,
 }
 
+impl Queries {
+    /// About their size in a message.
+    pub fn bytes(&self) -> usize {
+        self.calls
+            .values()
+            .flatten()
+            .map(|it| it.task.bytes())
+            .sum()
+    }
+}
+
 impl Answer {
     /// About its size in a message.
     pub fn bytes(&self) -> usize {
@@ -191,6 +211,17 @@ impl Answers {
             let mut answers = key.answers.iter();
             is_valid(&key.outline) && answers.all(|it| is_valid(&it.changes) && is_valid(&it.image))
         })
+    }
+}
+
+/// Whether a change of a return is independent of the former value of its key, unlike an operation on a remote key.
+pub fn is_image(change: &Change<'_>) -> bool {
+    match change {
+        Change::One(op) => matches!(
+            op.action,
+            Action::Put { .. } | Action::Del | Action::Remove { .. }
+        ),
+        _ => true,
     }
 }
 

@@ -12,6 +12,7 @@ use crate::command::codec::Encoded;
 use crate::command::encode::{self, Change};
 use crate::command::loan::{Lock, LockName, Record, Return};
 use crate::command::ranges::MAIN;
+use crate::command::remote::is_image;
 use crate::shard::recovery::Recovery;
 use crate::store::Stamp;
 use crate::store::ledger::State;
@@ -106,7 +107,13 @@ fn changes(main: &State, lender: u16, state: &State) -> Vec<u8> {
         .filter(|it| !state.has_ended(it.lock))
         .collect();
     missing.sort_by_key(|it| it.at_ms);
-    let mut out: Vec<u8> = missing.iter().flat_map(|it| &it.changes).copied().collect();
+    let mut out = Vec::new();
+    for it in &missing {
+        // Without the lock, a remote key may have an earlier value, on which operations would have other effects.
+        let has_lock = state.lock(it.lock).is_some();
+        let changes = encode::changes(&it.changes).filter(|it| has_lock || is_image(it));
+        changes.for_each(|it| encode::encode(&it, &mut out));
+    }
     let serial = missing
         .iter()
         .map(|it| it.lock.serial)

@@ -20,8 +20,10 @@ const RUNS_BEFORE_IMAGE: std::ops::RangeInclusive<u32> = 4..=100;
 /// The bytes of an image that cost as much CPU time as a round, and as a call in a round.
 const ROUND_BYTES: usize = 8 << 10;
 const CALL_BYTES: usize = 64;
+/// Calls with longer arguments are not sent if the image of their key is shorter.
+const ARGUMENT_BYTES_MIN: usize = 1 << 20;
 
-/// How far the present command can be trusted to be that of the last run.
+/// Whether a command of a script may follow from a guessed reply, and its cost if so.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Certainty {
     /// It depends on no guess.
@@ -40,9 +42,9 @@ struct State {
     at_ms: u64,
     /// About the size of its image.
     bytes: usize,
-    /// Whether that would be sent in pieces.
+    /// Whether its image would be sent in pieces.
     has_pieces: bool,
-    /// Whether all of these have arrived. Its value is among the images then.
+    /// Whether all pieces of its image have arrived. Its value is among the images then.
     is_assembled: bool,
     calls: Vec<Call>,
     /// The answers to the first calls.
@@ -57,11 +59,13 @@ struct State {
 }
 
 impl State {
-    /// The last answer to a command with the same name.
+    /// The last answer to a command with the same name, among the latest answers.
     fn similar(&self, call: &Call) -> Option<&Answer> {
-        let mut answered = self.calls.iter().zip(&self.answers);
+        let answered = self.calls.iter().zip(&self.answers);
         let found = answered
-            .rfind(|(it, _)| it.task.name() == call.task.name() && it.is_resp3 == call.is_resp3);
+            .rev()
+            .take(GUESSES_MIN)
+            .find(|(it, _)| it.task.name() == call.task.name() && it.is_resp3 == call.is_resp3);
         found.map(|(_, answer)| answer)
     }
 
@@ -74,7 +78,7 @@ impl State {
     }
 }
 
-/// What a lender was asked besides calls, and its listing.
+/// The queries to a lender other than calls, and its listing.
 struct Lender {
     images: BTreeSet<Key>,
     selections: BTreeSet<Selection>,
@@ -94,7 +98,7 @@ pub struct Remote {
     pub has_diverged: bool,
     /// Whether the run is undone.
     pub(super) is_undone: bool,
-    /// That of the present command.
+    /// The certainty of the current command.
     pub(super) certainty: Certainty,
 }
 
@@ -332,8 +336,12 @@ impl Remote {
                 };
                 let is_asked = state.calls.len() > state.answers.len();
                 let fits = state.bytes <= bytes_max;
-                let takes_image =
-                    state.needs_image || is_asked && fits && state.is_image_cheaper(runs);
+                let asked: usize = state.calls.iter().map(|it| it.task.bytes()).sum();
+                // If the image does not fit either, the lender refuses the loan.
+                let is_long = asked > state.bytes.max(ARGUMENT_BYTES_MIN).min(bytes_max);
+                let takes_image = state.needs_image
+                    || is_long
+                    || is_asked && fits && state.is_image_cheaper(runs);
                 if takes_image && fits && state.has_pieces {
                     queries.calls.insert((db, key), vec![Call::of_piece(0)]);
                 } else if takes_image {

@@ -76,6 +76,15 @@ struct Unit {
 }
 
 impl Unit {
+    /// The ticks for which its longest request may be on its way.
+    fn transfer_ticks(&self) -> u32 {
+        let queries = self
+            .loans
+            .values()
+            .filter_map(|it| it.demand.queries.0.as_ref());
+        transfer_ticks(queries.map(Queries::bytes).max().unwrap_or(0))
+    }
+
     /// Sends the requests without a grant, to one lender or to all. It locks nothing else before the `silent` lenders
     /// have granted.
     fn request(&self, replica: &mut impl Replica, silent: &BTreeSet<u16>, only: Option<u16>) {
@@ -528,7 +537,9 @@ impl Borrower {
                     Refusal::Unavailable
                 });
                 released.push(number);
-            } else if unit.attempt.is_some() && unit.waited > PATIENCE_TICKS << unit.timeouts {
+            } else if unit.attempt.is_some()
+                && unit.waited >= (PATIENCE_TICKS << unit.timeouts) + unit.transfer_ticks()
+            {
                 let missing = unit.loans.iter().filter(|(_, loan)| !loan.is_granted());
                 // Otherwise the other ones were not asked.
                 if missing.clone().all(|(it, _)| !self.silent.contains(it)) {
@@ -536,7 +547,7 @@ impl Borrower {
                 }
                 (unit.timeouts, unit.backoff) = (unit.timeouts + 1, BACKOFF_TICKS);
                 released.push(number);
-            } else if is_due(unit.waited) {
+            } else if is_due(unit.waited) && unit.waited.is_multiple_of(unit.transfer_ticks()) {
                 unit.request(replica, &self.silent, None);
             }
         }

@@ -51,7 +51,7 @@ pub struct Progress {
     pub pinned: Option<(u64, u64)>,
     /// The first key that its last run has lacked, and the number of runs that have not needed such a key any more.
     pub missed: (Option<Key>, u32),
-    /// What its runs on remote keys have left.
+    /// The state of its runs on remote keys.
     pub remote: RemoteProgress,
     /// In another shard: the token of its latest [`Referral`].
     pub referral: Option<u64>,
@@ -65,7 +65,7 @@ pub struct Progress {
     pub polls: Vec<u64>,
 }
 
-/// What lasts from one run on [remote keys](crate::command::remote) to the next.
+/// The state of a unit between its runs on [remote keys](crate::command::remote).
 #[derive(Debug, Default)]
 pub struct RemoteProgress {
     /// Number of its attempts that have ended because a key or a field had expired since the lock.

@@ -222,8 +222,8 @@ impl Interpreter<'_> {
 
 /// In a lender, within [`try_out`](crate::engine::keyspace::Keyspace::try_out).
 impl Interpreter<'_> {
-    /// Executes a task. `command`: its arguments, parsed. `changes` must record effects and fields, and be empty.
-    /// The answer lacks the reply.
+    /// Executes a task. `command`: its arguments, parsed. The answer lacks the reply.
+    /// [`Self::changes`] must record effects and fields, and be empty.
     pub fn answer(
         &mut self,
         key: &[u8],

@@ -30,7 +30,7 @@ fn is_timeless(action: &Action<'_>, at_ms: u64) -> bool {
 }
 
 impl Keyspace {
-    /// The remote keys of the present unit, if it is one across shards.
+    /// The remote keys of the current unit, if it is one across shards.
     #[inline]
     pub(in crate::engine) fn remote(&self) -> Option<RefMut<'_, Remote>> {
         let missed = self.borrowed.as_ref()?.missed.borrow_mut();
@@ -55,7 +55,7 @@ impl Keyspace {
             .on_assembled(db, key);
     }
 
-    /// The encoded operations of the present unit on a key whose image was sent in pieces. `None` if it is another
+    /// The encoded operations of the current unit on a key whose image was sent in pieces. `None` if it is another
     /// key, or if they might have other effects in its lender, which executes them at the time of the lock.
     pub(super) fn operations_on(&self, place: (u8, &[u8]), at_ms: u64) -> Option<Vec<u8>> {
         self.remote()
@@ -104,7 +104,7 @@ impl Keyspace {
     }
 
     /// The latest entry of `key`, unless it is missing or expired. Does not count as an access. If the key is remote,
-    /// the present unit runs again with its image.
+    /// the current unit runs again with its image.
     #[inline]
     pub fn lookup(&self, db: u8, key: &[u8], at_ms: u64) -> Option<Entry<'_>> {
         if let Some(mut remote) = self.remote() {
@@ -178,7 +178,7 @@ impl Keyspace {
         }))
     }
 
-    /// As [`Remote::window`]. Unless the present unit borrows, there is no end.
+    /// As [`Remote::window`]. Unless the current unit borrows, there is no end.
     pub(in crate::engine) fn listed_until(
         &self,
         place: (u8, Option<u16>),

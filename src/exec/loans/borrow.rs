@@ -32,7 +32,7 @@ const TOO_MANY_RUNS: &str = "ERR the script keeps naming further keys of other s
 const RUNS_BEFORE_PIN: u32 = 3;
 /// Runs that have computed other names than the one before, after which the other writes of `main` wait.
 const CHANGES_BEFORE_PAUSE: u32 = 2;
-/// Attempts of a unit that end because a remote key or a field of one has expired since its lock. Fields may expire
+/// The most attempts of a unit that end because a remote key or a field has expired since its lock. Fields may expire
 /// in every millisecond, so the next attempt takes them as they were at the time of the lock.
 const OUTDATED_MAX: u32 = 2;
 

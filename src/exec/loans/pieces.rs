@@ -22,7 +22,9 @@ pub(super) fn receive(
         };
         let lock = loan.grant.as_ref().expect("it has the answers").lock;
         for (place, calls) in &queries.calls {
-            let answer = answers.keys.get(place).and_then(|it| it.answers.first());
+            // Since an earlier attempt, the key may have got a value without pieces. The next run then replaces the call.
+            let key = answers.keys.get(place).filter(|it| it.has_pieces);
+            let answer = key.and_then(|it| it.answers.first());
             let (
                 [
                     Call {

@@ -10,8 +10,9 @@ use crate::command::loan::Extent;
 use crate::command::loan::{Claim, Record, Return};
 use crate::command::op::{Action, Op};
 use crate::command::ranges::MAIN;
+use crate::command::remote::is_image;
 use crate::command::session::{RequestId, decode_numbers};
-use crate::disk::header::LOANS_FORMAT;
+use crate::disk::header::{LOANS_FORMAT, REMOTE_FORMAT};
 use crate::engine::keyspace::replicas::Keeping;
 use crate::engine::keyspace::{DbKey, KeyChanges};
 use crate::exec::admit::{self, Space};
@@ -82,6 +83,9 @@ impl Replica for Leading<'_> {
     }
 
     fn log(&mut self, record: Record) {
+        if let Record::Outbox(returned) = &record {
+            self.raise_format(returned);
+        }
         let engine = &mut self.node.engine;
         // Another node may have got the map first.
         engine.log.raise_version(LOANS_FORMAT);
@@ -189,6 +193,7 @@ impl Keys for Leading<'_> {
         if step::is_step(&returned.changes) {
             return step::apply(self.node, self.shard, &returned.changes);
         }
+        self.raise_format(returned);
         self.node.metrics.stats.loans.bytes += returned.changes.len() as u64;
         self.node.engine.keyspace.begin_unit();
         let (at_ms, shard, node) = (self.at_ms(), self.shard, &mut *self.node);
@@ -229,6 +234,16 @@ impl Keys for Leading<'_> {
 }
 
 impl Leading<'_> {
+    /// Keeps earlier releases from opening a log whose return has operations: they would use another time.
+    fn raise_format(&mut self, returned: &Return) {
+        let log = &mut self.node.engine.log;
+        if log.version() < REMOTE_FORMAT
+            && !encode::changes(&returned.changes).all(|it| is_image(&it))
+        {
+            log.raise_version(REMOTE_FORMAT);
+        }
+    }
+
     fn lent<'a>(&'a self, demand: &'a Demand) -> Lent<'a> {
         remote::lent(self.node, self.shard, demand)
     }

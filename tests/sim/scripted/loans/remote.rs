@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use marline::command::remote::REMOTE_VERSION;
+use marline::disk::header::REMOTE_FORMAT;
 
 use super::{SECOND, cluster, finish, reply, send, until};
 use crate::settings::seed;
@@ -199,6 +200,37 @@ fn an_image_begins_again_if_its_key_was_unlocked_between_two_pieces() {
         transaction(&mut world, main, ends),
         "*3 39999 element-2 element-40000"
     );
+}
+
+#[test]
+fn a_key_that_becomes_a_string_between_two_attempts_is_copied_as_one() {
+    let (mut world, [main, x, _]) = cluster("always");
+    let body = "for i = 1, 40000 do redis.call('RPUSH', t, 'element-' .. i) end";
+    fill(&mut world, "c", body);
+    // The attempt ends when this key expires.
+    fill_types(&mut world, "{a}", ELEMENTS);
+    assert_eq!(world.request(main, "PEXPIRE {a}l 450"), "1");
+    let script = "EVAL \"return redis.call('COPY', 'c', 'b')\" 3 b c {a}l";
+    let client = send(&mut world, main, script);
+    until(&mut world, (x, 1), super::is_locked);
+    let writer = send(&mut world, x, &format!("SET c {}", "x".repeat(20_000)));
+    assert_eq!(reply(&mut world, writer), "OK");
+    assert_eq!(reply(&mut world, client), "1");
+    finish(world, "STRLEN b -> 20000");
+}
+
+#[test]
+fn the_first_return_of_operations_raises_the_format_of_all_logs() {
+    let (mut world, [main, ..]) = cluster("always");
+    fill_list(&mut world);
+    for (command, is_raised) in [("LLEN c; INCR b", false), ("LPOP c; INCR b", true)] {
+        transaction(&mut world, main, command);
+        lent_bytes(&mut world);
+        for node in world.nodes() {
+            let format = world.node(node).unwrap().engine.log.version();
+            assert_eq!(format >= REMOTE_FORMAT, is_raised);
+        }
+    }
 }
 
 #[test]
