@@ -74,7 +74,7 @@ pub fn advice(map: &Map, node: NodeId, directory: &str, keyring: &str) -> String
     }
 }
 
-/// What helps if no remaining member has all shards.
+/// The advice if no remaining member has all shards.
 pub fn advice_in_place(directory: &str, keyring: &str) -> String {
     let keys = match keyring {
         "" => String::new(),

@@ -32,7 +32,7 @@ use super::identity::{self, Identity};
 use super::loading::{CATALOG, LIBRARIES};
 
 /// Entries of a store that are gathered at once for a snapshot, and bytes of its blocks.
-const SLICE_ENTRIES: usize = 1_000;
+const SLICE_ENTRIES: usize = 32;
 const BLOCK_BYTES: usize = 256 << 10;
 
 /// A backup that was verified and decrypted.

@@ -151,7 +151,10 @@ impl<'m> Target<'m> {
         let (target, absences) = (self.nodes(shard), self.absences);
         let lacks = |node: &NodeId| now.iter().all(|replica| replica.node() != *node);
         // After a recovery, the remaining nodes would otherwise fill their memory with the keys of all shards.
-        let is_added = now.len() < target.len() && shard != META && self.map.used_shards() > 1;
+        let is_added = now.iter().all(|it| self.active.contains(&it.node()))
+            && now.len() < target.len()
+            && shard != META
+            && self.map.used_shards() > 1;
         let new = target
             .iter()
             .copied()

@@ -39,7 +39,7 @@ const CHANGES_BYTES_MAX: usize = 500 << 20;
 pub struct Applied {
     /// Its number.
     pub node: NodeId,
-    /// The names of its backups with [strays](super::strays), also those of earlier recoveries.
+    /// The names of its backups with [strays](super::strays), also that of the previous recovery.
     pub strays: Vec<String>,
 }
 
@@ -91,10 +91,11 @@ pub fn apply(plan: &Plan, files: &Files, shared: Option<&Arc<Keyring>>) -> Resul
         }
     }
     files.disk.sync(DIRECTORY).map_err(failed)?;
+    let names = [plan.former.cluster, plan.map.cluster].map(Strays::name);
     let backups = files.backups.list().map_err(failed)?.into_iter();
     let strays = backups
         .map(|it| it.name)
-        .filter(|it| Strays::is_name(it))
+        .filter(|it| names.contains(it))
         .collect();
     Ok(Applied { node, strays })
 }
@@ -134,7 +135,9 @@ impl<'p> Takeover<'p> {
                 && group.is_none_or(|it| shard.term() < it.term);
             if !is_created && !is_same {
                 return Err(unchanged(format!(
-                    "shard {} has changed since the report of this node: report all nodes again",
+                    "shard {} has changed since the report of this node: report all nodes again. If another node \
+                     has applied the plan, start the cluster without this one, and use marline import --incomplete \
+                     --no-overwrite for its directory",
                     shard_name(number)
                 )));
             }
@@ -213,16 +216,16 @@ impl<'p> Takeover<'p> {
         changes.retain(|shard, _| self.replicas.contains_key(shard));
         if self.record.len() + changes.values().map(Vec::len).sum::<usize>() > CHANGES_BYTES_MAX {
             return Err(unchanged(
-                "this node is too far behind a move: report all others again, and use marline import --incomplete for it",
+                "this node has too many keys that a move has given to other shards: continue without it, and use marline import --incomplete for it",
             ));
         }
         self.begin(files, own, shared).map_err(failed)?;
         if let Some(strays) = strays {
-            let is_first_voter =
-                |shard| plan.map.voters(shard).first().map(|it| &it.0) == self.replicas.get(&shard);
+            // Every voter saves them: any other one may be lost before their import.
+            let is_own = |shard| self.replicas.contains_key(&shard);
             let name = Strays::name(plan.map.cluster);
             strays
-                .save(is_first_voter, (files, &name), (plan.format, shared))
+                .save(is_own, (files, &name), (plan.format, shared))
                 .map_err(failed)?;
         }
         self.exchange(&mut shards);

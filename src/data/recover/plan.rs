@@ -23,6 +23,7 @@ use siphasher::sip::SipHasher13;
 
 use super::report::{Replica, Report};
 use super::unchanged;
+use crate::command::codec::Encoded;
 use crate::command::layout::Layout;
 use crate::command::ranges::MAIN;
 use crate::data::relocation::{self, Relocation};
@@ -35,10 +36,10 @@ use crate::store::HashSeed;
 use crate::topology::growth::Growth;
 use crate::topology::map::{META, Map, NodeId, Placement, ReplicaId};
 
-/// What is left of a shard.
+/// The remaining replicas of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Remains {
-    /// A majority of its replicas, and thus all acknowledged writes; or it has never had a key.
+    /// The shard has all acknowledged writes: a majority of its replicas remains, or it has never had a key.
     Majority,
     /// Fewer replicas. The latest write in them has this time, in Unix milliseconds.
     Minority(u64),
@@ -49,7 +50,7 @@ pub enum Remains {
 /// How a shard continues.
 #[derive(Debug, Clone)]
 pub struct Group {
-    /// What is left of it.
+    /// Its remaining replicas.
     pub remains: Remains,
     /// Its replica with the latest log; `None` if it is created empty.
     pub(super) source: Option<Replica>,
@@ -57,7 +58,7 @@ pub struct Group {
     pub(super) term: u64,
 }
 
-/// See the module.
+/// The new cluster, and how each shard continues in it.
 #[derive(Debug)]
 pub struct Plan {
     /// The latest map of the former cluster.
@@ -193,8 +194,10 @@ impl Plan {
         let first_shards = growth.map_or(self.former.shards, |it| it.first_shards);
         // Later shards have never had a key, unless the log of a move is lost with `main`.
         let owners = match self.source(MAIN) {
-            Some(_) => layout.map_or(first_shards, |it| it.shards),
-            None => META,
+            Some(main) if layout.is_some() || self.has_majority(main) => {
+                layout.map_or(first_shards, |it| it.shards)
+            }
+            _ => META,
         };
         let shards = layout.map_or(0, |it| it.shards).max(self.former.shards);
         if growth.is_some() || shards > self.former.shards {
@@ -332,7 +335,7 @@ impl Plan {
         hasher.write(self.map.encode().as_bytes());
         self.reports
             .values()
-            .for_each(|it| hasher.write(&it.nonce.to_le_bytes()));
+            .for_each(|it| hasher.write(&it.encode()));
         self.changes.values().for_each(|it| hasher.write(it));
         hasher.finish()
     }

@@ -46,13 +46,11 @@ pub struct Replica {
     ledger: Vec<Key>,
 }
 
-/// See the module.
+/// The state of a stopped member. It depends only on the files, so the same directory yields the same plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     /// Name of the member.
     pub name: String,
-    /// A random number, so that no two recoveries lead to the same cluster id.
-    pub nonce: u64,
     /// Format version of its log.
     pub format: u16,
     /// The latest cluster map that it has.
@@ -112,17 +110,16 @@ impl Encoded for Report {
         for text in [&self.name, &self.map.encode()] {
             Key::from(text.as_bytes()).put(out);
         }
-        (self.nonce, self.format).put(out);
+        self.format.put(out);
         self.terms.put(out);
         self.replicas.put(out);
     }
 
     fn take(reader: &mut Reader<'_>) -> Result<Report, Malformed> {
         let (name, map): (Key, Key) = Encoded::take(reader)?;
-        let (nonce, format) = Encoded::take(reader)?;
+        let format = Encoded::take(reader)?;
         Ok(Report {
             name: String::from_utf8_lossy(&name).into_owned(),
-            nonce,
             format,
             map: Map::decode(&map).map_err(|_| Malformed::Number)?,
             terms: Encoded::take(reader)?,
@@ -161,12 +158,9 @@ impl Report {
             };
             replicas.insert(shard.number(), replica);
         }
-        let mut nonce = [0; 8];
-        (files.entropy)()(&mut nonce);
         Ok(Report {
             map: latest_map(&stored.shards, map),
             name: stored.identity.node,
-            nonce: u64::from_le_bytes(nonce),
             format: stored.end.version,
             terms,
             replicas,

@@ -25,12 +25,12 @@ const BATCH_BYTES: usize = 1 << 20;
 pub(super) struct Strays<'s> {
     relocation: &'s Relocation,
     shards: &'s [Recovery],
-    /// Those with later values first: an import without overwriting keeps the first value of a key.
+    /// The shards with strays, the latest first: an import without overwriting keeps the first value of a key.
     behind: Vec<u16>,
 }
 
 impl<'s> Strays<'s> {
-    /// Those of shards to which the outbox is applied.
+    /// The strays of shards to which the outbox is applied.
     pub(super) fn of(relocation: &'s Relocation, shards: &'s [Recovery]) -> Strays<'s> {
         let behind = relocation.behind_by_age(shards).into_iter().rev().collect();
         Strays {
@@ -43,14 +43,6 @@ impl<'s> Strays<'s> {
     /// The name of the backup for the new cluster with this id.
     pub(super) fn name(cluster: u64) -> String {
         format!("strays-{cluster:016x}.backup")
-    }
-
-    /// Whether this is such a [name](Self::name).
-    pub(super) fn is_name(name: &str) -> bool {
-        let id = name
-            .trim_start_matches("strays-")
-            .trim_end_matches(".backup");
-        u64::from_str_radix(id, 16).is_ok_and(|it| Strays::name(it) == name)
     }
 
     /// Adds the changes that give each shard the latest layout, and remove the keys of other shards from it.

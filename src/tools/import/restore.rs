@@ -25,7 +25,7 @@ use crate::tools::connection::Target;
 use crate::tools::exit_code;
 use crate::tools::failure::Failure;
 use crate::tools::options::Options;
-use crate::tools::output::{print_report, progress_bar};
+use crate::tools::output::{print_report, print_warning, progress_bar};
 use crate::tools::streams::Input;
 use crate::tools::transfer::link::{Link, info_field};
 use crate::tools::transfer::losses::Losses;
@@ -74,7 +74,11 @@ impl Restore {
             .spread_ranges()
             .filter(|_| map.as_ref().is_some_and(can_move));
         if let Some(ranges) = &ranges {
-            set_ranges(&mut writer.link, ranges)?;
+            set_ranges(&mut writer.link, ranges).map_err(|failure| match self.is_forced {
+                true => failure
+                    .followed_by("The keys of the target were deleted, and none was restored"),
+                false => failure,
+            })?;
         }
         let mut losses = Losses::begin(&mut writer.link, self.allows_loss)?;
         let has_choice = map.is_some_and(|it| it.active_nodes().len() > it.replicas.into());
@@ -239,12 +243,19 @@ fn run_move(link: &mut Link<'_>, command: &'static str, args: &[&[u8]]) -> Resul
     }
 }
 
-/// Waits until no replica has moved for [`SETTLED_AFTER`].
+/// Waits until no replica has moved for [`SETTLED_AFTER`], or one has been moving for [`MOVE_TIMEOUT`].
 fn wait_for_placement(link: &mut Link<'_>) -> Result<(), Failure> {
+    print_report("waiting for the cluster to place its replicas\n");
     let (mut known, mut since) = (Vec::new(), Instant::now());
-    while let Some(map) = map_of(link)?.filter(|_| since.elapsed() < SETTLED_AFTER) {
-        if map.placements != known || known.iter().any(|it| it.next.is_some()) {
+    while let Some(map) = map_of(link)? {
+        let is_moving = map.placements.iter().any(|it| it.next.is_some());
+        if map.placements != known {
             (known, since) = (map.placements, Instant::now());
+        } else if is_moving && since.elapsed() > MOVE_TIMEOUT {
+            print_warning("a replica is still being moved; the restore continues");
+            break;
+        } else if !is_moving && since.elapsed() > SETTLED_AFTER {
+            break;
         }
         thread::sleep(POLL_INTERVAL);
     }

@@ -156,25 +156,28 @@ fn read_plan(
 
 /// Checks that the plan loses no more than the failure has, and than the operator has accepted.
 fn check(line: &CommandLine, plan: &Plan) -> Result<(), String> {
-    let warn = |text: String| print_error(line.tool, &format!("warning: {text}"));
-    let mut lost = plan.former.clone();
-    lost.nodes
-        .retain(|node, _| !plan.map.nodes.contains_key(node));
-    let survey = Survey::ask(line, &lost)?;
-    for (&node, reason) in &survey.unknown {
-        warn(format!(
-            "{} has no report, and a node is running at its address: {reason}",
-            lost.describe(node)
-        ));
-    }
-    for &node in survey.last_entries.keys() {
-        let text = format!("{} is running, but has no report", lost.describe(node));
+    // A recovered node stops all running members of the former cluster, also those that have a report.
+    let (former, survey) = (&plan.former, Survey::ask(line, &plan.former)?);
+    let running = survey.last_entries.keys().map(|node| {
+        let state = match plan.map.nodes.contains_key(node) {
+            true => "is running in the former cluster",
+            false => "is running, but has no report",
+        };
+        format!("{} {state}", former.describe(*node))
+    });
+    let unknown = survey.unknown.iter().map(|(&node, reason)| {
+        format!(
+            "a node is running at the address of {} ({reason})",
+            former.describe(node)
+        )
+    });
+    for text in running.chain(unknown) {
         if !line.matches.opt_present("force") {
             return Err(format!(
-                "{text}; nothing was changed. Stop it and add its report. --force drops its replicas"
+                "{text}; nothing was changed. Stop each remaining member, and use its report. --force continues anyway"
             ));
         }
-        warn(format!("{text}: its replicas are dropped"));
+        print_error(line.tool, &format!("warning: {text}"));
     }
     match plan.lost_shards() {
         shards if !shards.is_empty() && !line.matches.opt_present("incomplete") => Err(format!(
