@@ -116,7 +116,7 @@ fn clear(disk: &dyn Disk) -> io::Result<Vec<String>> {
         match files::kind(&file.name) {
             Kind::Identity | Kind::Catalog => {}
             Kind::Unknown if [files::RECOVERING, files::RECOVERED].contains(&&*file.name) => {
-                disk.remove(&file.name)?
+                disk.remove(&file.name)?;
             }
             Kind::Unknown => unknown.push(file.name),
             Kind::Map

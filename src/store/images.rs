@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::Entry;
 use super::databases::Databases;
+use super::structures::large::Large;
 use crate::command::codec::Key;
 use crate::command::encode;
 use crate::command::loan::{Claim, Extent};
@@ -134,5 +135,5 @@ pub fn bytes(entry: Entry<'_>) -> usize {
 /// As [`bytes`], with the consumer groups of a stream.
 pub fn remote_bytes(entry: Entry<'_>) -> usize {
     let stream = entry.large.filter(|_| entry.encoding == Encoding::Stream);
-    stream.map_or(bytes(entry), |it| it.allocated())
+    stream.map_or(bytes(entry), Large::allocated)
 }

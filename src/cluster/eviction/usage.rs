@@ -8,6 +8,7 @@
 //! leads before that, it asks another replica.
 
 use super::replicas::{holds, receiver, remote_leader, ticks};
+use crate::engine::eviction::Ranking;
 use crate::exec::eviction::{USAGE_KEY_BYTES_MAX, ranking};
 use crate::node::Node;
 use crate::node::eviction::Pass;
@@ -180,7 +181,7 @@ pub(super) fn on_page(node: &mut Node, from: NodeId, shard: u16, page: &Page) {
 /// Takes the usage that another replica has recorded, unless this one knows of a later or more frequent use.
 pub(super) fn merge(node: &mut Node, shard: u16, usages: &[Usage]) {
     for usage @ ((db, key), coldness) in usages {
-        let Some(ranking) = ranking(node).filter(|it| it.depends_on_usage()) else {
+        let Some(ranking) = ranking(node).filter(Ranking::depends_on_usage) else {
             return;
         };
         let own = ranking.sample(shard, *db, key);

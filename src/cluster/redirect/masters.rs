@@ -9,7 +9,7 @@ use crate::command::route::Owners;
 use crate::node::Node;
 use crate::node::peers::Peers;
 use crate::node::peers::frames::{self, Head};
-use crate::topology::map::{META, NodeId};
+use crate::topology::map::{META, Member, NodeId};
 use crate::wire::number;
 use crate::wire::request::{Args, OwnedArgs};
 
@@ -50,8 +50,7 @@ pub fn leader(node: &Node, shard: u16) -> Option<NodeId> {
 /// Whether a member is reachable and does not leave.
 pub fn stays(peers: &Peers, member: NodeId) -> bool {
     let known = peers.map.as_ref().and_then(|map| map.nodes.get(&member));
-    known.is_some_and(|it| it.is_active())
-        && (member == peers.own.node || peers.is_reachable(member))
+    known.is_some_and(Member::is_active) && (member == peers.own.node || peers.is_reachable(member))
 }
 
 /// The first replica of a shard whose node [`stays`].
@@ -65,7 +64,7 @@ pub fn substitute(peers: &Peers, shard: u16) -> Option<NodeId> {
 pub fn master(node: &Node, shard: u16) -> Option<NodeId> {
     let (peers, leader) = (node.peers.as_ref()?, leader(node, shard)?);
     let member = peers.map.as_ref()?.nodes.get(&leader);
-    match member.is_some_and(|it| it.is_active()) {
+    match member.is_some_and(Member::is_active) {
         true => Some(leader),
         false => substitute(peers, shard).or(Some(leader)),
     }

@@ -57,7 +57,7 @@ impl<'s> Strays<'s> {
             let own = changes.entry(from).or_default();
             self.relocation
                 .for_each_misplaced(self.shards, from, &mut |db, key, _| {
-                    images::put(db, key, None, own)
+                    images::put(db, key, None, own);
                 });
         }
     }

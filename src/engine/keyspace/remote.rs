@@ -65,7 +65,7 @@ impl Keyspace {
             match change {
                 Change::One(op) if (op.db, op.key) != place => {}
                 Change::One(op) if is_timeless(&op.action, at_ms) => {
-                    encode::encode_op(&op, &mut out)
+                    encode::encode_op(&op, &mut out);
                 }
                 Change::Transfer(it) if it.from != place && it.to != place => {}
                 _ => return None,

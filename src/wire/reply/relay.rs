@@ -12,7 +12,7 @@ impl Reply<'_> {
         let format = self.format;
         match format {
             ReplyFormat::Resp2 | ReplyFormat::Resp3 if self.would_exceed_limit(values) => {
-                self.nil()
+                self.nil();
             }
             ReplyFormat::Resp2 | ReplyFormat::Resp3 => {
                 self.errors += u64::from(error.is_some());

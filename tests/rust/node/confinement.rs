@@ -432,9 +432,12 @@ const GRAMMAR: [(char, &[&str]); 5] = [
 /// Replaces each `$` and its letter by a random form.
 fn expand(random: &mut fastrand::Rng, form: &str, depth: u32) -> String {
     let mut parts = form.split('$');
-    let mut text = parts.next().unwrap().to_owned();
+    let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let (letter, forms) = GRAMMAR.iter().find(|it| part.starts_with(it.0)).unwrap();
+        let (letter, forms) = GRAMMAR
+            .iter()
+            .find(|it| part.starts_with(it.0))
+            .expect("a known letter");
         let form = forms[random.usize(..if depth == 0 { 2 } else { forms.len() })];
         text += &expand(random, form, depth.saturating_sub(1));
         text += &part[letter.len_utf8()..];
