@@ -22,7 +22,7 @@ pub(super) fn receive(
         };
         let lock = loan.grant.as_ref().expect("it has the answers").lock;
         for (place, calls) in &queries.calls {
-            // Since an earlier attempt, the key may have got a value without pieces. The next run then replaces the call.
+            // The key may have got a value without pieces since an earlier attempt. The next run replaces the call.
             let key = answers.keys.get(place).filter(|it| it.has_pieces);
             let answer = key.and_then(|it| it.answers.first());
             let (
