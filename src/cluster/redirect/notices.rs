@@ -2,7 +2,7 @@
 //!
 //! Every node accepts every key, so such a client would never read the slots again. And a node cannot distinguish its
 //! connections from those of the same library in standalone mode. So each notice is one that a standalone client
-//! survives without an error:
+//! survives with its default options:
 //!
 //! | library | notice | in cluster mode | in standalone mode |
 //! |---|---|---|---|
@@ -10,9 +10,9 @@
 //! | node-redis | the same | assigns the slots in it to their masters | ignores it |
 //! | ioredis | a closed connection before a request | reads the slots, repeats the request | reconnects, repeats it |
 //!
-//! A client gets `SMIGRATED` only after `CLIENT MAINT_NOTIFICATIONS ON`. A connection of ioredis is closed only if
-//! ioredis at the same address has read the slots or asked for Sentinel's master. It may have asked any member, so the
-//! members send each other these addresses: `HOSTS address …`.
+//! A client gets `SMIGRATED` only after `CLIENT MAINT_NOTIFICATIONS ON`. A connection of ioredis is closed only with
+//! `cluster-notices all`, and only if ioredis at the same address has read the slots or asked for Sentinel's master. It
+//! may have asked any member, so the members send each other these addresses: `HOSTS address …`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -155,7 +155,7 @@ fn compare(cx: &mut Cx<'_, Node>) {
     // With `useReplicas`, node-redis reports an error if slots go to a node that it knows as a replica.
     let has_moved = departs || old.slots != new.slots || has_lost && new.masters.len() > 1;
     let has_changed = has_moved || has_lost || notices.members.len() > count;
-    if has_changed && cx.app.config.values.get("cluster-notices") == "yes" {
+    if has_changed && cx.app.config.values.get("cluster-notices") != "no" {
         notices.version += 1;
         (notices.changed_at, notices.has_unsent) = (now, true);
         // Below 2^53, so that it is exact in JavaScript.
@@ -214,8 +214,13 @@ fn push(cx: &mut Cx<'_, Node>, conns: &[ConnId]) {
     let Some(message) = message(peers) else {
         return;
     };
+    // node-redis splits an address at its first colon.
+    let mut members = peers.map.iter().flat_map(|map| map.nodes.values());
+    let has_ipv6 = members.any(|it| it.address.host().contains(':'));
     for &conn in conns {
-        output::push(cx.app, &mut cx.net, conn, &message);
+        if !has_ipv6 || cx.app.clients.get(conn).is_some_and(is_redis_py) {
+            output::push(cx.app, &mut cx.net, conn, &message);
+        }
     }
 }
 
@@ -258,7 +263,8 @@ pub fn accepts_input(cx: &mut Cx<'_, Node>, bytes: usize, is_between: bool) -> b
     };
     let notices = &peers.notices;
     if is_ioredis(client) {
-        let is_known = host_of(client).is_some_and(|it| notices.hosts.contains(it));
+        let is_known = host_of(client).is_some_and(|it| notices.hosts.contains(it))
+            && node.config.values.get("cluster-notices") == "all";
         return !is_known || client.connection.is_proxied || accepts_ioredis(cx, bytes, is_between);
     }
     if notices.version > 0
@@ -274,6 +280,8 @@ pub fn accepts_input(cx: &mut Cx<'_, Node>, bytes: usize, is_between: bool) -> b
 fn accepts_ioredis(cx: &mut Cx<'_, Node>, bytes: usize, is_between: bool) -> bool {
     let (conn, now, node) = (cx.net.id(), cx.net.now(), &mut *cx.app);
     let main = masters::leader(node, MAIN);
+    // An earlier release would answer its next reads from a replica.
+    let is_upgraded = node.common_version() >= NOTICES_VERSION;
     let (Some(peers), Some(client)) = (&node.peers, node.clients.get_mut(conn)) else {
         return true;
     };
@@ -288,18 +296,18 @@ fn accepts_ioredis(cx: &mut Cx<'_, Node>, bytes: usize, is_between: bool) -> boo
     if now - active > UNUSED {
         labels.used_since = now;
     }
-    // Without a connection to its master, it sends all commands to a replica, after READONLY.
+    // Without a connection to its master, ioredis sends all commands to a replica, after READONLY.
     labels.needs_latest = now - labels.used_since.max(since) < FALLBACK
         && main.is_some_and(|it| peers.is_reachable(it));
-    // It does not ask the node that has closed the connection, so it must know another one.
+    // ioredis does not ask the node that has closed the connection, so it must know another one.
     let knows_anchor = (notices.anchor.filter(|&it| it != peers.own.node))
         .and_then(|it| notices.members.get(&it))
         .is_some_and(|&shown_at| shown_at <= since);
-    // It writes to a replica only if it has lost its master while it was idle.
+    // ioredis writes to a replica only if it has lost its master while it was idle.
     let is_outdated =
         since < notices.changed_at || client.modes.allow_stale_reads && client.is_writing();
     let is_closed = is_outdated
-        && (notices.is_departing() || knows_anchor && now - since >= CLOSED_AGE_MIN)
+        && (notices.is_departing() || is_upgraded && knows_anchor && now - since >= CLOSED_AGE_MIN)
         && (is_between && !was_cut)
         && client.is_plain()
         && client.watched.keys.is_empty();
