@@ -24,8 +24,8 @@ import functools
 import subprocess
 import time
 
-import growth_eviction
 import growth_busiest
+import growth_eviction
 import growth_moves
 import growth_units
 from bench_applications import LIBRARIES, add_peers_option

@@ -13,6 +13,7 @@ use crate::reactor::protocol::ClientFactory;
 use crate::reactor::timer::Nanos;
 use crate::tls::expiry::Expiry;
 
+use super::conversation::marks::Marks;
 use super::conversation::{Conversation, Loss};
 use super::fence::Fence;
 use super::limits::Limits;
@@ -167,6 +168,19 @@ pub struct Upstream {
     pub has_ended: bool,
     /// Why it is being closed.
     pub loss: Loss,
+    /// The working connection that its client has left for it, until the node has accepted the client.
+    pub former: Option<Former>,
+}
+
+/// A connection to which a client returns if its next node rejects it.
+#[derive(Debug)]
+pub struct Former {
+    /// The key of its [`Upstream`].
+    pub key: usize,
+    /// Its id, because the key may be used again.
+    pub conn: ConnId,
+    /// The state of its marks.
+    pub marks: Marks,
 }
 
 /// Creates the factory of the connection to a node with this key, for the client with this address.

@@ -230,6 +230,11 @@ impl Conversation {
         self.is_raw || is_listening || self.is_fixed
     }
 
+    /// A node has rejected the client, which stays on its former connection from now on.
+    pub fn stay(&mut self, marks: Marks) {
+        (self.marks, self.is_fixed) = (marks, true);
+    }
+
     /// Whether requests are pending whose replies will arrive soon: the first one does not wait for an element.
     pub fn expects_replies(&self) -> bool {
         self.is_waiting() && !self.is_blocked()

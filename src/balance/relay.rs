@@ -18,7 +18,7 @@ use crate::reactor::timer::Nanos;
 use crate::wire::http::{GUARD_HEADER, date, problem};
 use crate::wire::opening::{Found, Opening};
 
-use super::balancer::{Balancer, Message, Scanner, Upstream};
+use super::balancer::{Balancer, Former, Message, Scanner, Upstream};
 use super::conversation::Loss;
 use super::conversation::closure::Closure;
 use super::fence::Closing;
@@ -64,6 +64,7 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
         }
         return;
     }
+    let mut former = None;
     if let Some(key) = client.upstream {
         let (upstream, need) = (&mut app.upstreams[key], client.need());
         let conversation = &client.conversation;
@@ -90,12 +91,50 @@ pub fn forward(cx: &mut Cx<'_, Balancer>, id: ConnId) {
             return send(cx, id, key);
         }
         app.metrics.moved.inc();
-        client.upstream = None;
-        release(cx, key, true);
+        let marks = std::mem::take(&mut client.conversation.marks);
+        (client.upstream, upstream.owner) = (None, None);
+        former = upstream.conn.map(|conn| Former { key, conn, marks });
+        if former.is_none() {
+            release(cx, key, true);
+        }
     }
     if !connect(cx, id) {
         pause_client(cx, id);
     }
+    let key = cx.app.clients.get(&id).and_then(|it| it.upstream);
+    match key.and_then(|key| cx.app.upstreams.get_mut(key)) {
+        Some(upstream) if upstream.conn.is_none() => upstream.former = former,
+        _ => release_former(cx, former),
+    }
+}
+
+/// Closes the connection that a client has left, if it is still open.
+pub(super) fn release_former(cx: &mut Cx<'_, Balancer>, former: Option<Former>) {
+    if let Some(former) = former.filter(|it| is_open(cx.app, it)) {
+        release(cx, former.key, true);
+    }
+}
+
+fn is_open(app: &Balancer, former: &Former) -> bool {
+    (app.upstreams.get(former.key)).is_some_and(|it| it.conn == Some(former.conn))
+}
+
+/// A node has rejected the client of a new connection. Returns true if it continues on its former one.
+pub(super) fn return_to_former(cx: &mut Cx<'_, Balancer>, key: usize) -> bool {
+    let upstream = cx.app.upstreams.get_mut(key);
+    let left = upstream.and_then(|it| Some((it.owner?, it.former.take()?)));
+    let Some((id, former)) = left.filter(|it| is_open(cx.app, &it.1)) else {
+        return false;
+    };
+    release(cx, key, true);
+    cx.app.upstreams[former.key].owner = Some(id);
+    cx.net.resume_reading_of(former.conn);
+    if let Some(client) = cx.app.clients.get_mut(&id) {
+        client.upstream = Some(former.key);
+        client.conversation.stay(former.marks);
+    }
+    forward(cx, id);
+    true
 }
 
 /// Opens the connection of a client that has no requests, if a node can be used.
@@ -403,6 +442,7 @@ fn open(cx: &mut Cx<'_, Balancer>, node: usize, id: ConnId) -> usize {
         is_half_closed: false,
         has_ended: false,
         loss: Loss::Closed,
+        former: None,
     });
     let factory = (cx.app.upstream_factory)(key, client.address);
     cx.app.upstreams[key].connector = Some(match it.resolved {
@@ -526,9 +566,10 @@ pub(super) fn evacuate(cx: &mut Cx<'_, Balancer>, node: usize, is_forced: bool) 
 pub(super) fn on_lost(cx: &mut Cx<'_, Balancer>, key: usize, was_connected: bool) {
     let now = cx.net.now();
     retire(cx.app, key);
-    let Some(upstream) = cx.app.upstreams.try_remove(key) else {
+    let Some(mut upstream) = cx.app.upstreams.try_remove(key) else {
         return;
     };
+    release_former(cx, upstream.former.take());
     let client = upstream.owner.and_then(|id| cx.app.clients.get_mut(&id));
     let client = client.filter(|client| client.upstream == Some(key));
     let has_requests = (client.as_ref())

@@ -141,7 +141,9 @@ impl UpstreamProtocol {
     ) -> Option<&'d [u8]> {
         let is_first = !std::mem::replace(&mut self.has_received, true);
         if is_first && REFUSALS.iter().any(|error| data.starts_with(error)) {
-            reject(cx, self.key, data);
+            if !relay::return_to_former(cx, self.key) {
+                reject(cx, self.key, data);
+            }
             return None;
         }
         data = self.check_id(cx, data)?;
@@ -191,8 +193,10 @@ impl UpstreamProtocol {
             Setting::OfClient if is_accepted => {}
             Setting::OfClient => {
                 let owner = upstream.owner?;
-                relay::log_closure(cx.app, owner, Closure::StateRejected);
-                reject(cx, self.key, b"");
+                if !relay::return_to_former(cx, self.key) {
+                    relay::log_closure(cx.app, owner, Closure::StateRejected);
+                    reject(cx, self.key, b"");
+                }
                 return None;
             }
         }
@@ -209,7 +213,9 @@ impl UpstreamProtocol {
             return;
         };
         upstream.conn = upstream.opening.take();
-        if let Some(id) = upstream.owner {
+        let (owner, former) = (upstream.owner, upstream.former.take());
+        relay::release_former(cx, former);
+        if let Some(id) = owner {
             relay::forward(cx, id);
         }
     }

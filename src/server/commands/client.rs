@@ -125,12 +125,15 @@ pub fn no_touch(client: &mut Client, args: Args<'_>, reply: &mut Reply<'_>) -> F
 
 /// CLIENT ACK LEADER | QUORUM.
 pub fn ack(client: &mut Client, args: Args<'_>, reply: &mut Reply<'_>) -> Flow {
-    set_mode(
+    let flow = set_mode(
         &mut client.modes.ack_on_leader,
         args,
         ["LEADER", "QUORUM"],
         reply,
-    )
+    );
+    // A balancer may have moved the client here, and its last writes may not be committed yet.
+    client.pending.has_writes |= client.modes.ack_on_leader && client.is_guarded();
+    flow
 }
 
 /// CLIENT IMPORT-SOURCE ON | OFF, as Valkey answers it without `import-mode`.

@@ -1,8 +1,10 @@
 """After a spread, the commands of cluster clients and of the balancer's clients are divided among all nodes."""
 
 import contextlib
+import itertools
 import json
 import subprocess
+import time
 
 from support import moves
 from support.balancer import Balancer
@@ -48,7 +50,7 @@ def masters(node):
 
 @scenario(only_marline=True, seconds=300, loopback=PORTS_ONLY)
 def running_cluster_clients_reach_each_leader_directly_after_the_setting(tmp_path):
-    with Cluster() as cluster:
+    with Cluster(["--cluster-notices=all"]) as cluster:
         first = cluster.nodes[0]
         with running(tmp_path, [Steady(it, "cluster", cluster.ports, pause_ms=10) for it in LIBRARIES]) as programs:
             grow(cluster, 3)
@@ -146,3 +148,25 @@ def the_balancer_sends_each_http_request_to_the_leader_of_its_spread_key(_server
 
         wait_while(problem, 20)
         equal(sum(it["slots"] for it in json.loads(balancer.get("/health")[1])["nodes"]), 16384)
+
+
+@scenario(only_marline=True, seconds=120)
+def a_client_of_the_balancer_keeps_its_connection_if_its_next_node_rejects_its_password(_server):
+    with Cluster() as cluster, Balancer(cluster.nodes) as balancer:
+        first = cluster.nodes[0]
+        equal(first.call("ACL", "SETUSER", "app", "on", ">former-password", "~*", "+@all"), "OK")
+        client = balancer.connect()
+        expect(client, ("AUTH app former-password", "OK"), ("SET count 0", "OK"))
+        equal(first.call("ACL", "SETUSER", "app", "resetpass", ">current-password"), "OK")
+        moves.move(first, "RESHARD", 7)
+        moves.move(first, "SPREAD", "")
+        tags = itertools.count()
+
+        def was_rejected():
+            key, began = f"key:{next(tags)}", time.monotonic()
+            for value in itertools.takewhile(lambda _: time.monotonic() < began + 1, itertools.count(1)):
+                equal(client.call("INCR", key), value)
+            return any(it.call("ACL", "LOG") for it in cluster.nodes)
+
+        eventually(was_rejected, "the client is not moved", 60)
+        expect(client, ("INCR count", 1), ("ACL WHOAMI", b"app"))
