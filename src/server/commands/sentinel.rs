@@ -189,6 +189,7 @@ pub fn is_open(node: &Node, command: CommandId, args: Args<'_>) -> bool {
             | CommandId::Ping
             | CommandId::Unsubscribe
             | CommandId::Punsubscribe
+            | CommandId::ClientMaintNotifications
             | CommandId::ClientSetinfo
             | CommandId::ClientSetname
     );
