@@ -66,7 +66,8 @@ def measure(benchmark: Benchmark, entrance: str, nodes: Sequence[Server], target
     """The writes come first, so that the reads find keys."""
     loads = [(command, pipeline) for command in ("SET", "GET") for pipeline in PIPELINES]
     functions = {it: functools.partial(cost, benchmark, nodes, targets, *it) for it in loads}
-    return {(entrance, len(nodes), *load): it[0] for load, it in benchmark.alternate(functions).items()}
+    results = benchmark.alternate(functions)
+    return {(entrance, len(nodes), command, depth): results[command, depth][0] for command, depth in loads}
 
 
 def marline(benchmark: Benchmark, count: int) -> Costs:
