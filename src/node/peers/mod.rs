@@ -67,7 +67,7 @@ use session::OwnSession;
 use snapshot_transfer::SnapshotTransfers;
 
 /// Version of the protocol between nodes. Of two nodes, the later one uses only what the other one knows.
-pub const VERSION: u32 = 19;
+pub const VERSION: u32 = 20;
 /// The earliest version that this one works with.
 pub const OLDEST_VERSION: u32 = 10;
 /// The first version whose nodes know RENAME, MOVE and COPY as operations of the log, and the users of scripts by name.
